@@ -10,7 +10,6 @@ use crate::history::now;
 use crate::members::{Exits, NAMES};
 use crate::outcome::Violation;
 use crate::program::{Summary, World};
-use crate::sabotage::{Bug, Place};
 use crate::seeds::Seeds;
 use crate::simulation::{simulation, step};
 use crate::story::Story;
@@ -24,14 +23,6 @@ use support::sim::Skew;
 
 /// The time limit of a simulation. One that takes longer has hung.
 const LIMIT: Duration = Duration::from_secs(400);
-
-/// Known bugs that these worlds must find.
-pub const BOOTSTRAP_BUGS: &[Bug] = &[Bug {
-    name: "founding-beside-a-cluster",
-    place: Place::Code,
-    what: "members with empty disks found a store as soon as they have a quorum, even if others have data",
-    arguments: &[],
-}];
 
 /// The description of a world.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -1,6 +1,6 @@
 //! The conditions that hold during a whole simulation: latency, disk speed, bandwidth and packet loss.
 
-use crate::trouble::{one_of, parse_numbers};
+use crate::numbers::{one_of, parse_numbers};
 use std::fmt;
 use std::time::Duration;
 use support::Random;

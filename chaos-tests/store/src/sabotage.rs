@@ -3,8 +3,6 @@
 //! A disk bug is a simulated disk that breaks its guarantees. A code bug is a branch in the product
 //! (`support::Sabotage`) that only a simulation can enable.
 
-use crate::bootstrap::BOOTSTRAP_BUGS;
-
 /// Where the bug is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Place {
@@ -444,6 +442,14 @@ const BOATS_ALONE: &[&str] = &[
     "--workload",
     "deployments=0,stateful-sets=0,counters=0,appliers=0,boats=5",
 ];
+
+/// Bugs that the bootstrap simulations must find.
+pub const BOOTSTRAP_BUGS: &[Bug] = &[Bug {
+    name: "founding-beside-a-cluster",
+    place: Place::Code,
+    what: "members with empty disks bootstrap a store as soon as they have a quorum, even if others have data",
+    arguments: &[],
+}];
 
 /// The bug with this name.
 ///

@@ -2,6 +2,7 @@
 
 use crate::environment::Environment;
 use crate::fault_kind::FaultKind;
+use crate::numbers::one_of;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
@@ -80,11 +81,6 @@ impl fmt::Display for Trouble {
     }
 }
 
-/// One of `choices`.
-pub fn one_of(random: &Random, choices: &[u64]) -> u64 {
-    choices[usize::try_from(random.below(0..choices.len() as u64)).unwrap_or(0)]
-}
-
 /// Draws one of `weights` for each of `kinds`. Returns the kinds with a weight above zero.
 pub fn draw(
     random: &Random,
@@ -108,21 +104,4 @@ pub fn parse_faults(text: &str) -> Result<BTreeMap<FaultKind, u64>, String> {
         faults.insert(kind, weight);
     }
     Ok(faults)
-}
-
-/// Parses the numbers of a workload: `deployments=2,counters=0`.
-///
-/// # Errors
-/// When a part has no number.
-pub fn parse_numbers(text: &str) -> Result<Vec<(&str, usize)>, String> {
-    text.split(',')
-        .filter(|part| !part.is_empty())
-        .map(|part| {
-            let (name, value) = part
-                .split_once('=')
-                .ok_or_else(|| format!("`{part}` has no value"))?;
-            let number = value.parse().map_err(|_| format!("`{value}` isn't a number"))?;
-            Ok((name, number))
-        })
-        .collect()
 }

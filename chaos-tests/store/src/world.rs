@@ -1,6 +1,8 @@
 //! Builds a world from its options, runs it through faults and recovery, and checks its history.
 
 use crate::client::Client;
+use crate::ending::Ending;
+use crate::environment::Environment;
 use crate::failover::Failovers;
 use crate::fault_kind::FaultKind;
 use crate::faults::{Faults, Targets};
@@ -9,9 +11,9 @@ use crate::members::{self, Exits, MemberOptions, Replacements, Terminator};
 use crate::observer::{self, Report as ObserverReport};
 use crate::options::{Options, stall_limit};
 use crate::oracles;
-use crate::outcome::{Ending, Violation, verdict};
+use crate::outcome::{Violation, verdict};
 use crate::patience::patience;
-use crate::program::Summary;
+use crate::program::{Smaller, Summary, World};
 use crate::progress::Progress;
 use crate::seeds::Seeds;
 use crate::simulation::simulation;
@@ -80,6 +82,60 @@ impl Report {
             text: self.to_string(),
             details,
         }
+    }
+}
+
+impl World for Options {
+    fn arguments(&self) -> String {
+        let mut text = format!("--seed {} --members {}", self.seed, self.members);
+        let usual = Self::of_seed(self.seed, self.members);
+        text += &self.trouble.arguments_beside(&usual.trouble);
+        if self.snapshot_entries != usual.snapshot_entries {
+            text += &format!(" --snapshot-entries {}", self.snapshot_entries);
+        }
+        if let Some(election) = self.election {
+            text += &format!(" --election-ms {}", election.as_millis());
+        }
+        if self.workload != usual.workload {
+            text += &format!(" --workload {}", self.workload);
+        }
+        text
+    }
+
+    fn smaller(&self) -> Vec<Self> {
+        let mut found = Smaller::of(self);
+        if self.trouble.lasts > Duration::from_secs(3) {
+            found.add(|smaller| smaller.trouble.lasts /= 2);
+            found.add(|smaller| smaller.trouble.lasts = smaller.trouble.lasts * 3 / 4);
+        }
+        for kind in self.trouble.faults.keys() {
+            found.add(|smaller| {
+                smaller.trouble.faults.remove(kind);
+            });
+        }
+        found.add(|smaller| smaller.trouble.environment = Environment::LAN);
+        found.add(|smaller| smaller.workload.bulk_kib = 0);
+        found.add(|smaller| smaller.workload.lease_holders = 0);
+        found.add(|smaller| smaller.workload.watchers = 0);
+        found.add(|smaller| smaller.workload.transfers = false);
+        found.add(|smaller| smaller.workload.compactions = false);
+        found.add(|smaller| smaller.workload.replacements = false);
+        found.add(|smaller| smaller.workload.kubernetes_users = 0);
+        found.add(|smaller| smaller.workload.etcd_users /= 2);
+        found.add(|smaller| smaller.snapshot_entries = 5_000);
+        found.worlds
+    }
+
+    fn name(&self) -> String {
+        format!("seed {} of {} members", self.seed, self.members)
+    }
+
+    fn file_name(&self) -> String {
+        format!("store-{}-seed-{}", self.members, self.seed)
+    }
+
+    fn run(self) -> Summary {
+        run(self).summary()
     }
 }
 

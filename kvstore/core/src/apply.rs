@@ -2,32 +2,16 @@
 
 use crate::command::Command;
 use crate::meta::Meta;
-use crate::mutation::Mutation;
+use crate::mutation::{Mutation, revoke_lease};
 use crate::overlay::Overlay;
 use crate::read::ReadError;
 use crate::rejection::{Error, Rejection};
+use crate::response::Response;
 use crate::{alarm, auth, compaction, lease, meta, removed_member, txn};
 use proto::etcdserverpb::{
-    AlarmResponse, AlarmType, AuthenticateResponse, CompactionResponse, DeleteRangeResponse,
-    LeaseGrantResponse, LeaseRevokeResponse, PutResponse, RequestOp, TxnResponse, request_op,
+    AlarmType, CompactionResponse, LeaseGrantResponse, LeaseRevokeResponse, RequestOp, request_op,
 };
 use proto::mvccpb::Event;
-
-/// The reply to a command. Only the revision in its header is set.
-#[derive(Debug, Clone, PartialEq)]
-pub enum Response {
-    Put(PutResponse),
-    DeleteRange(DeleteRangeResponse),
-    Txn(TxnResponse),
-    Compaction(CompactionResponse),
-    LeaseGrant(LeaseGrantResponse),
-    LeaseRevoke(LeaseRevokeResponse),
-    Alarm(AlarmResponse),
-    /// The token is empty here; the server fills it in.
-    Authenticate(AuthenticateResponse),
-    /// Commands without a reply of their own.
-    Done,
-}
 
 /// The result of a command.
 #[derive(Debug, Clone, PartialEq)]
@@ -85,7 +69,7 @@ fn run(state: &mut Overlay<'_>, command: &Command) -> Result<(Response, Vec<Even
         return Ok((Response::LeaseGrant(response), Vec::new()));
     }
     if let Some(request) = &command.lease_revoke {
-        let events = lease::revoke(state, request.id)?;
+        let events = revoke_lease(state, request.id)?;
         let response = LeaseRevokeResponse {
             header: Some(txn::header(Meta::read(state)?.revision)),
         };

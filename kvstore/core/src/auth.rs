@@ -8,14 +8,14 @@
 //! - Passwords arrive hashed. Tokens are never part of the state: the server creates and remembers them.
 
 mod authorizer;
-mod gate;
+mod cache;
 mod intervals;
 mod management;
 mod permissions;
 mod record;
 
-pub use authorizer::{Authorizer, Identity};
-pub use gate::{Gate, PermissionCache};
+pub use authorizer::{Authorizer, Identity, needs_admin};
+pub use cache::PermissionCache;
 pub use management::{credentials, role_permissions, run};
 pub use record::{AuthState, StoredAuth, User, auth_state, restore_auth, role_names, user, user_names};
 

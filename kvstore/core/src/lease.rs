@@ -1,13 +1,10 @@
 //! Leases in the replicated state: grants and attached keys. The leader decides when a lease expires, with a clock that
 //! the core doesn't have.
 
-use crate::key_range::KeyRange;
-use crate::mutation::Mutation;
 use crate::overlay::Overlay;
 use crate::read::{Batch, Read, ReadError, Space};
 use crate::rejection::{Error, Rejection};
 use bytes::{Buf as _, Bytes};
-use proto::mvccpb::Event;
 
 /// The minimum time to live. Smaller values are raised (etcd: 1.5 election timeouts, 2 s by default).
 pub const MIN_LEASE_TTL: i64 = 2;
@@ -90,19 +87,9 @@ pub fn grant(state: &mut Overlay<'_>, id: i64, ttl: i64) -> Result<i64, Error> {
     Ok(ttl)
 }
 
-/// Deletes a lease and all its keys in one revision, in key order.
-pub fn revoke(state: &mut Overlay<'_>, id: i64) -> Result<Vec<Event>, Error> {
-    if lease(state, id)?.is_none() {
-        return Err(Rejection::LeaseNotFound.into());
-    }
-    let keys = lease_keys(state, id)?;
-    let mut mutation = Mutation::begin(state)?;
-    for key in keys {
-        mutation.delete(&KeyRange::new(key, Bytes::new()))?;
-    }
-    let (_, events) = mutation.finish();
+/// Deletes the record of a lease. Its keys must have been deleted.
+pub fn remove(state: &mut Overlay<'_>, id: i64) {
     state.delete(Space::Leases, id.to_be_bytes().to_vec());
-    Ok(events)
 }
 
 pub fn attach(state: &mut Overlay<'_>, id: i64, key: &[u8]) {

@@ -16,6 +16,7 @@ mod compaction;
 mod compare;
 mod count;
 mod encoding;
+mod gate;
 mod hash;
 mod history;
 mod key_range;
@@ -29,24 +30,26 @@ mod read;
 mod rejection;
 mod removed_member;
 mod request_check;
+mod response;
 mod txn;
 mod usage;
 mod verdict;
 mod watch_index;
 
 pub use alarm::{ALARM_CORRUPT, ALARM_NOSPACE, alarms, stops_member};
-pub use apply::{Applied, Response, apply};
+pub use apply::{Applied, apply};
 pub use archive::{
     StoredEvent, StoredMeta, each_event, each_lease, restore_derived, restore_event, restore_lease,
     restore_meta,
 };
 pub use auth::{
-    AuthState, Authorizer, Gate, Identity, PermissionCache, StoredAuth, User, auth_state, credentials,
+    AuthState, Authorizer, Identity, PermissionCache, StoredAuth, User, auth_state, credentials,
     restore_auth, role_names, role_permissions, user, user_names,
 };
 pub use bounded_read::BoundedRead;
 pub use command::{Command, is_read_only, may_take_long};
 pub use compaction::{CompactionStep, compaction_step};
+pub use gate::Gate;
 pub use hash::{Crc, OnSlice, STATE_HASH_DEFINITION, hash_kv, state_hash};
 pub use history::{HistoryPage, PageLimits, history_page};
 pub use key_range::KeyRange;
@@ -62,6 +65,7 @@ pub use read::{Batch, Cursor, Read, ReadError, Space, Write};
 pub use rejection::{Code, Error, Rejection};
 pub use removed_member::{is_removed_member, remove_member};
 pub use request_check::{check_delete, check_put, check_range, check_txn};
+pub use response::Response;
 pub use txn::read_only_txn;
 pub use usage::{StoredBytes, event_bytes, write_added};
 pub use verdict::{Verdict, compare_hashes};

@@ -4,6 +4,7 @@ use crate::encoding::{self, Kind, Position};
 use crate::key_range::KeyRange;
 use crate::overlay::Overlay;
 use crate::read::{Read as _, ReadError, Space};
+use crate::rejection::{Error, Rejection};
 use crate::{count, lease, meta};
 use bytes::Bytes;
 use proto::mvccpb::{Event, KeyValue, event::EventType};
@@ -130,4 +131,19 @@ impl<'a, 'b> Mutation<'a, 'b> {
         );
         record
     }
+}
+
+/// Deletes a lease and all its keys in one revision, in key order.
+pub fn revoke_lease(state: &mut Overlay<'_>, id: i64) -> Result<Vec<Event>, Error> {
+    if lease::lease(state, id)?.is_none() {
+        return Err(Rejection::LeaseNotFound.into());
+    }
+    let keys = lease::lease_keys(state, id)?;
+    let mut mutation = Mutation::begin(state)?;
+    for key in keys {
+        mutation.delete(&KeyRange::new(key, Bytes::new()))?;
+    }
+    let (_, events) = mutation.finish();
+    lease::remove(state, id);
+    Ok(events)
 }

@@ -1,15 +1,31 @@
-//! Reads and writes the id of the last applied log entry, which is stored with the state.
+//! Reads and writes the id of the last applied log entry and the membership, which are stored with the state.
 
 use bytes::Bytes;
-use kvstore_core::{APPLIED_KEY, Overlay, Space};
+use kvstore_core::{APPLIED_KEY, Overlay, Space, remove_member};
 use prost::Message as _;
-use proto::raftpb::Applied;
+use proto::raftpb::{Applied, StoredMembership};
+use std::collections::BTreeSet;
 
 pub use kvstore_storage::applied as read;
 
 /// Records the position in the same batch as the applied changes.
 pub fn write(state: &mut Overlay<'_>, applied: &Applied) {
     state.put(Space::Meta, APPLIED_KEY, Bytes::from(applied.encode_to_vec()));
+}
+
+/// Records the members that are in `before` but not in `after` as permanently removed.
+pub fn record_removals(state: &mut Overlay<'_>, before: Option<&StoredMembership>, after: &StoredMembership) {
+    let ids = |stored: &StoredMembership| -> BTreeSet<u64> {
+        let members = stored
+            .membership
+            .iter()
+            .flat_map(|membership| &membership.members);
+        members.map(|member| member.id).collect()
+    };
+    let before = before.map(ids).unwrap_or_default();
+    for id in before.difference(&ids(after)) {
+        remove_member(state, *id);
+    }
 }
 
 #[cfg(test)]

@@ -9,7 +9,6 @@
 //! Users, roles and the decision itself are in `kvstore_core`. This module contains what needs a clock, randomness or a
 //! connection.
 
-mod access;
 mod jwt;
 mod jwt_key;
 mod keeper;
@@ -18,7 +17,9 @@ mod passwords;
 mod simple_tokens;
 mod token_options;
 
-pub use access::{Access, Caller, Settings};
+pub use jwt::Jwt;
 pub use keeper::AuthKeeper;
 pub use origin::Origin;
-pub use token_options::AuthError;
+pub use passwords::Passwords;
+pub use simple_tokens::{index_of, new_prefix};
+pub use token_options::{AuthError, TokenOptions};

@@ -3,7 +3,7 @@
 //! Whatever happens to the leader, a committed command is eventually applied here, and its result is then known (etcd
 //! `pkg/wait` and its request ids). While no request waits, applying a command only costs an atomic load.
 
-use crate::store::Reply;
+use crate::reply::Reply;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};

@@ -2,9 +2,8 @@
 //!
 //! In a simulation, where time stands still while a task runs, the work is done at once instead.
 
-use crate::store::Store;
 use kvstore_core::{OnSlice, Read};
-use kvstore_storage::SyncStyle;
+use kvstore_storage::{StateCache, SyncStyle};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -33,13 +32,13 @@ impl<T> BackgroundRead<T> {
 
 /// Starts `work` on the current state.
 pub fn start<T: Send + 'static>(
-    store: &Store,
+    state: &StateCache,
     work: impl FnOnce(&dyn Read, OnSlice<'_>) -> T + Send + 'static,
 ) -> BackgroundRead<T> {
     let (sender, result) = oneshot::channel();
     let (stop, stopped) = channel();
-    let view = store.view();
-    match store.engine().sync_style() {
+    let view = state.view();
+    match state.engine().sync_style() {
         SyncStyle::Simulated(_) => {
             // Fails only if the receiver was dropped already.
             let _ = sender.send(work(&*view, &mut || true));

@@ -2,7 +2,7 @@
 
 use crate::config::MemberConfig;
 use crate::consensus::{Consensus, done};
-use crate::member::MemberError;
+use crate::member_error::MemberError;
 use crate::raft::Raft;
 use crate::read_barrier::ReadBarrier;
 use crate::store::Store;

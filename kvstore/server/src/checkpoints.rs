@@ -4,8 +4,8 @@
 //! equal data get the same hash, even if they reach the checkpoint at different times.
 
 use crate::background_read::{self, BackgroundRead};
-use crate::store::Store;
 use kvstore_core::{ReadError, STATE_HASH_DEFINITION, state_hash};
+use kvstore_storage::StateCache;
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -53,9 +53,9 @@ pub struct Checkpoints {
 }
 
 impl Checkpoints {
-    /// Takes a view of `store`, which has just applied the entry at `index`, and starts hashing it. Does nothing
+    /// Takes a view of `state`, which has just applied the entry at `index`, and starts hashing it. Does nothing
     /// while another hash is being computed: a member that is so far behind is skipped this time.
-    pub fn take(&self, store: &Store, index: u64, definition: u32) {
+    pub fn take(&self, state: &StateCache, index: u64, definition: u32) {
         let mut stages = self.lock();
         let busy = stages.values_mut().any(Stage::is_hashing);
         if busy || definition != STATE_HASH_DEFINITION {
@@ -67,7 +67,7 @@ impl Checkpoints {
             );
             return;
         }
-        let work = background_read::start(store, |view, on_slice| state_hash(view, on_slice));
+        let work = background_read::start(state, |view, on_slice| state_hash(view, on_slice));
         stages.insert(index, Stage::Hashing(work));
         while stages.len() > KEPT {
             stages.pop_first();

@@ -11,8 +11,9 @@ use crate::forwarder::{Forwarder, replaced};
 use crate::local_proposals::{LocalError, LocalProposals};
 use crate::peers::Peers;
 use crate::raft::{CommandBytes, PeerNode, Raft, Runtime, TypeConfig};
+use crate::reply::Reply;
 use crate::status;
-use crate::store::{Reply, Store};
+use crate::store::Store;
 use bytes::Bytes;
 use forwarded::Forwarded;
 use futures::StreamExt as _;
@@ -199,13 +200,13 @@ impl Consensus {
         self.with_metrics(|metrics| {
             let replication = metrics.replication.as_ref()?;
             let timeout = self.contact.timeout() + self.contact.round();
-            let responses = |id: &u64| {
+            let responds = |id: &u64| {
                 let silence = self.contact.silence_of(metrics.current_term, *id);
                 silence.is_some_and(|silence| silence <= timeout)
             };
             let voters = metrics.membership_config.voter_ids();
             voters
-                .filter(|id| *id != self.id && responses(id))
+                .filter(|id| *id != self.id && responds(id))
                 .filter_map(|id| Some((replication.get(&id)?.as_ref()?.index, id)))
                 .max()
                 .map(|(_, id)| id)

@@ -12,9 +12,7 @@
 //! - A stated promise is never longer than the time for which a restarted member abstains.
 //! - A response counts whenever it arrives.
 
-mod campaign;
 mod contact;
-mod driver;
 mod followers;
 mod pace;
 mod quorum;
@@ -22,6 +20,5 @@ mod samples;
 mod voter;
 
 pub use contact::Contact;
-pub use driver::Driver;
 pub use quorum::Voters;
 pub use voter::Candidate;

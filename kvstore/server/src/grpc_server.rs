@@ -4,8 +4,7 @@ use crate::authority::AnyAuthority;
 use crate::config::{ConnectionLimits, Serves};
 use crate::http::HttpEndpoints;
 use crate::local::Local;
-pub use crate::metrics::Counted;
-use crate::metrics::Metrics;
+use crate::metrics::{Counted, Metrics};
 use crate::services::LearnerGuard;
 use crate::unary::{Call, Record, ResponseBody, UnaryMethod, is_plain, too_large};
 use crate::write_coalescing::CoalescedStream;
@@ -159,6 +158,14 @@ impl Router {
         Response::from_parts(head, body)
     }
 
+    /// A channel that calls these services without a network. With `counted`, its calls appear in the gRPC metrics.
+    pub fn local(self: Arc<Self>, counted: bool) -> Local {
+        Local::new(move |request| {
+            let router = Arc::clone(&self);
+            Box::pin(async move { Ok(router.grpc(request, counted).await) })
+        })
+    }
+
     /// Restricts the router to gRPC or to plain HTTP.
     pub fn only(mut self, serves: Serves) -> Self {
         self.serves = serves;
@@ -203,7 +210,7 @@ impl Router {
         }
         let response = match &self.http {
             Some(http) => {
-                let services = Local::of_client(Arc::clone(&self));
+                let services = Arc::clone(&self).local(true);
                 http.handle(request.map(Body::new), services).await
             }
             None => {

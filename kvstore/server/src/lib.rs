@@ -6,6 +6,7 @@
 //! - All sockets, time and randomness come from [`support::Env`], and the disk is an engine behind a trait, so a member
 //!   runs unchanged in a simulation.
 
+mod access;
 mod active_alarms;
 mod applied_index;
 mod applied_state;
@@ -23,6 +24,8 @@ mod consensus;
 mod corruption;
 mod descriptors;
 mod election;
+mod election_driver;
+mod encoded;
 mod forwarder;
 mod gateway;
 mod grpc_server;
@@ -35,15 +38,18 @@ mod local;
 mod local_proposals;
 mod maintenance;
 mod member;
+mod member_error;
+mod member_list;
 mod membership;
 mod metrics;
 mod peers;
 mod quota;
 mod raft;
 mod read_barrier;
-mod reads;
+mod received_state;
 mod reclaimer;
 mod recovered;
+mod reply;
 mod restored;
 mod services;
 mod status;
@@ -57,7 +63,8 @@ pub use config::{
     InitialState, ListenerSecurity, MemberConfig, MetricsListener, PeerListener, PeerTls, Serves,
 };
 pub use identity::{cluster_id, member_id};
-pub use member::{Member, MemberError, runtime};
+pub use member::{Member, runtime};
+pub use member_error::MemberError;
 pub use recovered::{Recovered, RecoveryError, Succession, recover};
 pub use restored::{BootstrapError, MemberIds, bootstrap_restored_cluster};
 pub use services::ETCD_VERSION;

@@ -2,8 +2,8 @@
 
 use crate::batches;
 use crate::raft::{CommandBytes, PeerNode, Raft, Runtime, TypeConfig};
+use crate::reply::Reply;
 use crate::status;
-use crate::store::Reply;
 use bytes::Bytes;
 use futures::stream::{self, Stream, StreamExt as _};
 use openraft::errors::{ClientWriteError, Fatal, ForwardToLeader};

@@ -1,7 +1,7 @@
 //! A member: opens its state, joins Raft, and serves clients and peers until it is stopped.
 
+use crate::access::Settings;
 use crate::applied_state;
-use crate::auth::{AuthError, Settings};
 use crate::auto_compaction;
 use crate::background_tasks;
 use crate::compactor;
@@ -10,16 +10,18 @@ use crate::config::{
 };
 use crate::consensus::Consensus;
 use crate::corruption::{self, Checker};
-use crate::election::{Contact, Driver};
+use crate::election::Contact;
+use crate::election_driver::Driver;
 use crate::gateway::Gateway;
 use crate::grpc_server::{self, Endpoint, Router};
 use crate::http::{AccessControl, HttpEndpoints};
 use crate::late_service::LateService;
 use crate::leadership;
-use crate::local::Local;
+use crate::member_error::MemberError;
+use crate::member_list::MemberList;
 use crate::membership::{
-    Changes, IdentityStore, MemberList, MembershipService, Rules, bootstrap_or_join, force_new_cluster,
-    initial_ids, newest_membership, probe_peers, reconcile,
+    Changes, IdentityStore, MembershipService, Rules, bootstrap_or_join, force_new_cluster, initial_ids,
+    newest_membership, probe_peers, reconcile,
 };
 use crate::peers::{MAX_PEER_MESSAGE, Peers};
 use crate::raft::{
@@ -82,28 +84,6 @@ pub fn runtime() -> std::io::Result<Runtime> {
         .worker_threads((processors / 2).max(1))
         .enable_all()
         .build()
-}
-
-/// Why a member couldn't start or had to stop.
-#[derive(Debug, thiserror::Error)]
-pub enum MemberError {
-    #[error(transparent)]
-    Storage(#[from] StorageError),
-    #[error("{0}")]
-    Config(String),
-    #[error(transparent)]
-    Auth(#[from] AuthError),
-    #[error("failed to listen on {address}")]
-    Listen { address: String, source: std::io::Error },
-    #[error("failed to start {what}")]
-    Start {
-        what: &'static str,
-        source: std::io::Error,
-    },
-    #[error("raft: {0}")]
-    Raft(String),
-    #[error("the member has been permanently removed from the cluster")]
-    Removed,
 }
 
 /// A member of a store.
@@ -568,7 +548,7 @@ impl Member {
                 .with(ClusterServer::new(ClusterService::new(shared.clone(), changes)))
                 .with(AuthServer::new(AuthService::new(shared)))
                 .with(health_service);
-            let inner = Local::inner(router.clone());
+            let inner = Arc::new(router.clone()).local(false);
             let router = frequent
                 .into_iter()
                 .fold(router, |router, (path, method)| router.with_unary(path, method))

@@ -1,5 +1,5 @@
 //! Adapts openraft to our own log records and messages. Its types are used only in this module, in [`crate::consensus`]
-//! and in [`crate::election`].
+//! and in [`crate::election_driver`].
 
 mod append_stream;
 mod convert;
@@ -24,7 +24,6 @@ pub use log_store::LogStore;
 pub use network::RaftNetwork;
 pub use service::RaftService;
 pub use settings::settings;
-pub use snapshot_receiver::ReceivedState;
 pub use state_machine::StateMachine;
 pub use sync_queue::SyncQueue;
 pub use types::{CommandBytes, PeerNode, Raft, Runtime, TypeConfig};

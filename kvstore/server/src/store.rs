@@ -1,5 +1,9 @@
 //! The state machine of a member. Applying entries updates the engine, the lease deadlines and the watchers together.
 
+mod reads;
+
+pub use reads::read;
+
 use crate::active_alarms::ActiveAlarms;
 use crate::applied_index::AppliedIndex;
 use crate::applied_state;
@@ -8,23 +12,18 @@ use crate::awaited_commands::AwaitedCommands;
 use crate::checkpoints::Checkpoints;
 use crate::lessor::Lessor;
 use crate::maintenance::MaintenanceState;
-use crate::membership::record_membership;
 use crate::metrics::Metrics;
-use crate::raft::ReceivedState;
-use crate::reads::LongReads;
+use crate::received_state::ReceivedState;
+use crate::reply::Reply;
 use crate::watch::{Published, WatchHub};
-use kvstore_core::{
-    Applied, Command, CompactionStep, Meta, Overlay, Rejection, Response, event_bytes, write_added,
-};
+use kvstore_core::{Applied, Command, CompactionStep, Meta, Overlay, Response, event_bytes, write_added};
 use kvstore_storage::{Engine, StateCache, StateView, StorageError};
 use proto::raftpb;
+use reads::LongReads;
 use std::sync::Arc;
 use std::time::Duration;
 use support::{Bug, Sabotage};
 use tokio::time::Instant;
-
-/// The result of a command: etcd's response or etcd's error.
-pub type Reply = Result<Response, Rejection>;
 
 /// One committed log entry.
 pub enum Committed {
@@ -47,7 +46,7 @@ pub struct Store {
     pub maintenance: MaintenanceState,
     pub checkpoints: Checkpoints,
     pub metrics: Arc<Metrics>,
-    pub long_reads: LongReads,
+    long_reads: LongReads,
     sabotage: Sabotage,
 }
 
@@ -78,6 +77,10 @@ impl Store {
             state,
             sabotage,
         })
+    }
+
+    pub fn state(&self) -> &StateCache {
+        &self.state
     }
 
     pub fn engine(&self) -> &Arc<dyn Engine> {
@@ -135,7 +138,7 @@ impl Store {
                     command
                 }
                 Committed::Membership(membership) => {
-                    record_membership(&mut state, progress.membership.as_ref(), &membership);
+                    applied_state::record_removals(&mut state, progress.membership.as_ref(), &membership);
                     progress.membership = Some(membership);
                     replies.push(Ok(Response::Done));
                     continue;
@@ -192,7 +195,8 @@ impl Store {
         self.maintenance.set_added(bytes_added);
         if let Some(checkpoint) = checkpoint {
             // Only this task applies entries, so the current view is exactly the state at the checkpoint.
-            self.checkpoints.take(self, last.index, checkpoint.definition);
+            self.checkpoints
+                .take(&self.state, last.index, checkpoint.definition);
         }
         // The order matters: a client that is notified of a write must be able to read it, and events must be sent before
         // the command is reported as applied.

@@ -1,7 +1,7 @@
 //! Runs simulations that check when members may bootstrap a store; see `chaos_store::bootstrap`.
 
-use chaos_store::bootstrap::{BOOTSTRAP_BUGS, BootstrapWorld};
-use chaos_store::sabotage::Bug;
+use chaos_store::bootstrap::BootstrapWorld;
+use chaos_store::sabotage::{BOOTSTRAP_BUGS, Bug};
 use chaos_store::{Common, Options, Program, program};
 use clap::Parser;
 use std::process::ExitCode;

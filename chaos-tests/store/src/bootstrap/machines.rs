@@ -2,7 +2,7 @@
 
 use crate::history::now;
 use crate::members::{Exit, Exits};
-use kvstore_server::{ClusterPeer, DataDir, InitialState, Member, MemberConfig, found_restored_cluster};
+use kvstore_server::{ClusterPeer, DataDir, InitialState, Member, MemberConfig, bootstrap_restored_cluster};
 use kvstore_storage::{Engine, MemoryDisk};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -63,7 +63,7 @@ impl Machines {
             };
             if is_restored {
                 let engine: Arc<dyn Engine> = Arc::new(seat.disk.open(Duration::ZERO));
-                found_restored_cluster(&engine, token, &initial(names), name)
+                bootstrap_restored_cluster(&engine, token, &initial(names), name)
                     .and_then(|_| Ok(engine.sync()?))
                     .expect("a working simulated disk");
             }

@@ -1,12 +1,12 @@
 //! Changes of users and roles (etcd `server/auth/store.go`).
 
 use super::record::{self, AuthState, name_bytes};
-use crate::apply::Response;
 use crate::command::Command;
 use crate::key_range::{End, KeyRange};
 use crate::overlay::Overlay;
 use crate::read::Read;
 use crate::rejection::{Error, Rejection};
+use crate::response::Response;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;

@@ -1,12 +1,13 @@
 //! Test scripts about users and roles. A line is `who: action => outcome`, where `who` is a user at the current auth
 //! revision, `user@revision`, or `-` for an unauthenticated client.
 
-use super::{Gate, Identity, PermissionCache, auth_state};
-use crate::apply::Response;
+use super::{Identity, PermissionCache, auth_state};
 use crate::command::Command;
+use crate::gate::Gate;
 use crate::overlay::Overlay;
 use crate::read::{Cursor, Read, ReadError, Space};
 use crate::rejection::Error;
+use crate::response::Response;
 use bytes::Bytes;
 use proto::authpb::{Permission, UserAddOptions, permission::Type};
 use proto::etcdserverpb::alarm_request::AlarmAction;

@@ -1,7 +1,7 @@
 //! This member's auth state, kept beside the state machine.
 
 use super::simple_tokens::SimpleTokens;
-use crate::store::Reply;
+use crate::reply::Reply;
 use kvstore_core::{
     AuthState, Authorizer, Command, Gate, Identity, PermissionCache, Read, ReadError, Response, auth_state,
 };

@@ -1,7 +1,7 @@
 //! Reads and changes the membership through Raft.
 
 use super::{Consensus, LEADER_RETRY};
-use crate::membership::MemberList;
+use crate::member_list::MemberList;
 use crate::raft::PeerNode;
 use crate::status;
 use futures::FutureExt as _;

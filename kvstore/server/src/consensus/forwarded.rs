@@ -8,9 +8,8 @@
 use super::Consensus;
 use crate::forwarder::{ForwardError, Target};
 use crate::raft::{PeerNode, log_id_out};
-use crate::services::decode_reply;
+use crate::reply::{Reply, decode_reply};
 use crate::status;
-use crate::store::Reply;
 use bytes::Bytes;
 use kvstore_core::Command;
 use openraft::async_runtime::WatchReceiver as _;

@@ -213,7 +213,7 @@ impl Contact {
     }
 
     /// The earliest time for a campaign.
-    pub(super) fn quiet_until(&self) -> Instant {
+    pub fn quiet_until(&self) -> Instant {
         let myself = self.myself();
         let state = self.lock();
         let listened = self.started + state.pace.timeout(Instant::now());
@@ -221,13 +221,13 @@ impl Contact {
     }
 
     /// Whether this member may start an election now.
-    pub(super) fn may_campaign(&self) -> bool {
+    pub fn may_campaign(&self) -> bool {
         let may_lead = self.lock().may_lead;
         may_lead && self.quiet_until() <= Instant::now() && self.pre_vote(self.myself())
     }
 
     /// Permits this member to vote for itself. The highest term is used, because Raft hasn't chosen the real one yet.
-    pub(super) fn own_ballot(&self) -> Option<Ballot<'_>> {
+    pub fn own_ballot(&self) -> Option<Ballot<'_>> {
         self.ballot(u64::MAX, self.myself())
     }
 }
@@ -279,7 +279,7 @@ impl Contact {
     }
 
     /// Checks before each heartbeat whether the leader still has a quorum.
-    pub(super) fn review(&self, term: u64, voters: Voters<'_>) {
+    pub fn review(&self, term: u64, voters: Voters<'_>) {
         let is_followed = self.has_quorum(term, voters, 1);
         let gives_up = !self.has_quorum(term, voters, TIMEOUTS_TO_GIVE_UP)
             && !self.sabotage.is(Bug::HeartbeatsWithoutQuorum);

@@ -40,11 +40,11 @@ pub fn key(request: &Request<Body>) -> Option<String> {
 pub fn handle(mut request: Request<Body>, key: &str, call: Call) -> Response<Body> {
     let mut response = Response::new(Body::empty());
     *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
-    let outgoing = response.headers_mut();
-    outgoing.insert(UPGRADE, HeaderValue::from_static("websocket"));
-    outgoing.insert(CONNECTION, HeaderValue::from_static("Upgrade"));
+    let response_headers = response.headers_mut();
+    response_headers.insert(UPGRADE, HeaderValue::from_static("websocket"));
+    response_headers.insert(CONNECTION, HeaderValue::from_static("Upgrade"));
     if let Ok(accept) = HeaderValue::from_str(&derive_accept_key(key.as_bytes())) {
-        outgoing.insert(SEC_WEBSOCKET_ACCEPT, accept);
+        response_headers.insert(SEC_WEBSOCKET_ACCEPT, accept);
     }
     let mut headers = request.headers().clone();
     // Browsers can't set headers for a WebSocket, so they send the token as a subprotocol.
@@ -56,7 +56,7 @@ pub fn handle(mut request: Request<Body>, key: &str, call: Call) -> Response<Bod
         && let Ok(token) = HeaderValue::from_str(token)
     {
         headers.insert(AUTHORIZATION, token);
-        outgoing.insert(SEC_WEBSOCKET_PROTOCOL, HeaderValue::from_static("Bearer"));
+        response_headers.insert(SEC_WEBSOCKET_PROTOCOL, HeaderValue::from_static("Bearer"));
     }
     tokio::spawn(serve(hyper::upgrade::on(&mut request), headers, call));
     response

@@ -4,7 +4,7 @@
 //! that may have taken part before has lost its data. It is replaced by a new member with the same peer URLs, so that
 //! no decision relies on the lost data.
 
-use super::member_list::MemberList;
+use crate::member_list::MemberList;
 use kvstore_core::Rejection;
 use proto::raftpb::AdmitRequest;
 
@@ -54,8 +54,8 @@ pub fn decide(
 
 #[cfg(test)]
 mod tests {
-    use super::super::member_list::MemberInfo;
     use super::*;
+    use crate::member_list::MemberInfo;
     use crate::raft::PeerNode;
     use kvstore_core::MemberAttributes;
 

@@ -110,7 +110,7 @@ mod tests {
         wait_over: true,
     };
 
-    fn handle(member: u64, standing: Standing, founders: &[(u64, u64)]) -> DescribeResponse {
+    fn response(member: u64, standing: Standing, founders: &[(u64, u64)]) -> DescribeResponse {
         let founders = founders.iter().map(|(member, incarnation)| Founder {
             member: *member,
             incarnation: *incarnation,
@@ -193,7 +193,7 @@ mod tests {
         let removed = response(3, Standing::Removed, &[]);
         let foreign = DescribeResponse {
             cluster: 8,
-            ..handle(3, Standing::Founder, &[(1, 11)])
+            ..response(3, Standing::Founder, &[(1, 11)])
         };
         for other in [restored, admitted, removed, foreign] {
             assert_eq!(

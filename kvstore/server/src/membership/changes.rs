@@ -2,10 +2,10 @@
 
 use super::admission::{JoinContext, Verdict, decide};
 use super::change::Change;
-use super::member_list::{MemberInfo, MemberList};
 use super::peer_health::PeerHealth;
 use super::reconfiguration::{Voter, is_in_sync, may_add, may_promote, may_remove};
 use crate::consensus::{ClusterStatus, Consensus, Progress};
+use crate::member_list::{MemberInfo, MemberList};
 use crate::raft::PeerNode;
 use crate::status;
 use futures::FutureExt as _;

@@ -6,7 +6,7 @@ use super::identity_store::IdentityStore;
 use super::peer_urls::parse_peer_urls;
 use crate::config::{ClusterPeer, InitialState, MemberConfig};
 use crate::identity::{cluster_id, member_id};
-use crate::member::MemberError;
+use crate::member_error::MemberError;
 use crate::peers::Peers;
 use futures::future::join_all;
 use kvstore_core::Rejection;

@@ -79,7 +79,7 @@ mod tests {
     const INTERVAL: Duration = Duration::from_secs(5);
     const PATIENCE: Duration = Duration::from_secs(1);
 
-    fn cluster_status(leads: bool, silence: Option<Duration>) -> ClusterStatus {
+    fn cluster(leads: bool, silence: Option<Duration>) -> ClusterStatus {
         let progress = Progress {
             matching: Some(1),
             silence,

@@ -11,7 +11,7 @@
 
 use super::identity_store::IdentityStore;
 use crate::consensus::Consensus;
-use crate::member::MemberError;
+use crate::member_error::MemberError;
 use crate::peers::{CallError, Lane};
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;

@@ -4,7 +4,7 @@
 //! It keeps its whole log, because an entry that only this member has may have been acknowledged.
 
 use crate::applied_state;
-use crate::member::MemberError;
+use crate::member_error::MemberError;
 use crate::raft::PeerNode;
 use crate::raft::{membership_in, node_out};
 use kvstore_storage::{Engine, RaftLog, StorageError};

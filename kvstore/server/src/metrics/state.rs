@@ -1,7 +1,7 @@
 //! Metrics of the state machine, the log and the leader.
 
 use super::build::{Buckets, Builder, DISK};
-use crate::store::Reply;
+use crate::reply::Reply;
 use kvstore_core::Command;
 use prometheus::{Histogram, IntCounter, IntGauge};
 use proto::mvccpb::Event;

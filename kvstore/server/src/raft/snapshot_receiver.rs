@@ -4,10 +4,10 @@
 //! still arriving, whose sender may be dead. A complete snapshot isn't interrupted: it keeps the staging area until
 //! Raft has installed or dropped it.
 
-use kvstore_storage::{Engine, StagedState, StateDigest, StorageError, SyncStyle};
+use crate::received_state::ReceivedState;
+use kvstore_storage::{Engine, StagedState, StateDigest, StorageError};
 use proto::raftpb::{SnapshotChunk, SnapshotMeta, Vote};
 use std::sync::{Arc, Mutex, PoisonError};
-use tokio::sync::OwnedMutexGuard;
 use tokio_util::sync::CancellationToken;
 use tonic::{Status, Streaming};
 
@@ -16,61 +16,6 @@ pub struct ReceivedSnapshot {
     pub vote: Option<Vote>,
     pub meta: SnapshotMeta,
     pub state: ReceivedState,
-}
-
-/// The data of a complete snapshot, and the lock on the staging area that holds it.
-pub struct ReceivedState {
-    staged: StagedState,
-    stage: OwnedMutexGuard<()>,
-}
-
-impl ReceivedState {
-    /// Wraps a state that a test has staged directly.
-    #[cfg(test)]
-    pub fn from_staged(staged: StagedState) -> Self {
-        let stage = Arc::new(tokio::sync::Mutex::new(()));
-        Self {
-            staged,
-            stage: stage.try_lock_owned().expect("nobody else knows of it"),
-        }
-    }
-
-    /// Replaces the member's state by this snapshot.
-    ///
-    /// # Errors
-    /// When the disk fails.
-    pub fn promote(self) -> Result<UsedStage, StorageError> {
-        let engine = self.staged.promote()?;
-        Ok(UsedStage {
-            engine,
-            _stage: self.stage,
-        })
-    }
-}
-
-/// The staging area after a promotion, when it holds the previous state.
-pub struct UsedStage {
-    engine: Arc<dyn Engine>,
-    _stage: OwnedMutexGuard<()>,
-}
-
-impl UsedStage {
-    /// Frees the space of the previous state in the background, because this may take long.
-    pub fn clean(self) {
-        let style = self.engine.sync_style();
-        let work = move || {
-            if let Err(error) = self.engine.clear_stage() {
-                tracing::error!(%error, "failed to remove the previous state after installing a snapshot");
-            }
-        };
-        match style {
-            SyncStyle::Simulated(_) => work(),
-            // A blocking task is used because the runtime waits for it at shutdown, and it holds the database open.
-            SyncStyle::Thread => {
-                tokio::task::spawn_blocking(work);
-            }
-        }
-    }
 }
 
 /// Receives snapshots.
@@ -126,7 +71,7 @@ impl SnapshotReceiver {
                     return Ok(ReceivedSnapshot {
                         vote,
                         meta,
-                        state: ReceivedState { staged, stage },
+                        state: ReceivedState::new(staged, stage),
                     });
                 }
                 next = chunks.message().await?;

@@ -1,9 +1,9 @@
 //! openraft's state machine, on top of the store.
 
 use super::convert::{entry_out, log_id_in, log_id_out, stored_membership_in, stored_membership_out};
-use super::snapshot_receiver::ReceivedState;
 use super::types::TypeConfig;
 use crate::applied_state;
+use crate::received_state::ReceivedState;
 use crate::store::{Committed, Store};
 use futures::{Stream, StreamExt as _};
 use kvstore_core::{Command, may_take_long};

@@ -1,7 +1,7 @@
 //! The type configuration of openraft.
 
 use super::state_machine::StateMachine;
-use crate::store::Reply;
+use crate::reply::Reply;
 use bytes::Bytes;
 use openraft::impls::leader_id_std;
 use openraft_rt::deterministic_rng::DeterministicRng;

@@ -4,8 +4,8 @@
 //! the read barrier. The responses are the same as etcd's, which sends reads through its log too.
 
 use super::Shared;
-use super::reply::expect_response;
 use crate::consensus::done;
+use crate::reply::expect_response;
 use crate::status;
 use bytes::Bytes;
 use kvstore_core::{

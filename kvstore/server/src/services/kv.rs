@@ -1,10 +1,10 @@
 //! KV: ranges, writes, transactions, compaction.
 
-use super::reply::expect_response;
 use super::{Shared, kv_stream};
-use crate::auth::Caller;
-use crate::reads::read;
+use crate::access::Caller;
+use crate::reply::expect_response;
 use crate::status;
+use crate::store::read;
 use kvstore_core::{
     Command, check_delete, check_put, check_range, check_txn, is_read_only, put_cost, range, read_only_txn,
     txn_cost,

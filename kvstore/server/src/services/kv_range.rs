@@ -1,9 +1,9 @@
 //! The fast path of `KV.Range`, which copies stored records into the response without decoding them.
 
-use super::encoded::{Encoded, EncodedCodec, Pieces};
 use super::{Shared, kv};
-use crate::reads::read;
+use crate::encoded::{Encoded, EncodedCodec, Pieces};
 use crate::status;
+use crate::store::read;
 use crate::unary::Reply;
 use bytes::Bytes;
 use futures::FutureExt as _;

@@ -1,7 +1,7 @@
 //! A range in chunks: large responses that are never held in memory as a whole (etcd 3.7 `RangeStream`).
 
 use super::{Shared, kv};
-use crate::auth::Caller;
+use crate::access::Caller;
 use crate::status;
 use kvstore_core::check_range;
 use prost::Message as _;

@@ -1,6 +1,7 @@
 //! Requests that followers send to the leader on behalf of their clients.
 
-use super::{Shared, encode_reply, lease};
+use super::{Shared, lease};
+use crate::reply::encode_reply;
 use crate::status;
 use bytes::Bytes;
 use kvstore_core::Command;

@@ -1,11 +1,11 @@
 //! The Lease service. Grants and revocations go through the log. Renewals and requests for the remaining time go to the
 //! leader.
 
-use super::reply::expect_response;
 use super::{Shared, requires_leader};
 use crate::auth::Origin;
 use crate::consensus::LeaderClient;
 use crate::lessor::Renewal;
+use crate::reply::expect_response;
 use crate::status;
 use kvstore_core::{Command, LEASE_COST, MAX_LEASE_TTL, Rejection, lease_keys, leases};
 use proto::etcdserverpb::{

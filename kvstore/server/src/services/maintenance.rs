@@ -1,8 +1,8 @@
 //! Maintenance: status, hashes, alarms, snapshots, leader transfer.
 
-use super::reply::expect_response;
 use super::{ETCD_VERSION, STORAGE_VERSION, Shared, downgrade};
 use crate::background_read;
+use crate::reply::expect_response;
 use crate::status;
 use kvstore_core::{Command, Meta, ReadError, alarms, hash_kv, state_hash};
 use proto::etcdserverpb::alarm_request::AlarmAction;
@@ -125,7 +125,7 @@ impl maintenance_server::Maintenance for MaintenanceService {
     async fn hash(&self, request: Request<HashRequest>) -> Result<Response<HashResponse>, Status> {
         self.shared.access.require_admin(&request).await?;
         let begun = Instant::now();
-        let mut work = background_read::start(&self.shared.store, |view, on_slice| {
+        let mut work = background_read::start(self.shared.store.state(), |view, on_slice| {
             let revision = Meta::read(view)?.revision;
             Ok::<_, ReadError>((state_hash(view, on_slice)?, revision))
         });
@@ -143,7 +143,7 @@ impl maintenance_server::Maintenance for MaintenanceService {
         self.shared.access.require_admin(&request).await?;
         let begun = Instant::now();
         let revision = request.into_inner().revision;
-        let mut work = background_read::start(&self.shared.store, move |view, on_slice| {
+        let mut work = background_read::start(self.shared.store.state(), move |view, on_slice| {
             hash_kv(view, revision, on_slice)
         });
         let outcome = work.result().await.ok_or_else(status::stopped)?;

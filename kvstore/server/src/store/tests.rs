@@ -1,7 +1,7 @@
 #![allow(clippy::unwrap_used)]
 
 use super::{Committed, Store};
-use crate::raft::ReceivedState;
+use crate::received_state::ReceivedState;
 use crate::watch::event::{Behind, Interest, Message, Subscription};
 use kvstore_core::{Command, KeyRange, PageLimits, history_page};
 use kvstore_storage::{MemoryDisk, StagedState, StorageError, each_state_chunk};

@@ -1,9 +1,10 @@
 //! A client's watch stream (etcd `server/etcdserver/api/v3rpc/watch.go`).
 
 use super::event::{Behind, CatchUp, EncodedEvents, Interest, Message, Subscription};
-use crate::auth::{Access, Origin};
+use crate::access::Access;
+use crate::auth::Origin;
 use crate::consensus::Consensus;
-use crate::services::Encoded;
+use crate::encoded::Encoded;
 use crate::status;
 use crate::store::Store;
 use bytes::Bytes;

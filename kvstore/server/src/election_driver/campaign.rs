@@ -1,8 +1,7 @@
 //! The pre-vote: a member asks whether a quorum would elect it, before it disrupts the cluster with a new term (Raft
 //! dissertation, section 9.6).
 
-use super::contact::Contact;
-use super::quorum::Voters;
+use crate::election::{Contact, Voters};
 use crate::peers::{Lane, Peers};
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;

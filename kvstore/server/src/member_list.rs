@@ -3,9 +3,9 @@
 
 use crate::applied_state;
 use crate::raft::{PeerNode, membership_in};
-use kvstore_core::{MemberAttributes, Overlay, Read, ReadError, member_attributes, remove_member};
+use kvstore_core::{MemberAttributes, Read, ReadError, member_attributes};
 use proto::{etcdserverpb, raftpb};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 /// One entry of the member list.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -83,25 +83,6 @@ impl MemberList {
             is_learner: member.node.learner,
         });
         listed.collect()
-    }
-}
-
-/// Records the members that are in `before` but not in `after` as permanently removed.
-pub fn record_membership(
-    state: &mut Overlay<'_>,
-    before: Option<&raftpb::StoredMembership>,
-    after: &raftpb::StoredMembership,
-) {
-    let ids = |stored: &raftpb::StoredMembership| -> BTreeSet<u64> {
-        let members = stored
-            .membership
-            .iter()
-            .flat_map(|membership| &membership.members);
-        members.map(|member| member.id).collect()
-    };
-    let before = before.map(ids).unwrap_or_default();
-    for id in before.difference(&ids(after)) {
-        remove_member(state, *id);
     }
 }
 

@@ -1,10 +1,11 @@
 //! Raft's clock: triggers heartbeats while this member leads, and elections while it has no leader.
 
-use super::campaign::Campaign;
-use super::contact::Contact;
-use super::quorum::Voters;
+mod campaign;
+
+use crate::election::{Contact, Voters};
 use crate::peers::Peers;
 use crate::raft::{Raft, TypeConfig};
+use campaign::Campaign;
 use openraft::ServerState;
 use openraft::async_runtime::WatchReceiver as _;
 use openraft::errors::Fatal;

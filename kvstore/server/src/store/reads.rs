@@ -1,7 +1,7 @@
 //! Executes clients' reads. Short ones run inline. Those that turn out to be long are repeated on a blocking thread, so
 //! that Raft and other clients don't wait for them.
 
-use crate::store::Store;
+use super::Store;
 use kvstore_core::{BoundedRead, Error, Read, ReadError};
 use kvstore_storage::{StateView, SyncStyle};
 use std::num::NonZero;
@@ -36,7 +36,7 @@ pub async fn read<Q: Clone + Send + 'static, A: Send + 'static>(
     }
     match handler(&BoundedRead::new(&*view, SHORT), request) {
         Err(Error::Read(ReadError::Interrupted)) => {}
-        answered => return answered,
+        result => return result,
     }
     // The semaphore is never closed.
     let _one_of_few = store.long_reads.0.acquire().await;

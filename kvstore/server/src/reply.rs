@@ -1,12 +1,15 @@
-//! Encodes and decodes the leader's reply to a forwarded command.
+//! The reply to a command, and its encoding between the leader and the member that forwarded the command.
 
 use crate::status;
-use crate::store::Reply;
 use kvstore_core::{Command, Rejection, Response};
 use prost::Message;
 use proto::raftpb::ProposeResponse;
 use tonic::Status;
 
+/// The result of a command: etcd's response or etcd's error.
+pub type Reply = Result<Response, Rejection>;
+
+/// Encodes the reply to a forwarded command, which has been applied at log index `index`.
 pub fn encode_reply(reply: Reply, index: u64) -> ProposeResponse {
     let (rejection, response) = match reply {
         Err(rejection) => (rejection.to_string(), Vec::new()),
@@ -75,13 +78,13 @@ macro_rules! expect_response {
     ($reply:expr, $kind:ident) => {
         match $reply.map_err($crate::status::rejected)? {
             kvstore_core::Response::$kind(response) => response,
-            other => return Err($crate::services::reply::mismatch(&other)),
+            other => return Err($crate::reply::mismatch(&other)),
         }
     };
 }
-pub(super) use expect_response;
+pub(crate) use expect_response;
 
-pub(super) fn mismatch(response: &Response) -> Status {
+pub fn mismatch(response: &Response) -> Status {
     tracing::error!(?response, "the reply doesn't match the kind of its command");
     status::stopped()
 }

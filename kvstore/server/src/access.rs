@@ -1,10 +1,6 @@
 //! Identifies the user of a request and checks its permissions.
 
-use super::jwt::Jwt;
-use super::origin::Origin;
-use super::passwords::Passwords;
-use super::simple_tokens::{index_of, new_prefix};
-use super::token_options::{AuthError, TokenOptions};
+use crate::auth::{AuthError, Jwt, Origin, Passwords, TokenOptions, index_of, new_prefix};
 use crate::config::MemberConfig;
 use crate::read_barrier::ReadBarrier;
 use crate::status;
