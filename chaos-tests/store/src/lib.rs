@@ -7,19 +7,21 @@
 //! The modules in order: [`Options`] (what a seed decides) → `world` (builds and runs) → `workload` and `faults` (what
 //! happens) → `observer` (liveness) → `oracles` (safety) → [`Report`].
 
+pub mod bootstrap;
 pub mod chronicle;
 pub mod client;
+mod ending;
 mod environment;
 mod failover;
 mod fault_kind;
 mod faults;
-pub mod founding;
 pub mod history;
 mod incident;
 mod links;
 mod logs;
 mod members;
 mod model;
+mod numbers;
 pub mod observer;
 mod options;
 mod oracles;
@@ -38,6 +40,7 @@ mod trouble;
 pub mod workload;
 mod world;
 
+pub use ending::Ending;
 pub use environment::Environment;
 pub use failover::{Failovers, LeaderHit, is_acknowledged_write, median_and_most};
 pub use fault_kind::FaultKind;
@@ -46,9 +49,10 @@ pub use incident::Incident;
 pub use links::{Break, Links};
 pub use logs::log_to_stderr;
 pub use members::{Exit, Exits, NAMES as MEMBER_NAMES, Replacements, Terminator};
+pub use numbers::{one_of, parse_numbers};
 pub use options::{Options, Workload};
 pub use oracles::judge;
-pub use outcome::{Class, Ending, Violation, verdict};
+pub use outcome::{Class, Violation, verdict};
 pub use patience::patience;
 pub use program::{Common, Program, Smaller, Summary, World};
 pub use progress::Progress;
@@ -56,5 +60,5 @@ pub use seeds::Seeds;
 pub use simulation::{simulation, step};
 pub use story::Story;
 pub use terrain::Terrain;
-pub use trouble::{Trouble, draw, one_of, parse_numbers};
+pub use trouble::{Trouble, draw};
 pub use world::{Report, run};

@@ -2,8 +2,8 @@
 
 use crate::environment::Environment;
 use crate::fault_kind::FaultKind;
-use crate::program::{Smaller, Summary, World};
-use crate::trouble::{Trouble, draw, one_of, parse_numbers};
+use crate::numbers::{one_of, parse_numbers};
+use crate::trouble::{Trouble, draw};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
@@ -50,7 +50,7 @@ impl Options {
     /// What `seed` determines for a store of this size. Some worlds leave out whole kinds of faults, because a
     /// frequent fault can hide the effects of another one (swarm testing).
     pub fn of_seed(seed: u64, members: usize) -> Self {
-        // A separate generator, so that options don't change what the world draws later.
+        // Use a separate generator, so that options don't change what the world draws later.
         let random = Random::seeded(seed ^ 0x9e37_79b9_7f4a_7c15);
         let one_of = |choices: &[u64]| one_of(&random, choices);
         let concerned = |(kind, _): &(FaultKind, u64)| members > 1 || kind.concerns_one_member();
@@ -78,7 +78,7 @@ impl Options {
         faults.extend(draw(&random, FaultKind::PARTIAL, &[0, 0, 0, 0, 1, 2]).filter(concerned));
         faults.extend(draw(&random, FaultKind::DISK_LOSSES, &[0, 0, 0, 0, 1]).filter(concerned));
         let environment = Environment::of_seed(seed, &NARROW);
-        // An eighth of a link.
+        // The bulk writer uses an eighth of a link's bandwidth.
         workload.bulk_kib = environment.kbit_per_second.map_or(0, |kbit| kbit as usize / 64);
         let mut trouble = Trouble {
             environment,
@@ -148,60 +148,6 @@ impl Workload {
             }
         }
         Ok(())
-    }
-}
-
-impl World for Options {
-    fn arguments(&self) -> String {
-        let mut text = format!("--seed {} --members {}", self.seed, self.members);
-        let usual = Self::of_seed(self.seed, self.members);
-        text += &self.trouble.arguments_beside(&usual.trouble);
-        if self.snapshot_entries != usual.snapshot_entries {
-            text += &format!(" --snapshot-entries {}", self.snapshot_entries);
-        }
-        if let Some(election) = self.election {
-            text += &format!(" --election-ms {}", election.as_millis());
-        }
-        if self.workload != usual.workload {
-            text += &format!(" --workload {}", self.workload);
-        }
-        text
-    }
-
-    fn smaller(&self) -> Vec<Self> {
-        let mut found = Smaller::of(self);
-        if self.trouble.lasts > Duration::from_secs(3) {
-            found.add(|smaller| smaller.trouble.lasts /= 2);
-            found.add(|smaller| smaller.trouble.lasts = smaller.trouble.lasts * 3 / 4);
-        }
-        for kind in self.trouble.faults.keys() {
-            found.add(|smaller| {
-                smaller.trouble.faults.remove(kind);
-            });
-        }
-        found.add(|smaller| smaller.trouble.environment = Environment::LAN);
-        found.add(|smaller| smaller.workload.bulk_kib = 0);
-        found.add(|smaller| smaller.workload.lease_holders = 0);
-        found.add(|smaller| smaller.workload.watchers = 0);
-        found.add(|smaller| smaller.workload.transfers = false);
-        found.add(|smaller| smaller.workload.compactions = false);
-        found.add(|smaller| smaller.workload.replacements = false);
-        found.add(|smaller| smaller.workload.kubernetes_users = 0);
-        found.add(|smaller| smaller.workload.etcd_users /= 2);
-        found.add(|smaller| smaller.snapshot_entries = 5_000);
-        found.worlds
-    }
-
-    fn name(&self) -> String {
-        format!("seed {} of {} members", self.seed, self.members)
-    }
-
-    fn file_name(&self) -> String {
-        format!("store-{}-seed-{}", self.members, self.seed)
-    }
-
-    fn run(self) -> Summary {
-        crate::world::run(self).summary()
     }
 }
 

@@ -1,9 +1,7 @@
 //! Known bugs that can be added, to prove that the worlds find them.
 //!
-//! A bug of the disk is a disk that breaks its promise. A bug of the code is a check at the place where the bug would
-//! be (`support::Sabotage`), which only a simulation can enable.
-
-use crate::founding::FOUNDING_BUGS;
+//! A disk bug is a simulated disk that breaks its guarantees. A code bug is a branch in the product
+//! (`support::Sabotage`) that only a simulation can enable.
 
 /// Where the bug is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -45,7 +43,7 @@ const fn with(bug: Bug, arguments: &'static [&'static str]) -> Bug {
     Bug { arguments, ..bug }
 }
 
-/// The canary: a store on such disks can't keep its promises. A suite that misses this is useless.
+/// The canary: disks that ignore syncs. No store can keep its guarantees on them, so the simulation must detect it.
 pub const CANARY: &str = "syncs-ignored";
 
 /// All bugs of the store.
@@ -445,12 +443,20 @@ const BOATS_ALONE: &[&str] = &[
     "deployments=0,stateful-sets=0,counters=0,appliers=0,boats=5",
 ];
 
+/// Bugs that the bootstrap simulations must find.
+pub const BOOTSTRAP_BUGS: &[Bug] = &[Bug {
+    name: "founding-beside-a-cluster",
+    place: Place::Code,
+    what: "members with empty disks bootstrap a store as soon as they have a quorum, even if others have data",
+    arguments: &[],
+}];
+
 /// The bug with this name.
 ///
 /// # Errors
 /// When there is none. The error lists the known ones.
 pub fn find(name: &str) -> Result<&'static Bug, String> {
-    let all = || BUGS.iter().chain(CLUSTER_BUGS).chain(FOUNDING_BUGS);
+    let all = || BUGS.iter().chain(CLUSTER_BUGS).chain(BOOTSTRAP_BUGS);
     all().find(|bug| bug.name == name).ok_or_else(|| {
         let known: Vec<&str> = all().map(|bug| bug.name).collect();
         format!("unknown bug `{name}`; the known ones are {}", known.join(" "))

@@ -5,12 +5,12 @@
 
 use crate::catalogue;
 use crate::flag::{Flag, Kind};
-use crate::options::Refusal;
+use crate::options::ConfigError;
 use crate::settings::{Settings, Source};
 use yaml::{Content, Document, Node, Scalar};
 
-/// A key in `client-transport-security` and `peer-transport-security`, and the flag of each side. Empty if a side has
-/// none.
+/// Each key of `client-transport-security` and `peer-transport-security`, with its client flag and its peer flag. A
+/// flag is empty if that side has none.
 const SECURITY: [(&str, &str, &str); 12] = [
     ("cert-file", "cert-file", "peer-cert-file"),
     ("key-file", "key-file", "peer-key-file"),
@@ -39,9 +39,9 @@ const JOINED: [&str; 3] = ["initial-cluster", "auth-token", "log-package-levels"
 
 /// A value in the file.
 struct Entry<'a> {
-    /// In lower case.
+    /// The key in lower case.
     key: String,
-    /// The group and the key, as they are written.
+    /// The group and the key as they are written in the file, for messages.
     path: String,
     value: &'a Node,
 }
@@ -50,7 +50,7 @@ struct Entry<'a> {
 ///
 /// # Errors
 /// When the text isn't YAML, or a value is invalid.
-pub fn parse(text: impl AsRef<[u8]>) -> Result<Settings, Refusal> {
+pub fn parse(text: impl AsRef<[u8]>) -> Result<Settings, ConfigError> {
     let mut settings = Settings::default();
     let document = Document::parse(text.as_ref())?;
     for part in document.ignored() {
@@ -75,21 +75,21 @@ pub fn parse(text: impl AsRef<[u8]>) -> Result<Settings, Refusal> {
     Ok(settings)
 }
 
-impl From<yaml::Error> for Refusal {
+impl From<yaml::Error> for ConfigError {
     fn from(error: yaml::Error) -> Self {
         Self(format!("error unmarshaling YAML: {error}"))
     }
 }
 
-/// The flags for clients and for peers.
+/// The client flag and the peer flag that a key of a security group sets.
 fn security(key: &str) -> Option<(&'static str, &'static str)> {
     let found = SECURITY.iter().find(|(name, ..)| *name == key);
     found.map(|&(_, client, peer)| (client, peer))
 }
 
-fn entries<'a>(group: &str, map: &'a Node) -> Result<Vec<Entry<'a>>, Refusal> {
+fn entries<'a>(group: &str, map: &'a Node) -> Result<Vec<Entry<'a>>, ConfigError> {
     let mut entries = map.entries(group)?;
-    // If a key is there in two spellings, etcd takes the one in lower case.
+    // Sort lower-case keys last: if a key occurs in two spellings, etcd uses that one.
     entries.sort_by_key(|(key, _)| !key.contains(char::is_uppercase));
     let dot = if group.is_empty() { "" } else { "." };
     let entries = entries.into_iter().map(|(key, value)| Entry {
@@ -100,10 +100,10 @@ fn entries<'a>(group: &str, map: &'a Node) -> Result<Vec<Entry<'a>>, Refusal> {
     Ok(entries.collect())
 }
 
-fn put(name: Option<&str>, entry: &Entry<'_>, settings: &mut Settings) -> Result<(), Refusal> {
+fn put(name: Option<&str>, entry: &Entry<'_>, settings: &mut Settings) -> Result<(), ConfigError> {
     let Entry { path, value, .. } = entry;
     let Some(flag) = name.and_then(catalogue::find) else {
-        // etcd ignores them silently.
+        // etcd ignores unknown keys silently; here they cause a warning.
         settings.remark(format!("{path} in the configuration file is unknown"));
         return Ok(());
     };
@@ -123,7 +123,7 @@ fn put(name: Option<&str>, entry: &Entry<'_>, settings: &mut Settings) -> Result
     }
     settings
         .set(flag, &text, Source::File)
-        .map_err(|reason| Refusal(format!("invalid value {text:?} for {path}: {reason}")))
+        .map_err(|reason| ConfigError(format!("invalid value {text:?} for {path}: {reason}")))
 }
 
 fn takes_list(flag: &Flag) -> bool {
@@ -191,16 +191,16 @@ mod tests {
 
     #[test]
     fn a_bad_file_is_refused_with_the_key() {
-        let refusal = |text: &str| parse(text).expect_err("a bad file").to_string();
+        let error = |text: &str| parse(text).expect_err("a bad file").to_string();
         assert_eq!(
-            refusal("heartbeat-interval: soon"),
+            error("heartbeat-interval: soon"),
             "invalid value \"soon\" for heartbeat-interval: parse error"
         );
         assert_eq!(
-            refusal("peer-transport-security: x"),
+            error("peer-transport-security: x"),
             "error unmarshaling YAML: line 1: peer-transport-security: expected a map, found a string"
         );
-        assert!(refusal("name: [").starts_with("error unmarshaling YAML"));
+        assert!(error("name: [").starts_with("error unmarshaling YAML"));
         assert!(parse("").is_ok());
     }
 

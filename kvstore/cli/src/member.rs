@@ -1,6 +1,6 @@
 //! Converts options to the configuration of a member.
 
-use crate::options::{Options, Refusal};
+use crate::options::{ConfigError, Options};
 use crate::url::Url;
 use crate::value;
 use kvstore_server::{
@@ -12,8 +12,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 use support::Env;
 
-/// etcd `server/etcdserver/server.go`, `HealthInterval`: a cluster that has just started, or a member that has just
-/// returned, doesn't count as healthy when members are added or removed.
+/// How long a member must have been connected to count as healthy when members are added or removed (etcd
+/// `server/etcdserver/server.go`, `HealthInterval`).
 const HEALTH_INTERVAL: Duration = Duration::from_secs(5);
 
 impl Options {
@@ -21,11 +21,11 @@ impl Options {
     ///
     /// # Errors
     /// When a file can't be read, or settings contradict each other.
-    pub fn member(&self, env: &Env) -> Result<MemberConfig, Refusal> {
+    pub fn member(&self, env: &Env) -> Result<MemberConfig, ConfigError> {
         let data = DataDir::Directory(self.data_dir.clone(), RocksOptions::default());
         let mut config = MemberConfig::single(&self.name, data, "");
         config.log_dir = Some(self.settings.text("wal-dir"))
-            .filter(|folder| !folder.is_empty())
+            .filter(|dir| !dir.is_empty())
             .map(PathBuf::from);
         config.client_listen = Vec::new();
         config.client_listeners = self.client_listeners();
@@ -60,7 +60,7 @@ impl Options {
         self.cluster(&mut config);
         self.clocks(&mut config);
         self.limits(&mut config);
-        self.upkeep(&mut config)?;
+        self.maintenance(&mut config)?;
         Ok(config)
     }
 
@@ -105,8 +105,8 @@ impl Options {
         config.max_learners = usize::try_from(settings.int("max-learners")).unwrap_or(0);
     }
 
-    /// etcd's two timers, or faster ones if neither is set. etcd starts an election between one and two timeouts
-    /// after the last sign of life. With a lease of one timeout, so do we.
+    /// Sets the heartbeat interval, the election timeout and the watch progress interval. If neither of etcd's two Raft
+    /// timers is set, the store's faster defaults apply.
     fn clocks(&self, config: &mut MemberConfig) {
         let settings = &self.settings;
         if settings.is_set("heartbeat-interval") || settings.is_set("election-timeout") {
@@ -150,7 +150,7 @@ impl Options {
         config.client_cert_auth = settings.bool("client-cert-auth");
     }
 
-    fn upkeep(&self, config: &mut MemberConfig) -> Result<(), Refusal> {
+    fn maintenance(&self, config: &mut MemberConfig) -> Result<(), ConfigError> {
         let settings = &self.settings;
         config.auto_compaction = retention(
             &settings.text("auto-compaction-mode"),
@@ -175,7 +175,7 @@ impl Options {
                 .then(|| settings.duration("compact-hash-check-time")),
         );
         config.corrupt_check = CorruptCheck {
-            // Enabled by default, because clients don't notice it.
+            // The initial check is always enabled, because it runs in the background.
             initial: check.initial,
             interval: asked
                 .filter(|interval| !interval.is_zero())
@@ -198,8 +198,8 @@ fn texts(urls: &[Url]) -> Vec<String> {
     urls.iter().map(ToString::to_string).collect()
 }
 
-/// etcd `embed.parseCompactionRetention`: a plain number means hours or revisions.
-fn retention(mode: &str, text: &str) -> Result<AutoCompaction, Refusal> {
+/// Parses the retention like etcd's `embed.parseCompactionRetention`: a plain number means hours or revisions.
+fn retention(mode: &str, text: &str) -> Result<AutoCompaction, ConfigError> {
     let text = if text.is_empty() { "0" } else { text };
     let nanoseconds = match (text.parse::<u64>(), mode) {
         (Ok(0), _) => 0,
@@ -209,7 +209,7 @@ fn retention(mode: &str, text: &str) -> Result<AutoCompaction, Refusal> {
             .and_then(|hours| hours.checked_mul(3_600_000_000_000))
             .unwrap_or(i64::MAX),
         (Err(_), _) => value::duration(text).map_err(|_| {
-            Refusal(format!(
+            ConfigError(format!(
                 "error parsing CompactionRetention: time: invalid duration {text:?}"
             ))
         })?,

@@ -1,4 +1,4 @@
-//! Accepted and refused settings with their messages. Nothing is started.
+//! Checks which settings are accepted or rejected, and the messages. No member is started.
 
 use kvstore_cli::{Options, Surroundings};
 use std::collections::BTreeMap;
@@ -21,7 +21,7 @@ fn taken(flags: &[&str]) -> Options {
     options(flags, &[]).unwrap_or_else(|refusal| panic!("{flags:?}: {refusal}"))
 }
 
-/// The refusal of each list of flags.
+/// Checks that each list of flags is rejected with its message.
 fn refused(cases: &[(&[&str], &str)]) {
     for (flags, words) in cases {
         assert_eq!(options(flags, &[]).err().as_deref(), Some(*words), "{flags:?}");
@@ -184,7 +184,7 @@ fn clusters_are_refused_as_etcd_refuses_them() {
         (
             &["--initial-advertise-peer-urls=http://127.0.0.1:9"],
             "--initial-cluster has default=http://localhost:2380 but missing from \
-             --initial-advertise-peer-urls=http://127.0.0.1:9 (they lead to different addresses)",
+             --initial-advertise-peer-urls=http://127.0.0.1:9 (they resolve to different addresses)",
         ),
     ]);
 }
@@ -194,7 +194,7 @@ fn what_would_silently_not_be_done_is_refused_by_name() {
     for (flag, words) in [
         (
             "--discovery-srv=example.com",
-            "--discovery-srv is not supported: there is no discovery: name the members with --initial-cluster",
+            "--discovery-srv is not supported: discovery isn't implemented: name the members with --initial-cluster",
         ),
         ("--enable-v2", "--enable-v2 is not supported: the v2 API is gone"),
         ("--proxy=on", "--proxy is not supported: the v2 proxy is gone"),
@@ -218,9 +218,9 @@ fn what_only_tunes_something_else_is_taken_and_told() {
         options.check_supported().expect("nothing is refused"),
         [
             "--experimental-memory-mlock is deprecated: use --memory-mlock",
-            "--backend-batch-interval has no effect: the data are in RocksDB, which has no such setting",
+            "--backend-batch-interval has no effect: the store uses RocksDB, which has no such setting",
             "--memory-mlock has no effect: the data are not mapped into memory",
-            "--snapshot has no effect: etcd has been ignoring it for years",
+            "--snapshot has no effect: etcd ignores it too",
             "feature gate LeaseCheckpoint has no effect: a new leader gives every lease its full time to live",
         ]
     );
@@ -257,8 +257,8 @@ fn a_bad_variable_is_refused_by_name() {
 
 #[test]
 fn a_file_counts_alone() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let file = folder.path().join("etcd.yaml");
+    let dir = tempfile::tempdir().expect("a folder");
+    let file = dir.path().join("etcd.yaml");
     // A default in a file for advertised URLs takes precedence even over listeners.
     let text = "name: from-file\nlisten-client-urls: http://127.0.0.1:1\n";
     std::fs::write(&file, text).expect("written");
@@ -276,8 +276,8 @@ fn a_file_counts_alone() {
 
 #[test]
 fn a_file_may_be_in_utf_16_and_a_wrong_type_names_file_and_key() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let file = folder.path().join("etcd.yaml");
+    let dir = tempfile::tempdir().expect("a folder");
+    let file = dir.path().join("etcd.yaml");
     let flag = format!("--config-file={}", file.display());
     let wide: Vec<u8> = "\u{feff}name: wide\r\n"
         .encode_utf16()
@@ -329,8 +329,8 @@ fn a_folder_of_keys_stands_for_its_files_and_makes_https_the_default() {
 /// etcd `etcd.conf.yml.sample`, which `tests/e2e/etcd_config_test.go` starts a member with.
 #[test]
 fn what_etcds_sample_file_leaves_over_from_older_versions_is_ignored() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let file = folder.path().join("etcd.yaml");
+    let dir = tempfile::tempdir().expect("a folder");
+    let file = dir.path().join("etcd.yaml");
     let text =
         "wal-dir:\ncors:\ndiscovery:\ndiscovery-fallback: 'proxy'\ndiscovery-proxy:\ninitial-cluster:\n";
     std::fs::write(&file, text).expect("written");
@@ -344,16 +344,16 @@ fn what_etcds_sample_file_leaves_over_from_older_versions_is_ignored() {
 
 #[test]
 fn a_folder_in_which_etcd_has_its_data_is_not_taken_for_an_empty_one() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let path = folder.path().to_str().expect("UTF-8");
+    let dir = tempfile::tempdir().expect("a folder");
+    let path = dir.path().to_str().expect("UTF-8");
     let flag = format!("--data-dir={path}");
     taken(&[&flag]);
-    std::fs::create_dir_all(folder.path().join("member/snap")).expect("made");
+    std::fs::create_dir_all(dir.path().join("member/snap")).expect("made");
     let words = format!(
         "--data-dir {path} holds the data of an etcd member, which can't be opened: restore a snapshot that etcd \
-         saved, or {path}/member/snap/db with --skip-hash-check, into another folder (`snapshot restore`)"
+         saved, or {path}/member/snap/db with --skip-hash-check, into another directory (`snapshot restore`)"
     );
     refused(&[(&[&flag], &words)]);
-    std::fs::write(folder.path().join("CURRENT"), "").expect("written");
+    std::fs::write(dir.path().join("CURRENT"), "").expect("written");
     taken(&[&flag]);
 }

@@ -1,9 +1,9 @@
-//! The state as a sequence of facts, used by backup and restore.
+//! Reads and writes the state record by record, for backup and restore.
 //!
 //! Invariants:
-//! - Writing the facts of a view with [`restore_event`], [`restore_lease`] and [`restore_meta`], followed by
+//! - Writing the records of a view with [`restore_event`], [`restore_lease`] and [`restore_meta`], followed by
 //!   [`restore_derived`], gives a state equal to that view's.
-//! - Facts are processed one at a time, so memory use doesn't grow with the data.
+//! - Records are processed one at a time, so memory use doesn't grow with the data.
 
 use crate::count;
 use crate::encoding::{self, Kind, Position};
@@ -18,7 +18,7 @@ use proto::mvccpb::KeyValue;
 
 /// An event of the history.
 #[derive(Debug, Clone, PartialEq)]
-pub struct KeptEvent {
+pub struct StoredEvent {
     pub revision: i64,
     /// The position within its revision, starting at 0.
     pub sub: u32,
@@ -27,9 +27,9 @@ pub struct KeptEvent {
     pub kv: KeyValue,
 }
 
-/// The scalars of a state, without those that belong to a single member.
+/// The replicated metadata of a state: revisions and alarms.
 #[derive(Debug, Clone, PartialEq)]
-pub struct KeptMeta {
+pub struct StoredMeta {
     pub revision: i64,
     /// The oldest revision that can be read; -1 before the first compaction.
     pub compacted: i64,
@@ -38,7 +38,7 @@ pub struct KeptMeta {
     pub alarms: Vec<AlarmMember>,
 }
 
-impl KeptMeta {
+impl StoredMeta {
     /// # Errors
     /// When the store can't be read.
     pub fn read(view: &dyn Read) -> Result<Self, ReadError> {
@@ -55,17 +55,17 @@ impl KeptMeta {
 /// Calls `visit` with every event of the history, in order.
 ///
 /// # Errors
-/// When the store can't be read, or the visitor's own.
+/// When the store can't be read, or `visit` fails.
 pub fn each_event<E: From<ReadError>>(
     view: &dyn Read,
-    mut visit: impl FnMut(KeptEvent) -> Result<(), E>,
+    mut visit: impl FnMut(StoredEvent) -> Result<(), E>,
 ) -> Result<(), E> {
     let mut cursor = view.scan(Space::History);
     cursor.seek(&[])?;
     while let Some((key, value)) = cursor.entry() {
         let Position { revision, sub } = encoding::parse_history_key(key)?;
         let (kind, kv) = encoding::parse_history_value(value)?;
-        visit(KeptEvent {
+        visit(StoredEvent {
             revision,
             sub,
             tombstone: kind == Kind::Tombstone,
@@ -79,7 +79,7 @@ pub fn each_event<E: From<ReadError>>(
 /// Calls `visit` with every lease, in the order of its id's bytes.
 ///
 /// # Errors
-/// When the store can't be read, or the visitor's own.
+/// When the store can't be read, or `visit` fails.
 pub fn each_lease<E: From<ReadError>>(
     view: &dyn Read,
     mut visit: impl FnMut(LeaseRecord) -> Result<(), E>,
@@ -93,10 +93,10 @@ pub fn each_lease<E: From<ReadError>>(
     Ok(())
 }
 
-/// Adds an event to a state under construction. Events must be added in order, because the last event of a key
+/// Adds an event to a state that is being restored. Events must be added in order, because the last event of a key
 /// decides whether the key exists. Returns the size that the event adds to the store.
-pub fn restore_event(batch: &mut Batch, event: &KeptEvent) -> u64 {
-    let KeptEvent { revision, sub, .. } = *event;
+pub fn restore_event(batch: &mut Batch, event: &StoredEvent) -> u64 {
+    let StoredEvent { revision, sub, .. } = *event;
     let kind = if event.tombstone {
         Kind::Tombstone
     } else {
@@ -120,13 +120,13 @@ pub fn restore_event(batch: &mut Batch, event: &KeptEvent) -> u64 {
     version_bytes(kv)
 }
 
-/// Adds a lease to a state under construction.
+/// Adds a lease to a state that is being restored.
 pub fn restore_lease(batch: &mut Batch, record: LeaseRecord) {
     lease::write(batch, record);
 }
 
-/// Writes the scalars of a state under construction. `stored_bytes` is the total size of its events.
-pub fn restore_meta(batch: &mut Batch, kept: &KeptMeta, stored_bytes: u64) {
+/// Writes the metadata of a state that is being restored. `stored_bytes` is the total size of its events.
+pub fn restore_meta(batch: &mut Batch, kept: &StoredMeta, stored_bytes: u64) {
     meta::restore(batch, kept.revision, kept.compacted, kept.compaction_done);
     meta::restore_bytes_added(batch, stored_bytes);
     if !kept.alarms.is_empty() {
@@ -142,7 +142,7 @@ pub fn restore_meta(batch: &mut Batch, kept: &KeptMeta, stored_bytes: u64) {
 /// batches of about `batch_writes`.
 ///
 /// # Errors
-/// When the store can't be read, or the writer's own.
+/// When the store can't be read, or `write` fails.
 pub fn restore_derived<E: From<ReadError>>(
     view: &dyn Read,
     batch_writes: usize,

@@ -8,17 +8,17 @@ use crate::encoding::{self, Kind, Position};
 use crate::meta::{self, Meta};
 use crate::overlay::Overlay;
 use crate::read::{Batch, Cursor, Read, ReadError, Space};
-use crate::refusal::{Error, Refusal};
+use crate::rejection::{Error, Rejection};
 use crate::usage;
 
 /// Sets the compacted revision. Reads before `revision` are rejected from now on.
 pub fn compact(state: &mut Overlay<'_>, revision: i64) -> Result<(), Error> {
     let meta = Meta::read(state)?;
     if revision <= meta.compacted {
-        return Err(Refusal::Compacted.into());
+        return Err(Rejection::Compacted.into());
     }
     if revision > meta.revision {
-        return Err(Refusal::FutureRevision.into());
+        return Err(Rejection::FutureRevision.into());
     }
     meta::set_compacted(state, revision);
     Ok(())
@@ -62,7 +62,7 @@ pub fn compaction_step(view: &dyn Read, max_events: usize) -> Result<CompactionS
     };
     let mut visited = 0;
     let mut cursor = view.cursor(Space::History);
-    // Includes `done` itself, because of tombstones that were kept there.
+    // Start at `done` itself, because the previous compaction kept the tombstones of that revision.
     cursor.seek(&encoding::history_key(Position {
         revision: done,
         sub: 0,
@@ -73,7 +73,7 @@ pub fn compaction_step(view: &dyn Read, max_events: usize) -> Result<CompactionS
         if position.revision > bound {
             break;
         }
-        // Only whole revisions, so that `done` is exact.
+        // Stop only between revisions, so that `done` is exact.
         if visited >= max_events && position.revision > last {
             return Ok(removal.finish(last, false));
         }
@@ -84,8 +84,7 @@ pub fn compaction_step(view: &dyn Read, max_events: usize) -> Result<CompactionS
         if kind == Kind::Tombstone && position.revision < bound {
             removal.tombstone(position, &kv.key, value);
         }
-        // Before a put that created its key, there can only be a tombstone, which is handled when it is visited
-        // itself.
+        // If a put created its key, only a tombstone can precede it, and that is removed when the loop visits it.
         if kind == Kind::Tombstone || kv.create_revision < position.revision {
             removal.versions_before(&kv.key, position.revision)?;
         }
@@ -99,7 +98,7 @@ struct Removal<'a> {
     view: &'a dyn Read,
     /// A single cursor for all keys, because creating one costs more than moving it.
     versions: Box<dyn Cursor + 'a>,
-    /// The position at which this step began.
+    /// The revision that earlier steps have reached.
     done: i64,
     batch: Batch,
     bytes: u64,

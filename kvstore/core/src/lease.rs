@@ -1,13 +1,10 @@
 //! Leases in the replicated state: grants and attached keys. The leader decides when a lease expires, with a clock that
 //! the core doesn't have.
 
-use crate::key_range::KeyRange;
-use crate::mutation::Mutation;
 use crate::overlay::Overlay;
 use crate::read::{Batch, Read, ReadError, Space};
-use crate::refusal::{Error, Refusal};
+use crate::rejection::{Error, Rejection};
 use bytes::{Buf as _, Bytes};
-use proto::mvccpb::Event;
 
 /// The minimum time to live. Smaller values are raised (etcd: 1.5 election timeouts, 2 s by default).
 pub const MIN_LEASE_TTL: i64 = 2;
@@ -72,14 +69,14 @@ pub fn lease_keys(view: &dyn Read, id: i64) -> Result<Vec<Bytes>, ReadError> {
 /// Grants a lease and returns its time to live.
 pub fn grant(state: &mut Overlay<'_>, id: i64, ttl: i64) -> Result<i64, Error> {
     if ttl > MAX_LEASE_TTL {
-        return Err(Refusal::LeaseTtlTooLarge.into());
+        return Err(Rejection::LeaseTtlTooLarge.into());
     }
     // A server chooses the id before it proposes the command, so zero never arrives here.
     if id == 0 {
-        return Err(Refusal::LeaseNotFound.into());
+        return Err(Rejection::LeaseNotFound.into());
     }
     if lease(state, id)?.is_some() {
-        return Err(Refusal::LeaseExists.into());
+        return Err(Rejection::LeaseExists.into());
     }
     let ttl = effective_ttl(ttl);
     state.put(
@@ -90,19 +87,9 @@ pub fn grant(state: &mut Overlay<'_>, id: i64, ttl: i64) -> Result<i64, Error> {
     Ok(ttl)
 }
 
-/// Deletes a lease and all its keys in one revision, in key order.
-pub fn revoke(state: &mut Overlay<'_>, id: i64) -> Result<Vec<Event>, Error> {
-    if lease(state, id)?.is_none() {
-        return Err(Refusal::LeaseNotFound.into());
-    }
-    let keys = lease_keys(state, id)?;
-    let mut mutation = Mutation::begin(state)?;
-    for key in keys {
-        mutation.delete(&KeyRange::new(key, Bytes::new()))?;
-    }
-    let (_, events) = mutation.finish();
+/// Deletes the record of a lease. Its keys must have been deleted.
+pub fn remove(state: &mut Overlay<'_>, id: i64) {
     state.delete(Space::Leases, id.to_be_bytes().to_vec());
-    Ok(events)
 }
 
 pub fn attach(state: &mut Overlay<'_>, id: i64, key: &[u8]) {
@@ -121,7 +108,7 @@ fn attachment(id: i64, key: &[u8]) -> Vec<u8> {
     [&id.to_be_bytes()[..], key].concat()
 }
 
-/// Adds a lease to a state under construction.
+/// Adds a lease to a state that is being restored.
 pub fn write(batch: &mut Batch, record: LeaseRecord) {
     batch.put(
         Space::Leases,
@@ -130,14 +117,14 @@ pub fn write(batch: &mut Batch, record: LeaseRecord) {
     );
 }
 
-/// Attaches a key in a state under construction.
+/// Attaches `key` to a lease in a state that is being restored.
 pub fn attach_in(batch: &mut Batch, id: i64, key: &[u8]) {
     batch.put(Space::LeaseKeys, attachment(id, key), Bytes::new());
 }
 
 pub fn parse(mut key: &[u8], mut value: &[u8]) -> Result<LeaseRecord, ReadError> {
     if key.len() != 8 || value.len() != 8 {
-        return Err(ReadError::corrupt(Space::Leases, "lease record"));
+        return Err(ReadError::corrupt(Space::Leases, "invalid lease record"));
     }
     Ok(LeaseRecord {
         id: key.get_i64(),

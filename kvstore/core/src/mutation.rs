@@ -4,6 +4,7 @@ use crate::encoding::{self, Kind, Position};
 use crate::key_range::KeyRange;
 use crate::overlay::Overlay;
 use crate::read::{Read as _, ReadError, Space};
+use crate::rejection::{Error, Rejection};
 use crate::{count, lease, meta};
 use bytes::Bytes;
 use proto::mvccpb::{Event, KeyValue, event::EventType};
@@ -76,8 +77,8 @@ impl<'a, 'b> Mutation<'a, 'b> {
 
     /// Deletes all keys of `range` and returns them in key order.
     pub fn delete(&mut self, range: &KeyRange) -> Result<Vec<KeyValue>, ReadError> {
-        let doomed = self.live(range)?;
-        for previous in &doomed {
+        let deleted = self.live(range)?;
+        for previous in &deleted {
             let tombstone = KeyValue {
                 key: previous.key.clone(),
                 mod_revision: self.before + 1,
@@ -93,7 +94,7 @@ impl<'a, 'b> Mutation<'a, 'b> {
                 prev_kv: Some(previous.clone()),
             });
         }
-        Ok(doomed)
+        Ok(deleted)
     }
 
     fn live(&self, range: &KeyRange) -> Result<Vec<KeyValue>, ReadError> {
@@ -113,14 +114,14 @@ impl<'a, 'b> Mutation<'a, 'b> {
         Ok(found)
     }
 
-    /// Adds the next event of this revision to both orders of the history. Returns the encoded `kv`.
+    /// Writes the next event of this revision to the `History` and `Keys` spaces. Returns the encoded `kv`.
     fn record(&mut self, kind: Kind, kv: &KeyValue) -> Bytes {
         // The size limit of requests keeps the number of events far below 2^32.
         let sub = u32::try_from(self.events.len()).unwrap_or(u32::MAX);
         let revision = kv.mod_revision;
         let at = encoding::history_key(Position { revision, sub });
         let value = encoding::history_value(kind, kv);
-        // The kind's byte stands before it.
+        // Skip the first byte, which holds the kind of the event.
         let record = value.slice(1..);
         self.state.put(Space::History, at, value);
         self.state.put(
@@ -130,4 +131,19 @@ impl<'a, 'b> Mutation<'a, 'b> {
         );
         record
     }
+}
+
+/// Deletes a lease and all its keys in one revision, in key order.
+pub fn revoke_lease(state: &mut Overlay<'_>, id: i64) -> Result<Vec<Event>, Error> {
+    if lease::lease(state, id)?.is_none() {
+        return Err(Rejection::LeaseNotFound.into());
+    }
+    let keys = lease::lease_keys(state, id)?;
+    let mut mutation = Mutation::begin(state)?;
+    for key in keys {
+        mutation.delete(&KeyRange::new(key, Bytes::new()))?;
+    }
+    let (_, events) = mutation.finish();
+    lease::remove(state, id);
+    Ok(events)
 }

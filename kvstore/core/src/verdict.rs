@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 /// The result of a comparison.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Verdict {
-    /// All members that answered have equal data.
+    /// All members that responded have equal data.
     Equal,
     /// A majority of all members has equal data, and these members differ.
     Corrupt(Vec<u64>),
@@ -14,8 +14,8 @@ pub enum Verdict {
     Suspects(Vec<u64>),
 }
 
-/// Compares the hashes of the members that answered. `members` is the total number.
-pub fn judge(hashes: &BTreeMap<u64, u32>, members: usize) -> Verdict {
+/// Compares the hashes of the members that responded. `members` is the total number.
+pub fn compare_hashes(hashes: &BTreeMap<u64, u32>, members: usize) -> Verdict {
     let mut groups: BTreeMap<u32, Vec<u64>> = BTreeMap::new();
     for (id, hash) in hashes {
         groups.entry(*hash).or_default().push(*id);
@@ -39,10 +39,10 @@ pub fn judge(hashes: &BTreeMap<u64, u32>, members: usize) -> Verdict {
 
 #[cfg(test)]
 mod tests {
-    use super::{Verdict, judge};
+    use super::{Verdict, compare_hashes};
 
     fn verdict(hashes: &[(u64, u32)], members: usize) -> Verdict {
-        judge(&hashes.iter().copied().collect(), members)
+        compare_hashes(&hashes.iter().copied().collect(), members)
     }
 
     #[test]

@@ -3,13 +3,13 @@
 //! A member takes a view immediately when it applies a checkpoint, before anything after it is applied. Members with
 //! equal data get the same hash, even if they reach the checkpoint at different times.
 
-use crate::aside::{self, Aside};
-use crate::store::Store;
+use crate::background_read::{self, BackgroundRead};
 use kvstore_core::{ReadError, STATE_HASH_DEFINITION, state_hash};
+use kvstore_storage::StateCache;
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-/// How many hashes are kept for the leader.
+/// How many recent hashes are kept for the leader to ask for.
 const KEPT: usize = 4;
 
 type Hash = Result<Option<u32>, ReadError>;
@@ -20,12 +20,12 @@ pub enum Checkpoint {
     /// The hash is being computed.
     Pending,
     Hash(u32),
-    /// There will be no hash.
+    /// This member has no hash for the checkpoint, and won't compute one.
     Unknown,
 }
 
 enum Stage {
-    Hashing(Aside<Hash>),
+    Hashing(BackgroundRead<Hash>),
     Done(Option<u32>),
 }
 
@@ -38,7 +38,7 @@ impl Stage {
             Some(Ok(hash)) => *self = Self::Done(hash),
             Some(Err(error)) => {
                 // The error has poisoned the engine, and the member is about to stop.
-                tracing::error!(%error, "hashing the state failed");
+                tracing::error!(%error, "failed to hash the state for a consistency check");
                 *self = Self::Done(None);
             }
         }
@@ -53,16 +53,21 @@ pub struct Checkpoints {
 }
 
 impl Checkpoints {
-    /// Takes a view of `store`, which has just applied the entry at `index`, and starts hashing it. Does nothing
+    /// Takes a view of `state`, which has just applied the entry at `index`, and starts hashing it. Does nothing
     /// while another hash is being computed: a member that is so far behind is skipped this time.
-    pub fn take(&self, store: &Store, index: u64, definition: u32) {
+    pub fn take(&self, state: &StateCache, index: u64, definition: u32) {
         let mut stages = self.lock();
         let busy = stages.values_mut().any(Stage::is_hashing);
         if busy || definition != STATE_HASH_DEFINITION {
-            tracing::info!(index, busy, definition, "skipping a checkpoint");
+            tracing::info!(
+                index,
+                busy,
+                definition,
+                "skipping a consistency check: a hash is still being computed, or its version is unknown"
+            );
             return;
         }
-        let work = aside::start(store, |view, on_slice| state_hash(view, on_slice));
+        let work = background_read::start(state, |view, on_slice| state_hash(view, on_slice));
         stages.insert(index, Stage::Hashing(work));
         while stages.len() > KEPT {
             stages.pop_first();
@@ -70,7 +75,7 @@ impl Checkpoints {
     }
 
     /// The state of the checkpoint at `index`, where `applied` is the index of the last applied entry.
-    pub fn look(&self, index: u64, applied: u64) -> Checkpoint {
+    pub fn status(&self, index: u64, applied: u64) -> Checkpoint {
         let mut stages = self.lock();
         let Some(stage) = stages.get_mut(&index) else {
             return if applied < index {
@@ -88,7 +93,7 @@ impl Checkpoints {
         }
     }
 
-    /// The state was replaced, so hashes in progress are useless.
+    /// Drops all hashes. Called when a snapshot replaces the state.
     pub fn clear(&self) {
         self.lock().clear();
     }

@@ -32,7 +32,7 @@ use tonic::{Request, Status};
 /// The prefix of headers for metadata that is set by a client library.
 const METADATA: &str = "grpc-metadata-";
 
-/// A path of the gateway.
+/// The gRPC method that a path of the gateway calls.
 #[derive(Clone)]
 struct Target {
     path: PathAndQuery,
@@ -44,7 +44,7 @@ pub struct Gateway {
     /// The methods by their path below `/v3/`.
     targets: BTreeMap<&'static str, Target>,
     limit: usize,
-    /// Calls in progress. etcd's gateway makes all calls as streams of a single connection.
+    /// Limits concurrent calls, as in etcd, whose gateway makes all calls on a single connection.
     streams: Arc<Semaphore>,
 }
 
@@ -64,14 +64,14 @@ impl Gateway {
         });
         Self {
             targets: targets.collect(),
-            // Base64 is a third longer, and JSON adds names and quotes.
+            // Allow twice the size for JSON: base64 is a third longer, and names and quotes add more.
             limit: limit * 2,
             streams: Arc::new(Semaphore::new(streams.min(Semaphore::MAX_PERMITS))),
         }
     }
 
     /// Serves a request to `/v3/` followed by `path`.
-    pub async fn answer(&self, path: &str, request: http::Request<Body>, services: Local) -> Response<Body> {
+    pub async fn handle(&self, path: &str, request: http::Request<Body>, services: Local) -> Response<Body> {
         let Some(target) = self.targets.get(path) else {
             return reply::failure(&Status::not_found("Not Found"));
         };
@@ -82,17 +82,17 @@ impl Gateway {
             services,
         };
         if let Some(key) = websocket::key(&request) {
-            return websocket::answer(request, &key, call);
+            return websocket::handle(request, &key, call);
         }
         if request.method() != Method::POST {
             return reply::failure(&Status::unimplemented("Method Not Allowed"));
         }
         let (head, body) = request.into_parts();
-        call.answer(&head.headers, body).await
+        call.handle(&head.headers, body).await
     }
 }
 
-/// A request on its way to its method.
+/// An HTTP request that is being translated into a gRPC call.
 struct Call {
     target: Target,
     limit: usize,
@@ -101,7 +101,7 @@ struct Call {
 }
 
 impl Call {
-    async fn answer(self, headers: &HeaderMap, body: Body) -> Response<Body> {
+    async fn handle(self, headers: &HeaderMap, body: Body) -> Response<Body> {
         match self.make(headers, body).await {
             Ok(response) => response,
             Err(status) => reply::failure(&status),
@@ -113,8 +113,8 @@ impl Call {
         let metadata = metadata(headers);
         let mut requests = Requests::new(body, method.input(), self.limit);
         let first = requests.next().await?;
-        let place = self.streams.acquire_owned().await;
-        let place = place.map_err(|_| status::stopped())?;
+        let permit = self.streams.acquire_owned().await;
+        let permit = permit.map_err(|_| status::stopped())?;
         let codec = DynamicCodec {
             output: method.output(),
         };
@@ -124,14 +124,14 @@ impl Call {
                 match requests.next().await {
                     Ok(message) => Some((message?, requests)),
                     Err(status) => {
-                        tracing::debug!(%status, "request in a stream failed");
+                        tracing::debug!(%status, "failed to read a request of a gateway stream");
                         None
                     }
                 }
             });
             let all = futures::stream::iter(first).chain(later);
             let call = services.streaming(with(metadata, all), path, codec);
-            return Ok(reply::stream(call.await?.into_inner(), place).await);
+            return Ok(reply::stream(call.await?.into_inner(), permit).await);
         }
         let request = with(
             metadata,
@@ -139,7 +139,7 @@ impl Call {
         );
         if method.is_server_streaming() {
             let call = services.server_streaming(request, path, codec);
-            return Ok(reply::stream(call.await?.into_inner(), place).await);
+            return Ok(reply::stream(call.await?.into_inner(), permit).await);
         }
         let call = services.unary(request, path, codec);
         Ok(reply::single(call.await?.get_ref()))
@@ -150,10 +150,10 @@ fn with<T>(metadata: MetadataMap, message: T) -> Request<T> {
     Request::from_parts(metadata, tonic::Extensions::default(), message)
 }
 
-/// The token, and metadata set by the client.
+/// Converts HTTP headers to gRPC metadata: the token, and headers with the prefix `grpc-metadata-`.
 fn metadata(headers: &HeaderMap) -> MetadataMap {
     let mut metadata = MetadataMap::new();
-    // The mark that grpc-gateway adds to its calls.
+    // Mark the call as coming from the gateway, as grpc-gateway does.
     metadata.insert("grpcgateway-accept", AsciiMetadataValue::from_static("*/*"));
     for (name, value) in headers {
         let value = value.as_bytes();

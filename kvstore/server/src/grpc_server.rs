@@ -2,13 +2,12 @@
 
 use crate::authority::AnyAuthority;
 use crate::config::{ConnectionLimits, Serves};
-use crate::gathered::Gathered;
 use crate::http::HttpEndpoints;
 use crate::local::Local;
-pub use crate::metrics::Counted;
-use crate::metrics::Metrics;
+use crate::metrics::{Counted, Metrics};
 use crate::services::LearnerGuard;
-use crate::unary::{Answer, Call, Record, UnaryMethod, is_plain, too_large};
+use crate::unary::{Call, Record, ResponseBody, UnaryMethod, is_plain, too_large};
+use crate::write_coalescing::CoalescedStream;
 use bytes::Bytes;
 use futures::TryFutureExt as _;
 use http::{Request, Response};
@@ -31,16 +30,16 @@ use tower::BoxError;
 use tower::util::BoxCloneSyncService;
 use tower::{Service, ServiceExt as _};
 
-/// How long a client of HTTP/1 may take for the head of a request, or stay idle before it (as etcd).
+/// How long an HTTP/1 client may stay idle or take to send a request's headers (as in etcd).
 const HEAD_TIMEOUT: Duration = Duration::from_secs(300);
-/// How much a stream, and a connection, may send ahead of its reader.
+/// The HTTP/2 flow control windows of a stream and of a connection.
 const STREAM_WINDOW: u32 = 1 << 20;
 const CONNECTION_WINDOW: u32 = 8 << 20;
 
-/// How tonic's refusal of a message beyond the limit begins.
+/// The prefix of tonic's error for a message that exceeds the size limit.
 const CODEC_TOO_LARGE: &str = "Error, decoded message length too large: found ";
 
-/// For whom there is a listener.
+/// Whether a listener serves clients or other members.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Endpoint {
     Client,
@@ -49,19 +48,19 @@ pub enum Endpoint {
 
 type Route = BoxCloneSyncService<Request<Body>, Response<Body>, Infallible>;
 
-/// Services by name.
+/// Routes requests to gRPC services and HTTP endpoints.
 #[derive(Clone, Default)]
 pub struct Router {
     routes: BTreeMap<&'static str, Route>,
     /// Methods by their whole path. They take precedence over the services.
     methods: BTreeMap<&'static str, Route>,
-    /// Methods by their whole path. They take precedence over all others, for requests that allow it.
+    /// Fast paths for frequent unary methods, by path. They take precedence for requests that they support.
     unary: Vec<(&'static str, UnaryMethod)>,
     http: Option<HttpEndpoints>,
     metrics: Option<Arc<Metrics>>,
     guard: Option<LearnerGuard>,
     serves: Serves,
-    /// Unary calls of clients that take longer are logged; zero: none.
+    /// Unary calls of clients that take longer than this are logged. Zero disables the log.
     slow: Duration,
 }
 
@@ -87,20 +86,20 @@ impl Router {
         self
     }
 
-    /// Serves a frequent method faster than its service does. Clients of the network get the same from both; other
-    /// callers and unusual requests use the service.
+    /// Adds a fast path for a frequent unary method. In-process callers and unusual requests still use the method's
+    /// service.
     pub fn with_unary(mut self, path: &'static str, method: UnaryMethod) -> Self {
         self.unary.push((path, method));
         self
     }
 
-    /// Refuses gRPC calls that a learner doesn't serve.
+    /// Rejects gRPC calls that a learner doesn't serve.
     pub fn with_guard(mut self, guard: LearnerGuard) -> Self {
         self.guard = Some(guard);
         self
     }
 
-    /// Answers requests that aren't gRPC.
+    /// Serves requests that aren't gRPC with `http`.
     pub fn with_http(mut self, http: HttpEndpoints) -> Self {
         self.http = Some(http);
         self
@@ -125,8 +124,8 @@ impl Router {
     {
         let path = request.uri().path();
         let name = path.split('/').nth(1).unwrap_or_default();
-        if let Some(Err(refused)) = self.guard.as_ref().map(|guard| guard.check(path)) {
-            return refused.into_http::<Body>().map(Counted::plain);
+        if let Some(Err(rejected)) = self.guard.as_ref().map(|guard| guard.check(path)) {
+            return rejected.into_http::<Body>().map(Counted::plain);
         }
         let method = self.methods.get(path);
         let Some(route) = method.or_else(|| self.routes.get(name)).cloned() else {
@@ -137,7 +136,7 @@ impl Router {
         let started = metrics.and_then(|metrics| metrics.rpc.start(path, request.headers()));
         let Some(started) = started else {
             let Ok(response) = route.oneshot(request.map(Body::new)).await;
-            return in_the_words_of_grpc_go(response).map(Counted::plain);
+            return translate_size_error(response).map(Counted::plain);
         };
         let span = if started.is_unary() {
             Span::of_request(request.headers(), started.path().trim_start_matches('/'))
@@ -154,12 +153,20 @@ impl Router {
         }
         drop(span);
         started.warn_if_slower(self.slow);
-        let (head, body) = in_the_words_of_grpc_go(response).into_parts();
+        let (head, body) = translate_size_error(response).into_parts();
         let body = started.response(&head.headers, body);
         Response::from_parts(head, body)
     }
 
-    /// Excludes gRPC, or everything else.
+    /// A channel that calls these services without a network. With `counted`, its calls appear in the gRPC metrics.
+    pub fn local(self: Arc<Self>, counted: bool) -> Local {
+        Local::new(move |request| {
+            let router = Arc::clone(&self);
+            Box::pin(async move { Ok(router.grpc(request, counted).await) })
+        })
+    }
+
+    /// Restricts the router to gRPC or to plain HTTP.
     pub fn only(mut self, serves: Serves) -> Self {
         self.serves = serves;
         if serves == Serves::Grpc {
@@ -168,7 +175,7 @@ impl Router {
         self
     }
 
-    /// The fast way to serve a request, if there is one.
+    /// The fast path for `request`, if there is one.
     fn unary(&self, request: &Request<Incoming>) -> Option<(&UnaryMethod, Record)> {
         let path = request.uri().path();
         let (_, method) = self.unary.iter().find(|(known, _)| *known == path)?;
@@ -188,13 +195,14 @@ impl Router {
         identity: Option<Arc<PeerIdentity>>,
     ) -> Result<Response<Counted<Body>>, Infallible> {
         if self.serves == Serves::Http && is_grpc(&request) {
-            let refused = Status::unimplemented("this address serves HTTP only");
-            return Ok(refused.into_http::<Body>().map(Counted::plain));
+            let rejected = Status::unimplemented("this address serves HTTP only");
+            return Ok(rejected.into_http::<Body>().map(Counted::plain));
         }
         let name = request.uri().path().split('/').nth(1).unwrap_or_default();
         let known = self.routes.contains_key(name) || self.methods.contains_key(request.uri().path());
         if known || is_grpc(&request) {
-            // Set only here: over the JSON gateway, a certificate doesn't identify the client.
+            // The identity is attached only to gRPC calls, because a certificate doesn't identify a user of the JSON
+            // gateway.
             if let Some(identity) = identity {
                 request.extensions_mut().insert(identity);
             }
@@ -202,8 +210,8 @@ impl Router {
         }
         let response = match &self.http {
             Some(http) => {
-                let services = Local::of_client(Arc::clone(&self));
-                http.answer(request.map(Body::new), services).await
+                let services = Arc::clone(&self).local(true);
+                http.handle(request.map(Body::new), services).await
             }
             None => {
                 let mut response = Response::new(Body::empty());
@@ -215,8 +223,8 @@ impl Router {
     }
 }
 
-/// The codec rejects a request beyond the limit. etcd's clients know grpc-go's error message for it.
-fn in_the_words_of_grpc_go(response: Response<Body>) -> Response<Body> {
+/// Replaces tonic's error for an oversized request by grpc-go's, which etcd's clients recognize.
+fn translate_size_error(response: Response<Body>) -> Response<Body> {
     let too_large = Status::from_header_map(response.headers()).and_then(|status| {
         let numbers = status
             .message()
@@ -248,7 +256,7 @@ pub async fn serve(
 ) {
     let router = Arc::new(router);
     let mut incoming = support::incoming_with(listener, security, move |remote, error| {
-        // etcd `server/embed/config_logging.go`, `handshakeErr` and similar functions.
+        // Log as etcd does (`server/embed/config_logging.go`, `handshakeErr` and similar functions).
         let error = handshake_failure(error);
         match endpoint {
             Endpoint::Client => {
@@ -270,7 +278,7 @@ pub async fn serve(
             Some(Ok(stream)) => {
                 connections.spawn(connection(stream, Arc::clone(&router), limits, stop.clone()));
             }
-            Some(Err(error)) => tracing::debug!(%error, "accepting a connection failed"),
+            Some(Err(error)) => tracing::debug!(%error, "failed to accept a connection"),
             None => break,
         }
     }
@@ -279,16 +287,16 @@ pub async fn serve(
     connections.wait().await;
 }
 
-/// The requests of one connection.
+/// The hyper service that handles the requests of one connection.
 struct Requests {
     router: Arc<Router>,
     identity: Option<Arc<PeerIdentity>>,
 }
 
 impl hyper::service::Service<Request<Incoming>> for Requests {
-    type Response = Response<Answer>;
+    type Response = Response<ResponseBody>;
     type Error = Infallible;
-    /// Boxed at once, because hyper moves it several times.
+    /// The future is boxed, because hyper moves it several times.
     type Future = Call;
 
     fn call(&self, mut request: Request<Incoming>) -> Call {
@@ -299,7 +307,7 @@ impl hyper::service::Service<Request<Incoming>> for Requests {
             return method(request, record);
         }
         let answered = Arc::clone(&self.router).call(request, self.identity.clone());
-        Box::pin(answered.map_ok(|response| response.map(Answer::Other)))
+        Box::pin(answered.map_ok(|response| response.map(ResponseBody::Other)))
     }
 }
 
@@ -324,12 +332,12 @@ async fn connection(
         .keep_alive_interval(limits.ping_interval)
         .keep_alive_timeout(limits.ping_timeout)
         .max_concurrent_streams(limits.streams)
-        // Calls that were cancelled before this member processed them, for example after a pause. By default, 20 of
-        // them would end the connection with all its watches.
+        // Allow many calls to be cancelled before they are accepted, as happens after a pause of this process. By
+        // default, 20 of them would close the connection with all its watches.
         .max_pending_accept_reset_streams(limits.streams as usize)
         .initial_stream_window_size(STREAM_WINDOW)
         .initial_connection_window_size(CONNECTION_WINDOW);
-    let output = Gathered::new(stream);
+    let output = CoalescedStream::new(stream);
     let stream = TokioIo::new(AnyAuthority::new(output.clone()));
     let connection = builder.serve_connection_with_upgrades(stream, requests);
     let mut connection = std::pin::pin!(connection);
@@ -342,6 +350,6 @@ async fn connection(
         }
     };
     if let Err(error) = served {
-        tracing::trace!(error, "a connection ended");
+        tracing::trace!(error, "a connection ended with an error");
     }
 }

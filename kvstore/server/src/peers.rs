@@ -20,7 +20,7 @@ use tonic::transport::Channel;
 /// The maximum size of a message between members, such as an append of many entries or a chunk of a snapshot.
 pub const MAX_PEER_MESSAGE: usize = 256 << 20;
 
-/// The connections to a member. They are separate, so that a heartbeat or a vote never waits behind data.
+/// The kinds of connections to a member. They are separate, so that a heartbeat or a vote never waits behind data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Lane {
     /// Heartbeats and votes.
@@ -33,21 +33,21 @@ pub enum Lane {
 
 struct Open {
     channel: Channel,
-    /// When the connection last answered or was created.
-    answered: Instant,
+    /// When the connection last responded or was created.
+    responded: Instant,
 }
 
-/// The address of a member.
+/// The addresses of a member, and the connections to it.
 #[derive(Default)]
-struct Known {
+struct PeerState {
     urls: Vec<String>,
     /// The index of the URL in use. After a failure, the next one is tried.
     at: usize,
     lanes: BTreeMap<Lane, Open>,
 }
 
-impl Known {
-    /// `host:port`; empty without a peer URL.
+impl PeerState {
+    /// The `host:port` in use; empty if the member has no peer URL.
     fn address(&self) -> String {
         self.urls
             .get(self.at)
@@ -67,7 +67,7 @@ impl Known {
 pub struct Peers {
     env: Env,
     tls: Option<ClientTls>,
-    known: Arc<Mutex<BTreeMap<u64, Known>>>,
+    known: Arc<Mutex<BTreeMap<u64, PeerState>>>,
 }
 
 impl Peers {
@@ -84,14 +84,14 @@ impl Peers {
         let mut known = self.lock();
         let member = known.entry(id).or_default();
         if !urls.is_empty() && member.urls != urls {
-            *member = Known {
+            *member = PeerState {
                 urls: urls.to_vec(),
-                ..Known::default()
+                ..PeerState::default()
             };
         }
     }
 
-    /// The shared connection of a lane. It is opened by its first call.
+    /// The shared connection to member `id` for `lane`. It connects at the first call.
     pub fn link(&self, id: u64, lane: Lane) -> Link {
         let mut known = self.lock();
         let member = known.entry(id).or_default();
@@ -101,7 +101,7 @@ impl Peers {
                 Lane::Data => support::upload_channel(&self.env, &address, self.tls.clone()),
                 Lane::Control | Lane::Requests => self.connect(&address),
             },
-            answered: Instant::now(),
+            responded: Instant::now(),
         });
         Link {
             peers: self.clone(),
@@ -124,7 +124,7 @@ impl Peers {
             .max_encoding_message_size(MAX_PEER_MESSAGE)
     }
 
-    /// The shared connection for questions about the membership.
+    /// The shared connection for membership requests.
     pub fn membership(&self, id: u64, urls: &[String]) -> MembersClient<Channel> {
         MembersClient::new(self.channel(id, urls))
     }
@@ -143,8 +143,8 @@ impl Peers {
         }
     }
 
-    /// Whether a peer URL is served with a certificate that isn't from the authority that this member trusts.
-    pub async fn is_stranger_at(&self, url: &str) -> bool {
+    /// Whether the server at a peer URL presents a certificate from a CA that this member doesn't trust.
+    pub async fn has_untrusted_certificate(&self, url: &str) -> bool {
         let (Some(tls), address) = (&self.tls, address_of(url)) else {
             return false;
         };
@@ -175,24 +175,24 @@ impl Peers {
         }
     }
 
-    fn answered(&self, id: u64, lane: Lane) {
+    fn responded(&self, id: u64, lane: Lane) {
         if let Some(open) = self
             .lock()
             .get_mut(&id)
             .and_then(|member| member.lanes.get_mut(&lane))
         {
-            open.answered = Instant::now();
+            open.responded = Instant::now();
         }
     }
 
-    /// Replaces a connection that has answered nothing during `silence`. After an outage, TCP may wait minutes before it
-    /// tries again. Calls that still use the old connection continue.
+    /// Replaces a connection that has received no response during `silence`. After an outage, TCP may wait minutes
+    /// before it retransmits. Calls that still use the old connection continue.
     fn renew_if_silent(&self, id: u64, lane: Lane, silence: Duration) {
         if let Some(member) = self.lock().get_mut(&id)
             && member
                 .lanes
                 .get(&lane)
-                .is_some_and(|open| open.answered.elapsed() >= silence)
+                .is_some_and(|open| open.responded.elapsed() >= silence)
         {
             member.lanes.remove(&lane);
         }
@@ -207,7 +207,7 @@ impl Peers {
         support::grpc_channel(&self.env, address, self.tls.clone())
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, Known>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, PeerState>> {
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -1,5 +1,5 @@
-//! openraft, hidden behind our own log records and messages. Its types are used only in this module, in
-//! [`crate::consensus`] and in [`crate::election`].
+//! Adapts openraft to our own log records and messages. Its types are used only in this module, in [`crate::consensus`]
+//! and in [`crate::election_driver`].
 
 mod append_stream;
 mod convert;
@@ -9,13 +9,13 @@ mod heartbeats;
 mod log_cache;
 mod log_store;
 mod network;
-mod patience;
 mod service;
 mod settings;
 mod snapshot_receiver;
 mod snapshot_sender;
 mod state_machine;
 mod sync_queue;
+mod transfer_timeout;
 mod types;
 
 pub use convert::{log_id_out, membership_in, node_in, node_out};
@@ -24,7 +24,6 @@ pub use log_store::LogStore;
 pub use network::RaftNetwork;
 pub use service::RaftService;
 pub use settings::settings;
-pub use snapshot_receiver::ReceivedState;
 pub use state_machine::StateMachine;
 pub use sync_queue::SyncQueue;
 pub use types::{CommandBytes, PeerNode, Raft, Runtime, TypeConfig};

@@ -1,7 +1,7 @@
 //! Frequent unary calls, served without tonic's generic layers.
 //!
 //! For each call, tonic allocates a decoder, an encoder, two buffers and several boxes. For a small request that costs
-//! more than the answer itself. Here, a call is one future and its response one buffer. Everything unusual, such as a
+//! more than the response itself. Here, a call is one future and its response one buffer. Everything unusual, such as a
 //! compressed request, is left to tonic (see [`is_plain`]).
 
 use crate::metrics::{Counted, Started};
@@ -21,13 +21,13 @@ use tonic::body::Body;
 use tonic::metadata::MetadataMap;
 use tonic::{Code, Status};
 
-/// The size of what precedes a message: whether it is compressed, and its length.
+/// The size of a gRPC message's prefix: the compression flag and the length.
 const HEAD: usize = 5;
 
 /// A call in progress.
-pub type Call = Pin<Box<dyn Future<Output = Result<Response<Answer>, Infallible>> + Send>>;
+pub type Call = Pin<Box<dyn Future<Output = Result<Response<ResponseBody>, Infallible>> + Send>>;
 
-/// How a call is recorded: in the metrics, and in the log if it takes longer than the duration.
+/// The call's entry in the metrics, and the duration after which it is logged as slow.
 pub type Record = (Started, Duration);
 
 /// Serves the calls of one method.
@@ -38,15 +38,15 @@ pub fn is_plain(request: &Request<Incoming>) -> bool {
     request.version() == http::Version::HTTP_2 && !request.headers().contains_key("grpc-encoding")
 }
 
-/// A method whose requests are at most `limit` bytes long and are answered by `answer`.
-pub fn method<M, A, F>(limit: usize, answer: A) -> UnaryMethod
+/// Creates a method that passes requests of at most `limit` bytes to `handler`.
+pub fn method<M, A, F>(limit: usize, handler: A) -> UnaryMethod
 where
     M: Message + Default + 'static,
     A: Fn(tonic::Request<M>) -> F + Clone + Send + Sync + 'static,
     F: Future<Output = Result<Reply, Status>> + Send + 'static,
 {
     Arc::new(move |request, (started, slow)| {
-        let answer = answer.clone();
+        let handler = handler.clone();
         Box::pin(async move {
             let (head, body) = request.into_parts();
             let span = Span::of_request(&head.headers, started.path().trim_start_matches('/'));
@@ -57,7 +57,7 @@ where
                         Ok(message) => {
                             let metadata = MetadataMap::from_headers(head.headers);
                             let request = tonic::Request::from_parts(metadata, head.extensions, message);
-                            span.run(answer(request)).await
+                            span.run(handler(request)).await
                         }
                         Err(error) => Err(Status::internal(error.to_string())),
                     };
@@ -74,17 +74,17 @@ where
                 Err(status) => {
                     span.fail(status.message().to_owned());
                     started.finished(status.code(), received, 0);
-                    status.into_http::<Body>().map(Answer::from)
+                    status.into_http::<Body>().map(ResponseBody::from)
                 }
             })
         })
     })
 }
 
-/// The only message of a request.
+/// Reads the single message of a unary request.
 async fn receive(mut body: Incoming, limit: usize) -> Result<Bytes, Status> {
     let message = first_message(&mut body, limit).await?;
-    // Otherwise, the stream would be reset after the response, which costs both sides more than the rest of the body.
+    // Drain the body. Otherwise, the stream would be reset after the response, which costs both sides more.
     while !body.is_end_stream() && matches!(body.frame().await, Some(Ok(_))) {}
     Ok(message)
 }
@@ -124,7 +124,7 @@ async fn next_data(body: &mut Incoming) -> Result<Bytes, Status> {
     Err(Status::internal("the request ended before its message"))
 }
 
-/// The length of the message that `held` starts with; `None` if its head isn't complete.
+/// The length of the message at the start of `held`; `None` if its prefix isn't complete.
 fn length_of(held: &[u8], limit: usize) -> Result<Option<usize>, Status> {
     let Some((mut head, _)) = held.split_at_checked(HEAD) else {
         return Ok(None);
@@ -141,7 +141,7 @@ fn length_of(held: &[u8], limit: usize) -> Result<Option<usize>, Status> {
     Ok(Some(length))
 }
 
-/// The error for a message beyond the limit, in the words of grpc-go, which etcd's clients know.
+/// The error for an oversized message. It uses grpc-go's text, which etcd's clients recognize.
 pub fn too_large(length: impl std::fmt::Display, limit: impl std::fmt::Display) -> Status {
     Status::resource_exhausted(format!(
         "grpc: received message larger than max ({length} vs. {limit})"
@@ -150,22 +150,22 @@ pub fn too_large(length: impl std::fmt::Display, limit: impl std::fmt::Display) 
 
 /// An encoded response message.
 pub struct Reply {
-    /// Including the message's prefix.
+    /// The first part, which starts with the gRPC prefix.
     first: Bytes,
     rest: Vec<Bytes>,
     length: usize,
 }
 
 impl Reply {
-    pub fn of(message: &impl Message) -> Result<Self, Status> {
+    pub fn encode(message: &impl Message) -> Result<Self, Status> {
         Self::joined(message, Vec::new(), &())
     }
 
-    /// The message that consists of the encoded `before`, `parts` and `after`. A single part is copied; several are
-    /// sent as they are.
+    /// Concatenates the encoded `before`, `parts` and `after` into one message. A single part is copied; several are
+    /// sent without copying.
     ///
     /// # Errors
-    /// `OutOfRange`: the length of a message has 32 bits in gRPC.
+    /// `OutOfRange` if the length doesn't fit in gRPC's 32 bits.
     pub fn joined(
         before: &impl Message,
         mut parts: Vec<Bytes>,
@@ -173,13 +173,14 @@ impl Reply {
     ) -> Result<Self, Status> {
         let inner: usize = parts.iter().map(Bytes::len).sum();
         let length = before.encoded_len() + inner + after.encoded_len();
-        let counted = u32::try_from(length)
-            .map_err(|_| Status::out_of_range(format!("an answer of {length} bytes is too long")))?;
+        let counted = u32::try_from(length).map_err(|_| {
+            Status::out_of_range(format!("a response of {length} bytes exceeds gRPC's size limit"))
+        })?;
         let copied = if parts.len() > 1 { 0 } else { length };
         let mut first = BytesMut::with_capacity(HEAD + before.encoded_len().max(copied));
         first.put_u8(0);
         first.put_u32(counted);
-        // A buffer that grows has room for everything.
+        // The buffer grows as needed, so encoding doesn't run out of space.
         let encoded = before.encode(&mut first);
         let encoded = encoded.and_then(|()| {
             if parts.len() > 1 {
@@ -199,8 +200,8 @@ impl Reply {
         })
     }
 
-    fn into_response(self) -> Response<Answer> {
-        let mut response = Response::new(Answer::Reply(Frames {
+    fn into_response(self) -> Response<ResponseBody> {
+        let mut response = Response::new(ResponseBody::Reply(Frames {
             first: Some(self.first),
             rest: self.rest.into_iter(),
             ended: false,
@@ -213,12 +214,12 @@ impl Reply {
 }
 
 /// The body of a response.
-pub enum Answer {
+pub enum ResponseBody {
     Reply(Frames),
     Other(Counted<Body>),
 }
 
-impl From<Body> for Answer {
+impl From<Body> for ResponseBody {
     fn from(body: Body) -> Self {
         Self::Other(Counted::plain(body))
     }
@@ -249,7 +250,7 @@ impl Frames {
     }
 }
 
-impl HttpBody for Answer {
+impl HttpBody for ResponseBody {
     type Data = Bytes;
     type Error = Status;
 
@@ -277,7 +278,7 @@ impl HttpBody for Answer {
 
 #[cfg(test)]
 mod tests {
-    use super::{Answer, HEAD, Reply, length_of};
+    use super::{HEAD, Reply, ResponseBody, length_of};
     use bytes::Bytes;
     use http_body_util::BodyExt as _;
     use prost::Message as _;
@@ -311,7 +312,7 @@ mod tests {
         for parts in 0..4 {
             let reply = Reply::joined(&head, vec![part.clone(); parts], &tail).expect("a short message");
             let length = reply.length;
-            let body: Answer = reply.into_response().into_body();
+            let body: ResponseBody = reply.into_response().into_body();
             let body = body.collect().await.expect("a body");
             let ok = body.trailers().and_then(|trailers| trailers.get("grpc-status"));
             assert_eq!(ok.map(|status| status.as_bytes()), Some(&b"0"[..]));

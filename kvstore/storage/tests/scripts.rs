@@ -1,7 +1,7 @@
-//! Stories of the store's semantics: commands and what they come to, in `tests/scripts/*.txt`.
+//! Golden tests of the store's semantics: commands and their expected output, in `tests/scripts/*.txt`.
 //!
-//! A script is a list of paragraphs. Lines that begin with `#` tell the story, `> ` begins a command, and what
-//! follows is what it comes to. With `KVSTORE_SCRIPTS=write` the answers are written instead of compared.
+//! A script is a list of paragraphs. Lines that begin with `#` are comments, `> ` begins a command, and the following
+//! lines are its output. With `KVSTORE_SCRIPTS=write`, the output is written instead of compared.
 //!
 //! Commands (`KEY` may hold `\0` and `\xff`; `END` is a key, or `*` for no end):
 //! ```text
@@ -16,7 +16,7 @@
 
 use bytes::Bytes;
 use kvstore_core::{
-    Command, Error, KeyRange, Meta, Overlay, PageLimits, Refusal, Response, Space, apply, check_delete,
+    Command, Error, KeyRange, Meta, Overlay, PageLimits, Rejection, Response, Space, apply, check_delete,
     check_put, check_range, check_txn, compaction_step, hash_kv, history_page, lease_keys, leases, range,
 };
 use kvstore_storage::{Engine, MemoryDisk};
@@ -43,7 +43,7 @@ impl Stage {
         }
     }
 
-    /// What a command line comes to, as lines.
+    /// Runs a command and returns its output.
     fn run(&self, line: &str) -> String {
         let words = Words::of(line);
         let answer = match words.verb() {
@@ -186,7 +186,7 @@ impl Stage {
         let meta = Meta::read(&*view).unwrap();
         let mut next = words.value("from").unwrap();
         if next < meta.compacted {
-            return Err(Refusal::Compacted.into());
+            return Err(Rejection::Compacted.into());
         }
         let watched = KeyRange::new(words.key(1), words.end());
         let limits = PageLimits {
@@ -460,7 +460,7 @@ fn lines(lines: impl IntoIterator<Item = String>) -> String {
     lines.into_iter().collect::<Vec<_>>().join("\n")
 }
 
-/// The script with the answers that its commands come to.
+/// Runs a script and returns it with the actual output of its commands.
 fn play(script: &str) -> String {
     let stage = Stage::new();
     let mut out = String::new();
@@ -481,9 +481,9 @@ fn play(script: &str) -> String {
 
 #[test]
 fn scripts_tell_the_truth() {
-    let folder = PathBuf::from(std::env::var_os("CARGO_MANIFEST_DIR").unwrap()).join("tests/scripts");
+    let dir = PathBuf::from(std::env::var_os("CARGO_MANIFEST_DIR").unwrap()).join("tests/scripts");
     let mut played = 0;
-    for entry in std::fs::read_dir(folder).unwrap() {
+    for entry in std::fs::read_dir(dir).unwrap() {
         let path = entry.unwrap().path();
         let script = std::fs::read_to_string(&path).unwrap();
         let answered = play(&script);

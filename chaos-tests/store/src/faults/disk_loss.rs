@@ -12,10 +12,10 @@ use kvstore_storage::DiskCopy;
 use std::time::Duration;
 use turmoil::Sim;
 
-/// A member that hasn't stopped by this time after its start takes part in the store.
-const REFUSAL: Duration = Duration::from_secs(1);
-/// A step that takes longer has failed. Much longer than an election, a reconnection and a snapshot.
-const BOUND: Duration = Duration::from_secs(30);
+/// A member that lost its log must exit within this time after its start.
+const TIME_TO_EXIT: Duration = Duration::from_secs(1);
+/// The timeout of a step. It is much longer than an election, a reconnection and a snapshot.
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A loss in progress.
 pub(super) struct DiskLoss {
@@ -28,11 +28,11 @@ pub(super) struct DiskLoss {
 enum Step {
     /// Earlier faults end, and every member shows that it serves.
     Settling,
-    /// The member goes on, so that the copy of its disk gets old.
+    /// The member keeps running, so that the copy of its disk becomes outdated.
     Ageing(&'static str, DiskCopy),
     /// The member is down until the others have written without it. Then they have everything that it will lose.
     Down(&'static str, DiskCopy),
-    /// The member was started without its log. The copy is complete.
+    /// The member was started without its log and must exit. The copy holds its complete disk.
     Refusing(&'static str, DiskCopy),
     Returning(&'static str),
 }
@@ -72,14 +72,14 @@ impl Faults {
                 self.start_after(sim, member, "goes back to an older copy of its disk");
                 (Step::Returning(member), now)
             }
-            Step::Refusing(member, _) if now > since + REFUSAL => {
+            Step::Refusing(member, _) if now > since + TIME_TO_EXIT => {
                 return Err(Violation::safety(
                     "a member that has lost its log doesn't take part",
                     format!("{member} was started at {since:?} and is still running"),
                 ));
             }
             Step::Returning(member) if serves(&member) => return Ok(()),
-            _ if now > since + patience(BOUND, 10) => {
+            _ if now > since + patience(TIMEOUT, 10) => {
                 let idle: Vec<&str> = members.into_iter().filter(|member| !serves(member)).collect();
                 return Err(Violation::liveness(
                     match step {

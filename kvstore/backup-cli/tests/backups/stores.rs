@@ -1,4 +1,4 @@
-//! Stores that can be started and stopped: members of ours, and Debian's etcd.
+//! Stores that can be started and stopped: Trireme members and Debian's etcd.
 
 use kvstore_backup_cli::{Command, run};
 use kvstore_server::{ClusterPeer, DataDir, Member, MemberConfig};
@@ -29,7 +29,7 @@ pub async fn wait_ready(address: &str) {
         ..RangeRequest::default()
     };
     while let Err(status) = KvClient::new(channel(address)).range(request.clone()).await {
-        // It asks who we are: so it is there.
+        // A store that demands authentication is running.
         if status.message() == "etcdserver: user name is empty" {
             return;
         }
@@ -38,7 +38,7 @@ pub async fn wait_ready(address: &str) {
     }
 }
 
-/// A running member of ours.
+/// A running Trireme member.
 pub struct Ours {
     runtime: Option<Runtime>,
     cancel: CancellationToken,
@@ -46,9 +46,9 @@ pub struct Ours {
 }
 
 impl Ours {
-    /// A member alone, with its data in `folder`, called as etcd calls one by default.
-    pub fn alone(folder: &Path) -> Self {
-        Self::start(&alone(folder))
+    /// Starts a single member with its data in `dir` and etcd's default name.
+    pub fn alone(dir: &Path) -> Self {
+        Self::start(&alone(dir))
     }
 
     pub fn start(config: &MemberConfig) -> Self {
@@ -84,8 +84,8 @@ impl Drop for Ours {
     }
 }
 
-pub fn alone(folder: &Path) -> MemberConfig {
-    let data = DataDir::Directory(folder.to_owned(), RocksOptions::default());
+pub fn alone(dir: &Path) -> MemberConfig {
+    let data = DataDir::Directory(dir.to_owned(), RocksOptions::default());
     MemberConfig {
         cluster_token: "etcd-cluster".to_owned(),
         initial_cluster: vec![ClusterPeer::new("default", "http://localhost:2380")],
@@ -100,16 +100,16 @@ pub struct Etcd {
 }
 
 impl Etcd {
-    /// One member, with its data in `folder`.
-    pub fn start(folder: &Path) -> Self {
+    /// One member, with its data in `dir`.
+    pub fn start(dir: &Path) -> Self {
         let (client, peer) = (free_address(), free_address());
         let child = std::process::Command::new("etcd")
             .arg("--data-dir")
-            .arg(folder)
+            .arg(dir)
             .args(["--listen-client-urls", &format!("http://{client}")])
             .args(["--advertise-client-urls", &format!("http://{client}")])
             .args(["--listen-peer-urls", &format!("http://{peer}")])
-            // A restored folder has a cluster already; this is for a fresh one.
+            // A restored directory has a cluster already; this is for a fresh one.
             .args(["--initial-advertise-peer-urls", "http://localhost:2380"])
             .env("ETCD_UNSUPPORTED_ARCH", std::env::consts::ARCH)
             .stdin(Stdio::null())

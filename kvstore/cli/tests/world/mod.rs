@@ -20,11 +20,11 @@ pub fn kvstore() -> Command {
     command
 }
 
-/// A member with its data in `folder`, at these URLs.
-pub fn member(folder: &Path, name: &str, client: &str, peer: &str, cluster: &str) -> Command {
+/// A member with its data in `dir`, at these URLs.
+pub fn member(dir: &Path, name: &str, client: &str, peer: &str, cluster: &str) -> Command {
     let mut command = kvstore();
     command.args(["--name", name, "--data-dir"]);
-    command.arg(folder.join(name));
+    command.arg(dir.join(name));
     command.args(["--listen-client-urls", client]);
     command.args(["--advertise-client-urls", client]);
     command.args(["--listen-peer-urls", peer]);
@@ -98,7 +98,7 @@ impl Member {
         self.lines().iter().any(|line| line.contains(text))
     }
 
-    /// Asks it to stop; its exit code, if it ends by itself.
+    /// Sends SIGTERM. Returns the exit code if the process ends by itself.
     pub fn terminate(mut self) -> Option<i32> {
         succeed(Command::new("kill").args(["-TERM", &self.child.id().to_string()]));
         self.child.wait().expect("its end").code()

@@ -37,17 +37,17 @@ pub fn key(request: &Request<Body>) -> Option<String> {
 }
 
 /// Completes the handshake and makes the call over the socket.
-pub fn answer(mut request: Request<Body>, key: &str, call: Call) -> Response<Body> {
+pub fn handle(mut request: Request<Body>, key: &str, call: Call) -> Response<Body> {
     let mut response = Response::new(Body::empty());
     *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
-    let answers = response.headers_mut();
-    answers.insert(UPGRADE, HeaderValue::from_static("websocket"));
-    answers.insert(CONNECTION, HeaderValue::from_static("Upgrade"));
+    let response_headers = response.headers_mut();
+    response_headers.insert(UPGRADE, HeaderValue::from_static("websocket"));
+    response_headers.insert(CONNECTION, HeaderValue::from_static("Upgrade"));
     if let Ok(accept) = HeaderValue::from_str(&derive_accept_key(key.as_bytes())) {
-        answers.insert(SEC_WEBSOCKET_ACCEPT, accept);
+        response_headers.insert(SEC_WEBSOCKET_ACCEPT, accept);
     }
     let mut headers = request.headers().clone();
-    // Browsers can't set headers for a WebSocket, but they can set protocols.
+    // Browsers can't set headers for a WebSocket, so they send the token as a subprotocol.
     let protocols = headers
         .get(SEC_WEBSOCKET_PROTOCOL)
         .and_then(|value| value.to_str().ok());
@@ -56,7 +56,7 @@ pub fn answer(mut request: Request<Body>, key: &str, call: Call) -> Response<Bod
         && let Ok(token) = HeaderValue::from_str(token)
     {
         headers.insert(AUTHORIZATION, token);
-        answers.insert(SEC_WEBSOCKET_PROTOCOL, HeaderValue::from_static("Bearer"));
+        response_headers.insert(SEC_WEBSOCKET_PROTOCOL, HeaderValue::from_static("Bearer"));
     }
     tokio::spawn(serve(hyper::upgrade::on(&mut request), headers, call));
     response
@@ -66,7 +66,7 @@ async fn serve(upgrade: OnUpgrade, headers: HeaderMap, call: Call) {
     let upgraded = match upgrade.await {
         Ok(upgraded) => TokioIo::new(upgraded),
         Err(error) => {
-            tracing::debug!(%error, "WebSocket handshake failed");
+            tracing::debug!(%error, "failed to complete a WebSocket handshake");
             return;
         }
     };
@@ -81,7 +81,7 @@ async fn exchange(
     headers: &HeaderMap,
     call: Call,
 ) -> Result<(), tokio_tungstenite::tungstenite::Error> {
-    let (mut answers, mut messages) = socket.split();
+    let (mut outgoing, mut messages) = socket.split();
     let (requests, pieces) = mpsc::channel::<Result<Frame<Bytes>, Infallible>>(QUEUE);
     let receive = async move {
         while let Some(Ok(message)) = messages.next().await {
@@ -99,19 +99,19 @@ async fn exchange(
     };
     let send = async {
         let body = Body::new(StreamBody::new(ReceiverStream::new(pieces)));
-        let mut lines = call.answer(headers, body).await.into_body();
+        let mut lines = call.handle(headers, body).await.into_body();
         let mut rest = BytesMut::new();
         while let Some(Ok(frame)) = lines.frame().await {
             rest.extend_from_slice(frame.data_ref().map_or(&[][..], |data| data));
             while let Some(end) = rest.iter().position(|byte| *byte == b'\n') {
                 let line = rest.split_to(end + 1);
-                answers.send(text(&line[..end])).await?;
+                outgoing.send(text(&line[..end])).await?;
             }
         }
         if !rest.is_empty() {
-            answers.send(text(&rest)).await?;
+            outgoing.send(text(&rest)).await?;
         }
-        answers.close().await
+        outgoing.close().await
     };
     tokio::select! {
         biased;
@@ -121,7 +121,7 @@ async fn exchange(
     }
 }
 
-/// Responses are JSON and therefore UTF-8.
+/// Wraps a line of the response in a text message. Responses are JSON and therefore UTF-8.
 fn text(line: &[u8]) -> Message {
     Message::text(String::from_utf8_lossy(line).into_owned())
 }

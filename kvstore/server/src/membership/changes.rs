@@ -1,15 +1,15 @@
-//! Membership changes, made by the leader one at a time, and how other members request them.
+//! Membership changes. The leader makes them one at a time, and other members forward them to it.
 
-use super::admission::{Verdict, Witness, judge};
+use super::admission::{JoinContext, Verdict, decide};
 use super::change::Change;
+use super::peer_health::PeerHealth;
 use super::reconfiguration::{Voter, is_in_sync, may_add, may_promote, may_remove};
-use super::roster::{Roster, RosterMember};
-use super::steadiness::Steadiness;
-use crate::consensus::{Consensus, Progress, Standing};
+use crate::consensus::{ClusterStatus, Consensus, Progress};
+use crate::member_list::{MemberInfo, MemberList};
 use crate::raft::PeerNode;
 use crate::status;
 use futures::FutureExt as _;
-use kvstore_core::{Refusal, is_removed_member};
+use kvstore_core::{Rejection, is_removed_member};
 use openraft::ChangeMembers;
 use proto::raftpb::AdmitRequest;
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,19 +19,19 @@ use support::Random;
 use tokio::sync::Mutex;
 use tonic::{Code, Status};
 
-/// A member that has answered within this time is active.
+/// A member that has responded within this time is active.
 const ACTIVE: Duration = Duration::from_secs(1);
-/// A member may be given a vote when it is at most this many entries behind: it takes a moment to fetch
-/// them, and until then the others may have to wait for it.
-const LEVEL: u64 = 500;
-/// How long a promotion waits until the learner has caught up. After that, the caretaker completes it.
-const LEVEL_PATIENCE: Duration = Duration::from_secs(1);
+/// A member may become a voter when it lags by at most this many entries. Until it has them, commits may have to wait
+/// for it.
+const MAX_LAG: u64 = 500;
+/// How long a promotion waits for the learner to catch up. After that, the reconciler completes it.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 const RETRY: Duration = Duration::from_millis(10);
 
-/// The conditions of a change.
+/// The checks that a membership change must pass.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Rules {
-    /// The quorum must not be endangered.
+    /// Whether to reject changes that would endanger the quorum.
     pub strict: bool,
     pub max_learners: usize,
     /// How long a voter must have been in contact to count as healthy.
@@ -45,10 +45,10 @@ pub struct Changes {
     rules: Rules,
     random: Random,
     one_at_a_time: Arc<Mutex<()>>,
-    steadiness: Arc<Steadiness>,
+    peer_health: Arc<PeerHealth>,
 }
 
-type Changed<T> = Result<Result<T, Refusal>, Status>;
+type Changed<T> = Result<Result<T, Rejection>, Status>;
 
 impl Changes {
     pub fn new(consensus: Consensus, rules: Rules, random: Random) -> Self {
@@ -57,7 +57,7 @@ impl Changes {
             rules,
             random,
             one_at_a_time: Arc::default(),
-            steadiness: Arc::new(Steadiness::new(rules.health_interval)),
+            peer_health: Arc::new(PeerHealth::new(rules.health_interval)),
         }
     }
 
@@ -65,25 +65,25 @@ impl Changes {
         &self.consensus
     }
 
-    /// Whether the duration of the contact matters.
+    /// Whether the health interval is enabled, so that the leader must track which members respond.
     pub fn observes(&self) -> bool {
-        self.steadiness.is_asked_for()
+        self.peer_health.is_enabled()
     }
 
     /// Records which members are silent, if this one is the leader.
     pub fn observe(&self) {
         if self.observes() {
-            self.steadiness.observe(&self.consensus.standing(), ACTIVE);
+            self.peer_health.observe(&self.consensus.cluster_status(), ACTIVE);
         }
     }
 
-    /// An id that no member has or had.
+    /// A random id for a new member.
     pub fn new_id(&self) -> u64 {
-        // Also positive when read as a signed number.
+        // Clear the top bit, so that the id is also positive as a signed number.
         (self.random.u64() >> 1).max(1)
     }
 
-    /// Has the leader make a change, and waits until this member has applied it.
+    /// Sends a change to the leader, and waits until this member has applied it.
     ///
     /// # Errors
     /// `Unavailable` if no leader makes it in time.
@@ -94,7 +94,7 @@ impl Changes {
             .bounded(async {
                 loop {
                     match self.request_once(change, repeated).await {
-                        Err(status) if is_passing(&status) => {}
+                        Err(status) if is_retryable(&status) => {}
                         other => return other,
                     }
                     repeated = true;
@@ -108,55 +108,55 @@ impl Changes {
                 .bounded(self.consensus.applied(index))
                 .await
                 .map(Ok),
-            Err(refusal) => Ok(Err(refusal)),
+            Err(rejection) => Ok(Err(rejection)),
         }
     }
 
     async fn request_once(&self, change: &Change, repeated: bool) -> Changed<u64> {
         let leader = self.consensus.view().leader.ok_or_else(status::not_leader)?;
         if leader == self.consensus.id {
-            return self.carry_out(change, repeated).boxed().await;
+            return self.execute(change, repeated).boxed().await;
         }
         let mut client = self.consensus.membership_client(leader);
-        let answer = client.change(change.request(repeated)).await;
-        let answer = answer
+        let response = client.change(change.request(repeated)).await;
+        let response = response
             .inspect_err(|status| {
                 if status.code() != Code::FailedPrecondition {
                     self.consensus.reconnect(leader);
                 }
             })?
             .into_inner();
-        if answer.refusal.is_empty() {
-            return Ok(Ok(answer.index));
+        if response.refusal.is_empty() {
+            return Ok(Ok(response.index));
         }
-        match Refusal::from_text(&answer.refusal) {
-            Some(refusal) => Ok(Err(refusal)),
-            None => Err(Status::internal(answer.refusal)),
+        match Rejection::from_text(&response.refusal) {
+            Some(rejection) => Ok(Err(rejection)),
+            None => Err(Status::internal(response.refusal)),
         }
     }
 
-    /// Makes a change if this member leads; gives the index at which it is made. `repeated`: it may have
-    /// been made already.
+    /// Makes a change if this member is the leader, and returns its log index. `repeated` means that an earlier attempt
+    /// may have succeeded.
     ///
     /// # Errors
-    /// `FAILED_PRECONDITION`: it doesn't lead.
-    pub async fn carry_out(&self, change: &Change, repeated: bool) -> Changed<u64> {
+    /// `FAILED_PRECONDITION` if this member isn't the leader.
+    pub async fn execute(&self, change: &Change, repeated: bool) -> Changed<u64> {
         let _one = self.one_at_a_time.lock().await;
-        // Then the roster is as new as what earlier leaders have done.
+        // Wait for a read index, so that the member list includes all changes of earlier leaders.
         let applied = self.consensus.read_index_as_leader().await?;
-        let roster = self.consensus.roster()?;
+        let member_list = self.consensus.member_list()?;
         let promotions = &self.consensus.store().metrics.promotions;
-        match self.plan(change, repeated, &roster)? {
-            Err(refusal) => {
+        match self.plan(change, repeated, &member_list)? {
+            Err(rejection) => {
                 if let Change::Promote { .. } = change {
-                    promotions.failed(&refusal.to_string());
+                    promotions.failed(&rejection.to_string());
                 }
-                Ok(Err(refusal))
+                Ok(Err(rejection))
             }
             Ok(None) => Ok(Ok(applied)),
             Ok(Some(members)) => {
                 if matches!(change, Change::Remove { id } if *id == self.consensus.id) {
-                    self.hand_over().await?;
+                    self.transfer_leadership().await?;
                 }
                 tracing::info!(?change, "changing the membership");
                 let index = self.consensus.change_members(members).await?;
@@ -176,16 +176,16 @@ impl Changes {
         &self,
         change: &Change,
         repeated: bool,
-        roster: &Roster,
+        member_list: &MemberList,
     ) -> Changed<Option<ChangeMembers<u64, PeerNode>>> {
-        let standing = self.consensus.standing();
-        let members = &roster.members;
+        let cluster = self.consensus.cluster_status();
+        let members = &member_list.members;
         let taken = |urls: &[String], but: u64| {
             let others = members.iter().filter(|(id, _)| **id != but);
             let mut theirs = others.flat_map(|(_, member)| &member.node.peer_urls);
             theirs.any(|url| urls.contains(url))
         };
-        let refused = |refusal| Ok(Err(refusal));
+        let rejected = |rejection| Ok(Err(rejection));
         match change {
             Change::Add {
                 id,
@@ -197,23 +197,23 @@ impl Changes {
                     return if same {
                         Ok(Ok(None))
                     } else {
-                        refused(Refusal::MemberExists)
+                        rejected(Rejection::MemberExists)
                     };
                 }
                 if self.is_removed(*id)? {
-                    return refused(Refusal::MemberNotFound);
+                    return rejected(Rejection::MemberNotFound);
                 }
                 if self.rules.strict
-                    && let Err(refusal) = may_add(&self.voters(roster, &standing), *learner)
+                    && let Err(rejection) = may_add(&self.voters(member_list, &cluster), *learner)
                 {
-                    return refused(refusal);
+                    return rejected(rejection);
                 }
                 if taken(peer_urls, 0) {
-                    return refused(Refusal::PeerUrlExists);
+                    return rejected(Rejection::PeerUrlExists);
                 }
                 let learners = members.values().filter(|member| member.node.learner).count();
                 if *learner && learners >= self.rules.max_learners {
-                    return refused(Refusal::TooManyLearners);
+                    return rejected(Rejection::TooManyLearners);
                 }
                 let myself = members.get(&self.consensus.id);
                 if myself.is_none_or(|member| member.node.peer_urls.is_empty()) {
@@ -234,27 +234,27 @@ impl Changes {
                     return if done {
                         Ok(Ok(None))
                     } else {
-                        refused(Refusal::MemberNotFound)
+                        rejected(Rejection::MemberNotFound)
                     };
                 };
                 if self.rules.strict
                     && !member.node.learner
-                    && let Err(refusal) = may_remove(&self.voters(roster, &standing), *id)
+                    && let Err(rejection) = may_remove(&self.voters(member_list, &cluster), *id)
                 {
-                    return refused(refusal);
+                    return rejected(rejection);
                 }
-                if standing.voters == [*id] {
+                if cluster.voters == [*id] {
                     // Refused even without strict checks, because no member would be left to lead.
-                    return refused(Refusal::NotEnoughStarted);
+                    return rejected(Rejection::NotEnoughStarted);
                 }
-                Ok(Ok(Some(removal(*id, &standing))))
+                Ok(Ok(Some(removal(*id, &cluster))))
             }
             Change::Update { id, peer_urls } => {
                 let Some(member) = members.get(id) else {
-                    return refused(Refusal::MemberNotFound);
+                    return rejected(Rejection::MemberNotFound);
                 };
                 if taken(peer_urls, *id) {
-                    return refused(Refusal::PeerUrlExists);
+                    return rejected(Rejection::PeerUrlExists);
                 }
                 if member.node.peer_urls == *peer_urls {
                     return Ok(Ok(None));
@@ -267,23 +267,23 @@ impl Changes {
             }
             Change::Promote { id } => {
                 let Some(member) = members.get(id) else {
-                    return refused(Refusal::MemberNotFound);
+                    return rejected(Rejection::MemberNotFound);
                 };
                 if !member.node.learner {
                     return if repeated {
                         Ok(Ok(None))
                     } else {
-                        refused(Refusal::NotLearner)
+                        rejected(Rejection::NotLearner)
                     };
                 }
-                let progress = standing.progress.get(id).copied().unwrap_or_default();
-                if !is_in_sync(progress.matching.unwrap_or(0), standing.last_index) {
-                    return refused(Refusal::LearnerNotReady);
+                let progress = cluster.progress.get(id).copied().unwrap_or_default();
+                if !is_in_sync(progress.matching.unwrap_or(0), cluster.last_index) {
+                    return rejected(Rejection::LearnerNotReady);
                 }
                 if self.rules.strict
-                    && let Err(refusal) = may_promote(&self.voters(roster, &standing))
+                    && let Err(rejection) = may_promote(&self.voters(member_list, &cluster))
                 {
-                    return refused(refusal);
+                    return rejected(rejection);
                 }
                 let node = PeerNode {
                     learner: false,
@@ -294,37 +294,40 @@ impl Changes {
         }
     }
 
-    /// Admits a fresh folder that belongs to a member, if this member leads; gives the member's id.
+    /// Admits a member with an empty data directory, if this member is the leader. Returns the id that it gets.
     ///
     /// # Errors
-    /// `FAILED_PRECONDITION`: it doesn't lead. `Unavailable`: not now.
+    /// `FAILED_PRECONDITION` if this member isn't the leader; `Unavailable` if the request should be retried later.
     pub async fn admit(&self, request: &AdmitRequest) -> Changed<u64> {
         let _one = self.one_at_a_time.lock().await;
         self.consensus.read_index_as_leader().await?;
-        let roster = self.consensus.roster()?;
-        let standing = self.consensus.standing();
-        let progress = |id| standing.progress.get(&id).copied().unwrap_or_default();
-        let judged = judge(
-            &roster,
-            Witness {
+        let member_list = self.consensus.member_list()?;
+        let cluster = self.consensus.cluster_status();
+        let progress = |id| cluster.progress.get(&id).copied().unwrap_or_default();
+        let decided = decide(
+            &member_list,
+            JoinContext {
                 leader: self.consensus.id,
                 met: &|id| progress(id).matching.is_some(),
                 alive: &|id| is_active(progress(id)),
             },
             request,
         );
-        let verdict = match judged {
+        let verdict = match decided {
             Ok(verdict) => verdict,
-            Err(refusal) => return Ok(Err(refusal)),
+            Err(rejection) => return Ok(Err(rejection)),
         };
         let node = |id: u64| PeerNode {
             name: request.name.clone(),
             peer_urls: request.peer_urls.clone(),
-            learner: roster.members.get(&id).is_some_and(|member| member.node.learner),
+            learner: member_list
+                .members
+                .get(&id)
+                .is_some_and(|member| member.node.learner),
             incarnation: request.incarnation,
         };
         match verdict {
-            Verdict::Known(id) => Ok(Ok(id)),
+            Verdict::AlreadyAdmitted(id) => Ok(Ok(id)),
             Verdict::Alive(id) => Err(Status::unavailable(format!("member {id:x} is alive"))),
             Verdict::First(id) => {
                 let noted = ChangeMembers::SetNodes([(id, node(id))].into());
@@ -335,39 +338,39 @@ impl Changes {
             Verdict::Replace(old) => {
                 let id = self.new_id();
                 let replaced = ChangeMembers::Batch(vec![
-                    removal(old, &standing),
+                    removal(old, &cluster),
                     ChangeMembers::AddNodes([(id, node(old))].into()),
                 ]);
                 self.consensus.change_members(replaced).await?;
                 tracing::warn!(
                     old = format!("{old:x}"),
                     new = format!("{id:x}"),
-                    "replacing a member that lost its data folder"
+                    "replacing a member that lost its data directory"
                 );
                 Ok(Ok(id))
             }
         }
     }
 
-    /// Completes what an earlier leader left unfinished, and makes members voters that wait for this and have caught
-    /// up. Returns whether there is anything left to do.
+    /// Completes changes that an earlier leader left unfinished, and makes pending members voters once they have caught
+    /// up. Returns whether anything is left to do.
     pub async fn settle(&self) -> Result<bool, Status> {
         let _one = self.one_at_a_time.lock().await;
-        let standing = self.consensus.standing();
-        if !standing.leads {
+        let cluster = self.consensus.cluster_status();
+        if !cluster.leads {
             return Ok(false);
         }
-        if standing.is_joint {
-            if standing.is_committed {
+        if cluster.is_joint {
+            if cluster.is_committed {
                 self.consensus
                     .change_members(ChangeMembers::AddVoterIds(BTreeSet::new()))
                     .await?;
             }
             return Ok(true);
         }
-        let waiting: Vec<u64> = waiting(&standing.nodes, &standing.voters);
+        let waiting: Vec<u64> = waiting(&cluster.nodes, &cluster.voters);
         for id in &waiting {
-            if is_level(&standing, *id) {
+            if has_caught_up(&cluster, *id) {
                 self.give_vote(*id).await?;
             }
         }
@@ -383,14 +386,14 @@ impl Changes {
         Ok(index)
     }
 
-    /// Makes a promoted member a voter if it has caught up soon. Otherwise, the background task will.
+    /// Makes a promoted member a voter if it catches up soon. Otherwise, the reconciler does that later.
     async fn give_vote_soon(&self, id: u64, promoted: u64) -> Result<u64, Status> {
         let level = async {
-            while !is_level(&self.consensus.standing(), id) {
+            while !has_caught_up(&self.consensus.cluster_status(), id) {
                 tokio::time::sleep(RETRY).await;
             }
         };
-        match tokio::time::timeout(LEVEL_PATIENCE, level).await {
+        match tokio::time::timeout(CATCH_UP_TIMEOUT, level).await {
             Ok(()) => self.give_vote(id).await,
             Err(_) => Ok(promoted),
         }
@@ -398,33 +401,33 @@ impl Changes {
 
     /// A leader that is to be removed first transfers its leadership. If this succeeds, the next leader handles the
     /// request. Otherwise, Raft replaces it after its removal.
-    async fn hand_over(&self) -> Result<(), Status> {
+    async fn transfer_leadership(&self) -> Result<(), Status> {
         let Some(next) = self.consensus.next_leader() else {
             return Ok(());
         };
-        match self.consensus.transfer_leader(next, LEVEL_PATIENCE).await {
+        match self.consensus.transfer_leader(next, CATCH_UP_TIMEOUT).await {
             Ok(()) => Err(status::not_leader()),
             Err(error) => {
-                tracing::warn!(%error, "removing the leader without a leadership transfer");
+                tracing::warn!(%error, "failed to transfer leadership; removing the leader anyway");
                 Ok(())
             }
         }
     }
 
-    /// Members that vote, or will.
-    fn voters(&self, roster: &Roster, standing: &Standing) -> Vec<Voter> {
+    /// The current and pending voters, with their health.
+    fn voters(&self, member_list: &MemberList, cluster: &ClusterStatus) -> Vec<Voter> {
         self.observe();
-        let voter = |(id, member): (&u64, &RosterMember)| {
+        let voter = |(id, member): (&u64, &MemberInfo)| {
             let myself = *id == self.consensus.id;
-            let active = myself || standing.progress.get(id).copied().is_some_and(is_active);
+            let active = myself || cluster.progress.get(id).copied().is_some_and(is_active);
             Voter {
                 id: *id,
                 started: member.is_started() || member.node.incarnation != 0,
                 active,
-                steady: myself || active && self.steadiness.is_steady(*id, ACTIVE),
+                steady: myself || active && self.peer_health.is_steady(*id, ACTIVE),
             }
         };
-        let members = roster.members.iter();
+        let members = member_list.members.iter();
         members
             .filter(|(_, member)| !member.node.learner)
             .map(voter)
@@ -437,23 +440,23 @@ impl Changes {
 }
 
 /// Whether to look up the leader again, because it is gone or the request may not have reached it.
-fn is_passing(status: &Status) -> bool {
-    status.code() == Code::FailedPrecondition || status::is_lost_on_the_way(status)
+fn is_retryable(status: &Status) -> bool {
+    status.code() == Code::FailedPrecondition || status::is_transport_error(status)
 }
 
 fn is_active(progress: Progress) -> bool {
     progress.silence.is_some_and(|silence| silence <= ACTIVE)
 }
 
-fn is_level(standing: &Standing, id: u64) -> bool {
-    let Some(progress) = standing.progress.get(&id) else {
+fn has_caught_up(cluster: &ClusterStatus, id: u64) -> bool {
+    let Some(progress) = cluster.progress.get(&id) else {
         return false;
     };
     let matching = progress.matching.unwrap_or(0);
-    is_active(*progress) && matching > 0 && standing.last_index.saturating_sub(matching) <= LEVEL
+    is_active(*progress) && matching > 0 && cluster.last_index.saturating_sub(matching) <= MAX_LAG
 }
 
-/// Members that will vote but don't yet.
+/// The pending voters: members that aren't learners but don't vote yet.
 fn waiting(nodes: &BTreeMap<u64, PeerNode>, voters: &[u64]) -> Vec<u64> {
     let without = nodes.iter().filter(|(id, _)| !voters.contains(id));
     without
@@ -462,8 +465,8 @@ fn waiting(nodes: &BTreeMap<u64, PeerNode>, voters: &[u64]) -> Vec<u64> {
         .collect()
 }
 
-fn removal(id: u64, standing: &Standing) -> ChangeMembers<u64, PeerNode> {
-    if standing.voters.contains(&id) {
+fn removal(id: u64, cluster: &ClusterStatus) -> ChangeMembers<u64, PeerNode> {
+    if cluster.voters.contains(&id) {
         ChangeMembers::RemoveVoters([id].into())
     } else {
         ChangeMembers::RemoveNodes([id].into())

@@ -6,7 +6,7 @@ use prometheus::{Histogram, HistogramVec, IntCounter, IntCounterVec, IntGauge, I
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The number of members with their own metrics. Clusters are far smaller.
+/// The maximum number of members that get their own metrics. Real clusters are far smaller.
 const PEERS: usize = 32;
 
 /// The metrics of another member.
@@ -39,22 +39,22 @@ impl Snapshots {
 }
 
 impl PeerMetrics {
-    pub fn answered(&self, after: Duration) {
+    pub fn responded(&self, after: Duration) {
         self.round_trip.observe(after.as_secs_f64());
     }
 
-    /// Records a snapshot that is being sent, until the guard is told that it has arrived.
+    /// Records the start of sending a snapshot. Call `succeeded` on the guard when it has arrived.
     pub fn sending_snapshot(&self) -> Transfer<'_> {
         self.sent.begin()
     }
 
-    /// Records a snapshot that is being received, until the guard is told that it has arrived.
+    /// Records the start of receiving a snapshot. Call `succeeded` on the guard when it has arrived.
     pub fn receiving_snapshot(&self) -> Transfer<'_> {
         self.received.begin()
     }
 }
 
-/// A snapshot in transit. If it is dropped before its end, it has failed.
+/// A snapshot transfer in progress. If it is dropped without `succeeded`, it counts as failed.
 pub struct Transfer<'a> {
     snapshots: &'a Snapshots,
     begun: Instant,
@@ -121,7 +121,7 @@ impl SnapshotsMetrics {
         }
     }
 
-    fn of(&self, member: &str) -> Snapshots {
+    fn for_member(&self, member: &str) -> Snapshots {
         Snapshots {
             succeeded: self.succeeded.with_label_values(&[member]),
             failed: self.failed.with_label_values(&[member]),
@@ -179,7 +179,7 @@ impl PeersMetrics {
     }
 
     /// The metrics of member `id`, which is written in hexadecimal, as in etcd.
-    pub fn of(&self, id: u64) -> &PeerMetrics {
+    pub fn for_member(&self, id: u64) -> &PeerMetrics {
         self.peers.get(&id, |id| {
             let name = id.map_or_else(|| "other".to_owned(), |id| format!("{id:x}"));
             let label = [name.as_str()];
@@ -188,8 +188,8 @@ impl PeersMetrics {
                 received_bytes: self.received_bytes.with_label_values(&label),
                 send_failures: self.send_failures.with_label_values(&label),
                 round_trip: self.round_trip.with_label_values(&label),
-                sent: self.sent.of(&name),
-                received: self.received.of(&name),
+                sent: self.sent.for_member(&name),
+                received: self.received.for_member(&name),
             }
         })
     }

@@ -7,7 +7,7 @@
 //!   the stream therefore drops the source at once.
 
 use super::network::{Route, append_in};
-use super::patience::Patience;
+use super::transfer_timeout::TransferTimeout;
 use super::types::TypeConfig;
 use crate::peers::{CallError, Lane, Link};
 use futures::stream::BoxStream;
@@ -25,52 +25,52 @@ use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 
-/// The maximum number of appends in transit, and their size from which no further one is sent. This keeps a distant
-/// follower busy while its responses travel.
+/// The maximum number and total size of appends in flight. Pipelining keeps a distant follower busy while its responses
+/// travel.
 const IN_FLIGHT: usize = 64;
 const BYTES_IN_FLIGHT: usize = 8 << 20;
 
-/// A committed write is answered after about this number of steps in other tasks: it is applied, and its reply is
-/// forwarded, encoded and sent.
+/// How often to yield before a commit is announced to a follower. In about as many steps, other tasks apply the write
+/// and send its response to the client.
 const AFTER_CLIENTS: usize = 4;
 
 type Item = Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>;
 /// The responses to a stream of appends, if it could be opened.
 pub type Opened<'s> = Result<BoxStream<'s, Item>, RPCError<TypeConfig>>;
 
-/// An append that hasn't been answered yet.
+/// An append that is waiting for its response.
 struct Sent {
     previous: Option<LogIdOf<TypeConfig>>,
     last: Option<LogIdOf<TypeConfig>>,
     bytes: usize,
-    /// When it was sent, or when the append before it was answered.
+    /// When the append was sent, or when the previous one got its response, whichever is later.
     since: Instant,
 }
 
-/// The stream itself.
+/// An open gRPC stream of appends.
 struct Open {
     link: Link,
     requests: mpsc::Sender<raftpb::AppendRequest>,
-    answers: Streaming<raftpb::AppendResponse>,
+    responses: Streaming<raftpb::AppendResponse>,
 }
 
 struct AppendStream<'s, S> {
     route: &'s Route,
-    patience: &'s mut Patience,
+    timeouts: &'s mut TransferTimeout,
     input: Option<S>,
-    /// Created for the first append and not earlier, because creating it includes the pause after a failure.
+    /// The stream is opened for the first append, not earlier.
     open: Option<Open>,
     sent: VecDeque<Sent>,
 }
 
 /// The responses to the appends in `input`, which are sent when the responses are polled.
-pub fn open<'s, S>(route: &'s Route, patience: &'s mut Patience, input: S) -> BoxStream<'s, Item>
+pub fn open<'s, S>(route: &'s Route, timeouts: &'s mut TransferTimeout, input: S) -> BoxStream<'s, Item>
 where
     S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
 {
     let stream = AppendStream {
         route,
-        patience,
+        timeouts,
         input: Some(input),
         open: None,
         sent: VecDeque::new(),
@@ -91,7 +91,7 @@ impl<S> AppendStream<'_, S>
 where
     S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
 {
-    /// Sends pending appends until the next response arrives; `None` when everything is sent and answered.
+    /// Sends pending appends until the next response arrives; `None` when all appends have their responses.
     async fn next(&mut self) -> Option<Item> {
         loop {
             if self.input.is_none() && self.sent.is_empty() {
@@ -100,18 +100,17 @@ where
             let allowed = self
                 .sent
                 .front()
-                .map_or(Duration::ZERO, |sent| self.patience.for_data(sent.bytes));
+                .map_or(Duration::ZERO, |sent| self.timeouts.for_data(sent.bytes));
             let deadline = self.sent.front().map(|sent| sent.since + allowed);
             let bytes: usize = self.sent.iter().map(|sent| sent.bytes).sum();
             let sends = self.sent.len() < IN_FLIGHT && bytes < BYTES_IN_FLIGHT;
             tokio::select! {
                 biased;
-                answer = answer_of(&mut self.open) => return Some(self.answered(answer, allowed)),
+                response = next_response(&mut self.open) => return Some(self.on_response(response, allowed)),
                 request = next_of(&mut self.input), if sends && self.input.is_some() => match request {
                     Some(request) => {
                         if request.entries.is_empty() {
-                            // This message reports committed entries to the follower. Clients that are waiting for
-                            // them come first.
+                            // An empty append only announces the commit index. Let the responses to clients go first.
                             for _ in 0..AFTER_CLIENTS {
                                 tokio::task::yield_now().await;
                             }
@@ -123,7 +122,7 @@ where
                     None => self.input = None,
                 },
                 () = tokio::time::sleep_until(deadline.unwrap_or_else(Instant::now)), if deadline.is_some() => {
-                    self.patience.ran_out();
+                    self.timeouts.ran_out();
                     let error = self.open.as_ref()?.link.timed_out(allowed);
                     return Some(Err(self.error(error)));
                 }
@@ -136,7 +135,7 @@ where
         let bytes = message.encoded_len();
         match &self.open {
             Some(open) => enqueue(&open.requests, message)?,
-            None => self.open = Some(connect(self.route, self.patience.for_request(), message).await?),
+            None => self.open = Some(connect(self.route, self.timeouts.for_request(), message).await?),
         }
         self.sent.push_back(Sent {
             previous: request.prev_log_id,
@@ -151,16 +150,16 @@ where
         Ok(())
     }
 
-    fn answered(&mut self, answer: Result<raftpb::AppendResponse, Status>, allowed: Duration) -> Item {
-        let answer = answer.map_err(|status| self.error(status.into()))?;
+    fn on_response(&mut self, response: Result<raftpb::AppendResponse, Status>, allowed: Duration) -> Item {
+        let response = response.map_err(|status| self.error(status.into()))?;
         let Some(sent) = self.sent.pop_front() else {
-            return Err(self.error(Status::internal("an answer to nothing").into()));
+            return Err(self.error(Status::internal("received a response without a pending append").into()));
         };
-        self.patience.progressed(sent.since.elapsed(), allowed);
+        self.timeouts.progressed(sent.since.elapsed(), allowed);
         if let Some(next) = self.sent.front_mut() {
             next.since = Instant::now();
         }
-        Ok(append_in(answer)?.into_stream_result(sent.previous, sent.last))
+        Ok(append_in(response)?.into_stream_result(sent.previous, sent.last))
     }
 
     fn error(&self, error: CallError) -> RPCError<TypeConfig> {
@@ -168,7 +167,7 @@ where
     }
 }
 
-/// The channel has room for all appends in transit, so this fails only if the stream is gone.
+/// Queues an append. The channel has room for all appends in flight, so this fails only if the stream has ended.
 fn enqueue(
     requests: &mpsc::Sender<raftpb::AppendRequest>,
     message: raftpb::AppendRequest,
@@ -178,28 +177,28 @@ fn enqueue(
         .map_err(|_| Status::unavailable("the stream of appends has ended"))
 }
 
-/// Opens the stream. Its `first` message doesn't wait for that.
-async fn connect(route: &Route, patience: Duration, first: raftpb::AppendRequest) -> Result<Open, CallError> {
+/// Opens the stream, with `first` already queued so that it is sent without another round trip.
+async fn connect(route: &Route, timeouts: Duration, first: raftpb::AppendRequest) -> Result<Open, CallError> {
     let (requests, receiver) = mpsc::channel(IN_FLIGHT);
     enqueue(&requests, first)?;
     let link = route.link(Lane::Data);
-    let answers = link
-        .call(patience, link.raft().append_stream(ReceiverStream::new(receiver)))
+    let responses = link
+        .call(timeouts, link.raft().append_stream(ReceiverStream::new(receiver)))
         .await?;
     Ok(Open {
         link,
         requests,
-        answers,
+        responses,
     })
 }
 
 /// The next response. Never returns while there is no stream.
-async fn answer_of(open: &mut Option<Open>) -> Result<raftpb::AppendResponse, Status> {
+async fn next_response(open: &mut Option<Open>) -> Result<raftpb::AppendResponse, Status> {
     let Some(open) = open else {
         return std::future::pending().await;
     };
-    let answer = open.link.ended(open.answers.message().await)?;
-    answer.ok_or_else(|| Status::unavailable("the follower has ended the stream"))
+    let response = open.link.ended(open.responses.message().await)?;
+    response.ok_or_else(|| Status::unavailable("the follower has ended the stream"))
 }
 
 async fn next_of<S: Stream + Unpin>(input: &mut Option<S>) -> Option<S::Item> {

@@ -35,7 +35,7 @@ pub struct RaftService {
 }
 
 impl RaftService {
-    /// `stop` ends the streams.
+    /// Creates the service. Cancelling `stop` ends its streams.
     pub fn new(
         gate: Arc<RaftGate>,
         engine: Arc<dyn Engine>,
@@ -52,7 +52,7 @@ impl RaftService {
         }
     }
 
-    /// Handlers run in the connection's tasks, and openraft derives its random seeds from the calling task.
+    /// Runs `future` with a seed for openraft, which takes its randomness from the calling task.
     async fn seeded<F: Future>(&self, future: F) -> F::Output {
         Runtime::scope(self.random.u64(), future).await
     }
@@ -71,7 +71,7 @@ fn candidate_of(request: &raftpb::VoteRequest) -> Candidate {
     Candidate::new(id, request.last_log)
 }
 
-/// The response to a vote request that Raft didn't see.
+/// The response to a vote request that is decided without asking openraft.
 fn own_response(inside: &Inside, granted: bool) -> Response<raftpb::VoteResponse> {
     let known = inside.raft.server_metrics().borrow_watched().vote;
     Response::new(raftpb::VoteResponse {
@@ -81,7 +81,7 @@ fn own_response(inside: &Inside, granted: bool) -> Response<raftpb::VoteResponse
     })
 }
 
-/// Records an append before Raft sees it. Returns the promise that its leader gets.
+/// Records an append before Raft sees it. Returns for how long this member promises its leader not to vote.
 fn hear(inside: &Inside, message: &raftpb::AppendRequest) -> Result<Duration, Status> {
     if message.without_quorum {
         return Ok(Duration::ZERO);
@@ -94,7 +94,7 @@ fn hear(inside: &Inside, message: &raftpb::AppendRequest) -> Result<Duration, St
 
 fn append_in(metrics: &Metrics, message: raftpb::AppendRequest) -> AppendEntriesRequest<TypeConfig> {
     if let Some(leader) = message.vote.as_ref().and_then(|vote| vote.leader.as_ref()) {
-        let peer = metrics.peers.of(leader.node);
+        let peer = metrics.peers.for_member(leader.node);
         peer.received_bytes.inc_by(message.encoded_len() as u64);
     }
     AppendEntriesRequest {
@@ -105,8 +105,8 @@ fn append_in(metrics: &Metrics, message: raftpb::AppendRequest) -> AppendEntries
     }
 }
 
-fn stream_append_out(answer: StreamAppendResult<TypeConfig>) -> raftpb::AppendResponse {
-    let result = match answer {
+fn stream_append_out(response: StreamAppendResult<TypeConfig>) -> raftpb::AppendResponse {
+    let result = match response {
         Ok(matching) => append_response::Result::Partial(raftpb::Partial {
             matching: matching.as_ref().map(log_id_out),
         }),
@@ -129,11 +129,11 @@ impl raft_server::Raft for RaftService {
         let inside = self.gate.admit(message.vote, message.to)?;
         let promise = hear(inside, &message)?;
         let request = append_in(&self.metrics, message);
-        let answer = self
+        let response = self
             .seeded(inside.raft.append_entries(request))
             .await
             .map_err(fatal)?;
-        let result = match answer {
+        let result = match response {
             AppendEntriesResponse::Success => append_response::Result::Success(raftpb::Blank {}),
             AppendEntriesResponse::PartialSuccess(matching) => {
                 append_response::Result::Partial(raftpb::Partial {
@@ -157,14 +157,15 @@ impl raft_server::Raft for RaftService {
     ) -> Result<Response<Self::AppendStreamStream>, Status> {
         let (stop, metrics) = (self.stop.clone(), Arc::clone(&self.metrics));
         let gate = Arc::clone(&self.gate);
-        // An error is the end: the leader has gone away, or opens another stream.
+        // End the stream at the first error: the leader is gone, or will open another stream.
         let mut messages = request
             .into_inner()
             .take_while(|message| std::future::ready(message.is_ok()))
             .filter_map(|message| std::future::ready(message.ok()))
             .boxed();
-        // The first message names the receiver. A leader may wait with it until the stream is accepted.
-        let answers = async move {
+        // The first message names the receiver. Read it lazily, because a leader may send it only after the stream is
+        // accepted.
+        let responses = async move {
             let Some(first) = messages.next().await else {
                 return Ok(futures::stream::empty().boxed());
             };
@@ -178,14 +179,14 @@ impl raft_server::Raft for RaftService {
                 .map(move |message| append_in(&metrics, message));
             Ok::<_, Status>(raft.stream_append(requests).map_err(fatal).boxed())
         };
-        // openraft draws its seeds from the task it is called in.
-        let answers = Runtime::scope(self.random.u64(), answers)
+        // openraft takes its randomness from the calling task.
+        let responses = Runtime::scope(self.random.u64(), responses)
             .try_flatten_stream()
             .map_ok(stream_append_out)
-            // Without this, the stream would delay the shutdown of a member.
+            // End the stream at shutdown, which it would otherwise delay.
             .take_until(stop.cancelled_owned())
             .boxed();
-        Ok(Response::new(answers))
+        Ok(Response::new(responses))
     }
 
     async fn vote(
@@ -195,7 +196,7 @@ impl raft_server::Raft for RaftService {
         let message = request.into_inner();
         let inside = self.gate.admit(message.vote, message.to)?;
         let term = term_of(message.vote);
-        // A leader that transfers its leadership has given up its lease, so no promise to it counts.
+        // A leader that transfers its leadership has given up its lease, so the promise not to vote no longer applies.
         let ballot = inside.contact.ballot(term, candidate_of(&message));
         if ballot.is_none() && !message.leadership_transfer {
             return Ok(own_response(inside, false));
@@ -206,19 +207,19 @@ impl raft_server::Raft for RaftService {
             // This makes openraft skip its own check of the leader's lease, whose length is fixed.
             leadership_transfer: true,
         };
-        let answer = self.seeded(inside.raft.vote(request)).await.map_err(fatal)?;
-        if answer.vote_granted {
+        let response = self.seeded(inside.raft.vote(request)).await.map_err(fatal)?;
+        if response.vote_granted {
             inside.contact.voted(term);
         }
         drop(ballot);
         Ok(Response::new(raftpb::VoteResponse {
-            vote: Some(vote_out(&answer.vote)),
-            granted: answer.vote_granted,
-            last_log: answer.last_log_id.as_ref().map(log_id_out),
+            vote: Some(vote_out(&response.vote)),
+            granted: response.vote_granted,
+            last_log: response.last_log_id.as_ref().map(log_id_out),
         }))
     }
 
-    /// Terms aren't compared. A candidate whose term is behind learns that from the vote itself.
+    /// Responds to a pre-vote. Terms aren't compared: a candidate with an old term learns that from the real vote.
     async fn pre_vote(
         &self,
         request: Request<raftpb::VoteRequest>,
@@ -239,11 +240,11 @@ impl raft_server::Raft for RaftService {
         let first = chunks
             .message()
             .await?
-            .ok_or_else(|| Status::invalid_argument("an empty snapshot"))?;
+            .ok_or_else(|| Status::invalid_argument("the snapshot stream is empty"))?;
         let Inside { raft, contact, .. } = self.gate.admit(first.vote, first.to)?;
         let format = first.meta.as_ref().map_or(0, |meta| meta.format);
         check_state_format(format).map_err(|error| Status::failed_precondition(error.to_string()))?;
-        // A leader of the past must not break off what the present one sends.
+        // A former leader must not interrupt the snapshot that the current one is sending.
         let known = raft.metrics().borrow_watched().vote;
         if vote_in(first.vote) < known {
             return Ok(Response::new(raftpb::SnapshotResponse {
@@ -251,7 +252,7 @@ impl raft_server::Raft for RaftService {
             }));
         }
         let leader = first.vote.as_ref().and_then(|vote| vote.leader.as_ref());
-        let transfer = leader.map(|leader| self.metrics.peers.of(leader.node).receiving_snapshot());
+        let transfer = leader.map(|leader| self.metrics.peers.for_member(leader.node).receiving_snapshot());
         let ReceivedSnapshot { vote, meta, state } = self.snapshots.receive(first, chunks).await?;
         if let Some(transfer) = transfer {
             transfer.succeeded();
@@ -263,12 +264,12 @@ impl raft_server::Raft for RaftService {
             },
             snapshot: SnapshotData::Received(state),
         };
-        // A leader of an earlier release counts the response for its lease.
+        // Record the contact, because a leader of an earlier release renews its lease with this response.
         contact.hear(term_of(vote), None).map_err(fatal)?;
         let install = raft.install_full_snapshot(vote_in(vote), snapshot);
-        let answer = self.seeded(install).await.map_err(fatal)?;
+        let response = self.seeded(install).await.map_err(fatal)?;
         Ok(Response::new(raftpb::SnapshotResponse {
-            vote: Some(vote_out(&answer.vote)),
+            vote: Some(vote_out(&response.vote)),
         }))
     }
 
@@ -281,14 +282,14 @@ impl raft_server::Raft for RaftService {
         let raft = &inside.raft;
         let request =
             TransferLeaderRequest::new(vote_in(message.from), message.to, message.last_log.map(log_id_in));
-        let answer = self
+        let response = self
             .seeded(raft.handle_transfer_leader(request))
             .await
             .map_err(fatal)?;
-        if answer.is_ok() && message.to == inside.receiver.member {
+        if response.is_ok() && message.to == inside.receiver.member {
             inside.contact.stood();
         }
-        Ok(Response::new(match answer {
+        Ok(Response::new(match response {
             Ok(()) => raftpb::TransferLeaderResponse {
                 accepted: true,
                 reason: String::new(),

@@ -1,10 +1,10 @@
 //! KV: ranges, writes, transactions, compaction.
 
-use super::reply::expect_response;
 use super::{Shared, kv_stream};
-use crate::auth::Caller;
-use crate::reads::read;
+use crate::access::Caller;
+use crate::reply::expect_response;
 use crate::status;
+use crate::store::read;
 use kvstore_core::{
     Command, check_delete, check_put, check_range, check_txn, is_read_only, put_cost, range, read_only_txn,
     txn_cost,
@@ -27,18 +27,18 @@ impl KvService {
         Self { shared }
     }
 
-    /// Fills in what the state machine doesn't know.
+    /// Adds the cluster id, member id and term to a header from the state machine.
     fn header(&self, header: &mut Option<ResponseHeader>) {
         let revision = header.as_ref().map_or(0, |header| header.revision);
         *header = Some(self.shared.consensus.header(revision));
     }
 
     /// # Errors
-    /// Those of the method.
-    pub async fn answer_put(&self, request: Request<PutRequest>) -> Result<PutResponse, Status> {
+    /// When `KV.Put` is rejected or fails.
+    pub async fn handle_put(&self, request: Request<PutRequest>) -> Result<PutResponse, Status> {
         self.shared.check_leader(&request)?;
         self.shared.quota.admit(put_cost(request.get_ref())).await?;
-        check_put(request.get_ref()).map_err(status::refused)?;
+        check_put(request.get_ref()).map_err(status::rejected)?;
         let header = self.shared.access.header(&request).await?;
         let request = request.into_inner();
         self.shared.check_size(&request)?;
@@ -53,15 +53,15 @@ impl KvService {
     }
 
     /// # Errors
-    /// Those of the method.
-    pub async fn answer_txn(&self, request: Request<TxnRequest>) -> Result<TxnResponse, Status> {
+    /// When `KV.Txn` is rejected or fails.
+    pub async fn handle_txn(&self, request: Request<TxnRequest>) -> Result<TxnResponse, Status> {
         self.shared.check_leader(&request)?;
         let message = request.get_ref();
         self.shared.quota.admit(txn_cost(message)).await?;
-        check_txn(message, self.shared.max_txn_ops).map_err(status::refused)?;
+        check_txn(message, self.shared.max_txn_ops).map_err(status::rejected)?;
         self.shared.check_size(message)?;
         let mut response = if is_read_only(message) {
-            answer_txn(&self.shared, &request).await?
+            handle_txn(&self.shared, &request).await?
         } else {
             let command = Command {
                 header: self.shared.access.header(&request).await?,
@@ -75,7 +75,7 @@ impl KvService {
     }
 }
 
-/// The steps before a client's range: checks, and the barrier unless a stale result is allowed. Returns the caller.
+/// Validates a range request and, unless it is serializable, waits for the read barrier. Returns the caller.
 pub(super) async fn admit_range(
     shared: &Shared,
     request: &Request<RangeRequest>,
@@ -83,7 +83,7 @@ pub(super) async fn admit_range(
     shared.check_leader(request)?;
     shared.store.metrics.state.ranges.inc();
     let message = request.get_ref();
-    check_range(message).map_err(status::refused)?;
+    check_range(message).map_err(status::rejected)?;
     if !message.serializable {
         shared.check_voter()?;
         shared.barrier.wait().await?;
@@ -91,8 +91,8 @@ pub(super) async fn admit_range(
     shared.access.caller_of(request).await
 }
 
-/// Answers a range that was admitted from this member's state.
-pub(super) async fn answer_range(
+/// Authorizes and executes a range on this member's state. Call [`admit_range`] first.
+pub(super) async fn handle_range(
     shared: &Shared,
     caller: Option<&Caller>,
     request: &RangeRequest,
@@ -113,28 +113,29 @@ fn is_serializable(ops: &[RequestOp]) -> bool {
     })
 }
 
-/// Answers a transaction that only reads from this member's state, after the barrier unless it may be stale.
-async fn answer_txn(shared: &Shared, request: &Request<TxnRequest>) -> Result<TxnResponse, Status> {
+/// Executes a read-only transaction on this member's state. Unless it is serializable, it first waits for the read
+/// barrier.
+async fn handle_txn(shared: &Shared, request: &Request<TxnRequest>) -> Result<TxnResponse, Status> {
     let message = request.get_ref();
     if !is_serializable(&message.success) || !is_serializable(&message.failure) {
         shared.barrier.wait().await?;
     }
     let caller = shared.access.caller_of(request).await?;
     let view = shared.store.view();
-    if let Some(judge) = shared.access.judge(&*view, caller.as_ref())? {
-        judge
+    if let Some(authorizer) = shared.access.authorizer(&*view, caller.as_ref())? {
+        authorizer
             .txn(&*view, message)
             .map_err(|error| status::failed(&error))?;
     }
-    let answer = read(&shared.store, view, message, read_only_txn).await;
-    answer.map_err(|error| status::failed(&error))
+    let response = read(&shared.store, view, message, read_only_txn).await;
+    response.map_err(|error| status::failed(&error))
 }
 
 #[tonic::async_trait]
 impl kv_server::Kv for KvService {
     async fn range(&self, request: Request<RangeRequest>) -> Result<Response<RangeResponse>, Status> {
         let caller = admit_range(&self.shared, &request).await?;
-        let mut response = answer_range(&self.shared, caller.as_ref(), request.get_ref()).await?;
+        let mut response = handle_range(&self.shared, caller.as_ref(), request.get_ref()).await?;
         self.header(&mut response.header);
         Ok(Response::new(response))
     }
@@ -152,7 +153,7 @@ impl kv_server::Kv for KvService {
     }
 
     async fn put(&self, request: Request<PutRequest>) -> Result<Response<PutResponse>, Status> {
-        self.answer_put(request).await.map(Response::new)
+        self.handle_put(request).await.map(Response::new)
     }
 
     async fn delete_range(
@@ -160,7 +161,7 @@ impl kv_server::Kv for KvService {
         request: Request<DeleteRangeRequest>,
     ) -> Result<Response<DeleteRangeResponse>, Status> {
         self.shared.check_leader(&request)?;
-        check_delete(request.get_ref()).map_err(status::refused)?;
+        check_delete(request.get_ref()).map_err(status::rejected)?;
         let header = self.shared.access.header(&request).await?;
         let request = request.into_inner();
         self.shared.check_size(&request)?;
@@ -175,11 +176,11 @@ impl kv_server::Kv for KvService {
     }
 
     async fn txn(&self, request: Request<TxnRequest>) -> Result<Response<TxnResponse>, Status> {
-        self.answer_txn(request).await.map(Response::new)
+        self.handle_txn(request).await.map(Response::new)
     }
 
-    /// The versions go from disk in the background. With `physical` the answer waits until they are gone
-    /// from this member's.
+    /// Old versions are removed from disk in the background. With `physical`, the response waits until this member has
+    /// removed them.
     async fn compact(
         &self,
         request: Request<CompactionRequest>,
@@ -193,7 +194,7 @@ impl kv_server::Kv for KvService {
         };
         let mut response = expect_response!(self.shared.consensus.propose(&command).await?, Compaction);
         if request.physical {
-            let mut compacted = self.shared.store.upkeep.compacted();
+            let mut compacted = self.shared.store.maintenance.compacted();
             let done = compacted.wait_for(|done| *done >= request.revision).await;
             done.map_err(|_| status::stopped())?;
         }

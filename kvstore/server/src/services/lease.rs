@@ -1,12 +1,13 @@
-//! Lease: grants and revocations go through the log. Questions about the remaining time go to the leader.
+//! The Lease service. Grants and revocations go through the log. Renewals and requests for the remaining time go to the
+//! leader.
 
-use super::reply::expect_response;
 use super::{Shared, requires_leader};
 use crate::auth::Origin;
 use crate::consensus::LeaderClient;
 use crate::lessor::Renewal;
+use crate::reply::expect_response;
 use crate::status;
-use kvstore_core::{Command, LEASE_COST, MAX_LEASE_TTL, Refusal, lease_keys, leases};
+use kvstore_core::{Command, LEASE_COST, MAX_LEASE_TTL, Rejection, lease_keys, leases};
 use proto::etcdserverpb::{
     LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseLeasesRequest,
     LeaseLeasesResponse, LeaseRevokeRequest, LeaseRevokeResponse, LeaseStatus, LeaseTimeToLiveRequest,
@@ -18,9 +19,9 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
-/// Renewals whose answers wait for the client.
+/// The maximum number of keep-alive responses queued for the client.
 const QUEUE: usize = 16;
-/// Interval at which the renewal of a lease that is being revoked checks again.
+/// How often a renewal checks again while its expired lease is being revoked.
 const EXPIRING_RETRY: Duration = Duration::from_millis(20);
 
 /// etcd's Lease service.
@@ -35,8 +36,8 @@ impl LeaseService {
     }
 }
 
-/// Renews a lease on the leader's clock. Returns 0 if there is no such lease, and `FAILED_PRECONDITION` if this
-/// member isn't the leader.
+/// Renews a lease on this member. Returns 0 if there is no such lease, and `FAILED_PRECONDITION` if this member isn't
+/// the leader.
 ///
 /// A quorum must first confirm that this member leads: one that was replaced without noticing would promise time that
 /// the new leader's clock doesn't grant (etcd `server/etcdserver/v3_server.go`, `ensureLeadership`). The confirmation
@@ -61,7 +62,7 @@ pub(super) async fn renew_here(shared: &Shared, id: i64) -> Result<i64, Status> 
     }
 }
 
-/// Reads the leader's clock. `FAILED_PRECONDITION`: not the leader.
+/// The remaining time of a lease; `FAILED_PRECONDITION` if this member isn't the leader.
 pub(super) fn remaining_here(shared: &Shared, id: i64) -> Result<LeaseRemainingResponse, Status> {
     let remaining = shared
         .store
@@ -78,7 +79,7 @@ pub(super) fn remaining_here(shared: &Shared, id: i64) -> Result<LeaseRemainingR
     })
 }
 
-/// A lease outlives an election, half as long again, in whole seconds (etcd `server/etcdserver/server.go`,
+/// The minimum time to live: 1.5 election timeouts, rounded up to seconds (etcd `server/etcdserver/server.go`,
 /// `minTTL`).
 fn least_ttl(election: Duration) -> i64 {
     let seconds = election.as_millis().saturating_mul(3).div_ceil(2_000);
@@ -87,46 +88,46 @@ fn least_ttl(election: Duration) -> i64 {
 
 async fn renew(shared: &Shared, id: i64) -> Result<i64, Status> {
     let there = |mut leader: LeaderClient| async move {
-        let answer = leader.lease_renew(LeaseRenewRequest { id }).await?;
-        Ok(answer.into_inner().ttl)
+        let response = leader.lease_renew(LeaseRenewRequest { id }).await?;
+        Ok(response.into_inner().ttl)
     };
     shared.consensus.at_leader(|| renew_here(shared, id), there).await
 }
 
-/// Renews what the client asks for, until it asks for no more or a renewal is refused.
+/// Serves a keep-alive stream until the client ends it or a renewal fails.
 async fn keep_alive(
     shared: &Shared,
     origin: &Origin,
     requests: &mut Streaming<LeaseKeepAliveRequest>,
-    answers: &mpsc::Sender<Result<LeaseKeepAliveResponse, Status>>,
+    responses: &mpsc::Sender<Result<LeaseKeepAliveResponse, Status>>,
 ) -> Result<(), Status> {
     while let Ok(Some(request)) = requests.message().await {
         // As in etcd, the header is taken before the renewal.
         let header = shared.consensus.header(shared.store.hub.revision());
         check_renewal(shared, origin, request.id).await?;
-        let answer = LeaseKeepAliveResponse {
+        let response = LeaseKeepAliveResponse {
             header: Some(header),
             id: request.id,
             ttl: renew(shared, request.id).await?,
         };
-        if answers.send(Ok(answer)).await.is_err() {
+        if responses.send(Ok(response)).await.is_err() {
             break;
         }
     }
     Ok(())
 }
 
-/// Whether the client that renews a lease may write all its keys (etcd `checkLeaseRenew`).
+/// Checks that the client that renews a lease may write all its keys (etcd `checkLeaseRenew`).
 async fn check_renewal(shared: &Shared, origin: &Origin, id: i64) -> Result<(), Status> {
     let caller = shared.access.caller(origin).await?;
     let view = shared.store.view();
-    let Some(judge) = shared.access.judge(&*view, caller.as_ref())? else {
+    let Some(authorizer) = shared.access.authorizer(&*view, caller.as_ref())? else {
         return Ok(());
     };
     if caller.is_none() {
-        return Err(status::refused(Refusal::UserEmpty));
+        return Err(status::rejected(Rejection::UserEmpty));
     }
-    judge
+    authorizer
         .lease_writes(&*view, id)
         .map_err(|error| status::failed(&error))
 }
@@ -142,11 +143,11 @@ impl lease_server::Lease for LeaseService {
         let mut request = request.into_inner();
         self.shared.quota.admit(LEASE_COST).await?;
         if request.ttl > MAX_LEASE_TTL {
-            return Err(status::refused(Refusal::LeaseTtlTooLarge));
+            return Err(status::rejected(Rejection::LeaseTtlTooLarge));
         }
         request.ttl = request.ttl.max(least_ttl(self.shared.election));
         while request.id == 0 {
-            // Positive, as etcd's are.
+            // Choose a positive id, as etcd does.
             request.id = (self.shared.random.u64() >> 1).cast_signed();
         }
         let command = Command {
@@ -185,8 +186,8 @@ impl lease_server::Lease for LeaseService {
     ) -> Result<Response<Self::LeaseKeepAliveStream>, Status> {
         self.shared.check_leader(&request)?;
         let shared = self.shared.clone();
-        // Auth may be enabled while the stream lives.
-        let origin = Origin::of(&request);
+        // Keep the credentials, because auth may be enabled while the stream is open.
+        let origin = Origin::from_request(&request);
         let needs_leader = requires_leader(&request);
         let mut requests = request.into_inner();
         let (sender, receiver) = mpsc::channel(QUEUE);
@@ -198,10 +199,10 @@ impl lease_server::Lease for LeaseService {
                 () = shared.lost_leader(needs_leader) => status::no_leader(),
                 end = keep_alive(&shared, &origin, &mut requests, &sender) => match end {
                     Ok(()) => return,
-                    Err(refused) => refused,
+                    Err(rejected) => rejected,
                 },
             };
-            // The client learns why, if it is still there.
+            // The client may have disconnected.
             let _ = sender.send(Err(end)).await;
         });
         Ok(Response::new(ReceiverStream::new(receiver)))
@@ -213,12 +214,12 @@ impl lease_server::Lease for LeaseService {
     ) -> Result<Response<LeaseTimeToLiveResponse>, Status> {
         self.shared.check_leader(&request)?;
         self.shared.access.require_user(&request).await?;
-        let origin = Origin::of(&request);
+        let origin = Origin::from_request(&request);
         let request = request.into_inner();
         let id = request.id;
         let there = |mut leader: LeaderClient| async move {
-            let answer = leader.lease_remaining(LeaseRemainingRequest { id }).await?;
-            Ok(answer.into_inner())
+            let reply = leader.lease_remaining(LeaseRemainingRequest { id }).await?;
+            Ok(reply.into_inner())
         };
         let here = || async { remaining_here(&self.shared, id) };
         let lease = self.shared.consensus.at_leader(here, there).await?;
@@ -236,8 +237,8 @@ impl lease_server::Lease for LeaseService {
                 self.shared.barrier.wait().await?;
                 let caller = self.shared.access.caller(&origin).await?;
                 let view = self.shared.store.view();
-                if let Some(judge) = self.shared.access.judge(&*view, caller.as_ref())? {
-                    judge
+                if let Some(authorizer) = self.shared.access.authorizer(&*view, caller.as_ref())? {
+                    authorizer
                         .lease_reads(&*view, id)
                         .map_err(|error| status::failed(&error))?;
                 }
@@ -255,7 +256,7 @@ impl lease_server::Lease for LeaseService {
         self.shared.access.require_user(&request).await?;
         let caller = self.shared.access.caller_of(&request).await?;
         let view = self.shared.store.view();
-        // As in etcd, in the order of expiry; only the leader knows it.
+        // The leader lists leases in the order of their expiry, as etcd does. Other members don't know that order.
         let ids: Vec<i64> = match self.shared.store.lessor.by_expiry() {
             Some(ids) => ids,
             None => leases(&*view)
@@ -264,9 +265,9 @@ impl lease_server::Lease for LeaseService {
                 .map(|lease| lease.id)
                 .collect(),
         };
-        if let Some(judge) = self.shared.access.judge(&*view, caller.as_ref())? {
+        if let Some(authorizer) = self.shared.access.authorizer(&*view, caller.as_ref())? {
             for id in &ids {
-                judge
+                authorizer
                     .lease_reads(&*view, *id)
                     .map_err(|error| status::failed(&error))?;
             }

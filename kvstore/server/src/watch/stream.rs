@@ -1,13 +1,14 @@
 //! A client's watch stream (etcd `server/etcdserver/api/v3rpc/watch.go`).
 
 use super::event::{Behind, CatchUp, EncodedEvents, Interest, Message, Subscription};
-use crate::auth::{Access, Origin};
+use crate::access::Access;
+use crate::auth::Origin;
 use crate::consensus::Consensus;
-use crate::services::Encoded;
+use crate::encoded::Encoded;
 use crate::status;
 use crate::store::Store;
 use bytes::Bytes;
-use kvstore_core::{KeyRange, Meta, PageLimits, Refusal, history_page};
+use kvstore_core::{KeyRange, Meta, PageLimits, Rejection, history_page};
 use prost::Message as _;
 use proto::etcdserverpb::watch_create_request::FilterType;
 use proto::etcdserverpb::watch_request::RequestUnion;
@@ -27,9 +28,9 @@ const PAGE: PageLimits = PageLimits {
     revisions: 1000,
     bytes: 1 << 20,
 };
-/// The id in notices that speak for all watchers of the stream, and in answers to watches that never were.
+/// The watch id in progress notifications for all watchers of a stream, and in responses to rejected watches.
 const ALL: i64 = -1;
-/// The number of messages that are passed on before anything else is processed.
+/// The maximum number of queued messages that are delivered before the stream handles anything else.
 const AT_ONCE: usize = 64;
 /// How often a stream that requires a leader looks for one.
 const LEADER_CHECK: Duration = Duration::from_millis(500);
@@ -39,15 +40,15 @@ pub struct StreamOptions {
     pub store: Arc<Store>,
     pub consensus: Consensus,
     pub access: Access,
-    /// The user of the stream.
+    /// The credentials of the stream's client.
     pub origin: Origin,
     pub random: Random,
     /// Interval between progress notifications for idle watchers that requested them.
     pub progress_interval: Duration,
     /// A fragmented response holds at most this many bytes of events.
     pub fragment_bytes: usize,
-    /// Without a leader for this long the stream ends; `None`: it may be served by a member without one.
-    pub leader_patience: Option<Duration>,
+    /// The stream ends after this long without a leader; `None` if the client doesn't require one.
+    pub leaderless_timeout: Option<Duration>,
 }
 
 /// The client is gone.
@@ -75,14 +76,14 @@ pub async fn serve(
         behind: true,
         behind_queue: false,
     };
-    // Gone or not, what remains to do is the same.
+    // The cleanup is the same whether or not the client has disconnected.
     let _ = stream.run(&mut requests, &cancel).await;
     store.hub.unsubscribe(id);
 }
 
-/// What the stream itself knows about a watcher.
+/// The options of a watcher that the stream handles, rather than the hub.
 #[derive(Default)]
-struct Known {
+struct WatcherOptions {
     fragment: bool,
     progress_notify: bool,
 }
@@ -91,16 +92,16 @@ struct WatchStream {
     options: StreamOptions,
     subscription: Subscription,
     responses: mpsc::Sender<Result<Encoded, Status>>,
-    watchers: BTreeMap<i64, Known>,
+    watchers: BTreeMap<i64, WatcherOptions>,
     next_id: i64,
     last_caught_up: i64,
-    /// Messages of the queue that were passed on.
+    /// The total number of queued messages that have been delivered.
     delivered: u64,
-    /// Watchers that were given events since the last progress notice: they need none.
+    /// The watchers that have received events in this progress interval, and so need no progress notification.
     busy: BTreeSet<i64>,
-    /// Someone may be behind.
+    /// Whether a watcher may be behind.
     behind: bool,
-    /// Someone is behind whose older events are still in the queue.
+    /// Whether a watcher is behind but has to wait for its older events in the queue.
     behind_queue: bool,
 }
 
@@ -123,7 +124,7 @@ impl WatchStream {
                 () = self.responses.closed() => return Err(Gone),
                 request = requests.message(), if asking => match request {
                     Ok(Some(request)) => self.request(request).await?,
-                    // The client asks for no more, but it still listens.
+                    // The client has closed its side of the stream, but still receives events.
                     Ok(None) => asking = false,
                     Err(_) => return Ok(()),
                 },
@@ -134,7 +135,7 @@ impl WatchStream {
                             self.deliver(message).await?;
                             self.delivered += 1;
                             passed += 1;
-                            // Passes on further messages up to a limit, so that the other branches get their turn.
+                            // Deliver a limited number of messages, so that the other branches get their turn.
                             if passed == AT_ONCE {
                                 break;
                             }
@@ -154,8 +155,8 @@ impl WatchStream {
                 () = self.subscription.behind.notified() => self.behind = true,
                 () = tokio::time::sleep_until(progress_at) => {
                     let begun = Instant::now();
-                    for (id, known) in &self.watchers {
-                        if known.progress_notify && !self.busy.contains(id) {
+                    for (id, watcher) in &self.watchers {
+                        if watcher.progress_notify && !self.busy.contains(id) {
                             self.options.store.hub.progress(self.subscription.id, Some(*id));
                         }
                     }
@@ -163,12 +164,12 @@ impl WatchStream {
                     self.busy.clear();
                     progress_at = self.next_progress();
                 }
-                () = tokio::time::sleep_until(leader_check), if self.options.leader_patience.is_some() => {
+                () = tokio::time::sleep_until(leader_check), if self.options.leaderless_timeout.is_some() => {
                     let now = Instant::now();
                     leader_check = now + LEADER_CHECK;
-                    if self.options.consensus.leader_in_touch().is_some() {
+                    if self.options.consensus.connected_leader().is_some() {
                         leader_seen = now;
-                    } else if self.options.leader_patience.is_some_and(|patience| now - leader_seen > patience) {
+                    } else if self.options.leaderless_timeout.is_some_and(|timeout| now - leader_seen > timeout) {
                         return self.fail(status::no_leader()).await;
                     }
                 }
@@ -198,11 +199,11 @@ impl WatchStream {
                     canceled: true,
                     ..self.response(revision)
                 };
-                self.answer(response).await
+                self.handle(response).await
             }
             Some(RequestUnion::ProgressRequest(_)) => {
                 self.options.store.hub.progress(self.subscription.id, None);
-                // The notice speaks for the watchers of now: it must be out before there is another one.
+                // The notification covers only the current watchers, so it must be sent before another one is created.
                 self.drain().await
             }
             None => Ok(()),
@@ -218,7 +219,7 @@ impl WatchStream {
             self.deliver(message).await?;
             self.delivered += 1;
         }
-        // Watchers that waited for space in the queue may continue.
+        // Watchers that waited for the queue to drain can now catch up.
         self.behind |= self.behind_queue;
         Ok(())
     }
@@ -233,15 +234,15 @@ impl WatchStream {
             create.key
         };
         if create.start_revision < 0 {
-            return self.refuse(revision, Refusal::Compacted.to_string()).await;
+            return self.reject(revision, Rejection::Compacted.to_string()).await;
         }
         if let Err(denied) = self.permitted(&key, &create.range_end).await {
-            return self.refuse(revision, status::in_one_line(&denied)).await;
+            return self.reject(revision, status::in_one_line(&denied)).await;
         }
         let range = KeyRange::new(key, create.range_end);
         if range.is_empty() {
             return self
-                .refuse(revision, "mvcc: watcher range is empty".to_owned())
+                .reject(revision, "mvcc: watcher range is empty".to_owned())
                 .await;
         }
         let watch_id = if create.watch_id == 0 {
@@ -252,13 +253,13 @@ impl WatchStream {
             self.next_id - 1
         } else if self.watchers.contains_key(&create.watch_id) {
             let reason = "mvcc: duplicate watch ID provided on the WatchStream";
-            return self.refuse(revision, reason.to_owned()).await;
+            return self.reject(revision, reason.to_owned()).await;
         } else {
             create.watch_id
         };
         self.watchers.insert(
             watch_id,
-            Known {
+            WatcherOptions {
                 fragment: create.fragment,
                 progress_notify: create.progress_notify,
             },
@@ -276,28 +277,28 @@ impl WatchStream {
         };
         let hub = &self.options.store.hub;
         let revision = hub.watch(self.subscription.id, watch_id, interest, create.start_revision);
-        // Its events pass through this task, so they come after this.
+        // The watcher's events are sent by this task too, so they can't overtake this response.
         let response = WatchResponse {
             watch_id,
             created: true,
             ..self.response(revision)
         };
-        self.answer(response).await
+        self.handle(response).await
     }
 
-    /// Whether the client may watch a range. Checked once, as in etcd.
+    /// Checks that the client may watch a range. As in etcd, this is only checked when the watch is created.
     async fn permitted(&self, key: &Bytes, range_end: &Bytes) -> Result<(), Status> {
         let caller = self.options.access.caller(&self.options.origin).await?;
         let view = self.options.store.view();
-        match self.options.access.judge(&*view, caller.as_ref())? {
-            Some(judge) => judge.read(key, range_end).map_err(status::refused),
+        match self.options.access.authorizer(&*view, caller.as_ref())? {
+            Some(authorizer) => authorizer.read(key, range_end).map_err(status::rejected),
             None => Ok(()),
         }
     }
 
-    /// A watch that never was: created and canceled in one message.
-    async fn refuse(&self, revision: i64, reason: String) -> Result<(), Gone> {
-        self.answer(WatchResponse {
+    /// Rejects a watch with a response that is both `created` and `canceled`.
+    async fn reject(&self, revision: i64, reason: String) -> Result<(), Gone> {
+        self.handle(WatchResponse {
             watch_id: -1,
             created: true,
             canceled: true,
@@ -328,8 +329,8 @@ impl WatchStream {
     }
 
     async fn send_events(&mut self, watch_id: i64, revision: i64, events: EncodedEvents) -> Result<(), Gone> {
-        let Some(known) = self.watchers.get(&watch_id) else {
-            // Cancelled while this was queued.
+        let Some(watcher) = self.watchers.get(&watch_id) else {
+            // The watch was cancelled while these events were queued.
             return Ok(());
         };
         self.options
@@ -339,7 +340,7 @@ impl WatchStream {
             .events_sent
             .inc_by(events.len() as u64);
         self.busy.insert(watch_id);
-        let mut parts = if known.fragment {
+        let mut parts = if watcher.fragment {
             events.parts(self.options.fragment_bytes)
         } else {
             vec![events.whole()]
@@ -352,7 +353,7 @@ impl WatchStream {
         for events in parts {
             let response = WatchResponse {
                 watch_id,
-                fragment: known.fragment,
+                fragment: watcher.fragment,
                 ..self.response(revision)
             };
             self.send_with(response, events).await?;
@@ -390,7 +391,8 @@ impl WatchStream {
             }
             Ok(Page::Compacted(compact_revision)) => {
                 self.options.store.hub.unwatch(self.subscription.id, watch_id);
-                // As in etcd, the id stays taken until its client cancels it. Header revision 0 and no reason, as etcd sends it.
+                // As in etcd, the id stays in use until the client cancels it, and the response has revision 0 and no
+                // reason.
                 let response = WatchResponse {
                     watch_id,
                     canceled: true,
@@ -420,7 +422,7 @@ impl WatchStream {
         }
         if let Some(mut page) = work.recent {
             for event in &mut page.events {
-                // Events before the compacted revision aren't available, neither here nor on disk.
+                // Omit previous values that are compacted, as a read from disk would.
                 if event
                     .kv
                     .as_ref()
@@ -459,11 +461,11 @@ impl WatchStream {
         }
     }
 
-    /// Answers a request.
-    async fn answer(&self, response: WatchResponse) -> Result<(), Gone> {
+    /// Sends the response to a create or cancel request, and records its duration.
+    async fn handle(&self, response: WatchResponse) -> Result<(), Gone> {
         let begun = Instant::now();
         self.send(response).await?;
-        self.options.store.metrics.watching.answered(begun.elapsed());
+        self.options.store.metrics.watching.responded(begun.elapsed());
         Ok(())
     }
 
@@ -471,7 +473,7 @@ impl WatchStream {
         self.send_with(response, Bytes::new()).await
     }
 
-    /// Sends a response whose events are encoded already: they stand at its end.
+    /// Sends `response` with the already encoded `events` appended.
     async fn send_with(&self, response: WatchResponse, events: Bytes) -> Result<(), Gone> {
         let response = Encoded([response.encode_to_vec().into(), events, Bytes::new()]);
         self.responses.send(Ok(response)).await.map_err(|_| Gone)

@@ -16,14 +16,14 @@ use test_ports::free_address;
 use tokio_stream::wrappers::ReceiverStream;
 
 struct Cluster {
-    _folder: tempfile::TempDir,
+    _dir: tempfile::TempDir,
     configs: Vec<MemberConfig>,
     nodes: Vec<Option<Node>>,
 }
 
 impl Cluster {
     fn start() -> Self {
-        let folder = tempfile::tempdir().unwrap();
+        let dir = tempfile::tempdir().unwrap();
         let names = ["one", "two", "three"];
         let peers: Vec<ClusterPeer> = names
             .iter()
@@ -41,7 +41,7 @@ impl Cluster {
                     validity: Duration::from_secs(3600),
                 };
                 let identity = authority.issue(&request, SystemClock.now()).unwrap();
-                let data = DataDir::Directory(folder.path().join(&peer.name), RocksOptions::default());
+                let data = DataDir::Directory(dir.path().join(&peer.name), RocksOptions::default());
                 MemberConfig {
                     peer_listen: Some(peer.peer_urls[0].trim_start_matches("https://").to_owned()),
                     peer_tls: Some(PeerTls {
@@ -55,7 +55,7 @@ impl Cluster {
             .collect();
         let nodes = configs.iter().map(|config| Some(Node::start(config))).collect();
         Self {
-            _folder: folder,
+            _dir: dir,
             configs,
             nodes,
         }
@@ -156,7 +156,7 @@ fn three_members_lose_nothing_when_one_dies_and_returns() {
 fn leadership_moves_when_asked_and_when_the_leader_stops() {
     let mut cluster = Cluster::start();
     runtime().block_on(async {
-        // Through each: so all of them have found their place, and any two are a quorum.
+        // Write through each member, so that all have joined and any two form a quorum.
         for member in 0..3 {
             put_soon(cluster.address(member), "k/0", "v").await;
         }
@@ -197,11 +197,11 @@ fn a_member_that_missed_the_log_is_given_the_state() {
         config.snapshot_entries = 50;
     }
     runtime().block_on(async {
-        // Through each: so all of them have found their place.
+        // Write through each member, so that all have joined.
         for member in 0..3 {
             put_soon(cluster.address(member), "k/first", "v").await;
         }
-        // Restarted, so that they cut their logs early.
+        // Restart the members with a setting that truncates their logs early.
         for member in 0..3 {
             cluster.kill(member);
             cluster.restart(member);

@@ -58,7 +58,7 @@ fn stdout(node: &Node, args: &[&str]) -> String {
     output.stdout
 }
 
-/// The body of an answer in plain HTTP/1.1.
+/// The body of a response in plain HTTP/1.1.
 fn http_get(node: &Node, path: &str) -> String {
     let mut stream = std::net::TcpStream::connect(&node.address).unwrap();
     let request = format!("GET /{path} HTTP/1.1\r\nHost: store\r\nConnection: close\r\n\r\n");
@@ -207,7 +207,7 @@ fn an_expired_lease_takes_its_keys_along() {
     let seen: Vec<String> = std::iter::from_fn(|| lines.recv_timeout(PATIENCE).ok())
         .take_while(|line| line != "DELETE")
         .collect();
-    // Nothing ends the watch but this.
+    // The watch only ends when etcdctl is killed.
     watch.kill().unwrap();
     watch.wait().unwrap();
     assert_eq!(seen, ["PUT", "short", "v"]);
@@ -244,7 +244,7 @@ fn etcdctl_sees_the_cluster_and_its_health() {
     stdout(&node, &["defrag"]);
 }
 
-/// What etcdctl asks one member only comes with the whole URL as `:authority`.
+/// Commands that address a single member send its whole URL as `:authority`.
 #[test]
 fn a_member_may_be_named_by_its_url() {
     let node = single();
@@ -273,8 +273,8 @@ fn a_member_may_be_named_by_its_url() {
 
 #[test]
 fn a_killed_member_comes_back_with_everything_on_disk() {
-    let folder = tempfile::tempdir().unwrap();
-    let data = DataDir::Directory(folder.path().join("member"), RocksOptions::default());
+    let dir = tempfile::tempdir().unwrap();
+    let data = DataDir::Directory(dir.path().join("member"), RocksOptions::default());
     let config = MemberConfig::single("one", data, &free_address());
     let node = Node::start(&config);
     for number in 0..20 {

@@ -1,7 +1,7 @@
 //! Reading the simulated disk.
 
 use super::MemoryDisk;
-use super::platter::{Records, Spaces};
+use super::disk_state::{Records, Spaces};
 use bytes::Bytes;
 use kvstore_core::{Cursor, Read, ReadError, Space};
 use std::ops::Bound;
@@ -11,7 +11,7 @@ pub const UNREADABLE: &str = "simulated failure of a read";
 /// The disk at one moment.
 pub struct MemoryView {
     pub spaces: Spaces,
-    /// Checked for every read.
+    /// The disk, whose injected faults are checked at every read.
     pub disk: MemoryDisk,
 }
 

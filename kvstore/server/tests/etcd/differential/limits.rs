@@ -1,4 +1,4 @@
-//! Requests at and beyond every limit: the same answers, to the letter.
+//! Requests at and beyond every limit must get exactly the same responses.
 
 use super::requests::Step;
 use super::stores::{Etcd, Store};
@@ -85,7 +85,7 @@ fn compact(revision: i64) -> Step {
 fn steps() -> Vec<Step> {
     let compare_nothing = Compare::default();
     vec![
-        // Of an empty store.
+        // Requests to an empty store.
         compact(1 << 40),
         compact(-1),
         compact(0),
@@ -130,7 +130,7 @@ fn steps() -> Vec<Step> {
             compare: vec![compare_nothing],
             ..TxnRequest::default()
         }))]),
-        // Numbers at their ends.
+        // Extreme numbers.
         Step::Range(RangeRequest {
             revision: i64::MAX,
             ..range("a")
@@ -235,7 +235,7 @@ fn limits_are_those_of_etcd() {
     });
 }
 
-/// etcd 3.4 answers an unknown order and dies of an unknown target; from 3.5 on both are refused.
+/// etcd 3.4 answers an unknown order and dies of an unknown target; from 3.5 on both are rejected.
 #[test]
 fn unknown_sort_options_are_refused() {
     let node = single();

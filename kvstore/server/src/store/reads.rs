@@ -1,0 +1,47 @@
+//! Executes clients' reads. Short ones run inline. Those that turn out to be long are repeated on a blocking thread, so
+//! that Raft and other clients don't wait for them.
+
+use super::Store;
+use kvstore_core::{BoundedRead, Error, Read, ReadError};
+use kvstore_storage::{StateView, SyncStyle};
+use std::num::NonZero;
+use std::sync::Arc;
+use tokio::sync::Semaphore;
+
+/// The budget of an inline read: 30,000 small records or 16 MiB, which take a few milliseconds.
+const SHORT: usize = 16 << 20;
+
+/// Limits how many long reads run at the same time.
+pub struct LongReads(Semaphore);
+
+impl Default for LongReads {
+    fn default() -> Self {
+        let processors = std::thread::available_parallelism().map_or(1, NonZero::get);
+        Self(Semaphore::new(processors.max(2)))
+    }
+}
+
+/// Executes `request` on `view` by calling `handler`.
+///
+/// # Errors
+/// When `handler` fails.
+pub async fn read<Q: Clone + Send + 'static, A: Send + 'static>(
+    store: &Store,
+    view: Arc<StateView>,
+    request: &Q,
+    handler: fn(&dyn Read, &Q) -> Result<A, Error>,
+) -> Result<A, Error> {
+    if let SyncStyle::Simulated(_) = store.engine().sync_style() {
+        return handler(&*view, request);
+    }
+    match handler(&BoundedRead::new(&*view, SHORT), request) {
+        Err(Error::Read(ReadError::Interrupted)) => {}
+        result => return result,
+    }
+    // The semaphore is never closed.
+    let _one_of_few = store.long_reads.0.acquire().await;
+    let request = request.clone();
+    tokio::task::spawn_blocking(move || handler(&*view, &request))
+        .await
+        .unwrap_or_else(|error| Err(ReadError::Io(error.to_string()).into()))
+}
