@@ -2,7 +2,7 @@
 
 use crate::identities::{Directory, token};
 use crate::topology::{Machine, Role};
-use apiserver_server::{ApiServer, ApiServerConfig, FrontLimits, ServiceAccountConfig, StoreConfig};
+use apiserver_server::{ApiServer, ApiServerConfig, ServiceAccountConfig, ServingLimits, StoreConfig};
 use chaos_store::{Exit, Exits, Terminator};
 use controllers::ControllerManager;
 use kvstore_server::{ClusterPeer, DataDir, Member, MemberConfig};
@@ -164,7 +164,7 @@ async fn api_server(hardware: &Hardware, env: Env, asked: CancellationToken) -> 
         service_cidr_v6: None,
         node_ports: 30_000..=32_767,
         kubelet: None,
-        limits: FrontLimits::default(),
+        limits: ServingLimits::default(),
     };
     let mut server = ApiServer::new(config, env)?;
     if let Some(cluster) = hardware.store_cluster.get() {

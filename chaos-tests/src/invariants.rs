@@ -19,7 +19,7 @@ pub use running::once_each;
 
 use crate::users::Session;
 use chaos_store::Violation;
-use chaos_store::chronicle::Chronicle;
+use chaos_store::revision_history::RevisionHistory;
 use proto::mvccpb::event::EventType;
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -53,10 +53,10 @@ impl Change {
 }
 
 /// Every change of every object, in order.
-pub fn changes(chronicle: &Chronicle) -> Vec<Change> {
+pub fn changes(revision_history: &RevisionHistory) -> Vec<Change> {
     let parse = |bytes: &[u8]| serde_json::from_slice::<Value>(bytes).ok();
     let mut changes = Vec::new();
-    for (revision, page) in &chronicle.pages {
+    for (revision, page) in &revision_history.pages {
         for event in &page.events {
             let Some(kv) = &event.kv else { continue };
             changes.push(Change {

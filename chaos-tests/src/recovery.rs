@@ -9,7 +9,7 @@ mod operator;
 use crate::identities::Directory;
 use crate::options::Options;
 use crate::world::populate;
-use chaos_store::{Exits, Seeds, Story, Summary, Terrain, Violation, patience, simulation, step};
+use chaos_store::{Exits, NetworkModel, Seeds, Story, Summary, Violation, patience, simulation, step};
 use clap::ValueEnum;
 use operator::{Operator, Order, Site};
 use std::fmt;
@@ -46,10 +46,10 @@ pub(crate) fn run(options: &Options, recovery: Recovery) -> Summary {
     let seeds = Seeds::new(options.seed, options.trouble.sabotage);
     let machines = options.topology.machines(options.nodes);
     let names: Vec<&'static str> = machines.iter().map(|machine| machine.name).collect();
-    let terrain = Terrain::new(options.seed, options.trouble.environment, &names, &[]);
+    let network_model = NetworkModel::new(options.seed, options.trouble.environment, &names, &[]);
     let mut sim = simulation(options.seed, patience(LIMIT, 1_000), Duration::from_millis(2));
     let (directory, exits) = (Arc::new(Directory::new(&machines)), Exits::default());
-    let hardware = populate(&mut sim, (&seeds, &terrain), &machines, &directory, &exits);
+    let hardware = populate(&mut sim, (&seeds, &network_model), &machines, &directory, &exits);
     let site = Rc::new(Site::new(hardware, directory, exits));
     // The operator runs the recovery code, so its environment has the injected bug too.
     let env = seeds.boots(&Skew::default())();
@@ -60,7 +60,7 @@ pub(crate) fn run(options: &Options, recovery: Recovery) -> Summary {
         let _ = sender.send(operator.run(recovery).await);
         Ok(())
     });
-    terrain.lay_out(&sim);
+    network_model.lay_out(&sim);
     let violation: Option<Violation> = loop {
         match step(&mut sim) {
             Ok(true) => break outcome.try_recv().expect("the operator has ended").err(),

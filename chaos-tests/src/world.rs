@@ -9,13 +9,13 @@ use crate::observer::Observer;
 use crate::options::{Options, stall_limit};
 use crate::topology::{Machine, Role, with_role};
 use crate::users::{self, Calls, DesiredStates, Identity, Sessions};
-use chaos_store::chronicle::Chronicle;
 use chaos_store::history::History;
 use chaos_store::observer::Report as Findings;
+use chaos_store::revision_history::RevisionHistory;
 use chaos_store::stage::{Board, Stage};
 use chaos_store::{
-    Class, Ending, Exits, Failovers, FaultKind, Faults, Progress, Replacements, Seeds, Summary, Targets,
-    Terrain, Violation, patience, simulation, verdict,
+    Class, Ending, Exits, Failovers, FaultKind, Faults, NetworkModel, Progress, Replacements, Seeds, Summary,
+    Targets, Violation, patience, simulation, verdict,
 };
 use kvstore_storage::MemoryDisk;
 use std::collections::BTreeMap;
@@ -88,7 +88,7 @@ pub fn run(options: Options) -> Report {
     let machines = options.topology.machines(options.nodes);
     let environment = options.trouble.environment;
     let names: Vec<&'static str> = machines.iter().map(|machine| machine.name).collect();
-    let terrain = Terrain::new(options.seed, environment, &names, &[USERS]);
+    let network_model = NetworkModel::new(options.seed, environment, &names, &[USERS]);
     let progress = Progress::new(stall_limit(&environment)).with_grace(AFTER_SLOW_ANSWERS);
     let mut sim = simulation(options.seed, patience(LIMIT, 1_000), Duration::from_millis(2));
     let directory = Arc::new(Directory::new(&machines));
@@ -96,10 +96,10 @@ pub fn run(options: Options) -> Report {
     let (history, findings) = (History::default(), Findings::default());
     let (desired, sessions) = (DesiredStates::default(), Sessions::default());
     let calls = Calls::default();
-    let hardware = populate(&mut sim, (&seeds, &terrain), &machines, &directory, &exits);
+    let hardware = populate(&mut sim, (&seeds, &network_model), &machines, &directory, &exits);
     let working = users_of(
         &options,
-        (&seeds, &terrain),
+        (&seeds, &network_model),
         &directory,
         (&board, &desired, &sessions, &calls),
     );
@@ -122,10 +122,10 @@ pub fn run(options: Options) -> Report {
         observer.observe().await;
         Ok(())
     });
-    terrain.lay_out(&sim);
+    network_model.lay_out(&sim);
     let mut faults = faults_of(
         &options,
-        (&seeds, &terrain),
+        (&seeds, &network_model),
         &machines,
         &hardware,
         (&board, &progress),
@@ -138,9 +138,9 @@ pub fn run(options: Options) -> Report {
     let (_, recorded) = history.take();
     let sessions = sessions.take();
     let (mut revision, mut changes, mut failovers) = (0, Vec::new(), Failovers::default());
-    let judged = Chronicle::of(&recorded).and_then(|chronicle| {
-        revision = chronicle.last();
-        changes = invariants::changes(&chronicle);
+    let judged = RevisionHistory::of(&recorded).and_then(|revision_history| {
+        revision = revision_history.last();
+        changes = invariants::changes(&revision_history);
         if environment.is_lan() {
             failovers = failover::measure(&changes, &faults.incidents(), &machines);
         }
@@ -177,7 +177,7 @@ pub fn run(options: Options) -> Report {
 
 pub(crate) fn populate(
     sim: &mut Sim<'_>,
-    (seeds, terrain): (&Seeds, &Terrain),
+    (seeds, network_model): (&Seeds, &NetworkModel),
     machines: &[Machine],
     directory: &Arc<Directory>,
     exits: &Exits,
@@ -194,14 +194,14 @@ pub(crate) fn populate(
             machine: machine.clone(),
             directory: Arc::clone(directory),
             disk: MemoryDisk::new(),
-            sync: terrain.environment().sync,
+            sync: network_model.environment().sync,
             store_cluster: std::rc::Rc::default(),
             node: NodeHardware::new(number + 1, nodes),
             signing_key_pem: Arc::clone(&key),
         };
         all.insert(machine.name, hardware.clone());
         let (boot, exits) = (
-            seeds.boots_in(terrain, machine.name, &hardware.node.skew),
+            seeds.boots_in(network_model, machine.name, &hardware.node.skew),
             exits.clone(),
         );
         sim.host(machine.name, move || {
@@ -235,13 +235,13 @@ fn sentinels(seeds: &Seeds, directory: &Directory, board: &Board, progress: &Pro
 
 fn users_of(
     options: &Options,
-    (seeds, terrain): (&Seeds, &Terrain),
+    (seeds, network_model): (&Seeds, &NetworkModel),
     directory: &Directory,
     (board, desired, sessions, calls): (&Board, &DesiredStates, &Sessions, &Calls),
 ) -> Working {
     let mut working = Working::default();
     let user = |name: String, config: kubeclient::ClientConfig| {
-        let env = seeds.env_in(terrain, USERS);
+        let env = seeds.env_in(network_model, USERS);
         Identity {
             name,
             random: env.random.fork(),
@@ -293,7 +293,7 @@ fn users_of(
 
 fn faults_of(
     options: &Options,
-    (seeds, terrain): (&Seeds, &Terrain),
+    (seeds, network_model): (&Seeds, &NetworkModel),
     machines: &[Machine],
     hardware: &BTreeMap<&'static str, Hardware>,
     (board, progress): (&Board, &Progress),
@@ -304,7 +304,7 @@ fn faults_of(
         .collect();
     let disks = with_role(machines, Role::Store);
     let targets = Targets {
-        terrain: terrain.clone(),
+        network_model: network_model.clone(),
         fronts: with_role(machines, Role::Api),
         victims: options.victims(machines).map(|machine| machine.name).collect(),
         hosts: machines

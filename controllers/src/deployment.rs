@@ -21,17 +21,17 @@ use k8s_openapi::api::apps::v1::{Deployment, ReplicaSet};
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use std::sync::Arc;
-use support::Sabotage;
+use support::InjectedBug;
 
 pub struct DeploymentController {
     deployments: Cache<Deployment>,
     sets: Cache<ReplicaSet>,
     pods: Cache<Pod>,
-    sabotage: Sabotage,
+    sabotage: InjectedBug,
 }
 
 impl DeploymentController {
-    pub fn new(informers: &Informers, sabotage: Sabotage) -> Self {
+    pub fn new(informers: &Informers, sabotage: InjectedBug) -> Self {
         Self {
             sabotage,
             deployments: informers.of(),

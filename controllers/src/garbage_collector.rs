@@ -26,7 +26,7 @@ use plan::{Item, Observed, OwnerState};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
-use support::{Env, Sabotage};
+use support::{Env, InjectedBug};
 
 /// How often to recheck an object whose owner exists but isn't in the graph yet. Upstream also requeues it
 /// (`processAttemptToDeleteWorker`, 1.36).
@@ -36,7 +36,7 @@ const CONCURRENT_LISTS: usize = 16;
 
 pub struct GarbageCollector {
     monitor: Arc<Monitor>,
-    sabotage: Sabotage,
+    sabotage: InjectedBug,
 }
 
 impl GarbageCollector {

@@ -36,7 +36,7 @@ pub enum BodyFormat {
 
 impl BodyFormat {
     /// The format for a content type. A missing one means JSON. `None` leads to status 415.
-    pub fn of_content_type(content_type: &str) -> Option<Self> {
+    pub fn from_content_type(content_type: &str) -> Option<Self> {
         match content_type.split(';').next().unwrap_or_default().trim() {
             "" | "application/json" | "*/*" => Some(Self::Json),
             "application/yaml" | "application/x-yaml" | "text/yaml" => Some(Self::Yaml),

@@ -9,5 +9,5 @@
 mod queue_set;
 mod schema;
 
-pub use queue_set::{Admission, FlowLevels};
+pub use queue_set::{Admission, PriorityLevels};
 pub use schema::{Flow, FlowRequest, FlowSchemas};

@@ -54,7 +54,7 @@ pub fn parse(text: &str) -> Result<u64, ApiError> {
 ///
 /// # Errors
 /// Returns 400 if it isn't a number.
-pub fn of_get(resource_version: &str) -> Result<ReadAt, ApiError> {
+pub fn for_get(resource_version: &str) -> Result<ReadAt, ApiError> {
     Ok(match (resource_version, parse(resource_version)?) {
         ("", _) => ReadAt::MostRecent,
         (_, 0) => ReadAt::Any,
@@ -66,7 +66,7 @@ pub fn of_get(resource_version: &str) -> Result<ReadAt, ApiError> {
 ///
 /// # Errors
 /// Returns 400 if it isn't a number.
-pub fn of_list(options: &ListOptions) -> Result<ReadAt, ApiError> {
+pub fn for_list(options: &ListOptions) -> Result<ReadAt, ApiError> {
     let revision = parse(&options.resource_version)?;
     Ok(
         match (
@@ -88,7 +88,7 @@ pub fn of_list(options: &ListOptions) -> Result<ReadAt, ApiError> {
 ///
 /// # Errors
 /// Returns 400 if it isn't a number.
-pub fn of_watch(resource_version: &str) -> Result<WatchFrom, ApiError> {
+pub fn for_watch(resource_version: &str) -> Result<WatchFrom, ApiError> {
     Ok(match (resource_version, parse(resource_version)?) {
         ("", _) => WatchFrom::MostRecent,
         (_, 0) => WatchFrom::Any,
@@ -103,7 +103,7 @@ mod tests {
     #[test]
     fn lists_read_the_state_they_ask_for() {
         let list = |rv: &str, matching, limit| {
-            of_list(&ListOptions {
+            for_list(&ListOptions {
                 resource_version: rv.to_owned(),
                 resource_version_match: matching,
                 limit,

@@ -47,7 +47,7 @@ pub trait Strategy: Send + Sync {
     fn prepare_for_subresource_update(&self, _subresource: &str, _new: &mut Value, _old: &Value) {}
 
     /// Sets server-generated timestamps, such as `lastPhaseTransitionTime`. `now` is in RFC 3339 format.
-    fn note_time(&self, _new: &mut Value, _old: Option<&Value>, _now: &str) {}
+    fn set_timestamps(&self, _new: &mut Value, _old: Option<&Value>, _now: &str) {}
 
     /// Runs on the first delete request for an object. `now` is in RFC 3339 format.
     fn prepare_for_deletion(&self, _object: &mut Value, _now: &str) {}

@@ -156,7 +156,7 @@ fn drivers_publish_devices_that_can_be_understood() {
     with("resourceslices", |resource| {
         resource
             .strategy
-            .note_time(&mut tainted, None, "2026-01-01T00:00:00Z");
+            .set_timestamps(&mut tainted, None, "2026-01-01T00:00:00Z");
     });
     let since = &tainted["spec"]["devices"][0]["taints"][0]["timeAdded"];
     assert_eq!(since, "2026-01-01T00:00:00Z");

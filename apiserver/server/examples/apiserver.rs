@@ -5,7 +5,7 @@
 //! reuses them.
 
 use anyhow::Context as _;
-use apiserver_server::{ApiServer, ApiServerConfig, FrontLimits, ServiceAccountConfig, StoreConfig};
+use apiserver_server::{ApiServer, ApiServerConfig, ServiceAccountConfig, ServingLimits, StoreConfig};
 use std::path::Path;
 use std::time::Duration;
 use support::Env;
@@ -59,7 +59,7 @@ async fn main() -> anyhow::Result<()> {
         service_cidr_v6: None,
         node_ports: 30000..=32767,
         kubelet: None,
-        limits: FrontLimits::default(),
+        limits: ServingLimits::default(),
     };
     let bound = ApiServer::new(config, env.clone())?.bind().await?;
     let address = bound.addresses().first().copied().context("no listener")?;

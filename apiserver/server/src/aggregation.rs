@@ -112,7 +112,7 @@ impl Remote {
         let alpn: &[&[u8]] = &[b"http/1.1"];
         let tls = match &self.ca_pem {
             Some(ca) => ClientTls::with_alpn(ca, identity.as_deref(), alpn),
-            None => ClientTls::trusting_anyone(identity.as_deref(), alpn),
+            None => ClientTls::without_verification(identity.as_deref(), alpn),
         };
         let tls = tls.map_err(|error| ApiError::service_unavailable(format!("{}: {error}", self.name)))?;
         let address = format!("{}:{}", self.host(), self.port);

@@ -30,7 +30,7 @@ pub struct ApiServerConfig {
     pub node_ports: std::ops::RangeInclusive<u16>,
     /// The client certificate and the CA for connections to node agents.
     pub kubelet: Option<KubeletConfig>,
-    pub limits: FrontLimits,
+    pub limits: ServingLimits,
 }
 
 /// The user that a static token authenticates.
@@ -93,7 +93,7 @@ impl KubeletConfig {
 
 /// The limits for incoming requests. Requests beyond them get 413, 429 or 504.
 #[derive(Debug, Clone)]
-pub struct FrontLimits {
+pub struct ServingLimits {
     /// The maximum size of a request body in bytes.
     pub body_bytes: usize,
     /// The timeout of all requests except long-running ones, such as watches, logs and exec.
@@ -104,7 +104,7 @@ pub struct FrontLimits {
     pub max_writes: usize,
 }
 
-impl Default for FrontLimits {
+impl Default for ServingLimits {
     fn default() -> Self {
         // Upstream's defaults: --max-requests-inflight 400, --max-mutating-requests-inflight 200.
         Self {

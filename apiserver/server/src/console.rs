@@ -141,8 +141,8 @@ mod tests {
 
     #[test]
     fn every_built_file_is_served() {
-        let directory = Path::new(&std::env::var_os("CARGO_MANIFEST_DIR").expect("set by cargo"))
-            .join("../console/dist");
+        let directory =
+            Path::new(&std::env::var_os("CARGO_MANIFEST_DIR").expect("set by cargo")).join("../console/dist");
         let built: BTreeSet<String> = std::fs::read_dir(directory)
             .expect("the built files")
             .map(|entry| entry.expect("a file").file_name().to_string_lossy().into_owned())

@@ -118,7 +118,7 @@ impl Write<'_> {
             verb: self.verb(),
             node: node_of_account(&self.writer.user),
         };
-        'permissions: for permission in change.needed_rights() {
+        'permissions: for permission in change.required_permissions() {
             for verb in &permission.verbs {
                 let access = AccessRequest::resource(
                     verb,

@@ -56,8 +56,8 @@ pub use audit::AuditLog;
 pub use authn::{Anonymous, OidcConfig, TokenWebhookConfig};
 pub use authz::{AuthorizationWebhookConfig, AuthorizerConfig};
 pub use config::{
-    ApiServerConfig, FrontLimits, KubeletConfig, ServiceAccountConfig, StaticUser, StoreConfig,
+    ApiServerConfig, KubeletConfig, ServiceAccountConfig, ServingLimits, StaticUser, StoreConfig,
 };
 pub use metrics::MoreMetrics;
 pub use server::{ApiServer, BoundApiServer};
-pub use store::{SEALED_FOLDERS, reseal, store_record};
+pub use store::{SEALED_PREFIXES, reseal, store_record};

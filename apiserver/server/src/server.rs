@@ -113,7 +113,7 @@ impl ApiServer {
 
     /// Also uses members that join the store later, at the addresses that they advertise.
     #[must_use]
-    pub fn with_members_followed(self) -> Self {
+    pub fn with_member_sync(self) -> Self {
         Self {
             syncs_members: true,
             ..self

@@ -29,7 +29,7 @@ mod write;
 
 pub(crate) use client::{StoreClient, Stored};
 pub(crate) use codec::Codec;
-pub use codec::{SEALED_FOLDERS, reseal};
+pub use codec::{SEALED_PREFIXES, reseal};
 pub(crate) use compaction::run_compaction;
 pub(crate) use connectivity::{Connectivity, monitor_connectivity};
 pub(crate) use error::StoreError;

@@ -11,7 +11,7 @@ use chaos_store::client::Client;
 use chaos_store::history::{self, History, now};
 use chaos_store::observer::{self, Report as ObserverReport};
 use chaos_store::stage::{Board, Stage};
-use chaos_store::workload::{Duties, etcd_user, kubernetes_user, lease_holder, operator, watcher};
+use chaos_store::workload::{OperatorTasks, etcd_user, kubernetes_user, lease_holder, operator, watcher};
 use chaos_store::{MEMBER_NAMES, Violation, Workload, judge, verdict};
 use std::fmt;
 use std::path::PathBuf;
@@ -203,7 +203,7 @@ fn clients(
     for number in 0..workload.watchers {
         clients.spawn(watcher(client("w", number), board.clone()));
     }
-    let duties = Duties {
+    let duties = OperatorTasks {
         transfers: workload.transfers,
         compactions: workload.compactions,
         recorders: names.len(),

@@ -9,11 +9,11 @@ use crate::fault_kind::FaultKind;
 use crate::incident::Incident;
 use crate::links::{Break, Links};
 use crate::members::{Exit, Exits, Replacements, Terminator};
+use crate::network_model::NetworkModel;
 use crate::outcome::Violation;
 use crate::progress::Progress;
 use crate::simulation::step;
 use crate::stage::{Board, Stage};
-use crate::terrain::Terrain;
 use disk_loss::DiskLoss;
 use health::Health;
 use jiff::SignedDuration;
@@ -52,7 +52,7 @@ pub type OnCrash = Box<dyn Fn(&str)>;
 
 /// The hosts that faults may hit.
 pub struct Targets {
-    pub terrain: Terrain,
+    pub network_model: NetworkModel,
     /// The API servers through which progress is measured. Without any, it is measured at the members.
     pub fronts: Vec<&'static str>,
     /// Hosts that faults hit.
@@ -517,7 +517,7 @@ impl Faults {
                     .push(format!("{now:?} links are cut: {}", names.join(" ")));
                 self.links.begin(sim, number, Break::Pairs(pairs));
             }
-            FaultKind::Resets => self.targets.terrain.begin_resets(members[0]),
+            FaultKind::Resets => self.targets.network_model.begin_resets(members[0]),
             FaultKind::Split => {
                 let rest = self
                     .targets
@@ -542,7 +542,7 @@ impl Faults {
             }
             FaultKind::SlowNetwork => {
                 let jitter = Duration::from_millis(self.random.below(20..150));
-                self.targets.terrain.set_delays(sim, jitter);
+                self.targets.network_model.set_delays(sim, jitter);
             }
             FaultKind::LossyNetwork => sim.set_fail_rate(0.002),
             FaultKind::SlowDisk => {
@@ -657,8 +657,8 @@ impl Faults {
             | FaultKind::OneWay
             | FaultKind::Pause
             | FaultKind::PauseLeader => self.links.end(sim, number),
-            FaultKind::SlowNetwork => self.targets.terrain.lay_out(sim),
-            FaultKind::Resets => self.targets.terrain.end_resets(fault.members[0]),
+            FaultKind::SlowNetwork => self.targets.network_model.lay_out(sim),
+            FaultKind::Resets => self.targets.network_model.end_resets(fault.members[0]),
             FaultKind::LossyNetwork => sim.set_fail_rate(0.0),
             FaultKind::SlowDisk | FaultKind::FullDisk | FaultKind::BadDisk => {
                 for member in fault.members {

@@ -4,18 +4,18 @@ mod leases;
 mod linearizability;
 mod watches;
 
-use crate::chronicle::Chronicle;
 use crate::history::{Operation, WatchSession};
 use crate::outcome::Violation;
+use crate::revision_history::RevisionHistory;
 
 /// Checks a whole history. Returns its last revision.
 ///
 /// # Errors
 /// The first violation found.
 pub fn judge(operations: &[Operation], sessions: &[WatchSession]) -> Result<i64, Violation> {
-    let chronicle = Chronicle::of(sessions)?;
-    let causes = linearizability::check(operations, &chronicle)?;
-    leases::check(operations, &chronicle, &causes)?;
-    watches::check(operations, sessions, &chronicle)?;
-    Ok(chronicle.last())
+    let revision_history = RevisionHistory::of(sessions)?;
+    let causes = linearizability::check(operations, &revision_history)?;
+    leases::check(operations, &revision_history, &causes)?;
+    watches::check(operations, sessions, &revision_history)?;
+    Ok(revision_history.last())
 }

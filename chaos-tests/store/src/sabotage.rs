@@ -1,7 +1,7 @@
 //! Known bugs that can be added, to prove that the worlds find them.
 //!
 //! A disk bug is a simulated disk that breaks its guarantees. A code bug is a branch in the product
-//! (`support::Sabotage`) that only a simulation can enable.
+//! (`support::InjectedBug`) that only a simulation can enable.
 
 /// Where the bug is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

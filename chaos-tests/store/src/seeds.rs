@@ -1,16 +1,16 @@
 //! The sources of randomness in a world.
 
-use crate::terrain::Terrain;
+use crate::network_model::NetworkModel;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use support::sim::{SimClock, Skew, Trace, sim_env};
-use support::{Env, Random, Sabotage};
+use support::{Env, InjectedBug, Random};
 
 /// Gives every boot of every host its own randomness, determined by the world's seed.
 pub struct Seeds {
     pub random: Random,
     pub trace: Trace,
-    sabotage: Sabotage,
+    sabotage: InjectedBug,
 }
 
 impl Seeds {
@@ -19,7 +19,7 @@ impl Seeds {
         Self {
             random: Random::seeded(seed),
             trace: Trace::default(),
-            sabotage: sabotage.map_or(Sabotage::NONE, Sabotage::with),
+            sabotage: sabotage.map_or(InjectedBug::NONE, InjectedBug::with),
         }
     }
 
@@ -29,14 +29,19 @@ impl Seeds {
     }
 
     /// For a client on `host`.
-    pub fn env_in(&self, terrain: &Terrain, host: &'static str) -> Env {
-        place(self.env(), terrain, host)
+    pub fn env_in(&self, network_model: &NetworkModel, host: &'static str) -> Env {
+        place(self.env(), network_model, host)
     }
 
     /// Like [`Seeds::boots`], for a host in a simulated network.
-    pub fn boots_in(&self, terrain: &Terrain, host: &'static str, skew: &Skew) -> impl Fn() -> Env + 'static {
-        let (boot, terrain) = (self.boots(skew), terrain.clone());
-        move || place(boot(), &terrain, host)
+    pub fn boots_in(
+        &self,
+        network_model: &NetworkModel,
+        host: &'static str,
+        skew: &Skew,
+    ) -> impl Fn() -> Env + 'static {
+        let (boot, network_model) = (self.boots(skew), network_model.clone());
+        move || place(boot(), &network_model, host)
     }
 
     /// Environments of a host with this clock, a new one for each boot.
@@ -52,9 +57,9 @@ impl Seeds {
     }
 }
 
-fn place(env: Env, terrain: &Terrain, host: &'static str) -> Env {
+fn place(env: Env, network_model: &NetworkModel, host: &'static str) -> Env {
     Env {
-        net: terrain.network_of(host, env.net),
+        net: network_model.network_of(host, env.net),
         ..env
     }
 }

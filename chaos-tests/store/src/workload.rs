@@ -16,7 +16,7 @@ pub use bulk_writer::bulk_writer;
 pub use etcd_user::etcd_user;
 pub use kubernetes_user::kubernetes_user;
 pub use lease_holder::lease_holder;
-pub use operator::{Duties, operator};
+pub use operator::{OperatorTasks, operator};
 pub use prober::prober;
 pub use replacer::replacer;
 pub use sentinel::{keep_watching, keep_writing};

@@ -8,6 +8,7 @@ use crate::fault_kind::FaultKind;
 use crate::faults::{Faults, Targets};
 use crate::history::History;
 use crate::members::{self, Exits, MemberOptions, Replacements, Terminator};
+use crate::network_model::NetworkModel;
 use crate::observer::{self, Report as ObserverReport};
 use crate::options::{Options, stall_limit};
 use crate::oracles;
@@ -18,10 +19,9 @@ use crate::progress::Progress;
 use crate::seeds::Seeds;
 use crate::simulation::simulation;
 use crate::stage::Board;
-use crate::terrain::Terrain;
 use crate::workload::{
-    Duties, bulk_writer, etcd_user, keep_watching, keep_writing, kubernetes_user, lease_holder, operator,
-    prober, replacer, watcher,
+    OperatorTasks, bulk_writer, etcd_user, keep_watching, keep_writing, kubernetes_user, lease_holder,
+    operator, prober, replacer, watcher,
 };
 use kvstore_storage::MemoryDisk;
 use std::collections::BTreeMap;
@@ -144,7 +144,7 @@ pub fn run(options: Options) -> Report {
     let seeds = Seeds::new(options.seed, options.trouble.sabotage);
     let members = &members::NAMES[..options.members];
     let environment = options.trouble.environment;
-    let terrain = Terrain::new(options.seed, environment, members, &CLIENT_HOSTS);
+    let network_model = NetworkModel::new(options.seed, environment, members, &CLIENT_HOSTS);
     let progress = Progress::new(stall_limit(&environment));
     let mut sim = simulation(options.seed, patience(LIMIT, 200), Duration::from_millis(1));
     let (history, board) = (History::default(), Board::default());
@@ -158,7 +158,7 @@ pub fn run(options: Options) -> Report {
         .collect();
     for name in members {
         let terminator = terminators[name].clone();
-        let (boot, exits) = (seeds.boots_in(&terrain, name, &clocks[name]), exits.clone());
+        let (boot, exits) = (seeds.boots_in(&network_model, name, &clocks[name]), exits.clone());
         let member = MemberOptions {
             name,
             members,
@@ -180,7 +180,7 @@ pub fn run(options: Options) -> Report {
     for host in CLIENT_HOSTS {
         let working = clients(
             &options,
-            (&seeds, &terrain),
+            (&seeds, &network_model),
             members,
             host,
             (&history, &board, &replacements),
@@ -199,10 +199,10 @@ pub fn run(options: Options) -> Report {
             Ok(())
         });
     }
-    terrain.lay_out(&sim);
+    network_model.lay_out(&sim);
     // No fault cuts off the observer, because its record must be complete.
     let targets = Targets {
-        terrain,
+        network_model,
         fronts: Vec::new(),
         victims: members.to_vec(),
         hosts: members.iter().copied().chain(CLIENT_HOSTS).collect(),
@@ -299,7 +299,7 @@ fn sentinels(
 /// The clients of one host: every second one of each kind.
 fn clients(
     options: &Options,
-    (seeds, terrain): (&Seeds, &Terrain),
+    (seeds, network_model): (&Seeds, &NetworkModel),
     members: &'static [&'static str],
     host: &'static str,
     (history, board, replacements): (&History, &Board, &Replacements),
@@ -311,7 +311,7 @@ fn clients(
     let client = |kind: &str, number: usize| {
         Client::new(
             format!("{kind}{number}"),
-            seeds.env_in(terrain, host),
+            seeds.env_in(network_model, host),
             members,
             history.clone(),
         )
@@ -335,7 +335,12 @@ fn clients(
     {
         for prober_of_it in 0..workload.probers {
             let name = format!("probe/{number}-{prober_of_it}");
-            let client = Client::new(name, seeds.env_in(terrain, host), &[*member], history.clone());
+            let client = Client::new(
+                name,
+                seeds.env_in(network_model, host),
+                &[*member],
+                history.clone(),
+            );
             working.add(board.run_client(prober(client, board.clone())));
         }
     }
@@ -343,7 +348,7 @@ fn clients(
         working.add(board.run_client(bulk_writer(client("bulk", 0), board.clone(), workload.bulk_kib)));
     }
     if side == 0 {
-        let duties = Duties {
+        let duties = OperatorTasks {
             transfers: workload.transfers,
             compactions: workload.compactions,
             recorders: members.len(),

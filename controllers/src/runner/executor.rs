@@ -17,7 +17,7 @@ use kubeclient::{EventKind, EventRecorder, LeadershipLost};
 use serde::Deserialize;
 use serde_json::Value;
 use std::time::Duration;
-use support::Sabotage;
+use support::InjectedBug;
 use tokio::time::Instant;
 
 const FIELD_MANAGER: &str = "kube-controller-manager";
@@ -76,11 +76,11 @@ struct ObjectResponse {
 pub struct Executor {
     client: Client,
     events: EventRecorder,
-    sabotage: Sabotage,
+    sabotage: InjectedBug,
 }
 
 impl Executor {
-    pub fn new(client: Client, events: EventRecorder, sabotage: Sabotage) -> Self {
+    pub fn new(client: Client, events: EventRecorder, sabotage: InjectedBug) -> Self {
         Self {
             client,
             events,

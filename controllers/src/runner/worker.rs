@@ -62,7 +62,7 @@ impl Runner {
 
     /// Reports a stalled work queue. Time as a standby doesn't count, because a standby processes no keys.
     pub(crate) fn trouble(&self, led_for: Duration) -> Option<Trouble> {
-        Trouble::of_loop(self.controller.name(), self.queue.stalled_for().min(led_for))
+        Trouble::for_stalled_loop(self.controller.name(), self.queue.stalled_for().min(led_for))
     }
 
     /// Processes keys until the future is dropped.

@@ -1,6 +1,6 @@
 //! A real control plane in this process: Debian's etcd behind our API server, with the controllers on top.
 
-use apiserver_server::{ApiServer, ApiServerConfig, FrontLimits, ServiceAccountConfig, StoreConfig};
+use apiserver_server::{ApiServer, ApiServerConfig, ServiceAccountConfig, ServingLimits, StoreConfig};
 use controllers::{Config, ControllerManager, SigningConfig};
 use kube::Client;
 use kubeclient::{ClientConfig, Credentials};
@@ -79,7 +79,7 @@ impl Cluster {
             service_cidr_v6: None,
             node_ports: 30000..=32767,
             kubelet: None,
-            limits: FrontLimits::default(),
+            limits: ServingLimits::default(),
         };
         wait("the store to listen", || async {
             tokio::net::TcpStream::connect(("127.0.0.1", store)).await.ok()

@@ -9,7 +9,7 @@ use crate::members::{self, CLIENT_PORT, KnownMember, PEER_PORT};
 use crate::pki::{Holder, Names, Pki};
 use anyhow::{Context as _, bail};
 use apiserver_server::{
-    ApiServerConfig, DefaultTolerations, FrontLimits, KubeletConfig, ServiceAccountConfig, StoreConfig,
+    ApiServerConfig, DefaultTolerations, KubeletConfig, ServiceAccountConfig, ServingLimits, StoreConfig,
 };
 use controllers::{NodeConfig, SigningConfig};
 use kubeclient::{ClientConfig, Credentials};
@@ -348,7 +348,7 @@ pub fn apiserver(options: &ApiServer) -> anyhow::Result<ApiServerConfig> {
             client_files: Some(pki.identity_files(Holder::KubeletClient)),
             ca_pem,
         }),
-        limits: FrontLimits::default(),
+        limits: ServingLimits::default(),
     })
 }
 

@@ -26,8 +26,8 @@ pub type LocalClient = fn(&str) -> anyhow::Result<kube::Client>;
 pub fn run(command: Command, local: LocalClient) -> anyhow::Result<()> {
     multi_threaded()?.block_on(async {
         match command {
-            Command::Init(options) => init::init(&options, support::asked_to_stop()?).await,
-            Command::Join(options) => join::join(&options, support::asked_to_stop()?).await,
+            Command::Init(options) => init::init(&options, support::shutdown_signal()?).await,
+            Command::Join(options) => join::join(&options, support::shutdown_signal()?).await,
             Command::Leave(options) => leave::leave(&options).await,
             Command::Token(TokenCommand::Create(options)) => create_token(&options, local).await,
             Command::Token(TokenCommand::List(target)) => list_tokens(&target, local).await,

@@ -102,7 +102,7 @@ where
         .map(|traces| traces.start(&Env::production()))
         .transpose()?;
     tokio::spawn(readiness::at_last());
-    runtime.block_on(async { role(support::asked_to_stop()?).await })
+    runtime.block_on(async { role(support::shutdown_signal()?).await })
 }
 
 /// A whole control plane.

@@ -81,7 +81,7 @@ pub async fn restore(options: &Restore) -> anyhow::Result<()> {
     for remark in settings.remarks.iter().chain(&remarks) {
         println!("  {remark}");
     }
-    init::start(&steps, &settings.init, support::asked_to_stop()?).await
+    init::start(&steps, &settings.init, support::shutdown_signal()?).await
 }
 
 fn refuse_used(folders: &Folders) -> anyhow::Result<()> {

@@ -33,7 +33,7 @@ pub async fn apiserver(
         .with_encryption_keys(&Pki::new(&options.keys.pki).encryption_keys()?);
     // The members of an external etcd may advertise addresses that can't be reached from here.
     if !options.plain_store && options.store_ca.is_none() {
-        server = server.with_members_followed();
+        server = server.with_member_sync();
     }
     if let Some(store) = store {
         server = server.with_store_cluster(store);

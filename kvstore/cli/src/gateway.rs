@@ -131,7 +131,7 @@ pub fn main(program: &str, arguments: &[String]) -> ExitCode {
 }
 
 async fn run(flags: Flags) -> std::io::Result<()> {
-    let stop = support::asked_to_stop()?;
+    let stop = support::shutdown_signal()?;
     let listener = TcpListener::bind(&flags.listen).await?;
     tracing::info!(
         address = flags.listen,

@@ -212,7 +212,7 @@ fn run(
     // This guard is dropped before the runtime, which is needed to export the last spans.
     let _traces = traces.map(|traces| traces.start(&env)).transpose()?;
     runtime.block_on(async {
-        let cancel = support::asked_to_stop()?;
+        let cancel = support::shutdown_signal()?;
         let member = Member::new(config, env)?;
         let (ready, manager) = (
             member.ready(),

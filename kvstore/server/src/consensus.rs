@@ -28,7 +28,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
-use support::{Random, Sabotage};
+use support::{InjectedBug, Random};
 use tokio::time::Instant;
 use tonic::{Code, Status};
 
@@ -64,7 +64,7 @@ pub struct Consensus {
     store: Arc<Store>,
     random: Random,
     timeout: Duration,
-    pub sabotage: Sabotage,
+    pub sabotage: InjectedBug,
     contact: Arc<Contact>,
 }
 
@@ -88,13 +88,13 @@ impl Consensus {
             store,
             random,
             timeout,
-            sabotage: Sabotage::NONE,
+            sabotage: InjectedBug::NONE,
             contact,
         }
     }
 
     /// Enables the bugs that a simulation injects.
-    pub fn with_sabotage(mut self, sabotage: Sabotage) -> Self {
+    pub fn with_sabotage(mut self, sabotage: InjectedBug) -> Self {
         self.sabotage = sabotage;
         self
     }

@@ -55,7 +55,7 @@ use std::num::NonZero;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
-use support::{Bug, Env, Listener, Sabotage, Security};
+use support::{Bug, Env, InjectedBug, Listener, Security};
 use tokio::runtime::{Builder, Runtime};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
@@ -622,7 +622,7 @@ impl ForPeers {
 }
 
 /// The bug that a simulation injects into the Raft log, if any.
-fn log_bug(sabotage: Sabotage) -> LogBug {
+fn log_bug(sabotage: InjectedBug) -> LogBug {
     if sabotage.is(Bug::LogPurgedTooEarly) {
         LogBug::PurgesTooEarly
     } else if sabotage.is(Bug::LogFileReusedTooEarly) {
@@ -646,7 +646,7 @@ fn check_no_orphan_log(log: &RaftLog) -> Result<(), MemberError> {
 
 /// Fails if entries were applied but the log has no vote, because a member votes before it applies anything. This
 /// detects a lost log of an earlier release, which didn't record where its log ends.
-fn check_vote_present(engine: &dyn Engine, log: &RaftLog, sabotage: Sabotage) -> Result<(), StorageError> {
+fn check_vote_present(engine: &dyn Engine, log: &RaftLog, sabotage: InjectedBug) -> Result<(), StorageError> {
     let is_checked = !sabotage.is(Bug::LostLogIgnored) && !sabotage.is(Bug::VoteNotPersisted);
     if is_checked && log.vote().is_none() && applied_state::read(&*engine.view())?.log_id.is_some() {
         return Err(StorageError::LostLog {

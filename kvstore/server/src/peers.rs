@@ -13,7 +13,7 @@ use std::io::ErrorKind;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use support::Env;
-use support::tls::{ClientTls, is_from_another_authority};
+use support::tls::{ClientTls, is_from_another_ca};
 use tokio::time::Instant;
 use tonic::transport::Channel;
 
@@ -152,7 +152,7 @@ impl Peers {
             return false;
         };
         let greeted = tls.connect(&address, stream).await;
-        greeted.is_err_and(|error| is_from_another_authority(&error))
+        greeted.is_err_and(|error| is_from_another_ca(&error))
     }
 
     /// Drops the connection for requests after a failure, because it may be stuck.

@@ -4,7 +4,7 @@ use crate::consensus::Consensus;
 use crate::metrics::Metrics;
 use crate::status;
 use std::sync::Arc;
-use support::{Bug, Sabotage};
+use support::{Bug, InjectedBug};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 use tonic::Status;
@@ -18,7 +18,7 @@ type Waiter = oneshot::Sender<Result<(), Status>>;
 #[derive(Clone)]
 pub struct ReadBarrier {
     queue: mpsc::Sender<Waiter>,
-    sabotage: Sabotage,
+    sabotage: InjectedBug,
 }
 
 impl ReadBarrier {

@@ -22,7 +22,7 @@ use proto::raftpb;
 use reads::LongReads;
 use std::sync::Arc;
 use std::time::Duration;
-use support::{Bug, Sabotage};
+use support::{Bug, InjectedBug};
 use tokio::time::Instant;
 
 /// One committed log entry.
@@ -47,7 +47,7 @@ pub struct Store {
     pub checkpoints: Checkpoints,
     pub metrics: Arc<Metrics>,
     long_reads: LongReads,
-    sabotage: Sabotage,
+    sabotage: InjectedBug,
 }
 
 impl Store {
@@ -58,7 +58,7 @@ impl Store {
     pub fn open(
         engine: Arc<dyn Engine>,
         token_ttl: Duration,
-        sabotage: Sabotage,
+        sabotage: InjectedBug,
     ) -> Result<Self, StorageError> {
         let state = StateCache::open(engine)?;
         let view = state.view();

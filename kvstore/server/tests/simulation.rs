@@ -20,7 +20,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use support::sim::{Trace, sim_env};
-use support::{Env, Random, Sabotage};
+use support::{Env, InjectedBug, Random};
 use tokio_util::sync::CancellationToken;
 
 const SEED: &str = "KVSTORE_SIMULATION_SEED";
@@ -243,7 +243,7 @@ fn world_of_votes() {
     if let Ok(seed) = std::env::var(SEED) {
         println!(
             "\nRESULT {:?}",
-            votes::run_world(seed.parse().unwrap(), Sabotage::NONE)
+            votes::run_world(seed.parse().unwrap(), InjectedBug::NONE)
         );
     }
 }
@@ -252,7 +252,7 @@ fn world_of_votes() {
 #[test]
 fn world_of_early_votes() {
     if let Ok(seed) = std::env::var(SEED) {
-        let early = Sabotage::with("vote-right-after-a-start");
+        let early = InjectedBug::with("vote-right-after-a-start");
         println!("\nRESULT {:?}", votes::run_world(seed.parse().unwrap(), early));
     }
 }
@@ -312,9 +312,9 @@ fn world_of_lasting_conditions() {
         let (condition, bug) = lasting::CASES[number.parse::<usize>().unwrap() / 2];
         let is_sabotaged = number.parse::<usize>().unwrap() % 2 == 1;
         let sabotage = if is_sabotaged {
-            Sabotage::with(bug)
+            InjectedBug::with(bug)
         } else {
-            Sabotage::NONE
+            InjectedBug::NONE
         };
         println!("\nRESULT {:?}", lasting::run_world(condition, sabotage));
     }

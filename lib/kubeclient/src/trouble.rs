@@ -23,7 +23,7 @@ pub enum Trouble {
 
 impl Trouble {
     /// Returns `Stuck` if a loop with pending work has made no progress for too long.
-    pub fn of_loop(name: &'static str, stalled_for: Duration) -> Option<Self> {
+    pub fn for_stalled_loop(name: &'static str, stalled_for: Duration) -> Option<Self> {
         (stalled_for >= STUCK_AFTER).then_some(Self::Stuck(name))
     }
 }

@@ -1,6 +1,6 @@
 //! Everything outside the process that a component may access, as a single value.
 
-use crate::{Network, Random, Sabotage, SystemClock, TokioNetwork, WallClock};
+use crate::{InjectedBug, Network, Random, SystemClock, TokioNetwork, WallClock};
 use std::sync::Arc;
 
 /// Everything that a component gets from outside: network, randomness, wall clock. Cheap to clone, and passed to
@@ -10,8 +10,8 @@ pub struct Env {
     pub net: Arc<dyn Network>,
     pub random: Random,
     pub clock: Arc<dyn WallClock>,
-    /// Always [`Sabotage::NONE`], except in a simulation that has to find a bug.
-    pub sabotage: Sabotage,
+    /// Always [`InjectedBug::NONE`], except in a simulation that has to find a bug.
+    pub sabotage: InjectedBug,
 }
 
 impl Env {
@@ -21,7 +21,7 @@ impl Env {
             net: Arc::new(TokioNetwork),
             random: Random::from_os(),
             clock: Arc::new(SystemClock),
-            sabotage: Sabotage::NONE,
+            sabotage: InjectedBug::NONE,
         }
     }
 }

@@ -4,7 +4,7 @@ mod cut;
 mod first_byte;
 mod unix_socket;
 
-pub use cut::CutNetwork;
+pub use cut::BlackholeNetwork;
 pub(crate) use first_byte::first_byte;
 
 use async_trait::async_trait;

@@ -1,16 +1,16 @@
 //! Known bugs that a simulation can inject into a component, to prove that it would find them.
 //!
-//! A component calls [`Sabotage::is`] at the place where the bug would be. Without the feature `simulation` that is the
+//! A component calls [`InjectedBug::is`] at the place where the bug would be. Without the feature `simulation` that is the
 //! constant `false`, so a release contains neither the bugs nor their names.
 
 /// The bug that is injected into a component, if any.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Sabotage {
+pub struct InjectedBug {
     #[cfg(feature = "simulation")]
     bug: Option<Bug>,
 }
 
-impl Sabotage {
+impl InjectedBug {
     /// No injected bug.
     pub const NONE: Self = Self {
         #[cfg(feature = "simulation")]
@@ -76,7 +76,7 @@ bugs! {
     ExpiryByExLeader = "expiry-by-ex-leader",
     FixedRaftDeadlines = "fixed-raft-deadlines",
     FixedTransferDeadline = "fixed-transfer-deadline",
-    FoundingBesideACluster = "founding-beside-a-cluster",
+    BootstrapBesideACluster = "founding-beside-a-cluster",
     GarbageStays = "garbage-stays",
     HeartbeatsWithoutQuorum = "heartbeats-without-quorum",
     LeaseCutByNewLeader = "lease-cut-by-new-leader",

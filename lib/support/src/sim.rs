@@ -19,7 +19,7 @@ pub use clock::{SimClock, Skew};
 pub use network::SimNetwork;
 pub use trace::{Trace, TraceSummary};
 
-use crate::{Env, Random, Sabotage};
+use crate::{Env, InjectedBug, Random};
 use std::sync::Arc;
 
 /// The environment of one simulated process. `seed` determines all its randomness. Derive it from the simulation's
@@ -29,6 +29,6 @@ pub fn sim_env(seed: u64, trace: &Trace) -> Env {
         net: Arc::new(SimNetwork::new(trace.clone())),
         random: Random::seeded(seed),
         clock: Arc::new(SimClock::default()),
-        sabotage: Sabotage::NONE,
+        sabotage: InjectedBug::NONE,
     }
 }

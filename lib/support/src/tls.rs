@@ -24,7 +24,7 @@ mod version1;
 
 pub use authority::{CertificateAuthority, CertificateRequest, Identity, Terms, Usage, self_signed};
 pub use connection::{ClientTls, PeerIdentity, ServerTls, peer_identity};
-pub use failure::{handshake_failure, is_from_another_authority};
+pub use failure::{handshake_failure, is_from_another_ca};
 pub use files::{IdentityFiles, TlsFiles, Trust};
 pub use policy::{Allowed, TlsPolicy, TlsVersion, is_cipher_suite};
 pub use signing_request::{AltName, SigningRequest, SigningRequestError};
@@ -44,7 +44,7 @@ pub enum TlsError {
     #[error("certificate time out of range")]
     Time(#[from] jiff::Error),
     #[error("the CA has expired")]
-    AuthorityExpired,
+    CaExpired,
     #[error("open {path}")]
     File { path: String, source: std::io::Error },
     #[error("TLS cipher suite {0:?} is not supported")]

@@ -11,7 +11,7 @@ pub struct Faults {
     /// The rate of lost requests.
     pub lost_requests: u64,
     /// The rate of lost responses, after which the client can't know whether the request had an effect.
-    pub lost_answers: u64,
+    pub lost_responses: u64,
     /// The rate of slow watches, which deliver their events late and in parts.
     pub slow: u64,
     /// The longest delay of an event on a slow watch.
@@ -38,7 +38,7 @@ impl Faults {
     pub const NONE: Self = Self {
         latency: Duration::from_millis(5),
         lost_requests: 0,
-        lost_answers: 0,
+        lost_responses: 0,
         slow: 0,
         stall: Duration::ZERO,
         gone: 0,
@@ -54,7 +54,7 @@ impl Faults {
         Self {
             slow: 2,
             stall: Duration::from_secs(random.below(40..120)),
-            lost_answers: random.below(3..10),
+            lost_responses: random.below(3..10),
             ..Self::NONE
         }
     }
@@ -69,7 +69,7 @@ impl Faults {
         Self {
             latency: Duration::from_millis(random.below(1..60)),
             lost_requests: some(10, 40),
-            lost_answers: some(3, 20),
+            lost_responses: some(3, 20),
             slow: random.below(2..5),
             stall: Duration::from_millis(random.below(200..15_000)),
             gone: some(5, 40),

@@ -170,7 +170,7 @@ impl Process {
             return self.die().await;
         }
         self.wait(self.faults().latency).await;
-        if self.chance(faults.lost_answers) {
+        if self.chance(faults.lost_responses) {
             return Err("the response was lost".into());
         }
         Ok(response)

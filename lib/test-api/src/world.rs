@@ -6,7 +6,7 @@ use std::future::Future;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
-use support::{Env, Random, Sabotage, WallClock};
+use support::{Env, InjectedBug, Random, WallClock};
 use tokio::runtime::{Builder, RngSeed};
 use tokio::time::Instant;
 
@@ -20,7 +20,7 @@ pub struct World {
     pub api: Api,
     pub random: Random,
     clock: Arc<Clock>,
-    sabotage: Sabotage,
+    sabotage: InjectedBug,
 }
 
 impl World {
@@ -50,7 +50,7 @@ impl World {
                 api: api.clone(),
                 random: Random::seeded(seed),
                 clock,
-                sabotage: bug.map_or(Sabotage::NONE, Sabotage::with),
+                sabotage: bug.map_or(InjectedBug::NONE, InjectedBug::with),
             };
             let _printer = HistoryPrinter(world.clone());
             let end = story(world).await;

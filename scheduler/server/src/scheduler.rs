@@ -58,7 +58,7 @@ impl Scheduler {
             move |led_for| {
                 watches
                     .trouble()
-                    .or_else(|| Trouble::of_loop("scheduling", progress.stalled_for().min(led_for)))
+                    .or_else(|| Trouble::for_stalled_loop("scheduling", progress.stalled_for().min(led_for)))
             }
         });
         let start = &|leadership| {

@@ -132,7 +132,7 @@ async fn a_burst_survives_the_loss_of_a_leader_and_of_answers() {
     });
     // The first leader has a server of its own, which dies in the middle.
     let lossy = Faults {
-        lost_answers: 20,
+        lost_responses: 20,
         ..Faults::NONE
     };
     let own = Server::start(&api, &first_env, lossy).await;

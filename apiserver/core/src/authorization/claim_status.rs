@@ -31,7 +31,7 @@ pub struct ClaimPermission<'a> {
 }
 
 impl<'a> ClaimStatusChange<'a> {
-    pub fn needed_rights(self) -> Vec<ClaimPermission<'a>> {
+    pub fn required_permissions(self) -> Vec<ClaimPermission<'a>> {
         let (new, old) = (&self.new["status"], &self.old["status"]);
         let changes = |field: &str| !tree::same(new.get(field), old.get(field));
         let allocated = |status: &Value| !status["allocation"].is_null();

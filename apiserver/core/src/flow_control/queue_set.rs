@@ -51,12 +51,12 @@ struct Level {
 
 /// The seats and queues of all priority levels of one API server.
 #[derive(Debug, Clone, Default)]
-pub struct FlowLevels {
+pub struct PriorityLevels {
     total: usize,
     levels: BTreeMap<String, Level>,
 }
 
-impl FlowLevels {
+impl PriorityLevels {
     /// Creates the priority levels and divides the server's `total` seats among them.
     pub fn new(total: usize, configurations: &[Value]) -> Self {
         let mut levels = Self {

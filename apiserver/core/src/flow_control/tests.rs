@@ -1,4 +1,4 @@
-use super::{Admission, FlowLevels};
+use super::{Admission, PriorityLevels};
 use crate::authorization::Subject;
 use crate::flow_control::{FlowRequest, FlowSchemas};
 use crate::request_info::RequestInfo;
@@ -94,7 +94,7 @@ fn level(name: &str, shares: i64, lendable: i64, queuing: Option<Value>) -> Valu
 
 #[test]
 fn seats_are_shared_out_as_upstream_does() {
-    let levels = FlowLevels::new(600, &defaults("prioritylevelconfigurations"));
+    let levels = PriorityLevels::new(600, &defaults("prioritylevelconfigurations"));
     let seats: Vec<(&str, usize)> = levels
         .figures()
         .map(|(name, _, _, seats)| (name, seats))
@@ -117,7 +117,7 @@ fn seats_are_shared_out_as_upstream_does() {
 #[test]
 fn a_flood_waits_in_line_and_others_go_before_it() {
     let queuing = json!({"queues": 64, "handSize": 2, "queueLengthLimit": 3});
-    let mut levels = FlowLevels::new(1, &[level("a", 1, 0, Some(queuing))]);
+    let mut levels = PriorityLevels::new(1, &[level("a", 1, 0, Some(queuing))]);
     assert_eq!(levels.enter("a", 1, 0), Admission::Runs);
     // The flow's hand has two queues, each with room for three requests.
     let flood: Vec<Admission> = (1..=8).map(|ticket| levels.enter("a", 1, ticket)).collect();
@@ -144,7 +144,7 @@ fn a_flood_waits_in_line_and_others_go_before_it() {
 fn a_level_borrows_idle_seats_and_the_lender_is_still_served_at_once() {
     let one = json!({"queues": 1, "handSize": 1, "queueLengthLimit": 9});
     let configurations = [level("a", 1, 50, Some(one)), level("b", 1, 0, None)];
-    let mut levels = FlowLevels::new(4, &configurations);
+    let mut levels = PriorityLevels::new(4, &configurations);
     for ticket in 0..3 {
         assert_eq!(levels.enter("b", 0, ticket), Admission::Runs, "{ticket}");
     }
@@ -166,7 +166,7 @@ fn a_stored_level_with_extreme_numbers_works() {
         let queuing = json!({"queues": number, "handSize": number, "queueLengthLimit": number});
         let level = json!({"metadata": {"name": "l"}, "spec": {"type": "Limited", "limited": {
             "lendablePercent": number, "borrowingLimitPercent": number, "limitResponse": {"queuing": queuing}}}});
-        let mut levels = FlowLevels::new(1, &[level]);
+        let mut levels = PriorityLevels::new(1, &[level]);
         assert_eq!(levels.enter("l", 7, 1), Admission::Runs);
         assert_eq!(levels.enter("l", 7, 2), Admission::Waits);
         assert_eq!(levels.leave("l"), [2]);

@@ -209,7 +209,7 @@ impl Strategy for BuiltIn {
         }
     }
 
-    fn note_time(&self, new: &mut Value, old: Option<&Value>, now: &str) {
+    fn set_timestamps(&self, new: &mut Value, old: Option<&Value>, now: &str) {
         match (self.group.as_str(), self.plural.as_str()) {
             ("", "persistentvolumes") => hooks::set_phase_transition_time(new, old, now),
             ("resource.k8s.io", "resourceslices") => defaults::set_taint_times(new, now),

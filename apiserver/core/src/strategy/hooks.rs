@@ -355,14 +355,14 @@ mod tests {
         let since = |object: &Value| object["status"]["lastPhaseTransitionTime"].clone();
         let mut volume = json!({"metadata": {"name": "v"}});
         strategy.prepare_for_create(&mut volume);
-        strategy.note_time(&mut volume, None, "t1");
+        strategy.set_timestamps(&mut volume, None, "t1");
         assert_eq!(since(&volume), "t1");
         let mut same = volume.clone();
-        strategy.note_time(&mut same, Some(&volume), "t2");
+        strategy.set_timestamps(&mut same, Some(&volume), "t2");
         assert_eq!(since(&same), "t1");
         let mut bound = volume.clone();
         bound["status"]["phase"] = json!("Bound");
-        strategy.note_time(&mut bound, Some(&volume), "t2");
+        strategy.set_timestamps(&mut bound, Some(&volume), "t2");
         assert_eq!(since(&bound), "t2");
     }
 

@@ -36,7 +36,7 @@ pub(super) fn decode_as(
     schema: Option<Schema<'_>>,
     validation: FieldValidation,
 ) -> Result<Decoded, ApiError> {
-    let format = BodyFormat::of_content_type(content_type)
+    let format = BodyFormat::from_content_type(content_type)
         .ok_or_else(|| ApiError::unsupported_media_type(&BODY_TYPES))?;
     decode(
         body,

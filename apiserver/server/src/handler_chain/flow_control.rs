@@ -4,10 +4,10 @@
 //! apply. `apiserver_core::flow_control` makes the decisions.
 
 use crate::cache::{Filter, Start, Subscription};
-use crate::config::FrontLimits;
+use crate::config::ServingLimits;
 use crate::state::State;
 use crate::user::UserInfo;
-use apiserver_core::flow_control::{Admission, Flow, FlowLevels, FlowRequest, FlowSchemas};
+use apiserver_core::flow_control::{Admission, Flow, FlowRequest, FlowSchemas, PriorityLevels};
 use apiserver_core::{ApiError, RequestInfo};
 use http::{HeaderName, HeaderValue};
 use serde_json::Value;
@@ -30,7 +30,7 @@ pub(crate) struct FlowController {
 
 #[derive(Default)]
 struct QueueSet {
-    levels: FlowLevels,
+    levels: PriorityLevels,
     waiting: BTreeMap<u64, oneshot::Sender<()>>,
     next_ticket: u64,
     /// The number of requests by priority level, flow schema and outcome.
@@ -107,14 +107,14 @@ impl Drop for Waiting<'_> {
 }
 
 impl FlowController {
-    pub(super) fn new(limits: &FrontLimits) -> Self {
+    pub(super) fn new(limits: &ServingLimits) -> Self {
         let mut defaults = kubeschema::startup_objects();
         let mut of = |resource: &str| defaults.remove(resource).unwrap_or_default();
         let levels = of(LEVELS);
         Self {
             schemas: RwLock::new(FlowSchemas::new(of(SCHEMAS), &levels)),
             queues: Mutex::new(QueueSet {
-                levels: FlowLevels::new(limits.max_reads + limits.max_writes, &levels),
+                levels: PriorityLevels::new(limits.max_reads + limits.max_writes, &levels),
                 ..QueueSet::default()
             }),
             max_wait: limits.request_timeout / 4,
@@ -266,7 +266,7 @@ async fn subscribe(state: &State, resource: &str) -> Option<(Subscription, Vec<V
 #[cfg(test)]
 mod tests {
     use super::FlowController;
-    use crate::config::FrontLimits;
+    use crate::config::ServingLimits;
     use crate::user::UserInfo;
     use apiserver_core::RequestInfo;
     use std::sync::Arc;
@@ -282,10 +282,10 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_flood_waits_while_nodes_and_administrators_pass() {
-        let limits = FrontLimits {
+        let limits = ServingLimits {
             max_reads: 1,
             max_writes: 0,
-            ..FrontLimits::default()
+            ..ServingLimits::default()
         };
         let flow_controller = Arc::new(FlowController::new(&limits));
         let write = RequestInfo::read("POST", "/api/v1/namespaces/default/pods", "").expect("a request");

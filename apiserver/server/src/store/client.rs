@@ -19,7 +19,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 use support::traces::{self, Span};
-use support::{Env, Sabotage};
+use support::{Env, InjectedBug};
 use tokio::sync::OnceCell;
 use tonic::metadata::MetadataValue;
 use tonic::transport::Channel;
@@ -54,7 +54,7 @@ pub(crate) struct StoreClient {
     progress: OnceCell<bool>,
     /// The known compaction revision. The history before it is gone.
     compacted: AtomicI64,
-    pub(super) sabotage: Sabotage,
+    pub(super) sabotage: InjectedBug,
 }
 
 impl StoreClient {

@@ -16,7 +16,7 @@ use support::Random;
 pub(super) const PREFIX: &[u8] = b"k8s:enc:aesgcm:v1:key1:";
 const NONCE_BYTES: usize = 12;
 /// The prefixes of the store keys whose values are encrypted.
-pub const SEALED_FOLDERS: &[&str] = &["/registry/secrets/", "/registry/trireme/keys/"];
+pub const SEALED_PREFIXES: &[&str] = &["/registry/secrets/", "/registry/trireme/keys/"];
 
 /// Re-encrypts a stored value with the first of `keys`. Returns `None` if it already uses that key, or if its store key
 /// isn't an encrypted one.
@@ -41,7 +41,7 @@ pub fn reseal(keys: &[[u8; 32]], random: &Random, key: &str, value: &Bytes) -> a
 }
 
 fn is_sealed(key: &str) -> bool {
-    SEALED_FOLDERS.iter().any(|prefix| key.starts_with(prefix))
+    SEALED_PREFIXES.iter().any(|prefix| key.starts_with(prefix))
 }
 
 pub(crate) struct Codec {

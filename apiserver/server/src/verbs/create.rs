@@ -62,7 +62,7 @@ pub(crate) async fn create_object(
         metadata::begin_create(&mut new, resource, &creation)?;
         resource.strategy.default(&mut new);
         resource.strategy.prepare_for_create(&mut new);
-        resource.strategy.note_time(&mut new, None, &now);
+        resource.strategy.set_timestamps(&mut new, None, &now);
         if resource.gvr.resource == "certificatesigningrequests" {
             name_requester(&mut new, writer);
         }

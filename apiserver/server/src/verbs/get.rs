@@ -6,7 +6,7 @@ use crate::handler_chain::Call;
 use crate::http::{Encoding, Response, View, bytes_response};
 use crate::state::{State, read_error, store_error};
 use crate::store::check_object;
-use apiserver_core::resource_version::{ReadAt, of_get};
+use apiserver_core::resource_version::{ReadAt, for_get};
 use apiserver_core::{ApiError, Resource};
 use http::StatusCode;
 
@@ -15,7 +15,7 @@ pub(crate) async fn get(state: &State, resource: &Resource, call: &Call) -> Resu
         apiserver_core::request_info::query_value(call.query(), "resourceVersion").unwrap_or_default();
     let (namespace, name) = (&call.info.namespace, &call.info.name);
     let missing = || ApiError::not_found(&resource.group_resource(), name);
-    let at_least = match of_get(&wanted)? {
+    let at_least = match for_get(&wanted)? {
         ReadAt::MostRecent | ReadAt::Exact(_) => None,
         ReadAt::Any => Some(0),
         ReadAt::NotOlderThan(revision) => Some(i64::try_from(revision).unwrap_or(i64::MAX)),

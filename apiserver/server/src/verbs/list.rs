@@ -10,7 +10,7 @@ use crate::state::{State, read_error, store_error};
 use crate::store::StoreError;
 use apiserver_core::continue_token::ContinueToken;
 use apiserver_core::options::ListOptions;
-use apiserver_core::resource_version::{ReadAt, of_list};
+use apiserver_core::resource_version::{ReadAt, for_list};
 use apiserver_core::{ApiError, Resource};
 use serde_json::{Value, json};
 use std::sync::Arc;
@@ -94,7 +94,7 @@ async fn select_entries(
         .await;
     }
     let cache = state.cache_of(resource);
-    match of_list(options)? {
+    match for_list(options)? {
         ReadAt::Exact(revision) => {
             let revision = i64::try_from(revision).unwrap_or(i64::MAX);
             return at_revision(state, resource, &filter, &prefix, "", revision, limit).await;

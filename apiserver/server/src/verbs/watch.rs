@@ -11,7 +11,7 @@ use crate::http::{Encoding, Response, View, stream_body};
 use crate::state::{State, read_error};
 use apiserver_core::field_selector::FieldSelector;
 use apiserver_core::options::ListOptions;
-use apiserver_core::resource_version::{WatchFrom, of_watch};
+use apiserver_core::resource_version::{WatchFrom, for_watch};
 use apiserver_core::{ApiError, Resource};
 use bytes::Bytes;
 use http::header::CONTENT_TYPE;
@@ -42,7 +42,7 @@ pub(crate) async fn watch(
     }
     let filter = filter(resource, &call.info.namespace, &call.info.name, &options)?;
     let cache = state.cache_of(resource);
-    let from = of_watch(&options.resource_version)?;
+    let from = for_watch(&options.resource_version)?;
     let opened = open(state, &cache, from, &options, filter.clone()).await;
     let encoding = call.accepted.encoding;
     let (subscription, skip_to) = match opened {

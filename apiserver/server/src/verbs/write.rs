@@ -335,7 +335,7 @@ async fn prepare(
     }
     resource
         .strategy
-        .note_time(&mut new, Some(old), &writer.now_text());
+        .set_timestamps(&mut new, Some(old), &writer.now_text());
     if ownership == Ownership::Update {
         crate::ownership::update(&mut new, Some(old), resource, writer);
     }

@@ -55,7 +55,7 @@ impl Security {
         };
         let alpn: &[&[u8]] = &[b"http/1.1"];
         if self.skips_verification {
-            return Ok(ClientTls::trusting_anyone(identity.as_ref(), alpn)?);
+            return Ok(ClientTls::without_verification(identity.as_ref(), alpn)?);
         }
         let ca_pem = match &self.ca {
             Some(source) => text(source)?,

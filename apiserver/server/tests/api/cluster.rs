@@ -1,7 +1,7 @@
 //! An etcd process, API servers in this process, and a plain HTTPS client.
 
 use apiserver_server::{
-    ApiServer, ApiServerConfig, FrontLimits, KubeletConfig, ServiceAccountConfig, StoreConfig,
+    ApiServer, ApiServerConfig, KubeletConfig, ServiceAccountConfig, ServingLimits, StoreConfig,
 };
 use bytes::Bytes;
 use http::{HeaderMap, Method, Request, StatusCode};
@@ -314,7 +314,7 @@ impl Cluster {
                 client_files: None,
                 ca_pem: self.ca.cert_pem().to_owned(),
             }),
-            limits: FrontLimits::default(),
+            limits: ServingLimits::default(),
         };
         let env = Env {
             net: Arc::clone(&self.network),

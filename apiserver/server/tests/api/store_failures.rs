@@ -130,7 +130,7 @@ async fn members_that_join_are_used_and_those_that_leave_are_not() {
     let mut cluster = Cluster::without_server().await;
     let first = cluster.etcd.address.clone();
     cluster.stores = Some(vec![first.clone()]);
-    cluster.add_server_with(ApiServer::with_members_followed).await;
+    cluster.add_server_with(ApiServer::with_member_sync).await;
     let client = cluster.client();
     client.create(MAPS, json!({"metadata": {"name": "before"}})).await;
     let mut watch = client.watch(&format!("{MAPS}?watch=1")).await;

@@ -16,9 +16,9 @@ use crate::network::Named;
 use crate::places::{Places, address};
 use crate::processes::Processes;
 use chaos_engine::{Incident, Period};
-use chaos_store::chronicle::Chronicle;
 use chaos_store::history::{self, History, now};
 use chaos_store::observer::Report as Findings;
+use chaos_store::revision_history::RevisionHistory;
 use chaos_store::stage::{Board, Stage};
 use chaos_store::{Class, Violation, verdict};
 use chaos_tests::invariants::{Change, Excuses};
@@ -211,9 +211,9 @@ pub async fn run(plan: Plan) -> anyhow::Result<Report> {
     let (sessions, writes) = (records.sessions.take(), records.writes.take());
     let (asked, calls) = (records.beats.take(), records.kubectl.take());
     let (mut revision, mut changes) = (0, Vec::new());
-    let judged = Chronicle::of(&recorded).and_then(|chronicle| {
-        revision = chronicle.last();
-        changes = invariants::changes(&chronicle);
+    let judged = RevisionHistory::of(&recorded).and_then(|revision_history| {
+        revision = revision_history.last();
+        changes = invariants::changes(&revision_history);
         invariants::check(&changes, &sessions, Excuses::default())?;
         checks::read_own_writes(&calls)?;
         // After an aborted run, the recorders may have missed the end.

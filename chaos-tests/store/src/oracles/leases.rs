@@ -5,9 +5,9 @@
 //! time counts from the call.
 
 use super::linearizability::{Cause, Causes};
-use crate::chronicle::Chronicle;
 use crate::history::{Answer, Operation, Outcome, Request};
 use crate::outcome::Violation;
+use crate::revision_history::RevisionHistory;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -26,7 +26,11 @@ struct Promise {
 
 /// # Errors
 /// The first lease that ended early, or that was used after its end.
-pub fn check(operations: &[Operation], chronicle: &Chronicle, causes: &Causes) -> Result<(), Violation> {
+pub fn check(
+    operations: &[Operation],
+    revision_history: &RevisionHistory,
+    causes: &Causes,
+) -> Result<(), Violation> {
     let mut leases: BTreeMap<i64, Promise> = BTreeMap::new();
     for operation in operations {
         if let Request::Revoke(id) = &operation.request
@@ -42,7 +46,7 @@ pub fn check(operations: &[Operation], chronicle: &Chronicle, causes: &Causes) -
     // In the order in which the promises became known, so that each end is compared with the promises before it.
     for (revision, cause) in causes {
         let Cause::LeaseEnd(id) = cause else { continue };
-        let seen = chronicle.pages[revision].seen;
+        let seen = revision_history.pages[revision].seen;
         let lease = leases.entry(*id).or_default();
         lease.ended = Some(*revision);
         if lease.revoke_called.is_some_and(|called| called <= seen) {

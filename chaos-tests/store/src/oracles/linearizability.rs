@@ -11,10 +11,10 @@
 //! - Every revision was caused by an answered write, by a write with an unknown outcome, or by the expiry of a lease,
 //!   and no request caused two.
 
-use crate::chronicle::Chronicle;
 use crate::history::{Answer, Operation, Outcome, Request};
 use crate::model::{State, without_headers};
 use crate::outcome::Violation;
+use crate::revision_history::RevisionHistory;
 use bytes::Bytes;
 use proto::mvccpb::Event;
 use proto::mvccpb::event::EventType;
@@ -39,9 +39,9 @@ const MAKER: &str = "every revision has exactly one cause";
 
 /// # Errors
 /// The first contradiction.
-pub fn check(operations: &[Operation], chronicle: &Chronicle) -> Result<Causes, Violation> {
-    let causes = place(operations, chronicle)?;
-    in_real_time(operations, chronicle, &causes)?;
+pub fn check(operations: &[Operation], revision_history: &RevisionHistory) -> Result<Causes, Violation> {
+    let causes = place(operations, revision_history)?;
+    in_real_time(operations, revision_history, &causes)?;
     Ok(causes)
 }
 
@@ -81,7 +81,7 @@ fn changed(answer: &Answer) -> bool {
 }
 
 /// Finds the cause of each revision, and checks every response on the way.
-fn place(operations: &[Operation], chronicle: &Chronicle) -> Result<Causes, Violation> {
+fn place(operations: &[Operation], revision_history: &RevisionHistory) -> Result<Causes, Violation> {
     let mut writes: BTreeMap<i64, usize> = BTreeMap::new();
     let mut reads: BTreeMap<i64, Vec<usize>> = BTreeMap::new();
     let mut unknown: BTreeSet<usize> = BTreeSet::new();
@@ -113,7 +113,7 @@ fn place(operations: &[Operation], chronicle: &Chronicle) -> Result<Causes, Viol
             _ => {}
         }
     }
-    let last = chronicle.last();
+    let last = revision_history.last();
     for (revision, number) in writes.iter().chain(
         reads
             .iter()
@@ -132,7 +132,7 @@ fn place(operations: &[Operation], chronicle: &Chronicle) -> Result<Causes, Viol
     let mut causes = Causes::new();
     let mut state = State::default();
     judge_reads(operations, &reads, &state)?;
-    for (revision, page) in &chronicle.pages {
+    for (revision, page) in &revision_history.pages {
         let cause = match writes.get(revision) {
             Some(number) => {
                 check_response(*number, &operations[*number], &state, &page.events)?;
@@ -271,7 +271,11 @@ struct Placed {
 }
 
 /// Checks that the order agrees with real time, by tracking the newest revision that any client has seen.
-fn in_real_time(operations: &[Operation], chronicle: &Chronicle, causes: &Causes) -> Result<(), Violation> {
+fn in_real_time(
+    operations: &[Operation],
+    revision_history: &RevisionHistory,
+    causes: &Causes,
+) -> Result<(), Violation> {
     let mut placed: BTreeMap<usize, Placed> = BTreeMap::new();
     for (revision, cause) in causes {
         if let Cause::Operation(number) = cause {
@@ -315,7 +319,7 @@ fn in_real_time(operations: &[Operation], chronicle: &Chronicle, causes: &Causes
             news.push((returned, place.revision, describe(place.number, operation)));
         }
     }
-    for (revision, page) in &chronicle.pages {
+    for (revision, page) in &revision_history.pages {
         news.push((
             page.seen,
             *revision,

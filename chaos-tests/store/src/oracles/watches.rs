@@ -4,10 +4,10 @@
 //! unique, reliable, atomic, resumable, bookmarkable. Previous values, filters and the distinction of creations must be
 //! correct too.
 
-use crate::chronicle::Chronicle;
 use crate::history::{Operation, Outcome, Request, WatchSession};
 use crate::model::contains;
 use crate::outcome::Violation;
+use crate::revision_history::RevisionHistory;
 use proto::etcdserverpb::watch_create_request::FilterType;
 use proto::mvccpb::Event;
 use proto::mvccpb::event::EventType;
@@ -18,7 +18,7 @@ use std::time::Duration;
 pub fn check(
     operations: &[Operation],
     sessions: &[WatchSession],
-    chronicle: &Chronicle,
+    revision_history: &RevisionHistory,
 ) -> Result<(), Violation> {
     let compactions: Vec<(Duration, i64)> = operations
         .iter()
@@ -30,12 +30,12 @@ pub fn check(
         .collect();
     sessions
         .iter()
-        .try_for_each(|session| Reader::new(session, chronicle, &compactions).read())
+        .try_for_each(|session| Reader::new(session, revision_history, &compactions).read())
 }
 
 struct Reader<'a> {
     session: &'a WatchSession,
-    chronicle: &'a Chronicle,
+    revision_history: &'a RevisionHistory,
     /// When each revision may have been compacted.
     compactions: &'a [(Duration, i64)],
     /// The next expected revision. `None` until the watcher is created.
@@ -45,10 +45,14 @@ struct Reader<'a> {
 }
 
 impl<'a> Reader<'a> {
-    fn new(session: &'a WatchSession, chronicle: &'a Chronicle, compactions: &'a [(Duration, i64)]) -> Self {
+    fn new(
+        session: &'a WatchSession,
+        revision_history: &'a RevisionHistory,
+        compactions: &'a [(Duration, i64)],
+    ) -> Self {
         Self {
             session,
-            chronicle,
+            revision_history,
             compactions,
             next: None,
             fragments: Vec::new(),
@@ -149,7 +153,7 @@ impl<'a> Reader<'a> {
         }
         let create = &self.session.create;
         let filters: Vec<FilterType> = create.filters().collect();
-        let pages = self.chronicle.pages.range(from..=to);
+        let pages = self.revision_history.pages.range(from..=to);
         pages
             .flat_map(|(revision, page)| page.events.iter().map(|event| (*revision, event.clone())))
             .filter(|(_, event)| {

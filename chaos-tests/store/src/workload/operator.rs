@@ -11,7 +11,7 @@ use tokio::time::timeout;
 
 /// The tasks of an operator.
 #[derive(Debug, Clone, Copy)]
-pub struct Duties {
+pub struct OperatorTasks {
     /// Transfers leadership from time to time.
     pub transfers: bool,
     /// Compacts from time to time.
@@ -24,7 +24,7 @@ const PAUSE: Duration = Duration::from_millis(900);
 const CALL: Duration = Duration::from_millis(1_200);
 
 /// Works until the faults are over.
-pub async fn operator(mut client: Client, board: Board, duties: Duties) {
+pub async fn operator(mut client: Client, board: Board, duties: OperatorTasks) {
     while board.working() {
         client.think(PAUSE).await;
         if duties.compactions && client.chance(40) {

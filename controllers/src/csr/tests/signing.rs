@@ -118,5 +118,5 @@ fn an_expired_ca_signs_nothing() {
         HOUR,
         now() + SignedDuration::from_secs(CA_SECONDS),
     );
-    assert!(matches!(outcome, Err(TlsError::AuthorityExpired)));
+    assert!(matches!(outcome, Err(TlsError::CaExpired)));
 }

@@ -48,7 +48,7 @@ impl Probe {
             Some((name, namespace)) => on_nodes(cluster, (namespace, name), port).await?,
             None => vec![format!("{}:{port}", url.0.host().unwrap_or_default())],
         };
-        let tls = is_secure.then(|| ClientTls::trusting_anyone(None, &[b"http/1.1"]));
+        let tls = is_secure.then(|| ClientTls::without_verification(None, &[b"http/1.1"]));
         Ok(Self {
             url: url.0.clone(),
             addresses,

@@ -140,7 +140,10 @@ impl Keys {
             new: Key::authority("kubernetes", random, now)?,
         };
         let pair = rcgen::KeyPair::generate()?;
-        let vouched = api.old.as_authority()?.vouch_for(&api.new.as_authority()?, now)?;
+        let vouched = api
+            .old
+            .as_authority()?
+            .cross_sign(&api.new.as_authority()?, now)?;
         let front_proxy = front_proxy.map(|old| {
             let new = Key::authority("front-proxy-ca", random, now)?;
             anyhow::Ok(Pair { old, new })

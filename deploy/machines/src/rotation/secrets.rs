@@ -1,6 +1,6 @@
 //! Encrypts the Secrets in the store with the new key, once all API servers write with it.
 
-use apiserver_server::{SEALED_FOLDERS, reseal};
+use apiserver_server::{SEALED_PREFIXES, reseal};
 use std::path::Path;
 use support::Random;
 use trireme_config::pki::Pki;
@@ -15,7 +15,7 @@ use trireme_config::store::Notes;
 pub async fn encrypt_anew(store: &Notes, pki: &Path, random: &Random) -> anyhow::Result<Vec<String>> {
     let mut unreadable = Vec::new();
     let keys = Pki::new(pki).encryption_keys()?;
-    for folder in SEALED_FOLDERS {
+    for folder in SEALED_PREFIXES {
         for key in store.keys(folder).await? {
             while let Some(found) = store.bytes(&key).await? {
                 let anew = match reseal(&keys, random, &key, &found.content) {

@@ -157,7 +157,7 @@ mod tests {
     use std::sync::Arc;
     use std::time::Duration;
     use support::tls::CertificateAuthority;
-    use support::{CutNetwork, Env};
+    use support::{BlackholeNetwork, Env};
     use tokio::time::{Instant, timeout};
 
     /// Until then, requests in progress there hang.
@@ -167,7 +167,7 @@ mod tests {
         let server: Arc<Backend> = backends.all().remove(0);
         let mut silence = server.silence();
         let env = Env {
-            net: Arc::new(CutNetwork),
+            net: Arc::new(BlackholeNetwork),
             ..Env::production()
         };
         let authority = CertificateAuthority::generate("test", Timestamp::now()).expect("a root");

@@ -9,7 +9,7 @@ use kvstore_storage::RaftLog;
 use proto::raftpb::LogId;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
-use support::{Bug, Sabotage};
+use support::{Bug, InjectedBug};
 use tokio::sync::Notify;
 use tokio::sync::futures::Notified;
 use tokio::time::Instant;
@@ -23,7 +23,7 @@ pub struct Contact {
     log: RaftLog,
     /// The interval of heartbeats.
     pub heartbeat: Duration,
-    pub sabotage: Sabotage,
+    pub sabotage: InjectedBug,
     started: Instant,
     state: Mutex<State>,
     responses: Notify,
@@ -60,7 +60,7 @@ impl Drop for Ballot<'_> {
 }
 
 impl Contact {
-    pub fn new(id: u64, config: &MemberConfig, log: RaftLog, sabotage: Sabotage) -> Self {
+    pub fn new(id: u64, config: &MemberConfig, log: RaftLog, sabotage: InjectedBug) -> Self {
         let now = Instant::now();
         let vote = log.vote().filter(|_| !sabotage.is(Bug::VoteRightAfterAStart));
         // After a restart, wait out any forgotten promise. A leader of an earlier release assumes one of a whole

@@ -15,7 +15,7 @@ use proto::raftpb::{
 };
 use std::collections::BTreeSet;
 use std::time::Duration;
-use support::{Bug, Sabotage};
+use support::{Bug, InjectedBug};
 use tokio::time::Instant;
 use tonic::Code;
 
@@ -136,7 +136,7 @@ pub async fn bootstrap_or_join(
     config: &MemberConfig,
     peers: &Peers,
     identity_store: &IdentityStore,
-    sabotage: Sabotage,
+    sabotage: InjectedBug,
 ) -> Result<Identity, MemberError> {
     let local = LocalMember::from_config(config)?;
     let incarnation = identity_store.identity().incarnation;
@@ -196,7 +196,7 @@ async fn bootstrap_or_rejoin(
     local: &LocalMember,
     incarnation: u64,
     peers: &Peers,
-    sabotage: Sabotage,
+    sabotage: InjectedBug,
 ) -> Result<Identity, MemberError> {
     let mut candidate = BootstrapCandidate {
         cluster: local.cluster,
@@ -209,7 +209,7 @@ async fn bootstrap_or_rejoin(
     let mut enough_since = None;
     loop {
         let mut others = ask_others(local, peers).await;
-        if sabotage.is(Bug::FoundingBesideACluster) {
+        if sabotage.is(Bug::BootstrapBesideACluster) {
             others
                 .responses
                 .retain(|response| response.standing() == Standing::Fresh);

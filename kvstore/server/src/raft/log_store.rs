@@ -14,7 +14,7 @@ use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, RangeBounds};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use support::{Bug, Sabotage};
+use support::{Bug, InjectedBug};
 
 /// The maximum size of the entries in a replication message; a single entry may exceed it. Messages are small, so that
 /// a slow link still shows progress regularly.
@@ -28,7 +28,7 @@ pub struct LogStore {
     syncs: SyncQueue,
     /// Bytes of entries written so far.
     written: IntGauge,
-    sabotage: Sabotage,
+    sabotage: InjectedBug,
 }
 
 impl LogStore {
@@ -38,12 +38,12 @@ impl LogStore {
             recent: Arc::default(),
             syncs,
             written,
-            sabotage: Sabotage::NONE,
+            sabotage: InjectedBug::NONE,
         }
     }
 
     /// Enables the bugs that a simulation injects.
-    pub fn with_sabotage(mut self, sabotage: Sabotage) -> Self {
+    pub fn with_sabotage(mut self, sabotage: InjectedBug) -> Self {
         self.sabotage = sabotage;
         self
     }

@@ -2,7 +2,7 @@
 
 use crate::config::MemberConfig;
 use openraft::{Config, ConfigError, SnapshotPolicy};
-use support::{Bug, Sabotage};
+use support::{Bug, InjectedBug};
 
 /// The value of openraft's own timeouts. [`crate::election`] replaces its timers, but these still limit calls and the
 /// leader's lease, so they are set far above ours.
@@ -10,7 +10,7 @@ const UNREACHED_MS: u64 = 120_000;
 
 /// # Errors
 /// When openraft rejects the settings.
-pub fn settings(config: &MemberConfig, sabotage: Sabotage) -> Result<Config, ConfigError> {
+pub fn settings(config: &MemberConfig, sabotage: InjectedBug) -> Result<Config, ConfigError> {
     let call_limit_ms = if sabotage.is(Bug::FixedRaftDeadlines) {
         45
     } else {

@@ -10,11 +10,11 @@ use proto::etcdserverpb::{PutRequest, WatchResponse};
 use proto::raftpb;
 use std::sync::Arc;
 use std::time::Duration;
-use support::Sabotage;
+use support::InjectedBug;
 
 fn store() -> Store {
     let engine = Arc::new(MemoryDisk::new().open(Duration::ZERO));
-    Store::open(engine, Duration::from_secs(300), Sabotage::NONE).unwrap()
+    Store::open(engine, Duration::from_secs(300), InjectedBug::NONE).unwrap()
 }
 
 /// Applies the entries up to `to` that are still missing; each is a write of one revision.

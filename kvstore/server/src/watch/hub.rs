@@ -14,7 +14,7 @@ use kvstore_core::{HistoryPage, WatchIndex};
 use proto::mvccpb::Event;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use support::{Bug, Sabotage};
+use support::{Bug, InjectedBug};
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{Notify, mpsc};
 
@@ -240,7 +240,7 @@ pub struct HubSizes {
 /// Distributes a member's events to its watch streams.
 pub struct WatchHub {
     state: Mutex<State>,
-    sabotage: Sabotage,
+    sabotage: InjectedBug,
 }
 
 impl WatchHub {
@@ -250,12 +250,12 @@ impl WatchHub {
                 revision,
                 ..State::default()
             }),
-            sabotage: Sabotage::NONE,
+            sabotage: InjectedBug::NONE,
         }
     }
 
     /// Enables the bugs that a simulation injects.
-    pub fn with_sabotage(mut self, sabotage: Sabotage) -> Self {
+    pub fn with_sabotage(mut self, sabotage: InjectedBug) -> Self {
         self.sabotage = sabotage;
         self
     }

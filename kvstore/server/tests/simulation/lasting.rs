@@ -9,7 +9,7 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 use support::sim::{Trace, sim_env};
-use support::{Env, Sabotage};
+use support::{Env, InjectedBug};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
@@ -123,7 +123,7 @@ async fn client(env: Env, hosts: &[&'static str], story: &RefCell<Story>) -> Res
     Ok(())
 }
 
-pub fn run_world(condition: Condition, sabotage: Sabotage) -> Result<(), String> {
+pub fn run_world(condition: Condition, sabotage: InjectedBug) -> Result<(), String> {
     let (trace, hosts) = (Trace::default(), &NAMES[..condition.members]);
     let mut sim = turmoil::Builder::new()
         .rng_seed(1)

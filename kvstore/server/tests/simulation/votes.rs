@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use support::sim::{Trace, sim_env};
-use support::{Env, Random, Sabotage};
+use support::{Env, InjectedBug, Random};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
@@ -76,7 +76,7 @@ async fn client(env: Env, story: Arc<Mutex<Story>>) {
 }
 
 /// Returns the stale read, if there was one.
-pub fn run_world(seed: u64, sabotage: Sabotage) -> Option<String> {
+pub fn run_world(seed: u64, sabotage: InjectedBug) -> Option<String> {
     let (trace, random) = (Trace::default(), Random::seeded(seed));
     let mut sim = turmoil::Builder::new()
         .rng_seed(seed)

@@ -4,10 +4,10 @@ use std::io;
 
 /// A network for tests in which connecting and listening never complete.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct CutNetwork;
+pub struct BlackholeNetwork;
 
 #[async_trait]
-impl Network for CutNetwork {
+impl Network for BlackholeNetwork {
     async fn connect(&self, _: &str) -> io::Result<BoxedIo> {
         std::future::pending().await
     }

@@ -83,7 +83,7 @@ impl CertificateAuthority {
     ///
     /// # Errors
     /// When `other` has no common name, or signing fails.
-    pub fn vouch_for(&self, other: &Self, now: Timestamp) -> Result<String, TlsError> {
+    pub fn cross_sign(&self, other: &Self, now: Timestamp) -> Result<String, TlsError> {
         let name = certificates(&other.cert_pem)
             .ok()
             .and_then(|chain| peer_identity(chain.first()?))
@@ -141,7 +141,7 @@ impl CertificateAuthority {
     pub fn sign(&self, request: &SigningRequest, terms: Terms, now: Timestamp) -> Result<String, TlsError> {
         let left = self.expires_at.duration_since(now);
         if !left.is_positive() {
-            return Err(TlsError::AuthorityExpired);
+            return Err(TlsError::CaExpired);
         }
         let mut params = CertificateParams::default();
         for name in &request.alt_names {

@@ -67,7 +67,7 @@ impl ClientTls {
     ///
     /// # Errors
     /// When the identity can't be parsed.
-    pub fn trusting_anyone(identity: Option<&Identity>, alpn: &[&[u8]]) -> Result<Self, TlsError> {
+    pub fn without_verification(identity: Option<&Identity>, alpn: &[&[u8]]) -> Result<Self, TlsError> {
         let (policy, conditions) = (TlsPolicy::default(), Conditions::default());
         let config = client_config(None, identity, conditions, &policy, alpn)?;
         Ok(Self {
@@ -296,7 +296,7 @@ fn server_config(
 mod tests {
     use crate::tls::{
         CertificateAuthority, CertificateRequest, ClientTls, Identity, PeerIdentity, ServerTls, Usage,
-        is_from_another_authority,
+        is_from_another_ca,
     };
     use jiff::Timestamp;
     use std::time::Duration;
@@ -345,7 +345,7 @@ mod tests {
         let now = Timestamp::now();
         let old = CertificateAuthority::generate("old", now).expect("a root");
         let new = CertificateAuthority::generate("new", now).expect("a root");
-        let vouched = old.vouch_for(&new, now).expect("signed");
+        let vouched = old.cross_sign(&new, now).expect("signed");
         let plain = issue(&new, "server", Usage::Server);
         let client = |ca: &CertificateAuthority| ClientTls::new(ca.cert_pem(), None).expect("tls");
         let server = |identity: &Identity| ServerTls::new(identity, None, false).expect("tls");
@@ -375,7 +375,7 @@ mod tests {
                 server.accept(Box::new(far))
             );
             let error = connected.err().expect("an error");
-            assert!(is_from_another_authority(&error), "{error}");
+            assert!(is_from_another_ca(&error), "{error}");
         }
     }
 

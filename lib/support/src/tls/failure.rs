@@ -20,7 +20,7 @@ pub fn handshake_failure(error: &io::Error) -> String {
 }
 
 /// Whether a client's handshake failed because the server's certificate isn't from a CA that the client trusts.
-pub fn is_from_another_authority(error: &io::Error) -> bool {
+pub fn is_from_another_ca(error: &io::Error) -> bool {
     let inner = error.get_ref().and_then(|inner| inner.downcast_ref::<Error>());
     // A CA with the same name but another key causes `BadSignature`.
     matches!(

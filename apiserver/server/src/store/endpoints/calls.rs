@@ -247,14 +247,14 @@ async fn is_alive(channel: Channel, within: Duration) -> bool {
 mod tests {
     use super::{ATTEMPT_TIMEOUT, await_reply};
     use std::sync::Arc;
-    use support::{CutNetwork, Env};
+    use support::{BlackholeNetwork, Env};
     use tokio::time::Instant;
 
     /// A call must not wait for a partitioned member until its attempt times out.
     #[tokio::test(start_paused = true)]
     async fn a_member_that_gives_no_sign_of_life_is_not_waited_for_to_the_end() {
         let env = Env {
-            net: Arc::new(CutNetwork),
+            net: Arc::new(BlackholeNetwork),
             ..Env::production()
         };
         let (began, channel) = (Instant::now(), support::grpc_channel(&env, "store:2379", None));

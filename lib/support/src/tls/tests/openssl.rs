@@ -76,7 +76,7 @@ fn der(identity: &Identity) -> Vec<u8> {
 }
 
 fn client(identity: &Identity) -> ClientTls {
-    ClientTls::trusting_anyone(Some(identity), &[b"h2"]).expect("tls")
+    ClientTls::without_verification(Some(identity), &[b"h2"]).expect("tls")
 }
 
 #[tokio::test]

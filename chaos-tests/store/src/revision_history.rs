@@ -20,18 +20,18 @@ pub struct Page {
 
 /// All revisions from 2 on.
 #[derive(Debug, Default)]
-pub struct Chronicle {
+pub struct RevisionHistory {
     pub pages: BTreeMap<i64, Page>,
 }
 
-impl Chronicle {
+impl RevisionHistory {
     /// Builds the history from the recorders' sessions. The checks follow from etcd's guarantees for watches and for
     /// revisions.
     ///
     /// # Errors
     /// When members disagree about a revision, a revision is missing, or an event contradicts those before.
     pub fn of(sessions: &[WatchSession]) -> Result<Self, Violation> {
-        let mut chronicle = Self::default();
+        let mut revision_history = Self::default();
         let mut told_by: BTreeMap<i64, &'static str> = BTreeMap::new();
         for session in sessions.iter().filter(|session| session.recorder) {
             let mut events: BTreeMap<i64, (Duration, Vec<Event>)> = BTreeMap::new();
@@ -48,7 +48,7 @@ impl Chronicle {
                 }
             }
             for (revision, (seen, events)) in events {
-                let page = chronicle.pages.entry(revision).or_insert_with(|| {
+                let page = revision_history.pages.entry(revision).or_insert_with(|| {
                     told_by.insert(revision, session.member);
                     Page {
                         events: events.clone(),
@@ -67,8 +67,8 @@ impl Chronicle {
                 }
             }
         }
-        chronicle.check()?;
-        Ok(chronicle)
+        revision_history.check()?;
+        Ok(revision_history)
     }
 
     pub fn last(&self) -> i64 {

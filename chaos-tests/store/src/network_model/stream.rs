@@ -1,6 +1,6 @@
-//! A connection across a [`Terrain`]. Its bytes wait for their link and for lost packets, in order.
+//! A connection across a [`NetworkModel`]. Its bytes wait for their link and for lost packets, in order.
 
-use super::{Path, Terrain};
+use super::{NetworkModel, Path};
 use crate::history::now;
 use std::io;
 use std::pin::Pin;
@@ -15,7 +15,7 @@ const RESOLUTION: Duration = Duration::from_millis(1);
 
 pub(super) struct PacedStream {
     inner: BoxedIo,
-    terrain: Terrain,
+    network_model: NetworkModel,
     path: Path,
     /// The number of bytes that may be written after `wait`.
     reserved: usize,
@@ -24,10 +24,10 @@ pub(super) struct PacedStream {
 }
 
 impl PacedStream {
-    pub(super) fn new(inner: BoxedIo, terrain: Terrain, path: Path) -> Self {
+    pub(super) fn new(inner: BoxedIo, network_model: NetworkModel, path: Path) -> Self {
         Self {
             inner,
-            terrain,
+            network_model,
             path,
             reserved: 0,
             wait: None,
@@ -43,7 +43,7 @@ impl PacedStream {
     }
 
     fn risk_a_reset(&mut self) -> io::Result<()> {
-        self.is_reset |= self.terrain.resets(self.path);
+        self.is_reset |= self.network_model.resets(self.path);
         self.check()
     }
 }
@@ -65,7 +65,7 @@ impl AsyncWrite for PacedStream {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
         if self.reserved == 0 {
             self.risk_a_reset()?;
-            let (reserved, wait) = self.terrain.reserve(self.path, buf.len(), now());
+            let (reserved, wait) = self.network_model.reserve(self.path, buf.len(), now());
             self.reserved = reserved;
             self.wait = (wait >= RESOLUTION).then(|| Box::pin(sleep(wait)));
         }

@@ -31,7 +31,7 @@ type Path = (&'static str, &'static str);
 
 /// The simulated network of one world. Cheap to clone.
 #[derive(Clone)]
-pub struct Terrain(Arc<Shared>);
+pub struct NetworkModel(Arc<Shared>);
 
 struct Shared {
     environment: Environment,
@@ -49,7 +49,7 @@ struct State {
     resetting: Vec<&'static str>,
 }
 
-impl Terrain {
+impl NetworkModel {
     /// Bandwidth is limited only between `machines`, because `clients` stand for many hosts each.
     pub fn new(
         seed: u64,
@@ -92,8 +92,12 @@ impl Terrain {
 
     /// The network as `host` sees it.
     pub(crate) fn network_of(&self, host: &'static str, inner: Arc<dyn Network>) -> Arc<dyn Network> {
-        let terrain = self.clone();
-        Arc::new(Site { terrain, host, inner })
+        let network_model = self.clone();
+        Arc::new(Site {
+            network_model,
+            host,
+            inner,
+        })
     }
 
     pub(crate) fn begin_resets(&self, host: &'static str) {
@@ -174,7 +178,7 @@ impl Terrain {
 
 /// The network or a listener of one host.
 struct Site<T> {
-    terrain: Terrain,
+    network_model: NetworkModel,
     host: &'static str,
     inner: T,
 }
@@ -184,19 +188,21 @@ impl Network for Site<Arc<dyn Network>> {
     async fn connect(&self, address: &str) -> io::Result<BoxedIo> {
         let name = address.rsplit_once(':').map_or(address, |(name, _)| name);
         let resolved = name.parse().ok().and_then(turmoil::reverse_lookup);
-        let path = self.terrain.path(self.host, resolved.as_deref().unwrap_or(name));
+        let path = self
+            .network_model
+            .path(self.host, resolved.as_deref().unwrap_or(name));
         let stream = self.inner.connect(address).await?;
         // The simulator delays only the first packet. Its answer and a TLS handshake take three more one-way trips.
-        let handshakes = path.map_or(Duration::ZERO, |path| self.terrain.round_trip(path) * 3 / 2);
+        let handshakes = path.map_or(Duration::ZERO, |path| self.network_model.round_trip(path) * 3 / 2);
         if !handshakes.is_zero() {
             tokio::time::sleep(handshakes).await;
         }
-        Ok(self.terrain.pace(path, stream))
+        Ok(self.network_model.pace(path, stream))
     }
 
     async fn listen(&self, address: &str) -> io::Result<Box<dyn Listener>> {
         Ok(Box::new(Site {
-            terrain: self.terrain.clone(),
+            network_model: self.network_model.clone(),
             host: self.host,
             inner: self.inner.listen(address).await?,
         }))
@@ -211,8 +217,9 @@ impl Network for Site<Arc<dyn Network>> {
 impl Listener for Site<Box<dyn Listener>> {
     async fn accept(&self) -> io::Result<(BoxedIo, SocketAddr)> {
         let (stream, peer) = self.inner.accept().await?;
-        let path = turmoil::reverse_lookup(peer.ip()).and_then(|name| self.terrain.path(self.host, &name));
-        Ok((self.terrain.pace(path, stream), peer))
+        let path =
+            turmoil::reverse_lookup(peer.ip()).and_then(|name| self.network_model.path(self.host, &name));
+        Ok((self.network_model.pace(path, stream), peer))
     }
 
     fn local_addr(&self) -> io::Result<SocketAddr> {
@@ -222,15 +229,15 @@ impl Listener for Site<Box<dyn Listener>> {
 
 #[cfg(test)]
 mod tests {
-    use super::{BURST, Terrain};
+    use super::{BURST, NetworkModel};
     use crate::environment::Environment;
     use std::time::Duration;
 
     #[test]
     fn connections_share_the_bandwidth_of_their_link() {
         let environment = Environment::parse("kbit=8000").unwrap();
-        let terrain = Terrain::new(1, environment, &["a", "b"], &["users"]);
-        let reserve = |path, length| terrain.reserve(path, length, Duration::ZERO);
+        let network_model = NetworkModel::new(1, environment, &["a", "b"], &["users"]);
+        let reserve = |path, length| network_model.reserve(path, length, Duration::ZERO);
         assert_eq!(reserve(("a", "b"), 5_000), (5_000, Duration::from_millis(5)));
         assert_eq!(reserve(("a", "b"), 5_000), (5_000, Duration::from_millis(10)));
         assert_eq!(
