@@ -1,4 +1,4 @@
-//! What must hold at every revision of the cluster's state. Each promise has a file that names its source.
+//! The invariants that must hold at every revision of the cluster's state. Each one has a file that names its source.
 //!
 //! The state is read from the store's history, revision by revision.
 
@@ -19,13 +19,13 @@ pub use running::once_each;
 
 use crate::users::Session;
 use chaos_store::Violation;
-use chaos_store::chronicle::Chronicle;
+use chaos_store::revision_history::RevisionHistory;
 use proto::mvccpb::event::EventType;
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Where the store keeps the objects of each kind.
+/// The store's key prefixes for each kind.
 pub const PODS: &str = "/registry/pods/";
 pub const NODES: &str = "/registry/nodes/";
 pub const CONFIG_MAPS: &str = "/registry/configmaps/";
@@ -53,10 +53,10 @@ impl Change {
 }
 
 /// Every change of every object, in order.
-pub fn changes(chronicle: &Chronicle) -> Vec<Change> {
+pub fn changes(revision_history: &RevisionHistory) -> Vec<Change> {
     let parse = |bytes: &[u8]| serde_json::from_slice::<Value>(bytes).ok();
     let mut changes = Vec::new();
-    for (revision, page) in &chronicle.pages {
+    for (revision, page) in &revision_history.pages {
         for event in &page.events {
             let Some(kv) = &event.kv else { continue };
             changes.push(Change {
@@ -73,19 +73,19 @@ pub fn changes(chronicle: &Chronicle) -> Vec<Change> {
     changes
 }
 
-/// Faults that excuse a cluster from some promises.
+/// Faults that exempt a cluster from some invariants.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Excuses {
     /// When pods may first have been lost with their nodes.
     pub nodes_hit_at: Option<Duration>,
     /// When the first fault happened.
     pub troubled_at: Option<Duration>,
-    /// Timestamps in objects can't be compared.
+    /// Whether clocks were skewed, so that timestamps in objects can't be compared.
     pub clocks_were_wrong: bool,
 }
 
 /// # Errors
-/// The first broken promise.
+/// Returns the first violated invariant.
 pub fn check(changes: &[Change], sessions: &[Session], excuses: Excuses) -> Result<(), Violation> {
     identity::check(changes)?;
     binding::check(changes)?;
@@ -102,12 +102,12 @@ pub fn check(changes: &[Change], sessions: &[Session], excuses: Excuses) -> Resu
     Ok(())
 }
 
-/// The objects of a folder, updated change by change.
+/// The objects under a key prefix, updated change by change.
 #[derive(Default)]
 pub(crate) struct Objects(pub(crate) BTreeMap<String, Value>);
 
 impl Objects {
-    /// The objects of `folder` after `changes`.
+    /// The objects under the key prefix `folder` after `changes`.
     pub(crate) fn of<'a>(changes: impl IntoIterator<Item = &'a Change>, folder: &str) -> Self {
         let mut objects = Self::default();
         for change in changes.into_iter().filter(|change| change.is_of(folder)) {

@@ -1,4 +1,4 @@
-//! Device taint eviction: pods lose devices whose `NoExecute` taints their claims don't tolerate (any longer).
+//! Device taint eviction: evicts pods whose allocated devices have a `NoExecute` taint that the claim doesn't tolerate.
 //! Source: `pkg/controller/devicetainteviction/device_taint_eviction.go` (1.36).
 
 use crate::action::Plan;
@@ -25,7 +25,7 @@ const EVICTS: &str = "NoExecute";
 pub struct Observed {
     pub claim: Arc<ResourceClaim>,
     pub slices: Vec<Arc<ResourceSlice>>,
-    /// Those that the claim is reserved for.
+    /// The pods in the claim's `reservedFor`.
     pub pods: Vec<Arc<Pod>>,
     pub now: Timestamp,
 }
@@ -45,7 +45,7 @@ pub fn plan(observed: &Observed) -> Plan {
     let left = Duration::try_from(deadline.duration_since(observed.now));
     if let Some(left) = left.ok().filter(|left| !left.is_zero()) {
         return Plan {
-            again_after: Some(left),
+            requeue_after: Some(left),
             ..Plan::default()
         };
     }
@@ -64,13 +64,13 @@ fn results(claim: &ResourceClaim) -> &[DeviceRequestAllocationResult] {
         .unwrap_or_default()
 }
 
-/// When pods must stop using the device; `None` if they may go on.
+/// When the pods that use this device must be evicted, or `None` if they may keep running.
 fn deadline(allocated: &DeviceRequestAllocationResult, observed: &Observed) -> Option<Timestamp> {
     let of_pool = |slice: &&Arc<ResourceSlice>| {
         slice.spec.driver == allocated.driver && slice.spec.pool.name == allocated.pool
     };
     let pool = observed.slices.iter().filter(of_pool);
-    // Slices of earlier generations are about to go.
+    // Ignore slices of older pool generations, which are about to be deleted.
     let newest = pool.clone().map(|slice| slice.spec.pool.generation).max()?;
     let devices = pool
         .filter(|slice| slice.spec.pool.generation == newest)
@@ -126,8 +126,8 @@ impl DeviceTaintEvictionController {
     }
 }
 
-/// The taints of a slice that may evict pods.
-fn executing(slice: &ResourceSlice) -> Vec<(&str, &DeviceTaint)> {
+/// The `NoExecute` taints in a slice, with the names of their devices.
+fn no_execute_taints(slice: &ResourceSlice) -> Vec<(&str, &DeviceTaint)> {
     let devices = slice.spec.devices.iter().flatten();
     let taints = devices.flat_map(|device| {
         let taints = device.taints.iter().flatten();
@@ -136,7 +136,7 @@ fn executing(slice: &ResourceSlice) -> Vec<(&str, &DeviceTaint)> {
     taints.filter(|(_, taint)| taint.effect == EVICTS).collect()
 }
 
-/// Keys are those of claims.
+/// The work queue holds the keys of ResourceClaims.
 impl Controller for DeviceTaintEvictionController {
     fn name(&self) -> &'static str {
         "device-taint-eviction-controller"
@@ -163,7 +163,7 @@ impl Controller for DeviceTaintEvictionController {
             let taints = |slice: &Option<Arc<ResourceSlice>>| {
                 let slice = slice.as_deref();
                 slice
-                    .map(|slice| format!("{:?}", executing(slice)))
+                    .map(|slice| format!("{:?}", no_execute_taints(slice)))
                     .unwrap_or_default()
             };
             let Some(slice) = change
@@ -250,9 +250,9 @@ mod tests {
         assert!(story(&plan(&observed("d1", &json!([])))).is_empty(), "it works");
         let timed = |seconds: i64| json!([{"key": "example.com/broken", "operator": "Exists", "tolerationSeconds": seconds}]);
         let waits = plan(&observed("d0", &timed(30)));
-        assert_eq!(waits.again_after, Some(Duration::from_secs(10)));
+        assert_eq!(waits.requeue_after, Some(Duration::from_secs(10)));
         assert_eq!(story(&plan(&observed("d0", &timed(20)))), gone);
         let forever = plan(&observed("d0", &json!([{"operator": "Exists"}])));
-        assert!(story(&forever).is_empty() && forever.again_after.is_none());
+        assert!(story(&forever).is_empty() && forever.requeue_after.is_none());
     }
 }

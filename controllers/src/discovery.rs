@@ -1,4 +1,4 @@
-//! Determines which resources the server has. They change with custom resources and aggregated API servers.
+//! API discovery: finds the resources that the API server serves. They change with CRDs and aggregated API servers.
 
 use crate::object::ResourceType;
 use crate::runner::SyncError;
@@ -42,19 +42,19 @@ impl Resources {
     }
 }
 
-/// Asks the server. With aggregated discovery, two requests are enough.
+/// Lists all served resources. With aggregated discovery, this takes two requests.
 ///
 /// # Errors
-/// When the server doesn't answer.
+/// Fails if the API server can't be reached or its response is invalid.
 pub async fn discover(client: &Client) -> Result<Resources, kube::Error> {
     let mut resources = Resources::default();
     for root in ["/api", "/apis"] {
-        let answer = get(client, root).await?;
-        if answer["kind"] == "APIGroupDiscoveryList" {
-            let list: GroupList = serde_json::from_value(answer).map_err(kube::Error::SerdeError)?;
+        let response = get(client, root).await?;
+        if response["kind"] == "APIGroupDiscoveryList" {
+            let list: GroupList = serde_json::from_value(response).map_err(kube::Error::SerdeError)?;
             aggregated(list, &mut resources);
         } else {
-            for version in preferred(&answer) {
+            for version in preferred(&response) {
                 let path = if version.contains('/') {
                     format!("/apis/{version}")
                 } else {
@@ -72,11 +72,11 @@ pub async fn discover(client: &Client) -> Result<Resources, kube::Error> {
     Ok(resources)
 }
 
-/// The metadata of all objects of a resource, in one namespace or (with an empty one) everywhere, as the server has them
-/// now. None when the resource is gone since it was discovered, or can't be listed.
+/// Lists the metadata of a resource's objects from the API server, in `namespace` or, if that is empty, in
+/// all. The list is empty if the resource no longer exists or can't be listed.
 ///
 /// # Errors
-/// When the server doesn't answer.
+/// Fails if the request fails for another reason.
 pub async fn list_metadata(
     client: &Client,
     found: &Discovered,
@@ -153,7 +153,7 @@ struct Kind {
 fn aggregated(list: GroupList, resources: &mut Resources) {
     for group in list.items {
         let name = group.metadata.name.unwrap_or_default();
-        // The versions are in order of preference, so the first one that has a resource counts.
+        // Versions are listed in order of preference, so the first one that has a resource wins.
         for version in group.versions {
             if version.freshness.as_deref() == Some("Stale") {
                 resources.failed.push(format!("{name}/{}", version.version));
@@ -185,13 +185,13 @@ fn add(found: Discovered, resources: &mut Resources) {
 }
 
 /// Group versions of a legacy `APIVersions` or `APIGroupList`, preferred ones first within a group.
-fn preferred(answer: &Value) -> Vec<String> {
+fn preferred(response: &Value) -> Vec<String> {
     let text = |value: &Value| value.as_str().map(str::to_owned);
-    if let Some(versions) = answer["versions"].as_array() {
+    if let Some(versions) = response["versions"].as_array() {
         return versions.iter().filter_map(text).collect();
     }
     let mut all = Vec::new();
-    for group in answer["groups"].as_array().into_iter().flatten() {
+    for group in response["groups"].as_array().into_iter().flatten() {
         let first = text(&group["preferredVersion"]["groupVersion"]);
         let others = group["versions"].as_array().into_iter().flatten();
         let others = others.filter_map(|version| text(&version["groupVersion"]));

@@ -1,7 +1,7 @@
-//! Garbage collector: deletes what its owners left behind.
+//! Garbage collector: deletes objects whose owners no longer exist.
 //!
-//! Watches the metadata of every deletable resource, keeps the graph of owner references, and plans for one object at
-//! a time. Keys are uids.
+//! Watches the metadata of every deletable resource, keeps the graph of owner references, and plans for one
+//! object at a time. Keys are uids.
 
 mod counts;
 mod graph;
@@ -26,17 +26,17 @@ use plan::{Item, Observed, OwnerState};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
-use support::{Env, Sabotage};
+use support::{Env, InjectedBug};
 
-/// Interval between checks of an object whose owner is known to the server but not to the graph. Upstream also queues
-/// it again (`processAttemptToDeleteWorker`, 1.36).
-const UNSEEN: Duration = Duration::from_secs(10);
-/// Number of concurrent lists for an owner that is deleted without its dependents.
-const LISTS: usize = 16;
+/// How often to recheck an object whose owner exists but isn't in the graph yet. Upstream also requeues it
+/// (`processAttemptToDeleteWorker`, 1.36).
+const UNSEEN_OWNER_RECHECK: Duration = Duration::from_secs(10);
+/// How many resources are listed concurrently to find the dependents to orphan.
+const CONCURRENT_LISTS: usize = 16;
 
 pub struct GarbageCollector {
     monitor: Arc<Monitor>,
-    sabotage: Sabotage,
+    sabotage: InjectedBug,
 }
 
 impl GarbageCollector {
@@ -47,8 +47,8 @@ impl GarbageCollector {
         }
     }
 
-    /// Whether each owner exists. The graph knows most of them. Others are requested from the server, because a watch
-    /// may be behind, and nothing may be deleted on a guess.
+    /// Determines the state of each owner. Owners that aren't in the graph are read from the API server,
+    /// because a watch may lag, and nothing may be deleted on a guess.
     async fn owners(
         &self,
         owner_refs: &[OwnerReference],
@@ -60,14 +60,14 @@ impl GarbageCollector {
             let known = self.monitor.read(|graph| graph.state(&reference.uid));
             let state = match known {
                 Some(state) => state,
-                None => self.ask(reference, namespace, context).await?,
+                None => self.fetch_owner_state(reference, namespace, context).await?,
             };
             states.insert(reference.uid.clone(), state);
         }
         Ok(states)
     }
 
-    async fn ask(
+    async fn fetch_owner_state(
         &self,
         reference: &OwnerReference,
         namespace: &str,
@@ -108,11 +108,11 @@ impl GarbageCollector {
 }
 
 impl GarbageCollector {
-    /// The dependents of an owner that is to be deleted without them, from the server. If a watch doesn't show one
-    /// yet, it would be collected as soon as its owner is gone. Upstream trusts its watches here.
+    /// Lists the dependents to orphan from the API server. A dependent that a watch hasn't delivered yet
+    /// would otherwise be collected once its owner is gone. Upstream trusts its watches here.
     async fn dependents(&self, owner: &Item, context: &Context) -> Result<Vec<Item>, SyncError> {
         let (uid, namespace) = (owner.meta.uid(), owner.meta.namespace());
-        // An owner in a namespace has no dependents outside of it.
+        // A namespaced owner has no dependents outside its namespace.
         let resources = self.monitor.collected().into_iter();
         let resources = resources.filter(|found| found.namespaced || namespace.is_empty());
         let listed: Vec<Vec<Item>> = stream::iter(resources)
@@ -127,7 +127,7 @@ impl GarbageCollector {
                 });
                 Ok::<_, SyncError>(items.collect())
             })
-            .buffered(LISTS)
+            .buffered(CONCURRENT_LISTS)
             .try_collect()
             .await?;
         Ok(listed.into_iter().flatten().collect())
@@ -152,7 +152,7 @@ impl Controller for GarbageCollector {
             let Some((item, mut dependents)) = self.monitor.read(|graph| graph.look(&key.name)) else {
                 return Ok(Plan::nothing());
             };
-            if plan::frees_dependents(&item) {
+            if plan::orphans_dependents(&item) {
                 dependents = self.dependents(&item, context).await?;
             }
             let owners = self
@@ -167,21 +167,25 @@ impl Controller for GarbageCollector {
                 dependents,
                 owners,
             };
-            // Everything else goes on, so that one resource that can't be listed doesn't stop all collection.
+            // Only plans that need all dependents wait, so that one resource that can't be listed doesn't
+            // stop all collection.
             if !is_complete && plan::needs_all_dependents(&observed) {
-                return Err(SyncError::Other("metadata is still being listed".into()));
+                return Err(SyncError::Other(
+                    "the garbage collector's caches haven't synced yet".into(),
+                ));
             }
             let mut plan = plan::plan(&observed);
             if unseen {
-                // The object may be created and deleted before the watch shows it, and then there is no event.
-                plan.look_again(UNSEEN);
+                // The owner may be created and deleted before the watch shows it, and then no event would
+                // requeue this object.
+                plan.schedule_requeue(UNSEEN_OWNER_RECHECK);
             }
             Ok(plan)
         })
     }
 
     fn workers(&self) -> usize {
-        // Upstream: 20.
+        // Upstream also uses 20 workers.
         20
     }
 }

@@ -1,23 +1,23 @@
-//! The size and depth of objects. Whatever is stored must be readable for every component.
+//! Limits the size and nesting depth of objects, so that every component can decode whatever is stored.
 
 use crate::field_error::{FieldError, FieldPath};
 use crate::{ApiError, Resource, tree};
 use kubeschema::json::RESERVED_KEY;
 use serde_json::Value;
 
-/// Levels of maps and lists, `managedFields` included. Clients read 127, and lists and reviews add a few.
+/// The maximum nesting depth, including `managedFields`. Clients decode 127 levels, and lists and reviews add a few.
 pub(crate) const MAX_DEPTH: usize = 120;
-/// The limit of request bodies. Patches and webhooks can't make a larger object either.
+/// The maximum size of a request body. It also applies to the results of patches and webhooks.
 pub(crate) const MAX_BYTES: usize = 3 << 20;
 
-/// Checks an object before it is stored. One that is beyond a limit already may stay so, or its finalizers couldn't be
-/// removed.
+/// Checks an object before it is stored. An object that already exceeds a limit may be updated as long as it doesn't
+/// grow, so that its finalizers can be removed.
 ///
 /// # Errors
-/// 413 if it is too large, 422 if clients couldn't read it.
+/// Returns 413 if the object is too large, and 422 if clients couldn't decode it.
 pub fn check(new: &Value, old: Option<&Value>, resource: &Resource) -> Result<(), ApiError> {
-    let extent = Extent::of(new);
-    let before = || old.map(Extent::of).unwrap_or_default();
+    let extent = Extent::measure(new);
+    let before = || old.map(Extent::measure).unwrap_or_default();
     if extent.bytes > MAX_BYTES && extent.bytes > before().bytes {
         return Err(ApiError::request_entity_too_large(format!(
             "limit is {MAX_BYTES}"
@@ -39,10 +39,10 @@ pub fn check(new: &Value, old: Option<&Value>, resource: &Resource) -> Result<()
     ))
 }
 
-/// The measurements of a tree.
+/// The depth and size of a JSON value.
 #[derive(Debug, Default)]
 pub(crate) struct Extent {
-    /// Zero for a scalar.
+    /// The nesting depth; zero for a scalar.
     pub depth: usize,
     pub values: usize,
     /// A lower bound for the size as JSON.
@@ -51,7 +51,7 @@ pub(crate) struct Extent {
 }
 
 impl Extent {
-    pub(crate) fn of(value: &Value) -> Self {
+    pub(crate) fn measure(value: &Value) -> Self {
         let mut extent = Self::default();
         extent.add(value, 1);
         extent

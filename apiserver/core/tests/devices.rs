@@ -6,10 +6,10 @@ use apiserver_core::{ApiError, ErrorList, Registry, Resource};
 use serde_json::{Value, json};
 use std::sync::Arc;
 
-fn with<T>(plural: &str, judge: impl FnOnce(&Resource) -> T) -> T {
+fn with<T>(plural: &str, check: impl FnOnce(&Resource) -> T) -> T {
     let registry = Registry::built_in();
     let resource = registry.lookup("resource.k8s.io", "v1", plural);
-    judge(resource.expect("a built-in resource"))
+    check(resource.expect("a built-in resource"))
 }
 
 fn texts(errors: &ErrorList) -> Vec<String> {
@@ -156,7 +156,7 @@ fn drivers_publish_devices_that_can_be_understood() {
     with("resourceslices", |resource| {
         resource
             .strategy
-            .note_time(&mut tainted, None, "2026-01-01T00:00:00Z");
+            .set_timestamps(&mut tainted, None, "2026-01-01T00:00:00Z");
     });
     let since = &tainted["spec"]["devices"][0]["taints"][0]["timeAdded"];
     assert_eq!(since, "2026-01-01T00:00:00Z");
@@ -261,10 +261,10 @@ fn devices_in_use_are_for_marked_namespaces_only() {
     let namespace = |mark: &str| json!({"metadata": {"name": "ns", "labels": {"resource.kubernetes.io/admin-access": mark}}});
     let admin = exactly(json!({"adminAccess": true}));
     assert!(admit("resourceclaims", "ann", &admin, namespace("true")).is_ok());
-    let refused = admit("resourceclaims", "ann", &admin, namespace("no")).expect_err("not marked");
+    let denied = admit("resourceclaims", "ann", &admin, namespace("no")).expect_err("not marked");
     assert!(
-        refused.to_string().contains("admin access to devices requires"),
-        "{refused}"
+        denied.to_string().contains("admin access to devices requires"),
+        "{denied}"
     );
     let plain = exactly(json!({}));
     assert!(admit("resourceclaims", "ann", &plain, namespace("no")).is_ok());

@@ -23,7 +23,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use support::Env;
 
-/// Upstream's size of a log file before it is put aside (`--audit-log-maxsize`), and how many are kept.
+/// The size at which the log is rotated (upstream's `--audit-log-maxsize`), and the number of rotated files to keep.
 const LARGEST_FILE: u64 = 100 << 20;
 const KEPT_FILES: usize = 10;
 
@@ -44,7 +44,7 @@ impl AuditLog {
     /// Reads the policy, and opens the log to append to it.
     ///
     /// # Errors
-    /// When the policy isn't one, or the file can't be opened.
+    /// When the policy is invalid, or the file can't be opened.
     pub fn open(policy: &str, path: &Path) -> anyhow::Result<Self> {
         let yaml::Object {
             value: policy,
@@ -53,8 +53,8 @@ impl AuditLog {
         for part in ignored {
             tracing::warn!(%part, "a part of the audit policy is ignored");
         }
-        let file =
-            LogFile::open(path, LARGEST_FILE).with_context(|| format!("audit log {}", path.display()))?;
+        let file = LogFile::open(path, LARGEST_FILE)
+            .with_context(|| format!("failed to open the audit log {}", path.display()))?;
         Ok(Self {
             policy,
             file: Mutex::new(file),
@@ -64,7 +64,7 @@ impl AuditLog {
     fn write(&self, event: &Value, now: Timestamp) {
         let mut file = self.file.lock().unwrap_or_else(PoisonError::into_inner);
         if let Err(error) = file.append(&format!("{event}\n"), now) {
-            tracing::error!(%error, path = %file.path.display(), "the audit log can't be written");
+            tracing::error!(%error, path = %file.path.display(), "failed to write to the audit log; the event is lost");
         }
     }
 }
@@ -77,7 +77,7 @@ impl LogFile {
             .mode(0o600)
             .open(path)?;
         make_private(path);
-        // The log works even in a directory that can't be listed.
+        // A failure to list the directory is ignored, because the log works without that.
         for old in old_files(path).unwrap_or_default() {
             make_private(&old);
         }
@@ -92,24 +92,24 @@ impl LogFile {
     fn append(&mut self, line: &str, now: Timestamp) -> std::io::Result<()> {
         let length = u64::try_from(line.len()).unwrap_or(u64::MAX);
         if self.size > 0 && self.size.saturating_add(length) > self.largest {
-            self.put_aside(now)?;
+            self.rotate(now)?;
         }
         self.file.write_all(line.as_bytes())?;
         self.size = self.size.saturating_add(length);
         Ok(())
     }
 
-    /// Begins a new file; the old ones have the time in their names.
-    fn put_aside(&mut self, now: Timestamp) -> std::io::Result<()> {
+    /// Renames the log with a timestamp, starts a new file, and removes the oldest rotated files.
+    fn rotate(&mut self, now: Timestamp) -> std::io::Result<()> {
         let name = self
             .path
             .file_name()
             .unwrap_or_default()
             .to_string_lossy()
             .into_owned();
-        let folder = self.path.parent().unwrap_or(Path::new(".")).to_owned();
-        let aside = format!("{name}-{}", now.strftime("%Y-%m-%dT%H-%M-%S%.3f"));
-        std::fs::rename(&self.path, folder.join(aside))?;
+        let directory = self.path.parent().unwrap_or(Path::new(".")).to_owned();
+        let rotated = format!("{name}-{}", now.strftime("%Y-%m-%dT%H-%M-%S%.3f"));
+        std::fs::rename(&self.path, directory.join(rotated))?;
         *self = Self::open(&self.path, self.largest)?;
         let mut old = old_files(&self.path)?;
         let surplus = old.len().saturating_sub(KEPT_FILES);
@@ -120,7 +120,7 @@ impl LogFile {
     }
 }
 
-/// The files that were put aside, the oldest first.
+/// Returns the rotated files, oldest first.
 fn old_files(log: &Path) -> std::io::Result<Vec<PathBuf>> {
     let prefix = format!("{}-", log.file_name().unwrap_or_default().to_string_lossy());
     let mut old: Vec<PathBuf> = std::fs::read_dir(log.with_file_name("."))?
@@ -142,21 +142,21 @@ fn make_private(path: &Path) {
     }
 }
 
-/// Annotations of webhooks and policies for a request that is logged. They are attached to the request.
+/// The audit annotations that webhooks and policies add. They are kept in the request's extensions.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Annotations {
-    /// `None` if they aren't read.
+    /// The annotations so far. `None` if the request isn't audited.
     kept: Option<Arc<Mutex<BTreeMap<String, String>>>>,
-    /// Those that repeat what was sent are wanted, too.
+    /// Whether to keep annotations that contain request data, such as patches. True at level `Request` and above.
     detailed: bool,
 }
 
 impl Annotations {
-    pub(crate) fn of(parts: &http::request::Parts) -> Self {
+    pub(crate) fn from_parts(parts: &http::request::Parts) -> Self {
         parts.extensions.get::<Self>().cloned().unwrap_or_default()
     }
 
-    /// The first value of a key counts.
+    /// Adds an annotation, unless its key is already set.
     pub(crate) fn add(&self, key: String, value: &str) {
         if let Some(kept) = &self.kept {
             let mut kept = kept.lock().unwrap_or_else(PoisonError::into_inner);
@@ -177,7 +177,7 @@ impl Annotations {
     }
 }
 
-/// One request on its way into the log.
+/// The audit event of a request in progress.
 pub(crate) struct Record {
     annotations: Annotations,
     log: Arc<AuditLog>,
@@ -186,8 +186,8 @@ pub(crate) struct Record {
     event: Value,
 }
 
-/// The properties of a request when its user is known.
-pub(crate) struct Asked<'a> {
+/// The attributes of an authenticated request that go into its audit event.
+pub(crate) struct AuditedRequest<'a> {
     pub id: &'a str,
     pub uri: &'a http::Uri,
     pub headers: &'a HeaderMap,
@@ -199,17 +199,17 @@ pub(crate) struct Asked<'a> {
 
 impl Record {
     /// Begins an event. Returns `None` if the policy doesn't select the request.
-    pub(crate) fn begin(log: &Arc<AuditLog>, env: &Env, asked: &Asked<'_>) -> Option<Self> {
-        let wanted = log.policy.wanted(asked.user.subject(), asked.info);
+    pub(crate) fn begin(log: &Arc<AuditLog>, env: &Env, request: &AuditedRequest<'_>) -> Option<Self> {
+        let wanted = log.policy.wanted(request.user.subject(), request.info);
         if wanted.level == Level::None {
             return None;
         }
-        let Asked { info, .. } = asked;
-        let agent = asked.headers.get(http::header::USER_AGENT);
+        let AuditedRequest { info, .. } = request;
+        let agent = request.headers.get(http::header::USER_AGENT);
         let mut event = json!({
-            "kind": "Event", "apiVersion": "audit.k8s.io/v1", "level": wanted.level.name(), "auditID": asked.id,
-            "requestURI": asked.uri.path_and_query().map_or("/", |uri| uri.as_str()), "verb": info.verb,
-            "user": shown(asked.user), "sourceIPs": [asked.remote.ip().to_string()],
+            "kind": "Event", "apiVersion": "audit.k8s.io/v1", "level": wanted.level.name(), "auditID": request.id,
+            "requestURI": request.uri.path_and_query().map_or("/", |uri| uri.as_str()), "verb": info.verb,
+            "user": user_json(request.user), "sourceIPs": [request.remote.ip().to_string()],
             "userAgent": agent.and_then(|agent| agent.to_str().ok()).unwrap_or_default(),
             "requestReceivedTimestamp": time(env),
         });
@@ -244,29 +244,29 @@ impl Record {
         Some(record)
     }
 
-    /// Notes the user whose rights apply, and the verb that allowed a constrained impersonation.
+    /// Records the impersonated user, and the verb that allowed a constrained impersonation.
     pub(crate) fn impersonates(&mut self, user: &UserInfo, constraint: Option<&str>) {
-        self.event["impersonatedUser"] = shown(user);
+        self.event["impersonatedUser"] = user_json(user);
         if let Some(constraint) = constraint {
             self.event["authenticationMetadata"] = json!({"impersonationConstraint": constraint});
         }
     }
 
-    /// Notes what authorization said.
-    pub(crate) fn decided(&mut self, refusal: Option<&str>) {
-        let decision = if refusal.is_some() { "forbid" } else { "allow" };
+    /// Records the authorization decision. `denial` is the reason if the request was denied.
+    pub(crate) fn decided(&mut self, denial: Option<&str>) {
+        let decision = if denial.is_some() { "forbid" } else { "allow" };
         self.event["annotations"] = json!({
             "authorization.k8s.io/decision": decision,
-            "authorization.k8s.io/reason": refusal.unwrap_or_default(),
+            "authorization.k8s.io/reason": denial.unwrap_or_default(),
         });
     }
 
-    /// Collects annotations from others.
+    /// Returns a handle through which admission adds annotations to this event.
     pub(crate) fn annotations(&self) -> Annotations {
         self.annotations.clone()
     }
 
-    /// Notes the object that was sent.
+    /// Records the request body if the audit level requires it.
     pub(crate) fn sent(&mut self, body: &Bytes) {
         if self.wanted.level >= Level::Request
             && let Some(object) = self.object(body)
@@ -275,8 +275,9 @@ impl Record {
         }
     }
 
-    /// Writes how it ended; of an answer that stays open, once it is closed.
-    pub(crate) async fn answered(mut self, response: Response, long_running: bool) -> Response {
+    /// Records the response and writes the final event. For a long-running request, that happens when its body is
+    /// dropped.
+    pub(crate) async fn complete(mut self, response: Response, long_running: bool) -> Response {
         let status = response.status().as_u16();
         self.event["responseStatus"] = json!({"metadata": {}, "code": status});
         if long_running && response.status().is_success() {
@@ -307,7 +308,7 @@ impl Record {
         http::Response::from_parts(parts, full(body))
     }
 
-    /// The object in JSON or protobuf; `None` for anything else.
+    /// Decodes a JSON or protobuf body for the event. Returns `None` for other formats.
     fn object(&self, body: &Bytes) -> Option<Value> {
         let mut object: Value = if kubeschema::protobuf::is_protobuf(body) {
             kubeschema::protobuf::decode(body).ok()?.1
@@ -340,7 +341,7 @@ impl Record {
     }
 }
 
-/// An answer that stays open.
+/// Writes the `ResponseComplete` event of a long-running request when it is dropped.
 struct Open(Record);
 
 impl Drop for Open {
@@ -353,15 +354,15 @@ fn time(env: &Env) -> String {
     env.clock.now().strftime("%Y-%m-%dT%H:%M:%S%.6fZ").to_string()
 }
 
-fn shown(user: &UserInfo) -> Value {
-    let mut shown = json!({"username": user.username, "groups": user.groups});
+fn user_json(user: &UserInfo) -> Value {
+    let mut user_json = json!({"username": user.username, "groups": user.groups});
     if !user.uid.is_empty() {
-        shown["uid"] = json!(user.uid);
+        user_json["uid"] = json!(user.uid);
     }
     if !user.extra.is_empty() {
-        shown["extra"] = json!(user.extra);
+        user_json["extra"] = json!(user.extra);
     }
-    shown
+    user_json
 }
 
 #[cfg(test)]
@@ -373,22 +374,22 @@ mod tests {
 
     #[test]
     fn a_full_log_is_put_aside_and_the_oldest_go() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let mut log = LogFile::open(&folder.path().join("audit.log"), 10).expect("a log");
+        let directory = tempfile::tempdir().expect("a folder");
+        let mut log = LogFile::open(&directory.path().join("audit.log"), 10).expect("a log");
         for second in 0..20 {
             let now = Timestamp::from_second(second).expect("a time");
             log.append(&format!("line {second:02}\n"), now).expect("written");
         }
-        let files = std::fs::read_dir(folder.path()).expect("a folder").count();
+        let files = std::fs::read_dir(directory.path()).expect("a folder").count();
         assert_eq!(files, KEPT_FILES + 1);
-        let last = std::fs::read_to_string(folder.path().join("audit.log")).expect("a file");
+        let last = std::fs::read_to_string(directory.path().join("audit.log")).expect("a file");
         assert_eq!(last, "line 19\n");
     }
 
     #[test]
     fn other_users_can_read_neither_new_nor_existing_logs() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let path = |name: &str| folder.path().join(name);
+        let directory = tempfile::tempdir().expect("a folder");
+        let path = |name: &str| directory.path().join(name);
         let mode = |name: &str| path(name).metadata().expect("a file").permissions().mode() & 0o777;
         let files = [
             ("old", 0o644, 0o600),

@@ -1,18 +1,18 @@
 //! Authorization: the group system:masters, then the configured authorizers, by default Node and RBAC.
 //!
-//! The rules are kept current from the watch caches; a question never waits for the store.
+//! The rules are indexed from the watch caches, so an authorization check never reads the store.
 
+mod access_request;
 mod chain;
 mod configuration;
 mod index;
-mod question;
 mod webhook;
 
-use chain::Link;
-pub(crate) use chain::{Authorizers, WebhookAnswer};
+pub(crate) use access_request::{AccessDecision, AccessRequest, field_requirements, label_requirements};
+use chain::ChainEntry;
+pub(crate) use chain::{Authorizers, WebhookDecision};
 pub use configuration::AuthorizerConfig;
-pub(crate) use index::{Authorizer, follow_all};
-pub(crate) use question::{Answer, Question, field_requirements, label_requirements};
+pub(crate) use index::{Authorizer, start_indexers};
 pub use webhook::AuthorizationWebhookConfig;
 pub(crate) use webhook::WebhookAuthorizer;
 
@@ -21,29 +21,33 @@ use crate::user::UserInfo;
 use apiserver_core::authorization::forbidden_reason;
 use apiserver_core::{ApiError, GroupResource, Reason, RequestInfo, field_selector};
 
-/// Whether `user` may do what `question` asks.
+/// Decides whether `user` has the requested access.
 ///
 /// # Errors
-/// 503 while the rules aren't known yet.
-pub(crate) async fn allowed(state: &State, user: &UserInfo, question: &Question) -> Result<Answer, ApiError> {
+/// 503 until the RBAC rules are loaded.
+pub(crate) async fn allowed(
+    state: &State,
+    user: &UserInfo,
+    access: &AccessRequest,
+) -> Result<AccessDecision, ApiError> {
     if user.in_group("system:masters") {
-        return Ok(Answer {
+        return Ok(AccessDecision {
             allowed: true,
-            ..Answer::default()
+            ..AccessDecision::default()
         });
     }
     // Health checks must work even if the rules can't be read.
-    if matches!(question.verb.as_str(), "get" | "head" | "options") && is_health(&question.path) {
-        return Ok(Answer {
+    if matches!(access.verb.as_str(), "get" | "head" | "options") && is_health(&access.path) {
+        return Ok(AccessDecision {
             allowed: true,
-            ..Answer::default()
+            ..AccessDecision::default()
         });
     }
     state.authorizer.ready().await?;
-    Ok(state.authorizers.answer(&state.authorizer, user, question).await)
+    Ok(state.authorizers.authorize(&state.authorizer, user, access).await)
 }
 
-/// Upstream's --authorization-always-allow-paths.
+/// Whether the path is a health check, which is always allowed (upstream's `--authorization-always-allow-paths`).
 fn is_health(path: &str) -> bool {
     ["/healthz", "/livez", "/readyz"].iter().any(|known| {
         path.strip_prefix(known)
@@ -51,31 +55,33 @@ fn is_health(path: &str) -> bool {
     })
 }
 
+/// Authorizes a request.
+///
 /// # Errors
-/// 403 in upstream's words; 500 when a webhook that might have allowed it couldn't be asked.
+/// 403 with upstream's message; 500 if a webhook failed that might have allowed the request.
 pub(crate) async fn authorize(
     state: &State,
     user: &UserInfo,
     info: &RequestInfo,
     query: &str,
 ) -> Result<(), ApiError> {
-    let question = Question::of_request(info, query);
-    let answer = allowed(state, user, &question).await?;
-    if answer.allowed {
+    let access = AccessRequest::from_request(info, query);
+    let result = allowed(state, user, &access).await?;
+    if result.allowed {
         return Ok(());
     }
-    if !answer.error.is_empty() && !answer.denied {
-        return Err(ApiError::internal(answer.error));
+    if !result.error.is_empty() && !result.denied {
+        return Err(ApiError::internal(result.error));
     }
-    Err(forbidden(user, &question, &answer.reason))
+    Err(forbidden(user, &access, &result.reason))
 }
 
-pub(crate) fn forbidden(user: &UserInfo, question: &Question, reason: &str) -> ApiError {
-    let text = forbidden_reason(&question.attributes(user), reason);
-    if question.path.is_empty() {
+pub(crate) fn forbidden(user: &UserInfo, access: &AccessRequest, reason: &str) -> ApiError {
+    let text = forbidden_reason(&access.attributes(user), reason);
+    if access.path.is_empty() {
         ApiError::forbidden(
-            &GroupResource::new(&question.group, &question.resource),
-            &question.name,
+            &GroupResource::new(&access.group, &access.resource),
+            &access.name,
             text,
         )
     } else {
@@ -83,7 +89,7 @@ pub(crate) fn forbidden(user: &UserInfo, question: &Question, reason: &str) -> A
     }
 }
 
-/// The equality requirements of a request's field selector.
+/// Returns the equality requirements of a request's field selector.
 fn field_equals(query: &str) -> Vec<(String, String)> {
     let text = apiserver_core::request_info::query_value(query, "fieldSelector").unwrap_or_default();
     let selector = field_selector::parse(&text).unwrap_or_default();

@@ -1,9 +1,9 @@
-//! Custom resources: serves what the CustomResourceDefinitions in the store define.
+//! Serves the custom resources of all CRDs in the store.
 //!
-//! Every replica follows the definitions through its watch cache, and serves a resource as soon as its definition is
-//! established. When a request names an unknown resource, the replica reads the definitions again, so that a client
-//! can create a definition at one replica and use it at another. Each replica also updates the status of definitions
-//! and deletes the objects of deleted ones. If several do the same, nothing changes.
+//! Every replica watches the CRDs and serves a resource as soon as its CRD is established. When a request names an
+//! unknown resource, the replica first catches up with the store, so that a client can create a CRD at one replica and
+//! use it at another. Each replica also updates the status of CRDs and deletes the objects of deleted ones. These
+//! writes are idempotent.
 
 mod cleanup;
 mod conversion;
@@ -22,28 +22,25 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
-/// Delay before statuses are checked again after a failed write.
+/// The delay before a failed watch or status update is retried.
 const RETRY: Duration = Duration::from_secs(1);
-/// How long discovery waits for definitions that it may not know yet; then it answers what it knows.
+/// How long discovery waits for the CRD cache to catch up. After that, it serves the CRDs that it has.
 const CATCH_UP: Duration = Duration::from_secs(1);
 
-/// The definitions that are served, by name, each with the revision that was read.
+/// The served CRDs by name, each with its revision.
 #[derive(Default)]
-pub(crate) struct Definitions {
+pub(crate) struct ServedCrds {
     known: Mutex<BTreeMap<String, (i64, Arc<Definition>)>>,
 }
 
-impl Definitions {
+impl ServedCrds {
     fn all(&self) -> Vec<Arc<Definition>> {
         let known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
-        known
-            .values()
-            .map(|(_, definition)| Arc::clone(definition))
-            .collect()
+        known.values().map(|(_, crd)| Arc::clone(crd)).collect()
     }
 }
 
-/// The resource that a request is about. One that isn't known may have been defined a moment ago.
+/// Looks up the resource of a request. For an unknown one, catches up with the store first, because its CRD may be new.
 ///
 /// # Errors
 /// 404 only if it is certain that no CRD defines it.
@@ -57,7 +54,7 @@ pub(crate) async fn resource_of(state: &State, info: &RequestInfo) -> Result<Arc
     if let Some(found) = find() {
         return Ok(found);
     }
-    // The groups of Kubernetes itself without a dot are never extended.
+    // The group of a CRD always contains a dot.
     if !info.api_group.contains('.') {
         return Err(ApiError::path_not_found());
     }
@@ -69,15 +66,19 @@ pub(crate) async fn resource_of(state: &State, info: &RequestInfo) -> Result<Arc
     find().ok_or_else(ApiError::path_not_found)
 }
 
-/// As [`catch_up`], for answers that are better a little old than late.
+/// Like [`catch_up`], but gives up after a short time and ignores errors.
 pub(crate) async fn try_catch_up(state: &State) {
-    let caught_up = tokio::time::timeout(state.store.contact().patience(CATCH_UP), catch_up(state)).await;
+    let caught_up = tokio::time::timeout(
+        state.store.connectivity().scaled_timeout(CATCH_UP),
+        catch_up(state),
+    )
+    .await;
     if !matches!(caught_up, Ok(Ok(()))) {
-        tracing::debug!("discovery may lack the newest custom resources");
+        tracing::debug!("failed to catch up with the CRDs; discovery may lack the newest custom resources");
     }
 }
 
-/// Serves all definitions that were in the store when this was called.
+/// Updates the registry with all CRDs that were in the store before this call.
 pub(crate) async fn catch_up(state: &State) -> Result<(), ApiError> {
     let cache = cache(state)?;
     state
@@ -89,54 +90,50 @@ pub(crate) async fn catch_up(state: &State) -> Result<(), ApiError> {
     Ok(())
 }
 
-fn definitions(state: &State) -> Result<Arc<Resource>, ApiError> {
+fn crd_resource(state: &State) -> Result<Arc<Resource>, ApiError> {
     let registry = state.registry();
     let found = registry.lookup("apiextensions.k8s.io", "v1", "customresourcedefinitions");
     found
         .cloned()
-        .ok_or_else(|| ApiError::internal("customresourcedefinitions is a built-in resource"))
+        .ok_or_else(|| ApiError::internal("the built-in resource customresourcedefinitions is missing"))
 }
 
 fn cache(state: &State) -> Result<Arc<WatchCache>, ApiError> {
-    let resource = definitions(state)?;
+    let resource = crd_resource(state)?;
     Ok(state.cache_of(&resource))
 }
 
-/// A definition before and after.
+/// The old and the new version of a CRD.
 type Change = (Option<Arc<Definition>>, Option<Arc<Definition>>);
 
-/// Updates the registry according to the definitions in the cache.
+/// Updates the registry with the CRDs in the cache.
 fn serve(state: &State, cache: &WatchCache) {
-    let mut known = state
-        .definitions
-        .known
-        .lock()
-        .unwrap_or_else(PoisonError::into_inner);
+    let mut known = state.crds.known.lock().unwrap_or_else(PoisonError::into_inner);
     let (entries, _) = cache.list(&Filter::default());
     let mut changes: Vec<Change> = Vec::new();
     let mut now = BTreeMap::new();
     for entry in entries {
         let before = known.remove(&entry.name);
-        if let Some((revision, definition)) = &before
+        if let Some((revision, crd)) = &before
             && *revision == entry.revision
         {
-            now.insert(entry.name.clone(), (*revision, Arc::clone(definition)));
+            now.insert(entry.name.clone(), (*revision, Arc::clone(crd)));
             continue;
         }
-        let before = before.map(|(_, definition)| definition);
+        let before = before.map(|(_, crd)| crd);
         let source: Source = Arc::new(entry.json.clone());
         let read = support::panics::contain("CRD loop", || Definition::read(source, before.as_deref()));
-        let Ok(Some(definition)) = read else {
-            tracing::warn!(name = %entry.name, "a stored definition can't be read, its resources are not served");
+        let Ok(Some(crd)) = read else {
+            tracing::warn!(name = %entry.name, "failed to read a stored CRD; its resources are not served");
             changes.push((before, None));
             continue;
         };
-        let definition = Arc::new(definition);
-        now.insert(entry.name.clone(), (entry.revision, Arc::clone(&definition)));
-        changes.push((before, Some(definition)));
+        let crd = Arc::new(crd);
+        now.insert(entry.name.clone(), (entry.revision, Arc::clone(&crd)));
+        changes.push((before, Some(crd)));
     }
     let gone = std::mem::replace(&mut *known, now);
-    changes.extend(gone.into_values().map(|(_, definition)| (Some(definition), None)));
+    changes.extend(gone.into_values().map(|(_, crd)| (Some(crd), None)));
     if changes.is_empty() {
         return;
     }
@@ -153,21 +150,19 @@ fn serve(state: &State, cache: &WatchCache) {
             .flat_map(|(_, after)| after)
             .flat_map(Definition::resources)
         {
-            // A definition can't take the place of a built-in resource.
+            // A CRD can't replace a built-in resource.
             if registry.get(&resource.gvr).is_none_or(|present| present.custom) {
                 registry.insert(resource);
             }
         }
     });
     for (before, after) in changes {
-        let served = |definition: &Option<Arc<Definition>>| {
-            let definition = definition
-                .as_ref()
-                .filter(|definition| definition.is_established())?;
-            Some((definition.storage_prefix(), definition.spec_id()))
+        let served = |crd: &Option<Arc<Definition>>| {
+            let crd = crd.as_ref().filter(|crd| crd.is_established())?;
+            Some((crd.storage_prefix(), crd.spec_id()))
         };
         let (before, after) = (served(&before), served(&after));
-        // The schema of the objects has changed, or there are none any more, so watches have to start again.
+        // The CRD's spec has changed or the CRD is gone, so its cache is stopped and its watches must restart.
         if before != after
             && let Some((prefix, _)) = before.or(after)
         {
@@ -176,13 +171,13 @@ fn serve(state: &State, cache: &WatchCache) {
     }
 }
 
-/// Follows the definitions until cancelled.
+/// Watches the CRDs until cancelled.
 pub(crate) async fn run(state: Arc<State>, cancel: CancellationToken) {
     let work = async {
         let mut cleanups = cleanup::Cleanups::new(Arc::clone(&state));
         loop {
-            if let Err(error) = follow(&state, &mut cleanups).await {
-                tracing::warn!(%error, "definitions of custom resources, trying again");
+            if let Err(error) = watch_crds(&state, &mut cleanups).await {
+                tracing::warn!(%error, "failed to watch the CRDs; retrying");
                 tokio::time::sleep(RETRY).await;
             }
         }
@@ -194,8 +189,8 @@ pub(crate) async fn run(state: Arc<State>, cancel: CancellationToken) {
     }
 }
 
-/// Runs until the cache starts again.
-async fn follow(state: &State, cleanups: &mut cleanup::Cleanups) -> Result<(), ApiError> {
+/// Processes changes of CRDs until the cache ends the subscription.
+async fn watch_crds(state: &State, cleanups: &mut cleanup::Cleanups) -> Result<(), ApiError> {
     let cache = cache(state)?;
     let failed = |error: crate::cache::CacheError| read_error(&error.into());
     state.caches.ready(&cache).await.map_err(failed)?;
@@ -203,15 +198,15 @@ async fn follow(state: &State, cleanups: &mut cleanup::Cleanups) -> Result<(), A
     let mut changes = cache.subscribe(start, Filter::default()).map_err(failed)?.queue;
     loop {
         serve(state, &cache);
-        let known = state.definitions.all();
+        let known = state.crds.all();
         let mut all_settled = true;
-        for definition in &known {
-            if definition.is_deleted() {
-                cleanups.begin(definition);
-            } else if !definition.is_settled() {
-                let settled = settle(state, definition, &known).await;
+        for crd in &known {
+            if crd.is_deleted() {
+                cleanups.begin(crd);
+            } else if !crd.is_settled() {
+                let settled = settle(state, crd, &known).await;
                 if let Err(error) = &settled {
-                    tracing::warn!(name = definition.name(), %error, "status of a definition, trying again");
+                    tracing::warn!(name = crd.name(), %error, "failed to update the status of a CRD; retrying");
                 }
                 all_settled &= settled.is_ok();
             }
@@ -227,26 +222,26 @@ async fn follow(state: &State, cleanups: &mut cleanup::Cleanups) -> Result<(), A
     }
 }
 
-/// Accepts the names of a definition and establishes it, or reports what prevents this.
-async fn settle(state: &State, definition: &Definition, known: &[Arc<Definition>]) -> Result<(), ApiError> {
+/// Accepts the names of a CRD and marks it as established, or reports the conflict in its conditions.
+async fn settle(state: &State, crd: &Definition, known: &[Arc<Definition>]) -> Result<(), ApiError> {
     let mut claimed = Claimed::default();
-    for other in known.iter().filter(|other| other.group() == definition.group()) {
+    for other in known.iter().filter(|other| other.group() == crd.group()) {
         other.claim(&mut claimed);
     }
-    change(state, definition.name(), "status", &|object, now| {
+    change(state, crd.name(), "status", &|object, now| {
         conditions::settle(object, &claimed, now);
     })
     .await
 }
 
-/// Changes a definition in the name of the server; one that is gone stays gone.
+/// Updates a CRD as the loopback user. Does nothing if the CRD no longer exists.
 async fn change(
     state: &State,
     name: &str,
     subresource: &str,
     edit: &(dyn Fn(&mut Value, &str) + Sync),
 ) -> Result<(), ApiError> {
-    let resource = definitions(state)?;
+    let resource = crd_resource(state)?;
     let mut writer = Writer::loopback(state.now());
     subresource.clone_into(&mut writer.subresource);
     let now = writer.now_text();

@@ -1,9 +1,8 @@
-//! Addresses and node ports of Services, unique across all replicas.
+//! Allocates cluster IPs and node ports for Services, unique across all replicas.
 //!
-//! Addresses and node ports are reserved before the Service is written: an address by creating the IPAddress object with
-//! its name, a node port by creating a key. So two replicas can't assign the same one, and the repair loop releases what
-//! a crash left behind. Follows
-//! pkg/registry/core/service/{ipallocator,portallocator} (Kubernetes 1.36) with keys in place of bitmaps.
+//! Both are reserved before the Service is written: an IP by creating an IPAddress object, a node port by creating a
+//! store key. So two replicas can't allocate the same one, and the repair loop releases what a crash left behind.
+//! Follows pkg/registry/core/service/{ipallocator,portallocator} (Kubernetes 1.36), with keys in place of bitmaps.
 
 mod repair;
 
@@ -21,10 +20,10 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 pub(super) const PORTS: &str = "/registry/ranges/servicenodeports/";
-/// Tries against other replicas that give things away at the same moment.
+/// How often an allocation is tried while other replicas allocate the same IPs or ports.
 const ATTEMPTS: usize = 10;
 
-/// The reservations for an object that isn't written yet, as store keys.
+/// The store keys of the reservations for a Service that hasn't been written yet.
 #[derive(Debug, Default)]
 pub(crate) struct Reserved(Vec<String>);
 
@@ -32,12 +31,12 @@ impl Reserved {
     /// Releases all reservations.
     pub(crate) async fn release(self, state: &State) {
         for key in self.0 {
-            forget(state, &key).await;
+            delete_reservation(state, &key).await;
         }
     }
 
-    /// The error for a failed write of the object. If the object may have been stored, its reservations stay. The repair
-    /// loop releases them if it wasn't.
+    /// Handles a failed write of the Service and returns its API error. If the outcome is unknown, the reservations
+    /// stay, and the repair loop releases them if necessary.
     pub(crate) async fn fail(self, state: &State, error: &StoreError) -> ApiError {
         if !matches!(error, StoreError::Unknown(_)) {
             self.release(state).await;
@@ -59,12 +58,12 @@ fn port_key(port: u16) -> String {
 }
 
 /// The allocations of other Services, from this server's caches and from failed reservations.
-struct Known {
+struct Allocations {
     ips: BTreeSet<IpAddr>,
     ports: BTreeSet<u16>,
 }
 
-impl Taken for Known {
+impl Taken for Allocations {
     fn ip(&self, ip: IpAddr) -> bool {
         self.ips.contains(&ip)
     }
@@ -73,7 +72,7 @@ impl Taken for Known {
     }
 }
 
-/// Completes a Service with addresses and ports and reserves them. Other objects pass untouched.
+/// Allocates and reserves the cluster IPs and node ports of a Service. Does nothing for other objects.
 pub(crate) async fn reserve(
     state: &State,
     resource: &Resource,
@@ -89,35 +88,35 @@ pub(crate) async fn reserve(
         more_networks: more_networks(state).await?,
         node_ports: state.config.node_ports.clone(),
     };
-    let mut known = known(state).await?;
+    let mut allocations = allocations(state).await?;
     for _ in 0..ATTEMPTS {
         let mut candidate = new.clone();
         let random = state.env.random.u64();
         let allocated = allocator
-            .allocate(&mut candidate, old, &known, random)
+            .allocate(&mut candidate, old, &allocations, random)
             .map_err(|errors| ApiError::invalid("", "Service", tree::name(new), &errors))?;
         if writer.dry_run {
             *new = candidate;
             return Ok(Reserved::default());
         }
-        match write_down(state, &candidate, &allocated).await? {
+        match write_reservations(state, &candidate, &allocated).await? {
             Ok(reserved) => {
                 *new = candidate;
                 return Ok(reserved);
             }
-            // Another Service has it, but the cache didn't know yet.
-            Err(Lost::Ip(ip)) => {
-                known.ips.insert(ip);
+            // Another Service has reserved it, but the cache doesn't show that yet.
+            Err(Contested::Ip(ip)) => {
+                allocations.ips.insert(ip);
             }
-            Err(Lost::Port(port)) => {
-                known.ports.insert(port);
+            Err(Contested::Port(port)) => {
+                allocations.ports.insert(port);
             }
         }
     }
     Err(ApiError::server_timeout(&resource.group_resource(), "create", 1))
 }
 
-/// The ranges of the ServiceCIDRs that are ready.
+/// Returns the ranges of all ready ServiceCIDRs, other than the configured ones.
 async fn more_networks(state: &State) -> Result<Vec<IpNet>, ApiError> {
     let ranges = state.filled("networking.k8s.io", "v1", "servicecidrs").await?;
     let ranges = ranges.list(&Filter::default()).0;
@@ -138,27 +137,27 @@ async fn more_networks(state: &State) -> Result<Vec<IpNet>, ApiError> {
     Ok(networks)
 }
 
-enum Lost {
+enum Contested {
     Ip(IpAddr),
     Port(u16),
 }
 
-async fn write_down(
+async fn write_reservations(
     state: &State,
     service: &Value,
     allocated: &Allocated,
-) -> Result<Result<Reserved, Lost>, ApiError> {
+) -> Result<Result<Reserved, Contested>, ApiError> {
     let mut reserved = Reserved::default();
     let wanted = allocated
         .ips
         .iter()
-        .map(|ip| (address_key(*ip), address(state, *ip, service), Lost::Ip(*ip)));
+        .map(|ip| (address_key(*ip), address(state, *ip, service), Contested::Ip(*ip)));
     let owner = json!({"service": format!("{}/{}", tree::namespace(service), tree::name(service)),
         "uid": state.env.random.uuid()});
     let ports = allocated
         .ports
         .iter()
-        .map(|port| (port_key(*port), owner.clone(), Lost::Port(*port)));
+        .map(|port| (port_key(*port), owner.clone(), Contested::Port(*port)));
     for (key, value, lost) in wanted.chain(ports) {
         let written = state
             .store
@@ -179,7 +178,7 @@ async fn write_down(
     Ok(Ok(reserved))
 }
 
-/// The IPAddress object of an address.
+/// Builds the IPAddress object that reserves `ip` for a Service.
 fn address(state: &State, ip: IpAddr, service: &Value) -> Value {
     json!({
         "kind": "IPAddress",
@@ -199,7 +198,7 @@ fn address(state: &State, ip: IpAddr, service: &Value) -> Value {
     })
 }
 
-async fn known(state: &State) -> Result<Known, ApiError> {
+async fn allocations(state: &State) -> Result<Allocations, ApiError> {
     let addresses = state.filled("networking.k8s.io", "v1", "ipaddresses").await?;
     let ips = addresses
         .list(&Filter::default())
@@ -214,7 +213,7 @@ async fn known(state: &State) -> Result<Known, ApiError> {
         .iter()
         .flat_map(|entry| used_ports(&entry.shared()))
         .collect();
-    Ok(Known { ips, ports })
+    Ok(Allocations { ips, ports })
 }
 
 /// All node ports of a Service.
@@ -223,27 +222,27 @@ fn used_ports(service: &Value) -> BTreeSet<u16> {
 }
 
 /// Releases the allocations that a changed (`new`) or removed Service no longer has.
-pub(crate) async fn give_back(state: &State, resource: &Resource, new: Option<&Value>, old: &Value) {
+pub(crate) async fn release_unused(state: &State, resource: &Resource, new: Option<&Value>, old: &Value) {
     if !is_service(resource) {
         return;
     }
     let free = released(new, old);
     for ip in free.ips {
-        forget(state, &address_key(ip)).await;
+        delete_reservation(state, &address_key(ip)).await;
     }
     for port in free.ports {
-        forget(state, &port_key(port)).await;
+        delete_reservation(state, &port_key(port)).await;
     }
 }
 
 /// Deletes a reservation. If this fails, the repair loop finds it.
-async fn forget(state: &State, key: &str) {
+async fn delete_reservation(state: &State, key: &str) {
     let deleted = match state.store.get(key).await {
         Ok((Some(stored), _)) => state.store.delete(key, stored.mod_revision).await.map(|_| ()),
         Ok((None, _)) => Ok(()),
         Err(error) => Err(error),
     };
     if let Err(error) = deleted {
-        tracing::warn!(key, %error, "a reservation stays until the next repair");
+        tracing::warn!(key, %error, "failed to release a Service's IP or node port; the repair loop will release it");
     }
 }

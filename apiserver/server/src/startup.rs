@@ -1,6 +1,6 @@
 //! Objects that the server creates and maintains: namespaces, default roles, its own address.
 //!
-//! Every replica does all of it, at its start and again in rounds: what is there already is left alone.
+//! Every replica does this at start-up and then periodically. Existing objects are kept.
 
 mod account_tokens;
 mod components;
@@ -10,7 +10,7 @@ mod identity;
 mod local_services;
 mod policy;
 
-pub(crate) use account_tokens::follow as follow_token_secrets;
+pub(crate) use account_tokens::sync_token_secrets;
 pub(crate) use endpoints::earlier_release_runs;
 
 use crate::health::Health;
@@ -29,27 +29,28 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 /// Upstream's intervals: endpoint reconciler and identity lease 10 s, system namespaces 1 min, repair 3 min.
-const ROUND: Duration = Duration::from_secs(10);
+const INTERVAL: Duration = Duration::from_secs(10);
 const OBJECTS_EVERY: Duration = Duration::from_secs(60);
 const REPAIR_EVERY: Duration = Duration::from_secs(180);
 const RETRY: Duration = Duration::from_millis(300);
 const RETRY_MAX: Duration = Duration::from_secs(3);
-/// Longer than any call to the store. After this time, a reservation without a Service isn't in use.
+/// The interval between repairs during start-up. It is longer than any store call, so a reservation that stays orphaned
+/// for this time isn't in use.
 const REPAIR_AT_START: Duration = Duration::from_secs(20);
 
-/// Runs until cancelled.
+/// Creates the start-up objects, marks the server as started, and maintains the objects until cancelled.
 pub(crate) async fn run(state: Arc<State>, health: Arc<Health>, cancel: CancellationToken) {
     let work = async {
         let mut backoff = Backoff::new(RETRY, RETRY_MAX, state.env.random.fork());
         let (mut suspects, mut repair_at) = (BTreeMap::new(), Instant::now());
         while let Err(error) = objects(&state).await {
-            tracing::warn!(%error, "start-up objects, trying again");
-            // The address of `default/kubernetes` may be reserved by a replica that died before it wrote the Service:
-            // no replica would ever become ready.
+            tracing::warn!(%error, "failed to create the start-up objects; retrying");
+            // A replica may have reserved the IP of `default/kubernetes` and died before it wrote the Service. Without
+            // a repair, no replica would ever become ready.
             if Instant::now() >= repair_at {
                 repair_at = Instant::now() + REPAIR_AT_START;
                 log(
-                    "repair of Service reservations",
+                    "failed to repair the IP and node port reservations of Services",
                     repair(&state, &mut suspects).await,
                 );
             }
@@ -58,25 +59,31 @@ pub(crate) async fn run(state: Arc<State>, health: Arc<Health>, cancel: Cancella
         health.started.store(true, Ordering::Relaxed);
         let (mut objects_at, mut repair_at) = (Instant::now() + OBJECTS_EVERY, Instant::now() + REPAIR_EVERY);
         let mut suspects = BTreeMap::new();
-        let upkeep = async {
+        let maintenance = async {
             loop {
-                log("identity lease", identity::renew(&state).await);
-                log("local APIServices", local_services::mark_available(&state).await);
+                log(
+                    "failed to renew the API server's identity Lease",
+                    identity::renew(&state).await,
+                );
+                log(
+                    "failed to mark the local APIServices as available",
+                    local_services::mark_available(&state).await,
+                );
                 if Instant::now() >= objects_at {
                     objects_at = Instant::now() + OBJECTS_EVERY;
-                    log("start-up objects", objects(&state).await);
+                    log("failed to reconcile the start-up objects", objects(&state).await);
                 }
                 if Instant::now() >= repair_at {
                     repair_at = Instant::now() + REPAIR_EVERY;
                     log(
-                        "repair of Service reservations",
+                        "failed to repair the IP and node port reservations of Services",
                         repair(&state, &mut suspects).await,
                     );
                 }
-                tokio::time::sleep(ROUND).await;
+                tokio::time::sleep(INTERVAL).await;
             }
         };
-        tokio::join!(biased; stay_listed(&state), upkeep);
+        tokio::join!(biased; stay_listed(&state), maintenance);
     };
     tokio::select! {
         biased;
@@ -85,31 +92,35 @@ pub(crate) async fn run(state: Arc<State>, health: Arc<Health>, cancel: Cancella
     }
 }
 
-/// Keeps this replica in the endpoints. Its key expires, so the rounds keep their pace however slow other work is.
+/// Keeps this replica in the endpoints of `default/kubernetes`. Its key expires, so this loop must not wait for slower
+/// maintenance work.
 async fn stay_listed(state: &State) {
     loop {
-        let next = Instant::now() + ROUND;
+        let next = Instant::now() + INTERVAL;
         let renewed = endpoints::renew(state).await;
         let next = if renewed.is_ok() {
             next
         } else {
             Instant::now() + RETRY_MAX
         };
-        log("endpoints of default/kubernetes", renewed);
+        log("failed to update the endpoints of default/kubernetes", renewed);
         tokio::time::sleep_until(next).await;
     }
 }
 
-/// Takes this replica out of the endpoints, at a clean stop.
+/// Removes this replica from the endpoints of `default/kubernetes` during a graceful shutdown.
 pub(crate) async fn leave(state: &State) {
     let left = tokio::time::timeout(
-        state.store.contact().patience(Duration::from_secs(3)),
+        state.store.connectivity().scaled_timeout(Duration::from_secs(3)),
         endpoints::leave(state),
     )
     .await;
     match left {
-        Ok(left) => log("leaving the endpoints", left),
-        Err(_) => tracing::warn!("leaving the endpoints: the store doesn't answer"),
+        Ok(left) => log(
+            "failed to remove this server from the endpoints of default/kubernetes",
+            left,
+        ),
+        Err(_) => tracing::warn!("timed out removing this server from the endpoints of default/kubernetes"),
     }
 }
 
@@ -120,33 +131,33 @@ fn log(what: &str, outcome: Result<(), ApiError>) {
 }
 
 async fn objects(state: &State) -> Result<(), ApiError> {
-    // A ready server serves all custom resources.
+    // The server must not become ready before it serves all existing CRDs.
     crate::custom::catch_up(state).await?;
     let mut all = kubeschema::startup_objects();
-    let mut of = |resource: &str| all.remove(resource).unwrap_or_default();
-    ensure_all(state, "", "namespaces", of("namespaces")).await?;
-    let mut roles = of("clusterroles");
+    let mut objects_of = |resource: &str| all.remove(resource).unwrap_or_default();
+    ensure_all(state, "", "namespaces", objects_of("namespaces")).await?;
+    let mut roles = objects_of("clusterroles");
     roles.push(components::controllers_role(&roles));
     roles.push(components::network_policies_role());
     roles.push(components::metrics_role());
     policy::reconcile(state, "clusterroles", roles).await?;
-    let mut bindings = of("clusterrolebindings");
+    let mut bindings = objects_of("clusterrolebindings");
     bindings.extend(components::bindings());
     policy::reconcile(state, "clusterrolebindings", bindings).await?;
-    let mut roles = of("roles");
+    let mut roles = objects_of("roles");
     roles.extend([components::cluster_info_role(), components::dns_role()]);
     policy::reconcile(state, "roles", roles).await?;
-    let mut bindings = of("rolebindings");
+    let mut bindings = objects_of("rolebindings");
     bindings.extend([components::cluster_info_binding(), components::dns_binding()]);
     policy::reconcile(state, "rolebindings", bindings).await?;
     ensure_all(
         state,
         "scheduling.k8s.io",
         "priorityclasses",
-        of("priorityclasses"),
+        objects_of("priorityclasses"),
     )
     .await?;
-    let levels = of("prioritylevelconfigurations");
+    let levels = objects_of("prioritylevelconfigurations");
     ensure_all(
         state,
         "flowcontrol.apiserver.k8s.io",
@@ -158,10 +169,16 @@ async fn objects(state: &State) -> Result<(), ApiError> {
         state,
         "flowcontrol.apiserver.k8s.io",
         "flowschemas",
-        of("flowschemas"),
+        objects_of("flowschemas"),
     )
     .await?;
-    ensure_all(state, "apiregistration.k8s.io", "apiservices", of("apiservices")).await?;
+    ensure_all(
+        state,
+        "apiregistration.k8s.io",
+        "apiservices",
+        objects_of("apiservices"),
+    )
+    .await?;
     let mut cidr = json!({"metadata": {"name": "kubernetes"}});
     let ranges = state.config.service_networks().into_iter();
     let ranges: Vec<String> = ranges.map(|range| range.trunc().to_string()).collect();
@@ -171,7 +188,7 @@ async fn objects(state: &State) -> Result<(), ApiError> {
     ensure(state, "", "configmaps", authentication_config(state)).await
 }
 
-/// `default/kubernetes`, under which pods reach the API servers.
+/// Builds the Service `default/kubernetes`, through which pods reach the API servers.
 fn kubernetes_service(state: &State) -> Value {
     let ip = first_ip(&ipnet::IpNet::V4(state.config.service_cidr)).to_string();
     let port = state.config.advertise_port.unwrap_or(6443);
@@ -186,7 +203,7 @@ fn kubernetes_service(state: &State) -> Value {
     })
 }
 
-/// The ConfigMap from which extension API servers learn the trusted authorities.
+/// Builds the ConfigMap from which extension API servers read the client CA.
 fn authentication_config(state: &State) -> Value {
     json!({
         "metadata": {"name": "extension-apiserver-authentication", "namespace": "kube-system"},
@@ -194,7 +211,7 @@ fn authentication_config(state: &State) -> Value {
     })
 }
 
-/// A built-in resource.
+/// Looks up a built-in resource in version `v1`.
 fn built_in(state: &State, group: &str, resource: &str) -> Result<Arc<Resource>, ApiError> {
     let registry = state.registry();
     let found = registry.lookup(group, "v1", resource).map(Arc::clone);

@@ -1,4 +1,4 @@
-//! Faults and their times. Kinds are drawn by weight, and each has a beginning and an end.
+//! Injects faults. Kinds are drawn by weight, and each fault has a start and an end time.
 
 mod disk_loss;
 mod health;
@@ -9,11 +9,11 @@ use crate::fault_kind::FaultKind;
 use crate::incident::Incident;
 use crate::links::{Break, Links};
 use crate::members::{Exit, Exits, Replacements, Terminator};
+use crate::network_model::NetworkModel;
 use crate::outcome::Violation;
 use crate::progress::Progress;
 use crate::simulation::step;
 use crate::stage::{Board, Stage};
-use crate::terrain::Terrain;
 use disk_loss::DiskLoss;
 use health::Health;
 use jiff::SignedDuration;
@@ -28,14 +28,14 @@ use turmoil::Sim;
 /// A member that was asked to stop and is still running after this time loses its power.
 const TIME_TO_STOP: Duration = Duration::from_secs(10);
 
-/// The time from one member to the next when all are restarted in turn: enough to become useful again.
+/// The milliseconds between two members in a rolling restart; enough for a member to serve again.
 const TURN: std::ops::Range<u64> = 1_500..5_000;
 
 /// After this time without a fault, the store has recovered from the last one.
 const RECOVERED: Duration = Duration::from_secs(2);
 
 /// Faults begin this long after the world is up.
-const PEACE: Duration = Duration::from_secs(2);
+const WARM_UP: Duration = Duration::from_secs(2);
 
 /// How often progress is checked.
 const CHECK: Duration = Duration::from_millis(100);
@@ -52,7 +52,7 @@ pub type OnCrash = Box<dyn Fn(&str)>;
 
 /// The hosts that faults may hit.
 pub struct Targets {
-    pub terrain: Terrain,
+    pub network_model: NetworkModel,
     /// The API servers through which progress is measured. Without any, it is measured at the members.
     pub fronts: Vec<&'static str>,
     /// Hosts that faults hit.
@@ -83,7 +83,7 @@ pub struct Faults {
     health: Health,
     next_check: Duration,
     disk_loss: Option<DiskLoss>,
-    /// A promise that all disks break.
+    /// The name of the bug that is injected into all disks, if any.
     disk_bug: Option<&'static str>,
     next: Duration,
     number: u64,
@@ -97,11 +97,11 @@ pub struct Faults {
     /// Whether a member has already lost its disk.
     has_wiped: bool,
     /// Members whose disk has failed since their last start.
-    troubled: BTreeSet<&'static str>,
+    failed_disks: BTreeSet<&'static str>,
     /// All hosts that were hit, with the time of the first fault.
     hit: BTreeMap<&'static str, Duration>,
     /// When the last fault ended.
-    whole_since: Duration,
+    healed_since: Duration,
     leader_hits: Vec<LeaderHit>,
     /// Active faults by number.
     incidents: BTreeMap<u64, Incident>,
@@ -128,23 +128,23 @@ impl Faults {
             next_check: Duration::ZERO,
             disk_loss: None,
             disk_bug: None,
-            next: PEACE,
+            next: WARM_UP,
             number: 0,
             on: BTreeMap::new(),
             down: BTreeSet::new(),
             stopping: BTreeSet::new(),
             turns: VecDeque::new(),
             has_wiped: false,
-            troubled: BTreeSet::new(),
+            failed_disks: BTreeSet::new(),
             hit: BTreeMap::new(),
-            whole_since: Duration::ZERO,
+            healed_since: Duration::ZERO,
             leader_hits: Vec::new(),
             incidents: BTreeMap::new(),
             log: Vec::new(),
         }
     }
 
-    /// Adds a known bug to all disks, if it is a bug of disks.
+    /// Injects `bug` into all disks, if it is a disk bug.
     pub fn with_disk_bug(mut self, bug: Option<&'static str>) -> Self {
         self.disk_bug = bug;
         for member in self.targets.disks.keys() {
@@ -188,7 +188,7 @@ impl Faults {
     /// Ends all faults.
     fn heal(&mut self, sim: &mut Sim<'_>) {
         self.turns.clear();
-        self.whole_since = sim.elapsed();
+        self.healed_since = sim.elapsed();
         for number in self.on.keys().copied().collect::<Vec<_>>() {
             self.end(sim, number);
         }
@@ -205,8 +205,8 @@ impl Faults {
             self.health.impair(member, member, sim.elapsed());
             self.down.remove(member);
             // If the disk still fails, it will stop the member again.
-            if !self.has_disk_trouble(member) {
-                self.troubled.remove(member);
+            if !self.has_disk_fault(member) {
+                self.failed_disks.remove(member);
             }
             self.log.push(format!("{:?} {member} starts", sim.elapsed()));
             sim.bounce(member);
@@ -234,7 +234,7 @@ impl Faults {
         Ok(ended)
     }
 
-    /// Checks the promises that hold during faults, as long as clients work.
+    /// Checks the guarantees that hold during faults, as long as clients are working.
     fn check(&mut self, sim: &mut Sim<'_>) -> Result<(), Violation> {
         let now = sim.elapsed();
         if now < self.next_check || !self.board.working() {
@@ -247,7 +247,7 @@ impl Faults {
         self.progress.take_violation().map_or(Ok(()), Err)
     }
 
-    /// Starts new members in the places that an operator has prepared.
+    /// Restarts members with empty disks once an operator has added their replacements.
     fn replace(&mut self, sim: &mut Sim<'_>) {
         for member in self.targets.replacements.take_admitted() {
             self.crash(sim, member);
@@ -264,13 +264,13 @@ impl Faults {
     pub fn follow_stage(&mut self, sim: &mut Sim<'_>, ends: Duration, aftermath: Duration) {
         let now = sim.elapsed();
         match self.board.stage() {
-            // A loss of data is followed to its end.
+            // A disk loss that is in progress is completed first.
             Stage::Trouble if now >= ends && self.disk_loss.is_none() => {
                 self.heal(sim);
                 self.board.enter(Stage::Healed);
             }
             Stage::Trouble => self.step(sim),
-            Stage::Healed if now >= ends.max(self.whole_since) + aftermath => self.board.enter(Stage::Quiet),
+            Stage::Healed if now >= ends.max(self.healed_since) + aftermath => self.board.enter(Stage::Quiet),
             _ => {}
         }
     }
@@ -288,21 +288,21 @@ impl Faults {
         if self.repair_disk(sim, member, why) {
             return true;
         }
-        // The member was removed, or its place was removed before it joined.
+        // A member stops if it was removed, even before it had joined.
         let left_out = why.says(&MemberError::Removed.to_string()) || why.says("add one first");
         if self.targets.replacements.is_retired(member) && left_out {
             return true;
         }
-        if !self.troubled.contains(member) {
+        if !self.failed_disks.contains(member) {
             return false;
         }
-        if !self.has_disk_trouble(member) {
+        if !self.has_disk_fault(member) {
             self.restart(sim, member);
         }
         true
     }
 
-    fn has_disk_trouble(&self, member: &'static str) -> bool {
+    fn has_disk_fault(&self, member: &'static str) -> bool {
         let still = |fault: &Fault| fault.kind.is_about_disks() && fault.members.contains(&member);
         self.on.values().any(still)
     }
@@ -343,14 +343,14 @@ impl Faults {
         hosts[usize::try_from(self.random.below(0..hosts.len() as u64)).unwrap_or(0)]
     }
 
-    /// Mostly short, sometimes long: from a heartbeat to longer than a lease.
+    /// A random duration of a fault: mostly short, and sometimes longer than a lease.
     fn any_duration(&self) -> Duration {
         let scale = self.random.below(0..8);
         Duration::from_millis(self.random.below(20..(100 << (scale / 2 * 2)).min(6_000)))
     }
 
-    /// Deviation of a clock: less than a lease or more than any grace period, in both directions.
-    fn any_mistake(&self) -> SignedDuration {
+    /// A random clock skew in either direction, from less than a lease to more than any grace period.
+    fn any_skew(&self) -> SignedDuration {
         let scale = 1_000 << (self.random.below(0..4) * 3);
         let millis = i64::try_from(self.random.below(0..scale.min(600_000))).unwrap_or(0);
         SignedDuration::from_millis(if self.random.below(0..2) == 0 {
@@ -386,7 +386,7 @@ impl Faults {
             if self.on.values().any(|fault| fault.kind.is_lasting()) {
                 return;
             }
-            // With further faults, a majority is rarely left alone for long enough.
+            // Usually postpone other faults, or a majority would rarely stay healthy for long enough.
             if self.random.below(0..3) > 0 {
                 self.next = until;
             }
@@ -397,7 +397,9 @@ impl Faults {
 
     fn duration_of(&self, kind: FaultKind) -> Duration {
         match kind {
-            FaultKind::Loss | FaultKind::Exile => Duration::from_millis(self.random.below(15_000..40_000)),
+            FaultKind::Loss | FaultKind::LongPartition => {
+                Duration::from_millis(self.random.below(15_000..40_000))
+            }
             FaultKind::ClockJump => Duration::from_millis(self.random.below(1_000..30_000)),
             FaultKind::Unlink | FaultKind::Resets => Duration::from_millis(self.random.below(1_000..8_000)),
             // It must outlast the time for which a watch may be silent.
@@ -469,7 +471,7 @@ impl Faults {
         let alone = self.on.is_empty()
             && self.disk_loss.is_none()
             && self.targets.replacements.is_empty()
-            && now >= self.whole_since + RECOVERED;
+            && now >= self.healed_since + RECOVERED;
         if alone && self.board.leader().is_some_and(|leader| members == [leader]) {
             self.leader_hits.push(LeaderHit {
                 at: now,
@@ -501,7 +503,7 @@ impl Faults {
                     self.crash(sim, member);
                 }
             }
-            FaultKind::Isolate | FaultKind::IsolateLeader | FaultKind::Exile => {
+            FaultKind::Isolate | FaultKind::IsolateLeader | FaultKind::LongPartition => {
                 self.links.begin(sim, number, Break::Cut(members.clone(), others));
             }
             FaultKind::Unlink => {
@@ -515,7 +517,7 @@ impl Faults {
                     .push(format!("{now:?} links are cut: {}", names.join(" ")));
                 self.links.begin(sim, number, Break::Pairs(pairs));
             }
-            FaultKind::Resets => self.targets.terrain.begin_resets(members[0]),
+            FaultKind::Resets => self.targets.network_model.begin_resets(members[0]),
             FaultKind::Split => {
                 let rest = self
                     .targets
@@ -540,7 +542,7 @@ impl Faults {
             }
             FaultKind::SlowNetwork => {
                 let jitter = Duration::from_millis(self.random.below(20..150));
-                self.targets.terrain.set_delays(sim, jitter);
+                self.targets.network_model.set_delays(sim, jitter);
             }
             FaultKind::LossyNetwork => sim.set_fail_rate(0.002),
             FaultKind::SlowDisk => {
@@ -550,14 +552,14 @@ impl Faults {
             }
             FaultKind::FullDisk => {
                 for member in &members {
-                    self.troubled.insert(member);
+                    self.failed_disks.insert(member);
                     let disk = &self.targets.disks[member];
                     disk.limit(Some(disk.used() + self.random.below(0..2_000)));
                 }
             }
             FaultKind::BadDisk => {
                 for member in &members {
-                    self.troubled.insert(member);
+                    self.failed_disks.insert(member);
                     self.targets.disks[member].fail();
                 }
             }
@@ -578,10 +580,10 @@ impl Faults {
             }
             FaultKind::ClockJump => {
                 for member in &members {
-                    self.targets.clocks[member].set(self.any_mistake());
+                    self.targets.clocks[member].set(self.any_skew());
                 }
             }
-            // These have several steps.
+            // These faults have several steps, which are scheduled elsewhere.
             FaultKind::Roll | FaultKind::Revert | FaultKind::LoseLog => {}
         }
         self.log
@@ -617,7 +619,7 @@ impl Faults {
         let Some(fault) = self.on.remove(&number) else {
             return;
         };
-        self.whole_since = sim.elapsed();
+        self.healed_since = sim.elapsed();
         if let Some(incident) = self.incidents.get_mut(&number) {
             incident.ended = Some(sim.elapsed());
         }
@@ -646,7 +648,7 @@ impl Faults {
             }
             FaultKind::Isolate
             | FaultKind::IsolateLeader
-            | FaultKind::Exile
+            | FaultKind::LongPartition
             | FaultKind::Split
             | FaultKind::Unlink
             | FaultKind::CutLinks
@@ -655,8 +657,8 @@ impl Faults {
             | FaultKind::OneWay
             | FaultKind::Pause
             | FaultKind::PauseLeader => self.links.end(sim, number),
-            FaultKind::SlowNetwork => self.targets.terrain.lay_out(sim),
-            FaultKind::Resets => self.targets.terrain.end_resets(fault.members[0]),
+            FaultKind::SlowNetwork => self.targets.network_model.lay_out(sim),
+            FaultKind::Resets => self.targets.network_model.end_resets(fault.members[0]),
             FaultKind::LossyNetwork => sim.set_fail_rate(0.0),
             FaultKind::SlowDisk | FaultKind::FullDisk | FaultKind::BadDisk => {
                 for member in fault.members {

@@ -16,9 +16,9 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 /// How often a silent watch is compared with what was written.
-const LOOK: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Cheap to clone.
+/// Tracks acknowledged writes and stalled watches. Cheap to clone.
 #[derive(Debug, Clone, Default)]
 pub struct Progress {
     limit: Duration,
@@ -46,8 +46,8 @@ impl Progress {
         }
     }
 
-    /// For servers that wait longer for their source after slow answers. One fault can cause such answers, so from the
-    /// second fault on, watches may be silent for `grace` more.
+    /// For servers that wait longer for their source after slow responses. One fault can cause such answers, so from
+    /// the second fault on, watches may be silent for `grace` more.
     pub fn with_grace(self, grace: Duration) -> Self {
         Self { grace, ..self }
     }
@@ -96,7 +96,7 @@ impl Progress {
         let mut revisions = std::pin::pin!(revisions);
         let (mut reached, mut heard) = (from, now());
         loop {
-            match timeout(LOOK, revisions.next()).await {
+            match timeout(POLL_INTERVAL, revisions.next()).await {
                 Ok(Some(revision)) => (reached, heard) = (reached.max(revision), now()),
                 Ok(None) => return,
                 Err(_) => {}

@@ -2,6 +2,7 @@
 
 use crate::environment::Environment;
 use crate::fault_kind::FaultKind;
+use crate::numbers::one_of;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
@@ -21,8 +22,8 @@ pub struct Trouble {
 }
 
 impl Trouble {
-    /// Makes the trouble longer if less happens in a second, or if a cut must outlast the time for which a majority
-    /// may stall. That is `limit`.
+    /// Extends the period of faults in slow environments, and when a partition must outlast `limit`, the time for which
+    /// a majority may stall.
     pub fn make_room(&mut self, limit: Duration) {
         self.lasts += self.environment.slack() * 4;
         if self.faults.keys().any(|kind| kind.is_lasting()) {
@@ -66,7 +67,7 @@ impl Trouble {
 }
 
 impl fmt::Display for Trouble {
-    /// For people.
+    /// Writes a description for people to read.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
@@ -78,11 +79,6 @@ impl fmt::Display for Trouble {
             self.sabotage.unwrap_or("none")
         )
     }
-}
-
-/// One of `choices`.
-pub fn one_of(random: &Random, choices: &[u64]) -> u64 {
-    choices[usize::try_from(random.below(0..choices.len() as u64)).unwrap_or(0)]
 }
 
 /// Draws one of `weights` for each of `kinds`. Returns the kinds with a weight above zero.
@@ -108,21 +104,4 @@ pub fn parse_faults(text: &str) -> Result<BTreeMap<FaultKind, u64>, String> {
         faults.insert(kind, weight);
     }
     Ok(faults)
-}
-
-/// Parses the numbers of a workload: `deployments=2,counters=0`.
-///
-/// # Errors
-/// When a part has no number.
-pub fn parse_numbers(text: &str) -> Result<Vec<(&str, usize)>, String> {
-    text.split(',')
-        .filter(|part| !part.is_empty())
-        .map(|part| {
-            let (name, value) = part
-                .split_once('=')
-                .ok_or_else(|| format!("`{part}` has no value"))?;
-            let number = value.parse().map_err(|_| format!("`{value}` isn't a number"))?;
-            Ok((name, number))
-        })
-        .collect()
 }

@@ -1,25 +1,27 @@
 //! Builds a world from its options, runs it through faults and recovery, and checks its history.
 
 use crate::client::Client;
+use crate::ending::Ending;
+use crate::environment::Environment;
 use crate::failover::Failovers;
 use crate::fault_kind::FaultKind;
 use crate::faults::{Faults, Targets};
 use crate::history::History;
 use crate::members::{self, Exits, MemberOptions, Replacements, Terminator};
+use crate::network_model::NetworkModel;
 use crate::observer::{self, Report as ObserverReport};
 use crate::options::{Options, stall_limit};
 use crate::oracles;
-use crate::outcome::{Ending, Violation, verdict};
+use crate::outcome::{Violation, verdict};
 use crate::patience::patience;
-use crate::program::Summary;
+use crate::program::{Smaller, Summary, World};
 use crate::progress::Progress;
 use crate::seeds::Seeds;
 use crate::simulation::simulation;
 use crate::stage::Board;
-use crate::terrain::Terrain;
 use crate::workload::{
-    Duties, bulk_writer, etcd_user, keep_watching, keep_writing, kubernetes_user, lease_holder, operator,
-    prober, replacer, watcher,
+    OperatorTasks, bulk_writer, etcd_user, keep_watching, keep_writing, kubernetes_user, lease_holder,
+    operator, prober, replacer, watcher,
 };
 use kvstore_storage::MemoryDisk;
 use std::collections::BTreeMap;
@@ -31,7 +33,7 @@ use turmoil::Sim;
 
 /// Clients continue for this long after the last fault.
 const AFTERMATH: Duration = Duration::from_secs(2);
-/// Longer than all conditions of the observer together. A world that takes longer hangs.
+/// The time limit of a simulation, longer than all of the observer's timeouts together. One that takes longer has hung.
 const LIMIT: Duration = Duration::from_secs(400);
 /// Clients run on two hosts, so that members can be cut off from some of them only.
 const CLIENT_HOSTS: [&str; 2] = ["clients-1", "clients-2"];
@@ -83,12 +85,66 @@ impl Report {
     }
 }
 
+impl World for Options {
+    fn arguments(&self) -> String {
+        let mut text = format!("--seed {} --members {}", self.seed, self.members);
+        let usual = Self::of_seed(self.seed, self.members);
+        text += &self.trouble.arguments_beside(&usual.trouble);
+        if self.snapshot_entries != usual.snapshot_entries {
+            text += &format!(" --snapshot-entries {}", self.snapshot_entries);
+        }
+        if let Some(election) = self.election {
+            text += &format!(" --election-ms {}", election.as_millis());
+        }
+        if self.workload != usual.workload {
+            text += &format!(" --workload {}", self.workload);
+        }
+        text
+    }
+
+    fn smaller(&self) -> Vec<Self> {
+        let mut found = Smaller::of(self);
+        if self.trouble.lasts > Duration::from_secs(3) {
+            found.add(|smaller| smaller.trouble.lasts /= 2);
+            found.add(|smaller| smaller.trouble.lasts = smaller.trouble.lasts * 3 / 4);
+        }
+        for kind in self.trouble.faults.keys() {
+            found.add(|smaller| {
+                smaller.trouble.faults.remove(kind);
+            });
+        }
+        found.add(|smaller| smaller.trouble.environment = Environment::LAN);
+        found.add(|smaller| smaller.workload.bulk_kib = 0);
+        found.add(|smaller| smaller.workload.lease_holders = 0);
+        found.add(|smaller| smaller.workload.watchers = 0);
+        found.add(|smaller| smaller.workload.transfers = false);
+        found.add(|smaller| smaller.workload.compactions = false);
+        found.add(|smaller| smaller.workload.replacements = false);
+        found.add(|smaller| smaller.workload.kubernetes_users = 0);
+        found.add(|smaller| smaller.workload.etcd_users /= 2);
+        found.add(|smaller| smaller.snapshot_entries = 5_000);
+        found.worlds
+    }
+
+    fn name(&self) -> String {
+        format!("seed {} of {} members", self.seed, self.members)
+    }
+
+    fn file_name(&self) -> String {
+        format!("store-{}-seed-{}", self.members, self.seed)
+    }
+
+    fn run(self) -> Summary {
+        run(self).summary()
+    }
+}
+
 /// Runs one world to its end. A process can run only one; see `support::sim`.
 pub fn run(options: Options) -> Report {
     let seeds = Seeds::new(options.seed, options.trouble.sabotage);
     let members = &members::NAMES[..options.members];
     let environment = options.trouble.environment;
-    let terrain = Terrain::new(options.seed, environment, members, &CLIENT_HOSTS);
+    let network_model = NetworkModel::new(options.seed, environment, members, &CLIENT_HOSTS);
     let progress = Progress::new(stall_limit(&environment));
     let mut sim = simulation(options.seed, patience(LIMIT, 200), Duration::from_millis(1));
     let (history, board) = (History::default(), Board::default());
@@ -102,7 +158,7 @@ pub fn run(options: Options) -> Report {
         .collect();
     for name in members {
         let terminator = terminators[name].clone();
-        let (boot, exits) = (seeds.boots_in(&terrain, name, &clocks[name]), exits.clone());
+        let (boot, exits) = (seeds.boots_in(&network_model, name, &clocks[name]), exits.clone());
         let member = MemberOptions {
             name,
             members,
@@ -124,7 +180,7 @@ pub fn run(options: Options) -> Report {
     for host in CLIENT_HOSTS {
         let working = clients(
             &options,
-            (&seeds, &terrain),
+            (&seeds, &network_model),
             members,
             host,
             (&history, &board, &replacements),
@@ -143,10 +199,10 @@ pub fn run(options: Options) -> Report {
             Ok(())
         });
     }
-    terrain.lay_out(&sim);
+    network_model.lay_out(&sim);
     // No fault cuts off the observer, because its record must be complete.
     let targets = Targets {
-        terrain,
+        network_model,
         fronts: Vec::new(),
         victims: members.to_vec(),
         hosts: members.iter().copied().chain(CLIENT_HOSTS).collect(),
@@ -243,7 +299,7 @@ fn sentinels(
 /// The clients of one host: every second one of each kind.
 fn clients(
     options: &Options,
-    (seeds, terrain): (&Seeds, &Terrain),
+    (seeds, network_model): (&Seeds, &NetworkModel),
     members: &'static [&'static str],
     host: &'static str,
     (history, board, replacements): (&History, &Board, &Replacements),
@@ -255,7 +311,7 @@ fn clients(
     let client = |kind: &str, number: usize| {
         Client::new(
             format!("{kind}{number}"),
-            seeds.env_in(terrain, host),
+            seeds.env_in(network_model, host),
             members,
             history.clone(),
         )
@@ -279,7 +335,12 @@ fn clients(
     {
         for prober_of_it in 0..workload.probers {
             let name = format!("probe/{number}-{prober_of_it}");
-            let client = Client::new(name, seeds.env_in(terrain, host), &[*member], history.clone());
+            let client = Client::new(
+                name,
+                seeds.env_in(network_model, host),
+                &[*member],
+                history.clone(),
+            );
             working.add(board.run_client(prober(client, board.clone())));
         }
     }
@@ -287,7 +348,7 @@ fn clients(
         working.add(board.run_client(bulk_writer(client("bulk", 0), board.clone(), workload.bulk_kib)));
     }
     if side == 0 {
-        let duties = Duties {
+        let duties = OperatorTasks {
             transfers: workload.transfers,
             compactions: workload.compactions,
             recorders: members.len(),

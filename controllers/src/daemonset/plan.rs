@@ -17,8 +17,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A failed daemon pod is replaced no sooner than this after it was created. Upstream: 1 s growing to 15 min; the
-/// node agent's own restarts come first, so failed daemon pods are rare (evicted or refused ones).
+/// A failed daemon pod is replaced no sooner than this after its creation. Upstream backs off from 1 s to 15 min.
+/// Daemon pods rarely fail (only if evicted or rejected), because the node agent restarts their containers.
 const FAILED_PAUSE: SignedDuration = SignedDuration::from_secs(10);
 
 pub struct Observed {
@@ -63,7 +63,7 @@ pub fn plan(observed: &Observed) -> Plan {
     );
     let hash = hash_of(&history.update).to_owned();
     let here = by_node(observed, &claimed.owned);
-    let mut plan = Plan::nothing().telling(set);
+    let mut plan = Plan::nothing().with_event_owner(set);
     let min_ready = spec.min_ready_seconds.unwrap_or(0);
     status(&mut plan, observed, &here, &hash, min_ready);
     if set.metadata.is_terminating() {
@@ -134,8 +134,7 @@ fn by_node<'a>(observed: &'a Observed, owned: &'a [Arc<Pod>]) -> Vec<OnNode<'a>>
         .collect()
 }
 
-/// Ensures one working pod on each suitable node and none on others. Leaves the two pods of an update with surge
-/// alone.
+/// Ensures that each eligible node has one daemon pod and other nodes have none. Keeps both pods of a surge update.
 fn place_pods<'a>(
     plan: &mut Plan,
     on_node: &OnNode<'a>,
@@ -157,18 +156,18 @@ fn place_pods<'a>(
     for pod in ended {
         let age = now.duration_since(pod.metadata.created_at());
         match Duration::try_from(FAILED_PAUSE - age) {
-            Ok(wait) if !wait.is_zero() => plan.look_again(wait),
+            Ok(wait) if !wait.is_zero() => plan.schedule_requeue(wait),
             _ => delete.push(pod),
         }
     }
-    // A pod that is being deleted still holds its ports and files, so the next one has to wait.
+    // A terminating pod still holds its ports and files, so its replacement has to wait.
     if on_node.pods.is_empty() && on_node.placement.starts {
         create.push(on_node.node);
     }
     let revision = |pod: &Arc<Pod>| pod.metadata.label(REVISION_HASH).map(str::to_owned);
     let mut seen = Vec::new();
     for pod in working {
-        // Of several pods of a revision, the oldest one stays.
+        // If a node has several pods of one revision, keep the oldest.
         if seen.contains(&revision(pod)) {
             delete.push(pod);
         }
@@ -203,21 +202,21 @@ fn status(plan: &mut Plan, observed: &Observed, here: &[OnNode<'_>], hash: &str,
         available += i32::from(pod_state::is_available(pod, min_ready, observed.now));
         updated += i32::from(pod.metadata.label(REVISION_HASH) == Some(hash));
         if let Some(wait) = pod_state::available_in(pod, min_ready, observed.now) {
-            plan.look_again(wait);
+            plan.schedule_requeue(wait);
         }
     }
     let some = |n: i32| Some(n).filter(|&n| n != 0);
     after.number_available = some(available);
     after.number_unavailable = some(after.desired_number_scheduled - available);
     after.updated_number_scheduled = some(updated);
-    let normal = |status: &DaemonSetStatus| DaemonSetStatus {
+    let normalized = |status: &DaemonSetStatus| DaemonSetStatus {
         number_available: some(status.number_available.unwrap_or(0)),
         number_unavailable: some(status.number_unavailable.unwrap_or(0)),
         updated_number_scheduled: some(status.updated_number_scheduled.unwrap_or(0)),
         observed_generation: Some(status.observed_generation.unwrap_or(0)),
         ..status.clone()
     };
-    if normal(&before) != normal(&after) {
+    if normalized(&before) != normalized(&after) {
         let mut updated = set.clone();
         updated.status = Some(after);
         plan.push(Action::update_status(&updated));

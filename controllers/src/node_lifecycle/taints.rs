@@ -10,7 +10,7 @@ const NOT_READY: &str = "node.kubernetes.io/not-ready";
 const UNREACHABLE: &str = "node.kubernetes.io/unreachable";
 const UNSCHEDULABLE: &str = "node.kubernetes.io/unschedulable";
 
-/// Condition, its status, the taint.
+/// Each entry is a condition type, its status, and the key of the resulting taint.
 const BY_CONDITION: [(&str, &str, &str); 6] = [
     ("Ready", "False", NOT_READY),
     ("Ready", "Unknown", UNREACHABLE),
@@ -24,9 +24,9 @@ const BY_CONDITION: [(&str, &str, &str); 6] = [
     ("PIDPressure", "True", "node.kubernetes.io/pid-pressure"),
 ];
 
-/// All taints that the node should have. Taints of others stay unchanged, in their positions. `may_evict` allows a
-/// new `NoExecute` taint. With `all_dark`, existing ones are removed too.
-pub fn wanted(node: &Node, may_evict: bool, all_dark: bool, now: Timestamp) -> Vec<Taint> {
+/// Computes the node's taints. Those that this controller doesn't manage keep their values and positions.
+/// `may_evict` allows adding a `NoExecute` taint; `fully_disrupted` removes existing ones.
+pub fn wanted(node: &Node, may_evict: bool, fully_disrupted: bool, now: Timestamp) -> Vec<Taint> {
     let have = node
         .spec
         .as_ref()
@@ -39,7 +39,7 @@ pub fn wanted(node: &Node, may_evict: bool, all_dark: bool, now: Timestamp) -> V
         Some("Unknown") => Some(UNREACHABLE),
         _ => None,
     };
-    let execute = execute.filter(|_| !all_dark);
+    let execute = execute.filter(|_| !fully_disrupted);
     let was_evicting = evicts(&have);
     let mut taints: Vec<Taint> = have
         .into_iter()
@@ -60,7 +60,7 @@ pub fn wanted(node: &Node, may_evict: bool, all_dark: bool, now: Timestamp) -> V
     taints
 }
 
-/// Whether these taints evict pods because of the node's state.
+/// Whether the taints include a `NoExecute` taint for a not-ready or unreachable node.
 pub fn evicts(taints: &[Taint]) -> bool {
     taints
         .iter()

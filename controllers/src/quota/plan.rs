@@ -36,7 +36,7 @@ pub fn plan(observed: &Observed<'_>) -> Plan {
         if let Some(wait) =
             until.and_then(|until| Duration::try_from(until.duration_since(observed.now)).ok())
         {
-            plan.look_again(wait + Duration::from_secs(1));
+            plan.schedule_requeue(wait + Duration::from_secs(1));
         }
     }
     let scoped =
@@ -93,7 +93,7 @@ fn amounts(text: &Text) -> Option<Quantity> {
     text.0.parse().ok()
 }
 
-/// Names that mean a number of objects without the prefix `count/`.
+/// Whether `name` is an object count quota that is written without the `count/` prefix.
 fn is_count(name: &str) -> bool {
     matches!(
         name,

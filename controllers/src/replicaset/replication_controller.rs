@@ -53,7 +53,7 @@ pub fn plan(observed: &Observed) -> Plan {
         observed.failed.as_deref(),
         observed.now,
     );
-    let mut plan = decision.pods.telling(controller);
+    let mut plan = decision.pods.with_event_owner(controller);
     if let Some(update) = status_update(controller, &decision.status, observed.now) {
         plan.actions.prepend([update]);
     }
@@ -68,7 +68,7 @@ fn status_update(controller: &ReplicationController, observed: &Status, now: Tim
     Some(Action::update_status(&updated))
 }
 
-/// The same fields in the other kind's status; `terminatingReplicas` is a ReplicaSet's alone.
+/// Converts between ReplicaSet and ReplicationController statuses. Only the former has `terminatingReplicas`.
 /// Source: `pkg/controller/replication/conversion.go` (1.36).
 fn converted<T: DeserializeOwned>(status: &impl Serialize) -> T {
     let fields = serde_json::to_value(status).expect("a status has string keys only");

@@ -1,9 +1,9 @@
-//! Executes actions as requests.
+//! Executes the actions of a plan as API requests.
 
 use super::cache::{Expectation, version};
 use super::fence::Fence;
 use super::outcomes;
-use crate::action::{Action, Body, Deletion, Note, Propagation, Target};
+use crate::action::{Action, Body, Deletion, Event, Propagation, Target};
 use crate::object::{Key, MetaView, ResourceType};
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, join_all};
@@ -17,39 +17,40 @@ use kubeclient::{EventKind, EventRecorder, LeadershipLost};
 use serde::Deserialize;
 use serde_json::Value;
 use std::time::Duration;
-use support::Sabotage;
+use support::InjectedBug;
 use tokio::time::Instant;
 
 const FIELD_MANAGER: &str = "kube-controller-manager";
 /// The largest batch of the slow start, and so the number of concurrent requests of a plan.
 const BATCH_MAX: usize = 64;
-/// A sweep with a refusal starts no batch after this time. Each refusal may take as long as a webhook's timeout.
-const SWEEP_PATIENCE: Duration = Duration::from_secs(2);
-/// Longer messages of events are cut. They may quote whole fields, and the recorder remembers thousands of them.
-const MESSAGE_CHARS: usize = 4096;
+/// Once a write was rejected, a sweep that has run this long starts no further batch. Each rejection may take
+/// as long as a webhook's timeout.
+const SWEEP_TIME_LIMIT: Duration = Duration::from_secs(2);
+/// Event messages are truncated to this length. They may quote whole fields, and the recorder keeps thousands.
+const MAX_MESSAGE_CHARS: usize = 4096;
 
 #[derive(Debug, thiserror::Error)]
 pub enum ExecuteError {
     /// The plan was based on an outdated view.
-    #[error("outdated: {0}")]
+    #[error("the plan is outdated: {0}")]
     Stale(String),
     /// The namespace is being deleted, so there is nothing to do in it any more.
     #[error("namespace terminating")]
     NamespaceTerminating,
     #[error("{}", .0.message)]
-    Refused(Box<Status>),
+    Rejected(Box<Status>),
     #[error("request failed")]
     Transport(#[source] kube::Error),
-    #[error("request could not be built")]
+    #[error("failed to build the API request")]
     Build(#[from] kube::core::request::Error),
     #[error(transparent)]
     LeadershipLost(#[from] LeadershipLost),
 }
 
 impl ExecuteError {
-    /// Whether writes of other objects may still succeed.
+    /// Whether the error affects only this object, so that writes to others may still succeed.
     fn concerns_one_object(&self) -> bool {
-        matches!(self, Self::Refused(status) if status.code != 429)
+        matches!(self, Self::Rejected(status) if status.code != 429)
     }
 }
 
@@ -57,15 +58,15 @@ pub(super) type Written = Vec<(ResourceType, Key, Expectation)>;
 
 /// The fence for the writes of a plan, and the owner that gets events about them.
 #[derive(Clone, Copy)]
-pub(super) struct Mandate<'a> {
+pub(super) struct WriteContext<'a> {
     pub fence: &'a Fence,
-    /// Gets an event for each pod, claim and Job.
+    /// The object that gets an event for each pod, claim and Job that is created or deleted.
     pub owner: Option<&'a ObjectReference>,
 }
 
-/// The part of a response that is used.
+/// The fields of an API response that the executor needs.
 #[derive(Deserialize)]
-struct Answer {
+struct ObjectResponse {
     #[serde(default)]
     kind: String,
     #[serde(default)]
@@ -75,11 +76,11 @@ struct Answer {
 pub struct Executor {
     client: Client,
     events: EventRecorder,
-    sabotage: Sabotage,
+    sabotage: InjectedBug,
 }
 
 impl Executor {
-    pub fn new(client: Client, events: EventRecorder, sabotage: Sabotage) -> Self {
+    pub fn new(client: Client, events: EventRecorder, sabotage: InjectedBug) -> Self {
         Self {
             client,
             events,
@@ -95,22 +96,24 @@ impl Executor {
     pub(super) fn perform<'a>(
         &'a self,
         action: &'a Action,
-        mandate: Mandate<'a>,
+        write_context: WriteContext<'a>,
         written: &'a mut Written,
     ) -> BoxFuture<'a, Result<(), ExecuteError>> {
         async move {
-            let fence = mandate.fence;
+            let fence = write_context.fence;
             match action {
-                Action::Record(note) => self.record(note),
-                Action::Batch(members) => return self.batch(members, |_| false, mandate, written).await,
+                Action::Record(event) => self.record(event),
+                Action::Batch(members) => {
+                    return self.batch(members, |_| false, write_context, written).await;
+                }
                 Action::Sweep(members) => {
-                    let goes_on = ExecuteError::concerns_one_object;
-                    return self.batch(members, goes_on, mandate, written).await;
+                    let is_tolerated = ExecuteError::concerns_one_object;
+                    return self.batch(members, is_tolerated, write_context, written).await;
                 }
                 Action::Verify(target) => self.verify(target).await?,
                 Action::Delete(deletion) => {
                     let done = self.delete(deletion, fence).await;
-                    self.tell(mandate.owner, action, &done);
+                    self.record_outcome(write_context.owner, action, &done);
                     written.extend(done?);
                 }
                 Action::DeletePath(path) => {
@@ -118,11 +121,12 @@ impl Executor {
                     let request = request.map_err(kube::core::request::Error::BuildRequest)?;
                     match fence.write(self.client.request_text(request)).await? {
                         Ok(_) => {}
-                        // The object or path doesn't exist, so nothing was deleted.
+                        // A 404 means that nothing was deleted here, so it is reported as a failure, not as
+                        // an outdated plan.
                         Err(kube::Error::Api(status)) if status.code == 404 => {
-                            return Err(ExecuteError::Refused(status));
+                            return Err(ExecuteError::Rejected(status));
                         }
-                        Err(error) => return Err(refusal(error)),
+                        Err(error) => return Err(classify_error(error)),
                     }
                 }
                 Action::DeleteCollection { resource, namespace } => {
@@ -131,7 +135,7 @@ impl Executor {
                     match fence.write(self.client.request_text(request)).await? {
                         Ok(_) => {}
                         Err(kube::Error::Api(status)) if status.code == 404 => {}
-                        Err(error) => return Err(refusal(error)),
+                        Err(error) => return Err(classify_error(error)),
                     }
                 }
                 Action::Create(_)
@@ -140,7 +144,7 @@ impl Executor {
                 | Action::UpdateSubresource(..)
                 | Action::Patch { .. } => {
                     let done = self.write(action, fence).await;
-                    self.tell(mandate.owner, action, &done);
+                    self.record_outcome(write_context.owner, action, &done);
                     written.extend(done?);
                 }
             }
@@ -149,31 +153,36 @@ impl Executor {
         .boxed()
     }
 
-    /// Batches of 1, 2, 4, ... so that a request that always fails is only tried once. Source: `slowStartBatch`
-    /// (1.36). An error for which `goes_on` holds is returned only at the end.
+    /// Runs `members` in batches of 1, 2, 4, ..., so that a request that always fails is only tried once. An
+    /// error for which `is_tolerated` is true doesn't stop later batches, and is returned at the end.
+    /// Source: `slowStartBatch` (1.36).
     async fn batch(
         &self,
         members: &[Action],
-        goes_on: fn(&ExecuteError) -> bool,
-        mandate: Mandate<'_>,
+        is_tolerated: fn(&ExecuteError) -> bool,
+        write_context: WriteContext<'_>,
         written: &mut Written,
     ) -> Result<(), ExecuteError> {
         let mut rest = members;
         let mut size = 1;
-        let mut passed = None;
+        let mut tolerated = None;
         let began = Instant::now();
-        while !rest.is_empty() && (passed.is_none() || began.elapsed() < SWEEP_PATIENCE) {
+        while !rest.is_empty() && (tolerated.is_none() || began.elapsed() < SWEEP_TIME_LIMIT) {
             let (now, later) = rest.split_at(size.min(rest.len()));
             let attempts = now.iter().map(|member| async move {
                 let mut wrote = Written::new();
-                let done = self.perform(member, mandate, &mut wrote).await;
+                let done = self.perform(member, write_context, &mut wrote).await;
                 (wrote, done)
             });
             let mut failed = None;
             for (wrote, done) in join_all(attempts).await {
                 written.extend(wrote);
                 if let Err(error) = done {
-                    let first = if goes_on(&error) { &mut passed } else { &mut failed };
+                    let first = if is_tolerated(&error) {
+                        &mut tolerated
+                    } else {
+                        &mut failed
+                    };
                     first.get_or_insert(error);
                 }
             }
@@ -183,7 +192,7 @@ impl Executor {
             rest = later;
             size = (size * 2).min(BATCH_MAX);
         }
-        passed.map_or(Ok(()), Err)
+        tolerated.map_or(Ok(()), Err)
     }
 
     async fn write(&self, action: &Action, fence: &Fence) -> Result<Written, ExecuteError> {
@@ -227,17 +236,17 @@ impl Executor {
             }
             _ => return Ok(Written::new()),
         };
-        let answer: Answer = fence
+        let response: ObjectResponse = fence
             .write(self.client.request(request))
             .await?
-            .map_err(refusal)?;
-        let key = Key::new(namespace, answer.metadata.name());
-        let expectation = if answer.metadata.is_terminating() {
+            .map_err(classify_error)?;
+        let key = Key::new(namespace, response.metadata.name());
+        let expectation = if response.metadata.is_terminating() {
             Expectation::VersionOrGone
         } else {
             Expectation::Version
         };
-        Ok(version(answer.metadata.resource_version())
+        Ok(version(response.metadata.resource_version())
             .map(|at| (resource.clone(), key, expectation(at)))
             .into_iter()
             .collect())
@@ -266,7 +275,7 @@ impl Executor {
         match fence.write(self.client.request_text(request)).await? {
             Ok(_) => {}
             Err(kube::Error::Api(status)) if status.code == 404 => {}
-            Err(error) => return Err(refusal(error)),
+            Err(error) => return Err(classify_error(error)),
         }
         let gone = Expectation::Deletion(target.uid.clone());
         Ok(vec![(target.resource.clone(), target.key.clone(), gone)])
@@ -275,46 +284,74 @@ impl Executor {
     async fn verify(&self, target: &Target) -> Result<(), ExecuteError> {
         let request =
             urls(&target.resource, &target.key.namespace).get(&target.key.name, &GetParams::default())?;
-        let answer: Answer = self.client.request(request).await.map_err(refusal)?;
-        if answer.metadata.uid() == target.uid && !answer.metadata.is_terminating() {
+        let response: ObjectResponse = self.client.request(request).await.map_err(classify_error)?;
+        if response.metadata.uid() == target.uid && !response.metadata.is_terminating() {
             return Ok(());
         }
         let (kind, key) = (&target.resource.kind, &target.key);
-        tracing::debug!(answer.kind, "verification failed");
+        tracing::debug!(response.kind, "the object was replaced or is being deleted");
         Err(ExecuteError::Stale(format!(
             "{kind} {key} was replaced or is being deleted"
         )))
     }
 
     /// Records the outcome of a write as an event of the owner.
-    fn tell(&self, owner: Option<&ObjectReference>, action: &Action, done: &Result<Written, ExecuteError>) {
+    fn record_outcome(
+        &self,
+        owner: Option<&ObjectReference>,
+        action: &Action,
+        done: &Result<Written, ExecuteError>,
+    ) {
         let failure = match done {
             Ok(_) => None,
-            // A new plan will follow, or the object doesn't matter any more.
+            // These errors get no event: the key is requeued, or the object no longer matters.
             Err(
                 ExecuteError::Stale(_) | ExecuteError::NamespaceTerminating | ExecuteError::LeadershipLost(_),
             ) => return,
             Err(error) => Some(error.to_string()),
         };
-        let made = done.as_ref().ok().and_then(|written| written.first());
-        let name = made.map(|(_, key, _)| key.name.as_str());
-        if let Some(note) = owner.and_then(|owner| outcomes::note(owner, action, name, failure.as_deref())) {
-            self.record(&note);
+        let created = done.as_ref().ok().and_then(|written| written.first());
+        let name = created.map(|(_, key, _)| key.name.as_str());
+        if let Some(event) = owner.and_then(|owner| outcomes::event(owner, action, name, failure.as_deref()))
+        {
+            self.record(&event);
         }
     }
 
-    fn record(&self, note: &Note) {
-        let kind = if note.warning {
+    fn record(&self, event: &Event) {
+        log_disruption(event);
+        let kind = if event.warning {
             EventKind::Warning
         } else {
             EventKind::Normal
         };
         self.events.event(
-            note.regarding.clone(),
+            event.regarding.clone(),
             kind,
-            note.reason.clone(),
-            note.message.chars().take(MESSAGE_CHARS).collect::<String>(),
+            event.reason.clone(),
+            event.message.chars().take(MAX_MESSAGE_CHARS).collect::<String>(),
         );
+    }
+}
+
+/// Logs the events about lost nodes and evicted pods, because operators need them after the events have expired.
+fn log_disruption(event: &Event) {
+    let object = &event.regarding;
+    let key = Key::new(
+        object.namespace.as_deref().unwrap_or_default(),
+        object.name.as_deref().unwrap_or_default(),
+    );
+    match (object.kind.as_deref(), &*event.reason) {
+        (Some("Node"), "NodeNotReady") => {
+            tracing::warn!(node = %key, "a node stopped sending heartbeats; marked it as unreachable");
+        }
+        (Some("Pod"), "TaintManagerEviction") => {
+            tracing::info!(pod = %key, "evicting a pod because its node has a NoExecute taint");
+        }
+        (Some("Pod"), "DeviceTaintManagerEviction") => {
+            tracing::info!(pod = %key, "evicting a pod because its device has a NoExecute taint");
+        }
+        _ => {}
     }
 }
 
@@ -331,13 +368,13 @@ fn urls(resource: &ResourceType, namespace: &str) -> Request {
     })
 }
 
-fn refusal(error: kube::Error) -> ExecuteError {
+fn classify_error(error: kube::Error) -> ExecuteError {
     match error {
         kube::Error::Api(status) if status.code == 409 || status.code == 404 => {
             ExecuteError::Stale(status.message.clone())
         }
         kube::Error::Api(status) if is_namespace_terminating(&status) => ExecuteError::NamespaceTerminating,
-        kube::Error::Api(status) => ExecuteError::Refused(status),
+        kube::Error::Api(status) => ExecuteError::Rejected(status),
         other => ExecuteError::Transport(other),
     }
 }

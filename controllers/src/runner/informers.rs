@@ -16,12 +16,12 @@ use tokio_util::task::AbortOnDropHandle;
 
 /// How long a plan waits until the caches show the writes of the previous one. Upstream's expectations last 5
 /// minutes. Here, a watch is resumed within seconds, or its kind is listed again.
-const CATCH_UP: Duration = Duration::from_secs(30);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub struct Informers {
     client: kube::Client,
     env: Env,
-    /// By resource and field selector. An empty selector selects everything.
+    /// The caches by resource and field selector. An empty selector selects everything.
     caches: Mutex<BTreeMap<(ResourceType, String), Entry>>,
 }
 
@@ -84,12 +84,12 @@ impl Informers {
             .collect()
     }
 
-    /// Why one of the caches can't be relied on.
+    /// The first problem that makes a cache unreliable, if there is one.
     pub(crate) fn trouble(&self) -> Option<Trouble> {
         self.entries().iter().find_map(|entry| entry.any.trouble())
     }
 
-    /// Whether an object of any kind with this key was read only in part.
+    /// Whether a cached object of any kind with this key could only be partly deserialized.
     pub(super) fn is_unreadable(&self, key: &Key) -> bool {
         let key = key.to_string();
         let caches = self.caches.lock().unwrap_or_else(PoisonError::into_inner);
@@ -115,7 +115,7 @@ impl Informers {
     }
 
     /// Waits until the caches show what was written.
-    pub(super) async fn show(&self, written: Vec<(ResourceType, Key, Expectation)>) {
+    pub(super) async fn wait_for_writes(&self, written: Vec<(ResourceType, Key, Expectation)>) {
         let mut waits = Vec::new();
         for (resource, key, expectation) in written {
             let entry = {
@@ -123,11 +123,14 @@ impl Informers {
                 caches.get(&(resource, String::new())).cloned()
             };
             if let Some(entry) = entry {
-                waits.push(entry.any.shows(key, expectation));
+                waits.push(entry.any.wait_for(key, expectation));
             }
         }
-        if tokio::time::timeout(CATCH_UP, join_all(waits)).await.is_err() {
-            tracing::warn!("a write isn't visible in the caches yet; planning continues");
+        if tokio::time::timeout(CATCH_UP_TIMEOUT, join_all(waits))
+            .await
+            .is_err()
+        {
+            tracing::warn!("timed out waiting for the caches to show a write; continuing anyway");
         }
     }
 }

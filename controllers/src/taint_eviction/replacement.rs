@@ -1,8 +1,8 @@
 //! Whether a ReplicaSet could run a pod's replacement on another node.
 //!
-//! This is an estimate of the scheduler's decision. It knows taints, node affinity, volumes, requests, host ports and the
-//! pod's own anti-affinity. It judges each pod alone, and ignores spread constraints and devices that are claimed. What
-//! isn't known counts against a replacement, because the pod then only stays as long as upstream would let it.
+//! This is an estimate of the scheduler's decision. It considers taints, node affinity, volumes, requests,
+//! host ports and the pod's own anti-affinity. It evaluates each pod alone, and ignores spread constraints
+//! and ResourceClaims. If in doubt it says no, and the pod merely stays as long as it would upstream.
 
 use crate::object::MetaView;
 use crate::quota::{Usage, requests};
@@ -13,17 +13,17 @@ use quantity::Quantity;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// What is known about the rest of the cluster.
-pub struct Surroundings<'a> {
+/// The cluster state that the estimate needs.
+pub struct ReplacementContext<'a> {
     pub nodes: &'a [Arc<Node>],
     pub loads: &'a Loads,
-    /// The volume that is bound to a claim in the pod's namespace.
+    /// Looks up the PV that is bound to a PVC in the pod's namespace.
     pub volume_of: &'a dyn Fn(&str) -> Option<Arc<PersistentVolume>>,
-    /// The pods of a namespace.
+    /// Lists the pods of a namespace.
     pub pods_in: &'a dyn Fn(&str) -> Vec<Arc<Pod>>,
 }
 
-/// What the pods on each node have taken, by their priority.
+/// The requests and host ports in use, by node name and pod priority.
 #[derive(Default)]
 pub struct Loads(BTreeMap<String, BTreeMap<i32, Load>>);
 
@@ -34,27 +34,27 @@ struct Load {
 }
 
 /// Whether `owner` would replace the pod, and some other ready node could take the replacement.
-pub fn is_possible(pod: &Pod, owner: &ReplicaSet, around: &Surroundings<'_>) -> bool {
+pub fn is_possible(pod: &Pod, owner: &ReplicaSet, cluster: &ReplacementContext<'_>) -> bool {
     let template = || owner.spec.as_ref()?.template.as_ref()?.spec.as_ref();
     let Some(spec) = pod.spec.as_ref().filter(|_| !owner.metadata.is_terminating()) else {
         return false;
     };
-    let Some(volumes) = movable_volumes(spec, around) else {
+    let Some(volumes) = movable_volumes(spec, cluster) else {
         return false;
     };
     let unbound = PodSpec {
         node_name: template().and_then(|spec| spec.node_name.clone()),
         ..spec.clone()
     };
-    let (taken, load) = (taken_domains(pod, spec, around), Load::of(pod, spec));
-    around.nodes.iter().any(|node| {
+    let (taken, load) = (taken_domains(pod, spec, cluster), Load::of(pod, spec));
+    cluster.nodes.iter().any(|node| {
         let is_taken = |(key, value): &(String, String)| node.metadata.label(key) == Some(value);
         node.metadata.name() != pod_state::node(pod)
             && is_open(node)
             && daemonset::place(&unbound, node).starts
             && volumes.iter().all(|volume| reaches(node, volume))
             && !taken.iter().any(is_taken)
-            && around.loads.has_room(node, spec, &load)
+            && cluster.loads.has_room(node, spec, &load)
     })
 }
 
@@ -64,8 +64,8 @@ fn is_open(node: &Node) -> bool {
         && node.spec.as_ref().and_then(|spec| spec.unschedulable) != Some(true)
 }
 
-/// The pod's persistent volumes. `None` if it writes to a folder of its node, or a volume isn't known.
-fn movable_volumes(spec: &PodSpec, around: &Surroundings<'_>) -> Option<Vec<Arc<PersistentVolume>>> {
+/// The pod's PVs. Returns `None` if it mounts a writable `hostPath` volume, or if a PV isn't found.
+fn movable_volumes(spec: &PodSpec, cluster: &ReplacementContext<'_>) -> Option<Vec<Arc<PersistentVolume>>> {
     let is_written = |volume: &str| {
         let mut mounts = containers(spec).flat_map(|container| container.volume_mounts.iter().flatten());
         mounts.any(|mount| mount.name == volume && mount.read_only != Some(true))
@@ -76,11 +76,11 @@ fn movable_volumes(spec: &PodSpec, around: &Surroundings<'_>) -> Option<Vec<Arc<
     }
     volumes()
         .filter_map(|volume| volume.persistent_volume_claim.as_ref())
-        .map(|claim| (around.volume_of)(&claim.claim_name))
+        .map(|claim| (cluster.volume_of)(&claim.claim_name))
         .collect()
 }
 
-/// Whether the node would see the data that the volume has now.
+/// Whether the volume's data is accessible from the node.
 fn reaches(node: &Node, volume: &PersistentVolume) -> bool {
     volume.spec.as_ref().is_some_and(|spec| {
         match spec
@@ -94,16 +94,17 @@ fn reaches(node: &Node, volume: &PersistentVolume) -> bool {
     })
 }
 
-/// The labels of nodes that the pod's anti-affinity rules out. The pod itself counts too: it stays until its node returns.
-fn taken_domains(pod: &Pod, spec: &PodSpec, around: &Surroundings<'_>) -> BTreeSet<(String, String)> {
+/// The topology domains that the pod's anti-affinity excludes. The pod itself counts too, because it exists
+/// until its node returns.
+fn taken_domains(pod: &Pod, spec: &PodSpec, cluster: &ReplacementContext<'_>) -> BTreeSet<(String, String)> {
     let terms = || {
         let rules = spec.affinity.as_ref()?.pod_anti_affinity.as_ref()?;
         rules.required_during_scheduling_ignored_during_execution.as_ref()
     };
     let mut taken = BTreeSet::new();
     for term in terms().into_iter().flatten() {
-        let hosts = hosts_of(term, pod.metadata.namespace(), around);
-        let nodes = around
+        let hosts = hosts_of(term, pod.metadata.namespace(), cluster);
+        let nodes = cluster
             .nodes
             .iter()
             .filter(|node| hosts.contains(node.metadata.name()));
@@ -114,7 +115,7 @@ fn taken_domains(pod: &Pod, spec: &PodSpec, around: &Surroundings<'_>) -> BTreeS
 }
 
 /// The nodes with a pod that the term selects.
-fn hosts_of(term: &PodAffinityTerm, own: &str, around: &Surroundings<'_>) -> BTreeSet<String> {
+fn hosts_of(term: &PodAffinityTerm, own: &str, cluster: &ReplacementContext<'_>) -> BTreeSet<String> {
     let namespaces = term.namespaces.clone().filter(|named| !named.is_empty());
     let is_selected = |pod: &Arc<Pod>| {
         let wanted = term.label_selector.as_ref();
@@ -124,7 +125,7 @@ fn hosts_of(term: &PodAffinityTerm, own: &str, around: &Surroundings<'_>) -> BTr
     namespaces
         .unwrap_or_else(|| vec![own.to_owned()])
         .iter()
-        .flat_map(|namespace| (around.pods_in)(namespace))
+        .flat_map(|namespace| (cluster.pods_in)(namespace))
         .filter(is_selected)
         .map(|pod| pod_state::node(&pod).to_owned())
         .collect()
@@ -149,7 +150,7 @@ impl Loads {
         loads
     }
 
-    /// Pods that the replacement could preempt don't count.
+    /// Whether the node has the resources and host ports for `wanted`, ignoring pods that could be preempted.
     fn has_room(&self, node: &Node, spec: &PodSpec, wanted: &Load) -> bool {
         let lowest = match spec.preemption_policy.as_deref() {
             Some("Never") => i32::MIN,

@@ -1,6 +1,6 @@
 //! A real control plane in this process: Debian's etcd behind our API server, with the controllers on top.
 
-use apiserver_server::{ApiServer, ApiServerConfig, FrontLimits, ServiceAccountConfig, StoreConfig};
+use apiserver_server::{ApiServer, ApiServerConfig, ServiceAccountConfig, ServingLimits, StoreConfig};
 use controllers::{Config, ControllerManager, SigningConfig};
 use kube::Client;
 use kubeclient::{ClientConfig, Credentials};
@@ -34,7 +34,7 @@ impl Drop for Cluster {
 }
 
 impl Cluster {
-    /// Writes to the store, past the API server.
+    /// Writes to the store directly, bypassing the API server.
     pub fn put(&self, key: &str, value: &str) {
         let endpoint = format!("--endpoints=127.0.0.1:{}", self.store_port);
         assert!(
@@ -79,7 +79,7 @@ impl Cluster {
             service_cidr_v6: None,
             node_ports: 30000..=32767,
             kubelet: None,
-            limits: FrontLimits::default(),
+            limits: ServingLimits::default(),
         };
         wait("the store to listen", || async {
             tokio::net::TcpStream::connect(("127.0.0.1", store)).await.ok()
@@ -157,7 +157,7 @@ fn start_etcd(folder: &std::path::Path, client: u16, peer: u16) -> Child {
         .expect("etcd is installed (Debian package etcd-server)")
 }
 
-/// Asks until there is an answer.
+/// Polls `ask` until it returns a value.
 pub async fn wait<T, F: Future<Output = Option<T>>>(what: &str, mut ask: impl FnMut() -> F) -> T {
     let started = Instant::now();
     loop {

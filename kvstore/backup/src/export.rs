@@ -2,15 +2,15 @@
 
 use crate::bolt::{BoltWriter, WriteError};
 use crate::schema::{self, LeaseMessage, RevisionKey};
-use kvstore_core::{KeptAuth, KeptEvent, KeptMeta, Read, ReadError, each_event, each_lease};
+use kvstore_core::{Read, ReadError, StoredAuth, StoredEvent, StoredMeta, each_event, each_lease};
 use prost::Message as _;
 use proto::mvccpb::KeyValue;
 use std::io::{Seek, Write};
 
 /// The version of etcd's storage layout that is written.
 ///
-/// The cluster version is left out, as is everything that only this version knows: etcd 3.4 and 3.5
-/// restore the file as well.
+/// The cluster version and everything that is new in 3.6 are left out, so that etcd 3.4 and 3.5 can restore the file
+/// too.
 pub const STORAGE_VERSION: &str = "3.6.0";
 
 /// Why a backup could not be written.
@@ -40,13 +40,13 @@ pub struct OriginMember {
     pub is_learner: bool,
 }
 
-/// Writes the state that `view` shows, without a checksum; gives the output back and the file's length.
-/// Events newer than the view's revision can't be in a view, so the backup is of that revision exactly.
+/// Writes the state in `view` to `out`, without a checksum. Returns the output and the file's length. The backup has
+/// exactly the view's revision.
 ///
 /// # Errors
 /// When the store can't be read or `out` can't be written.
 pub fn export<W: Write + Seek>(view: &dyn Read, origin: &Origin, out: W) -> Result<(W, u64), ExportError> {
-    let meta = KeptMeta::read(view)?;
+    let meta = StoredMeta::read(view)?;
     let mut file = BoltWriter::new(out)?;
     file.bucket(schema::ALARM)?;
     let mut alarms: Vec<Vec<u8>> = meta.alarms.iter().map(|alarm| alarm.encode_to_vec()).collect();
@@ -54,7 +54,7 @@ pub fn export<W: Write + Seek>(view: &dyn Read, origin: &Origin, out: W) -> Resu
     for alarm in alarms {
         file.put(&alarm, &[])?;
     }
-    let auth = KeptAuth::read(view)?;
+    let auth = StoredAuth::read(view)?;
     file.bucket(schema::AUTH)?;
     file.put(schema::AUTH_ENABLED, &[u8::from(auth.state.enabled)])?;
     file.put(schema::AUTH_REVISION, &auth.state.revision.to_be_bytes())?;
@@ -93,13 +93,13 @@ pub fn export<W: Write + Seek>(view: &dyn Read, origin: &Origin, out: W) -> Resu
 }
 
 /// An event as a record of the bucket `key`.
-fn record_of(event: KeptEvent) -> (Vec<u8>, Vec<u8>) {
+fn record_of(event: StoredEvent) -> (Vec<u8>, Vec<u8>) {
     let key = RevisionKey {
         main: event.revision,
         sub: i64::from(event.sub),
         tombstone: event.tombstone,
     };
-    // The revision of a tombstone stands in its key only.
+    // etcd stores the revision of a tombstone only in the record's key.
     let value = if event.tombstone {
         KeyValue {
             key: event.kv.key,
@@ -112,7 +112,7 @@ fn record_of(event: KeptEvent) -> (Vec<u8>, Vec<u8>) {
 }
 
 /// The records of the bucket `meta`, in their order.
-fn meta_records(meta: &KeptMeta, origin: &Origin) -> Vec<(&'static [u8], Vec<u8>)> {
+fn meta_records(meta: &StoredMeta, origin: &Origin) -> Vec<(&'static [u8], Vec<u8>)> {
     let voters: Vec<u64> = origin
         .members
         .iter()
@@ -132,7 +132,7 @@ fn meta_records(meta: &KeptMeta, origin: &Origin) -> Vec<(&'static [u8], Vec<u8>
             let done = RevisionKey::bound(meta.compaction_done).encode();
             records.push((schema::FINISHED_COMPACTION, done));
         }
-        // Ahead of the finished one: etcd takes the compaction up when it starts.
+        // If the scheduled compaction is ahead of the finished one, etcd resumes it when it starts.
         let bound = RevisionKey::bound(meta.compacted).encode();
         records.push((schema::SCHEDULED_COMPACTION, bound));
     }
@@ -143,7 +143,7 @@ fn meta_records(meta: &KeptMeta, origin: &Origin) -> Vec<(&'static [u8], Vec<u8>
     records
 }
 
-/// A member as etcd's JSON has it (`server/etcdserver/api/membership/member.go`).
+/// Encodes a member in etcd's JSON format (`server/etcdserver/api/membership/member.go`).
 fn member_record(member: &OriginMember) -> (String, Vec<u8>) {
     let mut json = serde_json::json!({ "id": member.id, "peerURLs": member.peer_urls });
     if member.is_learner {

@@ -2,12 +2,12 @@
 
 use sha2::{Digest as _, Sha256};
 
-/// The first half of a key's SHA-256: two keys with the same one don't occur.
+/// The first half of a key's SHA-256, which is long enough to rule out collisions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Fingerprint(u128);
 
 impl Fingerprint {
-    pub fn of(key: &[u8]) -> Self {
+    pub fn from_key(key: &[u8]) -> Self {
         let digest = Sha256::digest(key);
         let mut half = [0; 16];
         half.copy_from_slice(&digest[..16]);

@@ -9,7 +9,7 @@ pub struct Flag {
     pub kind: Kind,
     /// The default, in the syntax of `kind`, as in etcd.
     pub default: &'static str,
-    pub standing: Standing,
+    pub support: Support,
     /// A sentence for `--help`. If it is empty, the flag isn't listed.
     pub help: &'static str,
 }
@@ -19,9 +19,9 @@ pub struct Flag {
 pub enum Kind {
     Bool,
     Text,
-    /// 64 bits, signed.
+    /// A signed 64-bit integer.
     Int,
-    /// 64 bits.
+    /// An unsigned 64-bit integer.
     Uint,
     Uint32,
     Duration,
@@ -34,21 +34,21 @@ pub enum Kind {
     /// Words, separated by commas; each counts once.
     Set,
     Choice(&'static [&'static str]),
-    /// `Name=true,Other=false`.
+    /// Feature gates: `Name=true,Other=false`.
     Gates,
-    /// A flag without effect for a long time, which accepts any value.
+    /// An obsolete flag that accepts any value.
     Ignored,
 }
 
-/// The effect of a flag.
+/// Whether and how this store supports a flag.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Standing {
-    /// It works as in etcd.
-    Served,
-    /// It is accepted without effect, for this reason.
-    Idle(&'static str),
+pub enum Support {
+    /// The flag works as in etcd.
+    Supported,
+    /// The flag is accepted but has no effect, for this reason.
+    NoEffect(&'static str),
     /// Any value except the default is rejected, for this reason.
-    Refused(&'static str),
+    Unsupported(&'static str),
     /// An alias of another flag.
     Renamed(&'static str),
     /// A flag that has become a feature gate.
@@ -64,7 +64,7 @@ impl Flag {
     pub fn default_value(&self) -> Value {
         self.kind
             .parse(self.default)
-            .expect("a default is in its own syntax, which a test proves for every flag")
+            .expect("a test checks that every default is valid")
     }
 
     /// The environment variable of the flag.

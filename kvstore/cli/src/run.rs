@@ -1,7 +1,7 @@
 //! Runs a member according to its arguments.
 
 use crate::command_line::{self, ArgumentError};
-use crate::options::{Options, Refusal};
+use crate::options::{ConfigError, Options};
 use crate::settings::Settings;
 use crate::url::Url;
 use crate::{config_file, environment, gateway, help, logging, readiness, tracing_flags, validation};
@@ -15,14 +15,14 @@ use support::{Env, telemetry};
 
 /// Go's exit code for invalid flags.
 const USAGE_EXIT: u8 = 2;
-/// The configuration file can also be set by this variable, with the same precedence.
+/// The flag and the environment variable that name the configuration file.
 const CONFIG_FILE: &str = "config-file";
 const CONFIG_FILE_VARIABLE: &str = "ETCD_CONFIG_FILE";
 const NOTIFY_VARIABLE: &str = "NOTIFY_SOCKET";
-/// Other commands of etcd's binary.
+/// Subcommands of etcd that aren't supported.
 const OTHER_COMMANDS: [&str; 1] = ["grpc-proxy"];
 
-/// The other sources of settings, in addition to the command line.
+/// The inputs from the process and its machine, in addition to the command line.
 #[derive(Debug, Clone, Default)]
 pub struct Surroundings {
     /// Environment variables.
@@ -45,7 +45,7 @@ impl Surroundings {
 /// The source address of this machine's connections to others. Nothing is sent.
 fn own_address() -> Option<String> {
     let socket = UdpSocket::bind("0.0.0.0:0").ok()?;
-    // An address reserved for documentation. Any address outside this machine works.
+    // Connect to an address that is reserved for documentation. Any address outside this machine would work.
     socket.connect("192.0.2.1:9").ok()?;
     Some(socket.local_addr().ok()?.ip().to_string())
 }
@@ -54,16 +54,21 @@ fn own_address() -> Option<String> {
 ///
 /// # Errors
 /// When they are invalid.
-pub fn options(arguments: &[String], surroundings: &Surroundings) -> Result<Options, Refusal> {
+pub fn options(arguments: &[String], surroundings: &Surroundings) -> Result<Options, ConfigError> {
     let mut settings = Settings::default();
-    let rest = command_line::parse(arguments, &mut settings).map_err(|error| Refusal(error.to_string()))?;
+    let rest =
+        command_line::parse(arguments, &mut settings).map_err(|error| ConfigError(error.to_string()))?;
     check(gather(settings, rest, surroundings)?, surroundings)
 }
 
-/// Adds environment and file to the settings of the command line.
-fn gather(mut settings: Settings, rest: &[String], surroundings: &Surroundings) -> Result<Settings, Refusal> {
+/// Adds the environment variables to the settings of the command line, or replaces both by the configuration file.
+fn gather(
+    mut settings: Settings,
+    rest: &[String],
+    surroundings: &Surroundings,
+) -> Result<Settings, ConfigError> {
     if let Some(word) = rest.first() {
-        return Err(Refusal(match OTHER_COMMANDS.contains(&word.as_str()) {
+        return Err(ConfigError(match OTHER_COMMANDS.contains(&word.as_str()) {
             true => format!("{word:?} is not supported: use a stock etcd for it"),
             false => format!("{word:?} is not a valid flag"),
         }));
@@ -77,20 +82,21 @@ fn gather(mut settings: Settings, rest: &[String], surroundings: &Surroundings) 
         environment::apply(variables, &mut settings)?;
         return Ok(settings);
     }
-    let text = std::fs::read(&file).map_err(|error| Refusal(format!("open {file}: {error}")))?;
-    let mut settings = config_file::parse(text).map_err(|error| Refusal(format!("{file}: {error}")))?;
+    let text = std::fs::read(&file).map_err(|error| ConfigError(format!("open {file}: {error}")))?;
+    let mut settings = config_file::parse(text).map_err(|error| ConfigError(format!("{file}: {error}")))?;
     settings.remark(format!(
         "loaded server configuration from {file}; other flags and environment variables are ignored"
     ));
     Ok(settings)
 }
 
-fn check(settings: Settings, surroundings: &Surroundings) -> Result<Options, Refusal> {
+fn check(settings: Settings, surroundings: &Surroundings) -> Result<Options, ConfigError> {
     let options = Options::new(settings, surroundings.host.as_deref())?;
     validation::validate(&options)?;
-    // The initial cluster is only checked once. Later, the member's data contains its cluster.
+    // The initial cluster is only checked at the first start. After that, the membership is stored in the data
+    // directory.
     if !options.data_dir.join("CURRENT").exists() {
-        validation::data_of_another(&options)?;
+        validation::check_no_etcd_data(&options)?;
         validation::bootstrap(&options, |host| {
             let mut found: Vec<String> = host
                 .to_socket_addrs()?
@@ -137,10 +143,10 @@ pub fn main(program: &str, arguments: &[String]) -> ExitCode {
             tracing::error!(error = chain(error.as_ref()), "the member failed");
             ExitCode::FAILURE
         }
-        Err(refusal) => {
-            // This doesn't duplicate a message: the log starts here, unless the error came late.
+        Err(rejection) => {
+            // Start logging, in case the error came before that. A second initialization has no effect.
             telemetry::init(telemetry::Format::Etcd);
-            tracing::error!(error = %refusal, "failed to verify flags");
+            tracing::error!(error = %rejection, "failed to verify flags");
             ExitCode::FAILURE
         }
     }
@@ -151,16 +157,18 @@ fn prepare(
     rest: &[String],
     surroundings: &Surroundings,
     env: &Env,
-) -> Result<(MemberConfig, Option<TraceExport>), Refusal> {
+) -> Result<(MemberConfig, Option<TraceExport>), ConfigError> {
     let settings = gather(settings, rest, surroundings)?;
-    telemetry::init_with(&logging::of(&settings)).map_err(|error| Refusal(error.to_string()))?;
+    telemetry::init_with(&logging::from_settings(&settings))
+        .map_err(|error| ConfigError(error.to_string()))?;
     support::panics::install_hook();
     let options = check(settings, surroundings)?;
     announce(&options);
     for remark in options.check_supported()? {
         tracing::warn!("{remark}");
     }
-    let traces = tracing_flags::of(&options.settings).map_err(|error| Refusal(error.to_string()))?;
+    let traces =
+        tracing_flags::from_settings(&options.settings).map_err(|error| ConfigError(error.to_string()))?;
     Ok((options.member(env)?, traces))
 }
 
@@ -201,10 +209,10 @@ fn run(
 ) -> Result<(), Box<dyn Error>> {
     let runtime = kvstore_server::runtime()?;
     let _inside = runtime.enter();
-    // Dropped before the runtime, which carries the last spans to the collector.
+    // This guard is dropped before the runtime, which is needed to export the last spans.
     let _traces = traces.map(|traces| traces.start(&env)).transpose()?;
     runtime.block_on(async {
-        let cancel = support::asked_to_stop()?;
+        let cancel = support::shutdown_signal()?;
         let member = Member::new(config, env)?;
         let (ready, manager) = (
             member.ready(),
@@ -213,7 +221,7 @@ fn run(
         tokio::spawn(async move {
             ready.cancelled().await;
             if let Some(Err(error)) = manager.map(|socket| readiness::notify(&socket)) {
-                tracing::warn!(%error, "failed to notify the service manager");
+                tracing::warn!(%error, "failed to notify systemd");
             }
         });
         member.run(cancel).await?;

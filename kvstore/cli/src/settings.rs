@@ -1,7 +1,7 @@
 //! Values that have been set, with their sources. Everything else has etcd's default.
 
 use crate::catalogue;
-use crate::flag::{Flag, Standing};
+use crate::flag::{Flag, Support};
 use crate::value::{self, Value};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -28,14 +28,13 @@ impl Settings {
     /// # Errors
     /// When the value is invalid.
     pub fn set(&mut self, flag: &'static Flag, text: &str, source: Source) -> Result<(), String> {
-        match flag.standing {
-            Standing::Renamed(name) => {
-                let successor =
-                    catalogue::find(name).expect("a successor is a flag, which a test proves for every name");
+        match flag.support {
+            Support::Renamed(name) => {
+                let successor = catalogue::find(name).expect("a test checks that every alias names a flag");
                 self.set(successor, text, source)?;
                 self.remark(format!("--{} is deprecated: use --{name}", flag.name));
             }
-            Standing::Gate(name) => {
+            Support::Gate(name) => {
                 let enabled = value::boolean(text)?;
                 let mut gates = self.gates();
                 gates.insert(name.to_owned(), enabled);
@@ -115,7 +114,7 @@ impl Settings {
         }
     }
 
-    /// Nanoseconds.
+    /// The value of a duration flag in nanoseconds, which may be negative.
     pub fn nanoseconds(&self, name: &str) -> i64 {
         match self.get(name) {
             Value::Duration(nanoseconds) => nanoseconds,

@@ -2,40 +2,24 @@
 
 use crate::command::Command;
 use crate::meta::Meta;
-use crate::mutation::Mutation;
+use crate::mutation::{Mutation, revoke_lease};
 use crate::overlay::Overlay;
 use crate::read::ReadError;
-use crate::refusal::{Error, Refusal};
+use crate::rejection::{Error, Rejection};
+use crate::response::Response;
 use crate::{alarm, auth, compaction, lease, meta, removed_member, txn};
 use proto::etcdserverpb::{
-    AlarmResponse, AlarmType, AuthenticateResponse, CompactionResponse, DeleteRangeResponse,
-    LeaseGrantResponse, LeaseRevokeResponse, PutResponse, RequestOp, TxnResponse, request_op,
+    AlarmType, CompactionResponse, LeaseGrantResponse, LeaseRevokeResponse, RequestOp, request_op,
 };
 use proto::mvccpb::Event;
-
-/// The reply to a command. Only the revision in its header is set.
-#[derive(Debug, Clone, PartialEq)]
-pub enum Response {
-    Put(PutResponse),
-    DeleteRange(DeleteRangeResponse),
-    Txn(TxnResponse),
-    Compaction(CompactionResponse),
-    LeaseGrant(LeaseGrantResponse),
-    LeaseRevoke(LeaseRevokeResponse),
-    Alarm(AlarmResponse),
-    /// The server creates the token.
-    Authenticate(AuthenticateResponse),
-    /// Commands without a reply of their own.
-    Done,
-}
 
 /// The result of a command.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Applied {
-    pub reply: Result<Response, Refusal>,
+    pub reply: Result<Response, Rejection>,
     /// The revision after the command.
     pub revision: i64,
-    /// The events of the command with previous values, all of `revision`.
+    /// The events that the command caused, with their previous values. All belong to `revision`.
     pub events: Vec<Event>,
 }
 
@@ -46,7 +30,7 @@ pub struct Applied {
 pub fn apply(state: &mut Overlay<'_>, command: &Command) -> Result<Applied, ReadError> {
     let (reply, events) = match Error::split(run(state, command))? {
         Ok((response, events)) => (Ok(response), events),
-        Err(refusal) => (Err(refusal), Vec::new()),
+        Err(rejection) => (Err(rejection), Vec::new()),
     };
     Ok(Applied {
         reply,
@@ -56,7 +40,7 @@ pub fn apply(state: &mut Overlay<'_>, command: &Command) -> Result<Applied, Read
 }
 
 fn run(state: &mut Overlay<'_>, command: &Command) -> Result<(Response, Vec<Event>), Error> {
-    refuse_under_alarm(state, command)?;
+    check_alarms(state, command)?;
     if let Some(request) = &command.put {
         // A single put checks the lease first, a put in a transaction checks the key first, as in etcd.
         txn::check_lease(state, request)?;
@@ -85,7 +69,7 @@ fn run(state: &mut Overlay<'_>, command: &Command) -> Result<(Response, Vec<Even
         return Ok((Response::LeaseGrant(response), Vec::new()));
     }
     if let Some(request) = &command.lease_revoke {
-        let events = lease::revoke(state, request.id)?;
+        let events = revoke_lease(state, request.id)?;
         let response = LeaseRevokeResponse {
             header: Some(txn::header(Meta::read(state)?.revision)),
         };
@@ -104,7 +88,7 @@ fn run(state: &mut Overlay<'_>, command: &Command) -> Result<(Response, Vec<Even
         return Ok((Response::Alarm(response), Vec::new()));
     }
     if command.checkpoint.is_some() {
-        // It doesn't change the state. Members only hash their data when they apply it.
+        // A checkpoint doesn't change the state. Members only hash their data when they apply it.
         return Ok((Response::Done, Vec::new()));
     }
     if let Some(request) = &command.cluster_member_attr_set {
@@ -118,14 +102,14 @@ fn run(state: &mut Overlay<'_>, command: &Command) -> Result<(Response, Vec<Even
     if let Some(response) = auth::run(state, command)? {
         return Ok((response, Vec::new()));
     }
-    Err(Refusal::UnsupportedCommand.into())
+    Err(Rejection::UnsupportedCommand.into())
 }
 
 /// A corrupt cluster rejects all writes, a full one those that make it grow (etcd `applierV3Corrupt`,
 /// `applierV3Capped`). A single corrupt member is no reason to reject writes, because it stops serving.
 ///
 /// etcd does this before it checks the sender's permission.
-pub(crate) fn refuse_under_alarm(state: &Overlay<'_>, command: &Command) -> Result<(), Error> {
+pub(crate) fn check_alarms(state: &Overlay<'_>, command: &Command) -> Result<(), Error> {
     let grows = match command {
         Command { put: Some(_), .. }
         | Command {
@@ -147,8 +131,8 @@ pub(crate) fn refuse_under_alarm(state: &Overlay<'_>, command: &Command) -> Resu
     };
     for alarm in meta::read_alarms(state)?.alarms {
         match alarm.alarm() {
-            AlarmType::Corrupt if alarm.member_id == 0 => return Err(Refusal::Corrupt.into()),
-            AlarmType::Nospace if grows => return Err(Refusal::NoSpace.into()),
+            AlarmType::Corrupt if alarm.member_id == 0 => return Err(Rejection::Corrupt.into()),
+            AlarmType::Nospace if grows => return Err(Rejection::NoSpace.into()),
             _ => {}
         }
     }

@@ -7,10 +7,10 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Semaphore, mpsc};
 
-/// Batches in progress. With a single one, the leader would be idle while the answer travels.
+/// The usual maximum number of batches in flight. With only one, the leader would be idle while the response travels.
 const IN_FLIGHT: usize = 4;
-/// Between regions and on slow disks, a batch takes long without costing anything. So after this time, another one
-/// starts nevertheless, up to a larger number.
+/// After waiting this long, another batch starts anyway, up to `SLOW_IN_FLIGHT` more. Between regions and on slow
+/// disks, batches take long although the leader isn't busy.
 const LONGEST_WAIT: Duration = Duration::from_millis(20);
 const SLOW_IN_FLIGHT: usize = 32;
 /// The maximum number of proposals in a batch, and the size after which no further one is added.
@@ -26,18 +26,18 @@ pub async fn run<P, F>(
 ) where
     F: Future<Output = ()> + Send + 'static,
 {
-    let places = Arc::new(Semaphore::new(IN_FLIGHT));
+    let permits = Arc::new(Semaphore::new(IN_FLIGHT));
     let further = Arc::new(Semaphore::new(SLOW_IN_FLIGHT));
     while let Some(first) = proposals.recv().await {
-        let place = tokio::select! {
+        let permit = tokio::select! {
             biased;
-            place = Arc::clone(&places).acquire_owned() => place,
-            place = async {
+            permit = Arc::clone(&permits).acquire_owned() => permit,
+            permit = async {
                 tokio::time::sleep(LONGEST_WAIT).await;
                 Arc::clone(&further).acquire_owned().await
-            } => place,
+            } => permit,
         };
-        let Ok(place) = place else {
+        let Ok(permit) = permit else {
             return;
         };
         let mut bytes = size(&first);
@@ -52,7 +52,7 @@ pub async fn run<P, F>(
         let delivery = deliver(batch);
         tokio::spawn(async move {
             delivery.await;
-            drop(place);
+            drop(permit);
         });
     }
 }

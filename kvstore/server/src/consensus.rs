@@ -4,15 +4,16 @@ mod cluster;
 mod forwarded;
 mod reading;
 
-pub use cluster::{Progress, Standing};
+pub use cluster::{ClusterStatus, Progress};
 
 use crate::election::{Contact, Voters};
 use crate::forwarder::{Forwarder, replaced};
-use crate::local_proposals::{Elsewhere, LocalProposals};
+use crate::local_proposals::{LocalError, LocalProposals};
 use crate::peers::Peers;
 use crate::raft::{CommandBytes, PeerNode, Raft, Runtime, TypeConfig};
+use crate::reply::Reply;
 use crate::status;
-use crate::store::{Reply, Store};
+use crate::store::Store;
 use bytes::Bytes;
 use forwarded::Forwarded;
 use futures::StreamExt as _;
@@ -27,21 +28,21 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
-use support::{Random, Sabotage};
+use support::{InjectedBug, Random};
 use tokio::time::Instant;
 use tonic::{Code, Status};
 
-/// The interval at which a request without a leader looks again; well below the duration of an election.
+/// How often a request checks again for a leader while there is none; well below the duration of an election.
 const LEADER_RETRY: Duration = Duration::from_millis(10);
 /// A follower that lacks at most this many entries can catch up within milliseconds.
 const CLOSE: u64 = 500;
 /// After this number of election timeouts without contact, a leader no longer counts as the leader.
-const TIMEOUTS_IN_TOUCH: u32 = 2;
+const TIMEOUTS_CONNECTED: u32 = 2;
 
-/// A member that hasn't answered its leader for this long counts as disconnected.
+/// A member that hasn't responded to its leader for this long counts as disconnected.
 const SILENCE: Duration = Duration::from_secs(2);
 
-/// The leader from this member's point of view.
+/// The Raft term, leader and log indexes as this member sees them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LeaderView {
     pub term: u64,
@@ -63,7 +64,7 @@ pub struct Consensus {
     store: Arc<Store>,
     random: Random,
     timeout: Duration,
-    pub sabotage: Sabotage,
+    pub sabotage: InjectedBug,
     contact: Arc<Contact>,
 }
 
@@ -87,13 +88,13 @@ impl Consensus {
             store,
             random,
             timeout,
-            sabotage: Sabotage::NONE,
+            sabotage: InjectedBug::NONE,
             contact,
         }
     }
 
-    /// Whether a simulation has put a known bug back in.
-    pub fn with_sabotage(mut self, sabotage: Sabotage) -> Self {
+    /// Enables the bugs that a simulation injects.
+    pub fn with_sabotage(mut self, sabotage: InjectedBug) -> Self {
         self.sabotage = sabotage;
         self
     }
@@ -132,22 +133,22 @@ impl Consensus {
     /// The leader, while this member is in contact with it: a follower must hear from it, a leader from a quorum.
     /// Raft itself remembers a lost leader until there is another one. (etcd forgets it when it starts an election,
     /// or through `CheckQuorum` if it is the leader itself.)
-    pub fn leader_in_touch(&self) -> Option<u64> {
+    pub fn connected_leader(&self) -> Option<u64> {
         self.with_metrics(|metrics| {
             let in_touch = match metrics.state {
                 ServerState::Leader => {
                     self.contact
-                        .has_quorum(metrics.current_term, voters_of(metrics), TIMEOUTS_IN_TOUCH)
+                        .has_quorum(metrics.current_term, voters_of(metrics), TIMEOUTS_CONNECTED)
                 }
-                _ => self.contact.silence() <= self.contact.timeout() * TIMEOUTS_IN_TOUCH,
+                _ => self.contact.silence() <= self.contact.timeout() * TIMEOUTS_CONNECTED,
             };
             metrics.current_leader.filter(|_| in_touch)
         })
     }
 
-    /// Whether this member leads, but a quorum doesn't respond. It takes no proposal then, because the next leader can
-    /// give it a certain outcome.
-    fn leads_unheard(&self) -> bool {
+    /// Whether this member is the leader but gets no responses from a quorum. It then accepts no proposals, because
+    /// their outcome would be uncertain. They wait for the next leader instead.
+    fn leads_without_quorum(&self) -> bool {
         self.with_metrics(|metrics| {
             metrics.state == ServerState::Leader
                 && !self
@@ -170,7 +171,7 @@ impl Consensus {
         Some(self.peers.integrity(id, &node.peer_urls))
     }
 
-    /// Drops the connection to a member that didn't answer.
+    /// Drops the connection to a member that didn't respond.
     pub fn reconnect(&self, id: u64) {
         self.peers.reconnect(id);
     }
@@ -179,7 +180,7 @@ impl Consensus {
         self.with_metrics(|metrics| metrics.membership_config.voter_ids().any(|voter| voter == id))
     }
 
-    /// The members that this member's Raft talks to, and whether they answer.
+    /// The members that this one exchanges Raft messages with, and whether each has responded recently.
     pub fn peers_heard(&self) -> Vec<(u64, bool)> {
         self.with_metrics(|metrics| match &metrics.heartbeat {
             Some(heard) => {
@@ -193,33 +194,32 @@ impl Consensus {
         })
     }
 
-    /// The best successor: the other voter with the longest log among those that still answer. Without a quorum, nobody
-    /// can be elected.
+    /// The best successor of this leader: the responsive voter with the longest log. `None` without a quorum.
     pub fn next_leader(&self) -> Option<u64> {
-        self.leader_in_touch()?;
+        self.connected_leader()?;
         self.with_metrics(|metrics| {
             let replication = metrics.replication.as_ref()?;
-            let patience = self.contact.timeout() + self.contact.round();
-            let answers = |id: &u64| {
+            let timeout = self.contact.timeout() + self.contact.round();
+            let responds = |id: &u64| {
                 let silence = self.contact.silence_of(metrics.current_term, *id);
-                silence.is_some_and(|silence| silence <= patience)
+                silence.is_some_and(|silence| silence <= timeout)
             };
             let voters = metrics.membership_config.voter_ids();
             voters
-                .filter(|id| *id != self.id && answers(id))
+                .filter(|id| *id != self.id && responds(id))
                 .filter_map(|id| Some((replication.get(&id)?.as_ref()?.index, id)))
                 .max()
                 .map(|(_, id)| id)
         })
     }
 
-    /// Transfers leadership to `target` and waits until it is done. Writes are rejected from the moment the target is
-    /// told until it has the whole log. The transfer therefore waits until the target is [`CLOSE`]. It doesn't wait
-    /// until the target is level, which may never happen under load.
+    /// Transfers leadership to `target` and waits until it is done. Writes are rejected from the start of the transfer
+    /// until the target has the whole log, so it starts only once the target lags by at most [`CLOSE`] entries. Waiting
+    /// for no lag at all could take forever under load.
     ///
     /// # Errors
-    /// `Unavailable` if the target isn't the leader within `patience` and the time that an election takes here.
-    pub async fn transfer_leader(&self, target: u64, patience: Duration) -> Result<(), Status> {
+    /// `Unavailable` if the target isn't the leader within `timeout` plus the time for an election.
+    pub async fn transfer_leader(&self, target: u64, timeout: Duration) -> Result<(), Status> {
         let is_close = || {
             self.with_metrics(|metrics| {
                 let replication = metrics.replication.as_ref()?;
@@ -239,7 +239,7 @@ impl Consensus {
             }
             Ok(())
         };
-        tokio::time::timeout(patience + self.contact.round() * 2, transfer)
+        tokio::time::timeout(timeout + self.contact.round() * 2, transfer)
             .await
             .map_err(|_| status::transfer_timed_out())?
     }
@@ -285,19 +285,19 @@ impl Consensus {
                     Some(other) => Some(other),
                     None => match self.propose_here(bytes.clone()).await {
                         Ok((reply, _)) => return Ok(reply),
-                        Err(Elsewhere::Failed(status)) => return Err(status),
-                        Err(Elsewhere::Leader(leader)) => leader,
+                        Err(LocalError::Failed(status)) => return Err(status),
+                        Err(LocalError::Leader(leader)) => leader,
                     },
                 };
                 // While there is no leader, wait for the next one, as etcd does.
-                if self.leader_in_touch().is_some()
+                if self.connected_leader().is_some()
                     && let Some((id, node)) = leader.filter(|(id, _)| *id != self.id)
                 {
                     let number = || self.random.u64().max(1);
                     let forwarded =
                         forwarded.get_or_insert_with(|| Forwarded::new(command, &bytes, number(), &lost));
-                    if let Some(answer) = self.propose_at((id, &node), forwarded).await? {
-                        return Ok(answer);
+                    if let Some(response) = self.propose_at((id, &node), forwarded).await? {
+                        return Ok(response);
                     }
                 }
                 tokio::time::sleep(LEADER_RETRY).await;
@@ -315,13 +315,13 @@ impl Consensus {
     /// Like [`Consensus::propose`], but only if this member is the leader.
     pub async fn propose_as_leader(&self, bytes: Bytes) -> Result<(Reply, u64), Status> {
         self.within(async {
-            // A newly elected leader rejects proposals until a quorum has answered, and a former leader says so.
+            // A newly elected leader rejects proposals until a quorum has responded, so retry while this member leads.
             loop {
                 match self.propose_here(bytes.clone()).await {
                     Ok(done) => return Ok(done),
-                    Err(Elsewhere::Failed(status)) => return Err(status),
-                    Err(Elsewhere::Leader(_)) if !self.view().is_leader => return Err(status::not_leader()),
-                    Err(Elsewhere::Leader(_)) => tokio::time::sleep(LEADER_RETRY).await,
+                    Err(LocalError::Failed(status)) => return Err(status),
+                    Err(LocalError::Leader(_)) if !self.view().is_leader => return Err(status::not_leader()),
+                    Err(LocalError::Leader(_)) => tokio::time::sleep(LEADER_RETRY).await,
                 }
             }
         })
@@ -338,29 +338,29 @@ impl Consensus {
     ) -> Result<Vec<Result<(Reply, u64), Status>>, Status> {
         self.within(async {
             loop {
-                while self.leads_unheard() {
+                while self.leads_without_quorum() {
                     tokio::time::sleep(LEADER_RETRY).await;
                 }
                 let data = commands.iter().cloned().map(CommandBytes);
                 let write = self.raft.client_write_many(data);
                 let mut results = self.seeded(write).await.map_err(|_| status::stopped())?;
-                let mut answers = Vec::with_capacity(commands.len());
-                // Either all of them are written or none.
+                let mut responses = Vec::with_capacity(commands.len());
+                // Raft appends either all of the commands or none.
                 let mut written = true;
                 while let Some(result) = results.next().await {
                     match result.map_err(|_| status::stopped())? {
-                        Ok(done) => answers.push(Ok((done.response, done.log_id.index))),
+                        Ok(done) => responses.push(Ok((done.response, done.log_id.index))),
                         Err(ClientWriteError::ForwardToLeader(_)) => {
                             written = false;
                             break;
                         }
-                        Err(_) => answers.push(Err(status::leader_changed())),
+                        Err(_) => responses.push(Err(status::leader_changed())),
                     }
                 }
                 if written {
-                    return Ok(answers);
+                    return Ok(responses);
                 }
-                // A newly elected leader rejects proposals until a quorum has answered.
+                // A newly elected leader rejects proposals until a quorum has responded.
                 if !self.view().is_leader {
                     return Err(status::not_leader());
                 }
@@ -370,9 +370,9 @@ impl Consensus {
         .await
     }
 
-    async fn propose_here(&self, bytes: Bytes) -> Result<(Reply, u64), Elsewhere> {
-        if self.leads_unheard() {
-            return Err(Elsewhere::Leader(None));
+    async fn propose_here(&self, bytes: Bytes) -> Result<(Reply, u64), LocalError> {
+        if self.leads_without_quorum() {
+            return Err(LocalError::Leader(None));
         }
         self.proposals.propose(bytes).await
     }
@@ -392,7 +392,7 @@ impl Consensus {
         self.within(async {
             loop {
                 let view = self.view();
-                let answer = match view.leader {
+                let response = match view.leader {
                     Some(id) if id == self.id => here().await,
                     Some(id) => {
                         let node = self.members().remove(&id).unwrap_or_default();
@@ -401,11 +401,11 @@ impl Consensus {
                     }
                     None => Err(status::not_leader()),
                 };
-                match answer {
+                match response {
                     Err(status) if status.code() == Code::FailedPrecondition => {
                         tokio::time::sleep(LEADER_RETRY).await;
                     }
-                    Err(status) if status::is_lost_on_the_way(&status) => {
+                    Err(status) if status::is_transport_error(&status) => {
                         if let Some(id) = view.leader {
                             self.peers.reconnect(id);
                         }
@@ -416,14 +416,14 @@ impl Consensus {
             }
         })
         .await
-        .map_err(|status| match self.leader_in_touch() {
-            // etcd `server/etcdserver/v3_server.go`, `waitLeader`.
+        .map_err(|status| match self.connected_leader() {
+            // Return the same error as etcd (`server/etcdserver/v3_server.go`, `waitLeader`).
             None if status.code() == Code::Unavailable => status::no_leader(),
             _ => status,
         })
     }
 
-    /// The answer of leader `id`. Stops waiting for a leader that hangs once another one has been elected.
+    /// Waits for the response of leader `id`, but gives up once another leader has been elected.
     async fn unless_replaced<T>(
         &self,
         id: u64,
@@ -431,7 +431,7 @@ impl Consensus {
     ) -> Result<T, Status> {
         tokio::select! {
             biased;
-            answer = asked => answer,
+            response = asked => response,
             () = replaced(&self.raft, id) => Err(status::not_leader()),
         }
     }
@@ -443,7 +443,7 @@ impl Consensus {
         }
     }
 
-    /// Handlers run in the connection's tasks, and openraft derives its random seeds from the calling task.
+    /// Runs `future` with a seed for openraft, which takes its randomness from the calling task.
     async fn seeded<F: Future>(&self, future: F) -> F::Output {
         Runtime::scope(self.random.u64(), future).await
     }
@@ -456,7 +456,7 @@ fn voters_of(metrics: &RaftMetrics<TypeConfig>) -> Voters<'_> {
 pub type IntegrityClient = raftpb::integrity_client::IntegrityClient<tonic::transport::Channel>;
 pub type LeaderClient = raftpb::leader_client::LeaderClient<tonic::transport::Channel>;
 
-/// The reply to a command without a reply of its own.
+/// Converts a rejected command to a gRPC status.
 pub fn done(reply: Reply) -> Result<Response, Status> {
-    reply.map_err(status::refused)
+    reply.map_err(status::rejected)
 }

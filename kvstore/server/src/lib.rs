@@ -2,18 +2,20 @@
 //!
 //! Invariants:
 //! - A write is acknowledged after a quorum has it on disk and this member has applied it.
-//! - A linearizable read is answered from state that is at least as new as the request.
+//! - A linearizable read is served from state that is at least as new as the request.
 //! - All sockets, time and randomness come from [`support::Env`], and the disk is an engine behind a trait, so a member
 //!   runs unchanged in a simulation.
 
-mod alarm_board;
+mod access;
+mod active_alarms;
 mod applied_index;
 mod applied_state;
-mod aside;
 mod auth;
 mod authority;
 mod auto_compaction;
 mod awaited_commands;
+mod background_read;
+mod background_tasks;
 mod batches;
 mod checkpoints;
 mod compactor;
@@ -21,11 +23,11 @@ mod config;
 mod consensus;
 mod corruption;
 mod descriptors;
-mod duties;
 mod election;
+mod election_driver;
+mod encoded;
 mod forwarder;
 mod gateway;
-mod gathered;
 mod grpc_server;
 mod http;
 mod identity;
@@ -34,30 +36,35 @@ mod leadership;
 mod lessor;
 mod local;
 mod local_proposals;
+mod maintenance;
 mod member;
+mod member_error;
+mod member_list;
 mod membership;
 mod metrics;
 mod peers;
 mod quota;
 mod raft;
 mod read_barrier;
-mod reads;
+mod received_state;
 mod reclaimer;
 mod recovered;
+mod reply;
 mod restored;
 mod services;
 mod status;
 mod store;
 mod unary;
-mod upkeep;
 mod watch;
+mod write_coalescing;
 
 pub use config::{
     AutoCompaction, ClientListener, ClusterPeer, CompactionPace, ConnectionLimits, CorruptCheck, DataDir,
     InitialState, ListenerSecurity, MemberConfig, MetricsListener, PeerListener, PeerTls, Serves,
 };
 pub use identity::{cluster_id, member_id};
-pub use member::{Member, MemberError, runtime};
+pub use member::{Member, runtime};
+pub use member_error::MemberError;
 pub use recovered::{Recovered, RecoveryError, Succession, recover};
-pub use restored::{FoundError, Founded, found_restored_cluster};
+pub use restored::{BootstrapError, MemberIds, bootstrap_restored_cluster};
 pub use services::ETCD_VERSION;

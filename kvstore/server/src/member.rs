@@ -1,25 +1,27 @@
 //! A member: opens its state, joins Raft, and serves clients and peers until it is stopped.
 
+use crate::access::Settings;
 use crate::applied_state;
-use crate::auth::{AuthError, Settings};
 use crate::auto_compaction;
+use crate::background_tasks;
 use crate::compactor;
 use crate::config::{
     ClientListener, ConnectionLimits, DataDir, ListenerSecurity, MemberConfig, PeerListener,
 };
 use crate::consensus::Consensus;
 use crate::corruption::{self, Checker};
-use crate::duties;
-use crate::election::{Contact, Driver};
+use crate::election::Contact;
+use crate::election_driver::Driver;
 use crate::gateway::Gateway;
 use crate::grpc_server::{self, Endpoint, Router};
 use crate::http::{AccessControl, HttpEndpoints};
 use crate::late_service::LateService;
 use crate::leadership;
-use crate::local::Local;
+use crate::member_error::MemberError;
+use crate::member_list::MemberList;
 use crate::membership::{
-    Changes, Desk, MembershipService, Roster, Rules, force_new_cluster, newest_membership, place_of,
-    probe_peers, take_place, tend,
+    Changes, IdentityStore, MembershipService, Rules, bootstrap_or_join, force_new_cluster, initial_ids,
+    newest_membership, probe_peers, reconcile,
 };
 use crate::peers::{MAX_PEER_MESSAGE, Peers};
 use crate::raft::{
@@ -53,7 +55,7 @@ use std::num::NonZero;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
-use support::{Bug, Env, Listener, Sabotage, Security};
+use support::{Bug, Env, InjectedBug, Listener, Security};
 use tokio::runtime::{Builder, Runtime};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
@@ -64,7 +66,7 @@ const DRAIN: Duration = Duration::from_secs(2);
 /// The interval of pings on idle connections between members.
 const PEER_KEEPALIVE: Duration = Duration::from_secs(2);
 
-/// The runtime of a member in its own process.
+/// Builds the tokio runtime for a member that runs in its own process.
 ///
 /// It has half as many threads as there are CPUs. The log's sync and RocksDB have their own threads, and a second thread
 /// that only passes on work costs more than it gains.
@@ -74,8 +76,8 @@ const PEER_KEEPALIVE: Duration = Duration::from_secs(2);
 pub fn runtime() -> std::io::Result<Runtime> {
     let processors = std::thread::available_parallelism().map_or(1, NonZero::get);
     let mut runtime = Builder::new_multi_thread();
-    // Otherwise, a connection's task would run after each single response, and write it alone. `cargo install --git` builds
-    // without this option of tokio.
+    // With the LIFO slot, a connection's task would run after every response, which defeats write coalescing.
+    // `cargo install --git` builds without `tokio_unstable`.
     #[cfg(tokio_unstable)]
     runtime.disable_lifo_slot();
     runtime
@@ -84,35 +86,13 @@ pub fn runtime() -> std::io::Result<Runtime> {
         .build()
 }
 
-/// Why a member couldn't start or had to stop.
-#[derive(Debug, thiserror::Error)]
-pub enum MemberError {
-    #[error(transparent)]
-    Storage(#[from] StorageError),
-    #[error("{0}")]
-    Config(String),
-    #[error(transparent)]
-    Auth(#[from] AuthError),
-    #[error("listening on {address}")]
-    Listen { address: String, source: std::io::Error },
-    #[error("starting {what}")]
-    Start {
-        what: &'static str,
-        source: std::io::Error,
-    },
-    #[error("raft: {0}")]
-    Raft(String),
-    #[error("the member has been permanently removed from the cluster")]
-    Removed,
-}
-
 /// A member of a store.
 pub struct Member {
     config: MemberConfig,
     env: Env,
     store: Arc<Store>,
     log: RaftLog,
-    desk: Arc<Desk>,
+    identity_store: Arc<IdentityStore>,
     ready: CancellationToken,
     auth: Arc<Settings>,
 }
@@ -125,7 +105,7 @@ impl Member {
     pub fn new(config: MemberConfig, env: Env) -> Result<Self, MemberError> {
         let clients = config.all_client_listeners();
         if clients.is_empty() {
-            return Err(MemberError::Config("no client listener".to_owned()));
+            return Err(MemberError::Config("no client listener is configured".to_owned()));
         }
         let secure = clients
             .iter()
@@ -149,23 +129,23 @@ impl Member {
             DataDir::Simulated(disk, latency) => Arc::new(disk.open(*latency)),
         };
         let log = RaftLog::open_with(&engine, log_bug(env.sabotage))?;
-        let desk = Desk::open(Arc::clone(&engine), &env.random)?;
+        let identity_store = IdentityStore::open(Arc::clone(&engine), &env.random)?;
         let auth = Settings::new(&config, &env, engine.sync_style())?;
         let store = Arc::new(Store::open(engine, config.auth_token_ttl, env.sabotage)?);
-        let identity = desk.identity();
+        let identity = identity_store.identity();
         match identity.standing() {
             Standing::Removed => return Err(MemberError::Removed),
             Standing::Fresh => {
-                refuse_orphan(&log)?;
-                let (cluster, member) = place_of(&config)?;
-                desk.intend(cluster, member);
+                check_no_orphan_log(&log)?;
+                let (cluster, member) = initial_ids(&config)?;
+                identity_store.intend(cluster, member);
             }
             Standing::Founder | Standing::Admitted => {
-                refuse_lost_vote(&**store.engine(), &log, env.sabotage)?;
+                check_vote_present(&**store.engine(), &log, env.sabotage)?;
                 if config.force_new_cluster {
                     force_new_cluster(&**store.engine(), &log, identity.member)?;
                 }
-                refuse_foreign(&config, &**store.engine(), &log, &identity)?;
+                check_own_data(&config, &**store.engine(), &log, &identity)?;
             }
         }
         Ok(Self {
@@ -174,23 +154,23 @@ impl Member {
             log,
             config,
             env,
-            desk: Arc::new(desk),
+            identity_store: Arc::new(identity_store),
             ready: CancellationToken::new(),
         })
     }
 
-    /// The id with which this member takes part. It can still change for a fresh folder.
+    /// This member's id. With an empty data directory, it can still change when the member joins.
     pub fn id(&self) -> u64 {
-        self.desk.identity().member
+        self.identity_store.identity().member
     }
 
-    /// The id of its cluster; `None` for a fresh folder.
+    /// The id of this member's cluster; `None` if it hasn't bootstrapped or joined one yet.
     pub fn cluster(&self) -> Option<u64> {
-        let identity = self.desk.identity();
+        let identity = self.identity_store.identity();
         (identity.standing() != Standing::Fresh).then_some(identity.cluster)
     }
 
-    /// Cancelled once the member serves as part of a cluster with a leader.
+    /// A token that is cancelled once the member is ready: it has a leader and has caught up.
     pub fn ready(&self) -> CancellationToken {
         self.ready.clone()
     }
@@ -210,7 +190,7 @@ impl Member {
             self.store.metrics.extend();
         }
         let peers = Peers::new(&self.config, &self.env);
-        // Shuts down in two steps: first the services and the leader's tasks, then Raft.
+        // The member shuts down in two steps: this token stops the services and background tasks, and then Raft stops.
         let services = CancellationToken::new();
         let gate = Arc::new(RaftGate::default());
         let for_peers = ForPeers::default();
@@ -274,9 +254,9 @@ impl Member {
             health_interval: self.config.health_interval,
         };
         let changes = Changes::new(consensus.clone(), rules, self.env.random.fork());
-        let is_founded_now = self.initialize(&raft, &identity).await?;
+        let just_bootstrapped = self.initialize(&raft, &identity).await?;
         consensus.learn_addresses();
-        self.desk.open_changes(changes.clone());
+        self.identity_store.open_changes(changes.clone());
         for_peers.open(&shared);
         gate.open(Inside {
             raft: raft.clone(),
@@ -304,62 +284,62 @@ impl Member {
                 Ok(())
             });
         }
-        // The only voter needn't wait for another leader.
-        let standing = consensus.standing();
-        if standing.voters == [id] && !standing.leads && !is_founded_now {
+        // A sole voter can elect itself without waiting for the election timeout.
+        let status = consensus.cluster_status();
+        if status.voters == [id] && !status.leads && !just_bootstrapped {
             raft.trigger()
                 .elect(false)
                 .await
                 .map_err(|error| MemberError::Raft(error.to_string()))?;
         }
-        let duties = services.clone();
+        let stop_tasks = services.clone();
         let (store, extra) = (Arc::clone(&self.store), self.config.election_timeout);
         tasks.spawn({
-            let (consensus, store, duties) = (consensus.clone(), Arc::clone(&store), duties.clone());
+            let (consensus, store, stop_tasks) = (consensus.clone(), Arc::clone(&store), stop_tasks.clone());
             async move {
-                leadership::follow(consensus, store, extra, duties).await;
+                leadership::run_lease_clock(consensus, store, extra, stop_tasks).await;
                 Ok(())
             }
         });
         tasks.spawn({
-            let (consensus, store, duties) = (consensus.clone(), Arc::clone(&store), duties.clone());
+            let (consensus, store, stop_tasks) = (consensus.clone(), Arc::clone(&store), stop_tasks.clone());
             async move {
-                leadership::expire_leases(consensus, store, duties).await;
+                leadership::expire_leases(consensus, store, stop_tasks).await;
                 Ok(())
             }
         });
         tasks.spawn({
-            let (store, duties) = (Arc::clone(&store), duties.clone());
+            let (store, stop_tasks) = (Arc::clone(&store), stop_tasks.clone());
             let (pace, clock) = (self.config.compaction_pace, Arc::clone(&self.env.clock));
-            async move { Ok(compactor::run(store, pace, clock, duties).await?) }
+            async move { Ok(compactor::run(store, pace, clock, stop_tasks).await?) }
         });
-        self.keep_in_order(&mut tasks, &shared, &duties);
+        self.spawn_maintenance(&mut tasks, &shared, &stop_tasks);
         tasks.spawn({
-            let (changes, duties) = (changes.clone(), duties.clone());
+            let (changes, stop_tasks) = (changes.clone(), stop_tasks.clone());
             async move {
-                tend(changes, duties).await;
+                reconcile(changes, stop_tasks).await;
                 Ok(())
             }
         });
         tasks.spawn(probe_peers(
             consensus.clone(),
-            Arc::clone(&self.desk),
-            duties.clone(),
+            Arc::clone(&self.identity_store),
+            stop_tasks.clone(),
         ));
         tasks.spawn({
-            let clock = driver.run(duties.clone());
+            let clock = driver.run(stop_tasks.clone());
             async move {
                 clock.await;
                 Ok(())
             }
         });
         tasks.spawn({
-            let published = duties::publish(
+            let published = background_tasks::publish(
                 self.config.clone(),
                 id,
                 consensus.clone(),
                 Arc::clone(&store),
-                duties.clone(),
+                stop_tasks.clone(),
             );
             let name = self.config.name.clone();
             let (barrier, ready) = (shared.barrier.clone(), self.ready.clone());
@@ -367,8 +347,8 @@ impl Member {
                 published.await?;
                 tokio::select! {
                     biased;
-                    () = duties.cancelled() => {}
-                    () = duties::in_step(barrier) => {
+                    () = stop_tasks.cancelled() => {}
+                    () = background_tasks::wait_until_caught_up(barrier) => {
                         tracing::info!(name, id = format!("{id:x}"), "ready to serve client requests");
                         ready.cancel();
                     }
@@ -376,13 +356,17 @@ impl Member {
                 Ok(())
             }
         });
-        tasks.spawn(duties::watch_health(raft.clone(), store, services.clone()));
+        tasks.spawn(background_tasks::watch_health(
+            raft.clone(),
+            store,
+            services.clone(),
+        ));
         let outcome = loop {
             tokio::select! {
                 biased;
                 () = cancel.cancelled() => break Ok(()),
                 finished = tasks.join_next() => match finished {
-                    // A task that has completed, like publishing.
+                    // Some tasks end normally, such as the one that publishes this member's attributes.
                     Some(Ok(Ok(()))) => {}
                     Some(Ok(Err(error))) => break Err(error),
                     Some(Err(error)) => break Err(MemberError::Raft(error.to_string())),
@@ -391,7 +375,7 @@ impl Member {
             }
         };
         if outcome.is_ok() {
-            duties::hand_over(&consensus).await;
+            background_tasks::transfer_leadership(&consensus).await;
         }
         services.cancel();
         let drained = async { while tasks.join_next().await.is_some() {} };
@@ -399,21 +383,21 @@ impl Member {
             tasks.shutdown().await;
         }
         if let Err(error) = raft.shutdown().await {
-            tracing::warn!(%error, "Raft did not shut down cleanly");
+            tracing::warn!(%error, "failed to shut down Raft cleanly");
         }
-        // Optional: after a clean stop, no entry has to be applied again.
+        // This sync is only an optimization: after a clean stop, no entry has to be applied again.
         if outcome.is_ok() {
             self.store.engine().sync()?;
         }
         outcome
     }
 
-    /// Maintenance of the store while it serves: quota, compaction, comparing data with the other members.
-    fn keep_in_order(
+    /// Spawns the maintenance tasks: quota, automatic compaction and consistency checks.
+    fn spawn_maintenance(
         &self,
         tasks: &mut JoinSet<Result<(), MemberError>>,
         shared: &Shared,
-        duties: &CancellationToken,
+        stop_tasks: &CancellationToken,
     ) {
         let checker = Checker {
             options: self.config.corrupt_check,
@@ -422,34 +406,40 @@ impl Member {
             soon: Arc::clone(&shared.check_soon),
         };
         let (consensus, store) = (shared.consensus.clone(), Arc::clone(&shared.store));
-        let mut spawn = |duty: Pin<Box<dyn Future<Output = ()> + Send>>| {
+        let mut spawn = |task: Pin<Box<dyn Future<Output = ()> + Send>>| {
             tasks.spawn(async move {
-                duty.await;
+                task.await;
                 Ok(())
             });
         };
-        spawn(Box::pin(shared.quota.clone().watch(duties.clone())));
+        spawn(Box::pin(shared.quota.clone().watch(stop_tasks.clone())));
         spawn(Box::pin(auto_compaction::run(
             self.config.auto_compaction,
             consensus.clone(),
             Arc::clone(&store),
-            duties.clone(),
+            stop_tasks.clone(),
         )));
         spawn(Box::pin(corruption::ask_for_check(
             self.config.corrupt_check,
             consensus.clone(),
             Arc::clone(&shared.check_soon),
-            duties.clone(),
+            stop_tasks.clone(),
         )));
-        spawn(Box::pin(checker.run(duties.clone())));
-        spawn(Box::pin(corruption::step_aside(consensus, store, duties.clone())));
+        spawn(Box::pin(checker.run(stop_tasks.clone())));
+        spawn(Box::pin(corruption::avoid_leading_if_corrupt(
+            consensus,
+            store,
+            stop_tasks.clone(),
+        )));
     }
 
-    /// The identity in the folder, or a new one for a fresh folder.
+    /// The stored identity of this member. With an empty data directory, it first bootstraps or joins a cluster.
     async fn identify(&self, peers: &Peers) -> Result<Identity, MemberError> {
-        let identity = self.desk.identity();
+        let identity = self.identity_store.identity();
         match identity.standing() {
-            Standing::Fresh => take_place(&self.config, peers, &self.desk, self.env.sabotage).await,
+            Standing::Fresh => {
+                bootstrap_or_join(&self.config, peers, &self.identity_store, self.env.sabotage).await
+            }
             Standing::Founder | Standing::Admitted => Ok(identity),
             Standing::Removed => Err(MemberError::Removed),
         }
@@ -469,7 +459,7 @@ impl Member {
         let style = move || engine.sync_style();
         let syncs = SyncQueue::start(self.log.clone(), style, durations, Arc::clone(contact));
         let syncs = syncs.map_err(|source| MemberError::Start {
-            what: "the log's thread",
+            what: "the Raft log's sync thread",
             source,
         })?;
         let log = LogStore::new(self.log.clone(), syncs, metrics.state.wal_bytes.clone());
@@ -491,8 +481,8 @@ impl Member {
         .map_err(|error| MemberError::Raft(error.to_string()))
     }
 
-    /// All founders start the cluster with the same members, in any order. Returns whether this start has done
-    /// so, which includes the first election.
+    /// Initializes Raft with the initial cluster if this member bootstraps it. All initial members do this, in any
+    /// order. Returns whether this call did, which also starts the first election.
     async fn initialize(&self, raft: &Raft, identity: &Identity) -> Result<bool, MemberError> {
         if identity.standing() != Standing::Founder {
             return Ok(false);
@@ -500,7 +490,7 @@ impl Member {
         let members: BTreeMap<u64, PeerNode> = identity.initial.iter().cloned().map(node_in).collect();
         match raft.initialize(members).await {
             Ok(()) => Ok(true),
-            // There is a log already, from the other founders or from an earlier start.
+            // A log exists already, from another initial member or from an earlier start.
             Err(RaftError::APIError(InitializeError::NotAllowed(_))) => Ok(false),
             Err(error) => Err(MemberError::Raft(error.to_string())),
         }
@@ -524,7 +514,7 @@ impl Member {
         changes: Changes,
         stop: CancellationToken,
     ) -> impl Future<Output = Result<(), MemberError>> + Send + 'static {
-        // Between the two limits, the client gets etcd's own error; above, that of gRPC.
+        // Allow some overhead, as etcd does: a request within it gets etcd's own error, and a larger one gets gRPC's.
         let limit = self.config.max_request_bytes + (512 << 10);
         let security = match (clients.security, &self.config.client_tls) {
             (ListenerSecurity::Plain, _) | (_, None) => Security::Plain,
@@ -535,7 +525,7 @@ impl Member {
         let access = AccessControl {
             origins: self.config.cors.clone(),
             hosts: self.config.host_whitelist.clone(),
-            // If both are served, the stricter rule applies to both.
+            // A listener that accepts both plain and TLS connections checks the host on both.
             tls: clients.security == ListenerSecurity::Tls,
         };
         let gateway = self
@@ -558,7 +548,7 @@ impl Member {
                 .with(ClusterServer::new(ClusterService::new(shared.clone(), changes)))
                 .with(AuthServer::new(AuthService::new(shared)))
                 .with(health_service);
-            let inner = Local::inner(router.clone());
+            let inner = Arc::new(router.clone()).local(false);
             let router = frequent
                 .into_iter()
                 .fold(router, |router, (path, method)| router.with_unary(path, method))
@@ -596,7 +586,7 @@ impl Member {
             Arc::clone(&self.store.metrics),
             stop.clone(),
         );
-        let membership = MembershipService::new(Arc::clone(&self.desk));
+        let membership = MembershipService::new(Arc::clone(&self.identity_store));
         async move {
             let router = Router::default()
                 .with(MembersServer::new(membership))
@@ -613,7 +603,7 @@ impl Member {
     }
 }
 
-/// Requests between members other than Raft's, available once this member takes part.
+/// The peer services other than Raft. They become available once this member has joined its cluster.
 #[derive(Clone, Default)]
 struct ForPeers {
     leader: LateService<LeaderServer<LeaderService>>,
@@ -631,8 +621,8 @@ impl ForPeers {
     }
 }
 
-/// The known bug that a simulation has put into the log.
-fn log_bug(sabotage: Sabotage) -> LogBug {
+/// The bug that a simulation injects into the Raft log, if any.
+fn log_bug(sabotage: InjectedBug) -> LogBug {
     if sabotage.is(Bug::LogPurgedTooEarly) {
         LogBug::PurgesTooEarly
     } else if sabotage.is(Bug::LogFileReusedTooEarly) {
@@ -644,19 +634,19 @@ fn log_bug(sabotage: Sabotage) -> LogBug {
     }
 }
 
-/// Rejects a folder with a log but without an identity, because it isn't known which member voted in it.
-fn refuse_orphan(log: &RaftLog) -> Result<(), MemberError> {
+/// Rejects a directory with a log but without an identity, because it isn't known which member voted in it.
+fn check_no_orphan_log(log: &RaftLog) -> Result<(), MemberError> {
     if log.vote().is_some() || log.last().is_some() || log.purged().is_some() {
         return Err(MemberError::Config(
-            "the data folder contains a Raft log, but not the identity of its member".to_owned(),
+            "the data directory contains a Raft log, but not the identity of its member".to_owned(),
         ));
     }
     Ok(())
 }
 
-/// Rejects a state whose log has no vote, because a member votes before it applies anything. This finds the lost log of an
-/// earlier release, which didn't record where its log ends.
-fn refuse_lost_vote(engine: &dyn Engine, log: &RaftLog, sabotage: Sabotage) -> Result<(), StorageError> {
+/// Fails if entries were applied but the log has no vote, because a member votes before it applies anything. This
+/// detects a lost log of an earlier release, which didn't record where its log ends.
+fn check_vote_present(engine: &dyn Engine, log: &RaftLog, sabotage: InjectedBug) -> Result<(), StorageError> {
     let is_checked = !sabotage.is(Bug::LostLogIgnored) && !sabotage.is(Bug::VoteNotPersisted);
     if is_checked && log.vote().is_none() && applied_state::read(&*engine.view())?.log_id.is_some() {
         return Err(StorageError::LostLog {
@@ -666,14 +656,14 @@ fn refuse_lost_vote(engine: &dyn Engine, log: &RaftLog, sabotage: Sabotage) -> R
     Ok(())
 }
 
-/// Rejects a folder that belongs to another member according to its peer URLs.
-fn refuse_foreign(
+/// Fails if the configured peer URLs belong to another member than the data directory does.
+fn check_own_data(
     config: &MemberConfig,
     engine: &dyn Engine,
     log: &RaftLog,
     identity: &Identity,
 ) -> Result<(), MemberError> {
-    let roster = Roster::new(newest_membership(engine, log)?, BTreeMap::new());
+    let member_list = MemberList::new(newest_membership(engine, log)?, BTreeMap::new());
     let mut urls = if config.peer_advertise.is_empty() {
         let mut initial = config.initial_cluster.iter();
         let myself = initial.find(|peer| peer.name == config.name);
@@ -683,9 +673,9 @@ fn refuse_foreign(
     };
     urls.sort_unstable();
     let me = identity.member;
-    match roster.other_at(&urls, me) {
+    match member_list.other_at(&urls, me) {
         Some(id) if !urls.is_empty() => Err(MemberError::Config(format!(
-            "the data folder is of member {me:x}; the peer URLs {urls:?} are of member {id:x}"
+            "the data directory belongs to member {me:x}, but the peer URLs {urls:?} belong to member {id:x}"
         ))),
         _ => Ok(()),
     }

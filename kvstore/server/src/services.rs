@@ -1,12 +1,10 @@
-//! The gRPC services of a member: etcd v3 for clients, and the leader's for followers.
+//! The gRPC services of a member: etcd v3 for clients, and the services that members call on each other.
 
 mod auth;
 mod caller;
 mod cluster;
-mod contest;
 mod downgrade;
 mod election;
-mod encoded;
 mod integrity;
 mod kv;
 mod kv_range;
@@ -17,14 +15,13 @@ mod learner_guard;
 mod lease;
 mod lock;
 mod maintenance;
-mod reply;
 mod snapshot_stream;
+mod wait_queue;
 mod watch;
 
 pub use auth::AuthService;
 pub use cluster::ClusterService;
 pub use election::ElectionService;
-pub use encoded::Encoded;
 pub use integrity::IntegrityService;
 pub use kv::KvService;
 pub use kv_range::{PATH as RANGE_PATH, RangeMethod};
@@ -34,10 +31,9 @@ pub use learner_guard::LearnerGuard;
 pub use lease::LeaseService;
 pub use lock::LockService;
 pub use maintenance::MaintenanceService;
-pub use reply::{decode_reply, encode_reply};
 pub use watch::{PATH as WATCH_PATH, WatchMethod};
 
-use crate::auth::{Access, Settings};
+use crate::access::{Access, Settings};
 use crate::config::MemberConfig;
 use crate::consensus::Consensus;
 use crate::quota::Quota;
@@ -45,7 +41,7 @@ use crate::read_barrier::ReadBarrier;
 use crate::reclaimer::Reclaimer;
 use crate::status;
 use crate::store::Store;
-use kvstore_core::Refusal;
+use kvstore_core::Rejection;
 use snapshot_stream::Snapshots;
 use std::sync::Arc;
 use std::time::Duration;
@@ -57,11 +53,11 @@ use tonic::{Request, Status};
 /// The etcd version that clients see. Kubernetes asks for watch progress only from versions it trusts
 /// (3.4.31 on, 3.5.13 on).
 pub const ETCD_VERSION: &str = "3.6.5";
-/// The version of etcd's data that this store's is a match for.
+/// The etcd storage version that is reported to clients.
 pub const STORAGE_VERSION: &str = "3.6.0";
 
-/// Election timeouts without a leader before a stream that requires one ends.
-const LEADER_PATIENCE: u32 = 3;
+/// A stream that requires a leader ends after this many checks in a row have found none.
+const LEADERLESS_CHECKS: u32 = 3;
 
 /// Minor version of the cluster in etcd's format (`3.6`). All members have the same one.
 pub fn cluster_version() -> &'static str {
@@ -84,7 +80,7 @@ pub struct Shared {
     pub election: Duration,
     pub quota: Quota,
     pub reclaimer: Reclaimer,
-    /// Asks the leader's check to hurry.
+    /// Notified to make the leader start a consistency check soon.
     pub check_soon: Arc<Notify>,
     pub snapshots: Snapshots,
     /// Ends the streams when the member stops.
@@ -124,34 +120,34 @@ impl Shared {
         self.store.alarms.stops(self.consensus.id)
     }
 
-    /// Refuses requests that a corrupt member must not serve, and requests that require a leader if there is none.
+    /// Rejects requests that a corrupt member must not serve, and requests that require a leader if there is none.
     fn check_leader<T>(&self, request: &Request<T>) -> Result<(), Status> {
         if self.is_stopped() {
-            return Err(status::refused(Refusal::Corrupt));
+            return Err(status::rejected(Rejection::Corrupt));
         }
-        if requires_leader(request) && self.consensus.leader_in_touch().is_none() {
+        if requires_leader(request) && self.consensus.connected_leader().is_none() {
             return Err(status::no_leader());
         }
         Ok(())
     }
 
-    /// Ends when this member has been without a leader for longer than a failover takes, if the client of a stream
-    /// `requires` one (etcd `server/etcdserver/api/v3rpc/interceptor.go`, `monitorLeader`).
+    /// Returns when this member has had no leader for longer than a failover takes. Never returns unless the client
+    /// `requires` a leader (etcd `server/etcdserver/api/v3rpc/interceptor.go`, `monitorLeader`).
     async fn lost_leader(&self, requires: bool) {
         if !requires {
             return std::future::pending().await;
         }
         let mut missing = 0;
-        while missing < LEADER_PATIENCE {
-            tokio::time::sleep(self.consensus.failover_time() / LEADER_PATIENCE).await;
-            missing = match self.consensus.leader_in_touch() {
+        while missing < LEADERLESS_CHECKS {
+            tokio::time::sleep(self.consensus.failover_time() / LEADERLESS_CHECKS).await;
+            missing = match self.consensus.connected_leader() {
                 Some(_) => 0,
                 None => missing + 1,
             };
         }
     }
 
-    /// Refuses what a learner doesn't serve, because it may be far behind.
+    /// Rejects the request if this member is a learner, which may be far behind.
     fn check_voter(&self) -> Result<(), Status> {
         if self.consensus.is_learner(self.consensus.id) {
             return Err(status::not_for_learners());

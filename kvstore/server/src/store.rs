@@ -1,30 +1,29 @@
-//! The state machine of a member: the engine, the clock of the leases and the watchers, advanced together.
+//! The state machine of a member. Applying entries updates the engine, the lease deadlines and the watchers together.
 
-use crate::alarm_board::AlarmBoard;
+mod reads;
+
+pub use reads::read;
+
+use crate::active_alarms::ActiveAlarms;
 use crate::applied_index::AppliedIndex;
 use crate::applied_state;
 use crate::auth::AuthKeeper;
 use crate::awaited_commands::AwaitedCommands;
 use crate::checkpoints::Checkpoints;
 use crate::lessor::Lessor;
-use crate::membership::record_membership;
+use crate::maintenance::MaintenanceState;
 use crate::metrics::Metrics;
-use crate::raft::ReceivedState;
-use crate::reads::LongReads;
-use crate::upkeep::Upkeep;
+use crate::received_state::ReceivedState;
+use crate::reply::Reply;
 use crate::watch::{Published, WatchHub};
-use kvstore_core::{
-    Applied, Command, CompactionStep, Meta, Overlay, Refusal, Response, event_bytes, write_added,
-};
+use kvstore_core::{Applied, Command, CompactionStep, Meta, Overlay, Response, event_bytes, write_added};
 use kvstore_storage::{Engine, StateCache, StateView, StorageError};
 use proto::raftpb;
+use reads::LongReads;
 use std::sync::Arc;
 use std::time::Duration;
-use support::{Bug, Sabotage};
+use support::{Bug, InjectedBug};
 use tokio::time::Instant;
-
-/// The result of a command: etcd's response or etcd's error.
-pub type Reply = Result<Response, Refusal>;
 
 /// One committed log entry.
 pub enum Committed {
@@ -33,7 +32,7 @@ pub enum Committed {
     Blank,
 }
 
-/// The replicated state of a member, and who listens to it. Written to by one task, the state machine's.
+/// The replicated state of a member, and its watchers. Only the state machine's task applies entries to it.
 pub struct Store {
     state: StateCache,
     pub hub: WatchHub,
@@ -41,25 +40,25 @@ pub struct Store {
     pub auth: AuthKeeper,
     /// The index of the last entry applied.
     pub applied: AppliedIndex,
-    /// The commands that this member's clients have sent to leaders.
+    /// The requests that wait for a command that was forwarded to the leader.
     pub awaited: AwaitedCommands,
-    pub alarms: AlarmBoard,
-    pub upkeep: Upkeep,
+    pub alarms: ActiveAlarms,
+    pub maintenance: MaintenanceState,
     pub checkpoints: Checkpoints,
     pub metrics: Arc<Metrics>,
-    pub long_reads: LongReads,
-    sabotage: Sabotage,
+    long_reads: LongReads,
+    sabotage: InjectedBug,
 }
 
 impl Store {
-    /// Takes up the state that `engine` holds. A simple token lives for `token_ttl` after its last use.
+    /// Loads the state from `engine`. A simple token lives for `token_ttl` after its last use.
     ///
     /// # Errors
     /// When it can't be read.
     pub fn open(
         engine: Arc<dyn Engine>,
         token_ttl: Duration,
-        sabotage: Sabotage,
+        sabotage: InjectedBug,
     ) -> Result<Self, StorageError> {
         let state = StateCache::open(engine)?;
         let view = state.view();
@@ -70,8 +69,8 @@ impl Store {
             lessor: Lessor::default(),
             applied: AppliedIndex::new(applied.log_id.unwrap_or_default().index),
             awaited: AwaitedCommands::default(),
-            alarms: AlarmBoard::read(&*view)?,
-            upkeep: Upkeep::read(&*view, &**state.engine())?,
+            alarms: ActiveAlarms::read(&*view)?,
+            maintenance: MaintenanceState::read(&*view, &**state.engine())?,
             checkpoints: Checkpoints::default(),
             metrics: Arc::default(),
             long_reads: LongReads::default(),
@@ -80,11 +79,15 @@ impl Store {
         })
     }
 
+    pub fn state(&self) -> &StateCache {
+        &self.state
+    }
+
     pub fn engine(&self) -> &Arc<dyn Engine> {
         self.state.engine()
     }
 
-    /// The state as it is now, for as long as it is held.
+    /// A view of the current state. Later writes don't affect it.
     pub fn view(&self) -> Arc<StateView> {
         self.state.view()
     }
@@ -94,18 +97,18 @@ impl Store {
         self.state.open_views() as u64
     }
 
-    /// Writes a step of compaction that was planned when the state had been replaced `planned` times.
+    /// Writes a compaction step, unless a snapshot has replaced the state since it was planned. `planned` is the number
+    /// of replacements at that time.
     ///
     /// # Errors
     /// When the disk fails; the member must stop then.
     pub fn write_step(&self, step: &CompactionStep, planned: u64) -> Result<(), StorageError> {
-        self.upkeep
+        self.maintenance
             .write_step(step, planned, || self.state.write(&step.batch))
     }
 
-    /// Applies committed entries in one batch; gives a reply for each. When it returns, the state is
-    /// readable, the watchers have been told, and the leases' clock knows. A checkpoint must be the last of
-    /// its batch.
+    /// Applies committed entries in one batch, and returns a reply for each. When it returns, the changes are readable,
+    /// and the watchers and the lessor have been notified. A checkpoint must be the last entry of its batch.
     ///
     /// # Errors
     /// When the disk fails: then nothing was applied and the member must stop.
@@ -121,7 +124,7 @@ impl Store {
         let mut published = Vec::new();
         let mut lease_changes = Vec::new();
         let (mut compactions, mut alarmed, mut checkpoint) = (Vec::new(), false, None);
-        let mut bytes_added = self.upkeep.added();
+        let mut bytes_added = self.maintenance.added();
         progress.log_id = Some(last);
         let mut gate = self.auth.gate();
         for (id, entry) in entries {
@@ -135,7 +138,7 @@ impl Store {
                     command
                 }
                 Committed::Membership(membership) => {
-                    record_membership(&mut state, progress.membership.as_ref(), &membership);
+                    applied_state::record_removals(&mut state, progress.membership.as_ref(), &membership);
                     progress.membership = Some(membership);
                     replies.push(Ok(Response::Done));
                     continue;
@@ -155,7 +158,7 @@ impl Store {
                 revision,
                 events,
             } = gate.apply(&mut state, &command)?;
-            self.auth.follow(&command, &mut reply, id.index);
+            self.auth.update_tokens(&command, &mut reply, id.index);
             self.metrics
                 .state
                 .applied(&command, &reply, &events, started.elapsed());
@@ -189,10 +192,11 @@ impl Store {
         self.state.write(&batch)?;
         self.auth.after(gate.state());
         self.metrics.state.committed(begun.elapsed(), written.elapsed());
-        self.upkeep.set_added(bytes_added);
+        self.maintenance.set_added(bytes_added);
         if let Some(checkpoint) = checkpoint {
-            // Only this task applies: the view shows what is applied up to here and nothing else.
-            self.checkpoints.take(self, last.index, checkpoint.definition);
+            // Only this task applies entries, so the current view is exactly the state at the checkpoint.
+            self.checkpoints
+                .take(&self.state, last.index, checkpoint.definition);
         }
         // The order matters: a client that is notified of a write must be able to read it, and events must be sent before
         // the command is reported as applied.
@@ -204,10 +208,10 @@ impl Store {
             }
         }
         if !compactions.is_empty() {
-            self.upkeep.wanted.notify_one();
+            self.maintenance.wanted.notify_one();
         }
         for (at, before) in compactions {
-            self.upkeep.compaction(at, before);
+            self.maintenance.compaction(at, before);
         }
         if alarmed {
             self.alarms.update(&*self.view())?;
@@ -225,7 +229,7 @@ impl Store {
         self.auth.before_install();
         self.checkpoints.clear();
         let mut used = None;
-        self.upkeep.replace(|| {
+        self.maintenance.replace(|| {
             self.state.replace(|_| {
                 used = Some(state.promote()?);
                 Ok(())
@@ -238,12 +242,12 @@ impl Store {
         self.alarms.update(&*view)?;
         let (meta, applied) = (Meta::read(&*view)?, applied_state::read(&*view)?);
         if let Some(used) = used {
-            // Only now: the view that is gone held on to what is to be removed.
+            // Remove the previous state only now, because the old view kept its files in use.
             used.clean();
         }
         self.hub.jump(meta.revision);
         self.applied.advance(applied.log_id.unwrap_or_default().index);
-        self.upkeep.wanted.notify_one();
+        self.maintenance.wanted.notify_one();
         Ok(())
     }
 }

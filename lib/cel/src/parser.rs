@@ -1,19 +1,19 @@
-//! Tokens to a tree, by the grammar of CEL (`parser/gen/CEL.g4` of `cel-go`). Macros are expanded on the way.
+//! Parses tokens into a syntax tree and expands macros. Follows the grammar `parser/gen/CEL.g4` of `cel-go`.
 //!
-//! Nested expressions are bounded: whatever the text, parsing needs a bounded stack, and so does all that follows.
+//! The nesting depth is limited, so parsing and all later passes use a bounded stack for any input.
 
 mod macros;
 
 use crate::ast::{Element, Entry, Field, Kind, Literal, Node, Select, Struct};
-use crate::error::Fault;
+use crate::error::Issue;
 use crate::lexer::{Lexeme, Token, lex};
 
-/// Levels of expressions within expressions; upstream's default.
+/// The maximum nesting depth of an expression, as in upstream.
 pub(crate) const MAX_DEPTH: u16 = 250;
-/// Characters of an expression; upstream's default.
+/// The maximum length of an expression in characters, as in upstream.
 const MAX_LENGTH: usize = 100_000;
 
-/// Names that only other languages of the family use.
+/// The reserved words, which can't be used as identifiers.
 const RESERVED: [&str; 18] = [
     "as",
     "break",
@@ -34,13 +34,13 @@ const RESERVED: [&str; 18] = [
     "while",
     "in",
 ];
-const BEGINNINGS: &str = "{'[', '{', '(', '.', '-', '!', 'true', 'false', 'null', NUM_FLOAT, NUM_INT, NUM_UINT, STRING, \
+const EXPECTED_TOKENS: &str = "{'[', '{', '(', '.', '-', '!', 'true', 'false', 'null', NUM_FLOAT, NUM_INT, NUM_UINT, STRING, \
                           BYTES, IDENTIFIER}";
 
-pub(crate) fn parse(source: &str) -> Result<Node, Fault> {
+pub(crate) fn parse(source: &str) -> Result<Node, Issue> {
     let length = source.chars().count();
     if length > MAX_LENGTH {
-        return Err(Fault {
+        return Err(Issue {
             at: 0,
             message: format!("expression code point size exceeds limit: size: {length}, limit {MAX_LENGTH}"),
         });
@@ -68,20 +68,20 @@ struct Parser {
     lexemes: Vec<Lexeme>,
     next: usize,
     level: u16,
-    /// The number that a sign belongs to.
+    /// The index of the last numeric literal that was merged with a preceding minus sign.
     negated: Option<usize>,
 }
 
-type Parsed = Result<Node, Fault>;
+type Parsed = Result<Node, Issue>;
 
-fn syntax(at: u32, message: String) -> Fault {
-    Fault {
+fn syntax(at: u32, message: String) -> Issue {
+    Issue {
         at,
         message: format!("Syntax error: {message}"),
     }
 }
 
-/// The binary operators, from those that bind least; `&&`, `||` and `?:` are apart.
+/// Returns the precedence and function name of a binary operator. `&&`, `||` and `?:` are parsed separately.
 fn binary(token: &Token) -> Option<(u8, &'static str)> {
     let Token::Symbol(symbol) = token else {
         return None;
@@ -112,7 +112,7 @@ impl Parser {
         matches!(self.peek().token, Token::Symbol(found) if found == symbol)
     }
 
-    /// Where the symbol was, if it is next.
+    /// Consumes the next token if it is `symbol`, and returns its position.
     fn take(&mut self, symbol: &str) -> Option<u32> {
         self.is(symbol).then(|| self.advance().at)
     }
@@ -125,14 +125,14 @@ impl Parser {
         found
     }
 
-    fn expect(&mut self, symbol: &str) -> Result<u32, Fault> {
+    fn expect(&mut self, symbol: &str) -> Result<u32, Issue> {
         self.take(symbol).ok_or_else(|| {
             let found = self.peek();
             syntax(found.at, format!("missing '{symbol}' at '{}'", found.text))
         })
     }
 
-    /// A node, unless it lies too deep.
+    /// Creates a node, and fails if it exceeds the depth limit.
     fn make(at: u32, kind: Kind) -> Parsed {
         Self::bounded(Node::new(at, kind))
     }
@@ -165,7 +165,7 @@ impl Parser {
         Self::make(at, Kind::Conditional(Box::new([condition, yes, no])))
     }
 
-    /// `||` of `&&` of comparisons.
+    /// Parses a chain of `&&` if `and` is true, otherwise a chain of `||`.
     fn logic(&mut self, and: bool) -> Parsed {
         let symbol = if and { "&&" } else { "||" };
         let first = self.term(and)?;
@@ -206,7 +206,7 @@ impl Parser {
             while self.take(symbol).is_some() {
                 count += 1;
             }
-            // The last minus belongs to a number.
+            // A minus directly before a numeric literal is part of that literal.
             if symbol == "-"
                 && matches!(
                     self.peek().token,
@@ -230,7 +230,7 @@ impl Parser {
         self.negated = Some(self.next);
         if let Token::Literal(literal) = &mut self.lexemes[self.next].token {
             match literal {
-                // The lowest one is negative already.
+                // The lexer has already turned the magnitude of `i64::MIN` into a negative number.
                 Literal::Int(number) => *number = number.checked_neg().unwrap_or(*number),
                 Literal::Double(number) => *number = -*number,
                 _ => {}
@@ -274,7 +274,7 @@ impl Parser {
         }
     }
 
-    fn field_name(&mut self) -> Result<(String, bool), Fault> {
+    fn field_name(&mut self) -> Result<(String, bool), Issue> {
         let found = self.advance();
         match found.token {
             Token::Identifier(name) => Ok((name, false)),
@@ -290,7 +290,7 @@ impl Parser {
         let found = self.advance();
         match found.token {
             Token::Literal(Literal::Int(i64::MIN)) if self.negated != self.next.checked_sub(1) => {
-                Err(Fault {
+                Err(Issue {
                     at: found.at,
                     message: "invalid int literal".to_owned(),
                 })
@@ -328,14 +328,14 @@ impl Parser {
             Token::Symbol("{") => self.map(found.at),
             _ => Err(syntax(
                 found.at,
-                format!("mismatched input '{}' expecting {BEGINNINGS}", found.text),
+                format!("mismatched input '{}' expecting {EXPECTED_TOKENS}", found.text),
             )),
         }
     }
 
     fn named(&mut self, at: u32, name: String) -> Parsed {
         if RESERVED.contains(&name.as_str()) {
-            return Err(Fault {
+            return Err(Issue {
                 at,
                 message: format!("reserved identifier: {name}"),
             });
@@ -348,7 +348,7 @@ impl Parser {
         Self::bounded(macros::global(open, &name, args)?)
     }
 
-    fn arguments(&mut self, end: &str) -> Result<Vec<Node>, Fault> {
+    fn arguments(&mut self, end: &str) -> Result<Vec<Node>, Issue> {
         let mut found = Vec::new();
         if self.take(end).is_some() {
             return Ok(found);
@@ -402,8 +402,8 @@ impl Parser {
     }
 }
 
-fn too_deep(at: u32) -> Fault {
-    Fault {
+fn too_deep(at: u32) -> Issue {
+    Issue {
         at,
         message: format!("expression recursion limit exceeded: {MAX_DEPTH}"),
     }
@@ -449,8 +449,8 @@ mod tests {
             ("has(a)", 4, "invalid argument to has() macro"),
             ("[1].all(1, true)", 8, "argument must be a simple name"),
         ] {
-            let fault = parse(source).expect_err(source);
-            assert_eq!((fault.at, fault.message.as_str()), (at, message), "{source}");
+            let issue = parse(source).expect_err(source);
+            assert_eq!((issue.at, issue.message.as_str()), (at, message), "{source}");
         }
     }
 

@@ -30,18 +30,18 @@ pub enum Value<'a> {
     Double(f64),
     String(Text<'a>),
     Bytes(Arc<[u8]>),
-    /// Nanoseconds.
+    /// A duration in nanoseconds.
     Duration(i64),
     Timestamp(Timestamp),
     List(List<'a>),
     Map(MapValue<'a>),
-    /// Made by an expression: `Object{spec: ...}`.
+    /// An object that an expression constructed, such as `Object{spec: ...}`.
     Object(Arc<Object<'a>>),
     Type(Arc<Type>),
     Optional(Option<Arc<Value<'a>>>),
     Url(Arc<Url>),
     Ip(IpAddr),
-    /// An address and the length of the prefix.
+    /// An IP address and a prefix length.
     Cidr(IpAddr, u8),
     Quantity(Arc<Quantity>),
     Semver(Arc<Version>),
@@ -50,11 +50,11 @@ pub enum Value<'a> {
     Decision(Arc<Decision>),
 }
 
-/// Text of the request, of the expression, or made while it ran.
+/// A string that is borrowed from the input or the program, or was created during evaluation.
 #[derive(Debug, Clone)]
 pub enum Text<'a> {
     Borrowed(&'a str),
-    Made(Arc<str>),
+    Owned(Arc<str>),
 }
 
 impl Deref for Text<'_> {
@@ -63,7 +63,7 @@ impl Deref for Text<'_> {
     fn deref(&self) -> &str {
         match self {
             Self::Borrowed(text) => text,
-            Self::Made(text) => text,
+            Self::Owned(text) => text,
         }
     }
 }
@@ -72,7 +72,7 @@ impl<'a> From<Cow<'a, str>> for Text<'a> {
     fn from(text: Cow<'a, str>) -> Self {
         match text {
             Cow::Borrowed(text) => Self::Borrowed(text),
-            Cow::Owned(text) => Self::Made(text.into()),
+            Cow::Owned(text) => Self::Owned(text.into()),
         }
     }
 }
@@ -80,18 +80,18 @@ impl<'a> From<Cow<'a, str>> for Text<'a> {
 #[derive(Debug, Clone)]
 pub enum List<'a> {
     Json(&'a [serde_json::Value], Option<&'a Decl>),
-    Made(Arc<Vec<Value<'a>>>),
+    Owned(Arc<Vec<Value<'a>>>),
 }
 
 #[derive(Debug, Clone)]
 pub enum MapValue<'a> {
     Json(&'a serde_json::Map<String, serde_json::Value>, Option<&'a Decl>),
-    Made(Arc<BTreeMap<Key<'a>, Value<'a>>>),
-    /// A map of maps. Where a key has none, an expression reads an empty one.
+    Owned(Arc<BTreeMap<Key<'a>, Value<'a>>>),
+    /// A map of maps, in which a missing key reads as an empty map.
     Nested(Arc<BTreeMap<Key<'a>, Value<'a>>>),
 }
 
-/// The key of a map. `1` and `1u` are the same one.
+/// A map key. The integers `1` and `1u` are the same key.
 #[derive(Debug, Clone)]
 pub enum Key<'a> {
     Bool(bool),
@@ -110,7 +110,7 @@ impl<'a> List<'a> {
     pub fn len(&self) -> usize {
         match self {
             Self::Json(items, _) => items.len(),
-            Self::Made(items) => items.len(),
+            Self::Owned(items) => items.len(),
         }
     }
 
@@ -127,7 +127,7 @@ impl<'a> List<'a> {
                 });
                 items.get(index).map(|item| Value::read(item, of))
             }
-            Self::Made(items) => items.get(index).cloned().map(Ok),
+            Self::Owned(items) => items.get(index).cloned().map(Ok),
         }
     }
 
@@ -135,13 +135,13 @@ impl<'a> List<'a> {
         (0..self.len()).filter_map(|index| self.get(index))
     }
 
-    /// All items.
+    /// Returns all items of the list.
     ///
     /// # Errors
-    /// An item isn't what its schema says.
+    /// Fails if an item doesn't match its declared type.
     pub(crate) fn items(&self) -> Result<Cow<'_, [Value<'a>]>, EvalError> {
         match self {
-            Self::Made(items) => Ok(Cow::Borrowed(items)),
+            Self::Owned(items) => Ok(Cow::Borrowed(items)),
             Self::Json(..) => self.iter().collect::<Result<Vec<_>, _>>().map(Cow::Owned),
         }
     }
@@ -151,7 +151,7 @@ impl<'a> MapValue<'a> {
     pub fn len(&self) -> usize {
         match self {
             Self::Json(fields, _) => fields.len(),
-            Self::Made(entries) | Self::Nested(entries) => entries.len(),
+            Self::Owned(entries) | Self::Nested(entries) => entries.len(),
         }
     }
 
@@ -159,7 +159,7 @@ impl<'a> MapValue<'a> {
         self.len() == 0
     }
 
-    /// The value of a field, by the name that expressions use.
+    /// Looks up a field by its escaped name.
     pub(crate) fn field(&self, name: &str) -> Option<Outcome<'a>> {
         match self {
             Self::Json(fields, Some(decl)) if matches!(decl.kind, DeclKind::Object { .. }) => {
@@ -167,7 +167,7 @@ impl<'a> MapValue<'a> {
                 let field = fields.get(&*unescape(name))?;
                 Some(Value::read(field, Some(declared)))
             }
-            _ => self.get(&Key::String(Text::Made(name.into()))),
+            _ => self.get(&Key::String(Text::Owned(name.into()))),
         }
     }
 
@@ -178,7 +178,7 @@ impl<'a> MapValue<'a> {
                 fields.get(&**name).map(|value| Value::read(value, of))
             }
             (Self::Json(..), _) => None,
-            (Self::Made(entries), key) => order::find(entries, key).cloned().map(Ok),
+            (Self::Owned(entries), key) => order::find(entries, key).cloned().map(Ok),
             (Self::Nested(entries), key) => {
                 let found = order::find(entries, key).cloned();
                 Some(Ok(found.unwrap_or_else(|| Value::map(BTreeMap::new()))))
@@ -186,7 +186,7 @@ impl<'a> MapValue<'a> {
         }
     }
 
-    /// Whether there is such an entry, as the operator `in` asks.
+    /// Whether the key exists, for the operator `in`.
     pub(crate) fn contains(&self, key: &Key<'_>) -> bool {
         match self {
             Self::Nested(entries) => order::find(entries, key).is_some(),
@@ -200,7 +200,7 @@ impl<'a> MapValue<'a> {
                 .keys()
                 .map(|name| Key::String(Text::Borrowed(name)))
                 .collect(),
-            Self::Made(entries) | Self::Nested(entries) => entries.keys().cloned().collect(),
+            Self::Owned(entries) | Self::Nested(entries) => entries.keys().cloned().collect(),
         }
     }
 }
@@ -218,7 +218,7 @@ impl<'a> From<Key<'a>> for Value<'a> {
 
 impl<'a> Value<'a> {
     pub fn text(text: impl Into<String>) -> Self {
-        Self::String(Text::Made(text.into().into()))
+        Self::String(Text::Owned(text.into().into()))
     }
 
     pub fn borrowed(text: &'a str) -> Self {
@@ -226,7 +226,7 @@ impl<'a> Value<'a> {
     }
 
     pub(crate) fn list(items: Vec<Value<'a>>) -> Self {
-        Self::List(List::Made(Arc::new(items)))
+        Self::List(List::Owned(Arc::new(items)))
     }
 
     pub(crate) fn texts(items: impl IntoIterator<Item = String>) -> Self {
@@ -234,7 +234,7 @@ impl<'a> Value<'a> {
     }
 
     pub(crate) fn map(entries: BTreeMap<Key<'a>, Value<'a>>) -> Self {
-        Self::Map(MapValue::Made(Arc::new(entries)))
+        Self::Map(MapValue::Owned(Arc::new(entries)))
     }
 
     pub(crate) fn some(value: Value<'a>) -> Self {
@@ -292,7 +292,7 @@ impl<'a> Value<'a> {
         }
     }
 
-    /// Characters, items, entries; 1 for what has no parts.
+    /// Returns the number of characters, bytes, items or entries, or 1 for a scalar.
     pub(crate) fn size(&self) -> u64 {
         let size = match self {
             Self::String(text) => text.chars().count(),
@@ -307,7 +307,7 @@ impl<'a> Value<'a> {
         size as u64
     }
 
-    /// Whether the value fits a type in a signature, as far as this is visible without examining its items.
+    /// Whether the value matches a type in a signature. For a list, only the first item is checked.
     pub(crate) fn is_of(&self, ty: &Type) -> bool {
         match (self, ty) {
             (_, Type::Dyn | Type::Param(_))

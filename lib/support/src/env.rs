@@ -1,6 +1,6 @@
 //! Everything outside the process that a component may access, as a single value.
 
-use crate::{Network, Random, Sabotage, SystemClock, TokioNetwork, WallClock};
+use crate::{InjectedBug, Network, Random, SystemClock, TokioNetwork, WallClock};
 use std::sync::Arc;
 
 /// Everything that a component gets from outside: network, randomness, wall clock. Cheap to clone, and passed to
@@ -10,18 +10,18 @@ pub struct Env {
     pub net: Arc<dyn Network>,
     pub random: Random,
     pub clock: Arc<dyn WallClock>,
-    /// Always [`Sabotage::NONE`], except in a simulation that has to find a bug.
-    pub sabotage: Sabotage,
+    /// Always [`InjectedBug::NONE`], except in a simulation that has to find a bug.
+    pub sabotage: InjectedBug,
 }
 
 impl Env {
-    /// Real sockets, a generator seeded by the operating system, the system clock.
+    /// Returns the real environment: OS sockets, an OS-seeded random generator and the system clock.
     pub fn production() -> Self {
         Self {
             net: Arc::new(TokioNetwork),
             random: Random::from_os(),
             clock: Arc::new(SystemClock),
-            sabotage: Sabotage::NONE,
+            sabotage: InjectedBug::NONE,
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The toolkit of all components: simulation seams, TLS identities, gRPC, telemetry, back-off.
+//! Code that all components share: the injectable environment, TLS, gRPC, telemetry and backoff.
 //!
 //! Invariants:
 //! - Components open sockets, read the wall clock and use randomness only through [`Env`]. In production, it is
@@ -26,8 +26,8 @@ pub use backoff::Backoff;
 pub use clock::{SystemClock, WallClock};
 pub use env::Env;
 pub use grpc::{ConnectInfo, Incoming, Security, grpc_channel, incoming, incoming_with, upload_channel};
-pub use net::{BoxedIo, CutNetwork, Io, Listener, Network, TokioNetwork};
+pub use net::{BlackholeNetwork, BoxedIo, Io, Listener, Network, TokioNetwork};
 pub use private_directory::private_directory;
 pub use random::Random;
-pub use sabotage::{Bug, Sabotage};
-pub use stopping::asked_to_stop;
+pub use sabotage::{Bug, InjectedBug};
+pub use stopping::shutdown_signal;

@@ -4,11 +4,11 @@ use std::io;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
-/// Cancelled when this process gets SIGTERM or SIGINT. To be called inside a runtime.
+/// Returns a token that is cancelled when the process gets SIGTERM or SIGINT. Must be called inside a tokio runtime.
 ///
 /// # Errors
 /// When the signals can't be caught.
-pub fn asked_to_stop() -> io::Result<CancellationToken> {
+pub fn shutdown_signal() -> io::Result<CancellationToken> {
     let (mut terminate, mut interrupt) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
     let cancel = CancellationToken::new();
     let asked = cancel.clone();

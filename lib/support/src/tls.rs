@@ -2,8 +2,8 @@
 //!
 //! - Keys are ECDSA P-256. Private keys never reach a log, because the `Debug` output of the types that hold them omits
 //!   them.
-//! - An end that is configured with files checks them before every handshake and follows their changes. An invalid file
-//!   changes nothing and is logged.
+//! - A client or server that is configured with files checks them before every handshake and reloads them after a
+//!   change. An invalid file changes nothing and is logged.
 
 mod authorities;
 mod authority;
@@ -24,7 +24,7 @@ mod version1;
 
 pub use authority::{CertificateAuthority, CertificateRequest, Identity, Terms, Usage, self_signed};
 pub use connection::{ClientTls, PeerIdentity, ServerTls, peer_identity};
-pub use failure::{handshake_failure, is_from_another_authority};
+pub use failure::{handshake_failure, is_from_another_ca};
 pub use files::{IdentityFiles, TlsFiles, Trust};
 pub use policy::{Allowed, TlsPolicy, TlsVersion, is_cipher_suite};
 pub use signing_request::{AltName, SigningRequest, SigningRequestError};
@@ -33,18 +33,18 @@ pub use subject::Subject;
 /// Errors with keys and certificates.
 #[derive(Debug, thiserror::Error)]
 pub enum TlsError {
-    #[error("certificate generation failed")]
+    #[error("failed to generate a certificate or parse its key")]
     Generate(#[from] rcgen::Error),
-    #[error("TLS configuration refused")]
+    #[error("invalid TLS configuration")]
     Config(#[from] rustls::Error),
-    #[error("client verifier refused")]
+    #[error("failed to build the certificate verifier")]
     Verifier(#[from] rustls::server::VerifierBuilderError),
     #[error("{0}")]
     Pem(String),
     #[error("certificate time out of range")]
     Time(#[from] jiff::Error),
     #[error("the CA has expired")]
-    AuthorityExpired,
+    CaExpired,
     #[error("open {path}")]
     File { path: String, source: std::io::Error },
     #[error("TLS cipher suite {0:?} is not supported")]

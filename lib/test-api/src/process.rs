@@ -1,10 +1,12 @@
 //! One run of a component: its connection to the server, until it crashes.
 
+mod watching;
+
 use crate::Api;
+use crate::call::{self, Call};
 use crate::faults::Faults;
 use crate::objects::Failure;
-use crate::request::{self, Answer, Call};
-use crate::watching;
+use crate::request::{self, ApiResponse};
 use crate::world::{World, chance};
 use futures::future::pending;
 use http::{HeaderValue, Method, Request};
@@ -17,7 +19,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 use tower::BoxError;
 
-/// Cheap to clone.
+/// A simulated process with its own faults. Cheap to clone.
 #[derive(Clone)]
 pub struct Process(Arc<Inner>);
 
@@ -39,10 +41,10 @@ struct State {
 
 impl Process {
     pub fn new(world: &World, name: &str, faults: Faults) -> Self {
-        Self::of(world.api.clone(), world.random.fork(), name, faults)
+        Self::with_api(world.api.clone(), world.random.fork(), name, faults)
     }
 
-    pub(crate) fn of(api: Api, random: Random, name: &str, faults: Faults) -> Self {
+    pub(crate) fn with_api(api: Api, random: Random, name: &str, faults: Faults) -> Self {
         Self(Arc::new(Inner {
             api,
             name: name.to_owned(),
@@ -87,7 +89,7 @@ impl Process {
         self.state(|state| state.faults = faults);
     }
 
-    /// Waits for a random time, but not longer than there are faults.
+    /// Waits for a random time up to `longest`. A long wait ends early when the faults are healed.
     pub(crate) async fn wait(&self, longest: Duration) {
         let longest = u64::try_from(longest.as_millis()).unwrap_or(u64::MAX);
         let length = Duration::from_millis(self.0.random.below(0..longest + 1));
@@ -110,7 +112,7 @@ impl Process {
         chance(&self.0.random, one_in)
     }
 
-    /// Waits while the process is cut off.
+    /// Waits until the current partition ends. Returns whether there was one.
     pub(crate) async fn reach(&self) -> bool {
         let until = self.state(|state| state.cut_until);
         let cut = until > Instant::now();
@@ -122,26 +124,26 @@ impl Process {
         with(&mut self.0.state.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    pub(crate) async fn send(self, request: Request<Body>) -> Result<Answer, BoxError> {
+    pub(crate) async fn send(self, request: Request<Body>) -> Result<ApiResponse, BoxError> {
         if self.0.dead.is_cancelled() {
             return pending().await;
         }
-        let mut call = request::read(request).await?;
+        let mut call = call::read(request).await?;
         let faults = self.faults();
         call.fence = call.fence.filter(|_| !faults.ignores_fences);
-        let mut answer = match faults.without_store {
-            true => request::refuse(&Failure::new(503, "ServiceUnavailable", "store unavailable")),
+        let mut response = match faults.without_store {
+            true => request::error_response(&Failure::new(503, "ServiceUnavailable", "store unavailable")),
             false => self.serve(call).await?,
         };
         if !faults.ignores_fences {
-            answer
+            response
                 .headers_mut()
-                .insert(request::FENCE, HeaderValue::from_static("v1"));
+                .insert(call::FENCE, HeaderValue::from_static("v1"));
         }
-        Ok(answer)
+        Ok(response)
     }
 
-    async fn serve(&self, call: Call) -> Result<Answer, BoxError> {
+    async fn serve(&self, call: Call) -> Result<ApiResponse, BoxError> {
         if call.method != Method::GET && !self.faults().admission.is_zero() {
             sleep(self.faults().admission).await;
         }
@@ -163,26 +165,26 @@ impl Process {
         // A request in progress arrives even if its sender no longer waits for it.
         let carrier = self.clone();
         let carried = tokio::spawn(async move { carrier.carry(&call).await });
-        let answer = carried.await??;
+        let response = carried.await??;
         if crashes {
             return self.die().await;
         }
         self.wait(self.faults().latency).await;
-        if self.chance(faults.lost_answers) {
-            return Err("the answer was lost".into());
+        if self.chance(faults.lost_responses) {
+            return Err("the response was lost".into());
         }
-        Ok(answer)
+        Ok(response)
     }
 
-    async fn carry(&self, call: &Call) -> Result<Answer, BoxError> {
+    async fn carry(&self, call: &Call) -> Result<ApiResponse, BoxError> {
         if self.reach().await {
-            return Err("cut off".into());
+            return Err("the process is partitioned from the server".into());
         }
         self.wait(self.faults().latency).await;
         if self.chance(self.faults().lost_requests) {
             return Err("the request was lost".into());
         }
-        Ok(request::answer(&self.0.api, &self.0.name, call))
+        Ok(request::handle(&self.0.api, &self.0.name, call))
     }
 
     async fn die<T>(&self) -> T {
@@ -191,8 +193,8 @@ impl Process {
     }
 }
 
-/// Runs a component as a process that is restarted after each crash, with the faults that `draw` returns, until
-/// `healed`. After that, there are no faults. `start` starts the component. Never returns.
+/// Runs a component and restarts it after each crash. Each run gets the faults that `draw` returns, until `healed` is
+/// cancelled. Never returns.
 pub async fn keep_alive<F>(
     world: World,
     name: &'static str,

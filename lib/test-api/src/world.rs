@@ -1,4 +1,4 @@
-//! The time and randomness of one seed.
+//! The simulated clock and the randomness of a seeded test.
 
 use crate::{Api, Kind};
 use jiff::Timestamp;
@@ -6,11 +6,11 @@ use std::future::Future;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
-use support::{Env, Random, Sabotage, WallClock};
+use support::{Env, InjectedBug, Random, WallClock};
 use tokio::runtime::{Builder, RngSeed};
 use tokio::time::Instant;
 
-/// 2026-01-01 00:00 UTC.
+/// The start time of every test: 2026-01-01 00:00 UTC.
 const EPOCH_SECONDS: i64 = 1_767_225_600;
 
 /// Everything that a test needs from a seed. Cheap to clone.
@@ -20,15 +20,15 @@ pub struct World {
     pub api: Api,
     pub random: Random,
     clock: Arc<Clock>,
-    sabotage: Sabotage,
+    sabotage: InjectedBug,
 }
 
 impl World {
-    /// Runs `story` on paused time, in a runtime whose decisions all depend on the seed. Discovery shows the
-    /// resources named `discovered`. If there is a `bug`, every component has it.
+    /// Runs the test `story` with paused time, in a runtime that is deterministic for the seed. Discovery lists the
+    /// resources in `discovered`. `bug` is injected into every component.
     ///
     /// # Panics
-    /// When the test panics, or a judge found a broken promise.
+    /// When the test panics, or an invariant is violated.
     pub fn run<F: Future>(
         seed: u64,
         discovered: &'static [&'static str],
@@ -50,9 +50,9 @@ impl World {
                 api: api.clone(),
                 random: Random::seeded(seed),
                 clock,
-                sabotage: bug.map_or(Sabotage::NONE, Sabotage::with),
+                sabotage: bug.map_or(InjectedBug::NONE, InjectedBug::with),
             };
-            let _told = Told(world.clone());
+            let _printer = HistoryPrinter(world.clone());
             let end = story(world).await;
             if let Some(broken) = api.broken() {
                 panic!("seed {seed}: {broken}");
@@ -75,10 +75,10 @@ impl World {
         chance(&self.random, one_in)
     }
 
-    /// Waits until `done` reports nothing missing, and a while longer, because this must not change.
+    /// Waits until `done` succeeds and keeps succeeding for a while.
     ///
     /// # Panics
-    /// When that takes longer than five simulated minutes, or a judge found that a promise was broken.
+    /// When that takes longer than five simulated minutes, or an invariant is violated.
     pub async fn settles(&self, mut done: impl FnMut(&Api) -> Result<(), String>) {
         const QUIET: Duration = Duration::from_millis(1500);
         let (started, mut since) = (Instant::now(), None);
@@ -121,13 +121,13 @@ pub fn seeds() -> Range<u64> {
         return 0..60;
     };
     let (from, to) = text.split_once("..").expect("TRIREME_SEEDS=FROM..TO");
-    from.parse().expect("a number")..to.parse().expect("a number")
+    from.parse().expect("TRIREME_SEEDS has two numbers")..to.parse().expect("TRIREME_SEEDS has two numbers")
 }
 
 /// Prints the whole history at the end if `TRIREME_TRACE` is set, even after a panic.
-struct Told(World);
+struct HistoryPrinter(World);
 
-impl Drop for Told {
+impl Drop for HistoryPrinter {
     fn drop(&mut self) {
         if std::env::var_os("TRIREME_TRACE").is_some() {
             println!("seed {}\n{}", self.0.seed, self.0.api.history());

@@ -1,8 +1,8 @@
-//! Devices by the Container Device Interface: what a driver's specification adds to a container.
+//! Applies Container Device Interface (CDI) specifications to a container's configuration.
 //!
-//! Runtimes read these specifications themselves. For those that don't, containerd before 1.7, the node agent adds what can
-//! be said by the CRI: variables, device nodes and mounts. Follows <https://github.com/cncf-tags/container-device-interface>
-//! `SPEC.md` (0.8).
+//! Runtimes read these specifications themselves. For those that don't (containerd before 1.7), the node agent adds
+//! what the CRI can express: environment variables, device nodes and mounts. Follows
+//! <https://github.com/cncf-tags/container-device-interface> `SPEC.md` (0.8).
 
 use crate::runtime_spec::{ContainerConfig, Device, Mount, MountPropagation};
 use serde::Deserialize;
@@ -31,7 +31,7 @@ struct Edits {
     env: Vec<String>,
     device_nodes: Vec<DeviceNode>,
     mounts: Vec<CdiMount>,
-    /// Hooks, and whatever else the CRI can't express.
+    /// The remaining edits, such as hooks, which the CRI can't express.
     #[serde(flatten)]
     others: BTreeMap<String, Value>,
 }
@@ -53,7 +53,7 @@ struct CdiMount {
 }
 
 /// Whether the runtime supports CDI devices.
-pub fn knows_cdi(name: &str, version: &str) -> bool {
+pub fn supports_cdi(name: &str, version: &str) -> bool {
     let mut numbers = version.trim_start_matches('v').split('.').map(str::parse::<u32>);
     match (name, numbers.next(), numbers.next()) {
         ("containerd", Some(Ok(major)), Some(Ok(minor))) => (major, minor) >= (1, 7),
@@ -64,7 +64,7 @@ pub fn knows_cdi(name: &str, version: &str) -> bool {
 /// Adds devices to a container. `ids` have the form `example.com/gpu=0`.
 ///
 /// # Errors
-/// When a device has no specification, or needs more than the CRI can say.
+/// When a device has no specification, or needs more than the CRI can express.
 pub fn add_devices(config: &mut ContainerConfig, ids: &[String], specs: &[CdiSpec]) -> Result<(), String> {
     let mut seen: Vec<&CdiSpec> = Vec::new();
     for id in ids {
@@ -134,16 +134,16 @@ fn mount(mount: &CdiMount) -> Mount {
 
 #[cfg(test)]
 mod tests {
-    use super::{CdiSpec, add_devices, knows_cdi};
+    use super::{CdiSpec, add_devices, supports_cdi};
     use crate::runtime_spec::{ContainerConfig, Device};
     use serde_json::json;
 
     #[test]
     fn runtimes_are_known_by_their_versions() {
         for (version, knows) in [("1.6.20~ds1", false), ("v1.7.0", true), ("2.1.4", true)] {
-            assert_eq!(knows_cdi("containerd", version), knows, "{version}");
+            assert_eq!(supports_cdi("containerd", version), knows, "{version}");
         }
-        assert!(knows_cdi("cri-o", "1.30.0"));
+        assert!(supports_cdi("cri-o", "1.30.0"));
     }
 
     #[test]

@@ -11,24 +11,23 @@ use sha2::{Digest as _, Sha256};
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-/// The beginning of our rules' comments. A hash of the rule follows, because iptables lists rules in other words than it
-/// was given.
+/// The prefix of our rules' comments. A hash of the rule follows, because iptables normalizes rules when it lists them.
 const COMMENT: &str = "--comment trireme-pods-";
 const CHAINS: [&str; 3] = ["INPUT", "FORWARD", "OUTPUT"];
-/// How many chains deep a jump is followed.
+/// The maximum depth to which jumps between chains are followed.
 const MAX_DEPTH: usize = 8;
 
-/// The traffic that must pass. The default is none.
+/// The traffic that the host's firewall must accept. The default value allows nothing.
 #[derive(Debug, Clone, Default)]
-pub struct Openings {
-    /// The ranges of all pods, unless a network plugin looks after them.
+pub struct AllowedTraffic {
+    /// The cluster's pod CIDRs. Empty if a network plugin manages the pod network.
     pub pods: Vec<IpNet>,
-    /// The addresses at which this machine answers cluster DNS.
+    /// The addresses at which this machine serves cluster DNS.
     pub dns: Vec<IpAddr>,
 }
 
-impl Openings {
-    /// The matches of the rules for a chain.
+impl AllowedTraffic {
+    /// Returns the iptables match expressions of our rules in `chain`.
     fn matches(&self, chain: &str, family: Family) -> Vec<String> {
         let fits = |address| family.has(address);
         let pods = self.pods.iter().filter(|range| fits(range.addr()));
@@ -40,7 +39,7 @@ impl Openings {
                 })
                 .collect()
             }
-            // The mark is for Services whose endpoints aren't pods.
+            // Matching the masquerade mark also admits Service traffic to endpoints that aren't pods.
             "FORWARD" => pods
                 .flat_map(|pods| {
                     let marked = format!("-m connmark --mark {MASQUERADE_MARK:#x}");
@@ -52,17 +51,17 @@ impl Openings {
     }
 }
 
-/// Input for `iptables-restore --noflush` that brings the table `filter` in line, or `None` if it is. `listing` is the
-/// output of `iptables -S`.
-pub fn firewall_changes(listing: &str, family: Family, openings: &Openings) -> Option<String> {
+/// Returns the input for `iptables-restore --noflush` that updates the `filter` table, or `None` if it is up to date.
+/// `listing` is the output of `iptables -S`.
+pub fn firewall_changes(listing: &str, family: Family, allowed_traffic: &AllowedTraffic) -> Option<String> {
     let mut lines = Vec::new();
     for chain in CHAINS {
         let all: Vec<&str> = rules(listing, chain).collect();
         let (ours, others): (Vec<&str>, Vec<&str>) = all.iter().partition(|rule| rule.contains(COMMENT));
         let end = |rules: &[&str]| rules.iter().position(|rule| ends_all(listing, rule, MAX_DEPTH));
         let drops = listing.lines().any(|line| line == format!("-P {chain} DROP"));
-        let place = end(&others).or(drops.then_some(others.len()));
-        let wanted = place.map_or_else(Vec::new, |_| openings.matches(chain, family));
+        let position = end(&others).or(drops.then_some(others.len()));
+        let wanted = position.map_or_else(Vec::new, |_| allowed_traffic.matches(chain, family));
         let comment = |rule: &String| format!("{COMMENT}{}", hex::encode(&Sha256::digest(rule)[..4]));
         let reached = &all[..end(&all).unwrap_or(all.len())];
         let is_there = |rule| reached.iter().any(|found| found.contains(&comment(rule)));
@@ -70,7 +69,7 @@ pub fn firewall_changes(listing: &str, family: Family, openings: &Openings) -> O
             continue;
         }
         lines.extend(ours.iter().map(|rule| format!("-D {chain} {rule}")));
-        let number = place.unwrap_or_default() + 1;
+        let number = position.unwrap_or_default() + 1;
         let insert = |rule| {
             format!(
                 "-I {chain} {number} {rule} -m comment {} -j ACCEPT",
@@ -82,8 +81,9 @@ pub fn firewall_changes(listing: &str, family: Family, openings: &Openings) -> O
     (!lines.is_empty()).then(|| format!("*filter\n{}\nCOMMIT\n", lines.join("\n")))
 }
 
-/// Input for `iptables-restore --noflush` that removes the host ports of a CNI network, or `None` if it has none. `listing` is
-/// the output of `iptables -t nat -S`. The plugin's shared chains go with their last user.
+/// Input for `iptables-restore --noflush` that removes the host ports of a CNI network, or `None` if it has none.
+/// `listing` is the output of `iptables -t nat -S`. The plugin's shared chains are removed with the last network that
+/// uses them.
 pub fn host_ports_removal(listing: &str, network: &str) -> Option<String> {
     const SHARED: &str = "CNI-HOSTPORT-";
     let name = format!("name: \\\"{network}\\\"");
@@ -112,14 +112,14 @@ fn rules<'a>(listing: &'a str, chain: &'a str) -> impl Iterator<Item = &'a str> 
     lines.filter_map(move |line| line.strip_prefix("-A ")?.strip_prefix(chain)?.strip_prefix(' '))
 }
 
-/// Whether a rule treats all remaining packets as unwanted.
+/// Whether a rule drops or rejects all packets that reach it, or logs them as blocked.
 fn ends_all(listing: &str, rule: &str, depth: usize) -> bool {
     let Some(target) = rule.strip_prefix("-j ").or_else(|| rule.strip_prefix("-g ")) else {
         return false;
     };
     match target.split(' ').next().unwrap_or_default() {
         "DROP" | "REJECT" => true,
-        // It logs them as blocked.
+        // ufw's logging chain reports the remaining packets as blocked.
         chain if chain.contains("-after-logging-") && chain.starts_with("ufw") => {
             rules(listing, chain).any(|rule| rule.contains("BLOCK"))
         }
@@ -145,7 +145,7 @@ impl BaseChain {
     /// Reads the output of `nft --json list chains`.
     ///
     /// # Errors
-    /// When that isn't JSON.
+    /// When the output isn't valid JSON.
     pub fn list(json: &str) -> serde_json::Result<Vec<Self>> {
         let listing: serde_json::Value = serde_json::from_str(json)?;
         let items = listing["nftables"].as_array().into_iter().flatten();
@@ -166,14 +166,14 @@ impl BaseChain {
         self.table == "firewalld"
     }
 
-    /// Whether it is outside of iptables and drops the IPv4 packets that the machine forwards, unless a rule accepts them.
+    /// Whether this is a native nftables chain that drops forwarded IPv4 packets by default.
     pub fn drops_forwarded(&self) -> bool {
         let is_native = self.of_iptables().is_none() && ["ip", "inet"].contains(&self.family.as_str());
         is_native && self.hook == "forward" && self.policy == "drop"
     }
 }
 
-/// Whether it is certain that a chain, as `nft list chain` shows it, has no rule that accepts a new connection.
+/// Whether a chain certainly has no rule that accepts new connections. `listing` is the output of `nft list chain`.
 pub fn accepts_nothing_new(listing: &str) -> bool {
     let passes = |line: &&str| {
         let mut words = line.split_whitespace();
@@ -185,22 +185,22 @@ pub fn accepts_nothing_new(listing: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::{Openings, accepts_nothing_new, firewall_changes, host_ports_removal};
+    use super::{AllowedTraffic, accepts_nothing_new, firewall_changes, host_ports_removal};
     use crate::Family;
 
     fn changes(listing: &str) -> Vec<String> {
-        let openings = Openings {
+        let allowed_traffic = AllowedTraffic {
             pods: vec!["10.244.0.0/16".parse().expect("a range")],
             dns: vec!["10.96.0.10".parse().expect("an address")],
         };
-        let text = firewall_changes(listing, Family::V4, &openings).unwrap_or_default();
+        let text = firewall_changes(listing, Family::V4, &allowed_traffic).unwrap_or_default();
         let commands = text.lines().filter(|line| line.starts_with('-'));
         commands.map(str::to_owned).collect()
     }
 
     fn places(listing: &str) -> Vec<String> {
-        let place = |command: String| Vec::from_iter(command.split(' ').take(3)).join(" ");
-        let mut places: Vec<String> = changes(listing).into_iter().map(place).collect();
+        let position = |command: String| Vec::from_iter(command.split(' ').take(3)).join(" ");
+        let mut places: Vec<String> = changes(listing).into_iter().map(position).collect();
         places.dedup();
         places
     }
@@ -229,7 +229,7 @@ mod tests {
         let shadowed = changes(&format!("-P FORWARD DROP\n-A FORWARD -j DROP\n{added}"));
         let verbs: Vec<&str> = shadowed.iter().map(|command| &command[..2]).collect();
         assert_eq!(verbs, ["-D", "-D", "-D", "-I", "-I", "-I"]);
-        let removal = firewall_changes(&listing, Family::V4, &Openings::default());
+        let removal = firewall_changes(&listing, Family::V4, &AllowedTraffic::default());
         assert_eq!(
             removal,
             Some(format!("*filter\n{}\nCOMMIT\n", added.replace("-A ", "-D ")))

@@ -1,12 +1,15 @@
-//! A pod as the agent reads it: its containers of all kinds in one list, with their restart rules.
+//! The agent's view of a pod: all its containers in one list, with their restart rules.
 
 use crate::limits::MAX_GRACE_SECONDS;
-use k8s_openapi::api::core::v1::{Container, EphemeralContainer, Pod, ResourceRequirements};
+use k8s_openapi::api::core::v1::{Container, EphemeralContainer, Pod, ResourceRequirements, Volume};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The action of a restart rule that is about all containers of the pod.
+/// The priority of `system-cluster-critical`. Pods at or above it are critical.
+const CRITICAL_PRIORITY: i32 = 2_000_000_000;
+
+/// The action of a restart rule that restarts all containers of the pod.
 const RESTART_ALL: &str = "RestartAllContainers";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -34,7 +37,7 @@ pub struct PodContainer {
     pub target: Option<String>,
 }
 
-/// A pod and what was read out of it once, instead of at every plan.
+/// A pod with values that are derived from it once, instead of in every plan.
 #[derive(Debug, Clone)]
 pub struct PodModel {
     pub pod: Arc<Pod>,
@@ -51,8 +54,8 @@ impl PodContainer {
         &self.spec.name
     }
 
-    /// Changes when the running container no longer fits its spec. Upstream hashes name and image only,
-    /// because nothing else of a container may change (kuberuntime `HashContainer`).
+    /// Returns a hash that changes when the container must be recreated. Like upstream's `HashContainer`, it covers
+    /// only the name and the image.
     pub fn hash(&self) -> String {
         let image = self.spec.image.as_deref().unwrap_or_default();
         let mut hash: u64 = 0xcbf2_9ce4_8422_2325;
@@ -158,7 +161,7 @@ impl PodModel {
         }
     }
 
-    /// The resources of the pod as a whole.
+    /// Returns the pod-level resources (`spec.resources`).
     pub fn own_resources(&self) -> Option<&ResourceRequirements> {
         self.pod.spec.as_ref()?.resources.as_ref()
     }
@@ -201,7 +204,7 @@ impl PodModel {
         self.pod.metadata.deletion_timestamp.is_some()
     }
 
-    /// Seconds between the request to stop and the kill: of the deletion, else of the spec.
+    /// Returns the termination grace period: that of the deletion if there is one, otherwise that of the spec.
     pub fn grace_period_seconds(&self) -> i64 {
         self.pod
             .metadata
@@ -216,7 +219,7 @@ impl PodModel {
             .clamp(0, MAX_GRACE_SECONDS)
     }
 
-    /// The phase that the API server has, `Pending` when none.
+    /// Returns the phase in the pod's stored status, or `Pending` if it has none.
     pub fn api_phase(&self) -> &str {
         self.pod
             .status
@@ -230,8 +233,31 @@ impl PodModel {
     }
 }
 
-/// A container without its own limit has the pod's, which programs in it can then read. Source: `GetLimits` in
-/// `pkg/kubelet/util/util.go` of Kubernetes 1.36.
+pub(crate) fn priority(pod: &Pod) -> i32 {
+    pod.spec.as_ref().and_then(|s| s.priority).unwrap_or(0)
+}
+
+/// Whether the pod has a critical priority, which exempts it from eviction.
+pub fn is_critical(pod: &Pod) -> bool {
+    priority(pod) >= CRITICAL_PRIORITY
+}
+
+/// Whether the volume's files come from objects of the API.
+pub fn has_files(volume: &Volume) -> bool {
+    volume.config_map.is_some()
+        || volume.secret.is_some()
+        || volume.downward_api.is_some()
+        || volume.projected.is_some()
+}
+
+/// Whether containers can't write to a volume, whatever their mounts specify.
+pub fn is_read_only(volume: &Volume) -> bool {
+    let claim = volume.persistent_volume_claim.as_ref();
+    has_files(volume) || volume.image.is_some() || claim.and_then(|c| c.read_only) == Some(true)
+}
+
+/// Gives a container the pod-level limits for resources that it doesn't limit itself, so that programs in it can read
+/// them. Source: `GetLimits` in `pkg/kubelet/util/util.go` of Kubernetes 1.36.
 fn inherit_limits(container: &mut Container, pod: Option<&BTreeMap<String, Quantity>>) {
     for name in ["cpu", "memory"] {
         if let Some(limit) = pod.and_then(|limits| limits.get(name)) {

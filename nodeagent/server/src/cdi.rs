@@ -1,13 +1,13 @@
 //! Adds devices to containers by the Container Device Interface.
 
 use crate::context::Context;
-use nodeagent_core::{CdiSpec, ContainerConfig, add_devices, knows_cdi};
+use nodeagent_core::{CdiSpec, ContainerConfig, add_devices, supports_cdi};
 use std::path::Path;
 
-/// Where drivers put their CDI specifications; the first that has a device counts.
+/// The directories of CDI specifications. The first one that defines a device takes precedence.
 const SPECIFICATIONS: [&str; 2] = ["/var/run/cdi", "/etc/cdi"];
 
-/// Gives a container these devices. `ids` are like `example.com/gpu=0`.
+/// Adds CDI devices to a container's configuration. `ids` have the form `example.com/gpu=0`.
 ///
 /// # Errors
 /// When the runtime can't add them.
@@ -21,7 +21,7 @@ pub(crate) async fn add(
     }
     let health = context.runtime.health().await;
     let health = health.map_err(|error| error.to_string())?;
-    if knows_cdi(&health.name, &health.version) {
+    if supports_cdi(&health.name, &health.version) {
         config.cdi_devices = ids;
         return Ok(());
     }
@@ -30,9 +30,9 @@ pub(crate) async fn add(
 
 async fn specifications(context: &Context) -> Vec<CdiSpec> {
     let mut found = Vec::new();
-    for folder in SPECIFICATIONS.map(Path::new) {
-        let files = context.host.list_directory(folder).await.unwrap_or_default();
-        for path in files.iter().map(|name| folder.join(name)) {
+    for dir in SPECIFICATIONS.map(Path::new) {
+        let files = context.host.list_directory(dir).await.unwrap_or_default();
+        for path in files.iter().map(|name| dir.join(name)) {
             found.extend(specification(context, &path).await);
         }
     }
@@ -45,10 +45,10 @@ async fn specification(context: &Context, path: &Path) -> Option<CdiSpec> {
         return None;
     }
     let text = context.host.read_file(path).await.ok()?;
-    // JSON is YAML too.
+    // The YAML parser also reads JSON.
     let read = yaml::from_slice(&text);
     if let Err(error) = &read {
-        tracing::warn!(%error, "{} is no CDI specification", path.display());
+        tracing::warn!(%error, "failed to parse the CDI specification {}", path.display());
     }
     read.ok()
 }

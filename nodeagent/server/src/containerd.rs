@@ -30,7 +30,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
-/// Its name in the CRI.
+/// The name that containerd reports through the CRI.
 pub(crate) const NAME: &str = "containerd";
 
 const START_TIMEOUT: Duration = Duration::from_secs(30);
@@ -52,7 +52,8 @@ pub(crate) struct Containerd {
 }
 
 impl Containerd {
-    /// Writes the configuration; starts nothing. `may_lower_scores`: the agent can protect processes from the OOM killer.
+    /// Writes containerd's configuration without starting it. `may_lower_scores` tells whether the agent may lower
+    /// OOM scores.
     ///
     /// # Errors
     /// When files cannot be written.
@@ -68,7 +69,7 @@ impl Containerd {
             copy_standard_plugins(&config.containerd.cni_bin_dir, &plugin.bin_dir)?;
         }
         fs::write(&config_file, configuration::text(config, may_lower_scores))?;
-        // Earlier releases let it grow there, in memory.
+        // Earlier releases wrote an unbounded log to this file, which is in memory.
         let _ = fs::remove_file(config.run_dir.join("containerd.log"));
         Ok(Self {
             program: config.containerd.program.clone(),
@@ -80,7 +81,8 @@ impl Containerd {
         })
     }
 
-    /// Keeps it running until cancelled. `ready` is called once, when it serves for the first time.
+    /// Runs containerd until cancelled, and restarts it if it exits. `ready` is called once, when it first serves the
+    /// CRI.
     ///
     /// # Errors
     /// When it cannot be started at all.
@@ -99,7 +101,7 @@ impl Containerd {
                     return Ok(());
                 }
                 status = child.wait() => {
-                    tracing::warn!(?status, "containerd ended, starting it again");
+                    tracing::warn!(?status, "containerd exited; restarting it");
                     sleep(RESTART_DELAY).await;
                 }
                 Ok(()) = registries.changed() => {
@@ -110,13 +112,13 @@ impl Containerd {
                     if before.proxy_variables() == settings.proxy_variables() {
                         continue;
                     }
-                    tracing::info!("restarting containerd with other proxy settings");
+                    tracing::info!("restarting containerd because its proxy settings have changed");
                     stop(&mut child).await;
                 }
             }
             match self.start(&settings).await {
                 Ok(next) => child = next,
-                Err(error) => tracing::error!(%error, "containerd does not start"),
+                Err(error) => tracing::error!(%error, "failed to start containerd"),
             }
         }
     }
@@ -129,12 +131,12 @@ impl Containerd {
         let mut child = command
             .arg("--config")
             .arg(&self.config_file)
-            // It would report its own readiness and end as the agent's.
+            // Otherwise systemd would take containerd's readiness and stop notifications for the agent's.
             .env_remove("NOTIFY_SOCKET")
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .stderr(Stdio::piped())
-            // A process group of its own, so that a signal to the agent's group doesn't stop it first.
+            // Use a separate process group, so that a signal to the agent's group doesn't stop containerd first.
             .process_group(0)
             .spawn()?;
         let log = child.stderr.take().expect("it is piped");
@@ -149,24 +151,27 @@ impl Containerd {
                 return Ok(child);
             }
             if let Some(status) = child.try_wait()? {
-                let said = tokio::time::timeout(STOP_TIMEOUT, log).await;
-                let said = said.ok().and_then(|ended| ended.ok()?.ok()).unwrap_or_default();
+                let last_line = tokio::time::timeout(STOP_TIMEOUT, log).await;
+                let last_line = last_line
+                    .ok()
+                    .and_then(|ended| ended.ok()?.ok())
+                    .unwrap_or_default();
                 return Err(io::Error::other(format!(
-                    "containerd ended at start ({status}): {said}"
+                    "containerd exited during startup ({status}): {last_line}"
                 )));
             }
             if Instant::now() > deadline {
                 stop(&mut child).await;
                 return Err(io::Error::new(
                     io::ErrorKind::TimedOut,
-                    "containerd does not serve",
+                    "timed out waiting for containerd to serve the CRI",
                 ));
             }
             sleep(POLL).await;
         }
     }
 
-    /// One that an agent left behind when it was killed.
+    /// Stops a containerd that was left running when an earlier agent was killed.
     async fn stop_predecessor(&self) {
         let Some(pid) = fs::read_to_string(&self.pid_file)
             .ok()
@@ -188,7 +193,7 @@ impl Containerd {
         }
     }
 
-    /// The process id may be someone else's by now: only one with our configuration is ours.
+    /// Whether the process runs with our configuration file. The PID alone may have been reused.
     fn is_ours(&self, pid: u32) -> bool {
         let Ok(words) = fs::read(format!("/proc/{pid}/cmdline")) else {
             return false;
@@ -203,7 +208,7 @@ async fn forward(log: ChildStderr) -> String {
     let (mut lines, mut last) = (BufReader::new(log).split(b'\n'), String::new());
     while let Ok(Some(line)) = lines.next_segment().await {
         last = String::from_utf8_lossy(&line).into_owned();
-        // Its shims ignore the configured level. It warns of each container that ends, so its levels say little.
+        // Lower the levels: shims ignore the configured one, and containerd warns about every container that exits.
         if last.split(' ').nth(1) == Some("level=info") {
             tracing::debug!("containerd: {last}");
         } else {
@@ -213,14 +218,14 @@ async fn forward(log: ChildStderr) -> String {
     last
 }
 
-/// Network plugins use these, and expect them beside their own. Copies, because installers write over files with the same
-/// names.
+/// Copies the standard CNI plugins next to a third-party plugin, which expects them there. Links won't do, because
+/// installers overwrite files with these names.
 fn copy_standard_plugins(from: &Path, to: &Path) -> io::Result<()> {
     fs::create_dir_all(to)?;
     for plugin in STANDARD_PLUGINS {
         let (source, target) = (from.join(plugin), to.join(plugin));
         if source.exists() && !target.exists() {
-            // Complete or not there at all.
+            // Copy to a temporary name first, so that a plugin never appears half written.
             let partial = to.join(format!(".{plugin}.partial"));
             fs::copy(source, &partial)?;
             fs::rename(partial, target)?;
@@ -234,14 +239,14 @@ async fn stop(child: &mut Child) {
         signal(pid, rustix::process::Signal::TERM);
     }
     if tokio::time::timeout(STOP_TIMEOUT, child.wait()).await.is_err() {
-        // It ends either way; the error would be that it already did.
+        // This only fails if the process has already exited.
         let _ = child.kill().await;
     }
 }
 
 fn signal(pid: u32, signal: rustix::process::Signal) {
     if let Some(pid) = i32::try_from(pid).ok().and_then(rustix::process::Pid::from_raw) {
-        // Gone already is as good.
+        // The process may already have exited.
         let _ = rustix::process::kill_process(pid, signal);
     }
 }

@@ -1,19 +1,19 @@
-//! Storage drivers on this node. Each one is a separate program, mostly in a pod, that serves the CSI on a socket.
+//! The CSI drivers on this node. Each is a separate program, usually in a pod, that serves a unix socket.
 
 mod driver;
 mod registration;
 
 pub(crate) use driver::Driver;
-pub(crate) use registration::follow_plugins;
+pub(crate) use registration::watch_plugins;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// The drivers that have introduced themselves.
+/// The registered CSI drivers.
 #[derive(Default)]
 pub(crate) struct Drivers {
     by_name: Mutex<BTreeMap<String, Driver>>,
-    turns: Mutex<BTreeMap<String, Arc<tokio::sync::Mutex<()>>>>,
+    locks: Mutex<BTreeMap<String, Arc<tokio::sync::Mutex<()>>>>,
 }
 
 impl Drivers {
@@ -33,11 +33,12 @@ impl Drivers {
         self.locked().remove(name);
     }
 
-    /// Held while a volume is mounted or unmounted, because all pods of the node share the staged volume.
-    pub fn turn(&self, volume: &str) -> Arc<tokio::sync::Mutex<()>> {
-        let mut turns = self.turns.lock().unwrap_or_else(PoisonError::into_inner);
-        turns.retain(|_, turn| Arc::strong_count(turn) > 1);
-        Arc::clone(turns.entry(volume.to_owned()).or_default())
+    /// Returns the lock to hold while a volume is mounted or unmounted, because all pods of the node share the staged
+    /// volume.
+    pub fn lock_for(&self, volume: &str) -> Arc<tokio::sync::Mutex<()>> {
+        let mut locks = self.locks.lock().unwrap_or_else(PoisonError::into_inner);
+        locks.retain(|_, lock| Arc::strong_count(lock) > 1);
+        Arc::clone(locks.entry(volume.to_owned()).or_default())
     }
 
     fn locked(&self) -> std::sync::MutexGuard<'_, BTreeMap<String, Driver>> {

@@ -3,7 +3,6 @@
 //! `access.rs` checks permissions.
 
 mod access;
-mod dialect;
 mod images;
 mod log_reader;
 mod logs;
@@ -12,6 +11,7 @@ mod remote_command;
 mod response;
 mod router;
 mod statistics;
+mod subprotocol;
 mod upgrade;
 
 use crate::context::Context;
@@ -42,7 +42,7 @@ pub(crate) struct Endpoints {
     access: access::Access,
 }
 
-/// Serves until cancelled.
+/// Serves the node's HTTPS endpoints until cancelled.
 pub(crate) async fn serve(
     context: Arc<Context>,
     pods: Arc<PodManager>,
@@ -51,9 +51,9 @@ pub(crate) async fn serve(
     let listen = context.config.listen.clone();
     let listener = loop {
         match context.env.net.listen(&listen).await {
-            // The node's status tells that its address is missing.
+            // Wait for the address to appear. Meanwhile, the node's status reports that it is missing.
             Err(error) if error.kind() == ErrorKind::AddrNotAvailable => sleep(ADDRESS_RETRY).await,
-            result => break result.with_context(|| format!("listening on {listen}"))?,
+            result => break result.with_context(|| format!("failed to listen on {listen}"))?,
         }
     };
     let mut tasks = JoinSet::new();
@@ -71,7 +71,7 @@ pub(crate) async fn serve(
             tasks.spawn(async move {
                 let replace = |identity: &support::tls::Identity| {
                     if let Err(error) = replaced.replace(identity) {
-                        tracing::error!(%error, "the new serving certificate cannot be used");
+                        tracing::error!(%error, "failed to switch to the new serving certificate");
                     }
                 };
                 let rotate = || certificates.rotate(&client, kept.clone(), replace);
@@ -101,7 +101,7 @@ pub(crate) async fn serve(
                     connection(Arc::clone(&endpoints), stream),
                 ));
             }
-            Some(Err(error)) => tracing::warn!(%error, "accept failed"),
+            Some(Err(error)) => tracing::warn!(%error, "failed to accept a connection"),
             None => anyhow::bail!("the listener on {listen} ended"),
         }
     }
@@ -112,17 +112,17 @@ async fn connection(endpoints: Arc<Endpoints>, stream: support::Incoming) {
     let service = service_fn(move |request| {
         let (endpoints, identity) = (Arc::clone(&endpoints), info.identity.clone());
         async move {
-            let answer =
-                panics::contained("request", router::answer(endpoints, request, identity.as_deref()));
+            let response =
+                panics::contained("request", router::handle(endpoints, request, identity.as_deref()));
             let failed = |panic: panics::Panicked| {
                 response::text(StatusCode::INTERNAL_SERVER_ERROR, panic.to_string())
             };
-            Ok::<_, Infallible>(answer.await.unwrap_or_else(failed))
+            Ok::<_, Infallible>(response.await.unwrap_or_else(failed))
         }
     });
     let server = auto::Builder::new(EXECUTOR);
     let served = server.serve_connection_with_upgrades(TokioIo::new(stream), service);
     if let Err(error) = served.await {
-        tracing::debug!(%error, "connection ended");
+        tracing::debug!(%error, "an HTTP connection ended with an error");
     }
 }

@@ -1,4 +1,4 @@
-//! A whole node on this machine: the agent on Linux, with its private containerd or the machine's runtime.
+//! Runs a node on this Linux machine: the agent, with its own containerd or the machine's runtime.
 
 use crate::containerd::{self, Containerd, Importer, Preload};
 use crate::host::{LinuxHost, protect_directories};
@@ -13,13 +13,14 @@ use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
-/// The kubelet's: the kernel kills any pod before the agent or its containerd.
+/// The kubelet's value, which makes the kernel OOM-kill any pod before the agent or its containerd.
 const OOM_SCORE_ADJUSTMENT: &str = "-999";
 
-/// Runs in the network namespace that the process was started in.
+/// Runs a node in this process's network namespace until cancelled. The future is boxed like that of
+/// [`NodeAgent::run`].
 ///
 /// # Errors
-/// When the settings for registries are invalid, containerd cannot be started, or as [`NodeAgent::run`], boxed as that.
+/// When the registry settings are invalid, containerd can't be started, or [`NodeAgent::run`] fails.
 pub fn run_on_linux(
     config: NodeAgentConfig,
     env: Env,
@@ -31,8 +32,8 @@ pub fn run_on_linux(
 async fn live(config: NodeAgentConfig, env: Env, cancel: CancellationToken) -> anyhow::Result<()> {
     let is_external = config.external_runtime.is_some();
     let (current, settings) = watch::channel(config.registries.load(is_external)?);
-    protect_directories(&config).context("setting the modes of the agent's directories")?;
-    std::fs::create_dir_all(&config.run_dir).context("creating the agent's run folder")?;
+    protect_directories(&config).context("failed to set the modes of the agent's directories")?;
+    std::fs::create_dir_all(&config.run_dir).context("failed to create the agent's run directory")?;
     let protected = std::fs::write("/proc/self/oom_score_adj", OOM_SCORE_ADJUSTMENT);
     if let Err(error) = &protected {
         tracing::info!(%error, "the agent and critical pods aren't protected from the OOM killer");
@@ -45,7 +46,7 @@ async fn live(config: NodeAgentConfig, env: Env, cancel: CancellationToken) -> a
         return on_external_runtime(config, env, settings, cancel).await;
     }
     let containerd = Containerd::new(&config, settings.clone(), protected.is_ok());
-    let containerd = containerd.context("configuring containerd")?;
+    let containerd = containerd.context("failed to configure containerd")?;
     let runtime = CriRuntime::new(&config.runtime_socket());
     let ready = Arc::new(Notify::new());
     let (images, preloading) = preload(
@@ -54,7 +55,7 @@ async fn live(config: NodeAgentConfig, env: Env, cancel: CancellationToken) -> a
         Importer::Ctr(config.runtime_socket()),
         Arc::clone(&ready),
     );
-    // The runtime outlives the agent's work and is stopped after it.
+    // containerd has its own token, so that it is stopped only after the agent has finished.
     let supervised = CancellationToken::new();
     let stop = supervised.clone();
     let mut supervisor = tokio::spawn(async move {
@@ -65,7 +66,7 @@ async fn live(config: NodeAgentConfig, env: Env, cancel: CancellationToken) -> a
     let result = tokio::select! {
         biased;
         ended = &mut supervisor => {
-            return ended.context("containerd's supervisor ended")?.context("running containerd");
+            return ended.context("containerd's supervisor ended")?.context("failed to run containerd");
         }
         result = agent.run(cancel) => result,
     };
@@ -74,7 +75,7 @@ async fn live(config: NodeAgentConfig, env: Env, cancel: CancellationToken) -> a
     supervisor
         .await
         .context("containerd's supervisor ended")?
-        .context("stopping containerd")?;
+        .context("failed to stop containerd")?;
     result
 }
 

@@ -32,7 +32,7 @@ struct World {
     runtime: Arc<FakeRuntime>,
     host: Arc<FakeHost>,
     cancel: CancellationToken,
-    _folder: tempfile::TempDir,
+    _dir: tempfile::TempDir,
 }
 
 const POD: &str = "/api/v1/namespaces/default/pods/p";
@@ -40,12 +40,12 @@ const POD: &str = "/api/v1/namespaces/default/pods/p";
 impl World {
     async fn new() -> Self {
         let (api, address) = FakeApi::start().await;
-        let folder = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a folder");
         let mut config = NodeAgentConfig::new(
             "n1",
             "127.0.0.1".parse().expect("an address"),
-            folder.path().join("data"),
-            folder.path().join("run"),
+            dir.path().join("data"),
+            dir.path().join("run"),
         );
         config.api_servers = vec![address];
         config.listen = "127.0.0.1:0".to_owned();
@@ -59,7 +59,7 @@ impl World {
             runtime: Arc::new(FakeRuntime::new(Arc::new(SystemClock), "10.244.1")),
             host: Arc::new(FakeHost::new(4, 8 << 30)),
             cancel: CancellationToken::new(),
-            _folder: folder,
+            _dir: dir,
         }
     }
 
@@ -289,7 +289,7 @@ async fn a_node_that_was_called_unknown_says_at_once_that_it_is_ready() {
     agent.await.expect("a task").expect("a clean end");
 }
 
-/// A registry that never answers once kept deleted pods for half an hour.
+/// A hung image pull must not delay the deletion of its pod.
 #[tokio::test]
 async fn a_deletion_does_not_wait_for_a_pull() {
     let mut world = World::new().await;
@@ -329,7 +329,7 @@ async fn what_the_node_cannot_enforce_is_refused_with_an_event() {
     .await;
 }
 
-/// A kernel that takes no rules.
+/// A kernel that rejects all rules.
 struct Refusing;
 
 #[async_trait::async_trait]

@@ -1,17 +1,18 @@
-//! One scheduling decision: a pod and the cluster in, a node or the reasons out.
+//! The scheduling cycle: filters and scores nodes for one pod, and returns the best node or why none fits.
 
-use crate::cluster::{Cluster, NodeInfo, NodeSlot};
+use crate::cluster::{Cluster, NodeSlot};
 use crate::diagnosis::{Diagnosis, Plugins, Reason};
 use crate::effort::{MAX_COMPARISONS, allowed_passes};
 use crate::filters::{AffinityState, PreFiltered};
+use crate::node_info::NodeInfo;
 use crate::pod_info::{PodInfo, SpreadConstraint};
 use crate::scores;
 use crate::selector::Selector;
 use crate::volumes::Volumes;
 use std::sync::Arc;
 
-/// The pod fits nowhere. Contains the reasons and the nodes where removing pods could help, valid until the cluster
-/// changes.
+/// The pod fits on no node. Holds the reasons and the candidate nodes for preemption, which are valid until
+/// the cluster changes.
 #[derive(Debug)]
 pub struct NoFit {
     pub diagnosis: Diagnosis,
@@ -20,11 +21,12 @@ pub struct NoFit {
 
 /// Picks the best node for `pod`.
 ///
-/// `group` selects the pods of the same Service or controller, for the default spreading. `pick` draws a number
-/// below its argument, to choose among equals. Room promised to others counts as taken, unless they are less important.
+/// `group` selects the pods of the same Service or controller, for the default spread constraints. `pick`
+/// returns a random number below its argument, to break ties. Resources reserved for other nominated pods
+/// count as used, unless those pods have a lower priority.
 ///
 /// # Errors
-/// When no node can take the pod now.
+/// Fails if the pod fits on no node.
 pub fn schedule(
     cluster: &mut Cluster,
     volumes: &Volumes,
@@ -42,15 +44,15 @@ pub fn schedule(
     cluster.index_topologies_of(pod);
     cluster.devices.prepare(pod);
     let defaults = defaults(cluster, group);
-    // Pods for which room is kept may never arrive, so a pod with affinity to them can't rely on them. Source:
+    // Nominated pods may never be scheduled, so required affinity must also hold without them. Source:
     // `RunFilterPluginsWithNominatedPods` (1.36).
-    let company = if pod.affinity.required.is_empty() {
+    let without_nominated = if pod.affinity.required.is_empty() {
         None
     } else {
-        cluster.without_promises(|cluster| AffinityState::new(cluster, pod))
+        cluster.without_nominations(|cluster| AffinityState::new(cluster, pod))
     };
-    cluster.with_promises_to_others(pod, |cluster| {
-        decide(cluster, volumes, pod, &defaults, company.as_ref(), pick)
+    cluster.with_other_nominations(pod, |cluster| {
+        decide(cluster, volumes, pod, &defaults, without_nominated.as_ref(), pick)
     })
 }
 
@@ -59,22 +61,22 @@ fn decide(
     volumes: &Volumes,
     pod: &PodInfo,
     defaults: &[SpreadConstraint],
-    company: Option<&AffinityState>,
+    without_nominated: Option<&AffinityState>,
     pick: impl FnOnce(u64) -> u64,
 ) -> Result<String, NoFit> {
-    let refused = |diagnosis| NoFit {
+    let rejected = |diagnosis| NoFit {
         diagnosis,
         candidates: Vec::new(),
     };
-    let state = PreFiltered::new(cluster, volumes, pod).map_err(refused)?;
+    let state = PreFiltered::new(cluster, volumes, pod).map_err(rejected)?;
     let mut diagnosis = Diagnosis::of_nodes(cluster.node_count());
     let mut candidates: Vec<NodeSlot> = Vec::new();
     let mut feasible: Vec<NodeSlot> = Vec::new();
-    // Neighbouring nodes are mostly refused for the same reason. Counting them together saves look-ups.
+    // Consecutive nodes are mostly rejected for the same reason. Counting them in runs saves map lookups.
     let mut run: Option<(Reason, usize)> = None;
     let check = |slot: NodeSlot, info: &NodeInfo| {
         state.check(cluster, slot, info)?;
-        company.map_or(Ok(()), |company| company.check(cluster, slot))
+        without_nominated.map_or(Ok(()), |without_nominated| without_nominated.check(cluster, slot))
     };
     let mut look = |slot: NodeSlot, info: &NodeInfo| match check(slot, info) {
         Ok(()) => feasible.push(slot),
@@ -86,7 +88,7 @@ fn decide(
                 Some((same, count)) if *same == reason => *count += 1,
                 _ => {
                     if let Some((reason, count)) = run.replace((reason, 1)) {
-                        diagnosis.refuse(reason, count);
+                        diagnosis.reject(reason, count);
                     }
                 }
             }
@@ -113,9 +115,9 @@ fn decide(
         }
     }
     if let Some((reason, count)) = run {
-        diagnosis.refuse(reason, count);
+        diagnosis.reject(reason, count);
     }
-    diagnosis.refuse(Reason::Preselected("NodeAffinity"), others);
+    diagnosis.reject(Reason::Preselected("NodeAffinity"), others);
     match feasible.as_slice() {
         [] => Err(NoFit {
             diagnosis,

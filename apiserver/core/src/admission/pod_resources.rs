@@ -22,23 +22,23 @@ impl Side {
     }
 }
 
-/// The quantities of a map. Invalid ones are left out.
+/// Parses the map of resource quantities at `path`, skipping invalid ones.
 pub(super) fn amounts(object: &Value, path: &[&str]) -> Amounts {
     let map = tree::map(object, path).into_iter().flatten();
     map.filter_map(|(name, amount)| Some((name.clone(), Quantity::from_value(amount).ok()?)))
         .collect()
 }
 
-/// The resources in the pod's specification, without its overhead.
+/// Returns the total requests or limits in the pod's spec, without its overhead.
 pub(super) fn specified(pod: &Value, side: Side) -> Amounts {
     total(pod, side, |_, container| {
         amounts(container, &["resources", side.field()])
     })
 }
 
-/// The resources that the pod occupies, with overhead. During a resize, the greater of the requested and the current
-/// ones count.
-pub(super) fn held(pod: &Value, side: Side) -> Amounts {
+/// Returns the pod's effective requests or limits, including overhead. During a resize, the greater of the desired and
+/// the actual amounts is used.
+pub(super) fn effective(pod: &Value, side: Side) -> Amounts {
     let infeasible = tree::list(pod, &["status", "conditions"])
         .iter()
         .any(|condition| {
@@ -46,20 +46,20 @@ pub(super) fn held(pod: &Value, side: Side) -> Amounts {
                 && tree::text(condition, &["reason"]) == "Infeasible"
         });
     let mut total = total(pod, side, |statuses, container| {
-        let asked = amounts(container, &["resources", side.field()]);
+        let requested = amounts(container, &["resources", side.field()]);
         let name = tree::text(container, &["name"]);
         let status = tree::list(pod, &["status", statuses])
             .iter()
             .find(|status| tree::text(status, &["name"]) == name);
         let Some(status) = status.filter(|status| tree::at(status, &["resources"]).is_some()) else {
-            return asked;
+            return requested;
         };
-        let mut held = if infeasible { Amounts::new() } else { asked };
-        raise(&mut held, amounts(status, &["resources", side.field()]));
+        let mut effective = if infeasible { Amounts::new() } else { requested };
+        raise(&mut effective, amounts(status, &["resources", side.field()]));
         if side == Side::Requests {
-            raise(&mut held, amounts(status, &["allocatedResources"]));
+            raise(&mut effective, amounts(status, &["allocatedResources"]));
         }
-        held
+        effective
     });
     for (name, amount) in amounts(pod, &["spec", "overhead"]) {
         let limited = total.get(&name).is_some_and(|limit| !limit.is_zero());
@@ -70,8 +70,8 @@ pub(super) fn held(pod: &Value, side: Side) -> Amounts {
     total
 }
 
-/// The sum over containers and sidecars, or the largest amount that an init container needs together with the
-/// sidecars started before it, if this is more. Resources of the pod as a whole replace both.
+/// Sums resources over containers and sidecars. If an init container plus the sidecars started before it needs more,
+/// that amount is used. Pod-level resources override both.
 fn total(pod: &Value, side: Side, of: impl Fn(&'static str, &Value) -> Amounts) -> Amounts {
     let mut total = Amounts::new();
     for container in tree::list(pod, &["spec", "containers"]) {
@@ -92,23 +92,23 @@ fn total(pod: &Value, side: Side, of: impl Fn(&'static str, &Value) -> Amounts) 
     }
     raise(&mut total, initial);
     for (name, amount) in amounts(pod, &["spec", "resources", side.field()]) {
-        if is_of_pods(&name) {
+        if is_pod_level(&name) {
             total.insert(name, amount);
         }
     }
     total
 }
 
-/// Resources that a pod can ask for as a whole.
-fn is_of_pods(name: &str) -> bool {
+/// Whether the resource can be set at pod level.
+fn is_pod_level(name: &str) -> bool {
     matches!(name, "cpu" | "memory") || name.starts_with("hugepages-")
 }
 
-/// Whether the pod has resources as a whole. Then its containers don't need any.
-pub(super) fn asks_as_a_whole(pod: &Value) -> bool {
+/// Whether the pod sets pod-level resources, in which case its containers don't have to set any.
+pub(super) fn has_pod_level_resources(pod: &Value) -> bool {
     ["requests", "limits"].into_iter().any(|side| {
-        let asked = tree::map(pod, &["spec", "resources", side]).into_iter().flatten();
-        asked.into_iter().any(|(name, _)| is_of_pods(name))
+        let requested = tree::map(pod, &["spec", "resources", side]).into_iter().flatten();
+        requested.into_iter().any(|(name, _)| is_pod_level(name))
     })
 }
 
@@ -129,7 +129,7 @@ fn raise(total: &mut Amounts, least: Amounts) {
 
 #[cfg(test)]
 mod tests {
-    use super::{Side, held, specified};
+    use super::{Side, effective, specified};
     use serde_json::{Value, json};
 
     fn shown(amounts: &super::Amounts) -> Vec<String> {
@@ -155,20 +155,23 @@ mod tests {
         assert_eq!(shown(&specified(&pod, Side::Requests)), ["cpu=3"]);
         pod["spec"]["initContainers"][2]["resources"]["requests"]["cpu"] = json!("2750m");
         assert_eq!(shown(&specified(&pod, Side::Requests)), ["cpu=3250m"]);
-        assert_eq!(shown(&held(&pod, Side::Requests)), ["cpu=3500m", "memory=1Mi"]);
+        assert_eq!(
+            shown(&effective(&pod, Side::Requests)),
+            ["cpu=3500m", "memory=1Mi"]
+        );
         pod["spec"]["resources"] = json!({"requests": {"cpu": "4"}});
         assert_eq!(shown(&specified(&pod, Side::Requests)), ["cpu=4"]);
-        assert!(held(&pod, Side::Limits).is_empty());
+        assert!(effective(&pod, Side::Limits).is_empty());
     }
 
     #[test]
     fn a_pod_that_shrinks_holds_the_old_amount_until_it_has_the_new() {
         let mut pod = json!({"spec": {"containers": [container("a", "1", false)]}, "status": {"containerStatuses": [
             {"name": "a", "resources": {"requests": {"cpu": "2"}}, "allocatedResources": {"cpu": "1"}}]}});
-        assert_eq!(shown(&held(&pod, Side::Requests)), ["cpu=2"]);
+        assert_eq!(shown(&effective(&pod, Side::Requests)), ["cpu=2"]);
         assert_eq!(shown(&specified(&pod, Side::Requests)), ["cpu=1"]);
         pod["spec"]["containers"][0]["resources"]["requests"]["cpu"] = json!("9");
         pod["status"]["conditions"] = json!([{"type": "PodResizePending", "reason": "Infeasible"}]);
-        assert_eq!(shown(&held(&pod, Side::Requests)), ["cpu=2"]);
+        assert_eq!(shown(&effective(&pod, Side::Requests)), ["cpu=2"]);
     }
 }

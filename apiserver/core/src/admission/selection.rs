@@ -12,16 +12,17 @@ use crate::{GroupResource, GroupVersionKind, tree};
 use serde_json::Value;
 use std::sync::Arc;
 
-/// The other served versions of a request's objects. Asked for only when no rule matches the request as it is.
+/// Lists the other served versions of the requested resource. Called only if no rule matches the request exactly.
 pub type Equivalents<'a> = &'a dyn Fn() -> Vec<Arc<Resource>>;
 
 #[derive(Debug, Clone, Default)]
-pub(super) struct Selection {
+pub(super) struct Matcher {
     rules: Vec<Rule>,
     excluded: Vec<Rule>,
-    /// A policy without rules is about everything, a webhook about nothing.
-    everything: bool,
-    /// Also requests by another version of the resource.
+    /// Whether to match all requests because there are no rules. This holds for policies; a webhook without rules
+    /// matches nothing.
+    match_all: bool,
+    /// Whether to also match requests for other versions of a resource (`matchPolicy: Equivalent`).
     equivalent: bool,
     namespaces: LabelSelector,
     objects: LabelSelector,
@@ -32,16 +33,16 @@ struct Rule {
     operations: Vec<String>,
     groups: Vec<String>,
     versions: Vec<String>,
-    /// Resource and subresource.
+    /// Pairs of resource and subresource.
     resources: Vec<(String, String)>,
     namespaced: Option<bool>,
-    /// Of policies: empty means all.
+    /// The rule's `resourceNames`, which only policies have. Empty matches all names.
     names: Vec<String>,
 }
 
-impl Selection {
-    /// `rules`: the field that holds them.
-    pub(super) fn read(holder: &Value, rules: &str, everything: bool) -> Self {
+impl Matcher {
+    /// Parses the rules and selectors of `holder`. `rules` is the name of the field that contains the rules.
+    pub(super) fn read(holder: &Value, rules: &str, match_all: bool) -> Self {
         let read = |field: &str| {
             tree::list(holder, &[field])
                 .iter()
@@ -54,7 +55,7 @@ impl Selection {
         };
         let rules = read(rules);
         Self {
-            everything: everything && rules.is_empty(),
+            match_all: match_all && rules.is_empty(),
             rules,
             excluded: read("excludeResourceRules"),
             equivalent: tree::text(holder, &["matchPolicy"]) != "Exact",
@@ -64,7 +65,7 @@ impl Selection {
     }
 
     /// # Errors
-    /// The namespace that decides isn't there.
+    /// Returns 404 if a namespace selector needs the request's namespace and it doesn't exist.
     pub(super) fn matches(
         &self,
         review: &Review<'_>,
@@ -92,23 +93,28 @@ impl Selection {
     }
 
     fn by_rules(&self, review: &Review<'_>, equivalents: Equivalents<'_>) -> Option<Matched> {
-        if self.caught(&self.excluded, review, equivalents).is_some() {
+        if self.match_rules(&self.excluded, review, equivalents).is_some() {
             return None;
         }
-        if self.everything {
+        if self.match_all {
             return Some(review.own());
         }
-        self.caught(&self.rules, review, equivalents)
+        self.match_rules(&self.rules, review, equivalents)
     }
 
-    fn caught(&self, rules: &[Rule], review: &Review<'_>, equivalents: Equivalents<'_>) -> Option<Matched> {
+    fn match_rules(
+        &self,
+        rules: &[Rule],
+        review: &Review<'_>,
+        equivalents: Equivalents<'_>,
+    ) -> Option<Matched> {
         if rules.is_empty() {
             return None;
         }
         if rules.iter().any(|rule| rule.matches(review, review.resource)) {
             return Some(review.own());
         }
-        // Most rules are out of question whatever the version.
+        // Skip the lookup of equivalent versions if no rule matches the operation.
         if !self.equivalent || !rules.iter().any(|rule| rule.may_match(review.operation)) {
             return None;
         }
@@ -181,7 +187,7 @@ fn any(items: &[String], wanted: &str) -> bool {
     items.iter().any(|item| item == "*" || item == wanted)
 }
 
-/// Configurations of admission itself are never judged by it: a wrong one could not be taken back.
+/// Webhook and policy configurations are exempt from webhooks and policies, so that a bad one can always be removed.
 pub(super) fn is_exempt(kind: &GroupVersionKind) -> bool {
     kind.group == "admissionregistration.k8s.io"
 }

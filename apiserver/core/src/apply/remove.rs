@@ -1,23 +1,23 @@
 //! Removes the paths of a set from an object.
 //!
-//! Follows `structured-merge-diff/v6/typed/remove.go`; a list or map that loses everything goes too.
+//! A list or map that becomes empty is removed too. Follows `structured-merge-diff/v6/typed/remove.go`.
 
 use serde_json::Value;
 
 use super::field_set::{FieldSet, PathElement};
 use super::typed::{Atom, Node};
 
-/// `None` when nothing is left.
-pub(super) fn remove(value: &Value, doomed: &FieldSet, node: Node<'_>) -> Option<Value> {
+/// Returns `value` without the paths in `to_remove`, or `None` if nothing is left.
+pub(super) fn remove(value: &Value, to_remove: &FieldSet, node: Node<'_>) -> Option<Value> {
     match (node.atom(value), value) {
         (Atom::Map(node), Value::Object(map)) => {
             let mut left = serde_json::Map::new();
             for (key, below) in map {
                 let element = PathElement::Field(key.clone());
-                if doomed.has_member(&element) {
+                if to_remove.has_member(&element) {
                     continue;
                 }
-                let kept = match doomed.below(&element) {
+                let kept = match to_remove.below(&element) {
                     Some(set) => remove(below, set, node.field(key)),
                     None => Some(below.clone()),
                 };
@@ -34,10 +34,10 @@ pub(super) fn remove(value: &Value, doomed: &FieldSet, node: Node<'_>) -> Option
                     left.push(item.clone());
                     continue;
                 };
-                if doomed.has_member(&element) {
+                if to_remove.has_member(&element) {
                     continue;
                 }
-                match doomed.below(&element) {
+                match to_remove.below(&element) {
                     Some(set) => left.extend(remove(item, set, rule.item)),
                     None => left.push(item.clone()),
                 }

@@ -1,4 +1,4 @@
-//! The strategies of custom resources and of their definitions (`pkg/registry/{customresource,
+//! The strategies of custom resources and of CRDs (`pkg/registry/{customresource,
 //! customresourcedefinition}/strategy.go`, 1.36).
 
 use std::sync::Arc;
@@ -6,13 +6,13 @@ use std::sync::Arc;
 use serde_json::Value;
 
 use super::conditions::{begin_deletion, remember_storage_version};
-use super::definition::CustomVersion;
+use super::crd::CustomVersion;
 use super::{lists, rules, validation};
 use crate::field_error::{ErrorList, FieldError, FieldErrorKind, FieldPath, quote};
 use crate::strategy::{DefaultPropagation, DeleteStyle, Strategy};
 use crate::{metadata, names, tree};
 
-/// A custom resource in one version.
+/// The strategy for one version of a custom resource.
 pub(super) struct CustomStrategy {
     version: CustomVersion,
 }
@@ -22,23 +22,23 @@ impl CustomStrategy {
         Self { version }
     }
 
-    /// Adds what the rules of the schema have against an object that has the right shape.
+    /// Appends the errors of the CEL validation rules, unless `errors` shows that the object is malformed.
     fn rules(&self, new: &Value, old: Option<&Value>, mut errors: ErrorList) -> ErrorList {
         let root = self.version.root();
         if !root.below.rules {
             return errors;
         }
-        if is_misshapen(&errors) {
+        if has_blocking_error(&errors) {
             let why = "some validation rules were not checked because the object was invalid; correct the existing \
                        errors to complete validation";
             errors.push(FieldError::invalid(&FieldPath::default(), Value::Null, why));
         } else {
-            errors.extend(rules::judge(root, new, old));
+            errors.extend(rules::evaluate(root, new, old));
         }
         errors
     }
 
-    /// Checks that concern more than a single value.
+    /// Validates embedded resources and the uniqueness of list items.
     fn whole_object(&self, new: &Value, old: Option<&Value>) -> ErrorList {
         let root = self.version.root();
         let mut errors = ErrorList::new();
@@ -48,7 +48,7 @@ impl CustomStrategy {
             lists::repeated_items(root, object, &FieldPath::default(), &mut errors);
             errors
         };
-        // An object that had repeated items before may keep them.
+        // An object that already had duplicate items may keep them.
         if old.is_none_or(|old| repeated(old).is_empty()) {
             errors.extend(repeated(new));
         }
@@ -56,8 +56,8 @@ impl CustomStrategy {
     }
 }
 
-/// An object of the wrong shape isn't what rules were written for.
-fn is_misshapen(errors: &[FieldError]) -> bool {
+/// Whether an error means that CEL rules can't be evaluated safely, such as a wrong type or a missing field.
+fn has_blocking_error(errors: &[FieldError]) -> bool {
     use FieldErrorKind as Kind;
     errors.iter().any(|error| {
         matches!(
@@ -67,7 +67,7 @@ fn is_misshapen(errors: &[FieldError]) -> bool {
     })
 }
 
-/// Everything but metadata.
+/// Returns a copy of the object without its metadata.
 fn without_metadata(object: &Value) -> Value {
     let mut object = object.clone();
     tree::remove(&mut object, &["metadata"]);
@@ -162,7 +162,7 @@ impl Strategy for CustomStrategy {
     }
 }
 
-/// `validateKubeFinalizerName`
+/// Warns about finalizer names that are invalid or not domain-qualified (`validateKubeFinalizerName`).
 fn finalizer_warnings(name: &str) -> Vec<String> {
     const STANDARD: [&str; 3] = ["orphan", "foregroundDeletion", "kubernetes"];
     let path = format!("metadata.finalizers: {}", quote(name));
@@ -184,14 +184,14 @@ fn finalizer_warnings(name: &str) -> Vec<String> {
     warnings
 }
 
-/// The strategy of definitions: `general`, and what only they have.
-pub fn definition_strategy(general: Arc<dyn Strategy>) -> Arc<dyn Strategy> {
-    Arc::new(DefinitionStrategy(general))
+/// Wraps the `general` strategy with the behaviour that is specific to CRDs.
+pub fn crd_strategy(general: Arc<dyn Strategy>) -> Arc<dyn Strategy> {
+    Arc::new(CrdStrategy(general))
 }
 
-struct DefinitionStrategy(Arc<dyn Strategy>);
+struct CrdStrategy(Arc<dyn Strategy>);
 
-impl Strategy for DefinitionStrategy {
+impl Strategy for CrdStrategy {
     fn default(&self, object: &mut Value) {
         self.0.default(object);
     }

@@ -1,4 +1,4 @@
-//! Defaults of what extends the API: webhooks, policies, definitions, aggregated services, flow control
+//! Defaults of webhook configurations, admission policies, CRDs, APIServices and flow control
 //! (`pkg/apis/admissionregistration/v1/defaults.go` and siblings, 1.36).
 
 use serde_json::{Value, json};
@@ -59,7 +59,7 @@ fn rules(holder: &mut Value, field: &str) {
     }
 }
 
-pub(super) fn definition(object: &mut Value) {
+pub(super) fn crd(object: &mut Value) {
     let Some(spec) = tree::at_mut(object, &["spec"]) else {
         return;
     };

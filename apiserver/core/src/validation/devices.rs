@@ -1,4 +1,4 @@
-//! Device classes, claims on devices, and the devices that drivers publish (`pkg/apis/resource/validation`).
+//! Validates the DRA kinds: DeviceClasses, ResourceClaims and ResourceSlices (`pkg/apis/resource/validation`).
 
 use std::collections::BTreeSet;
 
@@ -18,7 +18,7 @@ const MAX_PARAMETERS: usize = 10 * 1024;
 const MAX_USERS: usize = 256;
 const MAX_RESULTS: usize = 32;
 const MAX_DEVICES: usize = 128;
-/// Of devices with taints or counters.
+/// The most devices in a ResourceSlice if any of them has taints or consumes counters.
 const MAX_ADVANCED_DEVICES: usize = 64;
 const MAX_PROPERTIES: usize = 32;
 const MAX_VALUE: usize = 64;
@@ -55,7 +55,7 @@ fn list(
     field: &str,
     most: usize,
     path: &FieldPath,
-    judge: impl Fn(&Value, &FieldPath) -> ErrorList,
+    validate_item: impl Fn(&Value, &FieldPath) -> ErrorList,
 ) -> ErrorList {
     let (items, path) = (tree::list(holder, &[field]), path.child(field));
     if items.len() > most {
@@ -64,10 +64,12 @@ fn list(
             .collect();
     }
     let items = items.iter().enumerate();
-    items.flat_map(|(i, item)| judge(item, &path.index(i))).collect()
+    items
+        .flat_map(|(i, item)| validate_item(item, &path.index(i)))
+        .collect()
 }
 
-/// Items with a key that an earlier one has.
+/// Reports each item whose key is the same as that of an earlier item.
 fn duplicates<'a>(
     items: &'a [Value],
     path: &FieldPath,
@@ -108,7 +110,7 @@ fn claim_spec(spec: &Value, path: &FieldPath) -> ErrorList {
     errors
 }
 
-/// `gpu`, and `gpu/large` for alternatives.
+/// Returns the names of all requests and subrequests, such as `gpu` and `gpu/large`.
 fn request_names(devices: &Value) -> BTreeSet<String> {
     let requests = tree::list(devices, &["requests"]).iter();
     requests
@@ -153,7 +155,7 @@ fn request(request: &Value, path: &FieldPath) -> ErrorList {
             let why = "exactly one of `exactly` or `firstAvailable` is required, but multiple fields are set";
             errors.push(FieldError::invalid(path, Value::Null, why));
         }
-        (Some(exactly), true) => errors.extend(wanted(exactly, &path.child("exactly"))),
+        (Some(exactly), true) => errors.extend(device_request(exactly, &path.child("exactly"))),
         (None, false) => {
             errors.extend(list(
                 request,
@@ -162,7 +164,7 @@ fn request(request: &Value, path: &FieldPath) -> ErrorList {
                 path,
                 |one, path| {
                     let mut errors = name(one, "name", path);
-                    errors.extend(wanted(one, path));
+                    errors.extend(device_request(one, path));
                     errors
                 },
             ));
@@ -173,18 +175,18 @@ fn request(request: &Value, path: &FieldPath) -> ErrorList {
     errors
 }
 
-fn wanted(wanted: &Value, path: &FieldPath) -> ErrorList {
+fn device_request(device_request: &Value, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
-    let class = tree::text(wanted, &["deviceClassName"]);
+    let class = tree::text(device_request, &["deviceClassName"]);
     let class_path = path.child("deviceClassName");
     if class.is_empty() {
         errors.push(FieldError::required(&class_path, ""));
     } else {
         errors.extend(check::subdomain(class, &class_path));
     }
-    errors.extend(selectors(wanted, path));
-    let count = tree::int(wanted, &["count"]).unwrap_or(0);
-    match tree::text(wanted, &["allocationMode"]) {
+    errors.extend(selectors(device_request, path));
+    let count = tree::int(device_request, &["count"]).unwrap_or(0);
+    match tree::text(device_request, &["allocationMode"]) {
         "All" if count != 0 => {
             let why = "must not be specified when allocationMode is 'All'";
             errors.push(FieldError::invalid(&path.child("count"), count, why));
@@ -284,7 +286,7 @@ fn configuration(holder: &Value, path: &FieldPath) -> ErrorList {
     errors
 }
 
-/// `ID` or `DOMAIN/ID`.
+/// Validates an attribute or capacity name: `ID` or `DOMAIN/ID`.
 fn qualified_name(name: &str, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
     let id = match name.split_once('/') {
@@ -311,7 +313,8 @@ fn qualified_name(name: &str, path: &FieldPath) -> ErrorList {
     errors
 }
 
-/// An allocation is written once; only claims that have one are reserved, and none that is being deleted.
+/// Validates a ResourceClaim's status. An allocation can't be modified, and only an allocated claim that isn't being
+/// deleted can get new reservations.
 pub(super) fn claim_status(new: &Value, old: &Value) -> ErrorList {
     let (status, path) = (part(new, "status"), FieldPath::new("status"));
     let (users, users_path) = (tree::list(status, &["reservedFor"]), path.child("reservedFor"));
@@ -417,7 +420,7 @@ pub(super) fn slice(object: &Value) -> ErrorList {
         ));
     }
     errors.extend(check::not_negative(pool, &["generation"], &pool_path));
-    errors.extend(place(
+    errors.extend(node_selection(
         spec,
         &path,
         &["nodeName", "nodeSelector", "allNodes", "perDeviceNodeSelection"],
@@ -448,8 +451,8 @@ pub(super) fn slice(object: &Value) -> ErrorList {
     errors
 }
 
-/// Checks that exactly one of the fields specifies the nodes.
-fn place(holder: &Value, path: &FieldPath, fields: &[&str], why: &str) -> ErrorList {
+/// Checks that exactly one of the node selection `fields` is set, and that it is valid.
+fn node_selection(holder: &Value, path: &FieldPath, fields: &[&str], why: &str) -> ErrorList {
     let mut errors = ErrorList::new();
     let mut set = 0;
     for field in fields {
@@ -494,7 +497,7 @@ fn place(holder: &Value, path: &FieldPath, fields: &[&str], why: &str) -> ErrorL
     errors
 }
 
-fn device(device: &Value, path: &FieldPath, has_place: bool) -> ErrorList {
+fn device(device: &Value, path: &FieldPath, selects_nodes: bool) -> ErrorList {
     let mut errors = name(device, "name", path);
     let entries = |field: &str| tree::map(device, &[field]).into_iter().flatten();
     let count = entries("attributes").count() + entries("capacity").count();
@@ -526,10 +529,10 @@ fn device(device: &Value, path: &FieldPath, has_place: bool) -> ErrorList {
         errors.extend(check::optional_one_of(taint, "effect", &path, &effects));
     }
     let fields = ["nodeName", "nodeSelector", "allNodes"];
-    if has_place {
+    if selects_nodes {
         let why = "exactly one of `nodeName`, `nodeSelector`, or `allNodes` is required when `perDeviceNodeSelection` is \
                    set to true in the ResourceSlice spec";
-        errors.extend(place(device, path, &fields, why));
+        errors.extend(node_selection(device, path, &fields, why));
     } else if fields.iter().any(|field| tree::at(device, &[field]).is_some()) {
         let why = "`nodeName`, `nodeSelector` and `allNodes` can only be set if `perDeviceNodeSelection` is set to true in \
                    the ResourceSlice spec";

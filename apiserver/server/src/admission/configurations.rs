@@ -1,4 +1,4 @@
-//! The webhooks and policies in effect, compiled when their objects change.
+//! The admission webhooks and policies in effect. They are recompiled when their objects change.
 
 use crate::cache::{Entry, Filter, WatchCache};
 use crate::state::State;
@@ -29,13 +29,13 @@ pub(crate) struct Configurations {
 }
 
 impl Configurations {
-    /// Waits for the caches behind them.
+    /// Waits until the caches of all webhook configurations and policies are filled.
     pub(super) async fn prepare(&self, state: &State) -> Result<(), ApiError> {
         let mut caches = Vec::with_capacity(RESOURCES.len());
         for resource in RESOURCES {
             caches.push(state.filled(GROUP, "v1", resource).await?);
         }
-        // Two at once have found the same caches.
+        // A concurrent call may have set the same caches already.
         let _ = self.caches.set(caches);
         Ok(())
     }
@@ -45,12 +45,12 @@ impl Configurations {
         indexes.into_iter().any(cached)
     }
 
-    /// Whether anything could change a write.
+    /// Whether any mutating webhook or policy exists.
     pub(super) fn may_mutate(&self) -> bool {
         self.any([0, 2])
     }
 
-    /// Whether anything could refuse a write.
+    /// Whether any validating webhook or policy exists.
     pub(super) fn may_validate(&self) -> bool {
         self.any([1, 4])
     }
@@ -101,25 +101,26 @@ fn webhooks(configurations: &[Arc<Value>]) -> Vec<Webhook> {
         .collect()
 }
 
-/// Remembers what was made of the objects of one or two caches.
-struct Memo<T>(RwLock<Made<T>>);
+/// Memoizes a value that is computed from the objects of one or two caches.
+struct Memo<T>(RwLock<Memoized<T>>);
 
-struct Made<T> {
-    of: Vec<Arc<Entry>>,
+struct Memoized<T> {
+    inputs: Vec<Arc<Entry>>,
     all: Arc<Vec<T>>,
 }
 
 impl<T> Default for Memo<T> {
     fn default() -> Self {
-        Self(RwLock::new(Made {
-            of: Vec::new(),
+        Self(RwLock::new(Memoized {
+            inputs: Vec::new(),
             all: Arc::default(),
         }))
     }
 }
 
 impl<T> Memo<T> {
-    /// `make` gets the objects of both caches in the order of their names.
+    /// Returns the memoized value, or recomputes it with `make` if an object has changed. `make` gets the objects of
+    /// both caches, sorted by name.
     fn current(
         &self,
         caches: [Option<&WatchCache>; 2],
@@ -127,9 +128,9 @@ impl<T> Memo<T> {
     ) -> Arc<Vec<T>> {
         let count = |cache: Option<&WatchCache>| cache.map_or(0, WatchCache::len);
         {
-            let known = self.0.read().unwrap_or_else(PoisonError::into_inner);
-            if known.of.is_empty() && count(caches[0]) == 0 {
-                return Arc::clone(&known.all);
+            let memoized = self.0.read().unwrap_or_else(PoisonError::into_inner);
+            if memoized.inputs.is_empty() && count(caches[0]) == 0 {
+                return Arc::clone(&memoized.all);
             }
         }
         let list = |cache: Option<&WatchCache>| {
@@ -140,17 +141,21 @@ impl<T> Memo<T> {
         let (first, second) = (list(caches[0]), list(caches[1]));
         let entries = || first.iter().chain(&second);
         {
-            let known = self.0.read().unwrap_or_else(PoisonError::into_inner);
-            let same = known.of.len() == first.len() + second.len()
-                && known.of.iter().zip(entries()).all(|(a, b)| Arc::ptr_eq(a, b));
+            let memoized = self.0.read().unwrap_or_else(PoisonError::into_inner);
+            let same = memoized.inputs.len() == first.len() + second.len()
+                && memoized
+                    .inputs
+                    .iter()
+                    .zip(entries())
+                    .all(|(a, b)| Arc::ptr_eq(a, b));
             if same {
-                return Arc::clone(&known.all);
+                return Arc::clone(&memoized.all);
             }
         }
         let objects = |entries: &[Arc<Entry>]| entries.iter().map(|entry| entry.shared()).collect::<Vec<_>>();
         let all = Arc::new(make(&objects(&first), &objects(&second)));
-        *self.0.write().unwrap_or_else(PoisonError::into_inner) = Made {
-            of: entries().cloned().collect(),
+        *self.0.write().unwrap_or_else(PoisonError::into_inner) = Memoized {
+            inputs: entries().cloned().collect(),
             all: Arc::clone(&all),
         };
         all

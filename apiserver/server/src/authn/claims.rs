@@ -1,4 +1,4 @@
-//! Rules for the claims of a JWT, and the user that they describe.
+//! Validates the claims of a JWT and maps them to a user.
 //!
 //! Follows `apis/apiserver/validation` and `plugin/pkg/authenticator/token/oidc` of `k8s.io/apiserver` 1.36.
 
@@ -11,20 +11,20 @@ use apiserver_core::tree;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
-/// Tolerated difference of clocks, seconds, for tokens that begin to be valid.
+/// The clock skew in seconds that is tolerated for the `nbf` claim.
 const LEEWAY: i64 = 60;
 
-/// An expression with its text, for messages.
+/// A compiled CEL expression, with its source for error messages.
 struct Expression {
     text: String,
     program: Program,
 }
 
 impl Expression {
-    fn compile(env: &Env, text: &str, place: &str) -> anyhow::Result<Self> {
+    fn compile(env: &Env, text: &str, field_path: &str) -> anyhow::Result<Self> {
         let program = env
             .compile(text)
-            .map_err(|error| anyhow::anyhow!("{place}: {error}"))?;
+            .map_err(|error| anyhow::anyhow!("{field_path}: {error}"))?;
         Ok(Self {
             text: text.to_owned(),
             program,
@@ -32,23 +32,23 @@ impl Expression {
     }
 
     /// Evaluates the expression over one variable.
-    fn value(&self, variable: &str, seen: &Value) -> Result<Value, String> {
+    fn value(&self, variable: &str, input: &Value) -> Result<Value, String> {
         let mut run = Run::new();
-        run.set(variable, CelValue::json(seen));
+        run.set(variable, CelValue::json(input));
         let made = run.evaluate(&self.program).and_then(|value| value.to_json());
         made.map_err(|error| format!("expression {:?}: {error}", self.text))
     }
 }
 
-/// The source of a user's attribute.
+/// The claim or expression from which an attribute of the user is taken.
 enum Source {
     Claim { name: String, prefix: String },
     Expression(Expression),
 }
 
 impl Source {
-    /// `None` if the mapping is empty.
-    fn read(env: &Env, mapping: &Mapping, place: &str) -> anyhow::Result<Option<Self>> {
+    /// Compiles a claim mapping. Returns `None` if the mapping is empty.
+    fn read(env: &Env, mapping: &Mapping, field_path: &str) -> anyhow::Result<Option<Self>> {
         Ok(match (mapping.claim.as_str(), mapping.expression.as_str()) {
             ("", "") => None,
             (claim, "") => Some(Self::Claim {
@@ -58,16 +58,16 @@ impl Source {
             ("", text) => {
                 ensure!(
                     mapping.prefix.is_none(),
-                    "{place}.prefix: must not be set when expression is set"
+                    "{field_path}.prefix: must not be set when expression is set"
                 );
-                let expression = Expression::compile(env, text, &format!("{place}.expression"))?;
+                let expression = Expression::compile(env, text, &format!("{field_path}.expression"))?;
                 Some(Self::Expression(expression))
             }
-            _ => bail!("{place}: claim and expression can't both be set"),
+            _ => bail!("{field_path}: claim and expression can't both be set"),
         })
     }
 
-    /// `None` if the claims don't contain it.
+    /// Evaluates the mapping. Returns `None` if the token lacks the claim.
     fn value(&self, claims: &Value) -> Result<Option<Value>, String> {
         match self {
             Self::Claim { name, .. } => Ok(claims.get(name).cloned()),
@@ -95,13 +95,13 @@ impl Source {
 /// An expression that must be true.
 struct Rule {
     expression: Expression,
-    /// The message if it isn't true. May be empty.
+    /// The error message if the expression is false. May be empty.
     message: String,
 }
 
 impl Rule {
-    fn check(&self, variable: &str, seen: &Value) -> Result<(), String> {
-        if self.expression.value(variable, seen)? == Value::Bool(true) {
+    fn check(&self, variable: &str, input: &Value) -> Result<(), String> {
+        if self.expression.value(variable, input)? == Value::Bool(true) {
             return Ok(());
         }
         Err(match self.message.as_str() {
@@ -111,7 +111,7 @@ impl Rule {
     }
 }
 
-/// The rules of one issuer.
+/// The claim validation rules and claim mappings of one issuer.
 pub(crate) struct Claims {
     audiences: Vec<String>,
     required: Vec<(String, String)>,
@@ -124,8 +124,8 @@ pub(crate) struct Claims {
 }
 
 impl Claims {
-    /// Those of the `--oidc-*` flags.
-    pub(crate) fn of_flags(config: &OidcConfig) -> Self {
+    /// Builds the rules from the `--oidc-*` flags.
+    pub(crate) fn from_flags(config: &OidcConfig) -> Self {
         let by_mail = config.username_claim == "email";
         let prefix = match &config.username_prefix {
             Some(prefix) => prefix.clone(),
@@ -151,7 +151,7 @@ impl Claims {
         }
     }
 
-    /// Those of an `AuthenticationConfiguration`.
+    /// Builds the rules from a `jwt` entry of an `AuthenticationConfiguration`.
     pub(super) fn read(jwt: &Jwt) -> anyhow::Result<Self> {
         let (issuer, mappings) = (&jwt.issuer, &jwt.claim_mappings);
         ensure!(!issuer.audiences.is_empty(), "issuer.audiences: Required value");
@@ -176,33 +176,33 @@ impl Claims {
             .context("claimMappings.username: claim or expression is required")?;
         let mut extra = Vec::new();
         for (i, mapping) in mappings.extra.iter().enumerate() {
-            let (place, key) = (format!("claimMappings.extra[{i}]"), &mapping.key);
+            let (field_path, key) = (format!("claimMappings.extra[{i}]"), &mapping.key);
             ensure!(
                 key.contains('/') && *key == key.to_lowercase(),
-                "{place}.key: {key:?} must be a lower-case path with a domain, such as example.com/role"
+                "{field_path}.key: {key:?} must be a lower-case path with a domain, such as example.com/role"
             );
-            let place = format!("{place}.valueExpression");
-            let expression = Expression::compile(&env, &mapping.value_expression, &place)?;
+            let field_path = format!("{field_path}.valueExpression");
+            let expression = Expression::compile(&env, &mapping.value_expression, &field_path)?;
             extra.push((key.clone(), expression));
         }
         let (mut required, mut rules) = (Vec::new(), Vec::new());
         for (i, rule) in jwt.claim_validation_rules.iter().enumerate() {
-            let place = format!("claimValidationRules[{i}]");
+            let field_path = format!("claimValidationRules[{i}]");
             match (rule.claim.as_str(), rule.expression.as_str()) {
-                ("", "") => bail!("{place}: claim or expression is required"),
+                ("", "") => bail!("{field_path}: claim or expression is required"),
                 (claim, "") => required.push((claim.to_owned(), rule.required_value.clone())),
                 ("", text) => rules.push(Rule {
-                    expression: Expression::compile(&env, text, &format!("{place}.expression"))?,
+                    expression: Expression::compile(&env, text, &format!("{field_path}.expression"))?,
                     message: rule.message.clone(),
                 }),
-                _ => bail!("{place}: claim and expression can't both be set"),
+                _ => bail!("{field_path}: claim and expression can't both be set"),
             }
         }
         let env = Env::new().variable("user", Type::Dyn);
         let user_rules = jwt.user_validation_rules.iter().enumerate().map(|(i, rule)| {
-            let place = format!("userValidationRules[{i}].expression");
+            let field_path = format!("userValidationRules[{i}].expression");
             Ok(Rule {
-                expression: Expression::compile(&env, &rule.expression, &place)?,
+                expression: Expression::compile(&env, &rule.expression, &field_path)?,
                 message: rule.message.clone(),
             })
         });
@@ -220,7 +220,7 @@ impl Claims {
         Ok(claims)
     }
 
-    /// User names from `claims.email` need a verified address.
+    /// Checks that `claims.email_verified` is used if the user name comes from `claims.email`.
     fn check_mail(&self) -> anyhow::Result<()> {
         let Source::Expression(username) = &self.username else {
             return Ok(());
@@ -237,18 +237,18 @@ impl Claims {
         Ok(())
     }
 
-    /// The user that the claims describe, or why they are refused. `now`: in Unix seconds.
+    /// Validates the claims and returns their user, or the reason for rejecting them. `now` is in Unix seconds.
     pub(crate) fn user(&self, claims: &Value, now: i64) -> Result<UserInfo, String> {
-        let expires = tree::int(claims, &["exp"]).ok_or("no exp")?;
+        let expires = tree::int(claims, &["exp"]).ok_or("the token has no exp claim")?;
         if now >= expires {
-            return Err("it has expired".to_owned());
+            return Err("the token has expired".to_owned());
         }
         if tree::int(claims, &["nbf"]).is_some_and(|begins| begins > now + LEEWAY) {
-            return Err("it isn't valid yet".to_owned());
+            return Err("the token isn't valid yet".to_owned());
         }
         let audiences = listed(&claims["aud"]);
         if !audiences.iter().any(|audience| self.audiences.contains(audience)) {
-            return Err(format!("it is for {audiences:?}"));
+            return Err(format!("the token is for other audiences: {audiences:?}"));
         }
         for (claim, value) in &self.required {
             if tree::text(claims, &[claim]) != value {
@@ -270,10 +270,10 @@ impl Claims {
             },
             extra: self.extra(claims)?,
         };
-        let shown =
+        let user_json =
             json!({"username": user.username, "uid": user.uid, "groups": user.groups, "extra": user.extra});
         for rule in &self.user_rules {
-            rule.check("user", &shown)?;
+            rule.check("user", &user_json)?;
         }
         Ok(user)
     }
@@ -282,7 +282,7 @@ impl Claims {
         let found = self.username.value(claims)?;
         let name = found.as_ref().and_then(Value::as_str).unwrap_or_default();
         if name.is_empty() {
-            return Err("the claims name no user".to_owned());
+            return Err("the token's username claim is missing or empty".to_owned());
         }
         if let Source::Claim { name: claim, .. } = &self.username
             && claim == "email"
@@ -308,7 +308,7 @@ impl Claims {
     }
 }
 
-/// Whether an expression has this name in it, not just as the beginning of a longer one.
+/// Whether the expression contains `name`, other than as the prefix of a longer identifier.
 fn reads(expression: &str, name: &str) -> bool {
     let mut found = expression.match_indices(name);
     found.any(|(at, _)| {
@@ -317,7 +317,7 @@ fn reads(expression: &str, name: &str) -> bool {
     })
 }
 
-/// The texts of a claim that has one or several.
+/// Returns the strings of a claim that is a string or a list of strings.
 fn listed(value: &Value) -> Vec<String> {
     match value {
         Value::String(one) => vec![one.clone()],
@@ -351,16 +351,16 @@ mod tests {
     fn claims_become_a_user_with_prefixes() {
         let claims = json!({"sub": "ann", "aud": ["x", "trireme"], "exp": 100, "groups": ["a", "b"], "hd": "example.com",
             "email": "ann@example.com", "email_verified": false});
-        let rules = Claims::of_flags(&config());
+        let rules = Claims::from_flags(&config());
         let user = rules.user(&claims, 99).expect("a user");
         assert_eq!(user.username, "https://issuer#ann");
         assert_eq!(user.groups, ["oidc:a", "oidc:b"]);
-        let by_mail = Claims::of_flags(&OidcConfig {
+        let by_mail = Claims::from_flags(&OidcConfig {
             username_claim: "email".to_owned(),
             ..config()
         });
         assert_eq!(by_mail.user(&claims, 99), Err("email not verified".to_owned()));
-        assert_eq!(rules.user(&claims, 100), Err("it has expired".to_owned()));
+        assert_eq!(rules.user(&claims, 100), Err("the token has expired".to_owned()));
         for (claim, value) in [
             ("aud", json!("x")),
             ("hd", json!("other")),
@@ -408,7 +408,7 @@ mod tests {
     }
 
     #[test]
-    fn wrong_rules_are_refused() {
+    fn wrong_rules_are_rejected() {
         let mail = json!({"username": {"expression": "claims.email"}});
         for (field, value, why) in [
             ("issuer", json!({}), "issuer.audiences"),

@@ -7,15 +7,15 @@ use serde_json::{Map, Value};
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
-/// Reads the selectable fields of an object, `metadata.name` and `metadata.namespace` not included.
+/// Extracts the selectable fields of an object, other than `metadata.name` and `metadata.namespace`.
 pub(crate) type FieldsOf = Arc<dyn Fn(&Value) -> BTreeMap<String, String> + Send + Sync>;
 
-/// How the stored objects of one resource are read.
+/// How a cache decodes the stored objects of one resource.
 #[derive(Clone)]
-pub(crate) struct Reading {
+pub(crate) struct Decoding {
     pub fields: FieldsOf,
-    /// For a custom resource: converts objects to their current form.
-    pub definition: Option<Arc<Definition>>,
+    /// The CRD of a custom resource. It brings stored objects into their current form.
+    pub crd: Option<Arc<Definition>>,
 }
 
 #[derive(Debug)]
@@ -29,7 +29,7 @@ pub(crate) struct Entry {
     pub revision: i64,
     /// Compact JSON with `metadata.resourceVersion`.
     pub json: Bytes,
-    /// The decoded object. Kept only for those that the server itself reads again and again.
+    /// The decoded object. It is only set for objects that the server itself reads repeatedly.
     decoded: OnceLock<Arc<Value>>,
 }
 
@@ -38,11 +38,11 @@ impl Entry {
         key: String,
         stored: &[u8],
         revision: i64,
-        reading: &Reading,
+        decoding: &Decoding,
     ) -> Result<Self, Defect> {
         let mut value = read_object(stored)?;
-        let completed = match &reading.definition {
-            Some(definition) if definition.complete(&mut value) => Some(ordered_bytes(&value)),
+        let completed = match &decoding.crd {
+            Some(crd) if crd.complete(&mut value) => Some(ordered_bytes(&value)),
             _ => None,
         };
         let stored = completed.as_deref().unwrap_or(stored);
@@ -66,14 +66,14 @@ impl Entry {
             namespace: text("namespace"),
             name: text("name"),
             labels,
-            fields: (reading.fields)(&value),
+            fields: (decoding.fields)(&value),
             revision,
             json: with_resource_version(stored, revision),
             decoded: OnceLock::new(),
         })
     }
 
-    /// The decoded object, decoded once.
+    /// Returns the decoded object and caches it for later calls.
     pub(crate) fn shared(&self) -> Arc<Value> {
         Arc::clone(self.decoded.get_or_init(|| Arc::new(self.value())))
     }
@@ -82,7 +82,7 @@ impl Entry {
         kubeschema::json::parse(&self.json).unwrap_or(Value::Null)
     }
 
-    /// The same object as of another revision, as a DELETED event shows it.
+    /// Returns the JSON with `revision` as its resourceVersion, as a DELETED event needs it.
     pub(crate) fn json_at(&self, revision: i64) -> Bytes {
         if revision == self.revision {
             return self.json.clone();
@@ -96,10 +96,10 @@ impl Entry {
 }
 
 const METADATA: &[u8] = b"\"metadata\":{";
-/// `kind` and `apiVersion` come before `metadata` and are short.
+/// How many leading bytes are searched for `metadata`. Only the short `kind` and `apiVersion` come before it.
 const SEARCH: usize = 512;
 
-/// The bytes to store: kind, apiVersion and metadata first, no resourceVersion.
+/// Serializes an object for the store: `kind`, `apiVersion` and `metadata` first, without the resourceVersion.
 pub(crate) fn stored_bytes(value: &Value) -> Vec<u8> {
     match value.pointer("/metadata/resourceVersion") {
         None => ordered_bytes(value),

@@ -1,59 +1,59 @@
-//! Judges what the members have answered.
+//! Evaluates the members' reports.
 
 use super::machine::{Machine, host};
-use super::probe::{Answer, Endpoint, Observation, addresses};
+use super::probe::{Endpoint, MemberReport, Observation, addresses};
 use proto::etcdserverpb::Member;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
-/// How etcd's status begins the line of an alarm. Every member lists the alarms of all.
+/// The prefix of an alarm among the errors in etcd's status. Every member lists the alarms of all members.
 const ALARM: &str = "memberID:";
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoreHealth {
-    /// One for each endpoint that was asked and for each member that wasn't, sorted by name.
+    /// One entry for each queried endpoint and for each member that wasn't queried, sorted by name.
     pub members: Vec<MemberHealth>,
     pub quorum: Quorum,
-    /// Such as `NOSPACE`.
+    /// The active alarms, such as `NOSPACE`.
     pub alarms: Vec<String>,
-    /// The servers and store machines of the cluster, dead ones too.
+    /// The servers and store machines of the cluster, including dead ones.
     pub machines: Vec<Machine>,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase", tag = "state")]
 pub enum Quorum {
-    /// The store takes writes, and `spare` more members may fail.
+    /// The store accepts writes, and `spare` more members may fail.
     Kept {
         spare: usize,
     },
     Lost,
-    /// No member answers, or it depends on members that weren't asked.
+    /// No member responds, or the quorum depends on members that weren't queried.
     #[default]
     Unknown,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberHealth {
-    /// In hexadecimal; the address for an endpoint at which no member is known.
+    /// The member ID in hexadecimal, or the endpoint's address if no member is known there.
     pub id: String,
     pub name: String,
-    /// `host:port`, if it was asked.
+    /// The `host:port` at which the member was queried, if it was.
     pub endpoint: Option<String>,
-    /// The host at which the other members reach it. `None` for an endpoint at which no member is known.
+    /// The host of the member's peer URL. `None` for an endpoint at which no member is known.
     pub peer: Option<String>,
-    /// `None` if it wasn't asked.
+    /// `None` if the member wasn't queried.
     pub healthy: Option<bool>,
     pub learner: bool,
     pub leader: bool,
     pub term: Option<u64>,
     pub applied: Option<u64>,
-    /// The number of committed entries that it has yet to apply.
+    /// The number of committed entries that the member hasn't applied yet.
     pub lag: Option<u64>,
     pub bytes: Option<i64>,
-    /// The version of etcd that it speaks.
+    /// The etcd version that the member reports.
     pub version: Option<String>,
-    /// Why it isn't known to be healthy.
+    /// Why the member is unhealthy or its health is unknown.
     pub error: Option<String>,
 }
 
@@ -64,12 +64,12 @@ pub fn majority(voters: usize) -> usize {
 
 pub fn judge(observation: &Observation) -> StoreHealth {
     let newest = observation.newest();
-    let listed = newest.map_or(&[][..], |answer| &answer.members);
+    let listed = newest.map_or(&[][..], |report| &report.members);
     let mut members: Vec<MemberHealth> = (observation.endpoints.iter())
-        .map(|endpoint| asked(endpoint, listed, observation))
+        .map(|endpoint| from_endpoint(endpoint, listed, observation))
         .collect();
     for member in listed {
-        let other = not_asked(member);
+        let other = from_member_list(member);
         if members.iter().all(|asked| asked.id != other.id) {
             members.push(other);
         }
@@ -80,9 +80,9 @@ pub fn judge(observation: &Observation) -> StoreHealth {
             .iter()
             .any(|member| member.peer.as_ref() == Some(&machine.address))
     };
-    let mut machines = newest.map(|answer| answer.machines.clone()).unwrap_or_default();
+    let mut machines = newest.map(|report| report.machines.clone()).unwrap_or_default();
     machines.retain(|machine| !machine.member || is_listed(machine));
-    let errors = newest.into_iter().flat_map(|answer| &answer.status.errors);
+    let errors = newest.into_iter().flat_map(|report| &report.status.errors);
     let alarms = errors.filter_map(|error| Some(error.split_once("alarm:")?.1.trim().to_owned()));
     StoreHealth {
         quorum: quorum(&members, observation),
@@ -93,7 +93,7 @@ pub fn judge(observation: &Observation) -> StoreHealth {
 }
 
 fn quorum(members: &[MemberHealth], observation: &Observation) -> Quorum {
-    // A member may have several endpoints.
+    // Voters are counted by ID, because a member may have several endpoints.
     let voters = |wanted: fn(Option<bool>) -> bool| {
         let voters = members
             .iter()
@@ -113,23 +113,23 @@ fn quorum(members: &[MemberHealth], observation: &Observation) -> Quorum {
     }
 }
 
-fn asked(endpoint: &Endpoint, listed: &[Member], observation: &Observation) -> MemberHealth {
-    let cluster = |answer: &Answer| answer.status.header.as_ref().map(|header| header.cluster_id);
-    let is_ours = |answer: &Answer| cluster(answer) == observation.newest().and_then(cluster);
+fn from_endpoint(endpoint: &Endpoint, listed: &[Member], observation: &Observation) -> MemberHealth {
+    let cluster = |report: &MemberReport| report.status.header.as_ref().map(|header| header.cluster_id);
+    let is_ours = |report: &MemberReport| cluster(report) == observation.newest().and_then(cluster);
     let found = endpoint
-        .answer
+        .report
         .as_ref()
         .map_err(String::clone)
-        .and_then(|answer| {
+        .and_then(|report| {
             let member = listed
                 .iter()
-                .find(|member| member.id == answer.id() && is_ours(answer));
+                .find(|member| member.id == report.id() && is_ours(report));
             Ok((
-                answer,
-                member.ok_or("what answers here isn't a member of this store")?,
+                report,
+                member.ok_or("this endpoint isn't a member of this store")?,
             ))
         });
-    let (answer, member) = match found {
+    let (report, member) = match found {
         Ok(found) => found,
         Err(error) => {
             let is_here = |member: &&Member| addresses(member).any(|address| address == endpoint.address);
@@ -141,14 +141,14 @@ fn asked(endpoint: &Endpoint, listed: &[Member], observation: &Observation) -> M
                 endpoint: Some(endpoint.address.clone()),
                 healthy: Some(false),
                 error: Some(error),
-                ..listed.iter().find(is_here).map_or(stranger, not_asked)
+                ..listed.iter().find(is_here).map_or(stranger, from_member_list)
             };
         }
     };
-    let status = &answer.status;
+    let status = &report.status;
     let leader = observation.leader();
     let lag = leader.map(|_| observation.committed.saturating_sub(status.raft_applied_index));
-    let error = trouble(answer, lag.unwrap_or(0));
+    let error = unhealthy_reason(report, lag.unwrap_or(0));
     MemberHealth {
         endpoint: Some(endpoint.address.clone()),
         healthy: Some(error.is_none()),
@@ -159,13 +159,13 @@ fn asked(endpoint: &Endpoint, listed: &[Member], observation: &Observation) -> M
         bytes: Some(status.db_size),
         version: Some(status.version.clone()),
         error,
-        ..not_asked(member)
+        ..from_member_list(member)
     }
 }
 
-/// Why a member that answers isn't healthy.
-fn trouble(answer: &Answer, lag: u64) -> Option<String> {
-    let status = &answer.status;
+/// Returns why a responding member is unhealthy, if it is.
+fn unhealthy_reason(report: &MemberReport, lag: u64) -> Option<String> {
+    let status = &report.status;
     if status.leader == 0 {
         return Some("has no leader".to_owned());
     }
@@ -175,11 +175,11 @@ fn trouble(answer: &Answer, lag: u64) -> Option<String> {
     if lag > 0 {
         return Some(format!("doesn't catch up: {lag} entries behind"));
     }
-    (!answer.has_read && !status.is_learner).then(|| "doesn't complete a linearizable read".to_owned())
+    (!report.has_read && !status.is_learner).then(|| "doesn't complete a linearizable read".to_owned())
 }
 
-/// What the list says about a member.
-fn not_asked(member: &Member) -> MemberHealth {
+/// Describes a member from the member list alone.
+fn from_member_list(member: &Member) -> MemberHealth {
     let (healthy, error) = match addresses(member).next() {
         Some(_) => (None, "unknown: it isn't among the endpoints"),
         None => (Some(false), "hasn't been started"),

@@ -2,8 +2,8 @@
 
 use super::Target;
 use super::links::View;
-use super::pass_on;
-use crate::front::{Charge, Transfer};
+use super::proxy_request;
+use crate::handler_chain::{Charge, Transfer};
 use crate::http::{Body, Response, full, stream_body};
 use crate::state::State;
 use apiserver_core::{ApiError, RequestInfo};
@@ -14,10 +14,10 @@ use http::{HeaderMap, HeaderName, HeaderValue, Request};
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 
-/// Pages above this size pass through as they are.
+/// Pages above this size are sent without rewriting their links.
 const LARGEST_PAGE: usize = 16 << 20;
 
-pub(super) async fn answer(
+pub(super) async fn handle(
     state: &State,
     target: Target,
     info: &RequestInfo,
@@ -31,36 +31,36 @@ pub(super) async fn answer(
             .to_owned()
     };
     let (prefix, below) = info.split_after_subresource();
-    let asked = request
+    let requested_host = request
         .uri()
         .authority()
         .map_or_else(|| text(HOST), ToString::to_string);
     let wants_page = text(ACCEPT).contains("text/html");
     let view = View {
         prefix: prefix.to_owned(),
-        hosts: vec![target.backend.address.clone(), asked.clone()],
+        hosts: vec![target.backend.address.clone(), requested_host.clone()],
     };
     let mut add = HeaderMap::new();
     for (name, value) in [
         ("x-forwarded-uri", format!("{prefix}{below}")),
-        ("x-forwarded-host", asked),
+        ("x-forwarded-host", requested_host),
     ] {
         if let Ok(value) = HeaderValue::from_str(&value) {
             add.insert(HeaderName::from_static(name), value);
         }
     }
     if wants_page {
-        // Uncompressed, because the links have to be read.
+        // The page is requested uncompressed, so that its links can be rewritten.
         request.headers_mut().remove(ACCEPT_ENCODING);
     }
-    let charge = Transfer::of(request.extensions())?.reserve(0)?;
+    let charge = Transfer::from_extensions(request.extensions())?.reserve(0)?;
     let stream = target.backend.connect(state).await?;
     let (host, path) = (&target.backend.address, &target.path_and_query);
-    let response = pass_on(state, stream, host, path, add, request).await?;
-    Ok(seen(response, &view, charge).await)
+    let response = proxy_request(state, stream, host, path, add, request).await?;
+    Ok(rewrite(response, &view, charge).await)
 }
 
-async fn seen(mut response: Response, view: &View, charge: Charge) -> Response {
+async fn rewrite(mut response: Response, view: &View, charge: Charge) -> Response {
     let headers = response.headers_mut();
     if let Some(location) = headers.get(LOCATION).and_then(|value| value.to_str().ok())
         && let Ok(location) = HeaderValue::from_str(&view.link(location))
@@ -80,7 +80,7 @@ async fn seen(mut response: Response, view: &View, charge: Charge) -> Response {
                 Ok(page) => Bytes::from(view.page(page)),
                 Err(_) => bytes,
             };
-            // Of a HEAD request there is the length only, and it is another page's.
+            // Rewriting changes the length, so the backend's `Content-Length` is wrong, even for a HEAD request.
             parts.headers.remove(CONTENT_LENGTH);
             http::Response::from_parts(parts, full(page))
         }
@@ -94,7 +94,7 @@ enum Read {
     Longer(Body),
 }
 
-/// Reads a body up to the size of the largest page, or to its user's limit. The flag says whether it is complete.
+/// Buffers a body up to the page size limit or the user's memory limit. The flag says whether the body is complete.
 async fn read(body: Body, mut charge: Charge) -> (Read, bool) {
     let mut stream = body.into_data_stream();
     let mut whole = BytesMut::new();
@@ -103,7 +103,7 @@ async fn read(body: Body, mut charge: Charge) -> (Read, bool) {
         match chunk {
             Ok(chunk) => whole.extend_from_slice(&chunk),
             Err(error) => {
-                tracing::debug!(%error, "a proxied page broke off");
+                tracing::debug!(%error, "failed to read a proxied page; it is truncated");
                 return (Read::Whole(whole.freeze()), false);
             }
         }

@@ -1,9 +1,9 @@
-//! POST: a new object.
+//! Creates an object (POST).
 
-use super::object::{parse, set_resource_version, shown, to_storage};
+use super::object::{parse, set_resource_version, to_served_version, to_storage};
 use super::write::{Ownership, Writer};
 use crate::admission::{self, Operation};
-use crate::front::{Call, object_response};
+use crate::handler_chain::{Call, object_response};
 use crate::http::Response;
 use crate::services;
 use crate::state::{State, store_error};
@@ -12,7 +12,7 @@ use apiserver_core::options::{WriteKind, WriteOptions};
 use apiserver_core::{ApiError, Resource, limits, metadata, tree};
 use serde_json::Value;
 
-/// Tries for a generated name that is free; upstream's RetryGenerateName.
+/// How many generated names are tried before the creation fails (upstream's RetryGenerateName).
 const NAME_ATTEMPTS: usize = 8;
 
 pub(crate) async fn create(
@@ -22,7 +22,7 @@ pub(crate) async fn create(
 ) -> Result<Response, ApiError> {
     let options = WriteOptions::from_query(call.query(), WriteKind::Create)?;
     let object = call.decode_object(&resource.gvk(), options.field_validation)?;
-    let mut writer = Writer::of(call, &options);
+    let mut writer = Writer::from_call(call, &options);
     let namespace = call.info.namespace.clone();
     let created = create_object(
         state,
@@ -37,7 +37,7 @@ pub(crate) async fn create(
     object_response(call, resource, 201, &created?)
 }
 
-/// The create pipeline.
+/// Defaults, admits, validates and stores a new object.
 pub(crate) async fn create_object(
     state: &State,
     resource: &Resource,
@@ -62,7 +62,7 @@ pub(crate) async fn create_object(
         metadata::begin_create(&mut new, resource, &creation)?;
         resource.strategy.default(&mut new);
         resource.strategy.prepare_for_create(&mut new);
-        resource.strategy.note_time(&mut new, None, &now);
+        resource.strategy.set_timestamps(&mut new, None, &now);
         if resource.gvr.resource == "certificatesigningrequests" {
             name_requester(&mut new, writer);
         }
@@ -108,13 +108,13 @@ pub(crate) async fn create_object(
                 }
             }
             Err(error) => {
-                // A store that can't show the history of a key may still show the object.
+                // The outcome is unknown, but reading the key may show that our object was stored.
                 if matches!(error, StoreError::Unknown(_))
                     && let Ok((Some(found), _)) = state.store.get(&key).await
                     && let Some(ours) = ours(&found, &uid)
                 {
                     writer.warnings.extend(warnings);
-                    return shown(state, ours, resource).await;
+                    return to_served_version(state, ours, resource).await;
                 }
                 return Err(reserved.fail(state, &error).await);
             }
@@ -126,15 +126,15 @@ pub(crate) async fn create_object(
     ))
 }
 
-/// The existing object, if a write whose answer was lost has made it. Another client may have changed it since. The UID
-/// proves it, because it is random.
+/// Returns the stored object if it has our random UID, which proves that our write created it. Another client may have
+/// changed it since.
 fn ours(found: &Stored, uid: &str) -> Option<Value> {
     parse(found)
         .ok()
         .filter(|object| tree::text(object, &["metadata", "uid"]) == uid)
 }
 
-/// Everything that may still refuse the finished object.
+/// Runs all checks on the final object: size limits, validation, escalation, validating admission and quota.
 async fn check(state: &State, resource: &Resource, writer: &mut Writer, new: &Value) -> Result<(), ApiError> {
     limits::check(new, None, resource)?;
     metadata::validate_create(new, resource)?;
@@ -143,8 +143,8 @@ async fn check(state: &State, resource: &Resource, writer: &mut Writer, new: &Va
     crate::quota::charge(state, resource, writer, new, None).await
 }
 
-/// The requester of a certificate is the authenticated user, whatever the object says.
-/// Source: `pkg/registry/certificates/certificates/strategy.go`, `PrepareForCreate` (1.36).
+/// Sets the requester of a CertificateSigningRequest to the authenticated user. Follows `PrepareForCreate` in
+/// `pkg/registry/certificates/certificates/strategy.go` (1.36).
 fn name_requester(request: &mut Value, writer: &Writer) {
     let user = &writer.user;
     tree::set(request, &["spec", "username"], user.username.clone());
@@ -163,8 +163,8 @@ mod tests {
     use crate::store::Stored;
     use serde_json::json;
 
-    /// Found with real processes: an answer was lost, the pod was bound meanwhile, and the same UID was given to a second
-    /// pod under another generated name.
+    /// The response was lost and the pod was bound meanwhile. The same UID must not go to a second pod with another
+    /// generated name.
     #[test]
     fn what_a_lost_answer_has_made_is_known_by_its_uid() {
         let stored = Stored {

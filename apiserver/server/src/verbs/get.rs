@@ -1,12 +1,12 @@
-//! GET of one object.
+//! Reads one object (GET).
 
-use super::object::{parse, shown};
+use super::object::{parse, to_served_version};
 use crate::cache::Filter;
-use crate::front::Call;
+use crate::handler_chain::Call;
 use crate::http::{Encoding, Response, View, bytes_response};
 use crate::state::{State, read_error, store_error};
 use crate::store::check_object;
-use apiserver_core::resource_version::{ReadAt, of_get};
+use apiserver_core::resource_version::{ReadAt, for_get};
 use apiserver_core::{ApiError, Resource};
 use http::StatusCode;
 
@@ -15,7 +15,7 @@ pub(crate) async fn get(state: &State, resource: &Resource, call: &Call) -> Resu
         apiserver_core::request_info::query_value(call.query(), "resourceVersion").unwrap_or_default();
     let (namespace, name) = (&call.info.namespace, &call.info.name);
     let missing = || ApiError::not_found(&resource.group_resource(), name);
-    let at_least = match of_get(&wanted)? {
+    let at_least = match for_get(&wanted)? {
         ReadAt::MostRecent | ReadAt::Exact(_) => None,
         ReadAt::Any => Some(0),
         ReadAt::NotOlderThan(revision) => Some(i64::try_from(revision).unwrap_or(i64::MAX)),
@@ -49,7 +49,7 @@ pub(crate) async fn get(state: &State, resource: &Resource, call: &Call) -> Resu
                 .await
                 .map_err(|error| read_error(&error.into()))?;
             cache
-                .wait_until(revision, state.caches.patience())
+                .wait_until(revision, state.caches.wait_timeout())
                 .await
                 .map_err(|error| read_error(&error.into()))?;
             let key = resource.key(namespace, name);
@@ -70,11 +70,11 @@ pub(crate) async fn get(state: &State, resource: &Resource, call: &Call) -> Resu
     if let Some(json) = json {
         return Ok(bytes_response(StatusCode::OK, Encoding::Json.media_type(), json));
     }
-    let value = shown(state, value.unwrap_or_default(), resource).await?;
-    crate::front::object_response(call, resource, 200, &value)
+    let value = to_served_version(state, value.unwrap_or_default(), resource).await?;
+    crate::handler_chain::object_response(call, resource, 200, &value)
 }
 
-/// The stored bytes are the answer.
+/// Whether the stored JSON can be sent without conversion or re-encoding.
 pub(super) fn is_plain(call: &Call, resource: &Resource) -> bool {
     call.accepted.view == View::Object
         && call.accepted.encoding == Encoding::Json

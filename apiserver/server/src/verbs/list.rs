@@ -1,20 +1,21 @@
-//! LIST: from the watch cache; from the store only at revisions whose history the cache has lost.
+//! Lists objects. Lists are served from the watch cache, or from the store for revisions older than the cache's
+//! history.
 
-use super::object::all_shown;
+use super::object::all_to_served_version;
 use super::selection::{after_conversion, filter};
 use crate::cache::{Entry, Filter, Page, WatchCache};
-use crate::front::Call;
+use crate::handler_chain::Call;
 use crate::http::Response;
 use crate::state::{State, read_error, store_error};
 use crate::store::StoreError;
 use apiserver_core::continue_token::ContinueToken;
 use apiserver_core::options::ListOptions;
-use apiserver_core::resource_version::{ReadAt, of_list};
+use apiserver_core::resource_version::{ReadAt, for_list};
 use apiserver_core::{ApiError, Resource};
 use serde_json::{Value, json};
 use std::sync::Arc;
 
-/// Keys read at once from the store for a page with selectors, which may have to read many for few matches.
+/// The number of keys in one store read. With selectors, many keys may have to be read for a few matches.
 const STORE_PAGE: i64 = 500;
 
 /// The result of a list.
@@ -54,11 +55,11 @@ pub(super) async fn list_entries(
     let mut listed = select_entries(state, resource, namespace, name, options).await?;
     let selector = after_conversion(resource, options);
     if !selector.is_empty() {
-        // A page may have fewer objects than the client allows.
+        // These selectors are applied after pagination, so a page may have fewer objects than the limit.
         let values = listed.entries.iter().map(|entry| entry.value()).collect();
-        let mut shown = all_shown(state, values, resource).await?.into_iter();
+        let mut converted = all_to_served_version(state, values, resource).await?.into_iter();
         listed.entries.retain(|_| {
-            shown
+            converted
                 .next()
                 .is_some_and(|value| selector.matches(&value, &resource.field_rule))
         });
@@ -79,7 +80,7 @@ async fn select_entries(
     let prefix = resource.key_prefix(namespace);
     if !options.continue_token.is_empty() {
         let token = ContinueToken::decode(&options.continue_token).map_err(ApiError::bad_request)?;
-        // -1: the first page's revision is compacted, and the client continues at the current one.
+        // A version of -1 means that the first page's revision was compacted, so the list continues at the current one.
         let revision = token.resource_version.max(0);
         return at_revision(
             state,
@@ -93,7 +94,7 @@ async fn select_entries(
         .await;
     }
     let cache = state.cache_of(resource);
-    match of_list(options)? {
+    match for_list(options)? {
         ReadAt::Exact(revision) => {
             let revision = i64::try_from(revision).unwrap_or(i64::MAX);
             return at_revision(state, resource, &filter, &prefix, "", revision, limit).await;
@@ -109,7 +110,7 @@ async fn select_entries(
                 .serving(&cache)
                 .await
                 .map_err(|error| read_error(&error.into()))?;
-            // Any state will do, so all of it comes at once, from here.
+            // With `resourceVersion=0`, the whole list is served from the cache and the limit is ignored.
             return from_cache(&cache, &filter, &prefix, 0);
         }
         ReadAt::NotOlderThan(revision) => {
@@ -120,7 +121,7 @@ async fn select_entries(
                 .await
                 .map_err(|error| read_error(&error.into()))?;
             cache
-                .wait_until(revision, state.caches.patience())
+                .wait_until(revision, state.caches.wait_timeout())
                 .await
                 .map_err(|error| read_error(&error.into()))?;
         }
@@ -154,8 +155,8 @@ fn listed(cache: &WatchCache, filter: &Filter, prefix: &str, page: Page) -> List
     }
 }
 
-/// A list as of a revision: out of the cache while that keeps the changes since, else out of the store. What the store
-/// has compacted isn't listed any more, so that a token is good or bad on all replicas.
+/// Lists at a given revision: from the cache if its history reaches back that far, otherwise from the store. Compacted
+/// revisions are rejected even if the cache has them, so that a continue token is valid on all replicas or on none.
 #[allow(clippy::too_many_arguments)]
 async fn at_revision(
     state: &State,
@@ -168,9 +169,12 @@ async fn at_revision(
 ) -> Result<Listed, ApiError> {
     if revision > 0 && revision >= state.store.compacted() {
         let cache = state.cache_of(resource);
-        // Another replica, whose cache was further, may have answered the page before.
+        // The previous page may have come from a replica whose cache was ahead of ours.
         let there = state.caches.ready(&cache).await.is_ok()
-            && cache.wait_until(revision, state.caches.patience()).await.is_ok();
+            && cache
+                .wait_until(revision, state.caches.wait_timeout())
+                .await
+                .is_ok();
         let first = format!("{prefix}{start}");
         let first = first.strip_prefix(&cache.prefix).unwrap_or_default();
         if there && let Ok(page) = cache.page(filter, first, limit, revision) {
@@ -180,7 +184,7 @@ async fn at_revision(
     from_store(state, resource, filter, prefix, start, revision, limit).await
 }
 
-/// The first key after `key`, below the listed prefix.
+/// Returns the first key after `key`, relative to the listed prefix.
 fn after(cache_prefix: &str, prefix: &str, key: &str) -> String {
     let full = format!("{cache_prefix}{key}\0");
     full.strip_prefix(prefix).unwrap_or(&full).to_owned()
@@ -198,7 +202,7 @@ async fn from_store(
 ) -> Result<Listed, ApiError> {
     let _turn = state.store_lists.acquire().await.map_err(ApiError::internal)?;
     let all = resource.key_prefix("");
-    let reading = state.reading_of(resource);
+    let decoding = state.decoding_of(resource);
     let end = crate::cache::prefix_end(prefix);
     let mut next = format!("{prefix}{start}").into_bytes();
     let mut pinned = revision;
@@ -227,7 +231,7 @@ async fn from_store(
             if !filter.could_match(&key) {
                 continue;
             }
-            let entry = Entry::decode(key, &stored.value, stored.mod_revision, &reading)
+            let entry = Entry::decode(key, &stored.value, stored.mod_revision, &decoding)
                 .map_err(|defect| defect.at(&stored.key))?;
             if filter.matches(&entry) {
                 entries.push(Arc::new(entry));
@@ -267,7 +271,7 @@ async fn from_store(
 
 fn list_error(error: &StoreError, revision: i64, start: &str) -> ApiError {
     match error {
-        // The client may go on with an inconsistent list.
+        // The error carries a continue token with which the client can finish the list inconsistently.
         StoreError::Compacted if !start.is_empty() => {
             let token = ContinueToken {
                 resource_version: -1,

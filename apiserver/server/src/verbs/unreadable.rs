@@ -1,9 +1,9 @@
-//! Writes while a stored value is unreadable, and the deletion of such a value.
+//! Handles unreadable stored values: blocks the writes that they might affect, and deletes them on request.
 
-use super::write::check_right;
+use super::write::check_permission;
 use crate::audit::Annotations;
 use crate::cache::Filter;
-use crate::front::{Call, value_response};
+use crate::handler_chain::{Call, value_response};
 use crate::http::Response;
 use crate::state::{State, store_error};
 use crate::store::{Put, read_object};
@@ -22,7 +22,8 @@ const CLUSTER_RULES: [&str; 6] = [
 ];
 const NAMESPACE_RULES: [&str; 2] = ["limitranges", "resourcequotas"];
 
-/// Refuses a request that an unreadable admission rule might forbid. Leases pass, so that nodes and leaders stay alive.
+/// Rejects a request that an unreadable admission rule might forbid. Leases are exempt, so that heartbeats of nodes and
+/// leaders continue.
 pub(crate) async fn check_admission_rules(
     state: &State,
     resource: &Resource,
@@ -54,7 +55,7 @@ pub(crate) async fn check_admission_rules(
     Ok(())
 }
 
-/// Deletes an unreadable value. Admission and finalizers can't apply, so this needs a verb of its own. Follows
+/// Deletes an unreadable value. Admission and finalizers can't apply, so this needs a separate RBAC verb. Follows
 /// `registry/generic/registry/corrupt_obj_deleter.go` (1.36).
 pub(super) async fn delete(
     state: &State,
@@ -63,7 +64,7 @@ pub(super) async fn delete(
     options: &DeleteOptions,
 ) -> Result<Response, ApiError> {
     let (namespace, name) = (call.info.namespace.as_str(), call.info.name.as_str());
-    check_right(
+    check_permission(
         state,
         &call.user,
         "unsafe-delete-ignore-read-errors",
@@ -71,7 +72,8 @@ pub(super) async fn delete(
         (namespace, name),
     )
     .await?;
-    Annotations::of(&call.parts).add("apiserver.k8s.io/unsafe-delete-ignore-read-error".to_owned(), "");
+    Annotations::from_parts(&call.parts)
+        .add("apiserver.k8s.io/unsafe-delete-ignore-read-error".to_owned(), "");
     let invalid = |why: &str| {
         let error = FieldError::invalid(&FieldPath::new(IGNORE_READ_ERRORS), true, why);
         ApiError::invalid("meta.k8s.io", "DeleteOptions", name, &[error])
@@ -86,7 +88,7 @@ pub(super) async fn delete(
         return Err(invalid("the object is readable; delete it without this option"));
     }
     if !options.dry_run {
-        let writer = super::Writer::of(call, &apiserver_core::options::WriteOptions::default());
+        let writer = super::Writer::from_call(call, &apiserver_core::options::WriteOptions::default());
         let deleted = state.store.delete(&key, writer.guard(stored.mod_revision)).await;
         if let Put::Conflict(_) = deleted.map_err(|error| store_error(&error))? {
             return Err(ApiError::modified(&group_resource, name));

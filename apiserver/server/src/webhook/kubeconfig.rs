@@ -1,8 +1,8 @@
-//! Webhooks of authentication and authorization, whose addresses and credentials are in kubeconfig files.
+//! Calls authentication and authorization webhooks, whose addresses and credentials are in kubeconfig files.
 //!
 //! Follows `client-go/tools/clientcmd` and `apiserver/pkg/util/webhook` (Kubernetes 1.36).
 
-use super::client::{Lost, Message, send};
+use super::client::{Message, SendError, send};
 use super::connection::{Connection, open};
 use anyhow::{Context as _, bail, ensure};
 use base64::Engine as _;
@@ -17,14 +17,14 @@ use std::time::Duration;
 use support::tls::{ClientTls, Identity, Trust};
 use support::{Backoff, Env};
 
-/// Idle connections that are kept.
+/// The maximum number of idle connections.
 const IDLE: usize = 32;
-/// Upstream's `DefaultRetryBackoff`.
+/// The retry policy, after upstream's `DefaultRetryBackoff`.
 const ATTEMPTS: usize = 5;
 const FIRST_PAUSE: Duration = Duration::from_millis(500);
 const LONGEST_PAUSE: Duration = Duration::from_secs(5);
 
-/// Files are read for each connection, so that a renewed certificate is used.
+/// Returns PEM text. Files are read for each connection, so that a renewed certificate is used.
 fn text(pem: &Pem) -> anyhow::Result<String> {
     match pem {
         Pem::Text(text) => Ok(text.clone()),
@@ -33,14 +33,14 @@ fn text(pem: &Pem) -> anyhow::Result<String> {
 }
 
 fn read_file(path: &Path) -> anyhow::Result<String> {
-    std::fs::read_to_string(path).with_context(|| format!("reading {}", path.display()))
+    std::fs::read_to_string(path).with_context(|| format!("failed to read {}", path.display()))
 }
 
-/// Certificates of both sides.
+/// The TLS settings for a webhook.
 struct Security {
-    /// `None`: the system's certificate authorities.
-    authority: Option<Pem>,
-    trusts_anyone: bool,
+    /// The CA bundle. With `None`, the system's CAs are trusted.
+    ca: Option<Pem>,
+    skips_verification: bool,
     identity: Option<(Pem, Pem)>,
 }
 
@@ -54,18 +54,18 @@ impl Security {
             None => None,
         };
         let alpn: &[&[u8]] = &[b"http/1.1"];
-        if self.trusts_anyone {
-            return Ok(ClientTls::trusting_anyone(identity.as_ref(), alpn)?);
+        if self.skips_verification {
+            return Ok(ClientTls::without_verification(identity.as_ref(), alpn)?);
         }
-        let authority = match &self.authority {
+        let ca_pem = match &self.ca {
             Some(source) => text(source)?,
             None => Trust::System.read()?.unwrap_or_default(),
         };
-        Ok(ClientTls::with_alpn(&authority, identity.as_ref(), alpn)?)
+        Ok(ClientTls::with_alpn(&ca_pem, identity.as_ref(), alpn)?)
     }
 }
 
-/// Credentials in the request itself.
+/// The source of the `Authorization` header.
 enum Authorization {
     None,
     Fixed(HeaderValue),
@@ -73,9 +73,9 @@ enum Authorization {
 }
 
 impl Authorization {
-    fn read(user: &User, folder: &Path) -> anyhow::Result<Self> {
+    fn read(user: &User, directory: &Path) -> anyhow::Result<Self> {
         if !user.token_file.is_empty() {
-            return Ok(Self::TokenFile(folder.join(&user.token_file)));
+            return Ok(Self::TokenFile(directory.join(&user.token_file)));
         }
         if !user.token.is_empty() {
             return Ok(Self::Fixed(secret(&format!("Bearer {}", user.token))?));
@@ -100,20 +100,21 @@ impl Authorization {
 }
 
 fn secret(text: &str) -> anyhow::Result<HeaderValue> {
-    let mut value = HeaderValue::try_from(text).context("the credentials can't stand in a header")?;
+    let mut value =
+        HeaderValue::try_from(text).context("the credentials aren't a valid HTTP header value")?;
     value.set_sensitive(true);
     Ok(value)
 }
 
-/// A server that answers reviews.
+/// A webhook that handles `TokenReview`s or `SubjectAccessReview`s.
 pub(crate) struct ReviewServer {
     env: Env,
-    /// `host:port`, as the request names it.
+    /// The `host:port` to connect to.
     host: String,
-    /// `host:port` whose certificate is expected.
+    /// The `host:port` for whose host the server's certificate must be valid.
     certified: String,
     path: String,
-    /// `None`: plain HTTP.
+    /// The TLS settings, or `None` for plain HTTP.
     security: Option<Security>,
     authorization: Authorization,
     idle: Mutex<Vec<Connection>>,
@@ -123,17 +124,17 @@ impl ReviewServer {
     /// Reads a kubeconfig file, and the files that it names.
     ///
     /// # Errors
-    /// What is missing, wrong or not supported.
+    /// When the file is unreadable or invalid, or uses an unsupported feature.
     pub(crate) fn read(file: &Path, env: &Env) -> anyhow::Result<Self> {
         let read = || {
             let config = Kubeconfig::parse(&std::fs::read(file)?)?;
-            let folder = file.parent().unwrap_or(Path::new("."));
-            Self::of_config(config, folder, env)
+            let directory = file.parent().unwrap_or(Path::new("."));
+            Self::from_config(config, directory, env)
         };
-        read().with_context(|| format!("kubeconfig {}", file.display()))
+        read().with_context(|| format!("failed to load the kubeconfig {}", file.display()))
     }
 
-    fn of_config(config: Kubeconfig, folder: &Path, env: &Env) -> anyhow::Result<Self> {
+    fn from_config(config: Kubeconfig, directory: &Path, env: &Env) -> anyhow::Result<Self> {
         let (cluster, user) = config.into_current()?;
         for (field, is_absent) in [
             ("exec", user.exec.is_none()),
@@ -144,7 +145,9 @@ impl ReviewServer {
             ensure!(is_absent, "{field} isn't supported");
         }
         let server = &cluster.server;
-        let uri: Uri = server.parse().with_context(|| format!("server {server:?}"))?;
+        let uri: Uri = server
+            .parse()
+            .with_context(|| format!("invalid server {server:?}"))?;
         let authority = uri
             .authority()
             .with_context(|| format!("server {server:?} has no host"))?;
@@ -161,18 +164,18 @@ impl ReviewServer {
             "" => host.clone(),
             name => format!("{name}:{port}"),
         };
-        let identity = match (user.certificate(folder)?, user.key(folder)?) {
+        let identity = match (user.certificate(directory)?, user.key(directory)?) {
             (Some(cert), Some(key)) => Some((cert, key)),
             (None, None) => None,
-            _ => bail!("client-certificate and client-key belong together"),
+            _ => bail!("client-certificate and client-key must be set together"),
         };
         let security = Security {
-            authority: cluster.ca(folder)?,
-            trusts_anyone: cluster.insecure_skip_tls_verify,
+            ca: cluster.ca(directory)?,
+            skips_verification: cluster.insecure_skip_tls_verify,
             identity,
         };
-        let authorization = Authorization::read(&user, folder)?;
-        // Mistakes are reported now, not at the first request.
+        let authorization = Authorization::read(&user, directory)?;
+        // The credentials are loaded once here, so that errors are reported at start-up and not at the first request.
         if encrypted {
             security.tls()?;
         }
@@ -188,34 +191,34 @@ impl ReviewServer {
         })
     }
 
-    /// Posts a review and returns the answer. After a temporary failure it tries again.
+    /// Posts a review and returns the response. Temporary failures are retried.
     ///
     /// # Errors
-    /// No usable answer has come within `timeout`.
-    pub(crate) async fn ask(&self, review: &Value, timeout: Duration) -> Result<Value, String> {
+    /// When no successful response arrives within `timeout`.
+    pub(crate) async fn post(&self, review: &Value, timeout: Duration) -> Result<Value, String> {
         let body = Bytes::from(review.to_string());
         let attempts = async {
             let mut pauses = Backoff::new(FIRST_PAUSE, LONGEST_PAUSE, self.env.random.fork());
             let mut left = ATTEMPTS;
             loop {
                 left -= 1;
-                let (status, answer) = self.exchange(&body).await?;
+                let (status, response) = self.exchange(&body).await?;
                 if status.is_success() {
-                    return kubeschema::json::parse(&answer)
-                        .map_err(|error| format!("couldn't decode the answer: {error}"));
+                    return kubeschema::json::parse(&response)
+                        .map_err(|error| format!("failed to decode the response: {error}"));
                 }
-                // Upstream's DefaultShouldRetry.
+                // These statuses are retried, as in upstream's `DefaultShouldRetry`.
                 let later = matches!(status.as_u16(), 429 | 500 | 504);
                 if !later || left == 0 {
-                    let text: String = String::from_utf8_lossy(&answer).chars().take(1024).collect();
+                    let text: String = String::from_utf8_lossy(&response).chars().take(1024).collect();
                     return Err(format!("status {status}: {text}"));
                 }
                 tokio::time::sleep(pauses.delay()).await;
             }
         };
         match tokio::time::timeout(timeout, attempts).await {
-            Ok(answer) => answer.map_err(|why| format!("webhook {}: {why}", self.host)),
-            Err(_) => Err(format!("webhook {}: no answer in {timeout:?}", self.host)),
+            Ok(response) => response.map_err(|why| format!("webhook {}: {why}", self.host)),
+            Err(_) => Err(format!("webhook {}: no response within {timeout:?}", self.host)),
         }
     }
 
@@ -242,13 +245,13 @@ impl ReviewServer {
         };
         if let Some(mut connection) = idle() {
             match send(&mut connection, &message).await {
-                Ok(answer) => {
+                Ok(response) => {
                     keep(connection);
-                    return Ok(answer);
+                    return Ok(response);
                 }
-                // It was closed while it was idle.
-                Err(Lost::Unsent) => {}
-                Err(Lost::Failed(why)) => return Err(why),
+                // The server had closed the idle connection, so a new one is opened.
+                Err(SendError::Unsent) => {}
+                Err(SendError::Failed(why)) => return Err(why),
             }
         }
         let stream = self.env.net.connect(&self.host).await;
@@ -259,12 +262,12 @@ impl ReviewServer {
         };
         let mut connection = open(stream, tls.as_ref(), &self.certified).await?;
         match send(&mut connection, &message).await {
-            Ok(answer) => {
+            Ok(response) => {
                 keep(connection);
-                Ok(answer)
+                Ok(response)
             }
-            Err(Lost::Unsent) => Err("EOF".to_owned()),
-            Err(Lost::Failed(why)) => Err(why),
+            Err(SendError::Unsent) => Err("EOF".to_owned()),
+            Err(SendError::Failed(why)) => Err(why),
         }
     }
 }
@@ -289,7 +292,7 @@ mod tests {
 
     fn read(config: &Value) -> Result<ReviewServer, String> {
         let config = Kubeconfig::parse(config.to_string().as_bytes()).expect("a kubeconfig");
-        ReviewServer::of_config(config, Path::new("/nowhere"), &Env::production())
+        ReviewServer::from_config(config, Path::new("/nowhere"), &Env::production())
             .map_err(|error| format!("{error:#}"))
     }
 
@@ -325,9 +328,12 @@ mod tests {
             ),
             (
                 config(server(), json!({"client-certificate": "c"})),
-                "belong together",
+                "must be set together",
             ),
-            (config(server(), json!({"tokenFile": "t"})), "reading /nowhere/t"),
+            (
+                config(server(), json!({"tokenFile": "t"})),
+                "failed to read /nowhere/t",
+            ),
         ] {
             let error = read(&config).expect_err("refused");
             assert!(error.contains(why), "{error}");

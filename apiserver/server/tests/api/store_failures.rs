@@ -59,7 +59,7 @@ async fn readiness(client: &Client, query: &str, wanted: &str) -> String {
     }
 }
 
-/// Found by operators: after a failover the server went on with another cluster's store, and said that it was ready.
+/// After a failover, the server must neither use another cluster's store nor report that it is ready.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_server_never_uses_the_store_of_another_cluster() {
     let mut cluster = Cluster::without_server().await;
@@ -70,8 +70,8 @@ async fn a_server_never_uses_the_store_of_another_cluster() {
     client
         .create(MAPS, json!({"metadata": {"name": "precious"}}))
         .await;
-    let refused = format!("refused {}: it belongs to another store", other.address);
-    let text = readiness(&client, "?verbose", &refused).await;
+    let rejected = format!("refused {}: it belongs to another store", other.address);
+    let text = readiness(&client, "?verbose", &rejected).await;
     assert!(text.contains("[+]etcd ok"), "{text}");
     // A fresh server finds the store in use, wherever it stands in the list.
     cluster.stores = Some(vec![other.address.clone(), cluster.etcd.address.clone()]);
@@ -83,7 +83,7 @@ async fn a_server_never_uses_the_store_of_another_cluster() {
     cluster.etcd.kill();
     for client in [&client, &second] {
         let text = readiness(client, "", "[-]etcd failed").await;
-        assert!(text.contains(&refused), "{text}");
+        assert!(text.contains(&rejected), "{text}");
         let (code, status) = client.post(MAPS, json!({"metadata": {"name": "stray"}})).await;
         assert_eq!(code, 503, "{status}");
     }
@@ -130,7 +130,7 @@ async fn members_that_join_are_used_and_those_that_leave_are_not() {
     let mut cluster = Cluster::without_server().await;
     let first = cluster.etcd.address.clone();
     cluster.stores = Some(vec![first.clone()]);
-    cluster.add_server_with(ApiServer::with_members_followed).await;
+    cluster.add_server_with(ApiServer::with_member_sync).await;
     let client = cluster.client();
     client.create(MAPS, json!({"metadata": {"name": "before"}})).await;
     let mut watch = client.watch(&format!("{MAPS}?watch=1")).await;
@@ -151,8 +151,8 @@ async fn members_that_join_are_used_and_those_that_leave_are_not() {
 async fn members(client: &Client, wanted: &[&str]) {
     let deadline = Instant::now() + DEADLINE;
     loop {
-        let (_, answer) = client.get("/console/api/store").await;
-        let shown = answer["members"].as_array().into_iter().flatten();
+        let (_, response) = client.get("/console/api/store").await;
+        let shown = response["members"].as_array().into_iter().flatten();
         let mut shown: Vec<&str> = shown.filter_map(|member| member["endpoint"].as_str()).collect();
         shown.sort_unstable();
         let mut wanted = wanted.to_vec();
@@ -160,7 +160,7 @@ async fn members(client: &Client, wanted: &[&str]) {
         if shown == wanted {
             return;
         }
-        assert!(Instant::now() < deadline, "{answer}");
+        assert!(Instant::now() < deadline, "{response}");
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
 }

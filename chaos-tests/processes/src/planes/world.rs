@@ -16,9 +16,9 @@ use crate::network::Named;
 use crate::places::{Places, address};
 use crate::processes::Processes;
 use chaos_engine::{Incident, Period};
-use chaos_store::chronicle::Chronicle;
 use chaos_store::history::{self, History, now};
 use chaos_store::observer::Report as Findings;
+use chaos_store::revision_history::RevisionHistory;
 use chaos_store::stage::{Board, Stage};
 use chaos_store::{Class, Violation, verdict};
 use chaos_tests::invariants::{Change, Excuses};
@@ -49,7 +49,7 @@ pub struct Plan {
     pub writers: usize,
     /// Whether a user works with `kubectl`.
     pub kubectl: bool,
-    /// The folder for data, keys and logs.
+    /// The directory for data, keys and logs.
     pub base: PathBuf,
 }
 
@@ -92,14 +92,14 @@ impl fmt::Display for Report {
 
 /// Users continue for this long after the last fault.
 const AFTERMATH: Duration = Duration::from_secs(3);
-/// How often the processes are looked at.
+/// How often the processes are polled.
 const STEP: Duration = Duration::from_millis(20);
 /// How often to compare the pods of all nodes.
 const COMPARE: Duration = Duration::from_millis(500);
 /// A healthy control plane that accepts no write for this long is stuck. Longer than a restart takes on a slow, busy
 /// machine.
 const BOUND: Duration = Duration::from_secs(30);
-/// By then, the cluster must exist and its nodes must be ready.
+/// The time within which the cluster must be up and its nodes ready.
 const COMES_UP: Duration = Duration::from_secs(300);
 
 /// Runs to the end. Must be called inside a `LocalSet`.
@@ -211,9 +211,9 @@ pub async fn run(plan: Plan) -> anyhow::Result<Report> {
     let (sessions, writes) = (records.sessions.take(), records.writes.take());
     let (asked, calls) = (records.beats.take(), records.kubectl.take());
     let (mut revision, mut changes) = (0, Vec::new());
-    let judged = Chronicle::of(&recorded).and_then(|chronicle| {
-        revision = chronicle.last();
-        changes = invariants::changes(&chronicle);
+    let judged = RevisionHistory::of(&recorded).and_then(|revision_history| {
+        revision = revision_history.last();
+        changes = invariants::changes(&revision_history);
         invariants::check(&changes, &sessions, Excuses::default())?;
         checks::read_own_writes(&calls)?;
         // After an aborted run, the recorders may have missed the end.

@@ -4,10 +4,10 @@
 //! (<https://etcd.io/docs/v3.6/learning/api/#lease-api>). A grant or renewal is processed after the call, so the full
 //! time counts from the call.
 
-use super::linearizability::{Maker, Makers};
-use crate::chronicle::Chronicle;
+use super::linearizability::{Cause, Causes};
 use crate::history::{Answer, Operation, Outcome, Request};
 use crate::outcome::Violation;
+use crate::revision_history::RevisionHistory;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -26,7 +26,11 @@ struct Promise {
 
 /// # Errors
 /// The first lease that ended early, or that was used after its end.
-pub fn check(operations: &[Operation], chronicle: &Chronicle, makers: &Makers) -> Result<(), Violation> {
+pub fn check(
+    operations: &[Operation],
+    revision_history: &RevisionHistory,
+    causes: &Causes,
+) -> Result<(), Violation> {
     let mut leases: BTreeMap<i64, Promise> = BTreeMap::new();
     for operation in operations {
         if let Request::Revoke(id) = &operation.request
@@ -40,9 +44,9 @@ pub fn check(operations: &[Operation], chronicle: &Chronicle, makers: &Makers) -
         }
     }
     // In the order in which the promises became known, so that each end is compared with the promises before it.
-    for (revision, maker) in makers {
-        let Maker::LeaseEnd(id) = maker else { continue };
-        let seen = chronicle.pages[revision].seen;
+    for (revision, cause) in causes {
+        let Cause::LeaseEnd(id) = cause else { continue };
+        let seen = revision_history.pages[revision].seen;
         let lease = leases.entry(*id).or_default();
         lease.ended = Some(*revision);
         if lease.revoke_called.is_some_and(|called| called <= seen) {

@@ -1,16 +1,16 @@
 //! This member's auth state, kept beside the state machine.
 
 use super::simple_tokens::SimpleTokens;
-use crate::store::Reply;
+use crate::reply::Reply;
 use kvstore_core::{
-    AuthState, Command, Gate, Identity, Judge, Read, ReadError, Response, RightsCache, auth_state,
+    AuthState, Authorizer, Command, Gate, Identity, PermissionCache, Read, ReadError, Response, auth_state,
 };
 use proto::etcdserverpb::RequestHeader;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError, RwLock};
 use std::time::Duration;
 
-/// The user on whose behalf a member acts by itself.
+/// The user of commands that a member proposes by itself.
 const ROOT: &str = "root";
 
 /// The auth state of this member.
@@ -19,10 +19,10 @@ pub struct AuthKeeper {
     /// first and then checks this flag never misses that auth is enabled in the view.
     enabled: AtomicBool,
     revision: AtomicU64,
-    /// The gate for commands; used only by the task of the state machine.
+    /// Authorizes commands. Only the state machine's task uses it.
     gate: Mutex<Gate>,
-    /// The permissions for readers.
-    rights: RwLock<RightsCache>,
+    /// The cached permissions with which reads are authorized.
+    permissions: RwLock<PermissionCache>,
     pub tokens: SimpleTokens,
 }
 
@@ -35,7 +35,7 @@ impl AuthKeeper {
             enabled: AtomicBool::new(gate.state().enabled),
             revision: AtomicU64::new(gate.state().revision),
             gate: Mutex::new(gate),
-            rights: RwLock::default(),
+            permissions: RwLock::default(),
             tokens: SimpleTokens::new(token_ttl),
         })
     }
@@ -56,14 +56,14 @@ impl AuthKeeper {
     }
 
     /// Creates and drops tokens as instructed by an applied command. The `index` of the entry is part of a token.
-    pub fn follow(&self, command: &Command, reply: &mut Reply, index: u64) {
+    pub fn update_tokens(&self, command: &Command, reply: &mut Reply, index: u64) {
         match reply {
-            Ok(Response::Authenticate(answer)) => {
+            Ok(Response::Authenticate(response)) => {
                 if let Some(request) = &command.authenticate
                     && !request.simple_token.is_empty()
                 {
-                    answer.token = format!("{}.{index}", request.simple_token);
-                    self.tokens.assign(&answer.token, &request.name);
+                    response.token = format!("{}.{index}", request.simple_token);
+                    self.tokens.assign(&response.token, &request.name);
                 }
             }
             Ok(Response::Done) => {
@@ -79,47 +79,47 @@ impl AuthKeeper {
         }
     }
 
-    /// Call this before readers can see state with this auth status.
+    /// Call this before readers can see a view with the auth state `state`.
     pub fn before(&self, state: AuthState) {
         if state.enabled {
             self.enabled.store(true, Ordering::Release);
         }
     }
 
-    /// Call this once readers can see state with this auth status.
+    /// Call this once readers can see a view with the auth state `state`.
     pub fn after(&self, state: AuthState) {
         self.revision.store(state.revision, Ordering::Release);
         self.enabled.store(state.enabled, Ordering::Release);
     }
 
-    /// Call this before the state is replaced by another member's, so that no request passes unchecked.
+    /// Call this before a snapshot replaces the state, so that no request passes unchecked.
     pub fn before_install(&self) {
         self.enabled.store(true, Ordering::Release);
     }
 
-    /// Adopts the replaced state. All tokens are forgotten, because it is unknown which ones were dropped in the
-    /// meantime. Clients get new ones.
+    /// Reloads the auth state after a snapshot was installed. All tokens are dropped, because some may have been
+    /// revoked in the meantime. Clients log in again.
     pub fn installed(&self, view: &dyn Read) -> Result<(), ReadError> {
         let gate = Gate::open(view)?;
         let state = gate.state();
         *self.gate() = gate;
-        *self.rights.write().unwrap_or_else(PoisonError::into_inner) = RightsCache::default();
+        *self.permissions.write().unwrap_or_else(PoisonError::into_inner) = PermissionCache::default();
         self.tokens.clear();
         self.after(state);
         Ok(())
     }
 
-    /// Authorizes a request that `view` will answer; `None` while auth is disabled. An identity without a revision
-    /// uses that of the view.
+    /// The authorizer for a request that is served from `view`; `None` while auth is disabled. Without `revision`, the
+    /// auth revision of the view applies.
     ///
     /// # Errors
     /// When the store can't be read.
-    pub fn judge(
+    pub fn authorizer(
         &self,
         view: &dyn Read,
         username: Option<&str>,
         revision: Option<u64>,
-    ) -> Result<Option<Judge>, ReadError> {
+    ) -> Result<Option<Authorizer>, ReadError> {
         if !self.enabled() {
             return Ok(None);
         }
@@ -134,16 +134,16 @@ impl AuthKeeper {
                 revision: revision.unwrap_or(state.revision),
             },
         };
-        let known = self
-            .rights
+        let cached = self
+            .permissions
             .read()
             .unwrap_or_else(PoisonError::into_inner)
-            .known(state, &identity);
-        if known.is_some() {
-            return Ok(known);
+            .cached(state, &identity);
+        if cached.is_some() {
+            return Ok(cached);
         }
-        let mut rights = self.rights.write().unwrap_or_else(PoisonError::into_inner);
-        rights.judge(view, state, identity).map(Some)
+        let mut permissions = self.permissions.write().unwrap_or_else(PoisonError::into_inner);
+        permissions.authorizer(view, state, identity).map(Some)
     }
 
     /// The header for commands that a member proposes by itself, such as the revocation of an expired lease.

@@ -4,12 +4,13 @@ use std::sync::Arc;
 use support::tls::PeerIdentity;
 use tonic::Request;
 
-/// Metadata keys that carry a token: etcd's own and the one of HTTP.
+/// The metadata keys that can carry a token: etcd's own, and HTTP's.
 const TOKEN: [&str; 2] = ["token", "authorization"];
-/// Set by the JSON gateway: the certificate of its connection doesn't belong to the client.
+/// The metadata key that marks calls of the JSON gateway. For these, the connection's certificate doesn't identify a
+/// user.
 const GATEWAY: &str = "grpcgateway-accept";
 
-/// The unverified credentials of a request. It has no `Debug` on purpose.
+/// The unverified credentials of a request. It doesn't implement `Debug`, so that tokens aren't logged.
 #[derive(Clone, Default)]
 pub struct Origin {
     pub token: Option<String>,
@@ -18,7 +19,7 @@ pub struct Origin {
 }
 
 impl Origin {
-    pub fn of<T>(request: &Request<T>) -> Self {
+    pub fn from_request<T>(request: &Request<T>) -> Self {
         let metadata = request.metadata();
         let token = TOKEN.iter().find_map(|key| metadata.get(*key)).map(|value| {
             // A value that isn't text can't be a valid token.
@@ -52,7 +53,7 @@ mod tests {
             request
                 .metadata_mut()
                 .insert(key, value.parse().expect("metadata"));
-            assert_eq!(Origin::of(&request).token.as_deref(), Some("abc.1"));
+            assert_eq!(Origin::from_request(&request).token.as_deref(), Some("abc.1"));
         }
         let mut request = Request::new(());
         request.extensions_mut().insert(Arc::new(PeerIdentity {
@@ -60,10 +61,10 @@ mod tests {
             organizations: Vec::new(),
             expires_at: jiff::Timestamp::MAX,
         }));
-        assert!(Origin::of(&request).certificate.is_some());
+        assert!(Origin::from_request(&request).certificate.is_some());
         request
             .metadata_mut()
             .insert("grpcgateway-accept", "*/*".parse().expect("metadata"));
-        assert!(Origin::of(&request).certificate.is_none());
+        assert!(Origin::from_request(&request).certificate.is_none());
     }
 }

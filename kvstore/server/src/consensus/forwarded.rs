@@ -1,16 +1,15 @@
-//! Proposals of this member's clients that another member, the leader, decides on.
+//! Proposals that this member forwards to the leader on behalf of its clients.
 //!
 //! A leader that dies may or may not have written what it received. So nothing is sent twice, and a client gets an
 //! error only when the outcome is certain: either this member applies the command, or it applies an entry of a later
-//! leader, after which entries of the earlier one are void. (In etcd, `processInternalRaftRequestOnce` in
-//! `server/etcdserver/v3_server.go` waits for the whole timeout instead.)
+//! leader, after which entries of the earlier one can't be committed any more. (In etcd,
+//! `processInternalRaftRequestOnce` in `server/etcdserver/v3_server.go` waits for the whole timeout instead.)
 
 use super::Consensus;
-use crate::forwarder::{Target, Unanswered};
+use crate::forwarder::{ForwardError, Target};
 use crate::raft::{PeerNode, log_id_out};
-use crate::services::decode_reply;
+use crate::reply::{Reply, decode_reply};
 use crate::status;
-use crate::store::Reply;
 use bytes::Bytes;
 use kvstore_core::Command;
 use openraft::async_runtime::WatchReceiver as _;
@@ -18,7 +17,7 @@ use prost::Message as _;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tonic::Status;
 
-/// A command and the number that identifies it in the log.
+/// A forwarded command, and the random number by which it is recognized when it is applied.
 pub(super) struct Forwarded<'a> {
     command: &'a Command,
     number: u64,
@@ -62,18 +61,18 @@ impl Consensus {
         };
         let term = self.view().term;
         let mut awaited = self.store().awaited.expect(proposal.number);
-        let answer = tokio::select! {
+        let response = tokio::select! {
             biased;
             reply = awaited.reply() => return Ok(Some(reply)),
-            answer = self.forwarder.propose(to, proposal.bytes.clone()) => answer,
+            response = self.forwarder.propose(to, proposal.bytes.clone()) => response,
         };
-        match answer {
-            Ok(answer) => decode_reply(proposal.command, answer).map(Some),
-            Err(Unanswered::NotLeader) => Ok(None),
-            Err(Unanswered::Refused(status)) => Err(status),
+        match response {
+            Ok(response) => decode_reply(proposal.command, response).map(Some),
+            Err(ForwardError::NotLeader) => Ok(None),
+            Err(ForwardError::Rejected(status)) => Err(status),
             // The command may have arrived. Sending it again could execute it twice.
-            Err(Unanswered::Lost) if self.sabotage.is(support::Bug::RepeatedProposal) => Ok(None),
-            Err(Unanswered::Lost) => {
+            Err(ForwardError::Lost) if self.sabotage.is(support::Bug::RepeatedProposal) => Ok(None),
+            Err(ForwardError::Lost) => {
                 proposal.lost.store(true, Ordering::Relaxed);
                 tokio::select! {
                     biased;
@@ -84,16 +83,16 @@ impl Consensus {
         }
     }
 
-    /// The error for a proposal without a timely answer. `lost` means that the leader couldn't be reached (etcd
+    /// The error for a proposal that has timed out. `lost` means that the leader couldn't be reached (etcd
     /// `server/etcdserver/server.go`, `parseProposeCtxErr`).
     pub(super) fn proposal_timed_out(&self, lost: bool) -> Status {
-        match self.leader_in_touch() {
+        match self.connected_leader() {
             Some(_) if lost => status::connection_lost(),
             _ => status::timed_out(),
         }
     }
 
-    /// Returns when this member has applied an entry of a term after `term`, with the error for the client.
+    /// Waits until this member has applied an entry of a term after `term`. Returns the error for the client.
     async fn outlived(&self, term: u64) -> Status {
         let mut metrics = self.raft().data_metrics();
         loop {

@@ -13,7 +13,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use tonic::body::Body;
 use tonic::{Code, Status, Streaming};
 
-/// grpc-gateway `runtime.HTTPStatusFromCode`.
+/// Maps a gRPC code to an HTTP status, as grpc-gateway's `runtime.HTTPStatusFromCode` does.
 fn http_status(code: Code) -> StatusCode {
     match code {
         Code::Ok => StatusCode::OK,
@@ -70,23 +70,23 @@ fn success(body: Body) -> Response<Body> {
     response
 }
 
-/// The response to a streaming call. It waits for the first message, because an error instead of it decides the
-/// status. The call releases its `place` when the response is complete or its reader is gone.
-pub async fn stream(mut messages: Streaming<DynamicMessage>, place: OwnedSemaphorePermit) -> Response<Body> {
+/// The response to a streaming call. It waits for the first message, because an error at that point sets the HTTP
+/// status. `permit` is released when the response is complete or the client disconnects.
+pub async fn stream(mut messages: Streaming<DynamicMessage>, permit: OwnedSemaphorePermit) -> Response<Body> {
     let first = line(messages.message().await);
     let mut response = match &first {
         Line::Result(_) | Line::End => success(Body::empty()),
         Line::Error(status, _) => respond(http_status(status.code()), Body::empty()),
     };
-    let start = (Some(first), messages, place);
-    let lines = futures::stream::unfold(start, |(ready, mut messages, place)| async move {
+    let start = (Some(first), messages, permit);
+    let lines = futures::stream::unfold(start, |(ready, mut messages, permit)| async move {
         let next = match ready {
             Some(ready) => ready,
             None => line(messages.message().await),
         };
         match next {
-            Line::Result(text) => Some((frame(text), (None, messages, place))),
-            Line::Error(_, text) => Some((frame(text), (Some(Line::End), messages, place))),
+            Line::Result(text) => Some((frame(text), (None, messages, permit))),
+            Line::Error(_, text) => Some((frame(text), (Some(Line::End), messages, permit))),
             Line::End => None,
         }
     });

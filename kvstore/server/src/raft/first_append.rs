@@ -1,13 +1,13 @@
 //! The first append of a new leader to a follower.
 //!
-//! openraft finds the end of a follower's log by a binary search from the middle, which takes up to ten round trips. But
-//! nearly always the follower has all committed entries. So the first append starts there instead. If the follower accepts
-//! it, openraft's probes are answered without asking again.
+//! openraft finds the end of a follower's log by a binary search from the middle, which takes up to ten round trips.
+//! But nearly always the follower has all committed entries. So the first append starts there instead. If the follower
+//! accepts it, openraft's probes get their responses locally.
 
 use super::convert::log_id_in;
 use super::log_store::MAX_READ_BYTES;
 use super::network::{Route, append_in};
-use super::patience::Patience;
+use super::transfer_timeout::TransferTimeout;
 use super::types::TypeConfig;
 use crate::peers::Lane;
 use kvstore_storage::RaftLog;
@@ -18,44 +18,45 @@ use openraft::raft::{AppendEntriesRequest, StreamAppendError, StreamAppendResult
 use prost::Message as _;
 use proto::raftpb::{Entry, LogId};
 
-/// How far the search for the end of a follower's log is.
+/// The state of the search for the end of a follower's log.
 #[derive(Clone, Copy)]
 pub enum Search {
     NotBegun,
-    /// The follower has just acknowledged everything up to here.
-    Known(Option<LogIdOf<TypeConfig>>),
-    /// All further requests go to the follower.
+    /// The follower has just acknowledged all entries up to this one.
+    Matched(Option<LogIdOf<TypeConfig>>),
+    /// The search is over, and all further requests are sent to the follower.
     Over,
 }
 
 impl Search {
-    /// The result of `probe`, or `None` if it has to be sent.
+    /// Responds to `probe` from what the follower has acknowledged; `None` if it has to be sent.
     ///
     /// # Errors
     /// When the follower doesn't respond.
-    pub async fn answer(
+    pub async fn handle(
         &mut self,
         route: &Route,
-        patience: &Patience,
+        timeouts: &TransferTimeout,
         probe: &AppendEntriesRequest<TypeConfig>,
     ) -> Result<Option<StreamAppendResult<TypeConfig>>, RPCError<TypeConfig>> {
-        let known = match std::mem::replace(self, Self::Over) {
-            Self::NotBegun => match try_from_committed(route, patience, probe).await? {
-                Some(Ok(known)) => known,
+        let matched = match std::mem::replace(self, Self::Over) {
+            Self::NotBegun => match try_from_committed(route, timeouts, probe).await? {
+                Some(Ok(matched)) => matched,
                 other => return Ok(other),
             },
-            Self::Known(known) => known,
+            Self::Matched(matched) => matched,
             Self::Over => return Ok(None),
         };
         let last = probe.entries.last().map(|entry| entry.log_id);
-        if last.is_none() || probe.prev_log_id >= known {
+        if last.is_none() || probe.prev_log_id >= matched {
             return Ok(None);
         }
-        // Once the search has reached the end, what was known is used up. The follower's log may still go back.
-        if last < known {
-            *self = Self::Known(known);
+        // Stop using the acknowledged position once the search has reached it, because the follower's log may still
+        // revert.
+        if last < matched {
+            *self = Self::Matched(matched);
         }
-        Ok(Some(Ok(last.min(known))))
+        Ok(Some(Ok(last.min(matched))))
     }
 }
 
@@ -63,7 +64,7 @@ impl Search {
 /// lacks that entry.
 async fn try_from_committed(
     route: &Route,
-    patience: &Patience,
+    timeouts: &TransferTimeout,
     probe: &AppendEntriesRequest<TypeConfig>,
 ) -> Result<Option<StreamAppendResult<TypeConfig>>, RPCError<TypeConfig>> {
     let Some((committed, entries)) = uncommitted(&route.network.log, probe) else {
@@ -74,7 +75,7 @@ async fn try_from_committed(
     let link = route.link(Lane::Data);
     let response = link
         .call(
-            patience.for_data(message.encoded_len()),
+            timeouts.for_data(message.encoded_len()),
             link.raft().append(message),
         )
         .await;
@@ -83,14 +84,15 @@ async fn try_from_committed(
     Ok(Some(result).filter(|result| !matches!(result, Err(StreamAppendError::Conflict(_)))))
 }
 
-/// The committed entry, if it is beyond the start of `probe` and of an earlier term, and those that follow it.
+/// The last committed entry and the entries after it. `None` unless it is from an earlier term and beyond the start of
+/// `probe`.
 fn uncommitted(log: &RaftLog, probe: &AppendEntriesRequest<TypeConfig>) -> Option<(LogId, Vec<Entry>)> {
     let term = probe.vote.leader_id.term;
     let is_further = |id: &LogId| Some(id.index) > probe.prev_log_id.map(|id| id.index);
     let committed = log.committed().filter(|id| id.term < term && is_further(id))?;
-    // A disk that fails here also fails for openraft, which reports it.
+    // A read error can be ignored here, because openraft will hit and report it too.
     let mut entries = log.read(committed.index + 1, u64::MAX, MAX_READ_BYTES).ok()?;
-    // The search ends at the first entry of this term.
+    // Send entries up to the first one of this term, where openraft's search ends.
     let own = entries
         .iter()
         .position(|entry| entry.id.is_some_and(|id| id.term >= term));

@@ -22,18 +22,18 @@ impl ClusterService {
         Self { shared, changes }
     }
 
-    /// etcd leaves the revision of these headers 0.
+    /// The response header. Its revision is 0, as in etcd's Cluster service.
     fn header(&self) -> Option<ResponseHeader> {
         Some(self.shared.consensus.header(0))
     }
 
     fn members(&self) -> Result<Vec<Member>, Status> {
-        Ok(self.shared.consensus.roster()?.listed())
+        Ok(self.shared.consensus.member_list()?.listed())
     }
 
-    /// The members after the change.
+    /// Makes a change and returns the resulting members.
     async fn change(&self, change: Change) -> Result<Vec<Member>, Status> {
-        self.changes.request(&change).await?.map_err(status::refused)?;
+        self.changes.request(&change).await?.map_err(status::rejected)?;
         self.members()
     }
 }
@@ -61,7 +61,7 @@ impl cluster_server::Cluster for ClusterService {
     ) -> Result<Response<MemberAddResponse>, Status> {
         self.shared.access.require_admin(&request).await?;
         let request = request.into_inner();
-        let peer_urls = parse_peer_urls(&request.peer_ur_ls).map_err(status::refused)?;
+        let peer_urls = parse_peer_urls(&request.peer_ur_ls).map_err(status::rejected)?;
         let member = Member {
             id: self.changes.new_id(),
             peer_ur_ls: peer_urls.clone(),
@@ -100,7 +100,7 @@ impl cluster_server::Cluster for ClusterService {
     ) -> Result<Response<MemberUpdateResponse>, Status> {
         self.shared.access.require_admin(&request).await?;
         let request = request.into_inner();
-        let peer_urls = parse_peer_urls(&request.peer_ur_ls).map_err(status::refused)?;
+        let peer_urls = parse_peer_urls(&request.peer_ur_ls).map_err(status::rejected)?;
         let change = Change::Update {
             id: request.id,
             peer_urls,

@@ -1,6 +1,7 @@
 //! Requests that followers send to the leader on behalf of their clients.
 
-use super::{Shared, encode_reply, lease};
+use super::{Shared, lease};
+use crate::reply::encode_reply;
 use crate::status;
 use bytes::Bytes;
 use kvstore_core::Command;
@@ -33,7 +34,7 @@ impl leader_server::Leader for LeaderService {
     async fn propose(&self, request: Request<ProposeRequest>) -> Result<Response<ProposeResponse>, Status> {
         let command = request.into_inner().command;
         if self.shared.is_stopped() && !is_alarm(&command) {
-            // The response would be based on a wrong state. Another member will lead soon.
+            // This member's state is corrupt, so its response would be wrong. Another member will lead soon.
             return Err(status::not_leader());
         }
         let (reply, index) = self.shared.consensus.propose_as_leader(command).await?;
@@ -48,8 +49,8 @@ impl leader_server::Leader for LeaderService {
         if self.shared.is_stopped() && !commands.iter().any(is_alarm) {
             return Err(status::not_leader());
         }
-        let answers = self.shared.consensus.propose_many_as_leader(commands).await?;
-        let answers = answers.into_iter().map(|answer| match answer {
+        let responses = self.shared.consensus.propose_many_as_leader(commands).await?;
+        let responses = responses.into_iter().map(|response| match response {
             Ok((reply, index)) => encode_reply(reply, index),
             Err(status) => ProposeResponse {
                 code: status.code() as i32,
@@ -58,7 +59,7 @@ impl leader_server::Leader for LeaderService {
             },
         });
         Ok(Response::new(ProposeManyResponse {
-            answers: answers.collect(),
+            answers: responses.collect(),
         }))
     }
 

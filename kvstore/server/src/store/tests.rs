@@ -1,7 +1,7 @@
 #![allow(clippy::unwrap_used)]
 
 use super::{Committed, Store};
-use crate::raft::ReceivedState;
+use crate::received_state::ReceivedState;
 use crate::watch::event::{Behind, Interest, Message, Subscription};
 use kvstore_core::{Command, KeyRange, PageLimits, history_page};
 use kvstore_storage::{MemoryDisk, StagedState, StorageError, each_state_chunk};
@@ -10,11 +10,11 @@ use proto::etcdserverpb::{PutRequest, WatchResponse};
 use proto::raftpb;
 use std::sync::Arc;
 use std::time::Duration;
-use support::Sabotage;
+use support::InjectedBug;
 
 fn store() -> Store {
     let engine = Arc::new(MemoryDisk::new().open(Duration::ZERO));
-    Store::open(engine, Duration::from_secs(300), Sabotage::NONE).unwrap()
+    Store::open(engine, Duration::from_secs(300), InjectedBug::NONE).unwrap()
 }
 
 /// Applies the entries up to `to` that are still missing; each is a write of one revision.
@@ -37,12 +37,12 @@ fn apply(store: &Store, to: u64) {
     }
 }
 
-/// A snapshot.
+/// Installs a snapshot of `from` in `to`.
 fn give(from: &Store, to: &Store) {
     let mut staged = StagedState::begin(Arc::clone(to.engine())).unwrap();
     let digest = each_state_chunk::<StorageError>(&*from.view(), |records| staged.add(records)).unwrap();
     staged.check(digest).unwrap();
-    to.install(ReceivedState::of(staged)).unwrap();
+    to.install(ReceivedState::from_staged(staged)).unwrap();
 }
 
 fn revisions(events: &[proto::mvccpb::Event]) -> Vec<i64> {
@@ -50,7 +50,7 @@ fn revisions(events: &[proto::mvccpb::Event]) -> Vec<i64> {
     revisions.collect()
 }
 
-/// What a stream with one watcher would send now: from its queue, then what is behind.
+/// The events that a stream with one watcher would send now: the queued ones, then those of a catch-up.
 fn told(store: &Store, stream: &mut Subscription, delivered: &mut u64) -> Vec<i64> {
     let mut told = Vec::new();
     while let Ok(message) = stream.queue.try_recv() {

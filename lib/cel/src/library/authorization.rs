@@ -1,4 +1,4 @@
-//! Checks of permissions in expressions. Follows Kubernetes' `library/authz.go`.
+//! The `authorizer` functions, with which expressions check permissions. Follows Kubernetes' `library/authz.go`.
 //!
 //! An expression builds a [`Check`] step by step; `check(verb)` passes it to the caller's [`Authorizer`].
 
@@ -10,7 +10,7 @@ use crate::value::{Outcome, Value};
 use std::fmt;
 use std::sync::Arc;
 
-/// Answers for the user of a request, or for a service account that an expression names.
+/// Authorizes checks for the requesting user, or for a service account that an expression names.
 pub trait Authorizer: Sync {
     fn authorize(&self, check: &Check<'_>) -> Decision;
 }
@@ -23,14 +23,14 @@ pub struct Decision {
     pub error: Option<String>,
 }
 
-/// A question, as far as it has been put.
+/// An authorization check that an expression is building.
 #[derive(Clone)]
 pub struct Check<'a> {
     authorizer: &'a dyn Authorizer,
-    about: About,
-    /// Namespace and name of who is asked about instead of the request's user.
+    kind: CheckKind,
+    /// The namespace and name of the service account to check instead of the requesting user.
     pub service_account: Option<(String, String)>,
-    /// Of a question about a path; empty for resources.
+    /// The non-resource URL to check; empty for resource checks.
     pub path: String,
     pub group: String,
     pub resource: String,
@@ -43,7 +43,7 @@ pub struct Check<'a> {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum About {
+enum CheckKind {
     Nothing,
     Path,
     Group,
@@ -51,11 +51,11 @@ enum About {
 }
 
 impl<'a> Check<'a> {
-    /// The variable `authorizer`.
+    /// Creates the value of the variable `authorizer`.
     pub fn new(authorizer: &'a dyn Authorizer) -> Self {
         Self {
             authorizer,
-            about: About::Nothing,
+            kind: CheckKind::Nothing,
             service_account: None,
             path: String::new(),
             group: String::new(),
@@ -69,10 +69,10 @@ impl<'a> Check<'a> {
         }
     }
 
-    /// The variable `authorizer.requestResource`: what the request is about.
-    pub fn of_resource(authorizer: &'a dyn Authorizer, group: &str, resource: &str) -> Self {
+    /// Creates the value of `authorizer.requestResource`, a check for the requested resource.
+    pub fn for_resource(authorizer: &'a dyn Authorizer, group: &str, resource: &str) -> Self {
         Self {
-            about: About::Resource,
+            kind: CheckKind::Resource,
             group: group.to_owned(),
             resource: resource.to_owned(),
             ..Self::new(authorizer)
@@ -80,11 +80,11 @@ impl<'a> Check<'a> {
     }
 
     pub(crate) fn ty(&self) -> Type {
-        match self.about {
-            About::Nothing => Type::AUTHORIZER,
-            About::Path => Type::PATH_CHECK,
-            About::Group => Type::GROUP_CHECK,
-            About::Resource => Type::RESOURCE_CHECK,
+        match self.kind {
+            CheckKind::Nothing => Type::AUTHORIZER,
+            CheckKind::Path => Type::PATH_CHECK,
+            CheckKind::Group => Type::GROUP_CHECK,
+            CheckKind::Resource => Type::RESOURCE_CHECK,
         }
     }
 }
@@ -94,7 +94,7 @@ impl fmt::Debug for Check<'_> {
         write!(
             f,
             "{:?} {} {}.{}",
-            self.about, self.verb, self.resource, self.group
+            self.kind, self.verb, self.resource, self.group
         )
     }
 }
@@ -105,7 +105,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
         signatures: &["authorizer.(string) -> path"],
         call: |args| {
             set(args, "path", |check, text| {
-                check.about = About::Path;
+                check.kind = CheckKind::Path;
                 check.path = text;
             })
         },
@@ -115,7 +115,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
         signatures: &["authorizer.(string) -> group"],
         call: |args| {
             set(args, "", |check, text| {
-                check.about = About::Group;
+                check.kind = CheckKind::Group;
                 check.group = text;
             })
         },
@@ -149,7 +149,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
         signatures: &["group.(string) -> resource"],
         call: |args| {
             set(args, "resource", |check, text| {
-                check.about = About::Resource;
+                check.kind = CheckKind::Resource;
                 check.resource = text;
             })
         },
@@ -217,7 +217,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
     },
 ];
 
-/// `needed`: what the text is, if it may not be empty.
+/// Returns a copy of the check with one attribute set. If `needed` names the attribute, an empty value is an error.
 fn set<'a>(args: &[Value<'a>], needed: &str, change: fn(&mut Check<'a>, String)) -> Outcome<'a> {
     let Some(Value::Check(check)) = args.first() else {
         return Err(EvalError::no_such_overload());

@@ -1,33 +1,33 @@
-//! Calls that aren't calls: `has`, the comprehensions, `cel.bind`, and those of optionals and sorted lists.
+//! Expands macros: `has`, the comprehensions, `cel.bind`, `optMap`, `optFlatMap` and `sortBy`.
 
 use crate::ast::{Bind, Fold, FoldKind, Kind, Node};
-use crate::error::Fault;
+use crate::error::Issue;
 
-fn fault(at: u32, message: &str) -> Fault {
-    Fault {
+fn issue(at: u32, message: &str) -> Issue {
+    Issue {
         at,
         message: message.to_owned(),
     }
 }
 
-/// `name(args)`.
-pub(super) fn global(at: u32, name: &str, mut args: Vec<Node>) -> Result<Node, Fault> {
+/// Builds the node for `name(args)`, expanding it if it is a macro.
+pub(super) fn global(at: u32, name: &str, mut args: Vec<Node>) -> Result<Node, Issue> {
     if name != "has" || args.len() != 1 {
         return Ok(Node::call(at, name, None, args));
     }
     let mut node = args.remove(0);
     let Kind::Select(select) = &mut node.kind else {
-        return Err(fault(node.at, "invalid argument to has() macro"));
+        return Err(issue(node.at, "invalid argument to has() macro"));
     };
     if select.optional {
-        return Err(fault(node.at, "invalid argument to has() macro"));
+        return Err(issue(node.at, "invalid argument to has() macro"));
     }
     select.test = true;
     Ok(node)
 }
 
-/// `target.name(args)`.
-pub(super) fn member(at: u32, name: &str, target: Node, mut args: Vec<Node>) -> Result<Node, Fault> {
+/// Builds the node for `target.name(args)`, expanding it if it is a macro.
+pub(super) fn member(at: u32, name: &str, target: Node, mut args: Vec<Node>) -> Result<Node, Issue> {
     let count = args.len();
     if name == "bind" && count == 3 && matches!(&target.kind, Kind::Ident(ident) if ident.name == "cel") {
         let body = args.remove(2);
@@ -52,14 +52,15 @@ pub(super) fn member(at: u32, name: &str, target: Node, mut args: Vec<Node>) -> 
     let second = if two {
         let second = simple_name(&args[1], "argument must be a simple name")?;
         if second == variable {
-            return Err(fault(args[1].at, &format!("duplicate variable name: {second}")));
+            return Err(issue(args[1].at, &format!("duplicate variable name: {second}")));
         }
         Some(second)
     } else {
         None
     };
-    let body = args.pop().expect("counted above");
-    let filter = (args.len() > 1 + usize::from(two)).then(|| args.pop().expect("counted above"));
+    let body = args.pop().expect("the argument count was checked above");
+    let filter = (args.len() > 1 + usize::from(two))
+        .then(|| args.pop().expect("the argument count was checked above"));
     Ok(Node::new(
         at,
         Kind::Fold(Box::new(Fold {
@@ -73,10 +74,10 @@ pub(super) fn member(at: u32, name: &str, target: Node, mut args: Vec<Node>) -> 
     ))
 }
 
-fn simple_name(node: &Node, otherwise: &str) -> Result<String, Fault> {
+fn simple_name(node: &Node, otherwise: &str) -> Result<String, Issue> {
     match &node.kind {
         Kind::Ident(ident) => Ok(ident.name.clone()),
-        _ => Err(fault(node.at, otherwise)),
+        _ => Err(issue(node.at, otherwise)),
     }
 }
 
@@ -85,10 +86,12 @@ fn bind(at: u32, name: &str, value: Node, body: Node) -> Node {
     Node::new(at, Kind::Bind(Box::new(Bind { name, value, body })))
 }
 
-/// `target.hasValue() ? optional.of(body) : optional.none()`, with the value under the name that was given.
-fn opt_map(at: u32, name: &str, target: Node, mut args: Vec<Node>) -> Result<Node, Fault> {
+/// Expands `optMap` and `optFlatMap`. The former becomes `target.hasValue() ? optional.of(body) : optional.none()`.
+fn opt_map(at: u32, name: &str, target: Node, mut args: Vec<Node>) -> Result<Node, Issue> {
     const TARGET: &str = "@optional";
-    let body = args.pop().expect("two arguments");
+    let body = args
+        .pop()
+        .expect("the caller checked that there are two arguments");
     let message = format!("{name}() variable name must be a simple identifier");
     let variable = simple_name(&args[0], &message)?;
     let optional = |function: &str, args| Node::call(at, function, Some(Node::ident(at, "optional")), args);
@@ -101,10 +104,12 @@ fn opt_map(at: u32, name: &str, target: Node, mut args: Vec<Node>) -> Result<Nod
     Ok(bind(at, TARGET, target, Node::new(at, choice)))
 }
 
-/// The list, sorted by a list of keys that is made from it.
-fn sort_by(at: u32, target: Node, mut args: Vec<Node>) -> Result<Node, Fault> {
+/// Expands `sortBy`: maps the list to its keys, and sorts it by them.
+fn sort_by(at: u32, target: Node, mut args: Vec<Node>) -> Result<Node, Issue> {
     const INPUT: &str = "@__sortBy_input__";
-    let body = args.pop().expect("two arguments");
+    let body = args
+        .pop()
+        .expect("the caller checked that there are two arguments");
     let variable = simple_name(&args[0], "argument must be a simple name")?;
     let keys = Node::new(
         at,

@@ -1,7 +1,7 @@
 //! Opens connections and checks that they are alive.
 
 use crate::credentials::ActiveCredentials;
-use crate::election::FENCE;
+use crate::term::FENCE;
 use bytes::Bytes;
 use http::{Request, Response};
 use http_body_util::Full;
@@ -17,15 +17,16 @@ use tokio::time::Instant;
 
 /// How long connecting may take, including the TLS handshake. It allows for a great distance and a lost packet.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// A peer that leaves a ping unanswered for this long is gone. Without it a lost segment, or a host that died
-/// without a FIN, would block the connection forever. Twice the time of connecting is added.
+/// The HTTP/2 keep-alive. Without it, a lost segment or a host that died without a FIN would block the connection
+/// forever. Twice the time that connecting took is added to the timeout.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(3);
-/// Lists are megabytes in size. Windows of this size keep them from waiting for round trips.
+/// The HTTP/2 flow control windows. They are large, so that lists of several megabytes don't wait for round trips.
 const STREAM_WINDOW: u32 = 4 << 20;
 const CONNECTION_WINDOW: u32 = 16 << 20;
 
-/// A panic closes the connection, and the next request opens another.
+/// The name of the connection tasks in panic reports. A panic closes the connection, and the next request opens
+/// another.
 const UNIT: &str = "API connection";
 
 /// A live HTTP/2 connection. Cheap to clone.
@@ -35,7 +36,7 @@ pub(super) struct Connection {
     tls: bool,
     generation: u64,
     opened_at: Instant,
-    /// What the last response said.
+    /// Whether the last response had the fencing header.
     understands_fences: Arc<Mutex<Option<bool>>>,
     sender: http2::SendRequest<Full<Bytes>>,
 }
@@ -57,7 +58,7 @@ impl Connection {
         self.opened_at.elapsed()
     }
 
-    /// `None` before the first response.
+    /// Whether the server supports fencing. `None` before the first response.
     pub(super) fn understands_fences(&self) -> Option<bool> {
         *self
             .understands_fences
@@ -104,7 +105,7 @@ pub(super) async fn connect_http2(
     let name = Arc::clone(&server);
     panics::spawn(UNIT, async move {
         if let Err(error) = driver.await {
-            tracing::debug!(server = %name, %error, "API connection ended");
+            tracing::debug!(server = %name, %error, "a connection to an API server ended with an error");
         }
     });
     Ok(Connection {
@@ -142,7 +143,7 @@ async fn open(env: &Env, server: &str, tls: Option<&ClientTls>) -> io::Result<Bo
         Ok(stream) => stream,
         Err(_) => Err(io::Error::new(
             io::ErrorKind::TimedOut,
-            format!("connecting to {server}"),
+            format!("timed out connecting to {server}"),
         )),
     }
 }

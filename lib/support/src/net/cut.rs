@@ -2,12 +2,12 @@ use super::{BoxedIo, Listener, Network};
 use async_trait::async_trait;
 use std::io;
 
-/// A network in which nothing is ever answered, as behind a cut cable. For tests.
+/// A network for tests in which connecting and listening never complete.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct CutNetwork;
+pub struct BlackholeNetwork;
 
 #[async_trait]
-impl Network for CutNetwork {
+impl Network for BlackholeNetwork {
     async fn connect(&self, _: &str) -> io::Result<BoxedIo> {
         std::future::pending().await
     }

@@ -1,6 +1,6 @@
 //! Both ends of a TLS connection over any byte stream.
 
-use super::authorities::Authorities;
+use super::authorities::TrustedCas;
 use super::check::{ClientCheck, Conditions, ServerCheck};
 use super::files::TlsFiles;
 use super::pem_text::parse;
@@ -30,7 +30,7 @@ pub struct PeerIdentity {
     pub expires_at: Timestamp,
 }
 
-/// The client's side: trusted authorities and the client's own identity.
+/// A TLS client configuration: the trusted CAs and an optional client certificate.
 #[derive(Clone)]
 pub struct ClientTls {
     config: Arc<Reloading<ClientConfig>>,
@@ -43,7 +43,7 @@ impl std::fmt::Debug for ClientTls {
 }
 
 impl ClientTls {
-    /// Trusts servers certified by `ca_pem`. Presents `identity` on request. Offers h2 and HTTP/1.1.
+    /// Creates a client that trusts `ca_pem`, presents `identity` on request, and offers HTTP/2.
     ///
     /// # Errors
     /// When a PEM text can't be parsed.
@@ -67,7 +67,7 @@ impl ClientTls {
     ///
     /// # Errors
     /// When the identity can't be parsed.
-    pub fn trusting_anyone(identity: Option<&Identity>, alpn: &[&[u8]]) -> Result<Self, TlsError> {
+    pub fn without_verification(identity: Option<&Identity>, alpn: &[&[u8]]) -> Result<Self, TlsError> {
         let (policy, conditions) = (TlsPolicy::default(), Conditions::default());
         let config = client_config(None, identity, conditions, &policy, alpn)?;
         Ok(Self {
@@ -75,27 +75,26 @@ impl ClientTls {
         })
     }
 
-    /// A client that presents the identity in `files` and trusts the authorities named there. It follows changes of
-    /// the files.
+    /// Creates a client with the certificate and the CAs in `files`. They are reloaded when they change.
     ///
     /// # Errors
-    /// When a file can't be read or doesn't fit the others.
+    /// When a file can't be read, or the key doesn't match the certificate.
     pub fn from_files(files: TlsFiles, policy: TlsPolicy) -> Result<Self, TlsError> {
-        let config = Reloading::following(files.paths(), move || {
-            let (authorities, identity) = (files.read_authorities()?, files.identity.read()?);
+        let config = Reloading::from_files(files.paths(), move || {
+            let (cas, identity) = (files.read_cas()?, files.identity.read()?);
             let conditions = Conditions {
                 allowed: policy.allowed.clone(),
                 revoked: files.read_revoked()?,
             };
-            let authorities = authorities.as_deref();
-            client_config(authorities, Some(&identity), conditions, &policy, &[b"h2"])
+            let cas = cas.as_deref();
+            client_config(cas, Some(&identity), conditions, &policy, &[b"h2"])
         })?;
         Ok(Self {
             config: Arc::new(config),
         })
     }
 
-    /// The configuration, for libraries that make connections themselves.
+    /// Returns the rustls configuration, for libraries that make connections themselves.
     pub fn config(&self) -> Arc<ClientConfig> {
         self.config.current()
     }
@@ -105,7 +104,7 @@ impl ClientTls {
     /// # Errors
     /// When the host isn't a valid name or the handshake fails.
     pub async fn connect(&self, address: &str, stream: BoxedIo) -> io::Result<BoxedIo> {
-        // The address of a socket in the file system may be given as host and port.
+        // The path of a Unix socket may have the form `host:port`, which gives the expected server name.
         let address = address.strip_prefix("unix:").unwrap_or(address);
         let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
         let host = host.trim_start_matches('[').trim_end_matches(']').to_owned();
@@ -117,7 +116,7 @@ impl ClientTls {
     }
 }
 
-/// The server's side. It can be replaced while serving: new connections use the newest certificate.
+/// A TLS server configuration. Its certificate can be replaced while serving; new connections use the newest one.
 #[derive(Clone)]
 pub struct ServerTls {
     config: Arc<Reloading<ServerConfig>>,
@@ -144,19 +143,19 @@ impl ServerTls {
         })
     }
 
-    /// A server that presents the identity in `files` and requires client certificates that they trust. It follows
-    /// changes of the files.
+    /// Creates a server with the certificate in `files`. If they name CAs, clients must present a certificate. The
+    /// files are reloaded when they change.
     ///
     /// # Errors
-    /// When a file can't be read or doesn't fit the others.
+    /// When a file can't be read, or the key doesn't match the certificate.
     pub fn from_files(files: TlsFiles, policy: TlsPolicy) -> Result<Self, TlsError> {
-        let config = Reloading::following(files.paths(), move || {
-            let (authorities, identity) = (files.read_authorities()?, files.identity.read()?);
+        let config = Reloading::from_files(files.paths(), move || {
+            let (cas, identity) = (files.read_cas()?, files.identity.read()?);
             let conditions = Conditions {
                 allowed: policy.allowed.clone(),
                 revoked: files.read_revoked()?,
             };
-            server_config(&identity, authorities.as_deref(), true, conditions, &policy)
+            server_config(&identity, cas.as_deref(), true, conditions, &policy)
         })?;
         Ok(Self {
             config: Arc::new(config),
@@ -165,7 +164,7 @@ impl ServerTls {
         })
     }
 
-    /// Serves new connections with `identity` from now on. Not for a server that follows files.
+    /// Serves new connections with `identity` from now on. Don't use this on a server that was created from files.
     ///
     /// # Errors
     /// When a PEM text can't be parsed; the old certificate stays.
@@ -204,7 +203,7 @@ pub fn peer_identity(der: &[u8]) -> Option<PeerIdentity> {
     })
 }
 
-/// The chain and the key to present, if they belong together.
+/// Parses the certificate chain and the key, and checks that they match.
 fn presented(identity: &Identity, provider: &CryptoProvider) -> Result<Arc<SingleCertAndKey>, TlsError> {
     let (chain, key) = parse(identity)?;
     let mut certified = CertifiedKey::from_der(chain.iter().map(readable).collect(), key, provider)?;
@@ -212,7 +211,7 @@ fn presented(identity: &Identity, provider: &CryptoProvider) -> Result<Arc<Singl
     Ok(Arc::new(SingleCertAndKey::from(certified)))
 }
 
-/// Without authorities, every server is trusted.
+/// Builds a client configuration. Without `ca_pem`, every server is trusted.
 fn client_config(
     ca_pem: Option<&str>,
     identity: Option<&Identity>,
@@ -221,13 +220,13 @@ fn client_config(
     alpn: &[&[u8]],
 ) -> Result<ClientConfig, TlsError> {
     let provider = policy.provider()?;
-    let inner: Option<(Arc<dyn ServerCertVerifier>, Authorities)> = match ca_pem {
+    let inner: Option<(Arc<dyn ServerCertVerifier>, TrustedCas)> = match ca_pem {
         Some(ca_pem) => {
-            let authorities = Authorities::from_pem(ca_pem)?;
-            let roots = Arc::clone(&authorities.roots);
+            let cas = TrustedCas::from_pem(ca_pem)?;
+            let roots = Arc::clone(&cas.roots);
             let verifier =
                 WebPkiServerVerifier::builder_with_provider(roots, Arc::clone(&provider)).build()?;
-            Some((verifier, authorities))
+            Some((verifier, cas))
         }
         None => None,
     };
@@ -272,8 +271,8 @@ fn server_config(
     let builder = match client_ca {
         None => builder.with_no_client_auth(),
         Some(ca_pem) => {
-            let authorities = Authorities::from_pem(ca_pem)?;
-            let roots = Arc::clone(&authorities.roots);
+            let cas = TrustedCas::from_pem(ca_pem)?;
+            let roots = Arc::clone(&cas.roots);
             let verifier = WebPkiClientVerifier::builder_with_provider(roots, Arc::clone(&provider));
             let verifier = if client_required {
                 verifier
@@ -282,7 +281,7 @@ fn server_config(
             };
             builder.with_client_cert_verifier(Arc::new(ClientCheck {
                 inner: verifier.build()?,
-                authorities,
+                cas,
                 conditions,
             }))
         }
@@ -297,7 +296,7 @@ fn server_config(
 mod tests {
     use crate::tls::{
         CertificateAuthority, CertificateRequest, ClientTls, Identity, PeerIdentity, ServerTls, Usage,
-        is_from_another_authority,
+        is_from_another_ca,
     };
     use jiff::Timestamp;
     use std::time::Duration;
@@ -340,13 +339,13 @@ mod tests {
         assert!((3500..=3600).contains(&valid_seconds), "{valid_seconds}");
     }
 
-    /// While an authority is being replaced, some clients know only the old one.
+    /// During a CA rotation, some clients know only the old CA.
     #[tokio::test]
-    async fn a_client_of_an_old_authority_trusts_one_that_it_has_signed() {
+    async fn a_client_of_an_old_ca_trusts_one_that_it_has_signed() {
         let now = Timestamp::now();
         let old = CertificateAuthority::generate("old", now).expect("a root");
         let new = CertificateAuthority::generate("new", now).expect("a root");
-        let vouched = old.vouch_for(&new, now).expect("signed");
+        let vouched = old.cross_sign(&new, now).expect("signed");
         let plain = issue(&new, "server", Usage::Server);
         let client = |ca: &CertificateAuthority| ClientTls::new(ca.cert_pem(), None).expect("tls");
         let server = |identity: &Identity| ServerTls::new(identity, None, false).expect("tls");
@@ -363,7 +362,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_server_of_another_authority_is_recognized() {
+    async fn a_server_of_another_ca_is_recognized() {
         let now = Timestamp::now();
         let ours = CertificateAuthority::generate("store", now).expect("a root");
         for name in ["store", "another name"] {
@@ -376,12 +375,12 @@ mod tests {
                 server.accept(Box::new(far))
             );
             let error = connected.err().expect("an error");
-            assert!(is_from_another_authority(&error), "{error}");
+            assert!(is_from_another_ca(&error), "{error}");
         }
     }
 
     #[tokio::test]
-    async fn a_stranger_is_refused() {
+    async fn a_stranger_is_rejected() {
         let ca = CertificateAuthority::generate("test", Timestamp::now()).expect("a root");
         let other = CertificateAuthority::generate("other", Timestamp::now()).expect("a root");
         let server =

@@ -15,10 +15,10 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use x509_parser::prelude::{FromDer as _, X509Certificate};
 
-/// A folder that is removed after the test.
-struct Folder(PathBuf);
+/// A directory that is removed after the test.
+struct TempDir(PathBuf);
 
-impl Folder {
+impl TempDir {
     fn new(name: &str) -> Self {
         let path = std::env::temp_dir().join(format!("support-tls-{name}-{}", std::process::id()));
         std::fs::create_dir_all(&path).expect("a folder");
@@ -39,13 +39,13 @@ impl Folder {
     }
 }
 
-impl Drop for Folder {
+impl Drop for TempDir {
     fn drop(&mut self) {
         let _gone = std::fs::remove_dir_all(&self.0);
     }
 }
 
-fn authority() -> CertificateAuthority {
+fn new_ca() -> CertificateAuthority {
     CertificateAuthority::generate("test", Timestamp::now()).expect("a root")
 }
 
@@ -59,9 +59,8 @@ fn request(common_name: &str, host: &str) -> CertificateRequest {
     }
 }
 
-fn issue(authority: &CertificateAuthority, common_name: &str, host: &str) -> Identity {
-    authority
-        .issue(&request(common_name, host), Timestamp::now())
+fn issue(ca: &CertificateAuthority, common_name: &str, host: &str) -> Identity {
+    ca.issue(&request(common_name, host), Timestamp::now())
         .expect("a valid request")
 }
 
@@ -85,9 +84,9 @@ async fn connected(client: &ClientTls, server: &ServerTls) -> bool {
 
 #[tokio::test]
 async fn a_server_follows_its_files_and_keeps_what_worked() {
-    let folder = Folder::new("follow");
-    let (old, new) = (authority(), authority());
-    let server_files = folder.identity("server", &issue(&old, "server", "a"));
+    let directory = TempDir::new("follow");
+    let (old, new) = (new_ca(), new_ca());
+    let server_files = directory.identity("server", &issue(&old, "server", "a"));
     let server = ServerTls::from_files(files(server_files.clone(), None), TlsPolicy::default()).expect("tls");
     let trusting = |ca: &CertificateAuthority| ClientTls::new(ca.cert_pem(), None).expect("tls");
     assert!(connected(&trusting(&old), &server).await);
@@ -109,26 +108,26 @@ async fn a_server_follows_its_files_and_keeps_what_worked() {
 
 #[tokio::test]
 async fn a_client_follows_its_files() {
-    let folder = Folder::new("client");
-    let (old, new) = (authority(), authority());
-    let trusted = folder.write("trusted.crt", new.cert_pem());
-    let server_files = folder.identity("server", &issue(&new, "server", "a"));
+    let directory = TempDir::new("client");
+    let (old, new) = (new_ca(), new_ca());
+    let trusted = directory.write("trusted.crt", new.cert_pem());
+    let server_files = directory.identity("server", &issue(&new, "server", "a"));
     let server =
         ServerTls::from_files(files(server_files, Some(&trusted)), TlsPolicy::default()).expect("tls");
-    let client_files = folder.identity("client", &issue(&old, "client", "b"));
+    let client_files = directory.identity("client", &issue(&old, "client", "b"));
     let client =
         ClientTls::from_files(files(client_files, Some(&trusted)), TlsPolicy::default()).expect("tls");
     assert!(!connected(&client, &server).await, "a stranger");
-    folder.identity("client", &issue(&new, "client", "b"));
+    directory.identity("client", &issue(&new, "client", "b"));
     assert!(connected(&client, &server).await);
 }
 
 #[tokio::test]
 async fn only_allowed_names_are_let_in() {
-    let folder = Folder::new("names");
-    let ca = authority();
-    let trusted = folder.write("ca.crt", ca.cert_pem());
-    let identity = folder.identity("server", &issue(&ca, "server", "a"));
+    let directory = TempDir::new("names");
+    let ca = new_ca();
+    let trusted = directory.write("ca.crt", ca.cert_pem());
+    let identity = directory.identity("server", &issue(&ca, "server", "a"));
     let client = ClientTls::new(ca.cert_pem(), Some(&issue(&ca, "m1", "m1.example.com"))).expect("tls");
     let names = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect::<Vec<_>>();
     for (allowed, let_in) in [
@@ -151,21 +150,21 @@ async fn only_allowed_names_are_let_in() {
 
 #[tokio::test]
 async fn a_revoked_certificate_is_turned_away_as_soon_as_the_list_says_so() {
-    let folder = Folder::new("revoked");
-    let ca = authority();
+    let directory = TempDir::new("revoked");
+    let ca = new_ca();
     let client_identity = issue(&ca, "m1", "b");
     let client = ClientTls::new(ca.cert_pem(), Some(&client_identity)).expect("tls");
-    let list = folder.write("list.crl", revocation_list(&ca, None));
+    let list = directory.write("list.crl", revocation_list(&ca, None));
     let server = TlsFiles {
         revoked: Some(list),
         ..files(
-            folder.identity("server", &issue(&ca, "server", "a")),
-            Some(&folder.write("ca.crt", ca.cert_pem())),
+            directory.identity("server", &issue(&ca, "server", "a")),
+            Some(&directory.write("ca.crt", ca.cert_pem())),
         )
     };
     let server = ServerTls::from_files(server, TlsPolicy::default()).expect("tls");
     assert!(connected(&client, &server).await);
-    folder.write("list.crl", revocation_list(&ca, Some(&client_identity)));
+    directory.write("list.crl", revocation_list(&ca, Some(&client_identity)));
     assert!(!connected(&client, &server).await);
 }
 
@@ -200,10 +199,10 @@ fn revocation_list(ca: &CertificateAuthority, revoked: Option<&Identity>) -> Vec
 
 #[tokio::test]
 async fn versions_that_have_nothing_in_common_do_not_meet() {
-    let folder = Folder::new("versions");
-    let ca = authority();
-    let identity = folder.identity("server", &issue(&ca, "server", "a"));
-    let trusted = folder.write("ca.crt", ca.cert_pem());
+    let directory = TempDir::new("versions");
+    let ca = new_ca();
+    let identity = directory.identity("server", &issue(&ca, "server", "a"));
+    let trusted = directory.write("ca.crt", ca.cert_pem());
     let policy = |min, max| TlsPolicy {
         min,
         max,
@@ -222,9 +221,9 @@ async fn versions_that_have_nothing_in_common_do_not_meet() {
 
 #[tokio::test]
 async fn a_certificate_that_vouches_for_itself_can_be_trusted_by_itself_or_by_anyone() {
-    let folder = Folder::new("self");
+    let directory = TempDir::new("self");
     let made = self_signed(&request("m1", "localhost"), Timestamp::now()).expect("a certificate");
-    let identity = folder.identity("self", &made);
+    let identity = directory.identity("self", &made);
     let server = ServerTls::from_files(files(identity.clone(), None), TlsPolicy::default()).expect("tls");
     let knowing = ClientTls::new(&made.cert_pem, None).expect("tls");
     assert!(connected(&knowing, &server).await);
@@ -234,12 +233,12 @@ async fn a_certificate_that_vouches_for_itself_can_be_trusted_by_itself_or_by_an
     };
     let careless = ClientTls::from_files(careless, TlsPolicy::default()).expect("tls");
     assert!(connected(&careless, &server).await);
-    let strict = ClientTls::new(authority().cert_pem(), None).expect("tls");
+    let strict = ClientTls::new(new_ca().cert_pem(), None).expect("tls");
     assert!(!connected(&strict, &server).await);
 }
 
-/// Like `openssl req -x509`: the certificate of an authority that names a server.
-fn authority_of_itself(host: &str, change: impl FnOnce(&mut CertificateParams)) -> Identity {
+/// Like `openssl req -x509`: a CA certificate that also names a server.
+fn self_signed_ca(host: &str, change: impl FnOnce(&mut CertificateParams)) -> Identity {
     let key = KeyPair::generate().expect("a key");
     let mut params = CertificateParams::new([host.to_owned()]).expect("a name");
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -251,17 +250,17 @@ fn authority_of_itself(host: &str, change: impl FnOnce(&mut CertificateParams)) 
 }
 
 #[tokio::test]
-async fn an_authority_that_is_trusted_may_be_an_end_itself() {
+async fn a_ca_that_is_trusted_may_be_an_end_itself() {
     let day = time::Duration::days(1);
     let (own, other) = ("127.0.0.1", "localhost");
-    let good = || authority_of_itself(own, |_| ());
-    let expired = authority_of_itself(own, |params| {
+    let good = || self_signed_ca(own, |_| ());
+    let expired = self_signed_ca(own, |params| {
         params.not_after = time::OffsetDateTime::now_utc() - day;
     });
-    let early = authority_of_itself(own, |params| {
+    let early = self_signed_ca(own, |params| {
         params.not_before = time::OffsetDateTime::now_utc() + day;
     });
-    let usage = |usage| authority_of_itself(own, |params| params.extended_key_usages = vec![usage]);
+    let usage = |usage| self_signed_ca(own, |params| params.extended_key_usages = vec![usage]);
     let (clients, servers) = (
         usage(ExtendedKeyUsagePurpose::ClientAuth),
         usage(ExtendedKeyUsagePurpose::ServerAuth),
@@ -270,12 +269,7 @@ async fn an_authority_that_is_trusted_may_be_an_end_itself() {
         ("good", &good(), true, true),
         ("expired", &expired, false, false),
         ("early", &early, false, false),
-        (
-            "of another name",
-            &authority_of_itself(other, |_| ()),
-            false,
-            true,
-        ),
+        ("of another name", &self_signed_ca(other, |_| ()), false, true),
         ("for clients", &clients, false, true),
         ("for servers", &servers, true, false),
     ] {

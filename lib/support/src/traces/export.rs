@@ -13,22 +13,22 @@ use opentelemetry_sdk::trace::{Sampler, SdkTracerProvider};
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// How long a process waits at its end until the collector has received the last spans.
+/// How long a process waits at exit for the collector to receive the last spans.
 const LAST_SPANS: Duration = Duration::from_secs(2);
-/// The port of collectors for OTLP over gRPC.
+/// The default port for OTLP over gRPC.
 const PORT: u16 = 4317;
 const MILLION: f64 = 1_000_000.0;
 
-/// Traces can't be exported as configured.
+/// An error in the configuration of trace export.
 #[derive(Debug, thiserror::Error)]
 pub enum TraceError {
     #[error("the collector's address {0:?} isn't a URL such as http://127.0.0.1:4317")]
     Address(String),
     #[error("OTEL_EXPORTER_OTLP_PROTOCOL is {0:?}, but traces are only exported by \"grpc\"")]
     Protocol(String),
-    #[error("certificates for the collector")]
+    #[error("failed to load the CA bundle for the trace collector")]
     Tls(#[source] TlsError),
-    #[error("creating the exporter of traces")]
+    #[error("failed to create the trace exporter")]
     Exporter(#[source] ExporterBuildError),
 }
 
@@ -46,10 +46,10 @@ pub struct TraceExport {
 }
 
 impl TraceExport {
-    /// As the environment says. `None` when it names no collector.
+    /// Reads the configuration from the `OTEL_*` environment variables. Returns `None` if they name no collector.
     ///
     /// # Errors
-    /// The environment asks for something else than gRPC.
+    /// When they select a protocol other than gRPC.
     pub fn from_environment(service: &str) -> Result<Option<Self>, TraceError> {
         Self::from_variables(service, |name| std::env::var(name).ok())
     }
@@ -81,7 +81,7 @@ impl TraceExport {
     /// Exports the spans of this process from now on. Must be called inside a tokio runtime that outlives the exporter.
     ///
     /// # Errors
-    /// The configuration can't be used. A collector that doesn't answer is no error: its spans are dropped.
+    /// When the configuration is invalid. An unreachable collector isn't an error: its spans are dropped.
     pub fn start(&self, env: &Env) -> Result<TraceExporter, TraceError> {
         let (address, tls) = self.address()?;
         let tls = if tls { Some(collector_tls()?) } else { None };
@@ -131,9 +131,8 @@ impl TraceExport {
 
 fn collector_tls() -> Result<ClientTls, TraceError> {
     let file = std::env::var_os("OTEL_EXPORTER_OTLP_CERTIFICATE").map(PathBuf::from);
-    let authorities = file.map_or(Trust::System, Trust::File).read();
-    authorities
-        .and_then(|authorities| ClientTls::with_alpn(&authorities.unwrap_or_default(), None, &[b"h2"]))
+    let cas = file.map_or(Trust::System, Trust::File).read();
+    cas.and_then(|cas| ClientTls::with_alpn(&cas.unwrap_or_default(), None, &[b"h2"]))
         .map_err(TraceError::Tls)
 }
 
@@ -144,7 +143,7 @@ pub struct TraceExporter(SdkTracerProvider);
 impl Drop for TraceExporter {
     fn drop(&mut self) {
         if let Err(error) = self.0.shutdown_with_timeout(LAST_SPANS) {
-            tracing::debug!(%error, "the last spans were not exported");
+            tracing::debug!(%error, "failed to export the last spans");
         }
     }
 }
@@ -181,11 +180,12 @@ mod tests {
     }
 
     #[test]
-    fn addresses_and_protocols_that_cannot_work_are_refused() {
+    fn addresses_and_protocols_that_cannot_work_are_rejected() {
         let endpoint = ("OTEL_EXPORTER_OTLP_ENDPOINT", "collector:4317");
         let found = of(&[endpoint]).expect("valid").expect("a collector");
         assert!(matches!(found.address(), Err(TraceError::Address(_))));
-        let refused = of(&[endpoint, ("OTEL_EXPORTER_OTLP_PROTOCOL", "http/protobuf")]).expect_err("refused");
-        assert!(refused.to_string().contains("http/protobuf"), "{refused}");
+        let rejected =
+            of(&[endpoint, ("OTEL_EXPORTER_OTLP_PROTOCOL", "http/protobuf")]).expect_err("refused");
+        assert!(rejected.to_string().contains("http/protobuf"), "{rejected}");
     }
 }

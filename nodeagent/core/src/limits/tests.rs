@@ -1,6 +1,6 @@
 use crate::{
-    ConfigError, ContainerConfig, DnsCache, DnsOutcome, DnsZone, EnvironmentSources, HandlerTarget,
-    NodeFacts, PodModel, VolumeError, VolumePaths, container_config, respond, volume_plan,
+    ConfigError, ContainerConfig, DnsCache, DnsOutcome, DnsZone, EnvironmentSources, HandlerTarget, NodeInfo,
+    PodModel, VolumeError, VolumePaths, container_config, respond, volume_plan,
 };
 use serde_json::{Value, from_value, json};
 use std::sync::Arc;
@@ -32,11 +32,11 @@ fn config(container: Value) -> Result<ContainerConfig, ConfigError> {
         0,
         &sources(),
         &paths,
-        &NodeFacts::default(),
+        &NodeInfo::default(),
     )
 }
 
-/// `Vn` has 2^n bytes.
+/// Defines variables that double in size: `Vn` has 2^n bytes.
 fn doubling(last: usize) -> Vec<Value> {
     let double = |n: usize| json!({"name": format!("V{}", n + 1), "value": format!("$(V{n})$(V{n})")});
     std::iter::once(json!({"name": "V0", "value": "x"}))

@@ -13,14 +13,14 @@ const NAMESPACE_ENTRIES: usize = 500_000;
 const CLUSTER_ENTRIES: usize = 1_000_000;
 /// Each endpoint of a port with session affinity needs one of 16,383 marks.
 const AFFINITY_ENDPOINTS: usize = 10_000;
-/// The kernel needs this much longer to add a source range than to add an endpoint.
+/// The cost of one source range in entries, by how much longer the kernel takes to add it than an endpoint.
 const SOURCE_RANGE_ENTRIES: usize = 20;
-/// Matching this many ports of slices takes as long as one entry.
+/// Matching this many EndpointSlice ports costs as much as one entry.
 const PORTS_PER_ENTRY: usize = 1_000;
 
 /// Why a Service has no rules.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum ServiceRefusal {
+pub enum ServiceLimitError {
     #[error("its addresses, ports and endpoints need more than {SERVICE_ENTRIES} entries")]
     TooLarge,
     #[error("a port with session affinity has more than {AFFINITY_ENDPOINTS} endpoints")]
@@ -31,9 +31,9 @@ pub enum ServiceRefusal {
     ClusterFull,
 }
 
-/// The sizes of the Services that aren't small, by `namespace/name`.
+/// The entry counts of the Services above `SMALL_ENTRIES`, by `namespace/name`.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Sizes(BTreeMap<Arc<str>, Result<usize, ServiceRefusal>>);
+pub(super) struct Sizes(BTreeMap<Arc<str>, Result<usize, ServiceLimitError>>);
 
 impl Sizes {
     pub fn update<'a>(
@@ -48,26 +48,26 @@ impl Sizes {
         };
     }
 
-    /// The largest Services are refused first.
-    pub fn refused(&self) -> BTreeMap<Arc<str>, ServiceRefusal> {
+    /// Returns the Services that exceed a limit. The largest ones are rejected first.
+    pub fn rejected(&self) -> BTreeMap<Arc<str>, ServiceLimitError> {
         let mut sizes = Vec::from_iter(&self.0);
         sizes.sort_by_key(|(_, size)| size.ok());
         let (mut cluster, mut namespaces) = (0, BTreeMap::new());
-        let refusals = sizes.into_iter().filter_map(|(key, size)| {
+        let rejections = sizes.into_iter().filter_map(|(key, size)| {
             let namespace = namespaces.entry(key.split('/').next()).or_insert(0);
-            let refusal = match *size {
-                Err(refusal) => refusal,
-                Ok(size) if *namespace + size > NAMESPACE_ENTRIES => ServiceRefusal::NamespaceFull,
-                Ok(size) if cluster + size > CLUSTER_ENTRIES => ServiceRefusal::ClusterFull,
+            let error = match *size {
+                Err(error) => error,
+                Ok(size) if *namespace + size > NAMESPACE_ENTRIES => ServiceLimitError::NamespaceFull,
+                Ok(size) if cluster + size > CLUSTER_ENTRIES => ServiceLimitError::ClusterFull,
                 Ok(size) => {
                     *namespace += size;
                     cluster += size;
                     return None;
                 }
             };
-            Some((Arc::clone(key), refusal))
+            Some((Arc::clone(key), error))
         });
-        refusals.collect()
+        rejections.collect()
     }
 }
 
@@ -75,7 +75,7 @@ impl Sizes {
 fn entries<'a>(
     service: &Service,
     slices: impl Iterator<Item = &'a Arc<EndpointSlice>>,
-) -> Result<usize, ServiceRefusal> {
+) -> Result<usize, ServiceLimitError> {
     let Some(spec) = &service.spec else { return Ok(0) };
     let mut endpoints: BTreeMap<&str, usize> = BTreeMap::new();
     let mut slice_ports = 0_usize;
@@ -106,7 +106,7 @@ fn entries<'a>(
             .copied()
             .unwrap_or(0);
         if has_affinity && count > AFFINITY_ENDPOINTS {
-            return Err(ServiceRefusal::TooManyEndpoints);
+            return Err(ServiceLimitError::TooManyEndpoints);
         }
         let frontends = external.saturating_add(1 + usize::from(port.node_port.is_some()));
         let each_frontend = count
@@ -117,7 +117,7 @@ fn entries<'a>(
             .saturating_add(each_port);
     }
     if total > SERVICE_ENTRIES {
-        return Err(ServiceRefusal::TooLarge);
+        return Err(ServiceLimitError::TooLarge);
     }
     Ok(total)
 }
@@ -128,17 +128,17 @@ fn length<T>(list: &Option<Vec<T>>) -> usize {
 
 #[cfg(test)]
 mod tests {
-    use super::{ServiceRefusal, Sizes};
+    use super::{ServiceLimitError, Sizes};
 
     #[test]
     fn the_largest_services_of_a_full_namespace_or_cluster_are_refused() {
         let large = ["a/1", "a/2", "a/3", "b/1", "b/2", "c/1"].map(|key| (key.into(), Ok(240_000)));
         let mut sizes = Sizes(large.into());
         sizes.0.insert("z/modest".into(), Ok(30_000));
-        let refused = [
-            ("a/3".into(), ServiceRefusal::NamespaceFull),
-            ("c/1".into(), ServiceRefusal::ClusterFull),
+        let rejected = [
+            ("a/3".into(), ServiceLimitError::NamespaceFull),
+            ("c/1".into(), ServiceLimitError::ClusterFull),
         ];
-        assert_eq!(sizes.refused(), refused.into());
+        assert_eq!(sizes.rejected(), rejected.into());
     }
 }

@@ -1,5 +1,5 @@
-//! Images that need no registry: the built-in ones, and archives in the agent's `images` folder.
-//! Images as folders, which the CRI offers only since containerd 2.
+//! Imports images without a registry: the built-in ones, and archives in the agent's `images` directory. Also mounts
+//! images as volumes, which the CRI supports only since containerd 2.
 
 use super::builtin;
 use super::importer::{Importer, ctr};
@@ -12,25 +12,26 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
-/// What compressed files start with.
+/// The magic number of gzip files.
 const GZIP: [u8; 2] = [0x1f, 0x8b];
 const RETRY: Duration = Duration::from_secs(2);
-/// How often the built-in images are looked for.
+/// How often to check that the built-in images still exist.
 const RECHECK: Duration = Duration::from_secs(5);
 /// The same interval for the machine's own runtime. CRI-O logs every lookup.
 const RECHECK_SHARED: Duration = Duration::from_secs(60);
 
-/// How much is imported.
+/// The progress of importing preloaded images.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Preload {
     Nothing,
-    /// The pause image is there: sandboxes can be made.
+    /// The pause image is imported, so sandboxes can be created.
     BuiltIn,
     Complete,
 }
 
-/// Imports the built-in images unless they are there, then every archive in the agent's folder, in the order of their
-/// names. An archive that can't be imported is logged and left out. Then keeps the built-in images, until dropped.
+/// Imports the built-in images if they are missing, then every archive in the `images` directory, ordered by name. An
+/// archive that fails is logged and skipped. Afterwards, restores the built-in images whenever they disappear, until
+/// dropped.
 pub(crate) async fn preload(
     config: &NodeAgentConfig,
     runtime: &CriRuntime,
@@ -61,7 +62,9 @@ pub(crate) async fn preload(
                 let took = started.elapsed();
                 tracing::info!(archive = %archive.display(), ?took, "images imported");
             }
-            Err(error) => tracing::error!(archive = %archive.display(), %error, "images not imported"),
+            Err(error) => {
+                tracing::error!(archive = %archive.display(), %error, "failed to import an image archive")
+            }
         }
     }
     progress.send_replace(Preload::Complete);
@@ -79,16 +82,16 @@ pub(crate) async fn preload(
 
 /// Makes imported images survive a power loss. containerd records an image without syncing its unpacked files.
 pub(crate) async fn sync_images(config: &NodeAgentConfig) -> io::Result<()> {
-    let folder = config.runtime_dir();
-    crate::tasks::blocking(move || Ok(rustix::fs::syncfs(std::fs::File::open(folder)?)?)).await
+    let dir = config.runtime_dir();
+    crate::tasks::blocking(move || Ok(rustix::fs::syncfs(std::fs::File::open(dir)?)?)).await
 }
 
-fn archives(folder: &Path) -> Vec<PathBuf> {
-    let entries = match std::fs::read_dir(folder) {
+fn archives(dir: &Path) -> Vec<PathBuf> {
+    let entries = match std::fs::read_dir(dir) {
         Ok(entries) => entries,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Vec::new(),
         Err(error) => {
-            tracing::error!(folder = %folder.display(), %error, "images can't be imported");
+            tracing::error!(dir = %dir.display(), %error, "failed to list the image archives");
             return Vec::new();
         }
     };
@@ -96,7 +99,7 @@ fn archives(folder: &Path) -> Vec<PathBuf> {
         .flatten()
         .map(|entry| entry.path())
         .filter(|path| {
-            // One that is being written has a hidden name.
+            // Skip hidden files, which are archives that are still being written.
             let name = path.file_name().map(|name| name.to_string_lossy());
             path.is_file() && !name.is_some_and(|name| name.starts_with('.'))
         })
@@ -117,9 +120,9 @@ pub(crate) async fn import_archive(importer: &Importer, archive: &Path) -> io::R
     names
 }
 
-/// Shows the files of an image, read-only. They stay as long as the image does and the folder is mounted.
-pub(crate) async fn mount_image(socket: &Path, image: &str, folder: &Path) -> io::Result<()> {
-    let words = ["images", "mount", image, &folder.to_string_lossy()];
+/// Mounts an image's files read-only at `dir`. The image must be kept for as long as it is mounted.
+pub(crate) async fn mount_image(socket: &Path, image: &str, dir: &Path) -> io::Result<()> {
+    let words = ["images", "mount", image, &dir.to_string_lossy()];
     ctr(socket, &words, Vec::new()).await.map(drop)
 }
 
@@ -149,8 +152,8 @@ mod tests {
 
     #[test]
     fn compressed_archives_are_unpacked_and_others_taken_as_they_are() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let (plain, packed) = (folder.path().join("a.tar"), folder.path().join("b.tgz"));
+        let dir = tempfile::tempdir().expect("a folder");
+        let (plain, packed) = (dir.path().join("a.tar"), dir.path().join("b.tgz"));
         std::fs::write(&plain, "an archive").expect("a file");
         let file = std::fs::File::create(&packed).expect("a file");
         let mut gzip = flate2::write::GzEncoder::new(file, flate2::Compression::fast());
@@ -163,13 +166,13 @@ mod tests {
 
     #[test]
     fn archives_are_taken_in_the_order_of_their_names_and_half_ones_are_not() {
-        let folder = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a folder");
         for name in ["b.tar", "a.tar.gz", ".upload-1"] {
-            std::fs::write(folder.path().join(name), "").expect("a file");
+            std::fs::write(dir.path().join(name), "").expect("a file");
         }
-        let found = archives(folder.path());
+        let found = archives(dir.path());
         let names: Vec<_> = found.iter().filter_map(|path| path.file_name()).collect();
         assert_eq!(names, ["a.tar.gz", "b.tar"]);
-        assert!(archives(&folder.path().join("absent")).is_empty());
+        assert!(archives(&dir.path().join("absent")).is_empty());
     }
 }

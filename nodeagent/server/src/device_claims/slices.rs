@@ -1,5 +1,4 @@
-//! The devices of this node that are published in the cluster. If a driver is gone, its devices are withdrawn, so
-//! that no pod is scheduled for them.
+//! Deletes the ResourceSlices of DRA drivers that have left this node, so that no pod is scheduled for their devices.
 
 use crate::context::Context;
 use k8s_openapi::api::resource::v1::ResourceSlice;
@@ -9,45 +8,46 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// A driver that is replaced by another version is back within this time (kubelet: `wipingDelay`).
-const PATIENCE: Duration = Duration::from_secs(30);
+/// How long a driver may be absent, as during an upgrade, before its slices are deleted (kubelet: `wipingDelay`).
+const WIPING_DELAY: Duration = Duration::from_secs(30);
 const RETRY: Duration = Duration::from_secs(10);
 
-/// Drivers that have published devices and aren't there.
+/// Tracks the drivers that have ResourceSlices but aren't registered.
 #[derive(Default)]
-pub(crate) struct Absent {
-    /// When their devices are taken back.
+pub(crate) struct SliceCleanup {
+    /// The time at which each driver's slices are deleted.
     until: BTreeMap<String, Instant>,
     knows_published: bool,
-    next_look: Option<Instant>,
+    retry_at: Option<Instant>,
 }
 
-impl Absent {
-    pub fn left(&mut self, driver: &str) {
-        self.until.insert(driver.to_owned(), Instant::now() + PATIENCE);
+impl SliceCleanup {
+    pub fn driver_removed(&mut self, driver: &str) {
+        self.until
+            .insert(driver.to_owned(), Instant::now() + WIPING_DELAY);
     }
 
-    pub fn came(&mut self, driver: &str) {
+    pub fn driver_registered(&mut self, driver: &str) {
         self.until.remove(driver);
     }
 
-    /// Withdraws devices that are due. `is_there` returns whether a driver is registered.
-    pub async fn take_back(&mut self, context: &Context, is_there: impl Fn(&str) -> bool) {
-        if self.next_look.is_some_and(|at| Instant::now() < at) {
+    /// Deletes the ResourceSlices of drivers that have been absent for too long.
+    pub async fn remove_due(&mut self, context: &Context, is_registered: impl Fn(&str) -> bool) {
+        if self.retry_at.is_some_and(|at| Instant::now() < at) {
             return;
         }
         if !self.knows_published {
-            // Published before this agent started.
+            // Find the slices that were published before this agent started.
             match published(context).await {
                 Ok(drivers) => {
                     self.knows_published = true;
-                    for driver in drivers.iter().filter(|driver| !is_there(driver)) {
-                        self.left(driver);
+                    for driver in drivers.iter().filter(|driver| !is_registered(driver)) {
+                        self.driver_removed(driver);
                     }
                 }
                 Err(error) => {
-                    tracing::debug!(%error, "the devices of this node can't be listed");
-                    self.next_look = Some(Instant::now() + RETRY);
+                    tracing::debug!(%error, "failed to list the node's ResourceSlices");
+                    self.retry_at = Some(Instant::now() + RETRY);
                     return;
                 }
             }
@@ -62,11 +62,11 @@ impl Absent {
         for driver in due {
             match remove(context, &driver).await {
                 Ok(()) => {
-                    tracing::info!(driver, "its devices are no longer offered");
+                    tracing::info!(driver, "deleted the ResourceSlices of an absent DRA driver");
                     self.until.remove(&driver);
                 }
                 Err(error) => {
-                    tracing::debug!(driver, %error, "its devices can't be taken back");
+                    tracing::debug!(driver, %error, "failed to delete the ResourceSlices of an absent DRA driver");
                     self.until.insert(driver, now + RETRY);
                 }
             }

@@ -1,6 +1,6 @@
-//! One plugin, and what it is asked for.
+//! The gRPC client for one device plugin.
 
-use super::Refusal;
+use super::AllocationError;
 use crate::unix_channel::unix_channel;
 use nodeagent_core::{Device, DeviceChoice, DeviceEdits, Mount};
 use proto::device_plugin::device_plugin_client::DevicePluginClient;
@@ -15,10 +15,11 @@ use std::time::Duration;
 use tonic::transport::Channel;
 use tonic::{Code, Status, Streaming};
 
-/// For what a plugin should know at once.
-const PATIENCE: Duration = Duration::from_secs(10);
-/// For getting devices ready, which may mean a reset (kubelet: 30 s for PreStartContainer, no limit for Allocate).
-const PREPARATION: Duration = Duration::from_secs(60);
+/// The timeout of calls that only query the plugin.
+const TIMEOUT: Duration = Duration::from_secs(10);
+/// The timeout of calls that prepare devices, which may involve a reset. The kubelet allows 30 s for
+/// `PreStartContainer` and has no limit for `Allocate`.
+const PREPARE_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Clone)]
 pub(super) struct Plugin {
@@ -27,24 +28,30 @@ pub(super) struct Plugin {
 }
 
 impl Plugin {
-    /// Asks the plugin behind a socket how it wants to be used.
+    /// Connects to the plugin at `socket` and queries its options.
     pub async fn connect(socket: &Path) -> Result<Self, Status> {
         let mut client = DevicePluginClient::new(unix_channel(socket));
-        let options = client.get_device_plugin_options(ask(Empty {}, PATIENCE)).await?;
+        let options = client
+            .get_device_plugin_options(with_timeout(Empty {}, TIMEOUT))
+            .await?;
         Ok(Self {
             client,
             options: options.into_inner(),
         })
     }
 
-    /// Its devices, and again all of them whenever one changes.
+    /// Calls `ListAndWatch`, which streams the full device list whenever a device changes.
     pub async fn devices(&self) -> Result<Streaming<ListAndWatchResponse>, Status> {
         let lists = self.client.clone().list_and_watch(Empty {}).await?;
         Ok(lists.into_inner())
     }
 
-    /// The devices that the plugin would take; none when it doesn't care.
-    pub async fn preferred(&self, choice: &DeviceChoice, amount: usize) -> Result<Vec<String>, Refusal> {
+    /// Returns the plugin's preferred devices. Empty if it has no preference.
+    pub async fn preferred(
+        &self,
+        choice: &DeviceChoice,
+        amount: usize,
+    ) -> Result<Vec<String>, AllocationError> {
         if !self.options.get_preferred_allocation_available || choice.missing == 0 {
             return Ok(Vec::new());
         }
@@ -55,40 +62,45 @@ impl Plugin {
                 allocation_size: i32::try_from(amount).unwrap_or(i32::MAX),
             }],
         };
-        let answer = self
+        let response = self
             .client
             .clone()
-            .get_preferred_allocation(ask(request, PATIENCE))
+            .get_preferred_allocation(with_timeout(request, TIMEOUT))
             .await;
-        let answer = answer.map_err(|status| {
-            refusal(
+        let response = response.map_err(|status| {
+            allocation_error(
                 "device plugin GetPreferredAllocation rpc failed with err: ",
                 &status,
             )
         })?;
-        let mut containers = answer.into_inner().container_responses.into_iter();
+        let mut containers = response.into_inner().container_responses.into_iter();
         Ok(containers
             .next()
             .map(|container| container.device_i_ds)
             .unwrap_or_default())
     }
 
-    /// Has devices prepared for a container.
-    pub async fn allocate(&self, ids: &BTreeSet<String>) -> Result<DeviceEdits, Refusal> {
+    /// Calls `Allocate`, and returns the changes that the devices need in the container's configuration.
+    pub async fn allocate(&self, ids: &BTreeSet<String>) -> Result<DeviceEdits, AllocationError> {
         let request = AllocateRequest {
             container_requests: vec![ContainerAllocateRequest {
                 devices_ids: ids.iter().cloned().collect(),
             }],
         };
-        let answer = self.client.clone().allocate(ask(request, PREPARATION)).await;
-        let answer = answer.map_err(|status| refusal("", &status))?;
-        let container = answer.into_inner().container_responses.into_iter().next();
-        let container = container
-            .ok_or_else(|| Refusal::Final("no containers return in allocation response".to_owned()))?;
+        let response = self
+            .client
+            .clone()
+            .allocate(with_timeout(request, PREPARE_TIMEOUT))
+            .await;
+        let response = response.map_err(|status| allocation_error("", &status))?;
+        let container = response.into_inner().container_responses.into_iter().next();
+        let container = container.ok_or_else(|| {
+            AllocationError::Final("no containers return in allocation response".to_owned())
+        })?;
         Ok(edits(container))
     }
 
-    /// Has the devices of a container made ready for its next start, if the plugin wants that.
+    /// Calls `PreStartContainer` if the plugin requires it.
     pub async fn pre_start(&self, ids: &BTreeSet<String>) -> Result<(), String> {
         if !self.options.pre_start_required {
             return Ok(());
@@ -99,7 +111,7 @@ impl Plugin {
         let done = self
             .client
             .clone()
-            .pre_start_container(ask(request, PREPARATION))
+            .pre_start_container(with_timeout(request, PREPARE_TIMEOUT))
             .await;
         done.map(drop).map_err(|status| {
             format!(
@@ -135,16 +147,16 @@ fn edits(container: ContainerAllocateResponse) -> DeviceEdits {
     }
 }
 
-/// A plugin that isn't there may come back. What it says itself is final.
-fn refusal(what: &str, status: &Status) -> Refusal {
+/// Classifies a gRPC error: an unavailable plugin may come back, but any other error is final.
+fn allocation_error(what: &str, status: &Status) -> AllocationError {
     let text = format!("{what}{}", text(status));
     match status.code() {
-        Code::Unavailable => Refusal::Later(text),
-        _ => Refusal::Final(text),
+        Code::Unavailable => AllocationError::Retryable(text),
+        _ => AllocationError::Final(text),
     }
 }
 
-/// As Go prints it.
+/// Formats a gRPC status as grpc-go does.
 fn text(status: &Status) -> String {
     format!(
         "rpc error: code = {:?} desc = {}",
@@ -153,8 +165,8 @@ fn text(status: &Status) -> String {
     )
 }
 
-fn ask<T>(message: T, patience: Duration) -> tonic::Request<T> {
+fn with_timeout<T>(message: T, timeout: Duration) -> tonic::Request<T> {
     let mut request = tonic::Request::new(message);
-    request.set_timeout(patience);
+    request.set_timeout(timeout);
     request
 }

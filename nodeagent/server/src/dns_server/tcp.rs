@@ -1,4 +1,4 @@
-//! Questions over a connection, each with its length in front.
+//! DNS over TCP, where each message is prefixed with its length.
 
 use super::Shared;
 use super::upstream::Transport;
@@ -10,9 +10,9 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
-/// Connections at once; further ones wait in the kernel's backlog.
+/// The maximum number of concurrent connections. Further ones wait in the kernel's backlog.
 const MAX_CONNECTIONS: usize = 128;
-/// A client without a question for this long is gone.
+/// A connection that is idle for this long is closed.
 const IDLE: Duration = Duration::from_secs(10);
 
 pub(super) async fn serve(listener: Box<dyn Listener>, shared: Arc<Shared>) {
@@ -25,21 +25,21 @@ pub(super) async fn serve(listener: Box<dyn Listener>, shared: Arc<Shared>) {
             Ok((stream, client)) => {
                 let shared = Arc::clone(&shared);
                 support::panics::spawn("DNS query", async move {
-                    if let Err(error) = converse(stream, &shared).await {
-                        tracing::debug!(%client, %error, "DNS connection ended");
+                    if let Err(error) = serve_connection(stream, &shared).await {
+                        tracing::debug!(%client, %error, "a DNS connection ended with an error");
                     }
                     drop(permit);
                 });
             }
             Err(error) => {
-                tracing::debug!(%error, "DNS accept failed");
+                tracing::debug!(%error, "failed to accept a DNS connection");
                 tokio::time::sleep(Duration::from_millis(50)).await;
             }
         }
     }
 }
 
-async fn converse(mut stream: BoxedIo, shared: &Shared) -> io::Result<()> {
+async fn serve_connection(mut stream: BoxedIo, shared: &Shared) -> io::Result<()> {
     loop {
         let query = match timeout(IDLE, read_message(&mut stream)).await {
             Ok(Ok(query)) => query,
@@ -47,10 +47,10 @@ async fn converse(mut stream: BoxedIo, shared: &Shared) -> io::Result<()> {
             Ok(Err(error)) => return Err(error),
             Err(_) => return Ok(()),
         };
-        let Some(answer) = shared.answer(&query, Transport::Tcp).await else {
+        let Some(response) = shared.handle(&query, Transport::Tcp).await else {
             return Ok(());
         };
-        timeout(IDLE, write_message(&mut stream, &answer)).await??;
+        timeout(IDLE, write_message(&mut stream, &response)).await??;
     }
 }
 

@@ -1,7 +1,7 @@
-//! Real sockets on loopback: the cluster's names, forwarded ones, and silence upstream.
+//! Tests with real sockets on loopback: cluster names, forwarded names, and unresponsive resolvers.
 
 use super::upstream::{Transport, Upstream};
-use super::{DnsServerConfig, Shared, follow, tcp, udp};
+use super::{DnsServerConfig, Shared, sync_zone, tcp, udp};
 use k8s_openapi::api::core::v1::Service;
 use kubeclient::Store;
 use nodeagent_core::{DnsZone, Forwarding};
@@ -17,7 +17,7 @@ use tokio::time::timeout;
 
 const DEADLINE: Duration = Duration::from_secs(30);
 
-/// A question for the address of `name`, with id 7.
+/// Builds a query for the address of `name`, with ID 7.
 fn query(name: &str) -> Vec<u8> {
     let mut bytes = vec![0, 7, 1, 0, 0, 1, 0, 0, 0, 0, 0, 0];
     for label in name.split('.') {
@@ -54,7 +54,7 @@ async fn world(upstreams: Vec<SocketAddr>) -> World {
     let address = socket.local_addr().expect("an address");
     let mut tasks = tokio::task::JoinSet::new();
     tasks.spawn(udp::serve(socket, Arc::clone(&shared)));
-    tasks.spawn(follow(
+    tasks.spawn(sync_zone(
         Arc::clone(&shared),
         services.subscribe(),
         slices.subscribe(),
@@ -140,16 +140,16 @@ async fn other_names_are_asked_of_the_resolver_that_answers_and_fail_clearly_wit
         (&answer[..2], answer[2] & 0x80, code(&answer)),
         (&[0, 7][..], 0x80, 0)
     );
-    // The silent one isn't waited for again.
+    // The unresponsive resolver is skipped the second time.
     let question = query("example.com");
-    let again = first.shared.upstream.ask(&question, Transport::Udp);
+    let again = first.shared.upstream.forward(&question, Transport::Udp);
     assert!(timeout(DEADLINE, again).await.expect("in time").is_some());
     echo.abort();
     let alone = world(Vec::new()).await;
     assert_eq!(code(&ask(alone.address, "example.com").await), 2);
 }
 
-/// A resolver that knows one address for every name, and how often it was asked.
+/// Starts a resolver that returns `address` for every name. Also returns its query counter.
 async fn resolver(address: [u8; 4]) -> (SocketAddr, Arc<AtomicUsize>) {
     let socket = UdpSocket::bind("127.0.0.1:0").await.expect("a port");
     let (local, asked) = (
@@ -229,6 +229,6 @@ async fn a_name_that_times_out_does_not_pause_a_working_resolver() {
         }
     });
     let udp = super::Transport::Udp;
-    assert_eq!(upstream.ask(&query("slow.test"), udp).await, None);
-    assert!(upstream.ask(&query("fast.test"), udp).await.is_some());
+    assert_eq!(upstream.forward(&query("slow.test"), udp).await, None);
+    assert!(upstream.forward(&query("fast.test"), udp).await.is_some());
 }

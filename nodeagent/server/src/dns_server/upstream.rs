@@ -1,5 +1,5 @@
-//! Everything that isn't the cluster's: asked of the node's own resolvers, or of those that the cluster names for a
-//! domain, and remembered for a while.
+//! Forwards queries for external names to the node's resolvers or to those configured for a domain, and caches the
+//! responses.
 
 use super::tcp::{read_message, write_message};
 use nodeagent_core::{DnsCache, Forwarding, question_name};
@@ -14,7 +14,7 @@ use tokio::time::{Instant, timeout};
 
 /// How long one resolver may take. Clients give up after 5 s, and there may be a second one to ask.
 const TIMEOUT: Duration = Duration::from_secs(2);
-/// How long a silent resolver is left alone.
+/// How long an unresponsive resolver is skipped.
 const PAUSE: Duration = Duration::from_secs(5);
 /// A query for the root's name servers without recursion, to which a resolver responds at once.
 const HEALTH_QUERY: [u8; 17] = [0, 0, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0, 2, 0, 1];
@@ -34,10 +34,10 @@ pub(super) struct Upstream {
     /// Addresses of this server, to which it must not forward.
     own: Vec<SocketAddr>,
     forwarding: RwLock<Forwarding>,
-    /// Answers over TCP are larger than those over UDP.
+    /// Each transport has its own cache, because TCP responses can be too large for UDP.
     udp_cache: Mutex<DnsCache>,
     tcp_cache: Mutex<DnsCache>,
-    /// Resolvers that didn't answer, and until when they aren't asked.
+    /// Unresponsive resolvers, each with the time until which it is skipped.
     silent: Mutex<BTreeMap<SocketAddr, Instant>>,
     started: Instant,
     env: Env,
@@ -57,47 +57,47 @@ impl Upstream {
         }
     }
 
-    /// Replaces the resolvers. Cached answers of the previous ones are discarded.
+    /// Replaces the resolvers. Cached responses of the previous ones are discarded.
     pub(super) fn set_forwarding(&self, forwarding: Forwarding) {
         *self.forwarding.write().unwrap_or_else(PoisonError::into_inner) = forwarding;
-        self.forget_answers();
+        self.clear_caches();
     }
 
-    /// The same for the node's own resolvers.
+    /// Replaces the node's own resolvers, and clears the caches.
     pub(super) fn set_defaults(&self, resolvers: Vec<SocketAddr>) {
         *self.defaults.write().unwrap_or_else(PoisonError::into_inner) = resolvers;
-        self.forget_answers();
+        self.clear_caches();
     }
 
-    fn forget_answers(&self) {
+    fn clear_caches(&self) {
         for cache in [&self.udp_cache, &self.tcp_cache] {
             *cache.lock().unwrap_or_else(PoisonError::into_inner) = DnsCache::default();
         }
     }
 
-    /// The first answer of the resolvers that answer; `None` when none does.
-    pub(super) async fn ask(&self, query: &[u8], transport: Transport) -> Option<Vec<u8>> {
+    /// Returns a cached response, or that of the first resolver that responds. `None` if none does.
+    pub(super) async fn forward(&self, query: &[u8], transport: Transport) -> Option<Vec<u8>> {
         let cache = match transport {
             Transport::Udp => &self.udp_cache,
             Transport::Tcp => &self.tcp_cache,
         };
         let now = || self.started.elapsed();
-        let kept = cache
+        let cached = cache
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .get(query, now());
-        if kept.is_some() {
-            return kept;
+        if cached.is_some() {
+            return cached;
         }
-        let answer = self.ask_resolvers(query, transport).await?;
+        let response = self.query_resolvers(query, transport).await?;
         cache
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
-            .put(query, &answer, now());
-        Some(answer)
+            .put(query, &response, now());
+        Some(response)
     }
 
-    async fn ask_resolvers(&self, query: &[u8], transport: Transport) -> Option<Vec<u8>> {
+    async fn query_resolvers(&self, query: &[u8], transport: Transport) -> Option<Vec<u8>> {
         for server in self.resolvers(query) {
             if self.is_silent(server) {
                 continue;
@@ -109,12 +109,12 @@ impl Upstream {
                 }
             };
             let failure = match timeout(TIMEOUT, exchange).await {
-                Ok(Ok(answer)) => return Some(answer),
+                Ok(Ok(response)) => return Some(response),
                 Ok(Err(error)) => error,
                 Err(_) => io::ErrorKind::TimedOut.into(),
             };
-            tracing::debug!(%server, error = %failure, "resolver doesn't answer");
-            // One pod that asks for a slow domain must not take the resolver from all others.
+            tracing::debug!(%server, error = %failure, "failed to query an upstream resolver");
+            // Check the resolver's health first, so that one pod's slow domain doesn't disable it for all pods.
             if let Ok(Ok(_)) = timeout(HEALTH_TIMEOUT, self.over_udp(server, &HEALTH_QUERY)).await {
                 continue;
             }
@@ -146,7 +146,7 @@ impl Upstream {
         silent.get(&server).is_some_and(|until| Instant::now() < *until)
     }
 
-    /// Uses a new port and id for each question, so that answers can't be forged by guessing.
+    /// Queries a resolver over UDP. Each query has a new port and ID, so that responses can't be forged by guessing.
     async fn over_udp(&self, server: SocketAddr, query: &[u8]) -> io::Result<Vec<u8>> {
         let [high, low, ..] = query else {
             return Err(io::ErrorKind::InvalidInput.into());

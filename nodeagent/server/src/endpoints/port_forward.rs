@@ -1,11 +1,11 @@
 //! `/portForward`: connections to a pod's own ports, as SPDY streams, tunnelled through a WebSocket or raw.
 //!
 //! Follows kubelet `pkg/kubelet/cri/streaming/portforward/httpstream.go`: each connection is a pair of
-//! streams of one request id, `error` and `data`.
+//! streams of one request ID, `error` and `data`.
 
 use super::Endpoints;
 use super::response::{self, Response};
-use super::upgrade::{self, Wanted};
+use super::upgrade::{self, UpgradeRequest};
 use crate::context::Context;
 use crate::host::PodNetwork;
 use crate::pod::pod_network;
@@ -22,10 +22,10 @@ use tokio::task::JoinSet;
 const TUNNELLED: &str = "SPDY/3.1+portforward.k8s.io";
 const RAW: &str = "portforward.k8s.io";
 const BUFFER: usize = 32 << 10;
-/// Halves of pairs that wait for the other half; a client opens both at once.
+/// The maximum number of streams that wait for the other stream of their pair. Clients open both at once.
 const MAX_WAITING: usize = 256;
 
-pub(super) async fn answer(
+pub(super) async fn handle(
     endpoints: Arc<Endpoints>,
     mut request: Request<Incoming>,
     namespace: &str,
@@ -39,20 +39,20 @@ pub(super) async fn answer(
         Ok(network) => network,
         Err(error) => return response::text(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
     };
-    match upgrade::wanted(&request) {
-        Wanted::WebSocket { key, protocols } => match upgrade::choose(&[TUNNELLED], &protocols) {
+    match upgrade::requested(&request) {
+        UpgradeRequest::WebSocket { key, protocols } => match upgrade::choose(&[TUNNELLED], &protocols) {
             Some(protocol) => upgrade::web_socket(&mut request, &key, protocol, |socket| async move {
                 forward(context, network, upgrade::tunnel(socket)).await;
             }),
             None => upgrade::no_common_protocol(),
         },
-        Wanted::Spdy { protocols } => match upgrade::choose(&[RAW], &protocols) {
+        UpgradeRequest::Spdy { protocols } => match upgrade::choose(&[RAW], &protocols) {
             Some(protocol) => upgrade::spdy(&mut request, protocol, |io| async move {
                 forward(context, network, io).await;
             }),
             None => upgrade::no_common_protocol(),
         },
-        Wanted::Nothing => upgrade::must_upgrade(),
+        UpgradeRequest::Nothing => upgrade::must_upgrade(),
     }
 }
 
@@ -60,7 +60,7 @@ async fn forward(context: Arc<Context>, network: PodNetwork, io: BoxedIo) {
     let mut session = match Session::start(io, Role::Server) {
         Ok(session) => session,
         Err(error) => {
-            tracing::warn!(%error, "no SPDY session");
+            tracing::warn!(%error, "failed to start a SPDY session for port forwarding");
             return;
         }
     };
@@ -72,16 +72,16 @@ async fn forward(context: Arc<Context>, network: PodNetwork, io: BoxedIo) {
             stream = session.accept() => stream,
             Some(_) = connections.join_next(), if !connections.is_empty() => continue,
         };
-        // The client hung up: so do we, towards the pod.
+        // The client has disconnected. Returning closes the connections to the pod.
         let Some(stream) = stream else { return };
         let id = match stream.headers.get("requestid") {
             Some(id) => id.to_owned(),
-            // Old clients send no request id. Their streams come in pairs of neighbouring ids.
+            // Old clients send no request ID. Their streams come in pairs of neighbouring IDs.
             None => (stream.id / 4).to_string(),
         };
         let Some(other) = waiting.remove(&id) else {
             if waiting.len() >= MAX_WAITING {
-                tracing::warn!("a port-forward client opens halves of pairs only");
+                tracing::warn!("closing a port-forward session with too many unpaired streams");
                 return;
             }
             waiting.insert(id, stream);
@@ -111,18 +111,18 @@ async fn connect(context: &Context, network: &PodNetwork, error: Stream, data: S
                 )))
             }
         },
-        None => Err(io::Error::other("the stream names no port")),
+        None => Err(io::Error::other("the data stream has no valid port header")),
     };
     let writer = error.writer();
     if let Err(failure) = result {
         let text = format!("error forwarding port {}: {failure}", port.unwrap_or(0));
-        // The session has ended, so there is no receiver.
+        // If this fails, the session has ended and nobody can receive the error.
         let _ = writer.send(text.as_bytes()).await;
     }
     writer.finish().await;
 }
 
-/// Both directions, until both have ended.
+/// Copies data in both directions, until the pod closes its side or an error occurs.
 async fn copy(io: BoxedIo, mut stream: Stream) -> io::Result<()> {
     let (mut read, mut write) = tokio::io::split(io);
     let writer = stream.writer();
@@ -148,7 +148,7 @@ async fn copy(io: BoxedIo, mut stream: Stream) -> io::Result<()> {
     loop {
         tokio::select! {
             biased;
-            // The pod has said all: what the client still sends has no reader.
+            // The pod has closed the connection, so further data from the client has no reader.
             result = &mut outbound => return result,
             result = &mut inbound, if !sent => {
                 result?;

@@ -1,14 +1,15 @@
 //! `/exec` and `/attach`.
 //!
-//! Clients speak WebSocket, in one of several forms ([`Dialect`]), or SPDY (`v4.channel.k8s.io`). The container runtime is always spoken to in SPDY: containerd
-//! 1.6 knows no version 5, and version 4 over WebSocket cannot say that standard input has ended, which
-//! closing one SPDY stream can. A SPDY client is connected through.
+//! Clients use WebSocket, with one of several subprotocols ([`Subprotocol`]), or SPDY (`v4.channel.k8s.io`). The
+//! connection to the runtime always uses SPDY: containerd 1.6 doesn't support version 5, and version 4 over WebSocket
+//! can't signal the end of stdin, which closing a SPDY stream can. A SPDY client's bytes are passed through
+//! unchanged.
 
 use super::Endpoints;
-use super::dialect::{self, Dialect};
 use super::response::{self, Response};
 use super::router::Query;
-use super::upgrade::{self, Wanted, WebSocket};
+use super::subprotocol::{self, Subprotocol};
+use super::upgrade::{self, UpgradeRequest, WebSocket};
 use crate::context::Context;
 use crate::runtime::StreamOptions;
 use crate::spdy::{Headers, Role, Session, Stream};
@@ -30,11 +31,11 @@ const STDOUT: u8 = 1;
 const STDERR: u8 = 2;
 const ERROR: u8 = 3;
 const RESIZE: u8 = 4;
-/// Version 5: the channel named by the second byte has ended.
+/// In version 5, a message on this channel closes the channel that its second byte names.
 const CLOSE: u8 = 255;
-/// Messages that wait for a slow client.
+/// The number of messages that are buffered for a slow client.
 const BACKLOG: usize = 16;
-/// The runtime's answer to the upgrade.
+/// The maximum size of the header of the runtime's upgrade response.
 const MAX_HEAD: usize = 16 << 10;
 
 pub(super) struct Target {
@@ -55,7 +56,7 @@ impl Target {
     }
 }
 
-pub(super) async fn answer(
+pub(super) async fn handle(
     endpoints: Arc<Endpoints>,
     mut request: Request<Incoming>,
     query: &Query,
@@ -86,32 +87,41 @@ pub(super) async fn answer(
         Ok(url) => url,
         Err(error) => return response::text(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
     };
-    match upgrade::wanted(&request) {
-        Wanted::WebSocket { key, protocols } => match upgrade::choose(&dialect::NAMES, &protocols) {
-            Some(protocol) => upgrade::web_socket(&mut request, &key, protocol, move |socket| async move {
-                translate(&context, socket, Dialect::of(protocol), &url, &options).await;
-            }),
-            None => upgrade::no_common_protocol(),
-        },
-        Wanted::Spdy { protocols } => match upgrade::choose(&[V4], &protocols) {
+    match upgrade::requested(&request) {
+        UpgradeRequest::WebSocket { key, protocols } => {
+            match upgrade::choose(&subprotocol::NAMES, &protocols) {
+                Some(protocol) => {
+                    upgrade::web_socket(&mut request, &key, protocol, move |socket| async move {
+                        translate(&context, socket, Subprotocol::of(protocol), &url, &options).await;
+                    })
+                }
+                None => upgrade::no_common_protocol(),
+            }
+        }
+        UpgradeRequest::Spdy { protocols } => match upgrade::choose(&[V4], &protocols) {
             Some(protocol) => upgrade::spdy(&mut request, protocol, |mut client| async move {
                 let result = async {
                     let mut runtime = dial(&context, &url).await?;
                     tokio::io::copy_bidirectional(&mut client, &mut runtime).await
                 };
                 if let Err(error) = result.await {
-                    tracing::debug!(%error, "stream ended");
+                    tracing::debug!(%error, "an exec or attach stream ended with an error");
                 }
             }),
             None => upgrade::no_common_protocol(),
         },
-        Wanted::Nothing => upgrade::must_upgrade(),
+        UpgradeRequest::Nothing => upgrade::must_upgrade(),
     }
 }
 
 /// Upgrades a connection to the runtime's streaming server.
 async fn dial(context: &Context, url: &str) -> io::Result<BoxedIo> {
-    let bad = || io::Error::new(io::ErrorKind::InvalidData, format!("streaming address {url:?}"));
+    let bad = || {
+        io::Error::new(
+            io::ErrorKind::InvalidData,
+            format!("the runtime returned an invalid streaming URL {url:?}"),
+        )
+    };
     let rest = url.strip_prefix("http://").ok_or_else(bad)?;
     let (address, path) = rest.split_once('/').ok_or_else(bad)?;
     let mut io = context.env.net.connect(address).await?;
@@ -120,24 +130,26 @@ async fn dial(context: &Context, url: &str) -> io::Result<BoxedIo> {
          X-Stream-Protocol-Version: {V4}\r\nContent-Length: 0\r\n\r\n"
     );
     io.write_all(head.as_bytes()).await?;
-    let mut answer = Vec::new();
-    // Byte by byte: what follows the head belongs to the session.
-    while !answer.ends_with(b"\r\n\r\n") {
-        answer.push(io.read_u8().await?);
-        if answer.len() > MAX_HEAD {
-            return Err(io::Error::other("the runtime's answer is too long"));
+    let mut response = Vec::new();
+    // Read byte by byte, because everything after the header belongs to the SPDY session.
+    while !response.ends_with(b"\r\n\r\n") {
+        response.push(io.read_u8().await?);
+        if response.len() > MAX_HEAD {
+            return Err(io::Error::other("the runtime's upgrade response is too long"));
         }
     }
-    if !answer.starts_with(b"HTTP/1.1 101") {
-        let text = String::from_utf8_lossy(&answer);
+    if !response.starts_with(b"HTTP/1.1 101") {
+        let text = String::from_utf8_lossy(&response);
         let first = text.lines().next().unwrap_or_default();
-        return Err(io::Error::other(format!("the runtime does not stream: {first}")));
+        return Err(io::Error::other(format!(
+            "the runtime rejected the upgrade to SPDY: {first}"
+        )));
     }
     Ok(io)
 }
 
 struct RuntimeStreams {
-    /// Kept: the connection ends with it.
+    /// Dropping the session closes the connection.
     _session: Session,
     error: Stream,
     stdin: Option<Stream>,
@@ -175,7 +187,7 @@ async fn open(context: &Context, url: &str, options: &StreamOptions) -> io::Resu
 async fn translate(
     context: &Context,
     socket: WebSocket,
-    dialect: Dialect,
+    subprotocol: Subprotocol,
     url: &str,
     options: &StreamOptions,
 ) {
@@ -185,11 +197,11 @@ async fn translate(
         Err(error) => {
             let status = json!({"metadata": {}, "status": "Failure", "reason": "InternalError", "code": 500,
                 "message": error.to_string()});
-            // A client that is gone needs no answer.
-            if let Some(outcome) = dialect.outcome(status.to_string().into_bytes()) {
-                let _ = sink.send(dialect.message(ERROR, &outcome)).await;
+            // Errors are ignored, because the client may already be gone.
+            if let Some(outcome) = subprotocol.outcome(status.to_string().into_bytes()) {
+                let _ = sink.send(subprotocol.message(ERROR, &outcome)).await;
             }
-            let _ = sink.send(upgrade::goodbye()).await;
+            let _ = sink.send(upgrade::close_message()).await;
             return;
         }
     };
@@ -207,54 +219,56 @@ async fn translate(
         if let Some(stream) = stream {
             outputs.spawn(panics::contained(
                 "stream",
-                output(dialect, channel, stream, sender.clone()),
+                output(subprotocol, channel, stream, sender.clone()),
             ));
         }
     }
-    outputs.spawn(panics::contained("stream", status(dialect, error, sender)));
+    outputs.spawn(panics::contained("stream", status(subprotocol, error, sender)));
     let out = async {
-        // Ends when every output has: the senders are theirs.
+        // The loop ends when all output tasks have dropped their senders.
         while let Some(message) = messages.recv().await {
             sink.send(message).await.map_err(io::Error::other)?;
         }
-        sink.send(upgrade::goodbye()).await.map_err(io::Error::other)
+        sink.send(upgrade::close_message())
+            .await
+            .map_err(io::Error::other)
     };
-    let into = input(dialect, source, stdin, resize);
+    let into = input(subprotocol, source, stdin, resize);
     tokio::select! {
         biased;
         result = out => {
             if let Err(error) = result {
-                tracing::debug!(%error, "client went away");
+                tracing::debug!(%error, "failed to send exec or attach output to the client");
             }
         }
-        // A client that hangs up ends the session; the command sees its input end.
+        // A client that disconnects ends the session, and the command sees the end of its input.
         () = into => {}
     }
     drop(session);
 }
 
-async fn output(dialect: Dialect, channel: u8, mut stream: Stream, sender: mpsc::Sender<Message>) {
+async fn output(subprotocol: Subprotocol, channel: u8, mut stream: Stream, sender: mpsc::Sender<Message>) {
     while let Some(data) = stream.recv().await {
-        if sender.send(dialect.message(channel, &data)).await.is_err() {
+        if sender.send(subprotocol.message(channel, &data)).await.is_err() {
             return;
         }
     }
 }
 
-/// The runtime's last word: a `Status`, whole, in one message.
-async fn status(dialect: Dialect, mut stream: Stream, sender: mpsc::Sender<Message>) {
+/// Forwards the runtime's final `Status` to the client as a single message.
+async fn status(subprotocol: Subprotocol, mut stream: Stream, sender: mpsc::Sender<Message>) {
     let mut whole = Vec::new();
     while let Some(data) = stream.recv().await {
         whole.extend_from_slice(&data);
     }
-    if let Some(outcome) = dialect.outcome(whole) {
-        // The client is gone.
-        let _ = sender.send(dialect.message(ERROR, &outcome)).await;
+    if let Some(outcome) = subprotocol.outcome(whole) {
+        // This only fails if the client is gone.
+        let _ = sender.send(subprotocol.message(ERROR, &outcome)).await;
     }
 }
 
 async fn input(
-    dialect: Dialect,
+    subprotocol: Subprotocol,
     mut source: futures::stream::SplitStream<WebSocket>,
     stdin: Option<Stream>,
     resize: Option<Stream>,
@@ -265,7 +279,7 @@ async fn input(
         if received.is_close() {
             break;
         }
-        let Some((channel, rest)) = dialect.read(received) else {
+        let Some((channel, rest)) = subprotocol.read(received) else {
             continue;
         };
         let writer = match channel {

@@ -1,4 +1,4 @@
-//! Folders of other machines, mounted by the kernel's NFS client with the help of `mount.nfs`.
+//! Mounts NFS shares through `mount.nfs` and the kernel's NFS client.
 
 use nodeagent_core::NfsShare;
 use std::io;
@@ -8,8 +8,8 @@ use std::time::Duration;
 use tokio::process::Command;
 use tokio::time::timeout;
 
-/// `mount.nfs` itself tries for minutes. A pod's volume is tried again anyway.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// `mount.nfs` would retry for minutes. A shorter timeout is enough, because the pod's worker retries anyway.
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(super) async fn mount(share: &NfsShare, path: &Path) -> io::Result<()> {
     let mut command = Command::new("mount");
@@ -19,20 +19,20 @@ pub(super) async fn mount(share: &NfsShare, path: &Path) -> io::Result<()> {
     }
     command.arg("--").arg(&share.source).arg(path);
     command.stdin(Stdio::null()).kill_on_drop(true);
-    let output = timeout(PATIENCE, command.output()).await.map_err(|_| {
+    let output = timeout(TIMEOUT, command.output()).await.map_err(|_| {
         io::Error::new(
             io::ErrorKind::TimedOut,
-            format!("{} doesn't answer", share.source),
+            format!("timed out mounting the NFS share {}", share.source),
         )
     })??;
     if output.status.success() {
         return Ok(());
     }
-    let said = String::from_utf8_lossy(&output.stderr);
-    let text = if said.contains("helper program") {
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    let text = if stderr.contains("helper program") {
         "mount.nfs is missing on this node: install nfs-common (Debian) or nfs-utils".to_owned()
     } else {
-        said.split_whitespace().collect::<Vec<_>>().join(" ")
+        stderr.split_whitespace().collect::<Vec<_>>().join(" ")
     };
     Err(io::Error::other(text))
 }

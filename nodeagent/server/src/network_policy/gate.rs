@@ -1,7 +1,7 @@
-//! The step between a pod's sandbox and each of its containers: waits until the pod is isolated.
+//! Delays the start of each container until its pod's NetworkPolicy rules are in the kernel.
 //!
-//! Policies and pods arrive through separate watches, so a pod can overtake a policy that was created before it. The gate
-//! therefore lists the policies of the pod's namespace, and waits until the watch has caught up.
+//! Policies and pods arrive through separate watches, so a pod can overtake a policy that was created before it. The
+//! gate therefore lists the policies of the pod's namespace, and waits until the watch has caught up.
 
 use crate::context::Context;
 use k8s_openapi::api::core::v1::Pod;
@@ -17,14 +17,14 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-/// Requests in the writer's queue. Further containers wait for room.
+/// The capacity of the writer's request queue. When it is full, further containers wait.
 pub(super) const BACKLOG: usize = 256;
-/// After this time, the pod gets an event and its worker asks again.
-const PATIENCE: Duration = Duration::from_secs(30);
-/// How long pods that can run without an API server wait for one.
-const API_PATIENCE: Duration = Duration::from_secs(2);
-/// A watch that is this far behind is started again.
-const WATCH_PATIENCE: Duration = Duration::from_secs(1);
+/// If a pod's rules take longer than this, the pod gets an event and its worker retries.
+const TIMEOUT: Duration = Duration::from_secs(30);
+/// How long static and restarting pods, which can run without an API server, wait for one.
+const API_TIMEOUT: Duration = Duration::from_secs(2);
+/// The policy watch is restarted if it doesn't catch up within this time.
+const WATCH_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(crate) struct Gate {
     policies: Informer<NetworkPolicy>,
@@ -34,7 +34,7 @@ pub(crate) struct Gate {
 /// Asks the writer whether a container may start in a sandbox.
 pub(super) struct Request {
     pub sandbox: ObservedSandbox,
-    /// The sandbox has had no container yet.
+    /// Whether this is the sandbox's first container.
     pub is_first: bool,
     pub static_pod: Option<Arc<Pod>>,
     pub reply: oneshot::Sender<Result<(), String>>,
@@ -50,7 +50,7 @@ pub(crate) enum NotIsolated {
     Pending,
 }
 
-/// Returns when a container of the pod may start in its current sandbox.
+/// Waits until a container of the pod may start in its current sandbox.
 ///
 /// # Errors
 /// When the pod's rules aren't in the kernel, or the pod is `ending`.
@@ -63,7 +63,7 @@ pub(crate) async fn isolate(
     let Some(gate) = context.network_rules.gate.get().filter(|_| !model.host_network()) else {
         return Ok(());
     };
-    let passed = ending.run_until_cancelled(timeout(PATIENCE, gate.pass(context, model, observed)));
+    let passed = ending.run_until_cancelled(timeout(TIMEOUT, gate.pass(context, model, observed)));
     let passed = passed.await.ok_or(NotIsolated::Pending)?;
     passed.unwrap_or(Err(NotIsolated::Pending)).inspect_err(|error| {
         let message = format!("network is not ready: {error}");
@@ -72,7 +72,7 @@ pub(crate) async fn isolate(
 }
 
 impl Gate {
-    /// Makes all containers wait for the receiver's answers.
+    /// Installs the gate. From now on, each container waits for a reply from the returned receiver.
     pub(super) fn install(context: &Context) -> (Store<NetworkPolicy>, mpsc::Receiver<Request>) {
         let (requests, receiver) = mpsc::channel(BACKLOG);
         let policies = Informer::all(Api::all(context.client.clone()), &context.env);
@@ -94,7 +94,7 @@ impl Gate {
             .containers
             .iter()
             .any(|container| container.sandbox_id == sandbox.id);
-        // Every pod from the API server has a version.
+        // Only static pods have no resource version.
         let is_static = model.pod.metadata.resource_version.is_none();
         let caught_up = self.catch_up(context, &model.namespace);
         if observed.containers.is_empty() && !is_static {
@@ -102,9 +102,9 @@ impl Gate {
                 .await
                 .map_err(|error| NotIsolated::Policies(Box::new(error)))?;
         } else if is_first {
-            let _unreachable = timeout(API_PATIENCE, caught_up).await;
+            let _unreachable = timeout(API_TIMEOUT, caught_up).await;
         }
-        let (reply, answer) = oneshot::channel();
+        let (reply, response) = oneshot::channel();
         let static_pod = is_static.then(|| Arc::clone(&model.pod));
         let request = Request {
             sandbox,
@@ -116,7 +116,7 @@ impl Gate {
             .send(request)
             .await
             .map_err(|_| NotIsolated::Pending)?;
-        answer
+        response
             .await
             .map_err(|_| NotIsolated::Pending)?
             .map_err(NotIsolated::Rules)
@@ -147,7 +147,7 @@ impl Gate {
                     while changes.try_recv().is_some() {}
                 }
             };
-            if timeout(WATCH_PATIENCE, caught_up).await.is_ok() {
+            if timeout(WATCH_TIMEOUT, caught_up).await.is_ok() {
                 return Ok(());
             }
             self.policies.refreshed().await;

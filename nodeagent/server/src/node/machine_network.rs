@@ -1,5 +1,5 @@
-//! Keeps what pods need of the machine besides rules and routes: forwarding, the DNS address, and a way through its
-//! firewall. Other programs change all of these.
+//! Reconciles the host settings that pods need besides rules and routes: IP forwarding, the DNS address and firewall
+//! exceptions. Other programs may change any of them.
 
 use crate::context::Context;
 use crate::host::network::port_mappings::HostPortRules;
@@ -7,7 +7,7 @@ use crate::host::network::{addresses, firewall, sysctls};
 use crate::network_rules::Rules;
 use crate::service_proxy::{Nft, RulesetSink as _};
 use kubeclient::EventKind;
-use nodeagent_core::{Openings, Watched};
+use nodeagent_core::{AllowedTraffic, Watched};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,20 +18,23 @@ use tokio::time::{Instant, sleep};
 const INTERVAL: Duration = Duration::from_secs(1);
 /// How often all checks run, whatever the kernel has reported.
 const THOROUGH: Duration = Duration::from_secs(60);
-/// Firewalls are loaded in many steps.
-const GATHER: Duration = Duration::from_millis(200);
-/// A check that races with a reload of the firewall fails. That alone doesn't make a working node unready.
-const PATIENCE: Duration = Duration::from_secs(5);
+/// The delay after a firewall change, because firewalls are reloaded in many steps.
+const DEBOUNCE: Duration = Duration::from_millis(200);
+/// How long checks may fail before the node becomes unready. A single failure may just be a race with a firewall
+/// reload.
+const FAILURE_GRACE: Duration = Duration::from_secs(5);
 
-/// Runs until dropped. The node isn't ready before the first check.
-pub(crate) fn keep_machine_network(context: Arc<Context>, nft: Nft) -> impl Future<Output = ()> {
+/// Reconciles the machine's network settings until dropped. The node isn't ready before the first check.
+pub(crate) fn reconcile_machine_network(context: Arc<Context>, nft: Nft) -> impl Future<Output = ()> {
     Rules::Forwarding.set_pending(&context);
-    panics::supervise("network upkeep", move || keep(Arc::clone(&context), nft.clone()))
+    panics::supervise("network upkeep", move || {
+        reconcile(Arc::clone(&context), nft.clone())
+    })
 }
 
-async fn keep(context: Arc<Context>, nft: Nft) {
+async fn reconcile(context: Arc<Context>, nft: Nft) {
     let config = &context.config;
-    let openings = Openings {
+    let allowed_traffic = AllowedTraffic {
         pods: match config.network_plugin {
             Some(_) => Vec::new(),
             None => config.pod_ranges(),
@@ -47,7 +50,7 @@ async fn keep(context: Arc<Context>, nft: Nft) {
     let mut good_at: Option<Instant> = None;
     loop {
         let is_thorough = thorough_at.is_none_or(|at| at.elapsed() >= THOROUGH);
-        match repair(&context, &openings, is_thorough).await {
+        match repair(&context, &allowed_traffic, is_thorough).await {
             Ok(mut repaired) => {
                 // The host port of one pod is no reason to make the node unready.
                 match repair_host_ports(&mut host_ports, is_thorough).await {
@@ -65,7 +68,7 @@ async fn keep(context: Arc<Context>, nft: Nft) {
             }
             Err(error) => {
                 thorough_at = None;
-                if good_at.is_none_or(|at| at.elapsed() >= PATIENCE) {
+                if good_at.is_none_or(|at| at.elapsed() >= FAILURE_GRACE) {
                     Rules::Forwarding.report(&context, &Err(error.to_string()));
                 }
             }
@@ -74,7 +77,7 @@ async fn keep(context: Arc<Context>, nft: Nft) {
             biased;
             _ = nft.interference(Watched::Firewall) => {
                 thorough_at = None;
-                sleep(GATHER).await;
+                sleep(DEBOUNCE).await;
             }
             () = sleep(INTERVAL) => {}
         }
@@ -86,18 +89,22 @@ async fn repair_host_ports(rules: &mut HostPortRules, is_thorough: bool) -> io::
     Ok(is_thorough && rules.restore().await?)
 }
 
-/// Returns what had to be changed.
-async fn repair(context: &Context, openings: &Openings, is_thorough: bool) -> io::Result<Vec<&'static str>> {
+/// Restores the machine's network settings, and returns the names of those that had to be changed.
+async fn repair(
+    context: &Context,
+    allowed_traffic: &AllowedTraffic,
+    is_thorough: bool,
+) -> io::Result<Vec<&'static str>> {
     let mut repaired = sysctls::enable_forwarding(&context.config.families())?;
-    let is_lost = openings.dns.iter().copied().any(addresses::is_lost);
-    if (is_thorough || is_lost) && addresses::claim(&openings.dns).await? {
+    let is_lost = allowed_traffic.dns.iter().copied().any(addresses::is_lost);
+    if (is_thorough || is_lost) && addresses::claim(&allowed_traffic.dns).await? {
         repaired.push("the address of cluster DNS");
     }
-    if firewall::open_legacy(openings).await? {
+    if firewall::open_legacy(allowed_traffic).await? {
         repaired.push("iptables");
     }
     if is_thorough {
-        repaired.extend(firewall::open_nftables(openings).await?);
+        repaired.extend(firewall::open_nftables(allowed_traffic).await?);
     }
     Ok(repaired)
 }

@@ -1,4 +1,4 @@
-//! Keeps container logs from filling the disk: 10 MiB a file, five files a container (upstream's defaults).
+//! Keeps container logs from filling the disk: 10 MiB per file and five files per container (upstream's defaults).
 //! `kubectl logs` reads the newest file, as upstream's does.
 
 use super::manager::PodManager;
@@ -27,12 +27,12 @@ pub(crate) async fn rotate_logs(context: Arc<Context>, pods: Arc<PodManager>) {
                     Ok(false) => continue,
                     Ok(true) => {}
                     Err(error) => {
-                        tracing::debug!(path = %path.display(), %error, "log cannot be rotated");
+                        tracing::debug!(path = %path.display(), %error, "failed to rotate a container's log");
                         continue;
                     }
                 }
                 if let Err(error) = context.runtime.reopen_log(&container.id).await {
-                    tracing::warn!(container = %container.name, %error, "log cannot be reopened");
+                    tracing::warn!(container = %container.name, %error, "failed to reopen a container's log after rotating it");
                 }
             }
         }

@@ -1,9 +1,9 @@
-//! Static pods: manifests in a folder of the machine, which run independently of the cluster.
+//! Static pods: manifests in a directory of the machine, which run independently of the cluster.
 //!
 //! Invariants:
-//! - A manifest that describes something else is a different pod; comments and layout don't count. The old one has
-//!   ended before the new one starts.
-//! - If the folder can't be read for a moment, nothing changes.
+//! - A changed manifest is a different pod; comments and formatting don't count. The old one has ended before the new
+//!   one starts.
+//! - If the directory can't be read for a moment, nothing changes.
 //!
 //! Follows kubelet `pkg/kubelet/config/{file.go,common.go}` (1.36).
 
@@ -21,16 +21,16 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{MissedTickBehavior, interval, sleep};
 
-/// How often the folder is read.
+/// How often the directory is read.
 const CHECK: Duration = Duration::from_secs(1);
 const SOURCE: &str = "kubernetes.io/config.source";
 const HASH: &str = "kubernetes.io/config.hash";
 /// The priority of `system-node-critical`, because these pods can't run on another node.
 const PRIORITY: i32 = 2_000_001_000;
 
-/// Keeps `pods` as the folder has them, until dropped.
-pub(crate) async fn follow_manifests(context: Arc<Context>, manager: Arc<PodManager>, pods: Store<Pod>) {
-    let Some(folder) = context.config.static_pods.clone() else {
+/// Keeps `pods` in sync with the manifest directory, until dropped.
+pub(crate) async fn watch_manifests(context: Arc<Context>, manager: Arc<PodManager>, pods: Store<Pod>) {
+    let Some(dir) = context.config.static_pods.clone() else {
         pods.replace(Vec::new());
         return std::future::pending().await;
     };
@@ -40,23 +40,23 @@ pub(crate) async fn follow_manifests(context: Arc<Context>, manager: Arc<PodMana
             Err(_) => sleep(CHECK).await,
         }
     };
-    let mut refused = BTreeSet::new();
+    let mut problems = BTreeSet::new();
     let mut ticks = interval(CHECK);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
-        let read = match read(&context, &folder, &existing).await {
+        let read = match read(&context, &dir, &existing).await {
             Ok(read) => read,
             Err(error) if error.kind() == io::ErrorKind::NotFound => Manifests::default(),
             Err(error) => {
-                tracing::warn!(%error, "manifests in {} can't be read", folder.display());
+                tracing::warn!(%error, "failed to read the static pod manifests in {}", dir.display());
                 continue;
             }
         };
-        for problem in read.refused.difference(&refused) {
+        for problem in read.problems.difference(&problems) {
             tracing::warn!("{problem}");
         }
-        refused = read.refused;
+        problems = read.problems;
         if !pods.is_synced() {
             pods.replace(read.pods.into_values().collect());
             continue;
@@ -80,19 +80,19 @@ pub(crate) async fn follow_manifests(context: Arc<Context>, manager: Arc<PodMana
 
 #[derive(Default)]
 struct Manifests {
-    /// By `namespace/name`.
+    /// The valid pods by `namespace/name`.
     pods: BTreeMap<String, Pod>,
     /// The errors of invalid manifests, and the ignored parts of valid ones.
-    refused: BTreeSet<String>,
+    problems: BTreeSet<String>,
 }
 
-async fn read(context: &Context, folder: &Path, existing: &BTreeSet<String>) -> io::Result<Manifests> {
+async fn read(context: &Context, dir: &Path, existing: &BTreeSet<String>) -> io::Result<Manifests> {
     let mut found = Manifests::default();
-    let mut names = context.host.list_directory(folder).await?;
+    let mut names = context.host.list_directory(dir).await?;
     names.sort();
     for name in names.iter().filter(|name| !name.starts_with('.')) {
-        let path = folder.join(name);
-        // A folder, or a file that has just gone.
+        let path = dir.join(name);
+        // Skip subdirectories, and files that have just been removed.
         let Ok(text) = context.host.read_file(&path).await else {
             continue;
         };
@@ -101,20 +101,24 @@ async fn read(context: &Context, folder: &Path, existing: &BTreeSet<String>) -> 
                 let ignored = ignored
                     .iter()
                     .map(|part| format!("a part of {} is ignored: {part}", path.display()));
-                found.refused.extend(ignored);
+                found.problems.extend(ignored);
                 let key = object_key(&pod);
                 match found.pods.entry(key) {
-                    Entry::Vacant(place) => {
-                        place.insert(pod);
+                    Entry::Vacant(entry) => {
+                        entry.insert(pod);
                     }
-                    Entry::Occupied(place) => {
-                        let text = format!("{}: another file has pod {}, too", path.display(), place.key());
-                        found.refused.insert(text);
+                    Entry::Occupied(entry) => {
+                        let text = format!(
+                            "{}: pod {} is already defined in another file",
+                            path.display(),
+                            entry.key()
+                        );
+                        found.problems.insert(text);
                     }
                 }
             }
             Err(problem) => {
-                found.refused.insert(format!("{}: {problem}", path.display()));
+                found.problems.insert(format!("{}: {problem}", path.display()));
             }
         }
     }
@@ -128,7 +132,8 @@ struct TypeMeta {
     kind: String,
 }
 
-/// The pod of a manifest as it runs on this node. `existing` are the UIDs of the pods that the agent found at its start.
+/// Parses a manifest into this node's static pod. `existing` holds the UIDs of the pods that the agent found at
+/// startup.
 fn pod(
     text: &[u8],
     path: &Path,
@@ -157,7 +162,7 @@ fn pod(
     let meta = &mut pod.metadata;
     let name = meta.name.as_deref().filter(|name| !name.is_empty());
     let name = name.ok_or("metadata.name is missing")?;
-    // Nodes share their manifests, and the cluster has one name for each pod.
+    // Append the node's name, because several nodes may have the same manifest and pod names must be unique.
     meta.name = Some(format!("{name}-{}", node.to_ascii_lowercase()));
     if meta.namespace.as_deref().is_none_or(str::is_empty) {
         meta.namespace = Some("default".to_owned());
@@ -183,7 +188,8 @@ fn pod(
     Ok(manifest)
 }
 
-/// Whether the pod comes from one of this node's manifests. Pods of the API server have a version.
+/// Whether the pod comes from one of this node's manifests. Unlike pods from the API server, it has no resource
+/// version.
 pub(super) fn is_static(pod: &Pod) -> bool {
     let annotations = pod.metadata.annotations.as_ref();
     pod.metadata.resource_version.is_none()

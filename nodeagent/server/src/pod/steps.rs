@@ -1,4 +1,4 @@
-//! The actions of a plan, save for starting containers.
+//! Implements the actions of a plan, except for starting containers.
 
 use super::handlers;
 use super::images::Pulls;
@@ -9,7 +9,7 @@ use super::users;
 use super::volumes::PodVolumes;
 use crate::containerd::Preload;
 use crate::context::Context;
-use crate::device_plugins::Refusal;
+use crate::device_plugins::AllocationError;
 use crate::runtime::{self, HandlerFeatures};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Pod, PodStatus, ResourceRequirements};
@@ -27,14 +27,16 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The longest termination message (upstream: 4096 bytes a container, 2048 from logs).
+/// The maximum size of a termination message. Upstream allows 4096 bytes per container, or 2048 if it comes from the
+/// log.
 const MAX_MESSAGE: usize = 4096;
 const MAX_LOG_MESSAGE: usize = 2048;
 const LOG_MESSAGE_LINES: usize = 80;
-/// The end of a log in which these lines are looked for. It holds several entries of the largest size.
+/// How much of a log's end is searched for the fallback termination message. It fits several entries of the maximum
+/// size.
 const LOG_END_BYTES: usize = 64 << 10;
-/// Among failures in a row, stands for the volumes of a pod that has ended.
-const TAKING_DOWN: &str = "volumes";
+/// The key under which failures to unmount a terminated pod's volumes are counted.
+const VOLUME_TEARDOWN: &str = "volumes";
 const RETRY: Duration = Duration::from_secs(1);
 const MAX_RETRY_SECONDS: i64 = 15;
 /// The shortest time that a container gets to stop, even if its preStop hook has used up the grace period.
@@ -46,7 +48,7 @@ pub(super) struct Failure {
     pub reason: String,
     pub message: String,
     pub retry_after: SignedDuration,
-    /// The pod can't run here, now or later.
+    /// Whether the failure is permanent, so that the pod is rejected.
     pub is_final: bool,
 }
 
@@ -60,9 +62,9 @@ impl Failure {
         }
     }
 
-    /// The pod ends before it started.
+    /// The failure for a start that was aborted because the pod is terminating.
     pub fn ending() -> Self {
-        Self::new("ContainerCreating", "the pod is ending", 1)
+        Self::new("ContainerCreating", "the pod is terminating", 1)
     }
 
     pub fn waiting(self, now: Timestamp) -> Waiting {
@@ -103,7 +105,7 @@ pub(super) enum Done {
         resources: Option<ResourceRequirements>,
         result: Result<(), Failure>,
     },
-    /// Or when to try again.
+    /// The result of releasing the volumes. `Err` holds the delay until the next attempt.
     Released(Result<(), Duration>),
     Finalized(Result<(), Duration>),
 }
@@ -117,12 +119,12 @@ pub(super) struct Shared {
     pub creating: tokio::sync::Mutex<()>,
     /// Containers whose preStop hook was run.
     hooked: Mutex<BTreeSet<String>>,
-    /// Failures in a row, by container, or `""` for the sandbox.
+    /// The number of consecutive failures by container name, or under `""` for the sandbox.
     failures: Mutex<BTreeMap<String, u32>>,
 }
 
 impl Shared {
-    /// A failure that is tried again later and later, up to every 15 s as kubelet does.
+    /// Counts a failure of `what`, and returns it with an exponential back-off of up to 15 s, as in the kubelet.
     pub fn failure(&self, what: &str, reason: &str, message: impl Into<String>) -> Failure {
         let mut failures = self.failures.lock().unwrap_or_else(PoisonError::into_inner);
         let count = failures.entry(what.to_owned()).or_default();
@@ -131,7 +133,7 @@ impl Shared {
         Failure::new(reason, message, seconds)
     }
 
-    /// Whether the container has neither been stopped nor run its preStop hook yet.
+    /// Marks the container as stopping. Returns true on the first call, so that its preStop hook runs only once.
     pub fn is_first_stop(&self, id: &str) -> bool {
         let mut hooked = self.hooked.lock().unwrap_or_else(PoisonError::into_inner);
         hooked.insert(id.to_owned())
@@ -149,8 +151,8 @@ pub(super) fn report(result: runtime::Result<()>, model: &PodModel, what: &str) 
     }
 }
 
-/// Ends the work on a sandbox or container. After a failure it stays busy for a while, because the plan would repeat the
-/// action at once.
+/// Completes an action on a sandbox or container. After a failure it first waits for the back-off, because the next
+/// plan would repeat the action at once.
 pub(super) async fn free(
     id: String,
     result: runtime::Result<()>,
@@ -175,11 +177,11 @@ pub(super) fn sandbox_of(context: &Context, model: &PodModel, attempt: u32) -> S
         &resolv_conf(model, &context.dns.borrow()),
         &context.log_dir(model).to_string_lossy(),
         &context.config.node_name,
-        &context.node_facts(),
+        &context.node_info(),
     )
 }
 
-/// Devices, volumes, cgroup and directories, then the sandbox.
+/// Prepares the pod's devices, volumes, cgroup and directories, then creates its sandbox.
 pub(super) async fn create_sandbox(
     context: &Context,
     model: &PodModel,
@@ -188,13 +190,13 @@ pub(super) async fn create_sandbox(
 ) -> Result<(), Failure> {
     match context.device_plugins.allocate(context, model).await {
         Ok(()) => {}
-        Err(Refusal::Later(text)) => {
+        Err(AllocationError::Retryable(text)) => {
             let text = format!("Failed to allocate devices: {text}");
             let reason = "FailedAllocateDevices";
             context.event(model, None, EventKind::Warning, reason, text.clone());
             return Err(shared.failure("", "ContainerCreating", text));
         }
-        Err(Refusal::Final(text)) => {
+        Err(AllocationError::Final(text)) => {
             let text = format!("Pod was rejected: Allocate failed due to {text}, which is unexpected");
             return Err(Failure {
                 is_final: true,
@@ -272,7 +274,7 @@ pub(super) async fn create_sandbox(
     Ok(())
 }
 
-/// The runtime handler for the pod, and its own range of users if it needs one. Refuses settings that the runtime
+/// Returns the pod's runtime handler, and its range of user IDs if it needs one. Rejects settings that the runtime
 /// would ignore.
 async fn isolation(context: &Context, model: &PodModel) -> Result<(String, Option<UserRange>), String> {
     let handler = handler_of(context, model).await?;
@@ -301,7 +303,7 @@ async fn isolation(context: &Context, model: &PodModel) -> Result<(String, Optio
         ));
     }
     let users = users::assign(context, &model.uid).await;
-    let users = users.map_err(|error| format!("no users for the pod: {error}"))?;
+    let users = users.map_err(|error| format!("failed to assign user IDs to the pod: {error}"))?;
     Ok((handler, Some(users)))
 }
 
@@ -316,7 +318,7 @@ pub(super) async fn handler_features(context: &Context, model: &PodModel) -> Res
     Ok(health.handlers.get(&handler).copied().unwrap_or_default())
 }
 
-/// The one that the pod's RuntimeClass names; empty for the default one.
+/// Returns the runtime handler of the pod's RuntimeClass, or an empty string for the default handler.
 async fn handler_of(context: &Context, model: &PodModel) -> Result<String, String> {
     let name = model
         .pod
@@ -334,13 +336,13 @@ async fn handler_of(context: &Context, model: &PodModel) -> Result<String, Strin
     }
 }
 
-/// Sets new limits for a container and its pod. Refuses a memory limit below the current usage, because the kernel
+/// Sets new limits for a container and its pod. Rejects a memory limit below the current usage, because the kernel
 /// would kill the container (kubelet `kuberuntime_manager.go`, `validateMemoryResizeAction`).
 pub(super) async fn resize(context: &Context, model: &PodModel, id: &str, name: &str) -> Result<(), Failure> {
     let Some(container) = model.container(name) else {
         return Ok(());
     };
-    let wanted = linux_resources(model, container, &context.node_facts());
+    let wanted = linux_resources(model, container, &context.node_info());
     let resized = async {
         let usage = context.runtime.usage().await.map_err(|error| error.to_string())?;
         let used = usage.iter().find(|usage| usage.container_id == id);
@@ -348,18 +350,18 @@ pub(super) async fn resize(context: &Context, model: &PodModel, id: &str, name: 
         let limit = wanted.memory_limit_bytes;
         if limit > 0 && limit <= used {
             return Err(format!(
-                "the memory limit ({limit}) is below what is used ({used})"
+                "the memory limit ({limit}) is below the current usage ({used})"
             ));
         }
         let cgroups = PodCgroups::new(&context.config.cgroup_root, qos_class(&model.pod), &model.uid);
         let limits = cgroup_resources(&model.pod);
-        // The pod's limits must hold the container's before and after. Before, the kernel refuses to shrink below
-        // what others of the pod have; after, it doesn't.
+        // The pod's limits must cover the container's throughout, so set them before and after. The first call raises
+        // them; if the kernel rejects a decrease there, the second call applies it.
         let _ = context.host.create_pod_cgroup(&cgroups, &limits).await;
         let updated = context.runtime.update_resources(id, &wanted).await;
         updated.map_err(|error| without_ids(&error.to_string()))?;
         let limited = context.host.create_pod_cgroup(&cgroups, &limits).await;
-        limited.map_err(|error| format!("limits of the pod: {error}"))
+        limited.map_err(|error| format!("failed to set the pod's cgroup limits: {error}"))
     };
     match resized.await {
         Ok(()) => {
@@ -385,7 +387,7 @@ pub(super) async fn resize_pod(context: &Context, model: &PodModel) -> Result<()
         let (used, limit) = (i64::try_from(used).unwrap_or(i64::MAX), limits.memory_limit_bytes);
         if limit > 0 && limit <= used {
             return Err(format!(
-                "the pod's memory limit ({limit}) is below what is used ({used})"
+                "the pod's memory limit ({limit}) is below the current usage ({used})"
             ));
         }
         let cgroups = PodCgroups::new(&context.config.cgroup_root, qos_class(&model.pod), &model.uid);
@@ -406,7 +408,7 @@ pub(super) async fn resize_pod(context: &Context, model: &PodModel) -> Result<()
     }
 }
 
-/// preStop hook, then the signal, then the kill. True when it is done.
+/// Runs the preStop hook, then stops the container, killing it after the grace period. Returns true on success.
 #[allow(clippy::too_many_arguments)]
 pub(super) async fn stop_container(
     context: &Context,
@@ -429,7 +431,7 @@ pub(super) async fn stop_container(
     match context.runtime.stop_container(id, left).await {
         Ok(()) => true,
         Err(error) => {
-            tracing::warn!(pod = %model.name, container = %name, %error, "cannot stop a container");
+            tracing::warn!(pod = %model.name, container = %name, %error, "failed to stop a container");
             false
         }
     }
@@ -463,7 +465,7 @@ pub(super) async fn run_pre_stop(
     }
 }
 
-/// The termination message of the container.
+/// Reads the container's termination message, or the end of its log with `FallbackToLogsOnError`.
 pub(super) async fn termination_message(
     context: &Context,
     model: &PodModel,
@@ -514,7 +516,7 @@ fn tail(data: &[u8], max: usize) -> String {
     String::from_utf8_lossy(&data[from..]).into_owned()
 }
 
-/// Returns the devices of a pod that has ended to their drivers. `false` if that isn't possible now.
+/// Releases the devices of a terminated pod. Returns false if that isn't possible now.
 pub(super) async fn release_devices(context: &Context, model: &PodModel) -> bool {
     let released = async {
         context.device_plugins.release(context, &model.uid).await?;
@@ -522,7 +524,7 @@ pub(super) async fn release_devices(context: &Context, model: &PodModel) -> bool
     };
     let released = released.await;
     if let Err(error) = &released {
-        tracing::warn!(pod = %model.name, error, "devices cannot be given back yet");
+        tracing::warn!(pod = %model.name, error, "failed to release a pod's devices; retrying");
     }
     released.is_ok()
 }
@@ -538,17 +540,18 @@ pub(super) async fn release_volumes(
         return Err(RETRY);
     }
     let Err(error) = shared.volumes.release(context, &model.uid).await else {
-        shared.succeeded(TAKING_DOWN);
+        shared.succeeded(VOLUME_TEARDOWN);
         return Ok(());
     };
-    tracing::warn!(pod = %model.name, %error, "volumes cannot be taken down yet");
+    tracing::warn!(pod = %model.name, %error, "failed to unmount a pod's volumes; retrying");
     let text = format!("Unmounting volumes failed: {error}");
-    let failure = shared.failure(TAKING_DOWN, "FailedUnMount", text.clone());
+    let failure = shared.failure(VOLUME_TEARDOWN, "FailedUnMount", text.clone());
     context.event(model, None, EventKind::Warning, "FailedUnMount", text);
     Err(failure.retry_after.unsigned_abs())
 }
 
-/// Removes what is left on the machine, then reports this to the API server. Returns true when both are done.
+/// Removes what is left of the pod on the machine, then confirms its deletion to the API server. `Err` holds the
+/// delay until the next attempt.
 pub(super) async fn finalize(
     context: &Context,
     model: &PodModel,
@@ -559,23 +562,23 @@ pub(super) async fn finalize(
     release_volumes(context, model, shared).await?;
     let host = &context.host;
     if let Err(error) = host.remove_tree(&context.pod_dir(&model.uid)).await {
-        tracing::warn!(pod = %model.name, %error, "its folder cannot be removed yet");
+        tracing::warn!(pod = %model.name, %error, "failed to remove a pod's directory; retrying");
         return Err(RETRY);
     }
     if let Err(error) = log_files::remove_all(context, model).await {
-        tracing::warn!(pod = %model.name, %error, "logs cannot be removed");
+        tracing::warn!(pod = %model.name, %error, "failed to remove a pod's logs");
     }
-    // The class of an orphan is unknown.
+    // Try all QoS classes, because that of an orphan is unknown.
     for class in QosClass::ALL {
         let cgroups = PodCgroups::new(&context.config.cgroup_root, class, &model.uid);
         if let Err(error) = host.remove_pod_cgroup(&cgroups).await {
-            tracing::debug!(pod = %model.name, %error, "cgroup cannot be removed yet");
+            tracing::debug!(pod = %model.name, %error, "failed to remove a pod's cgroup");
         }
     }
     if removed {
         return Ok(());
     }
-    // The last words of the pod, before it is gone.
+    // Write the final status before the pod is deleted.
     let last = status_writer::write(context, &model.pod, status).await;
     if matches!(last, Written::No) || !confirm_deletion(context, model).await {
         return Err(RETRY);
@@ -583,12 +586,12 @@ pub(super) async fn finalize(
     Ok(())
 }
 
-/// True when the pod is gone, or another has its name.
+/// Deletes the pod from the API server. Returns true if it is gone, or was replaced by another of the same name.
 pub(super) async fn confirm_deletion(context: &Context, model: &PodModel) -> bool {
     delete_now(context, &model.pod.metadata).await
 }
 
-/// Deletes exactly this pod, without a grace period; true as [`confirm_deletion`].
+/// Deletes the pod with this UID without a grace period. Returns true if it is gone or was replaced.
 pub(super) async fn delete_now(context: &Context, pod: &ObjectMeta) -> bool {
     let namespace = pod.namespace.as_deref().unwrap_or_default();
     let name = pod.name.as_deref().unwrap_or_default();
@@ -605,14 +608,14 @@ pub(super) async fn delete_now(context: &Context, pod: &ObjectMeta) -> bool {
         Ok(_) => true,
         Err(kube::Error::Api(status)) if status.is_not_found() || status.is_conflict() => true,
         Err(error) => {
-            tracing::debug!(pod = name, %error, "the pod cannot be deleted yet");
+            tracing::debug!(pod = name, %error, "failed to delete a pod from the API server");
             false
         }
     }
 }
 
-/// A runtime's words without the ids of what it tried to make, which are new each time: equal events are counted in
-/// one.
+/// Removes container and sandbox IDs from a runtime's error. They differ in each attempt, and would prevent equal
+/// events from being aggregated.
 pub(super) fn without_ids(text: &str) -> String {
     const ID: usize = 64;
     let mut result = String::with_capacity(text.len());

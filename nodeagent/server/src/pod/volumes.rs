@@ -1,14 +1,14 @@
 //! The volumes of one pod. Each is set up and updated independently, as planned by `nodeagent_core::VolumeTable`.
 //!
-//! `volumes.json` in the pod's folder lists the volumes that are set up. A restarted agent reads it, and so does the check
-//! whether a volume is in use.
+//! `volumes.json` in the pod's directory lists the volumes that are set up. A restarted agent reads it, and so does
+//! the check whether a volume is in use.
 
 mod claims;
 mod csi;
 mod files;
+mod maintenance;
 mod provisioned;
 mod tokens;
-mod upkeep;
 
 pub(crate) use csi::in_use;
 pub(crate) use provisioned::{RemovalError, remove as remove_provisioned};
@@ -28,7 +28,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 use tokens::Tokens;
 
-/// The record in a pod's folder.
+/// The file in a pod's directory that lists its mounted volumes.
 const RECORD: &str = "volumes.json";
 
 #[derive(Debug, thiserror::Error)]
@@ -46,7 +46,7 @@ pub(super) enum MountError {
 }
 
 impl From<kube::Error> for MountError {
-    /// The server's own words, without the shape that they came in.
+    /// Uses only the API server's message, without the surrounding `Status`.
     fn from(error: kube::Error) -> Self {
         match error {
             kube::Error::Api(status) => Self::Text(status.message.clone()),
@@ -64,7 +64,7 @@ impl From<SourceError> for MountError {
     }
 }
 
-/// A pod can't start yet: the reason, and when it is worth another try.
+/// Why a pod's volumes aren't ready, and when to retry.
 #[derive(Debug)]
 pub(super) struct NotReady {
     pub problem: String,
@@ -76,7 +76,7 @@ pub(super) struct PodVolumes {
     table: Mutex<VolumeTable>,
     tokens: Tokens,
     limits: files::FileLimits,
-    /// Held while the volumes of a pod are changed. True when the record has been read.
+    /// Held while the pod's volumes are changed. The value tells whether `volumes.json` has been read.
     round: tokio::sync::Mutex<bool>,
 }
 
@@ -87,10 +87,10 @@ impl PodVolumes {
         mounted.map(|(name, volume)| (name, volume.path)).collect()
     }
 
-    /// Sets up all volumes that aren't there; those that can be, whatever becomes of the others.
+    /// Sets up all missing volumes. A volume that fails doesn't block the others.
     ///
     /// # Errors
-    /// When one is missing after that.
+    /// When a volume is still missing afterwards.
     pub async fn prepare(
         &self,
         context: &Context,
@@ -118,7 +118,7 @@ impl PodVolumes {
     ) -> Vec<String> {
         let mut round = self.round.lock().await;
         self.restore(context, model, &mut round).await;
-        // For a pod that an older agent started, there is no record.
+        // A pod that an older agent started has no record, so its volumes count as missing.
         let mut problems = self.set_up_missing(context, model, pod_ips, pulls).await;
         let due = self.locked().to_refresh(model);
         let results = futures::future::join_all(due.into_iter().map(|volume| async move {
@@ -140,23 +140,23 @@ impl PodVolumes {
             .iter()
             .flat_map(|spec| spec.volumes.iter().flatten());
         for volume in volumes.filter(|volume| mounted.contains_key(&volume.name)) {
-            if let Err(error) = upkeep::keep(context, model, volume, security).await {
+            if let Err(error) = maintenance::maintain(context, model, volume, security).await {
                 problems.push(format!("volume \"{}\" isn't up to date: {error}", volume.name));
             }
         }
         problems
     }
 
-    /// Unmounts all volumes. Those that others use too stay.
+    /// Unmounts all volumes of the pod. A volume that other pods use stays staged.
     ///
     /// # Errors
-    /// When one can't be taken down now.
+    /// When a volume can't be unmounted now.
     pub async fn release(&self, context: &Context, uid: &str) -> Result<(), MountError> {
         let _round = self.round.lock().await;
         csi::release(context, uid).await?;
-        let folder = context.pod_dir(uid);
+        let dir = context.pod_dir(uid);
         for part in ["volume-subpaths", "volumes", RECORD] {
-            context.host.remove_tree(&folder.join(part)).await?;
+            context.host.remove_tree(&dir.join(part)).await?;
         }
         *self.locked() = VolumeTable::default();
         Ok(())
@@ -208,7 +208,7 @@ impl PodVolumes {
             let volume = &found[&name];
             let there = context
                 .host
-                .is_volume_there(Path::new(&volume.path), volume.in_memory)
+                .volume_exists(Path::new(&volume.path), volume.in_memory)
                 .await;
             if !there {
                 found.remove(&name);
@@ -221,10 +221,10 @@ impl PodVolumes {
         let path = context.pod_dir(&model.uid).join(RECORD);
         let text = match serde_json::to_vec(&self.locked().mounted()) {
             Ok(text) => text,
-            Err(error) => return tracing::error!(%error, "the record of a pod's volumes can't be written"),
+            Err(error) => return tracing::error!(%error, "failed to write the record of a pod's volumes"),
         };
         if let Err(error) = context.host.write_file(&path, &text, 0o600).await {
-            tracing::warn!(pod = %model.name, %error, "the record of a pod's volumes can't be written");
+            tracing::warn!(pod = %model.name, %error, "failed to write the record of a pod's volumes");
         }
     }
 
@@ -233,16 +233,16 @@ impl PodVolumes {
     }
 }
 
-/// The volumes that are written down in a pod's folder.
-async fn recorded(context: &Context, pod_folder: &Path) -> BTreeMap<String, MountedVolume> {
-    let text = context.host.read_file(&pod_folder.join(RECORD)).await;
-    // None yet, or cut off when the machine lost power: then all are set up again, which changes nothing that is there.
+/// Reads the mounted volumes from `volumes.json` in a pod's directory.
+async fn recorded(context: &Context, pod_dir: &Path) -> BTreeMap<String, MountedVolume> {
+    let text = context.host.read_file(&pod_dir.join(RECORD)).await;
+    // The file may be missing, or truncated by a power loss. All volumes are then set up again, which is idempotent.
     text.ok()
         .and_then(|text| serde_json::from_slice(&text).ok())
         .unwrap_or_default()
 }
 
-/// Makes one volume what the pod asks for. Fine when it is there already.
+/// Sets up or updates one volume according to the pod's spec. This is idempotent.
 async fn set_up(
     context: &Context,
     model: &PodModel,
@@ -252,8 +252,8 @@ async fn set_up(
     pulls: &Pulls,
 ) -> Result<MountedVolume, MountError> {
     let PodVolumes { tokens, limits, .. } = all;
-    let _turn = if has_files(volume) {
-        Some(limits.turn().await)
+    let _permit = if has_files(volume) {
+        Some(limits.acquire().await)
     } else {
         None
     };
@@ -265,8 +265,8 @@ async fn set_up(
         .and_then(|spec| spec.security_context.as_ref());
     let group = security.and_then(|context| context.fs_group);
     let own = |kind: &str| -> PathBuf {
-        let folder = context.pod_dir(&model.uid).join("volumes");
-        folder.join(format!("kubernetes.io~{kind}")).join(&volume.name)
+        let dir = context.pod_dir(&model.uid).join("volumes");
+        dir.join(format!("kubernetes.io~{kind}")).join(&volume.name)
     };
     let there = |path: &Path, in_memory| MountedVolume {
         path: path.to_string_lossy().into_owned(),
@@ -332,7 +332,7 @@ async fn set_up(
             reference,
             pull_policy,
         } => {
-            let wanted = images::Wanted {
+            let wanted = images::ImageRequest {
                 reference: &reference,
                 pull_policy: pull_policy.as_deref(),
                 container: None,

@@ -1,4 +1,4 @@
-//! The CRI over a unix socket.
+//! The CRI client, which connects over a unix socket.
 
 use super::external::RuntimeSettings;
 use super::{
@@ -21,9 +21,9 @@ use std::time::Duration;
 use tokio::sync::Mutex;
 use tonic::transport::Channel;
 
-/// Log entries of `ExecSync` and image lists may be large; upstream allows 16 MiB.
+/// The output of `ExecSync` and image lists can be large. Upstream also allows 16 MiB.
 const MAX_MESSAGE: usize = 16 << 20;
-/// For what is not expected to take long. Pulls and stops have their own.
+/// The default timeout of a request. Pulls and container stops have their own.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(120);
 const PULL_TIMEOUT: Duration = Duration::from_secs(1800);
 /// Marks the sandboxes and containers of a node in a runtime that others use too.
@@ -35,14 +35,15 @@ pub struct CriRuntime {
     socket: PathBuf,
     /// The labels that all of our sandboxes and containers have.
     own: HashMap<String, String>,
-    /// The handlers of a runtime that doesn't report them in its status. Forgotten while it is down.
+    /// Caches the handlers of a runtime that doesn't report them in its status. It is cleared while the runtime is
+    /// down.
     configured: Arc<Mutex<Option<Vec<String>>>>,
     runtime: RuntimeServiceClient<Channel>,
     images: ImageServiceClient<Channel>,
 }
 
 impl CriRuntime {
-    /// Connects at the first request, and again after a failure.
+    /// Creates a client that connects at the first request, and reconnects after a failure.
     pub fn new(socket: &Path) -> Self {
         let channel = unix_channel(socket);
         Self {
@@ -54,7 +55,7 @@ impl CriRuntime {
         }
     }
 
-    /// Sees and changes only the pods of this node.
+    /// Creates a client for a shared runtime, which sees and changes only the pods of this node.
     pub fn shared(socket: &Path, node: &str) -> Self {
         Self {
             own: HashMap::from([(NODE_LABEL.to_owned(), node.to_owned())]),
@@ -68,11 +69,14 @@ impl CriRuntime {
 
     pub(crate) async fn settings(&self) -> Result<RuntimeSettings> {
         let mut settings = self.verbose_settings().await?;
-        let version = self.runtime().version(soon(cri::VersionRequest::default())).await;
+        let version = self
+            .runtime()
+            .version(with_timeout(cri::VersionRequest::default()))
+            .await;
         settings.name = version.map_err(error)?.into_inner().runtime_name;
         match self
             .runtime()
-            .runtime_config(soon(cri::RuntimeConfigRequest::default()))
+            .runtime_config(with_timeout(cri::RuntimeConfigRequest::default()))
             .await
         {
             Ok(response) => {
@@ -91,7 +95,7 @@ impl CriRuntime {
         let disks = self
             .images
             .clone()
-            .image_fs_info(soon(cri::ImageFsInfoRequest::default()))
+            .image_fs_info(with_timeout(cri::ImageFsInfoRequest::default()))
             .await;
         let mut disks = disks.map_err(error)?.into_inner().image_filesystems.into_iter();
         settings.image_dir = disks.find_map(|disk| Some(disk.fs_id?.mountpoint.into()));
@@ -118,7 +122,7 @@ impl CriRuntime {
     async fn verbose_settings(&self) -> Result<RuntimeSettings> {
         let status = self
             .runtime()
-            .status(soon(cri::StatusRequest { verbose: true }))
+            .status(with_timeout(cri::StatusRequest { verbose: true }))
             .await;
         let info = status.map_err(error)?.into_inner().info;
         let config = info
@@ -127,7 +131,8 @@ impl CriRuntime {
         Ok(RuntimeSettings::of_containerd(&config.unwrap_or_default()))
     }
 
-    /// With the empty name of the default handler, as newer runtimes list it.
+    /// Returns the handlers in containerd's configuration, plus the empty name under which newer runtimes list the
+    /// default.
     async fn configured_handlers(&self) -> Result<Vec<String>> {
         let mut known = self.configured.lock().await;
         if known.is_none() {
@@ -154,7 +159,7 @@ fn request<T>(message: T, timeout: Duration) -> tonic::Request<T> {
     request
 }
 
-fn soon<T>(message: T) -> tonic::Request<T> {
+fn with_timeout<T>(message: T) -> tonic::Request<T> {
     request(message, REQUEST_TIMEOUT)
 }
 
@@ -169,14 +174,14 @@ fn error(status: tonic::Status) -> RuntimeError {
     }
 }
 
-/// The process in the verbose status of a sandbox or container.
+/// Extracts the PID from the verbose status of a sandbox or container.
 fn pid_in(info: &HashMap<String, String>) -> Option<u32> {
     let info: serde_json::Value = serde_json::from_str(info.get("info")?).ok()?;
     u32::try_from(info["pid"].as_u64()?).ok().filter(|pid| *pid > 0)
 }
 
-/// Fine when the thing is gone already.
-fn gone_is_fine<T>(result: std::result::Result<T, tonic::Status>) -> Result<()> {
+/// Treats `NotFound` as success, because the object is already gone.
+fn ignore_not_found<T>(result: std::result::Result<T, tonic::Status>) -> Result<()> {
     match result {
         Ok(_) => Ok(()),
         Err(status) if status.code() == tonic::Code::NotFound => Ok(()),
@@ -187,14 +192,17 @@ fn gone_is_fine<T>(result: std::result::Result<T, tonic::Status>) -> Result<()> 
 #[async_trait]
 impl Runtime for CriRuntime {
     async fn health(&self) -> Result<RuntimeHealth> {
-        let version = self.runtime().version(soon(cri::VersionRequest::default())).await;
+        let version = self
+            .runtime()
+            .version(with_timeout(cri::VersionRequest::default()))
+            .await;
         if version.is_err() {
             *self.configured.lock().await = None;
         }
         let version = version.map_err(error)?.into_inner();
         let status = self
             .runtime()
-            .status(soon(cri::StatusRequest::default()))
+            .status(with_timeout(cri::StatusRequest::default()))
             .await
             .map_err(error)?
             .into_inner();
@@ -238,7 +246,7 @@ impl Runtime for CriRuntime {
     async fn list_pods(&self) -> Result<BTreeMap<String, PodSummary>> {
         let sandboxes = self
             .runtime()
-            .list_pod_sandbox(soon(cri::ListPodSandboxRequest {
+            .list_pod_sandbox(with_timeout(cri::ListPodSandboxRequest {
                 filter: Some(cri::PodSandboxFilter {
                     label_selector: self.own.clone(),
                     ..Default::default()
@@ -250,7 +258,7 @@ impl Runtime for CriRuntime {
             .items;
         let containers = self
             .runtime()
-            .list_containers(soon(cri::ListContainersRequest {
+            .list_containers(with_timeout(cri::ListContainersRequest {
                 filter: Some(cri::ContainerFilter {
                     label_selector: self.own.clone(),
                     ..Default::default()
@@ -261,7 +269,7 @@ impl Runtime for CriRuntime {
             .into_inner()
             .containers;
         let mut pods: BTreeMap<String, PodSummary> = BTreeMap::new();
-        let mut place = |labels: &HashMap<String, String>, put: &mut dyn FnMut(&mut PodSummary)| {
+        let mut add_to_pod = |labels: &HashMap<String, String>, put: &mut dyn FnMut(&mut PodSummary)| {
             let get = |key: &str| labels.get(key).cloned().unwrap_or_default();
             let uid = get(label::POD_UID);
             if uid.is_empty() {
@@ -276,13 +284,13 @@ impl Runtime for CriRuntime {
         };
         for sandbox in sandboxes {
             let ready = sandbox.state == i32::from(cri::PodSandboxState::SandboxReady);
-            place(&sandbox.labels, &mut |pod| {
+            add_to_pod(&sandbox.labels, &mut |pod| {
                 pod.sandboxes.insert(sandbox.id.clone(), ready);
             });
         }
         for container in containers {
             let state = convert::container_state(container.state);
-            place(&container.labels, &mut |pod| {
+            add_to_pod(&container.labels, &mut |pod| {
                 pod.containers.insert(container.id.clone(), state);
             });
         }
@@ -295,7 +303,7 @@ impl Runtime for CriRuntime {
         let mut observation = PodObservation::default();
         let sandboxes = self
             .runtime()
-            .list_pod_sandbox(soon(cri::ListPodSandboxRequest {
+            .list_pod_sandbox(with_timeout(cri::ListPodSandboxRequest {
                 filter: Some(cri::PodSandboxFilter {
                     label_selector: selector.clone(),
                     ..Default::default()
@@ -310,9 +318,9 @@ impl Runtime for CriRuntime {
                 pod_sandbox_id: sandbox.id,
                 verbose: false,
             };
-            match self.runtime().pod_sandbox_status(soon(message)).await {
-                Ok(answer) => {
-                    let status = answer.into_inner().status;
+            match self.runtime().pod_sandbox_status(with_timeout(message)).await {
+                Ok(response) => {
+                    let status = response.into_inner().status;
                     observation
                         .sandboxes
                         .extend(status.map(convert::observed_sandbox));
@@ -323,7 +331,7 @@ impl Runtime for CriRuntime {
         }
         let containers = self
             .runtime()
-            .list_containers(soon(cri::ListContainersRequest {
+            .list_containers(with_timeout(cri::ListContainersRequest {
                 filter: Some(cri::ContainerFilter {
                     label_selector: selector,
                     ..Default::default()
@@ -338,9 +346,9 @@ impl Runtime for CriRuntime {
                 container_id: container.id,
                 verbose: false,
             };
-            match self.runtime().container_status(soon(message)).await {
-                Ok(answer) => {
-                    let status = answer.into_inner().status;
+            match self.runtime().container_status(with_timeout(message)).await {
+                Ok(response) => {
+                    let status = response.into_inner().status;
                     observation
                         .containers
                         .extend(status.map(|s| convert::observed_container(s, &container.pod_sandbox_id)));
@@ -357,20 +365,20 @@ impl Runtime for CriRuntime {
             config: Some(self.sandbox_config(config)),
             runtime_handler: config.runtime_handler.clone(),
         };
-        let answer = self.runtime().run_pod_sandbox(soon(message)).await;
-        Ok(answer.map_err(error)?.into_inner().pod_sandbox_id)
+        let response = self.runtime().run_pod_sandbox(with_timeout(message)).await;
+        Ok(response.map_err(error)?.into_inner().pod_sandbox_id)
     }
 
     async fn stop_sandbox(&self, id: &str) -> Result<()> {
         let pod_sandbox_id = id.to_owned();
         let message = cri::StopPodSandboxRequest { pod_sandbox_id };
-        gone_is_fine(self.runtime().stop_pod_sandbox(soon(message)).await)
+        ignore_not_found(self.runtime().stop_pod_sandbox(with_timeout(message)).await)
     }
 
     async fn remove_sandbox(&self, id: &str) -> Result<()> {
         let pod_sandbox_id = id.to_owned();
         let message = cri::RemovePodSandboxRequest { pod_sandbox_id };
-        gone_is_fine(self.runtime().remove_pod_sandbox(soon(message)).await)
+        ignore_not_found(self.runtime().remove_pod_sandbox(with_timeout(message)).await)
     }
 
     async fn sandbox_pid(&self, id: &str) -> Result<u32> {
@@ -378,8 +386,8 @@ impl Runtime for CriRuntime {
             pod_sandbox_id: id.to_owned(),
             verbose: true,
         };
-        let answer = self.runtime().pod_sandbox_status(soon(message)).await;
-        if let Some(pid) = pid_in(&answer.map_err(error)?.into_inner().info) {
+        let response = self.runtime().pod_sandbox_status(with_timeout(message)).await;
+        if let Some(pid) = pid_in(&response.map_err(error)?.into_inner().info) {
             return Ok(pid);
         }
         // CRI-O starts no pause process for most pods. Their containers are in the same network namespace.
@@ -392,14 +400,14 @@ impl Runtime for CriRuntime {
         });
         let running = self
             .runtime()
-            .list_containers(soon(cri::ListContainersRequest { filter }))
+            .list_containers(with_timeout(cri::ListContainersRequest { filter }))
             .await;
         for container in running.map_err(error)?.into_inner().containers {
             let message = cri::ContainerStatusRequest {
                 container_id: container.id,
                 verbose: true,
             };
-            let status = self.runtime().container_status(soon(message)).await;
+            let status = self.runtime().container_status(with_timeout(message)).await;
             if let Some(pid) = status.ok().and_then(|status| pid_in(&status.into_inner().info)) {
                 return Ok(pid);
             }
@@ -426,15 +434,15 @@ impl Runtime for CriRuntime {
             config: Some(config),
             sandbox_config: Some(self.sandbox_config(sandbox)),
         };
-        let answer = self.runtime().create_container(soon(message)).await;
-        Ok(answer.map_err(error)?.into_inner().container_id)
+        let response = self.runtime().create_container(with_timeout(message)).await;
+        Ok(response.map_err(error)?.into_inner().container_id)
     }
 
     async fn start_container(&self, id: &str) -> Result<()> {
         let container_id = id.to_owned();
         let message = cri::StartContainerRequest { container_id };
         self.runtime()
-            .start_container(soon(message))
+            .start_container(with_timeout(message))
             .await
             .map_err(error)?;
         Ok(())
@@ -448,13 +456,13 @@ impl Runtime for CriRuntime {
         };
         let grace = Duration::from_secs(u64::try_from(grace_seconds).unwrap_or(0));
         let message = request(message, grace.saturating_add(REQUEST_TIMEOUT));
-        gone_is_fine(self.runtime().stop_container(message).await)
+        ignore_not_found(self.runtime().stop_container(message).await)
     }
 
     async fn remove_container(&self, id: &str) -> Result<()> {
         let container_id = id.to_owned();
         let message = cri::RemoveContainerRequest { container_id };
-        gone_is_fine(self.runtime().remove_container(soon(message)).await)
+        ignore_not_found(self.runtime().remove_container(with_timeout(message)).await)
     }
 
     async fn update_resources(&self, id: &str, resources: &LinuxResources) -> Result<()> {
@@ -463,8 +471,11 @@ impl Runtime for CriRuntime {
             linux: Some(convert::resources(resources)),
             ..Default::default()
         };
-        let answer = self.runtime().update_container_resources(soon(message)).await;
-        answer.map_err(error)?;
+        let response = self
+            .runtime()
+            .update_container_resources(with_timeout(message))
+            .await;
+        response.map_err(error)?;
         Ok(())
     }
 
@@ -473,16 +484,16 @@ impl Runtime for CriRuntime {
             container_id: id.to_owned(),
             verbose: false,
         };
-        let answer = self.runtime().container_status(soon(message)).await;
-        let status = answer.map_err(error)?.into_inner().status;
+        let response = self.runtime().container_status(with_timeout(message)).await;
+        let status = response.map_err(error)?.into_inner().status;
         Ok(status.unwrap_or_default().log_path)
     }
 
     async fn reopen_log(&self, id: &str) -> Result<()> {
         let container_id = id.to_owned();
         let message = cri::ReopenContainerLogRequest { container_id };
-        let answer = self.runtime().reopen_container_log(soon(message)).await;
-        answer.map_err(error)?;
+        let response = self.runtime().reopen_container_log(with_timeout(message)).await;
+        response.map_err(error)?;
         Ok(())
     }
 
@@ -493,16 +504,16 @@ impl Runtime for CriRuntime {
             cmd: command.to_vec(),
             timeout: i64::try_from(timeout.as_secs().max(1)).unwrap_or(i64::MAX),
         };
-        let answer = self
+        let response = self
             .runtime()
             .exec_sync(request(message, timeout + Duration::from_secs(10)))
             .await
             .map_err(error)?
             .into_inner();
         Ok(ExecOutput {
-            stdout: answer.stdout.to_vec(),
-            stderr: answer.stderr.to_vec(),
-            exit_code: answer.exit_code,
+            stdout: response.stdout.to_vec(),
+            stderr: response.stderr.to_vec(),
+            exit_code: response.exit_code,
         })
     }
 
@@ -515,8 +526,8 @@ impl Runtime for CriRuntime {
             stdout: options.stdout,
             stderr: options.stderr,
         };
-        let answer = self.runtime().exec(soon(message)).await;
-        Ok(answer.map_err(error)?.into_inner().url)
+        let response = self.runtime().exec(with_timeout(message)).await;
+        Ok(response.map_err(error)?.into_inner().url)
     }
 
     async fn attach_url(&self, id: &str, options: &StreamOptions) -> Result<String> {
@@ -527,8 +538,8 @@ impl Runtime for CriRuntime {
             stdout: options.stdout,
             stderr: options.stderr,
         };
-        let answer = self.runtime().attach(soon(message)).await;
-        Ok(answer.map_err(error)?.into_inner().url)
+        let response = self.runtime().attach(with_timeout(message)).await;
+        Ok(response.map_err(error)?.into_inner().url)
     }
 
     async fn image(&self, name: &str) -> Result<Option<ImageInfo>> {
@@ -536,8 +547,12 @@ impl Runtime for CriRuntime {
             image: Some(convert::image_spec(name)),
             verbose: false,
         };
-        let answer = self.images.clone().image_status(soon(message)).await;
-        Ok(answer.map_err(error)?.into_inner().image.map(convert::image_info))
+        let response = self.images.clone().image_status(with_timeout(message)).await;
+        Ok(response
+            .map_err(error)?
+            .into_inner()
+            .image
+            .map(convert::image_info))
     }
 
     async fn pull_image(&self, name: &str, auth: Option<RegistryAuth>) -> Result<String> {
@@ -552,22 +567,22 @@ impl Runtime for CriRuntime {
             }),
             sandbox_config: None,
         };
-        let answer = self
+        let response = self
             .images
             .clone()
             .pull_image(request(message, PULL_TIMEOUT))
             .await;
-        Ok(answer.map_err(error)?.into_inner().image_ref)
+        Ok(response.map_err(error)?.into_inner().image_ref)
     }
 
     async fn list_images(&self) -> Result<Vec<ImageInfo>> {
-        let answer = self
+        let response = self
             .images
             .clone()
-            .list_images(soon(cri::ListImagesRequest::default()))
+            .list_images(with_timeout(cri::ListImagesRequest::default()))
             .await
             .map_err(error)?;
-        Ok(answer
+        Ok(response
             .into_inner()
             .images
             .into_iter()
@@ -579,24 +594,24 @@ impl Runtime for CriRuntime {
         let message = cri::RemoveImageRequest {
             image: Some(convert::image_spec(id)),
         };
-        gone_is_fine(self.images.clone().remove_image(soon(message)).await)
+        ignore_not_found(self.images.clone().remove_image(with_timeout(message)).await)
     }
 
-    async fn mount_image(&self, id: &str, folder: &Path) -> Result<()> {
+    async fn mount_image(&self, id: &str, dir: &Path) -> Result<()> {
         let name = self.health().await?.name;
         if name != crate::containerd::NAME {
             return Err(RuntimeError::Failed(format!(
                 "image volumes need containerd, not {name}"
             )));
         }
-        let mounted = crate::containerd::mount_image(&self.socket, id, folder).await;
+        let mounted = crate::containerd::mount_image(&self.socket, id, dir).await;
         mounted.map_err(|error| RuntimeError::Failed(error.to_string()))
     }
 
     async fn usage(&self) -> Result<Vec<ContainerUsage>> {
-        let answer = self
+        let response = self
             .runtime()
-            .list_container_stats(soon(cri::ListContainerStatsRequest {
+            .list_container_stats(with_timeout(cri::ListContainerStatsRequest {
                 filter: Some(cri::ContainerStatsFilter {
                     label_selector: self.own.clone(),
                     ..Default::default()
@@ -604,7 +619,7 @@ impl Runtime for CriRuntime {
             }))
             .await
             .map_err(error)?;
-        Ok(answer
+        Ok(response
             .into_inner()
             .stats
             .into_iter()

@@ -1,5 +1,5 @@
-//! Answers to load balancers before the cluster: whether this node takes traffic, in general and for each Service that
-//! keeps to its own endpoints.
+//! Serves health checks for external load balancers: one for the node, and one for each Service with
+//! `externalTrafficPolicy: Local`.
 
 use nodeagent_core::HealthCheck;
 use std::collections::BTreeMap;
@@ -11,21 +11,21 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
-/// The port of kube-proxy, which clouds check for Services that any node serves.
+/// kube-proxy's health port, which cloud load balancers check for Services with `externalTrafficPolicy: Cluster`.
 const NODE_PORT: u16 = 10256;
-/// A request is short, and its sender waits a few seconds at most.
+/// The size limit for a request. Health checks are short, and their senders wait a few seconds at most.
 const MAX_REQUEST: usize = 4096;
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 /// Interval for retrying a port that is in use.
 const RETRY: Duration = Duration::from_secs(10);
 
-/// `None`: the node itself, which is healthy as long as it answers.
-type Answer = Option<HealthCheck>;
+/// The state served at one port. `None` stands for the node itself, which is healthy as long as it responds.
+type HealthState = Option<HealthCheck>;
 
-/// One server for each port that is asked for.
+/// Runs one HTTP server for each health check port.
 pub(super) struct HealthServers {
     env: Env,
-    running: BTreeMap<u16, (watch::Sender<Answer>, AbortOnDropHandle<()>)>,
+    running: BTreeMap<u16, (watch::Sender<HealthState>, AbortOnDropHandle<()>)>,
 }
 
 impl HealthServers {
@@ -39,17 +39,17 @@ impl HealthServers {
     /// Serves exactly these checks, in addition to the node's own.
     pub(super) fn set(&mut self, checks: BTreeMap<u16, HealthCheck>) {
         let checks = checks.into_iter().map(|(port, check)| (port, Some(check)));
-        let wanted: BTreeMap<u16, Answer> = std::iter::once((NODE_PORT, None)).chain(checks).collect();
+        let wanted: BTreeMap<u16, HealthState> = std::iter::once((NODE_PORT, None)).chain(checks).collect();
         self.running.retain(|port, _| wanted.contains_key(port));
-        for (port, answer) in wanted {
+        for (port, state) in wanted {
             match self.running.get(&port) {
                 Some((current, _)) => {
-                    current.send_replace(answer);
+                    current.send_replace(state);
                 }
                 None => {
-                    let (sender, answers) = watch::channel(answer);
+                    let (sender, states) = watch::channel(state);
                     let env = self.env.clone();
-                    let serve = move || serve(env.clone(), port, answers.clone());
+                    let serve = move || serve(env.clone(), port, states.clone());
                     let serving = tokio::spawn(panics::supervise("health check server", serve));
                     self.running
                         .insert(port, (sender, AbortOnDropHandle::new(serving)));
@@ -59,12 +59,12 @@ impl HealthServers {
     }
 }
 
-async fn serve(env: Env, port: u16, answers: watch::Receiver<Answer>) {
+async fn serve(env: Env, port: u16, states: watch::Receiver<HealthState>) {
     let listener: Box<dyn Listener> = loop {
         match env.net.listen(&format!("0.0.0.0:{port}")).await {
             Ok(listener) => break listener,
             Err(error) => {
-                tracing::warn!(%error, port, "health checks of load balancers can't be answered");
+                tracing::warn!(%error, port, "failed to listen for the health checks of load balancers; retrying");
                 sleep(RETRY).await;
             }
         }
@@ -72,31 +72,31 @@ async fn serve(env: Env, port: u16, answers: watch::Receiver<Answer>) {
     loop {
         match listener.accept().await {
             Ok((stream, _)) => {
-                let answer = answers.borrow().clone();
-                panics::spawn("health check", timeout(PATIENCE, reply(stream, answer)));
+                let state = states.borrow().clone();
+                panics::spawn("health check", timeout(TIMEOUT, reply(stream, state)));
             }
             Err(error) => {
-                tracing::debug!(%error, port, "accept failed");
+                tracing::debug!(%error, port, "failed to accept a connection");
                 sleep(Duration::from_millis(50)).await;
             }
         }
     }
 }
 
-/// One response for each connection, because health checks are seconds apart.
-async fn reply(mut stream: BoxedIo, answer: Answer) -> io::Result<()> {
+/// Sends one response and closes the connection, because health checks are seconds apart.
+async fn reply(mut stream: BoxedIo, state: HealthState) -> io::Result<()> {
     let mut request = Vec::new();
     while !request.windows(4).any(|end| end == b"\r\n\r\n") && request.len() < MAX_REQUEST {
         if stream.read_buf(&mut request).await? == 0 {
             return Ok(());
         }
     }
-    stream.write_all(response(answer.as_ref()).as_bytes()).await?;
+    stream.write_all(response(state.as_ref()).as_bytes()).await?;
     stream.shutdown().await
 }
 
-fn response(answer: Option<&HealthCheck>) -> String {
-    let (is_healthy, weight, body) = match answer {
+fn response(state: Option<&HealthCheck>) -> String {
+    let (is_healthy, weight, body) = match state {
         Some(check) => {
             let body = serde_json::json!({
                 "service": {"namespace": check.namespace, "name": check.name},
@@ -163,9 +163,9 @@ mod tests {
                 }
             };
             stream.write_all(b"GET / HTTP/1.1\r\n\r\n").await.expect("sent");
-            let mut answer = String::new();
-            stream.read_to_string(&mut answer).await.expect("an answer");
-            assert_eq!(answer.split(' ').nth(1), Some(status), "{answer}");
+            let mut state = String::new();
+            stream.read_to_string(&mut state).await.expect("an answer");
+            assert_eq!(state.split(' ').nth(1), Some(status), "{state}");
         }
     }
 }

@@ -1,5 +1,5 @@
-//! The real sink: the kernel's tables in the network namespace that this process runs in. `nft` writes them; changes of
-//! elements alone go to the kernel directly.
+//! Writes rules to the kernel's nftables in this process's network namespace. Changes of only elements go through
+//! netlink, and all others through `nft`.
 
 use super::RulesetSink;
 use super::interference::{Interference, Observer};
@@ -15,12 +15,12 @@ use tokio::io::AsyncWriteExt as _;
 use tokio::process::Command;
 use tokio::time::timeout;
 
-/// A tool that takes longer hangs. The largest rules within the limits need a fraction of this.
-const PATIENCE: Duration = Duration::from_secs(120);
-/// The length of each line of an error. `nft` repeats the statement, which can have megabytes.
+/// A tool that runs longer than this is considered hung. The largest rulesets within the limits need a fraction of it.
+const TIMEOUT: Duration = Duration::from_secs(120);
+/// Each line of an error is truncated to this length, because `nft` quotes the statement, which can have megabytes.
 const MAX_ERROR_LINE: usize = 200;
 
-/// Runs Debian's `nft`; the kernel applies a transaction whole or not at all.
+/// The real [`RulesetSink`], which runs `nft`. The kernel applies each transaction atomically.
 #[derive(Clone, Default)]
 pub struct Nft {
     kernel: Netlink,
@@ -45,11 +45,11 @@ impl RulesetSink for Nft {
             .stderr(Stdio::piped())
             .kill_on_drop(true)
             .spawn()
-            .map_err(|error| format!("nft could not be started: {error}"))?;
+            .map_err(|error| format!("failed to start nft: {error}"))?;
         self.observer.note_own_process(child.id());
         let mut input = child.stdin.take().ok_or("nft has no standard input")?;
         let write = async move { input.write_all(transaction.as_bytes()).await };
-        let ended = timeout(PATIENCE, async { tokio::join!(write, child.wait_with_output()) });
+        let ended = timeout(TIMEOUT, async { tokio::join!(write, child.wait_with_output()) });
         let (written, output) = ended.await.map_err(|_| "nft timed out")?;
         let output = output.map_err(|error| format!("nft: {error}"))?;
         if output.status.success() {
@@ -62,7 +62,7 @@ impl RulesetSink for Nft {
             .take(2)
             .map(|line| format!("; {line:.MAX_ERROR_LINE$}"));
         Err(format!(
-            "nft ended with {}{}",
+            "nft failed with {}{}",
             output.status,
             String::from_iter(lines)
         ))
@@ -121,9 +121,9 @@ impl RulesetSink for Nft {
                 "-r",
                 &backend,
             ];
-            // Also fails when the flow has just ended by itself.
+            // This also fails if the flow has just expired by itself.
             if let Err(error) = conntrack(&words).await {
-                tracing::debug!(error, "a flow stays");
+                tracing::debug!(error, "failed to delete a stale conntrack entry");
             }
         }
         Ok(())
@@ -132,10 +132,10 @@ impl RulesetSink for Nft {
 
 async fn conntrack(words: &[&str]) -> Result<String, String> {
     let output = Command::new("conntrack").args(words).kill_on_drop(true).output();
-    let output = timeout(PATIENCE, output)
+    let output = timeout(TIMEOUT, output)
         .await
         .map_err(|_| "conntrack timed out")?
-        .map_err(|error| format!("conntrack could not be started: {error}"))?;
+        .map_err(|error| format!("failed to start conntrack: {error}"))?;
     if output.status.success() {
         return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
     }

@@ -1,9 +1,10 @@
-//! PodTopologySpread, the constraints that must hold.
+//! The PodTopologySpread filter: checks the `DoNotSchedule` constraints.
 //!
 //! Follows upstream's `podtopologyspread/filtering.go`.
 
-use crate::cluster::{Cluster, NO_VALUE, NodeInfo, NodeSlot, Topology};
+use crate::cluster::{Cluster, NO_VALUE, NodeSlot, Topology};
 use crate::diagnosis::Reason;
+use crate::node_info::NodeInfo;
 use crate::pod_info::{NodePolicy, PodInfo, SpreadConstraint};
 
 pub(super) struct SpreadState(Vec<Constraint>);
@@ -11,10 +12,10 @@ pub(super) struct SpreadState(Vec<Constraint>);
 struct Constraint {
     topology_key: String,
     max_skew: i64,
-    /// Matching pods by value of the topology; `None` for values without a node that counts.
+    /// The number of matching pods per domain; `None` for domains without an eligible node.
     counts: Vec<Option<i64>>,
     least: i64,
-    /// 1 when the pod itself matches.
+    /// 1 if the incoming pod matches the constraint's selector, otherwise 0.
     own: i64,
 }
 
@@ -46,11 +47,11 @@ impl SpreadState {
                         counts[value as usize].get_or_insert(0);
                     }
                 }
-                for kind in cluster.kinds().in_namespace(&pod.namespace) {
-                    if !constraint.selects(&kind.like.labels) {
+                for class in cluster.classes().in_namespace(&pod.namespace) {
+                    if !constraint.selects(&class.key.labels) {
                         continue;
                     }
-                    for on in kind.nodes() {
+                    for on in class.nodes() {
                         if nodes[on.node]
                             && let Some(count) = &mut counts[topology.of(on.node) as usize]
                         {

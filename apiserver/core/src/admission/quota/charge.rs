@@ -1,17 +1,18 @@
-//! One write against one quota: does the quota count it, does it allow it, and what is used afterwards.
+//! Checks one write against one ResourceQuota, and computes the quota's new usage.
 
 use super::{OF_CLASS, OF_DEVICES, QuotaUsage, count_name, plain_name, quota_usage};
-use crate::admission::pod_resources::{amounts, asks_as_a_whole};
-use crate::resource::{GroupResource, Resource};
+use crate::admission::pod_resources::{amounts, has_pod_level_resources};
+use crate::group_resource::GroupResource;
+use crate::pod::qos_class;
+use crate::resource::Resource;
 use crate::status::ApiError;
-use crate::strategy::qos_class;
 use crate::tree;
 use quantity::Quantity;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Resources that each container must ask for when a quota limits them (`validationSet`).
-const TO_BE_TOLD: [&str; 6] = [
+/// Resources that every container must specify when a quota limits them (`validationSet`).
+const REQUIRED_RESOURCES: [&str; 6] = [
     "cpu",
     "limits.cpu",
     "limits.memory",
@@ -20,30 +21,30 @@ const TO_BE_TOLD: [&str; 6] = [
     "requests.memory",
 ];
 
-/// A write that quotas may count, without the object itself: writes wait in line for their quotas.
+/// The quota usage of one write. It doesn't hold the object, because writes are queued until their quotas are updated.
 #[derive(Debug, Clone)]
 pub struct QuotaCharge {
     resource: GroupResource,
     name: String,
     counted: String,
     plain: Option<String>,
-    new: Measured,
-    old: Option<Measured>,
-    /// Containers by the resource that they don't ask for.
-    untold: BTreeMap<&'static str, Vec<String>>,
+    new: ObjectUsage,
+    old: Option<ObjectUsage>,
+    /// For each required resource, the containers that don't specify it.
+    unspecified: BTreeMap<&'static str, Vec<String>>,
 }
 
-/// An object's usage, and what scopes ask of it.
+/// An object's quota usage, and the properties that quota scopes match on.
 #[derive(Debug, Clone, Default)]
-struct Measured {
+struct ObjectUsage {
     usage: QuotaUsage,
     scopes: BTreeSet<&'static str>,
-    /// Values by scope, for selectors.
+    /// The object's class names for each scope, which `scopeSelector` matches against.
     classes: BTreeMap<&'static str, Vec<String>>,
 }
 
-impl Measured {
-    fn of(resource: &Resource, object: &Value) -> Self {
+impl ObjectUsage {
+    fn new(resource: &Resource, object: &Value) -> Self {
         let mut measured = Self {
             usage: quota_usage(resource, object),
             ..Self::default()
@@ -71,7 +72,7 @@ impl Measured {
                 }
                 let class = Some(class.to_owned()).filter(|class| !class.is_empty());
                 classes.insert("PriorityClass", class.into_iter().collect());
-                if looks_into_other_namespaces(object) {
+                if has_cross_namespace_affinity(object) {
                     scopes.insert("CrossNamespacePodAffinity");
                 }
             }
@@ -96,7 +97,7 @@ impl Measured {
         measured
     }
 
-    /// All scopes of the quota hold for the object.
+    /// Whether the object matches all scopes of the quota.
     fn is_in_scope(&self, quota: &Value) -> bool {
         let scopes = tree::list(quota, &["spec", "scopes"]);
         let selectors = tree::list(quota, &["spec", "scopeSelector", "matchExpressions"]);
@@ -116,7 +117,7 @@ impl Measured {
             "Exists" => self.scopes.contains(scope),
             "DoesNotExist" => classes.is_empty(),
             "In" => classes.iter().any(named),
-            // Pods without a class aren't in the list.
+            // A pod without a class matches `NotIn`.
             "NotIn" => classes.is_empty() || classes.iter().any(|class| !named(class)),
             _ => false,
         }
@@ -127,7 +128,7 @@ fn is_terminating(pod: &Value) -> bool {
     tree::int(pod, &["spec", "activeDeadlineSeconds"]).is_some_and(|seconds| seconds >= 0)
 }
 
-fn looks_into_other_namespaces(pod: &Value) -> bool {
+fn has_cross_namespace_affinity(pod: &Value) -> bool {
     let reaches_out = |term: &Value| {
         !tree::list(term, &["namespaces"]).is_empty() || tree::at(term, &["namespaceSelector"]).is_some()
     };
@@ -141,8 +142,8 @@ fn looks_into_other_namespaces(pod: &Value) -> bool {
 }
 
 impl QuotaCharge {
-    /// `None` if no quota counts such a write: an update, as a rule, but for Services, claims and pods that are resized or
-    /// change their scope.
+    /// Computes the charge for a write, or `None` if quotas ignore it. Updates are charged only for Services, PVCs, and
+    /// pods that are resized or change their scope.
     pub fn of(resource: &Resource, subresource: &str, new: &Value, old: Option<&Value>) -> Option<Self> {
         let core = resource.gvr.group.is_empty();
         let counts = match (resource.gvr.resource.as_str(), subresource, old) {
@@ -165,17 +166,17 @@ impl QuotaCharge {
             name: name.to_owned(),
             counted: count_name(resource),
             plain: plain_name(resource).map(str::to_owned),
-            new: Measured::of(resource, new),
-            old: old.map(|old| Measured::of(resource, old)),
-            untold: if is_pod && !asks_as_a_whole(new) {
-                untold(new)
+            new: ObjectUsage::new(resource, new),
+            old: old.map(|old| ObjectUsage::new(resource, old)),
+            unspecified: if is_pod && !has_pod_level_resources(new) {
+                unspecified(new)
             } else {
                 BTreeMap::new()
             },
         })
     }
 
-    /// Quota resources that count objects of this kind (`MatchingResources`).
+    /// Whether the quota resource `name` applies to objects of this kind (`MatchingResources`).
     fn concerns(&self, name: &str) -> bool {
         if name == self.counted || Some(name) == self.plain.as_deref() {
             return true;
@@ -204,12 +205,13 @@ impl QuotaCharge {
         }
     }
 
-    /// The quota with this write added to what is used; `None` if it doesn't count the write.
+    /// Returns the quota with this write added to `status.used`, or `None` if the write doesn't affect it.
     ///
     /// # Errors
-    /// 403 when the quota doesn't allow it, needs amounts that the object doesn't tell, or hasn't been counted yet.
+    /// Returns 403 if the quota would be exceeded, limits resources that the object doesn't specify, or has no usage
+    /// yet.
     pub fn add_to(&self, quota: &Value) -> Result<Option<Value>, ApiError> {
-        let refused = |why: String| Err(ApiError::forbidden(&self.resource, &self.name, why));
+        let forbidden = |why: String| Err(ApiError::forbidden(&self.resource, &self.name, why));
         let (hard, used) = (
             amounts(quota, &["status", "hard"]),
             amounts(quota, &["status", "used"]),
@@ -222,17 +224,17 @@ impl QuotaCharge {
         let missing: Vec<String> = names
             .iter()
             .filter_map(|name| {
-                let containers = self.untold.get(name.as_str())?;
+                let containers = self.unspecified.get(name.as_str())?;
                 Some(format!("{name} for: {}", containers.join(",")))
             })
             .collect();
         if !missing.is_empty() {
             let missing = missing.join("; ");
-            return refused(format!("failed quota: {quota_name}: must specify {missing}"));
+            return forbidden(format!("failed quota: {quota_name}: must specify {missing}"));
         }
         if names.iter().any(|name| !used.contains_key(*name)) {
             let names: Vec<&str> = names.iter().map(|name| name.as_str()).collect();
-            return refused(format!(
+            return forbidden(format!(
                 "status unknown for quota: {quota_name}, resources: {}",
                 names.join(",")
             ));
@@ -245,7 +247,7 @@ impl QuotaCharge {
         for name in names {
             let before = counted_before.map_or(nothing, |old| of(&old.usage, name));
             let more = of(&self.new.usage, name) - before;
-            // The controller subtracts released amounts once they are really free.
+            // Decreases are left to the quota controller, which applies them once the resources are really free.
             if more.is_zero() || more.is_negative() {
                 continue;
             }
@@ -261,7 +263,7 @@ impl QuotaCharge {
         }
         let [requested, used, limited] = exceeded.map(|list| list.join(","));
         if !requested.is_empty() {
-            return refused(format!(
+            return forbidden(format!(
                 "exceeded quota: {quota_name}, requested: {requested}, used: {used}, limited: {limited}"
             ));
         }
@@ -269,24 +271,24 @@ impl QuotaCharge {
     }
 }
 
-fn untold(pod: &Value) -> BTreeMap<&'static str, Vec<String>> {
-    let mut untold: BTreeMap<&'static str, Vec<String>> = BTreeMap::new();
+fn unspecified(pod: &Value) -> BTreeMap<&'static str, Vec<String>> {
+    let mut unspecified: BTreeMap<&'static str, Vec<String>> = BTreeMap::new();
     for container in ["containers", "initContainers"]
         .into_iter()
         .flat_map(|list| tree::list(pod, &["spec", list]))
     {
-        for name in TO_BE_TOLD {
+        for name in REQUIRED_RESOURCES {
             let (side, amount) = name.split_once('.').unwrap_or(("requests", name));
             if tree::at(container, &["resources", side, amount]).is_none() {
                 let container = tree::text(container, &["name"]).to_owned();
-                untold.entry(name).or_default().push(container);
+                unspecified.entry(name).or_default().push(container);
             }
         }
     }
-    for containers in untold.values_mut() {
+    for containers in unspecified.values_mut() {
         containers.sort();
     }
-    untold
+    unspecified
 }
 
 #[cfg(test)]

@@ -1,18 +1,18 @@
 use super::{CacheError, RING_BYTES, Start, Update, WATCHER_QUEUE, WatchCache};
-use crate::cache::{Change, Entry, Filter, Reading, stored_bytes};
+use crate::cache::{Change, Decoding, Entry, Filter, stored_bytes};
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 fn entry(name: &str, tier: &str, revision: i64) -> Entry {
-    let reading = Reading {
+    let decoding = Decoding {
         fields: Arc::new(|_| BTreeMap::new()),
-        definition: None,
+        crd: None,
     };
     let object = json!({"kind": "ConfigMap", "apiVersion": "v1",
             "metadata": {"name": name, "namespace": "ns", "labels": {"tier": tier}}});
-    Entry::decode(format!("ns/{name}"), &stored_bytes(&object), revision, &reading).expect("an object")
+    Entry::decode(format!("ns/{name}"), &stored_bytes(&object), revision, &decoding).expect("an object")
 }
 
 fn put(cache: &WatchCache, name: &str, tier: &str, revision: i64) {
@@ -94,7 +94,7 @@ async fn a_watcher_that_does_not_keep_up_is_let_go_and_the_others_stay() {
     assert_eq!(received, WATCHER_QUEUE);
 }
 
-/// Against the plain truth: a copy of all keys and revisions after each change.
+/// Compares the cache with a naive model: a copy of all keys and revisions after each change.
 #[tokio::test]
 async fn pages_show_the_state_of_their_first_page() {
     let cache = filled();

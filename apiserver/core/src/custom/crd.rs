@@ -1,0 +1,494 @@
+//! The in-memory form of a CRD. Names and versions are parsed eagerly, and schemas on first use.
+
+use std::fmt;
+use std::sync::{Arc, OnceLock};
+
+use kubeschema::{Schema, Table};
+use serde::Deserialize;
+use serde_json::Value;
+
+use super::columns::{ColumnDefinition, Columns};
+use super::conditions::{Claimed, is_protected};
+use super::pruning::{fill_defaults, prune, prune_nulls};
+use super::scale::ScalePaths;
+use super::schema::Node;
+use super::strategy::CustomStrategy;
+use crate::GroupVersionKind;
+use crate::discovery::compare_versions;
+use crate::field_selector::FieldRule;
+use crate::group_resource::GroupVersionResource;
+use crate::resource::{Resource, Subresource};
+use crate::table::{TableOptions, table_with};
+
+/// The JSON of a CRD, shared without copying.
+pub type Source = Arc<dyn AsRef<[u8]> + Send + Sync>;
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct Header {
+    metadata: Metadata,
+    spec: Spec,
+    status: Status,
+}
+
+impl Header {
+    fn spec_id(&self) -> String {
+        let metadata = &self.metadata;
+        // Deletion increments the generation without changing the spec, so undo that.
+        let generation = metadata.generation - i64::from(metadata.deletion_timestamp.is_some());
+        format!("{}/{generation}", metadata.uid)
+    }
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct Metadata {
+    name: String,
+    uid: String,
+    generation: i64,
+    deletion_timestamp: Option<String>,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct Spec {
+    group: String,
+    scope: String,
+    names: Names,
+    versions: Vec<Version>,
+    conversion: Conversion,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+struct Conversion {
+    strategy: String,
+    webhook: Option<Value>,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct Version {
+    name: String,
+    served: bool,
+    storage: bool,
+    deprecated: bool,
+    deprecation_warning: Option<String>,
+    subresources: Subresources,
+    additional_printer_columns: Vec<ColumnDefinition>,
+    selectable_fields: Vec<SelectableField>,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+struct Subresources {
+    status: Option<Value>,
+    scale: Option<ScalePaths>,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct SelectableField {
+    json_path: String,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct Status {
+    accepted_names: Names,
+    conditions: Vec<Condition>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct Names {
+    plural: String,
+    singular: String,
+    kind: String,
+    list_kind: String,
+    short_names: Vec<String>,
+    categories: Vec<String>,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+struct Condition {
+    #[serde(rename = "type")]
+    kind: String,
+    status: String,
+}
+
+/// A CRD reduced to its schemas, which are parsed in a second pass.
+#[derive(Deserialize)]
+struct SchemasOnly {
+    spec: SchemaSpec,
+}
+
+#[derive(Deserialize)]
+struct SchemaSpec {
+    versions: Vec<SchemaVersion>,
+}
+
+#[derive(Deserialize)]
+struct SchemaVersion {
+    #[serde(default)]
+    schema: Option<Value>,
+}
+
+/// The compiled form of a version's schema.
+struct Compiled {
+    table: Table,
+    root: Node,
+    columns: Columns,
+}
+
+/// A parsed CustomResourceDefinition.
+pub struct Definition {
+    header: Header,
+    source: Source,
+    /// The lazily compiled schema of each version, shared with later revisions of the CRD that have the same spec.
+    compiled: Arc<[OnceLock<Compiled>]>,
+}
+
+impl fmt::Debug for Definition {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Definition")
+            .field(&self.header.metadata.name)
+            .finish()
+    }
+}
+
+impl Definition {
+    /// Parses a CRD, and reuses the compiled schemas of its previous revision `before` if the spec is unchanged.
+    /// Returns `None` if `source` isn't a CRD.
+    pub fn read(source: Source, before: Option<&Definition>) -> Option<Self> {
+        let header: Header = serde_json::from_slice((*source).as_ref()).ok()?;
+        let compiled = match before.filter(|before| before.spec_id() == header.spec_id()) {
+            Some(before) => Arc::clone(&before.compiled),
+            None => header.spec.versions.iter().map(|_| OnceLock::new()).collect(),
+        };
+        Some(Self {
+            header,
+            source,
+            compiled,
+        })
+    }
+
+    pub fn name(&self) -> &str {
+        &self.header.metadata.name
+    }
+
+    pub fn group(&self) -> &str {
+        &self.header.spec.group
+    }
+
+    /// Whether the CRD has a deletion timestamp.
+    pub fn is_deleted(&self) -> bool {
+        self.header.metadata.deletion_timestamp.is_some()
+    }
+
+    fn condition(&self, kind: &str) -> bool {
+        let conditions = &self.header.status.conditions;
+        conditions
+            .iter()
+            .any(|condition| condition.kind == kind && condition.status == "True")
+    }
+
+    /// Whether the CRD is established, so that its resources are served.
+    pub fn is_established(&self) -> bool {
+        self.condition("Established")
+    }
+
+    /// Whether the CRD's status is known to be up to date.
+    pub fn is_settled(&self) -> bool {
+        self.is_established()
+            && self.condition("NamesAccepted")
+            && self.header.spec.names == self.header.status.accepted_names
+            && !is_protected(&self.header.spec.group)
+    }
+
+    /// Adds the CRD's accepted names to `claimed`.
+    pub fn claim(&self, claimed: &mut Claimed) {
+        let names = &self.header.status.accepted_names;
+        claimed
+            .resources
+            .extend([names.plural.clone(), names.singular.clone()]);
+        claimed.resources.extend(names.short_names.iter().cloned());
+        claimed
+            .kinds
+            .extend([names.kind.clone(), names.list_kind.clone()]);
+    }
+
+    /// Returns the resource of the storage version, even if it isn't served, or `None` until the CRD is established.
+    pub fn storage_resource(self: &Arc<Self>) -> Option<Resource> {
+        let version = CustomVersion {
+            definition: Arc::clone(self),
+            at: self.storage_version(),
+        };
+        self.is_established().then(|| version.resource())
+    }
+
+    /// Returns an identifier that changes whenever the CRD's spec changes.
+    pub fn spec_id(&self) -> String {
+        self.header.spec_id()
+    }
+
+    /// Returns the conversion webhook's configuration if the conversion strategy is `Webhook`.
+    pub fn conversion_webhook(&self) -> Option<&Value> {
+        let conversion = &self.header.spec.conversion;
+        conversion
+            .webhook
+            .as_ref()
+            .filter(|_| conversion.strategy == "Webhook")
+    }
+
+    /// Returns the key prefix of the CRD's objects in the store, such as `/registry/example.com/toys`.
+    pub fn storage_prefix(&self) -> String {
+        format!(
+            "/registry/{}/{}",
+            self.header.spec.group, self.header.status.accepted_names.plural
+        )
+    }
+
+    fn kind(&self, version: &str) -> GroupVersionKind {
+        GroupVersionKind::new(
+            &*self.header.spec.group,
+            version,
+            &*self.header.status.accepted_names.kind,
+        )
+    }
+
+    fn storage_version(&self) -> usize {
+        let versions = &self.header.spec.versions;
+        versions.iter().position(|version| version.storage).unwrap_or(0)
+    }
+
+    /// Returns one resource for each served version, or none until the CRD is established.
+    pub fn resources(self: &Arc<Self>) -> Vec<Resource> {
+        if !self.is_established() {
+            return Vec::new();
+        }
+        (0..self.header.spec.versions.len())
+            .filter(|at| self.header.spec.versions[*at].served)
+            .map(|at| {
+                CustomVersion {
+                    definition: Arc::clone(self),
+                    at,
+                }
+                .resource()
+            })
+            .collect()
+    }
+
+    /// Parses the OpenAPI schemas of all versions from the CRD's JSON. The result isn't cached.
+    fn json_schemas(&self) -> Vec<Option<Value>> {
+        let parsed = serde_json::from_slice::<SchemasOnly>((*self.source).as_ref());
+        let versions = parsed.map(|parsed| parsed.spec.versions).unwrap_or_default();
+        versions
+            .into_iter()
+            .map(|version| version.schema?.get_mut("openAPIV3Schema").map(Value::take))
+            .collect()
+    }
+
+    fn compiled(&self, at: usize) -> &Compiled {
+        self.compiled[at].get_or_init(|| {
+            let version = &self.header.spec.versions[at];
+            let schema = self.json_schemas().into_iter().nth(at).flatten();
+            Compiled {
+                table: kubeschema::custom::table(self.kind(&version.name), schema.as_ref()),
+                root: schema.as_ref().map(Node::compile).unwrap_or_default(),
+                columns: Columns::new(&version.additional_printer_columns),
+            }
+        })
+    }
+
+    /// Returns the selectable fields of all versions, which the watch cache must keep for each object.
+    pub fn cached_fields(&self) -> FieldRule {
+        let spec = &self.header.spec;
+        let mut fields: Vec<String> = spec
+            .versions
+            .iter()
+            .flat_map(|version| &version.selectable_fields)
+            .map(|field| field.json_path.trim_start_matches('.').to_owned())
+            .collect();
+        fields.sort();
+        fields.dedup();
+        FieldRule::custom(spec.scope == "Namespaced", fields)
+    }
+
+    /// Prunes and defaults an object read from the store by the current schema, and sets the storage version unless a
+    /// webhook converts. Returns whether the object changed.
+    pub fn complete(&self, object: &mut Value) -> bool {
+        let stored = crate::tree::text(object, &["apiVersion"])
+            .rsplit('/')
+            .next()
+            .unwrap_or_default();
+        let versions = &self.header.spec.versions;
+        let storage = self.storage_version();
+        let at = versions
+            .iter()
+            .position(|version| version.name == stored)
+            .unwrap_or(storage);
+        let changed = self.conform(at, object);
+        if at == storage || self.conversion_webhook().is_some() {
+            return changed;
+        }
+        crate::tree::set(
+            object,
+            &["apiVersion"],
+            self.kind(&versions[storage].name).api_version(),
+        );
+        true
+    }
+
+    fn conform(&self, at: usize, object: &mut Value) -> bool {
+        let compiled = self.compiled(at);
+        let kind = self.kind(&self.header.spec.versions[at].name);
+        let schema = compiled.table.schema_for(&kind.group, &kind.version, &kind.kind);
+        let pruned = schema.is_some_and(|schema| prune(object, schema));
+        let nulls = prune_nulls(object, Some(&compiled.root));
+        fill_defaults(object, &compiled.root) | nulls | pruned
+    }
+}
+
+/// One version of a CRD.
+#[derive(Clone, Debug)]
+pub struct CustomVersion {
+    pub definition: Arc<Definition>,
+    at: usize,
+}
+
+impl CustomVersion {
+    fn version(&self) -> &Version {
+        &self.definition.header.spec.versions[self.at]
+    }
+
+    pub(super) fn root(&self) -> &Node {
+        &self.definition.compiled(self.at).root
+    }
+
+    pub(super) fn has_status(&self) -> bool {
+        self.version().subresources.status.is_some()
+    }
+
+    /// The paths of its `scale` subresource, if it has one.
+    pub fn scale(&self) -> Option<&ScalePaths> {
+        self.version().subresources.scale.as_ref()
+    }
+
+    /// Returns the schema used for pruning, strict field validation and server-side apply.
+    pub fn schema(&self) -> Option<Schema<'_>> {
+        let kind = self.definition.kind(&self.version().name);
+        let table = &self.definition.compiled(self.at).table;
+        table.schema_for(&kind.group, &kind.version, &kind.kind)
+    }
+
+    /// Parses this version's schema for the OpenAPI documents. The result isn't cached.
+    pub fn json_schema(&self) -> Option<Value> {
+        self.definition.json_schemas().into_iter().nth(self.at).flatten()
+    }
+
+    /// Removes nulls from non-nullable fields and applies defaults.
+    pub(super) fn fill(&self, object: &mut Value) {
+        let root = self.root();
+        prune_nulls(object, Some(root));
+        fill_defaults(object, root);
+    }
+
+    /// Renders `objects` as a Table with the given list `metadata`.
+    pub fn table(&self, objects: &[Value], metadata: Value, options: TableOptions) -> Value {
+        let columns = &self.definition.compiled(self.at).columns;
+        table_with(
+            || columns.headers(),
+            |object| columns.cells(object, options),
+            objects,
+            metadata,
+            options,
+        )
+    }
+
+    /// The warning for clients of a deprecated version.
+    pub fn deprecation(&self) -> Option<String> {
+        let version = self.version();
+        if !version.deprecated {
+            return None;
+        }
+        if let Some(text) = &version.deprecation_warning {
+            return Some(text.clone());
+        }
+        let (group, kind) = (
+            &self.definition.header.spec.group,
+            &self.definition.header.status.accepted_names.kind,
+        );
+        let newer = self.definition.header.spec.versions.iter().filter(|other| {
+            other.served && !other.deprecated && compare_versions(&other.name, &version.name).is_lt()
+        });
+        let newest = newer.min_by(|a, b| compare_versions(&a.name, &b.name));
+        let instead = newest.map_or_else(String::new, |newest| {
+            format!("; use {group}/{} {kind}", newest.name)
+        });
+        Some(format!("{group}/{} {kind} is deprecated{instead}", version.name))
+    }
+
+    fn resource(self) -> Resource {
+        let definition = Arc::clone(&self.definition);
+        let (spec, names) = (&definition.header.spec, &definition.header.status.accepted_names);
+        let version = &spec.versions[self.at];
+        let kind = definition.kind(&version.name);
+        let namespaced = spec.scope == "Namespaced";
+        // While the CRD is terminating, only `create` is disabled: clients must still be able to remove finalizers.
+        let verbs = [
+            "delete",
+            "deletecollection",
+            "get",
+            "list",
+            "patch",
+            "create",
+            "update",
+            "watch",
+        ];
+        let verbs = verbs
+            .into_iter()
+            .filter(|verb| *verb != "create" || !definition.condition("Terminating"))
+            .map(str::to_owned)
+            .collect();
+        let subresource = |name: &str, kind: GroupVersionKind| Subresource {
+            name: name.to_owned(),
+            kind,
+            verbs: ["get", "patch", "update"].map(str::to_owned).into(),
+        };
+        let mut subresources = Vec::new();
+        if version.subresources.status.is_some() {
+            subresources.push(subresource("status", kind.clone()));
+        }
+        if version.subresources.scale.is_some() {
+            subresources.push(subresource(
+                "scale",
+                GroupVersionKind::new("autoscaling", "v1", "Scale"),
+            ));
+        }
+        let storage = &spec.versions[definition.storage_version()];
+        let fields = version.selectable_fields.iter();
+        let fields = fields
+            .map(|field| field.json_path.trim_start_matches('.').to_owned())
+            .collect();
+        Resource {
+            gvr: GroupVersionResource::new(&spec.group, &version.name, &names.plural),
+            kind: names.kind.clone(),
+            list_kind: names.list_kind.clone(),
+            singular: names.singular.clone(),
+            namespaced,
+            verbs,
+            short_names: names.short_names.clone(),
+            categories: names.categories.clone(),
+            subresources,
+            storage_prefix: definition.storage_prefix(),
+            storage_kind: definition.kind(&storage.name),
+            field_rule: FieldRule::custom(namespaced, fields),
+            strategy: Arc::new(CustomStrategy::new(self.clone())),
+            custom: true,
+            defined_by: Some(self),
+            aggregated: false,
+        }
+    }
+}

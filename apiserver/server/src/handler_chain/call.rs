@@ -1,0 +1,103 @@
+//! An authenticated request with its body, as the verb handlers receive it.
+
+use crate::http::{Accepted, Peer};
+use crate::user::UserInfo;
+use apiserver_core::options::{FieldValidation, field_manager};
+use apiserver_core::{ApiError, GroupVersionKind, RequestInfo, Resource};
+use bytes::Bytes;
+use http::request::Parts;
+use jiff::Timestamp;
+use serde_json::Value;
+use std::sync::Arc;
+
+pub(crate) struct Call {
+    pub info: RequestInfo,
+    pub parts: Parts,
+    pub body: Bytes,
+    pub user: UserInfo,
+    pub peer: Peer,
+    pub now: Timestamp,
+    pub accepted: Accepted,
+    /// The requested resource, once it is known.
+    pub resource: Option<Arc<Resource>>,
+    /// Texts for `Warning` headers, in order.
+    pub warnings: Vec<String>,
+}
+
+impl Call {
+    pub(crate) fn query(&self) -> &str {
+        self.parts.uri.query().unwrap_or_default()
+    }
+
+    pub(crate) fn header(&self, name: &str) -> &str {
+        self.parts
+            .headers
+            .get(name)
+            .and_then(|value| value.to_str().ok())
+            .unwrap_or_default()
+    }
+
+    /// The media type of the body, without parameters, in lower case.
+    pub(crate) fn content_type(&self) -> String {
+        self.header("content-type")
+            .split(';')
+            .next()
+            .unwrap_or_default()
+            .trim()
+            .to_ascii_lowercase()
+    }
+
+    /// Returns the request's field manager: `given`, or a name derived from the user agent.
+    pub(crate) fn manager(&self, given: &str) -> String {
+        field_manager(given, self.header("user-agent"))
+    }
+
+    /// Returns the time of the request in RFC 3339.
+    pub(crate) fn now_text(&self) -> String {
+        apiserver_core::deletion::rfc3339(self.now)
+    }
+
+    /// Decodes the body and checks it against the schema according to `validation`.
+    pub(crate) fn decode_object(
+        &mut self,
+        expected: &GroupVersionKind,
+        validation: FieldValidation,
+    ) -> Result<Value, ApiError> {
+        let resource = self.resource.clone();
+        let schema = match &resource {
+            Some(resource) => resource.schema_of(expected),
+            None => kubeschema::schema_for(&expected.group, &expected.version, &expected.kind),
+        };
+        let decoded =
+            super::decode::decode_as(&self.content_type(), &self.body, expected, schema, validation)?;
+        for warning in decoded.warnings {
+            self.warn(warning);
+        }
+        Ok(decoded.value)
+    }
+
+    /// Moves the request out of `self`, for a watch, which outlives its dispatch. The warnings stay behind for the
+    /// response headers.
+    pub(crate) fn take(&mut self) -> Self {
+        let mut parts = http::Request::new(()).into_parts().0;
+        std::mem::swap(&mut parts, &mut self.parts);
+        Self {
+            info: std::mem::take(&mut self.info),
+            parts,
+            body: std::mem::take(&mut self.body),
+            user: std::mem::take(&mut self.user),
+            peer: self.peer.clone(),
+            now: self.now,
+            accepted: self.accepted,
+            resource: self.resource.clone(),
+            warnings: Vec::new(),
+        }
+    }
+
+    /// Adds a warning, unless it is a duplicate.
+    pub(crate) fn warn(&mut self, text: String) {
+        if !self.warnings.contains(&text) {
+            self.warnings.push(text);
+        }
+    }
+}

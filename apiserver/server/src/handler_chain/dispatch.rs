@@ -1,0 +1,102 @@
+//! Dispatches a request to the handler of its verb.
+
+use super::call::Call;
+use super::handler::HandlerChain;
+use super::render::error_response;
+use super::warnings::add_warnings;
+use crate::http::{Response, negotiate, websocket_upgrade};
+use crate::state::State;
+use crate::verbs;
+use apiserver_core::routes::{Route, Verb, route};
+use apiserver_core::{ApiError, RequestInfo, Resource};
+use http::Method;
+use std::sync::Arc;
+
+const ACCEPTABLE: [&str; 5] = [
+    "application/json",
+    "application/yaml",
+    "application/vnd.kubernetes.protobuf",
+    "application/json;stream=watch",
+    "application/vnd.kubernetes.protobuf;stream=watch",
+];
+
+/// Finds the resource and the route of a request. Returns `None` for a non-resource request.
+pub(super) async fn find_route(
+    state: &State,
+    method: &Method,
+    info: &RequestInfo,
+) -> Result<Option<(Arc<Resource>, Route)>, ApiError> {
+    if !info.is_resource_request {
+        return Ok(None);
+    }
+    let resource = crate::custom::resource_of(state, info).await?;
+    let route = route(method.as_str(), info, &resource)?;
+    verbs::check_admission_rules(state, &resource, route, &info.namespace).await?;
+    Ok(Some((resource, route)))
+}
+
+pub(super) async fn dispatch(
+    chain: &HandlerChain,
+    resource: Arc<Resource>,
+    verb: Verb,
+    mut call: Call,
+) -> Result<Response, ApiError> {
+    let state = &chain.state;
+    call.resource = Some(Arc::clone(&resource));
+    if let Some(text) = resource.deprecation() {
+        call.warn(text);
+    }
+    let pretty = apiserver_core::request_info::query_value(call.query(), "pretty")
+        .map(|value| apiserver_core::request_info::truthy(&value));
+    // A watch is never pretty-printed, because each event must be one line.
+    let pretty = if verb == Verb::Watch { Some(false) } else { pretty };
+    let views = resource.has_verb("get") && call.info.subresource.is_empty();
+    call.accepted =
+        negotiate(&call.parts.headers, views, pretty).ok_or_else(|| ApiError::not_acceptable(&ACCEPTABLE))?;
+    let response = if call.info.subresource.is_empty() {
+        main_resource(chain, &resource, verb, &mut call).await
+    } else {
+        crate::subresources::handle(state, &resource, verb, &mut call).await
+    };
+    let mut response = match response {
+        // Warnings of policies and webhooks are also sent when the request is rejected.
+        Err(error) if !call.warnings.is_empty() => error_response(&error, &call.parts.headers),
+        other => other?,
+    };
+    add_warnings(&mut response, &call.warnings);
+    Ok(response)
+}
+
+async fn main_resource(
+    chain: &HandlerChain,
+    resource: &Arc<Resource>,
+    verb: Verb,
+    call: &mut Call,
+) -> Result<Response, ApiError> {
+    let state = &chain.state;
+    if !resource.is_stored() {
+        return crate::reviews::handle(state, resource, call).await;
+    }
+    match verb {
+        Verb::Get => verbs::get(state, resource, call).await,
+        Verb::List => verbs::list(state, resource, call).await,
+        Verb::Watch => {
+            let mut owned = call.take();
+            let upgrade = websocket_upgrade(&mut owned.parts);
+            let events = verbs::watch(state, resource, owned).await?;
+            Ok(match upgrade {
+                Some(upgrade) => upgrade.send(events, call.peer.clone(), state.cancel.clone()),
+                None => events,
+            })
+        }
+        Verb::Create => verbs::create(state, resource, call).await,
+        Verb::Update => verbs::update(state, resource, call).await,
+        Verb::Patch => verbs::patch(state, resource, call).await,
+        Verb::Delete => verbs::delete(state, resource, call).await,
+        Verb::DeleteCollection => verbs::delete_collection(state, resource, call).await,
+    }
+}
+
+pub(crate) fn not_allowed(resource: &Resource, verb: &str) -> ApiError {
+    ApiError::method_not_allowed(&resource.group_resource(), verb)
+}

@@ -1,0 +1,334 @@
+//! API Priority and Fairness: a request runs at once, waits in a queue, or gets 429.
+//!
+//! The cluster's FlowSchemas determine a request's priority level. Until they have been read, upstream's defaults
+//! apply. `apiserver_core::flow_control` makes the decisions.
+
+use crate::cache::{Filter, Start, Subscription};
+use crate::config::ServingLimits;
+use crate::state::State;
+use crate::user::UserInfo;
+use apiserver_core::flow_control::{Admission, Flow, FlowRequest, FlowSchemas, PriorityLevels};
+use apiserver_core::{ApiError, RequestInfo};
+use http::{HeaderName, HeaderValue};
+use serde_json::Value;
+use std::collections::BTreeMap;
+use std::fmt::Write as _;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
+use std::time::Duration;
+use tokio::sync::oneshot;
+
+const GROUP: &str = "flowcontrol.apiserver.k8s.io";
+const SCHEMAS: &str = "flowschemas";
+const LEVELS: &str = "prioritylevelconfigurations";
+
+pub(crate) struct FlowController {
+    schemas: RwLock<FlowSchemas>,
+    queues: Mutex<QueueSet>,
+    /// The longest time in a queue: a quarter of the request timeout, as upstream.
+    max_wait: Duration,
+}
+
+#[derive(Default)]
+struct QueueSet {
+    levels: PriorityLevels,
+    waiting: BTreeMap<u64, oneshot::Sender<()>>,
+    next_ticket: u64,
+    /// The number of requests by priority level, flow schema and outcome.
+    counts: BTreeMap<(String, String, &'static str), u64>,
+}
+
+impl QueueSet {
+    fn leave(&mut self, level: &str) {
+        for ticket in self.levels.leave(level) {
+            if let Some(waiting) = self.waiting.remove(&ticket) {
+                // If the client has just disconnected, dropping its `Waiting` releases the seat.
+                let _ = waiting.send(());
+            }
+        }
+    }
+
+    fn count(&mut self, flow: &Flow, what: &'static str) {
+        let key = (flow.level.clone(), flow.schema.clone(), what);
+        *self.counts.entry(key).or_default() += 1;
+    }
+}
+
+/// A seat of a priority level. It is released when dropped.
+pub(crate) struct Seat {
+    flow_controller: Arc<FlowController>,
+    pub flow: Flow,
+    holds: bool,
+}
+
+impl Seat {
+    /// Returns the response headers with the UIDs of the priority level and the flow schema. Unlike names, UIDs reveal
+    /// nothing to users who may not read these objects.
+    pub(super) fn headers(&self) -> Vec<(HeaderName, HeaderValue)> {
+        let uids = [
+            ("x-kubernetes-pf-flowschema-uid", &self.flow.schema_uid),
+            ("x-kubernetes-pf-prioritylevel-uid", &self.flow.level_uid),
+        ];
+        let present = uids.into_iter().filter(|(_, uid)| !uid.is_empty());
+        let headers = present.filter_map(|(name, uid)| {
+            let value = HeaderValue::from_str(uid).ok()?;
+            Some((HeaderName::from_static(name), value))
+        });
+        headers.collect()
+    }
+}
+
+impl Drop for Seat {
+    fn drop(&mut self) {
+        if self.holds {
+            self.flow_controller.queues().leave(&self.flow.level);
+        }
+    }
+}
+
+/// A queued request. Dropping it removes it from the queue, or releases its seat if it has just got one.
+struct Waiting<'a> {
+    flow_controller: &'a FlowController,
+    level: &'a str,
+    ticket: u64,
+    served: bool,
+}
+
+impl Drop for Waiting<'_> {
+    fn drop(&mut self) {
+        if self.served {
+            return;
+        }
+        let mut queues = self.flow_controller.queues();
+        queues.waiting.remove(&self.ticket);
+        if !queues.levels.give_up(self.level, self.ticket) {
+            queues.leave(self.level);
+        }
+    }
+}
+
+impl FlowController {
+    pub(super) fn new(limits: &ServingLimits) -> Self {
+        let mut defaults = kubeschema::startup_objects();
+        let mut of = |resource: &str| defaults.remove(resource).unwrap_or_default();
+        let levels = of(LEVELS);
+        Self {
+            schemas: RwLock::new(FlowSchemas::new(of(SCHEMAS), &levels)),
+            queues: Mutex::new(QueueSet {
+                levels: PriorityLevels::new(limits.max_reads + limits.max_writes, &levels),
+                ..QueueSet::default()
+            }),
+            max_wait: limits.request_timeout / 4,
+        }
+    }
+
+    fn queues(&self) -> MutexGuard<'_, QueueSet> {
+        self.queues.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Waits for a seat, which the request holds while it runs.
+    ///
+    /// # Errors
+    /// 429 when the queues are full or the wait times out.
+    pub(super) async fn enter(
+        self: &Arc<Self>,
+        user: &UserInfo,
+        info: &RequestInfo,
+    ) -> Result<Seat, ApiError> {
+        let request = FlowRequest {
+            user: user.subject(),
+            info,
+        };
+        let flow = {
+            let schemas = self.schemas.read().unwrap_or_else(PoisonError::into_inner);
+            schemas.classify(&request)
+        };
+        let rejected = || ApiError::too_many_requests("Too many requests, please try again later.", 1);
+        let seat = |flow: Flow, holds: bool| Seat {
+            flow_controller: Arc::clone(self),
+            flow,
+            holds,
+        };
+        // `system:masters` is always exempt, so that administrators can repair a bad configuration.
+        if user.in_group("system:masters") {
+            return Ok(seat(flow, false));
+        }
+        let (waiting, turn) = {
+            let mut queues = self.queues();
+            queues.next_ticket += 1;
+            let ticket = queues.next_ticket;
+            match queues.levels.enter(&flow.level, flow.hash, ticket) {
+                Admission::Exempt => return Ok(seat(flow, false)),
+                Admission::Runs => {
+                    queues.count(&flow, "dispatched");
+                    return Ok(seat(flow, true));
+                }
+                Admission::Refused => {
+                    queues.count(&flow, "queue-full");
+                    return Err(rejected());
+                }
+                Admission::Waits => {
+                    let (wake, turn) = oneshot::channel();
+                    queues.waiting.insert(ticket, wake);
+                    let waiting = Waiting {
+                        flow_controller: self,
+                        level: &flow.level,
+                        ticket,
+                        served: false,
+                    };
+                    (waiting, turn)
+                }
+            }
+        };
+        let mut waiting = waiting;
+        waiting.served = matches!(tokio::time::timeout(self.max_wait, turn).await, Ok(Ok(())));
+        let served = waiting.served;
+        drop(waiting);
+        self.queues()
+            .count(&flow, if served { "dispatched" } else { "time-out" });
+        if served {
+            Ok(seat(flow, true))
+        } else {
+            Err(rejected())
+        }
+    }
+
+    /// Watches the FlowSchemas and PriorityLevelConfigurations until dropped.
+    pub(crate) async fn run(&self, state: &State) {
+        loop {
+            if let (Some((mut schemas, schema_objects)), Some((mut levels, level_objects))) =
+                (subscribe(state, SCHEMAS).await, subscribe(state, LEVELS).await)
+            {
+                // The defaults apply until the start-up objects have been created.
+                if !schema_objects.is_empty() && !level_objects.is_empty() {
+                    *self.schemas.write().unwrap_or_else(PoisonError::into_inner) =
+                        FlowSchemas::new(schema_objects, &level_objects);
+                    self.queues().levels.configure(&level_objects);
+                }
+                tokio::select! {
+                    biased;
+                    _ = schemas.queue.recv() => {}
+                    _ = levels.queue.recv() => {}
+                }
+            }
+            // The pause batches several changes into one reconfiguration.
+            tokio::time::sleep(Duration::from_millis(200)).await;
+        }
+    }
+
+    /// Writes upstream's `apiserver_flowcontrol_*` metrics.
+    pub(crate) fn write_metrics(&self, text: &mut String) {
+        let queues = self.queues();
+        // The results of `writeln!` are ignored, because writing to a String can't fail.
+        for (name, of) in [
+            ("current_executing_requests", 0),
+            ("current_inqueue_requests", 1),
+            ("nominal_limit_seats", 2),
+        ] {
+            let _ = writeln!(text, "# TYPE apiserver_flowcontrol_{name} gauge");
+            for (level, running, waiting, seats) in queues.levels.figures() {
+                let value = [running, waiting, seats][of];
+                let _ = writeln!(
+                    text,
+                    "apiserver_flowcontrol_{name}{{priority_level={level:?}}} {value}"
+                );
+            }
+        }
+        for (name, is_dispatched) in [("dispatched", true), ("rejected", false)] {
+            let _ = writeln!(text, "# TYPE apiserver_flowcontrol_{name}_requests_total counter");
+            for ((level, schema, what), count) in &queues.counts {
+                if (*what == "dispatched") != is_dispatched {
+                    continue;
+                }
+                let reason = if is_dispatched {
+                    String::new()
+                } else {
+                    format!(",reason={what:?}")
+                };
+                let _ = writeln!(
+                    text,
+                    "apiserver_flowcontrol_{name}_requests_total{{priority_level={level:?},flow_schema={schema:?}{reason}}} \
+                     {count}"
+                );
+            }
+        }
+    }
+}
+
+async fn subscribe(state: &State, resource: &str) -> Option<(Subscription, Vec<Value>)> {
+    let cache = state.filled(GROUP, "v1", resource).await.ok()?;
+    let mut subscription = cache.subscribe(Start::Snapshot, Filter::default()).ok()?;
+    let present = std::mem::take(&mut subscription.initial).into_iter();
+    let objects = present.filter_map(|(_, event)| Some(event.current.as_ref()?.value()));
+    let objects = objects.collect();
+    Some((subscription, objects))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::FlowController;
+    use crate::config::ServingLimits;
+    use crate::user::UserInfo;
+    use apiserver_core::RequestInfo;
+    use std::sync::Arc;
+    use std::time::Duration;
+
+    fn of(name: &str, group: &str) -> UserInfo {
+        UserInfo {
+            username: name.to_owned(),
+            groups: vec![group.to_owned(), "system:authenticated".to_owned()],
+            ..UserInfo::default()
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_flood_waits_while_nodes_and_administrators_pass() {
+        let limits = ServingLimits {
+            max_reads: 1,
+            max_writes: 0,
+            ..ServingLimits::default()
+        };
+        let flow_controller = Arc::new(FlowController::new(&limits));
+        let write = RequestInfo::read("POST", "/api/v1/namespaces/default/pods", "").expect("a request");
+        let (ann, node) = (of("ann", "people"), of("system:node:n", "system:nodes"));
+        // Every level has one seat of its own, and global-default may borrow.
+        let mut held = Vec::new();
+        while let Ok(seat) =
+            tokio::time::timeout(Duration::from_millis(1), flow_controller.enter(&ann, &write)).await
+        {
+            held.push(seat.expect("a place"));
+            assert!(held.len() < 10);
+        }
+        assert!(flow_controller.enter(&node, &write).await.is_ok());
+        assert!(
+            flow_controller
+                .enter(&of("root", "system:masters"), &write)
+                .await
+                .is_ok()
+        );
+        let waiting = tokio::spawn({
+            let (flow_controller, ann, write) = (Arc::clone(&flow_controller), ann.clone(), write.clone());
+            async move { flow_controller.enter(&ann, &write).await.map(drop) }
+        });
+        tokio::task::yield_now().await;
+        drop(held.pop());
+        waiting.await.expect("no panic").expect("its turn came");
+        held.push(flow_controller.enter(&ann, &write).await.expect("a place"));
+        let rejected = flow_controller
+            .enter(&ann, &write)
+            .await
+            .map(drop)
+            .expect_err("nobody leaves");
+        assert_eq!(rejected.code, 429);
+        drop(held);
+        let mut text = String::new();
+        flow_controller.write_metrics(&mut text);
+        assert!(
+            text.contains("current_executing_requests{priority_level=\"global-default\"} 0"),
+            "{text}"
+        );
+        assert!(
+            text.contains("flow_schema=\"global-default\",reason=\"time-out\"} 1"),
+            "{text}"
+        );
+    }
+}

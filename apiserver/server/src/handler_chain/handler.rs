@@ -1,0 +1,425 @@
+//! The steps that every request passes, in their order.
+
+use super::call::Call;
+use super::dispatch::{dispatch, find_route};
+use super::flow_control::{FlowController, Seat};
+use super::in_flight::{InFlight, Kind, Transfer};
+use super::preconditions::{FENCE, require_store, term_of};
+use super::render::{PLAIN, api_error_response, error_response};
+use crate::audit::{AuditLog, AuditedRequest, Record};
+use crate::authn::{authenticate, impersonated};
+use crate::authz::authorize;
+use crate::health::Health;
+use crate::http::{Handler, Peer, Response, bytes_response, compress, read_body};
+use crate::metrics::{Label, Metrics, MoreMetrics};
+use crate::state::State;
+use crate::user::UserInfo;
+use apiserver_core::routes::Route;
+use apiserver_core::{ApiError, RequestInfo};
+use bytes::Bytes;
+use http::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderName};
+use http::{HeaderValue, Method, Request, StatusCode};
+use hyper::body::Incoming;
+use jiff::{SignedDuration, Timestamp};
+use std::sync::Arc;
+use std::time::Duration;
+use support::panics;
+use support::traces::Span;
+use tokio::time::Instant;
+
+/// While the store is unreachable, the server closes connections of at least this age. This limits how often clients
+/// reconnect if no server works.
+const MIN_CONNECTION_AGE: Duration = Duration::from_secs(5);
+
+/// The state of a request that is still needed after its handler has returned.
+#[derive(Default)]
+struct RequestState {
+    label: Label,
+    long_running: bool,
+    audit_id: String,
+    record: Option<Record>,
+    seat: Option<Seat>,
+    transfer: Option<Arc<Transfer>>,
+}
+
+impl RequestState {
+    fn admit(&self, response: Response) -> Result<Response, ApiError> {
+        match &self.transfer {
+            Some(transfer) => transfer.admit(response),
+            None => Ok(response),
+        }
+    }
+
+    fn record_denial(&mut self, error: &ApiError) {
+        if let Some(record) = &mut self.record {
+            record.decided(Some(&error.message));
+        }
+    }
+}
+
+/// The entry point for all requests.
+pub(crate) struct HandlerChain {
+    pub state: Arc<State>,
+    pub health: Arc<Health>,
+    pub metrics: Metrics,
+    more_metrics: Option<MoreMetrics>,
+    audit: Option<Arc<AuditLog>>,
+    flow_controller: Arc<FlowController>,
+    in_flight: InFlight,
+}
+
+impl HandlerChain {
+    pub(crate) fn new(
+        state: Arc<State>,
+        health: Arc<Health>,
+        more_metrics: Option<MoreMetrics>,
+        audit: Option<Arc<AuditLog>>,
+    ) -> Self {
+        Self {
+            flow_controller: Arc::new(FlowController::new(&state.config.limits)),
+            in_flight: InFlight::default(),
+            more_metrics,
+            audit,
+            metrics: Metrics::default(),
+            health,
+            state,
+        }
+    }
+
+    /// Runs the background work of flow control and disconnects stalled clients, until dropped.
+    pub(crate) async fn run(&self) {
+        futures::future::join(
+            self.flow_controller.run(&self.state),
+            self.in_flight.watch_clients(),
+        )
+        .await;
+    }
+
+    async fn respond(&self, peer: Peer, request: Request<Incoming>) -> Response {
+        let started = Instant::now();
+        let remote = peer.remote;
+        let (parts, body) = request.into_parts();
+        let method = parts.method.clone();
+        let request_headers = parts.headers.clone();
+        let path = parts.uri.path().to_owned();
+        let audit_id = request_headers
+            .get("audit-id")
+            .cloned()
+            .or_else(|| HeaderValue::from_str(&self.state.env.random.uuid()).ok());
+        let mut request_state = RequestState {
+            audit_id: audit_id
+                .as_ref()
+                .and_then(|id| id.to_str().ok())
+                .unwrap_or_default()
+                .to_owned(),
+            ..RequestState::default()
+        };
+        let span = Span::for_request(&request_headers, method.as_str());
+        // The future is boxed, because it is large and would otherwise be copied on the stack several times.
+        let processed = Box::pin(self.process(peer, parts, body, &mut request_state));
+        let guarded = panics::contained("request", processed);
+        let outcome = span.run(guarded).await;
+        let mut response = match outcome.map(|response| request_state.admit(response?)) {
+            Ok(Ok(response)) => response,
+            Ok(Err(error)) => error_response(&error, &request_headers),
+            Err(_) => {
+                tracing::error!(%method, %path, "request handler panicked");
+                api_error_response(
+                    &ApiError::internal(
+                        "This request caused apiserver to panic. Look in the logs for details.",
+                    ),
+                    PLAIN,
+                )
+            }
+        };
+        let headers = response.headers_mut();
+        for (name, value) in request_state.seat.iter().flat_map(Seat::headers) {
+            headers.insert(name, value);
+        }
+        if let Some(audit_id) = audit_id {
+            headers.insert(HeaderName::from_static("audit-id"), audit_id);
+        }
+        headers
+            .entry(CACHE_CONTROL)
+            .or_insert(HeaderValue::from_static("no-cache, private"));
+        self.metrics.observe(
+            &request_state.label,
+            response.status().as_u16(),
+            started.elapsed(),
+        );
+        if span.is_recording() {
+            describe(&span, &request_state, (&method, &path), response.status());
+        }
+        drop(span);
+        tracing::debug!(%remote, %method, %path, status = response.status().as_u16(), "handled a request");
+        if let Some(record) = request_state.record.take() {
+            response = record.complete(response, request_state.long_running).await;
+        }
+        let mut response = compress(&request_headers, response).await;
+        if method == Method::HEAD {
+            *response.body_mut() = crate::http::empty();
+        }
+        match request_state.transfer {
+            Some(transfer) => transfer.send(response, request_state.seat),
+            None => response,
+        }
+    }
+
+    async fn process(
+        &self,
+        peer: Peer,
+        mut parts: http::request::Parts,
+        body: Incoming,
+        request_state: &mut RequestState,
+    ) -> Result<Response, ApiError> {
+        let state = &self.state;
+        let uri = parts.uri.clone();
+        let query = uri.query().unwrap_or_default();
+        let mut info = RequestInfo::read(parts.method.as_str(), parts.uri.path(), query)
+            .map_err(ApiError::bad_request)?;
+        if parts.method == Method::HEAD && !info.is_resource_request {
+            info.verb = "get".to_owned();
+        }
+        let applies = parts.headers.get(CONTENT_TYPE).is_some_and(|kind| {
+            kind.to_str()
+                .is_ok_and(|kind| kind.starts_with("application/apply-patch"))
+        });
+        request_state.label = Label::from_request(&info, applies, &state.registry());
+        let long_running = is_long_running(&info);
+        request_state.long_running = long_running;
+        if let Some(response) = crate::console::file(&parts) {
+            return Ok(response);
+        }
+        let user = self.identify(&peer, &mut parts, &info, request_state).await?;
+        if info.path == crate::console::TOKEN_PATH && parts.method == Method::POST {
+            if let Some(record) = &mut request_state.record {
+                record.decided(None);
+            }
+            return crate::console::sign_in(state, &peer, &user);
+        }
+        let _in_flight = self.metrics.begin(&info, long_running);
+        let timeout = match long_running {
+            true => state.config.limits.request_timeout,
+            false => request_timeout(query, state.config.limits.request_timeout)?,
+        };
+        if !long_running {
+            request_state.seat = Some(self.flow_controller.enter(&user, &info).await?);
+        }
+        let transfer =
+            self.in_flight
+                .begin(&user, transfer_kind(&parts.method, &info), peer.hang_up.clone())?;
+        parts.extensions.insert(Arc::clone(&transfer));
+        request_state.transfer = Some(transfer);
+        within(timeout, Box::pin(require_store(state, &info, query))).await?;
+        let authorized = authorize(state, &user, &info, selectors(&info, query)).await;
+        if let Some(record) = &mut request_state.record {
+            record.decided(authorized.as_ref().err().map(|error| error.message.as_str()));
+        }
+        authorized?;
+        if let Some(response) = self.health_or_metrics(&info, query).await {
+            return Ok(response);
+        }
+        if crate::aggregation::is_aggregated(state, &info.path) {
+            return crate::aggregation::proxy(state, parts, body, &user).await;
+        }
+        if let Some(term) = Box::pin(term_of(state, &user, &parts)).await? {
+            parts.extensions.insert(term);
+        }
+        let routed = within(timeout, find_route(state, &parts.method, &info)).await?;
+        let target = match routed {
+            Some((_, Route::Connect(connect))) => {
+                return crate::streaming::proxy(state, info, parts, body, user, connect).await;
+            }
+            Some((resource, Route::Verb(verb))) => Some((resource, verb)),
+            None => None,
+        };
+        // The body of a watch isn't read. A watch has no flow control seat, so nothing would limit that memory.
+        let body = match long_running {
+            true => Bytes::new(),
+            false => within(timeout, read_body(body, state.config.limits.body_bytes)).await?,
+        };
+        if let Some(record) = &mut request_state.record {
+            record.sent(&body);
+        }
+        let call = Call {
+            now: state.now(),
+            accepted: PLAIN,
+            resource: None,
+            warnings: Vec::new(),
+            info,
+            parts,
+            body,
+            user,
+            peer,
+        };
+        match target {
+            Some((resource, verb)) => within(timeout, Box::pin(dispatch(self, resource, verb, call))).await,
+            None => within(timeout, crate::discovery::handle(state, &call)).await,
+        }
+    }
+
+    /// Authenticates the request, applies impersonation, and returns the effective user. Also begins the audit event,
+    /// even if either step fails.
+    async fn identify(
+        &self,
+        peer: &Peer,
+        parts: &mut http::request::Parts,
+        info: &RequestInfo,
+        request_state: &mut RequestState,
+    ) -> Result<UserInfo, ApiError> {
+        let user = authenticate(&self.state, peer, parts)
+            .await
+            .inspect_err(|error| {
+                if error.code == 401 {
+                    request_state.record =
+                        self.record(request_state, parts, peer, info, &UserInfo::default());
+                    request_state.record_denial(error);
+                }
+            })?;
+        request_state.record = self.record(request_state, parts, peer, info, &user);
+        if let Some(record) = &request_state.record {
+            parts.extensions.insert(record.annotations());
+        }
+        let query = selectors(info, parts.uri.query().unwrap_or_default());
+        let other = impersonated(&self.state, &user, &parts.headers, info, query).await;
+        let Some(other) = other.inspect_err(|error| request_state.record_denial(error))? else {
+            return Ok(user);
+        };
+        if let Some(record) = &mut request_state.record {
+            record.impersonates(&other.user, other.constraint.as_deref());
+        }
+        Ok(other.user)
+    }
+
+    /// Begins an audit event, if the policy selects the request.
+    fn record(
+        &self,
+        request_state: &RequestState,
+        parts: &http::request::Parts,
+        peer: &Peer,
+        info: &RequestInfo,
+        user: &UserInfo,
+    ) -> Option<Record> {
+        let audited = AuditedRequest {
+            id: &request_state.audit_id,
+            uri: &parts.uri,
+            headers: &parts.headers,
+            remote: peer.remote,
+            info,
+            user,
+        };
+        Record::begin(self.audit.as_ref()?, &self.state.env, &audited)
+    }
+
+    async fn health_or_metrics(&self, info: &RequestInfo, query: &str) -> Option<Response> {
+        if info.is_resource_request {
+            return None;
+        }
+        match info.path.as_str() {
+            "/metrics" => {
+                let mut text = String::new();
+                self.metrics.write(&mut text);
+                text.push_str(&crate::leaders::metrics(&self.state).await);
+                self.flow_controller.write_metrics(&mut text);
+                self.state.webhooks.metrics.render(&mut text);
+                text.push_str(&self.state.caches.metrics());
+                text.push_str(&self.in_flight.metrics());
+                text.push_str(&panics::metrics());
+                text.extend(self.more_metrics.as_ref().map(|more| more()));
+                let kind = "text/plain; version=0.0.4; charset=utf-8";
+                Some(bytes_response(StatusCode::OK, kind, text))
+            }
+            path => self.health.handle(path, query).await,
+        }
+    }
+}
+
+impl Handler for HandlerChain {
+    async fn handle(self: Arc<Self>, peer: Peer, request: Request<Incoming>) -> Response {
+        let chain = Arc::clone(&self);
+        let (connected_at, retire) = (peer.connected_at, peer.retire.clone());
+        let mut response = self.respond(peer, request).await;
+        if chain.state.store.can_fence() {
+            response
+                .headers_mut()
+                .insert(FENCE, HeaderValue::from_static("v1"));
+        }
+        // Closing the connection lets the client reach a healthy server through its load balancer or Service.
+        if chain.state.caches.are_stale() && connected_at.elapsed() >= MIN_CONNECTION_AGE {
+            retire.cancel();
+        }
+        response
+            .headers_mut()
+            .entry(http::header::DATE)
+            .or_insert_with(|| http_date(chain.state.now()));
+        response
+    }
+}
+
+/// Names the span of a request and adds the attributes of OpenTelemetry's conventions for HTTP.
+fn describe(span: &Span, request_state: &RequestState, (method, path): (&Method, &str), status: StatusCode) {
+    if let Some(name) = request_state
+        .label
+        .span_name()
+        .filter(|_| status != StatusCode::NOT_FOUND)
+    {
+        span.rename(name);
+    }
+    span.set("http.request.method", method.to_string());
+    span.set("url.path", path.to_owned());
+    span.set("http.response.status_code", i64::from(status.as_u16()));
+    span.set("audit-id", request_state.audit_id.clone());
+    if status.is_server_error() {
+        span.fail(status.to_string());
+    }
+}
+
+/// Formats a date as RFC 9110 requires, such as `Sat, 21 Nov 2026 04:05:06 GMT`.
+fn http_date(now: Timestamp) -> HeaderValue {
+    let text = now.strftime("%a, %d %b %Y %H:%M:%S GMT").to_string();
+    HeaderValue::from_str(&text).expect("a date is visible ASCII")
+}
+
+/// Returns the timeout from the query (`?timeout=10s`), capped by the server's own.
+fn request_timeout(query: &str, most: Duration) -> Result<Duration, ApiError> {
+    let given = apiserver_core::request_info::query_value(query, "timeout").filter(|given| !given.is_empty());
+    let Some(given) = given else { return Ok(most) };
+    let bad = |_| ApiError::bad_request(format!("invalid timeout specified in the request URL: {given:?}"));
+    let given: SignedDuration = given.parse().map_err(bad)?;
+    let given = Duration::try_from(given).unwrap_or(most);
+    Ok(if given.is_zero() { most } else { given.min(most) })
+}
+
+async fn within<T>(
+    timeout: Duration,
+    work: impl Future<Output = Result<T, ApiError>>,
+) -> Result<T, ApiError> {
+    let timed_out = |_| ApiError::timeout("request did not complete within the allotted timeout", 0);
+    tokio::time::timeout(timeout, work).await.map_err(timed_out)?
+}
+
+/// Returns the query for the authorizers. It is empty if the verb ignores selectors, so that they can't grant access.
+fn selectors<'q>(info: &RequestInfo, query: &'q str) -> &'q str {
+    if info.has_selectors() { query } else { "" }
+}
+
+/// Whether the request is a watch or a stream. Such requests take no flow control seat.
+fn is_long_running(info: &RequestInfo) -> bool {
+    let is_stream = matches!(
+        info.subresource.as_str(),
+        "exec" | "attach" | "portforward" | "proxy" | "log"
+    );
+    info.is_resource_request && (info.verb == "watch" || is_stream)
+}
+
+fn transfer_kind(method: &Method, info: &RequestInfo) -> Kind {
+    if !method.is_safe() {
+        Kind::Write
+    } else if info.verb == "watch" {
+        Kind::Watch
+    } else if is_long_running(info) {
+        Kind::Stream
+    } else {
+        Kind::Read
+    }
+}

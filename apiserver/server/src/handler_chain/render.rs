@@ -1,0 +1,118 @@
+//! Renders responses in the encoding and the view that the client requested.
+
+use super::Call;
+use crate::http::{Accepted, Encoding, Response, View, bytes_response, encode, negotiate};
+use apiserver_core::table::partial_list;
+use apiserver_core::{ApiError, Resource};
+use http::header::RETRY_AFTER;
+use http::{HeaderMap, HeaderValue, StatusCode};
+use serde_json::{Value, json};
+
+/// The default for clients without an `Accept` header.
+pub(crate) const PLAIN: Accepted = Accepted {
+    encoding: Encoding::Json,
+    view: View::Object,
+};
+
+/// Responds with a value in the requested encoding, without converting it to another view.
+pub(crate) fn value_response(code: u16, value: &Value, accepted: Accepted) -> Response {
+    let status = StatusCode::from_u16(code).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
+    if accepted.encoding == Encoding::Protobuf {
+        // Objects without a protobuf form (custom resources, tables) are sent as JSON.
+        return match kubeschema::protobuf::encode(value) {
+            Ok(bytes) => bytes_response(status, Encoding::Protobuf.media_type(), bytes),
+            Err(_) => bytes_response(status, Encoding::Json.media_type(), encode(value, Encoding::Json)),
+        };
+    }
+    bytes_response(
+        status,
+        accepted.encoding.media_type(),
+        encode(value, accepted.encoding),
+    )
+}
+
+pub(crate) fn api_error_response(error: &ApiError, accepted: Accepted) -> Response {
+    if error.code == 406 {
+        // As upstream, a 406 is sent as plain text, because the client accepts none of our encodings.
+        return crate::http::text_response(StatusCode::NOT_ACCEPTABLE, error.message.clone());
+    }
+    let mut response = value_response(error.code, &error.to_status(), accepted);
+    let seconds = error
+        .details
+        .as_ref()
+        .map_or(0, |details| details.retry_after_seconds);
+    if seconds > 0
+        && let Ok(value) = HeaderValue::from_str(&seconds.to_string())
+    {
+        response.headers_mut().insert(RETRY_AFTER, value);
+    }
+    response
+}
+
+/// Responds with an error in the encoding that the client requested.
+pub(crate) fn error_response(error: &ApiError, headers: &HeaderMap) -> Response {
+    let accepted = negotiate(headers, false, None).unwrap_or(PLAIN);
+    api_error_response(
+        error,
+        Accepted {
+            view: View::Object,
+            ..accepted
+        },
+    )
+}
+
+/// Responds with an object in the requested view and encoding.
+pub(crate) fn object_response(
+    call: &Call,
+    resource: &Resource,
+    code: u16,
+    value: &Value,
+) -> Result<Response, ApiError> {
+    let shown = view_of_object(call, resource, value)?;
+    Ok(value_response(
+        code,
+        shown.as_ref().unwrap_or(value),
+        call.accepted,
+    ))
+}
+
+/// Responds with a list of computed objects in the requested view and encoding.
+pub(crate) fn list_response(call: &Call, resource: &Resource, items: &[Value]) -> Result<Response, ApiError> {
+    let list = match call.accepted.view {
+        View::Object | View::Discovery(_) => {
+            json!({"kind": resource.list_kind, "apiVersion": resource.api_version(), "metadata": {}, "items": items})
+        }
+        View::PartialMetadata(version) => partial_list(items, json!({}), version),
+        View::Table(version) => {
+            let options = crate::verbs::table_options(call, version)?;
+            crate::verbs::table(resource, items, json!({}), options)
+        }
+    };
+    Ok(value_response(200, &list, call.accepted))
+}
+
+/// Converts an object to a table or to partial metadata. Returns `None` if the client wants the object itself.
+pub(crate) fn view_of_object(
+    call: &Call,
+    resource: &Resource,
+    value: &Value,
+) -> Result<Option<Value>, ApiError> {
+    // The Status that a deletion returns is never converted.
+    if value["kind"] == "Status" {
+        return Ok(None);
+    }
+    Ok(match call.accepted.view {
+        View::Object | View::Discovery(_) => None,
+        View::PartialMetadata(version) => Some(partial(value, version)),
+        View::Table(version) => {
+            let options = crate::verbs::table_options(call, version)?;
+            Some(crate::verbs::table_of_one(resource, value, options))
+        }
+    })
+}
+
+/// Returns the `PartialObjectMetadata` of an object.
+pub(crate) fn partial(value: &Value, version: &str) -> Value {
+    let metadata = value.get("metadata").cloned().unwrap_or_else(|| json!({}));
+    json!({"kind": "PartialObjectMetadata", "apiVersion": format!("meta.k8s.io/{version}"), "metadata": metadata})
+}

@@ -1,0 +1,154 @@
+//! Finds the existing object that an update or a deletion starts from. The first attempt uses the cache, which saves a
+//! store read.
+//!
+//! An outdated copy does no harm, because the store accepts a write only if the object hasn't changed, and a conflict
+//! returns the newer state. A result without a write (an error or a no-op) is returned only after the store has
+//! confirmed the state. Follows `GuaranteedUpdate` in etcd3/store.go (Kubernetes 1.36).
+
+use super::object::{fetch_for_update, parse, to_served_version};
+use crate::state::State;
+use crate::store::Stored;
+use apiserver_core::{ApiError, Resource};
+use serde_json::Value;
+
+/// A stored object, converted to the requested version.
+pub(super) struct Existing {
+    pub value: Value,
+    pub revision: i64,
+    pub lease: i64,
+    /// Whether the object was read from the store during this request, and not from the cache.
+    is_confirmed: bool,
+}
+
+impl Existing {
+    async fn from_stored(state: &State, resource: &Resource, stored: &Stored) -> Result<Self, ApiError> {
+        Ok(Self {
+            value: to_served_version(state, parse(stored)?, resource).await?,
+            revision: stored.mod_revision,
+            lease: stored.lease,
+            is_confirmed: true,
+        })
+    }
+}
+
+/// The result of one attempt to write.
+pub(super) enum Attempt<T> {
+    Written(T),
+    /// Another write came first. Contains the key's current value, if any.
+    Conflict(Option<Stored>),
+    /// The store returned an error. It isn't retried, because the write may have been applied.
+    Failed(ApiError),
+    /// No write was necessary or possible.
+    Nothing(Result<T, ApiError>),
+}
+
+/// The retry loop of one write.
+pub(super) struct Attempts<'a, T> {
+    state: &'a State,
+    resource: &'a Resource,
+    namespace: &'a str,
+    name: &'a str,
+    next: Option<Existing>,
+    /// The revision and the result of an attempt that started from the cache and wrote nothing.
+    unconfirmed: Option<(i64, Result<T, ApiError>)>,
+}
+
+/// The next step of the retry loop.
+pub(super) enum Step<T> {
+    /// Make an attempt from this state. `None` means that the object doesn't exist.
+    Start(Option<Existing>),
+    Done(Result<T, ApiError>),
+}
+
+impl<'a, T> Attempts<'a, T> {
+    /// Starts the loop. If `may_be_cached` is set, the first attempt starts from the cached object.
+    pub(super) async fn new(
+        state: &'a State,
+        resource: &'a Resource,
+        (namespace, name): (&'a str, &'a str),
+        may_be_cached: bool,
+    ) -> Result<Self, ApiError> {
+        let next = if may_be_cached {
+            cached(state, resource, namespace, name).await?
+        } else {
+            None
+        };
+        Ok(Self {
+            state,
+            resource,
+            namespace,
+            name,
+            next,
+            unconfirmed: None,
+        })
+    }
+
+    pub(super) async fn step(&mut self) -> Result<Step<T>, ApiError> {
+        if let Some(next) = self.next.take() {
+            return Ok(Step::Start(Some(next)));
+        }
+        let found = fetch_for_update(self.state, self.resource, self.namespace, self.name).await?;
+        let existing = found.map(|(value, revision, lease)| Existing {
+            value,
+            revision,
+            lease,
+            is_confirmed: true,
+        });
+        if let Some((revision, outcome)) = self.unconfirmed.take()
+            && existing
+                .as_ref()
+                .is_some_and(|existing| existing.revision == revision)
+        {
+            return Ok(Step::Done(outcome));
+        }
+        Ok(Step::Start(existing))
+    }
+
+    /// Records an attempt, and returns its result if that is final.
+    pub(super) async fn note(
+        &mut self,
+        from: &Existing,
+        attempt: Attempt<T>,
+    ) -> Result<Option<Result<T, ApiError>>, ApiError> {
+        match attempt {
+            Attempt::Written(written) => return Ok(Some(Ok(written))),
+            Attempt::Failed(error) => return Ok(Some(Err(error))),
+            Attempt::Nothing(outcome) if from.is_confirmed => return Ok(Some(outcome)),
+            Attempt::Nothing(outcome) => self.unconfirmed = Some((from.revision, outcome)),
+            Attempt::Conflict(Some(stored)) => {
+                self.next = Some(Existing::from_stored(self.state, self.resource, &stored).await?);
+            }
+            Attempt::Conflict(None) => {}
+        }
+        Ok(None)
+    }
+}
+
+/// Returns the cached object. Events are never taken from the cache, because it doesn't know their store leases.
+async fn cached(
+    state: &State,
+    resource: &Resource,
+    namespace: &str,
+    name: &str,
+) -> Result<Option<Existing>, ApiError> {
+    if resource.custom || resource.gvr.resource == "events" {
+        return Ok(None);
+    }
+    let Some(cache) = state.caches.running(&resource.key_prefix("")) else {
+        return Ok(None);
+    };
+    let key = if resource.namespaced {
+        format!("{namespace}/{name}")
+    } else {
+        name.to_owned()
+    };
+    let Some(entry) = cache.get(&key) else {
+        return Ok(None);
+    };
+    Ok(Some(Existing {
+        value: to_served_version(state, entry.value(), resource).await?,
+        revision: entry.revision,
+        lease: 0,
+        is_confirmed: false,
+    }))
+}

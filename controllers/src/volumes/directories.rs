@@ -1,0 +1,302 @@
+//! The built-in provisioner: a volume is a directory on the node of its first consumer, and later pods are
+//! scheduled to that node.
+//!
+//! An annotation of each node names the parent directory of its volumes. The agent creates a volume's
+//! directory when it is first mounted, and deletes it on a request through the node proxy.
+
+mod usage;
+
+use super::matching::claim_mode;
+use super::{BIND_COMPLETED, PROVISIONED_BY, SELECTED_NODE, claim_class, named_volume, requested};
+use crate::action::{Action, Plan, reference};
+use crate::object::{Key, MetaView, labels};
+use crate::runner::{Cache, Context, Controller, Informers, Watches};
+use k8s_openapi::api::core::v1::{
+    LocalVolumeSource, Node, NodeSelector, NodeSelectorRequirement, NodeSelectorTerm, PersistentVolume,
+    PersistentVolumeClaim, PersistentVolumeSpec, Pod, VolumeNodeAffinity,
+};
+use k8s_openapi::api::storage::v1::StorageClass;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use serde_json::json;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// The provisioner's name in StorageClasses.
+pub const PROVISIONER: &str = "trireme.io/folder";
+/// The node annotation that names the parent directory of the node's volumes.
+const VOLUMES_DIRECTORY: &str = "trireme.io/volumes-folder";
+/// The PV annotation that names the node with the volume's directory.
+const NODE: &str = "trireme.io/node";
+/// The finalizer that keeps a PV until its directory is deleted.
+const FINALIZER: &str = "trireme.io/folder";
+const HOSTNAME: &str = "kubernetes.io/hostname";
+
+pub struct Observed {
+    pub claim: Arc<PersistentVolumeClaim>,
+    pub class: Option<Arc<StorageClass>>,
+    pub nodes: Vec<Arc<Node>>,
+    pub volumes: Vec<Arc<PersistentVolume>>,
+}
+
+pub fn plan(observed: &Observed) -> Plan {
+    let claim = observed.claim.as_ref();
+    let Some(class) = observed.class.as_ref().filter(|_| wants_directory(claim)) else {
+        return Plan::nothing();
+    };
+    let name = format!("pvc-{}", claim.metadata.uid());
+    if observed
+        .volumes
+        .iter()
+        .any(|volume| volume.metadata.name() == name)
+    {
+        return Plan::nothing();
+    }
+    let failed = |why: &str| {
+        let message = format!(
+            "failed to provision volume with StorageClass \"{}\": {why}",
+            class.metadata.name()
+        );
+        Action::record(claim, true, "ProvisioningFailed", message)
+    };
+    let spec = claim.spec.clone().unwrap_or_default();
+    if claim_mode(claim).is_some_and(|mode| mode == "Block") {
+        return vec![failed(
+            "a directory can't be a block device: use volumeMode Filesystem",
+        )]
+        .into();
+    }
+    if spec.selector.is_some() {
+        return vec![failed("claim Selector is not supported")].into();
+    }
+    let node = match claim.metadata.annotation(SELECTED_NODE) {
+        Some(selected) => observed
+            .nodes
+            .iter()
+            .find(|node| node.metadata.name() == selected),
+        None => emptiest(observed),
+    };
+    let directory = node.and_then(|node| Some((node, node.metadata.annotation(VOLUMES_DIRECTORY)?)));
+    let Some((node, directory)) = directory else {
+        let elsewhere = observed.nodes.iter().any(|node| is_usable(node));
+        let why = match claim.metadata.annotation(SELECTED_NODE) {
+            Some(selected) => format!("node \"{selected}\" has no directory for volumes"),
+            None => "no node has a directory for volumes".to_owned(),
+        };
+        let mut actions = vec![failed(&why)];
+        if elsewhere && claim.metadata.annotation(SELECTED_NODE).is_some() {
+            // Remove the selected node, so that the scheduler tries another one.
+            let annotations = json!({"metadata": {"annotations": {SELECTED_NODE: null}}});
+            actions.push(Action::patch_seen(claim, annotations));
+        }
+        return actions.into();
+    };
+    let volume = volume(claim, class, node, &name, &format!("{directory}/{name}"));
+    vec![
+        Action::create(&volume),
+        Action::record(
+            claim,
+            false,
+            "ProvisioningSucceeded",
+            format!("Successfully provisioned volume {name}"),
+        ),
+    ]
+    .into()
+}
+
+fn wants_directory(claim: &PersistentVolumeClaim) -> bool {
+    claim.metadata.annotation(super::PROVISIONER) == Some(PROVISIONER)
+        && claim.metadata.annotation(BIND_COMPLETED).is_none()
+        && named_volume(claim).is_empty()
+        && !claim.metadata.is_terminating()
+}
+
+fn is_usable(node: &Node) -> bool {
+    let conditions = node.status.as_ref().and_then(|status| status.conditions.as_ref());
+    let ready = conditions
+        .into_iter()
+        .flatten()
+        .any(|condition| condition.type_ == "Ready" && condition.status == "True");
+    let unschedulable = node.spec.as_ref().and_then(|spec| spec.unschedulable) == Some(true);
+    ready && !unschedulable && node.metadata.annotation(VOLUMES_DIRECTORY).is_some()
+}
+
+/// The usable node with the fewest directory volumes. It is chosen for a class with `Immediate` binding.
+fn emptiest(observed: &Observed) -> Option<&Arc<Node>> {
+    let mut directories: BTreeMap<&str, usize> = BTreeMap::new();
+    for node in observed.volumes.iter().filter_map(|volume| node_of(volume)) {
+        *directories.entry(node).or_default() += 1;
+    }
+    let usable = observed.nodes.iter().filter(|node| is_usable(node));
+    usable.min_by_key(|node| {
+        let name = node.metadata.name();
+        (directories.get(name).copied().unwrap_or(0), name.to_owned())
+    })
+}
+
+fn volume(
+    claim: &PersistentVolumeClaim,
+    class: &StorageClass,
+    node: &Node,
+    name: &str,
+    path: &str,
+) -> PersistentVolume {
+    let hostname = node.metadata.label(HOSTNAME).unwrap_or(node.metadata.name());
+    let spec = claim.spec.clone().unwrap_or_default();
+    let here = NodeSelectorRequirement {
+        key: HOSTNAME.to_owned(),
+        operator: "In".to_owned(),
+        values: Some(vec![hostname.to_owned()]),
+    };
+    PersistentVolume {
+        metadata: ObjectMeta {
+            name: Some(name.to_owned()),
+            annotations: Some(labels([
+                (PROVISIONED_BY, PROVISIONER),
+                (NODE, node.metadata.name()),
+            ])),
+            finalizers: Some(vec![FINALIZER.to_owned()]),
+            ..ObjectMeta::default()
+        },
+        spec: Some(PersistentVolumeSpec {
+            access_modes: spec.access_modes,
+            capacity: requested(claim).map(|size| [("storage".to_owned(), size.clone())].into()),
+            claim_ref: Some(reference(claim)),
+            local: Some(LocalVolumeSource {
+                path: path.to_owned(),
+                fs_type: None,
+            }),
+            mount_options: class.mount_options.clone(),
+            node_affinity: Some(VolumeNodeAffinity {
+                required: Some(NodeSelector {
+                    node_selector_terms: vec![NodeSelectorTerm {
+                        match_expressions: Some(vec![here]),
+                        match_fields: None,
+                    }],
+                }),
+            }),
+            persistent_volume_reclaim_policy: class.reclaim_policy.clone().or(Some("Delete".to_owned())),
+            storage_class_name: Some(claim_class(claim).to_owned()),
+            volume_attributes_class_name: spec.volume_attributes_class_name,
+            volume_mode: Some("Filesystem".to_owned()),
+            ..PersistentVolumeSpec::default()
+        }),
+        status: None,
+    }
+}
+
+/// The node that holds a volume's directory.
+pub fn node_of(volume: &PersistentVolume) -> Option<&str> {
+    volume.metadata.annotation(NODE).filter(|_| is_directory(volume))
+}
+
+pub fn is_directory(volume: &PersistentVolume) -> bool {
+    volume.metadata.annotation(PROVISIONED_BY) == Some(PROVISIONER)
+}
+
+/// Deletes a PV and, if its node still exists, its directory.
+pub fn delete(volume: &PersistentVolume, has_node: bool) -> Vec<Action> {
+    let name = volume.metadata.name();
+    let node = node_of(volume).filter(|_| has_node);
+    let directory = node.map(|node| Action::DeletePath(format!("/api/v1/nodes/{node}/proxy/volumes/{name}")));
+    let mut actions: Vec<Action> = directory.into_iter().chain(remove_finalizer(volume)).collect();
+    if !volume.metadata.is_terminating() {
+        actions.push(Action::delete(volume));
+    }
+    actions
+}
+
+/// Removes the provisioner's finalizer from a PV, if it has it.
+pub fn remove_finalizer(volume: &PersistentVolume) -> Option<Action> {
+    volume.metadata.has_finalizer(FINALIZER).then(|| {
+        let mut finalizers = volume.metadata.finalizers.clone().unwrap_or_default();
+        finalizers.retain(|finalizer| finalizer != FINALIZER);
+        Action::patch_seen(volume, json!({"metadata": {"finalizers": finalizers}}))
+    })
+}
+
+pub struct DirectoryProvisioner {
+    claims: Cache<PersistentVolumeClaim>,
+    volumes: Cache<PersistentVolume>,
+    classes: Cache<StorageClass>,
+    nodes: Cache<Node>,
+    pods: Cache<Pod>,
+}
+
+impl DirectoryProvisioner {
+    pub fn new(informers: &Informers) -> Self {
+        Self {
+            claims: informers.of(),
+            volumes: informers.of(),
+            classes: informers.of(),
+            nodes: informers.of(),
+            pods: informers.of(),
+        }
+    }
+}
+
+impl Controller for DirectoryProvisioner {
+    fn name(&self) -> &'static str {
+        "folder-provisioner-controller"
+    }
+
+    fn watch(&self, watches: &mut Watches<'_>) {
+        watches.on(&self.claims, |change| {
+            let is_ours = |claim: &&Arc<PersistentVolumeClaim>| {
+                claim.metadata.annotation(super::PROVISIONER) == Some(PROVISIONER)
+            };
+            let claim = change.new.as_ref().filter(is_ours);
+            claim.map(|claim| Key::of(&claim.metadata)).into_iter().collect()
+        });
+        watches.on(&self.pods, |change| {
+            let Some(pod) = &change.new else { return Vec::new() };
+            let claims = usage::mounted_claims(pod).into_iter();
+            claims
+                .map(|claim| Key::new(pod.metadata.namespace(), &claim))
+                .collect()
+        });
+        watches.on(&self.volumes, |change| {
+            let volume = change.new.as_ref().filter(|volume| usage::is_unused(volume));
+            let claim = volume.and_then(|volume| volume.spec.as_ref()?.claim_ref.as_ref());
+            let key =
+                claim.and_then(|claim| Some(Key::new(claim.namespace.as_deref()?, claim.name.as_deref()?)));
+            key.into_iter().collect()
+        });
+        let claims = self.claims.clone();
+        watches.on(&self.nodes, move |change| {
+            let directory = |node: &Option<Arc<Node>>| {
+                let node = node.as_ref()?;
+                Some(node.metadata.annotation(VOLUMES_DIRECTORY)?.to_owned())
+            };
+            if directory(&change.old) == directory(&change.new) {
+                return Vec::new();
+            }
+            let waiting = claims.list().into_iter().filter(|claim| wants_directory(claim));
+            waiting.map(|claim| Key::of(&claim.metadata)).collect()
+        });
+    }
+
+    fn plan(&self, key: &Key, _context: &Context) -> Plan {
+        let Some(claim) = self.claims.get(key) else {
+            return Plan::nothing();
+        };
+        if !named_volume(&claim).is_empty() {
+            let volume = self.volumes.get(&Key::cluster(named_volume(&claim)));
+            return match volume.filter(|volume| usage::is_unused(volume)) {
+                Some(volume) => usage::plan(&claim, &volume, &self.pods.list_namespace(&key.namespace)),
+                None => Plan::nothing(),
+            };
+        }
+        let immediate = claim.metadata.annotation(SELECTED_NODE).is_none();
+        let made = Key::cluster(&format!("pvc-{}", claim.metadata.uid()));
+        plan(&Observed {
+            class: self.classes.get(&Key::cluster(claim_class(&claim))),
+            nodes: self.nodes.list(),
+            volumes: if immediate {
+                self.volumes.list()
+            } else {
+                self.volumes.get(&made).into_iter().collect()
+            },
+            claim,
+        })
+    }
+}

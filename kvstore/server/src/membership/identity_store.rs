@@ -1,0 +1,186 @@
+//! Stores this member's identity, and serves the membership requests of other members.
+
+use super::change::Change;
+use super::changes::Changes;
+use crate::identity::{load_identity, save_identity};
+use crate::raft::node_out;
+use crate::status;
+use kvstore_core::{is_removed_member, recovered_at};
+use kvstore_storage::{Engine, StorageError};
+use proto::raftpb::{
+    AdmitRequest, AdmitResponse, ChangeRequest, ChangeResponse, DescribeRequest, DescribeResponse, Identity,
+    Standing, members_server,
+};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use support::Random;
+use tonic::{Request, Response, Status};
+
+/// This member's identity, cached in memory and stored in the data directory.
+pub struct IdentityStore {
+    engine: Arc<dyn Engine>,
+    identity: Mutex<Identity>,
+    /// Set once the member has joined its cluster.
+    changes: OnceLock<Changes>,
+}
+
+impl IdentityStore {
+    /// Loads the identity from the data directory. An empty directory gets a random incarnation, which identifies it.
+    ///
+    /// # Errors
+    /// When the disk fails.
+    pub fn open(engine: Arc<dyn Engine>, random: &Random) -> Result<Self, StorageError> {
+        let identity = match load_identity(&*engine)? {
+            Some(identity) => identity,
+            None => {
+                let fresh = Identity {
+                    incarnation: random.u64().max(1),
+                    ..Identity::default()
+                };
+                // Store the incarnation before other members see it, so that it survives a restart.
+                save_identity(&*engine, &fresh)?;
+                fresh
+            }
+        };
+        Ok(Self {
+            engine,
+            identity: Mutex::new(identity),
+            changes: OnceLock::new(),
+        })
+    }
+
+    pub fn identity(&self) -> Identity {
+        self.lock().clone()
+    }
+
+    /// Sets the ids that this member will have if it bootstraps the cluster. They aren't stored yet.
+    pub fn intend(&self, cluster: u64, member: u64) {
+        let mut identity = self.lock();
+        identity.cluster = cluster;
+        identity.member = member;
+    }
+
+    /// Stores a new identity durably.
+    ///
+    /// # Errors
+    /// When the disk fails.
+    pub fn become_member(&self, identity: Identity) -> Result<(), StorageError> {
+        let mut current = self.lock();
+        save_identity(&*self.engine, &identity)?;
+        *current = identity;
+        Ok(())
+    }
+
+    /// Stores a new standing, such as `Removed`, durably.
+    ///
+    /// # Errors
+    /// When the disk fails.
+    pub fn settle(&self, standing: Standing) -> Result<(), StorageError> {
+        self.become_member(Identity {
+            standing: standing.into(),
+            ..self.identity()
+        })
+    }
+
+    /// Starts serving membership changes, once the member has joined its cluster.
+    pub fn open_changes(&self, changes: Changes) {
+        // This is called only once. A second call would be a bug and would change nothing.
+        let _ = self.changes.set(changes);
+    }
+
+    fn changes(&self) -> Result<&Changes, Status> {
+        self.changes
+            .get()
+            .ok_or_else(|| Status::unavailable("this member doesn't take part yet"))
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Identity> {
+        self.identity.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn describe(&self, from: u64) -> Result<DescribeResponse, Status> {
+        let identity = self.identity();
+        let mut response = DescribeResponse {
+            cluster: identity.cluster,
+            member: identity.member,
+            incarnation: identity.incarnation,
+            standing: identity.standing,
+            founders: identity.founders,
+            recovered_at: recovered_at(&*self.engine.view()).map_err(|error| status::unreadable(&error))?,
+            ..DescribeResponse::default()
+        };
+        if let Some(changes) = self.changes.get() {
+            let consensus = changes.consensus();
+            let member_list = consensus.member_list()?;
+            let members = member_list.members.iter();
+            response.members = members.map(|(id, member)| node_out(*id, &member.node)).collect();
+            response.leader = consensus.view().leader.unwrap_or(0);
+            response.removed = is_removed_member(&*consensus.store().view(), from)
+                .map_err(|error| status::unreadable(&error))?;
+        }
+        Ok(response)
+    }
+}
+
+/// The peer protocol's Membership service.
+#[derive(Clone)]
+pub struct MembershipService {
+    identity_store: Arc<IdentityStore>,
+}
+
+impl MembershipService {
+    pub fn new(identity_store: Arc<IdentityStore>) -> Self {
+        Self { identity_store }
+    }
+}
+
+#[tonic::async_trait]
+impl members_server::Members for MembershipService {
+    async fn describe(
+        &self,
+        request: Request<DescribeRequest>,
+    ) -> Result<Response<DescribeResponse>, Status> {
+        self.identity_store
+            .describe(request.into_inner().from)
+            .map(Response::new)
+    }
+
+    async fn admit(&self, request: Request<AdmitRequest>) -> Result<Response<AdmitResponse>, Status> {
+        let changes = self.identity_store.changes()?;
+        let consensus = changes.consensus();
+        let admitted = consensus.bounded(changes.admit(request.get_ref())).await?;
+        Ok(Response::new(match admitted {
+            Ok(member) => AdmitResponse {
+                refusal: String::new(),
+                cluster: consensus.cluster_id,
+                member,
+            },
+            Err(rejection) => AdmitResponse {
+                refusal: rejection.to_string(),
+                ..AdmitResponse::default()
+            },
+        }))
+    }
+
+    async fn change(&self, request: Request<ChangeRequest>) -> Result<Response<ChangeResponse>, Status> {
+        let changes = self.identity_store.changes()?;
+        let request = request.into_inner();
+        let repeated = request.repeated;
+        let change = Change::requested(request).ok_or_else(|| {
+            Status::unimplemented("this release doesn't support the requested membership change")
+        })?;
+        let changed = changes
+            .consensus()
+            .bounded(changes.execute(&change, repeated))
+            .await?;
+        Ok(Response::new(match changed {
+            Ok(index) => ChangeResponse {
+                refusal: String::new(),
+                index,
+            },
+            Err(rejection) => ChangeResponse {
+                refusal: rejection.to_string(),
+                index: 0,
+            },
+        }))
+    }
+}

@@ -1,0 +1,290 @@
+//! The state of a pod that only the agent has, and not the runtime: actions in flight, failures and probe results.
+
+mod backoff;
+
+pub use backoff::CrashBackoff;
+
+use crate::admission::ResizePending;
+use crate::observation::{ContainerState, ObservedContainer, PodObservation};
+use crate::pod_model::{ContainerKind, PodModel, RestartPolicy};
+use jiff::{SignedDuration, Timestamp};
+use k8s_openapi::api::core::v1::{ContainerStatus, ResourceRequirements, ResourceStatus};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The key for the pod itself in collections that are keyed by container ID.
+pub const WHOLE_POD: &str = "pod";
+/// The status reason of a pod that was terminated by a node shutdown.
+pub const SHUT_DOWN: &str = "Terminated";
+/// The longest possible retry delay. A retry time further ahead means that the clock has been set back.
+const MAX_WAIT: SignedDuration = SignedDuration::from_mins(6);
+
+/// The last failure of an operation, and when to retry it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Waiting {
+    pub reason: String,
+    pub message: String,
+    pub retry_at: Timestamp,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct TrackedContainer {
+    /// The number of the newest attempt, even if it is gone from the runtime.
+    pub last_attempt: Option<u32>,
+    pub waiting: Option<Waiting>,
+    pub crash: CrashBackoff,
+    /// The runtime ID that the probe results below belong to.
+    pub probed_id: String,
+    pub startup: Option<bool>,
+    pub ready: Option<bool>,
+    pub live: Option<bool>,
+    /// The contents of the termination message file, by runtime ID.
+    pub termination_messages: BTreeMap<String, String>,
+}
+
+/// Why the node terminates a pod that hasn't been deleted.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct TerminationCause {
+    pub reason: String,
+    pub message: String,
+    /// Whether the node, and not the pod, is the cause. Jobs may count disruptions differently from failures.
+    pub is_disruption: bool,
+    /// Overrides the pod's termination grace period.
+    pub grace_seconds: Option<i64>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct PodState {
+    pub containers: BTreeMap<String, TrackedContainer>,
+    /// Names of containers whose start (pull, create, start, postStart) is in flight.
+    pub starting: BTreeSet<String>,
+    /// Runtime IDs of the containers that are being stopped, each with the time at which it will be killed.
+    pub stopping: BTreeMap<String, Timestamp>,
+    /// Runtime IDs of the sidecars whose preStop hook was started, each with whether the hook has finished.
+    pub hooks: BTreeMap<String, bool>,
+    /// Runtime IDs of the sandboxes and containers that are being removed or stopped. It also holds `"sandbox"` while
+    /// a sandbox is being created.
+    pub busy: BTreeSet<String>,
+    /// The last failure to set up the volumes or to create the sandbox.
+    pub sandbox_waiting: Option<Waiting>,
+    pub cause: Option<TerminationCause>,
+    /// Set during a node shutdown: containers must stop within this many seconds, and restart after the next boot.
+    pub shutdown_grace_seconds: Option<i64>,
+    /// Whether the release of the terminated pod's volumes has been started.
+    pub released: bool,
+    /// The pod object is gone from the API server, or was never there.
+    pub removed: bool,
+    pub terminating_since: Option<Timestamp>,
+    pub start_time: Option<Timestamp>,
+    pub finalizing: bool,
+    /// The actual resources of running containers, by runtime ID. A newly observed container is assumed to match its
+    /// spec.
+    pub resources: BTreeMap<String, Option<ResourceRequirements>>,
+    /// The pod-level resources that are applied to the pod's cgroup. `None` while no container runs.
+    pub pod_resources: Option<Option<ResourceRequirements>>,
+    /// Runtime IDs of the containers that are being resized, and [`WHOLE_POD`] while the pod's cgroup is.
+    pub resizing: BTreeSet<String>,
+    /// Why the requested resize can't be applied now.
+    pub resize_pending: Option<ResizePending>,
+    /// The health of the allocated devices, by the name of the regular container.
+    pub devices: BTreeMap<String, Vec<ResourceStatus>>,
+    /// The last failure to resize each container, by runtime ID.
+    pub resize_waiting: BTreeMap<String, Waiting>,
+}
+
+impl PodState {
+    pub fn container(&mut self, name: &str) -> &mut TrackedContainer {
+        self.containers.entry(name.to_owned()).or_default()
+    }
+
+    /// Handles a node shutdown. A pod with `restartPolicy: Always` restarts after the next boot; any other pod is
+    /// terminated as disrupted. Follows `killPods` in kubelet `pkg/kubelet/nodeshutdown`.
+    pub fn shut_down(&mut self, model: &PodModel, grace_seconds: i64) {
+        self.shutdown_grace_seconds = Some(grace_seconds);
+        if model.restart_policy != RestartPolicy::Always && !self.is_terminating(model) {
+            self.cause.get_or_insert(TerminationCause {
+                reason: SHUT_DOWN.to_owned(),
+                message: "Pod was terminated in response to imminent node shutdown.".to_owned(),
+                is_disruption: true,
+                grace_seconds: None,
+            });
+        }
+    }
+
+    /// Returns the startup, readiness and liveness results of the container with this runtime ID. Unknown results are
+    /// `None`.
+    pub fn probes(&self, name: &str, id: &str) -> (Option<bool>, Option<bool>, Option<bool>) {
+        match self.containers.get(name) {
+            Some(c) if c.probed_id == id => (c.startup, c.ready, c.live),
+            _ => (None, None, None),
+        }
+    }
+
+    /// Returns the last attempt number of a container that is gone from the runtime, from this state or else from the
+    /// pod's status.
+    pub fn last_attempt(&self, model: &PodModel, name: &str) -> Option<u32> {
+        let seen = self.containers.get(name).and_then(|m| m.last_attempt);
+        seen.or_else(|| {
+            let reported = reported_status(model, |status| status.name == name)?;
+            let count = u32::try_from(reported.restart_count).ok()?;
+            let is_waiting = reported.state.as_ref().is_some_and(|s| s.waiting.is_some());
+            match reported.container_id {
+                Some(_) => Some(count),
+                // A waiting container without an ID reports the number of its next attempt.
+                None if is_waiting => count.checked_sub(1),
+                None => None,
+            }
+        })
+    }
+
+    /// Whether the pod is terminating, because it was deleted, has failed or is complete.
+    pub fn is_terminating(&self, model: &PodModel) -> bool {
+        self.terminating_since.is_some() || model.is_deleted() || self.removed
+    }
+
+    /// Returns the time at which the pod exceeds its `activeDeadlineSeconds`.
+    pub fn active_deadline(&self, model: &PodModel) -> Option<Timestamp> {
+        let seconds = model.pod.spec.as_ref()?.active_deadline_seconds?;
+        self.start_time?
+            .checked_add(SignedDuration::from_secs(seconds))
+            .ok()
+    }
+
+    /// Updates the state from the latest spec and observation.
+    pub(crate) fn note(&mut self, model: &PodModel, observed: &PodObservation, now: Timestamp) {
+        if self.start_time.is_none() {
+            let known = model
+                .pod
+                .status
+                .as_ref()
+                .and_then(|s| s.start_time.as_ref())
+                .map(|t| t.0);
+            self.start_time = Some(known.unwrap_or(now));
+        }
+        for container in &model.containers {
+            if let Some(latest) = observed.latest(container.name()) {
+                let name = container.name().to_owned();
+                let state = self.containers.entry(name).or_default();
+                state.crash.note(latest);
+                state.last_attempt = Some(latest.attempt);
+                if latest.is_running() {
+                    state.waiting = None;
+                }
+                if state.probed_id != latest.id {
+                    let is_first = state.probed_id.is_empty();
+                    latest.id.clone_into(&mut state.probed_id);
+                    (state.startup, state.ready, state.live) = (None, None, None);
+                    if is_first && latest.is_running() {
+                        (state.startup, state.ready) = reported(model, container.name(), &latest.id);
+                    }
+                }
+            }
+        }
+        let of_containers = self.containers.values_mut().filter_map(|c| c.waiting.as_mut());
+        let waits = of_containers.chain(&mut self.sandbox_waiting);
+        for waiting in waits.chain(self.resize_waiting.values_mut()) {
+            if waiting.retry_at.duration_since(now) > MAX_WAIT {
+                waiting.retry_at = now;
+            }
+        }
+        let alive: BTreeSet<&str> = observed.containers.iter().map(|c| c.id.as_str()).collect();
+        self.resources.retain(|id, _| alive.contains(id.as_str()));
+        self.resize_waiting
+            .retain(|id, _| id == WHOLE_POD || alive.contains(id.as_str()));
+        self.hooks.retain(|id, _| alive.contains(id.as_str()));
+        if observed.containers.iter().any(ObservedContainer::is_running) {
+            let own = || model.own_resources().cloned();
+            self.pod_resources.get_or_insert_with(own);
+        } else {
+            // The next sandbox recreates the pod's cgroup, or the next container updates it.
+            self.pod_resources = None;
+        }
+        for running in observed.containers.iter().filter(|c| c.is_running()) {
+            if let Some(container) = model.container(&running.name) {
+                let resources = self.resources.entry(running.id.clone());
+                resources.or_insert_with(|| container.spec.resources.clone());
+            }
+        }
+        self.stopping
+            .retain(|id, _| observed.containers.iter().any(|c| c.id == *id && c.is_running()));
+        if self.terminating_since.is_none() && self.must_terminate(model, observed, now) {
+            self.terminating_since = Some(now);
+        }
+    }
+
+    fn must_terminate(&mut self, model: &PodModel, observed: &PodObservation, now: Timestamp) -> bool {
+        let stops = self.cause.is_some() || self.shutdown_grace_seconds.is_some();
+        if stops || model.is_deleted() || self.removed || model.api_phase_is_terminal() {
+            return true;
+        }
+        if self
+            .active_deadline(model)
+            .is_some_and(|deadline| deadline <= now)
+        {
+            self.cause = Some(TerminationCause {
+                reason: "DeadlineExceeded".to_owned(),
+                message: "Pod was active on the node longer than the specified deadline".to_owned(),
+                is_disruption: false,
+                grace_seconds: None,
+            });
+            return true;
+        }
+        self.is_complete(model, observed)
+    }
+
+    /// Whether all regular containers have exited and won't restart, or an init container has failed permanently.
+    fn is_complete(&self, model: &PodModel, observed: &PodObservation) -> bool {
+        let failed_init = model.of_kind(ContainerKind::Init).any(|init| {
+            observed.latest(init.name()).is_some_and(|c| {
+                c.state == ContainerState::Exited
+                    && c.exit_code != 0
+                    && !init.restarts_after(c.exit_code, model.restart_policy)
+            })
+        });
+        if failed_init {
+            return true;
+        }
+        let mut regular = model.of_kind(ContainerKind::Regular).peekable();
+        regular.peek().is_some()
+            && regular.all(|container| {
+                !self.starting.contains(container.name())
+                    && observed.latest(container.name()).is_some_and(|c| {
+                        c.state == ContainerState::Exited
+                            && !container.restarts_after(c.exit_code, model.restart_policy)
+                    })
+            })
+    }
+}
+
+/// Returns the containers whose latest exit triggers a restart of the whole pod.
+pub(crate) fn restart_all_triggers<'a>(
+    model: &'a PodModel,
+    observed: &'a PodObservation,
+) -> impl Iterator<Item = &'a ObservedContainer> {
+    model.containers.iter().filter_map(|container| {
+        let latest = observed.latest(container.name())?;
+        let is_trigger =
+            latest.state == ContainerState::Exited && container.restarts_all_after(latest.exit_code);
+        is_trigger.then_some(latest)
+    })
+}
+
+/// Recovers the startup and readiness results of a container from the pod's status after the agent restarts. A ready
+/// container thus stays in its Services until a probe fails. Follows `prober_manager.go` of Kubernetes 1.36.
+fn reported(model: &PodModel, name: &str, id: &str) -> (Option<bool>, Option<bool>) {
+    let same = |reported: Option<&str>| {
+        let id_only = reported.and_then(|text| text.split_once("://")).map(|(_, id)| id);
+        id_only == Some(id)
+    };
+    let found = reported_status(model, |c| c.name == name && same(c.container_id.as_deref()));
+    let passed = |is_so: bool| is_so.then_some(true);
+    found.map_or((None, None), |c| {
+        (passed(c.started == Some(true)), passed(c.ready))
+    })
+}
+
+fn reported_status(model: &PodModel, is_it: impl Fn(&ContainerStatus) -> bool) -> Option<&ContainerStatus> {
+    let status = model.pod.status.as_ref()?;
+    let lists = [&status.container_statuses, &status.init_container_statuses];
+    let mut all = lists.into_iter().flat_map(|list| list.iter().flatten());
+    all.find(|status| is_it(status))
+}

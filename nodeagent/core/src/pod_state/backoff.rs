@@ -1,0 +1,67 @@
+//! The crash back-off of one container.
+
+use crate::observation::{ContainerState, ObservedContainer};
+use jiff::{SignedDuration, Timestamp};
+
+const INITIAL_SECONDS: i64 = 10;
+const MAX_SECONDS: i64 = 300;
+/// The back-off is reset after a container has run for this long.
+const RESET_AFTER: SignedDuration = SignedDuration::from_mins(10);
+
+/// The restart delay of a container: none after its first exit, then 10 s, doubling up to 300 s.
+///
+/// After a restart of the agent, the level is recovered from the attempt number, which the runtime stores.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct CrashBackoff {
+    counted: Option<String>,
+    level: u32,
+    /// Whether the whole pod was restarted after the last counted attempt.
+    is_new: bool,
+}
+
+impl CrashBackoff {
+    /// Counts an exited attempt. Repeated calls for the same attempt have no effect.
+    pub fn note(&mut self, container: &ObservedContainer) {
+        if container.state != ContainerState::Exited || self.counted.as_deref() == Some(&container.id) {
+            return;
+        }
+        let ran = match (container.started_at, container.finished_at) {
+            (Some(start), Some(end)) => end.duration_since(start),
+            _ => SignedDuration::ZERO,
+        };
+        self.level = if std::mem::take(&mut self.is_new) || ran > RESET_AFTER {
+            0
+        } else if self.counted.is_none() {
+            container.attempt
+        } else {
+            self.level.saturating_add(1)
+        };
+        self.counted = Some(container.id.clone());
+    }
+
+    /// Resets the back-off because the whole pod restarts. The container's next exit counts as its first.
+    pub fn start_over(&mut self, container: &ObservedContainer) {
+        self.counted = Some(container.id.clone());
+        self.level = 0;
+        self.is_new = true;
+    }
+
+    pub fn delay(&self) -> SignedDuration {
+        match self.level.checked_sub(1) {
+            None => SignedDuration::ZERO,
+            // Five doublings already exceed the maximum delay.
+            Some(doublings) => {
+                SignedDuration::from_secs((INITIAL_SECONDS << doublings.min(5)).min(MAX_SECONDS))
+            }
+        }
+    }
+
+    /// Returns when the exited container may restart, or `now` if the clock has been set back to well before its exit.
+    pub fn until(&self, container: &ObservedContainer, now: Timestamp) -> Timestamp {
+        let from = container.finished_at.unwrap_or(container.created_at);
+        if from.duration_since(now).as_secs() > MAX_SECONDS {
+            return now;
+        }
+        from.checked_add(self.delay()).unwrap_or(from)
+    }
+}

@@ -1,0 +1,107 @@
+//! Writes ResourceClaims: allocates and reserves them before a binding, and releases them if it fails.
+
+use super::{BIND_TIMEOUT, Binder, Binding, READ_RETRY};
+use k8s_openapi::api::resource::v1::ResourceClaim;
+use kube::api::PostParams;
+use kube::{Api, Client};
+use scheduler_core::{ClaimAction, ClaimWrite, Devices, PodInfo};
+use std::sync::Arc;
+use tokio::time::{sleep, timeout};
+
+/// ResourceClaims as the API server returned them after a write, with their keys.
+pub(crate) type Written = Vec<(String, Arc<ResourceClaim>)>;
+
+impl Binder {
+    /// Allocates all of the pod's claims and reserves them for it.
+    ///
+    /// # Errors
+    /// Fails if a claim was deleted or changed by someone else, or if the API server rejects a write.
+    pub(crate) async fn reserve_devices(
+        &self,
+        binding: &Binding,
+        written: &mut Written,
+    ) -> Result<(), String> {
+        for action in &binding.devices {
+            let next = |current: &ResourceClaim| action.next(current, &binding.pod);
+            let claim = self.write_claim(action, next).await?;
+            written.push((action.claim.clone(), claim));
+        }
+        Ok(())
+    }
+
+    /// Removes the reservations for a pod that wasn't bound.
+    pub(crate) async fn release_devices(&self, binding: &Binding, written: &mut Written) {
+        for action in &binding.devices {
+            let next = |current: &ResourceClaim| Ok(action.undo(current, &binding.pod));
+            match self.write_claim(action, next).await {
+                Ok(claim) => written.push((action.claim.clone(), claim)),
+                // The ResourceClaim controller removes the reservation when the pod ends.
+                Err(error) => tracing::debug!(
+                    claim = action.claim,
+                    error,
+                    "failed to release a ResourceClaim; it stays reserved"
+                ),
+            }
+        }
+    }
+
+    /// Writes until `next` finds nothing more to write. Returns the claim in that state. If the response of a write
+    /// was lost, the claim is read.
+    async fn write_claim(
+        &self,
+        action: &ClaimAction,
+        next: impl Fn(&ResourceClaim) -> Result<ClaimWrite, String>,
+    ) -> Result<Arc<ResourceClaim>, String> {
+        let (namespace, name) = action.claim.split_once('/').unwrap_or(("", &action.claim));
+        let api: Api<ResourceClaim> = Api::namespaced(self.client.clone(), namespace);
+        let mut current = self.device_claims.get(&action.claim);
+        loop {
+            let known = match current.take() {
+                Some(known) => known,
+                None => match timeout(BIND_TIMEOUT, api.get_opt(name)).await {
+                    Ok(Ok(Some(claim))) => Arc::new(claim),
+                    Ok(Ok(None)) => return Err(format!("resourceclaim \"{name}\" not found")),
+                    Ok(Err(kube::Error::Api(status))) if (400..500).contains(&status.code) => {
+                        return Err(format!("get claim {}: {}", action.claim, status.message));
+                    }
+                    Ok(Err(_)) | Err(_) => {
+                        sleep(READ_RETRY).await;
+                        continue;
+                    }
+                },
+            };
+            let post = PostParams::default();
+            let write = match next(&known)? {
+                ClaimWrite::Done => return Ok(known),
+                ClaimWrite::Claim(claim) => timeout(BIND_TIMEOUT, api.replace(name, &post, &claim)).await,
+                ClaimWrite::Status(claim) => {
+                    timeout(BIND_TIMEOUT, api.replace_status(name, &post, &claim)).await
+                }
+            };
+            match write {
+                Ok(Ok(claim)) => current = Some(Arc::new(claim)),
+                // Somebody else changed the claim, so it is read again.
+                Ok(Err(kube::Error::Api(status))) if status.code == 409 => {}
+                Ok(Err(kube::Error::Api(status))) if (400..500).contains(&status.code) => {
+                    return Err(format!("reserve claim {}: {}", action.claim, status.message));
+                }
+                Ok(Err(_)) | Err(_) => sleep(READ_RETRY).await,
+            }
+        }
+    }
+}
+
+/// Deallocates a claim whose devices keep its pod off the nodes where it could run.
+pub(crate) async fn deallocate(client: Client, claim: Arc<ResourceClaim>, pod: Arc<PodInfo>) {
+    let Some(next) = Devices::without_devices(&claim, &pod) else {
+        return;
+    };
+    let namespace = claim.metadata.namespace.as_deref().unwrap_or_default();
+    let name = claim.metadata.name.as_deref().unwrap_or_default();
+    let api: Api<ResourceClaim> = Api::namespaced(client, namespace);
+    // The update has a resourceVersion precondition. If it conflicts, the pod is retried anyway.
+    if let Err(error) = api.replace_status(name, &PostParams::default(), &next).await {
+        let error = &error as &dyn std::error::Error;
+        tracing::debug!(claim = name, error, "failed to deallocate a ResourceClaim");
+    }
+}
