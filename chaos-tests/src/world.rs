@@ -32,7 +32,7 @@ const AFTERMATH: Duration = Duration::from_secs(5);
 /// The time limit of a run, longer than all waits of the observer together. A run that exceeds it has hung.
 const LIMIT: Duration = Duration::from_secs(1_800);
 /// After slow responses, an API server waits up to 24 s instead of 8 s before it gives up on the store
-/// (`ARCHITECTURE.md`, "A cache without its source serves nothing").
+/// (`apiserver/README.md`, "A cache that has lost the store serves nothing").
 const AFTER_SLOW_ANSWERS: Duration = Duration::from_secs(16);
 /// The nodes' runtimes are compared every so many steps.
 const COMPARE_EVERY: u64 = 50;

@@ -1,6 +1,6 @@
 //! A pod is bound once, to a node that exists and takes pods.
 //!
-//! Source: promise 4 of `ARCHITECTURE.md`, section 9; upstream `pkg/registry/core/pod/storage/storage.go`,
+//! Source: promise 4 of `ARCHITECTURE.md`; upstream `pkg/registry/core/pod/storage/storage.go`,
 //! `assignPod`.
 
 use super::{Change, NODES, Objects, PODS, text};

@@ -1,6 +1,6 @@
 //! No node is overcommitted: the requests of its pods never exceed its allocatable resources.
 //!
-//! Source: promise 4 of `ARCHITECTURE.md`, section 9; upstream plugin `NodeResourcesFit`.
+//! Source: promise 4 of `ARCHITECTURE.md`; upstream plugin `NodeResourcesFit`.
 
 use super::{Change, NODES, Objects, PODS, text};
 use chaos_store::Violation;

@@ -1,7 +1,7 @@
 //! Only one scheduler and one controller manager act: a lease changes hands only after it was released, or after it
 //! wasn't renewed for its whole duration.
 //!
-//! Source: promise 3 of `ARCHITECTURE.md`, section 9; client-go `tools/leaderelection/leaderelection.go`,
+//! Source: promise 3 of `ARCHITECTURE.md`; client-go `tools/leaderelection/leaderelection.go`,
 //! `tryAcquireOrRenew`. A candidate measures from when it saw the last renewal, which isn't earlier than the time in
 //! the lease as long as all clocks agree.
 

@@ -1,6 +1,6 @@
 //! At most one pod with a given name runs at a time. This matters most for the ordinals of a StatefulSet.
 //!
-//! Source: promise 3 of `ARCHITECTURE.md`, section 9; `docs/tasks/run-application/force-delete-stateful-set-pod` of
+//! Source: promise 3 of `ARCHITECTURE.md`; `docs/tasks/run-application/force-delete-stateful-set-pod` of
 //! Kubernetes, "at most one semantics".
 
 use chaos_store::Violation;

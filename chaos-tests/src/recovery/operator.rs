@@ -5,7 +5,7 @@
 //! - no API server shows changes from both histories, and in the end none shows the lost one,
 //! - the nodes run exactly the pods of the recovered history.
 //!
-//! Source: promise 2 of `ARCHITECTURE.md`, section 9, and section 4.
+//! Source: promise 2 of `ARCHITECTURE.md`; `kvstore/README.md`, "Membership and backups".
 
 use super::Recovery;
 use crate::hosts::{Hardware, member_config};

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 /// Checks that every acknowledged write is in the store's history, with the version in the response.
 ///
-/// Source: promise 1 of `ARCHITECTURE.md`, section 9.
+/// Source: promise 1 of `ARCHITECTURE.md`.
 ///
 /// # Errors
 /// When a write is missing.
@@ -40,7 +40,8 @@ pub fn acknowledged(changes: &[Change], writes: &[Written]) -> Result<(), Violat
 /// Checks that a client finds the objects it has created, whichever API server responds. `kubectl` only reads
 /// objects that it has created and not deleted.
 ///
-/// Source: `ARCHITECTURE.md`, section 5: a client moves between replicas without noticing.
+/// Source: `apiserver/README.md`, "Replicas have no state of their own". A client moves between replicas
+/// without noticing.
 ///
 /// # Errors
 /// When an object wasn't found.
