@@ -139,7 +139,7 @@ impl Router {
             return translate_size_error(response).map(Counted::plain);
         };
         let span = if started.is_unary() {
-            Span::of_request(request.headers(), started.path().trim_start_matches('/'))
+            Span::for_request(request.headers(), started.path().trim_start_matches('/'))
         } else {
             Span::default()
         };

@@ -49,7 +49,7 @@ where
         let handler = handler.clone();
         Box::pin(async move {
             let (head, body) = request.into_parts();
-            let span = Span::of_request(&head.headers, started.path().trim_start_matches('/'));
+            let span = Span::for_request(&head.headers, started.path().trim_start_matches('/'));
             let (received, outcome) = match receive(body, limit).await {
                 Ok(message) => {
                     let received = HEAD + message.len();
