@@ -1,9 +1,7 @@
-//! Watches: one hub for each member, one task for each client stream.
+//! The hub that distributes a member's events to its watchers.
 
 pub(crate) mod event;
 mod hub;
-mod stream;
 
 pub use event::Published;
 pub use hub::WatchHub;
-pub use stream::{StreamOptions, serve};

@@ -1,10 +1,10 @@
 //! Watch: each client stream is served by its own task. Responses are encoded once for all watchers that want the same,
 //! so the method is served separately from the generated service.
 
+use super::watch_stream::{StreamOptions, serve};
 use super::{Shared, requires_leader};
 use crate::auth::Origin;
 use crate::encoded::{Encoded, EncodedCodec};
-use crate::watch::{StreamOptions, serve};
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, Ready, ready};
 use http::Request as HttpRequest;

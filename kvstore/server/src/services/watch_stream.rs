@@ -1,12 +1,12 @@
 //! A client's watch stream (etcd `server/etcdserver/api/v3rpc/watch.go`).
 
-use super::event::{Behind, CatchUp, EncodedEvents, Interest, Message, Subscription};
 use crate::access::Access;
 use crate::auth::Origin;
 use crate::consensus::Consensus;
 use crate::encoded::Encoded;
 use crate::status;
 use crate::store::Store;
+use crate::watch::event::{Behind, CatchUp, EncodedEvents, Interest, Message, Subscription};
 use bytes::Bytes;
 use kvstore_core::{KeyRange, Meta, PageLimits, Rejection, history_page};
 use prost::Message as _;
