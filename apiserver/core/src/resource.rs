@@ -8,6 +8,7 @@ use kubeschema::{GroupVersionKind, Schema};
 use crate::custom::CustomVersion;
 use crate::field_selector::FieldRule;
 use crate::group_resource::{GroupResource, GroupVersionResource};
+use crate::status::ApiError;
 use crate::strategy::Strategy;
 
 /// A subresource endpoint of a resource.
@@ -107,6 +108,17 @@ impl Resource {
 
     pub fn has_verb(&self, verb: &str) -> bool {
         self.verbs.iter().any(|known| known == verb)
+    }
+
+    /// Returns the error for a verb that a request can't use.
+    pub fn unsupported(&self, verb: &str) -> ApiError {
+        let resource = self.group_resource();
+        // A custom resource lacks this verb only while its CRD is being deleted.
+        if self.custom && verb == "create" && !self.has_verb(verb) {
+            let reason = "create not allowed while custom resource definition is terminating";
+            return ApiError::forbidden(&resource, "", reason);
+        }
+        ApiError::method_not_allowed(&resource, verb)
     }
 
     pub fn subresource(&self, name: &str) -> Option<&Subresource> {

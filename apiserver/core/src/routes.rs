@@ -97,7 +97,7 @@ pub fn route(method: &str, info: &RequestInfo, resource: &Resource) -> Result<Ro
     else {
         return Err(match (resource.custom, form) {
             (true, Form::AllNamespaces) => ApiError::path_not_found(),
-            (true, _) => ApiError::method_not_allowed(&resource.group_resource(), &info.verb),
+            (true, _) => resource.unsupported(&info.verb),
             (false, _) => ApiError::path_method_not_allowed(),
         });
     };

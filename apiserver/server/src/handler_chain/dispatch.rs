@@ -98,5 +98,5 @@ async fn main_resource(
 }
 
 pub(crate) fn not_allowed(resource: &Resource, verb: &str) -> ApiError {
-    ApiError::method_not_allowed(&resource.group_resource(), verb)
+    resource.unsupported(verb)
 }

@@ -207,7 +207,7 @@ async fn a_deleted_crd_takes_its_objects_with_it() {
         client.get(&format!("{TOYS}/free")).await.0 == 404
     })
     .await;
-    assert_eq!(client.post(TOYS, toy("new", json!({"size": 1}))).await.0, 405);
+    assert_eq!(client.post(TOYS, toy("new", json!({"size": 1}))).await.0, 403);
     let free = json!({"metadata": {"finalizers": null}});
     let merge = "application/merge-patch+json";
     let (code, _) = client
