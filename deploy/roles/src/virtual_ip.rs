@@ -11,7 +11,7 @@ use anyhow::Context as _;
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::runtime::watcher;
 use kube::{Api, Client};
-use kubeclient::{Informer, LeaderElection, LeaderElectionConfig};
+use kubeclient::{Informer, LeaderElection, LeaderElectionConfig, LeaseRecord};
 use machine::Machine;
 use std::io;
 use std::time::Duration;
@@ -138,9 +138,8 @@ async fn hold(address: &impl Address, lease: &Informer<Lease>, identity: &str) -
 
 /// When a Lease that was stored just now ends, if it is this server's.
 fn end_of(lease: Option<&Lease>, identity: &str) -> Option<Instant> {
-    let spec = lease?.spec.as_ref()?;
-    let seconds = u64::try_from(spec.lease_duration_seconds?).ok()?;
-    (spec.holder_identity.as_deref() == Some(identity)).then(|| Instant::now() + Duration::from_secs(seconds))
+    let record = LeaseRecord::from_lease(lease?);
+    (record.holder == identity).then(|| Instant::now() + record.duration)
 }
 
 #[cfg(test)]

@@ -15,13 +15,14 @@ mod renewal;
 mod requests;
 mod timing;
 
+pub use lease::LeaseRecord;
+
 use crate::informer::{Changes, Informer};
 use crate::term::{Protection, Term};
 use crate::trouble::{Check, Trouble};
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::Api;
 use kube::runtime::watcher;
-use lease::LeaseRecord;
 use renewal::Renewal;
 use requests::{Failure, LeaseRequests, Reply};
 use std::future::Future;

@@ -28,7 +28,7 @@ pub use adapter::is_unreadable;
 pub use client::{client, replaceable_client};
 pub use config::ClientConfig;
 pub use credentials::{ClientError, ClientHandle, Credentials};
-pub use election::{LeaderElection, LeaderElectionConfig, Leadership, LeadershipLost};
+pub use election::{LeaderElection, LeaderElectionConfig, Leadership, LeadershipLost, LeaseRecord};
 pub use events::{EventKind, EventRecorder};
 pub use informer::{Change, Changes, Informer, ObjectKey, Store, object_key};
 pub use queue::{Processing, Queue};

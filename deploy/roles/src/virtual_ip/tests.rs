@@ -77,13 +77,13 @@ fn the_address_leaves_a_server_that_is_cut_off_unplugged_or_stopped() {
             for fault in faults {
                 let has_it = |server: &Arc<Server>| server.is_announced.load(Relaxed);
                 let holders = || all.iter().filter(|server| server.is_held.load(Relaxed)).count();
-                let is_settled = |_: &_| match (holders(), healthy.iter().any(has_it)) {
-                    (1, true) => Ok(()),
-                    other => Err(format!(
-                        "holders, and whether a healthy one is among them: {other:?}"
-                    )),
+                let taken_over = |_: &_| match healthy.iter().any(has_it) {
+                    true => Ok(()),
+                    false => Err("no healthy server has the address".to_owned()),
                 };
-                world.settles(is_settled).await;
+                world.settles(taken_over).await;
+                // The former holder must let go when the others take over.
+                assert_eq!(holders(), 1, "seed {seed}");
                 let holder = healthy.iter().position(has_it).expect("a holder");
                 fault(&healthy.remove(holder));
             }

@@ -32,14 +32,15 @@ const DEFAULT_DURATION: Duration = Duration::from_secs(15);
 const LEAST_PUBLIC_DURATION: Duration = Duration::from_secs(10);
 
 /// The holder and the effective duration of a lease.
-pub(super) struct LeaseRecord<'a> {
+pub struct LeaseRecord<'a> {
     /// The holder's identity. Empty if the lease was released.
-    pub(super) holder: &'a str,
-    pub(super) duration: Duration,
+    pub holder: &'a str,
+    /// How long candidates wait for a renewal. This is often less than `leaseDurationSeconds`.
+    pub duration: Duration,
 }
 
 impl<'a> LeaseRecord<'a> {
-    pub(super) fn from_lease(lease: &'a Lease) -> Self {
+    pub fn from_lease(lease: &'a Lease) -> Self {
         let spec = lease.spec.as_ref();
         let seconds = spec.and_then(|spec| spec.lease_duration_seconds).unwrap_or(0);
         let holder = spec
