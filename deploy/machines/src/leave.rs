@@ -78,7 +78,10 @@ pub async fn leave(options: &Leave) -> anyhow::Result<()> {
             .await?;
         if let (Some(id), Some(server)) = (departure.member, &machine.server) {
             let store = servers::store(&machine.env, server)?;
-            steps.step("leaving the store", store.remove(id)).await?;
+            steps.step("leaving the store", store.remove(id)).await.context(
+                "the store needs a quorum without this server. `trireme server list` shows which \
+                 servers are down, and `trireme server remove` removes a lost one",
+            )?;
         }
         tells = departure.tells_cluster;
         files::write(&pki.join(LEAVE_MARKER), b"", files::PUBLIC)?;
@@ -239,7 +242,9 @@ impl Leaving {
                 // A node has no right to delete itself.
                 None => false,
             };
-            if !is_removed {
+            // A machine that was never admitted has no Node. One with its name belongs to another machine.
+            let is_admitted = !matches!(crate::setup::as_node(&self.env, agent), Ok(None));
+            if !is_removed && is_admitted {
                 println!(
                     "  an administrator may remove its entry: kubectl delete node {}",
                     agent.name

@@ -24,6 +24,9 @@ use trireme_host::files;
 use trireme_host::output::explain;
 use trireme_host::steps::Steps;
 
+/// Why a node has no certificate yet.
+pub const NOT_ADMITTED: &str = "the cluster hasn't admitted it: its token may have expired, or a server has its name; see `kubectl get csr`";
+
 /// Annotation of a server's node that has no taint yet.
 pub const PENDING: &str = "trireme.io/taint-when-workers-join";
 /// A first start on a slow, busy machine.
@@ -217,7 +220,7 @@ async fn unit_has_started(agent: &Agent) -> anyhow::Result<()> {
 pub async fn node_reports(env: &Env, agent: &Agent, since: Option<Timestamp>) -> anyhow::Result<()> {
     let client = api::wait_for(PATIENCE, || async {
         let client = as_node(env, agent)?;
-        Ok(client.ok_or_else(|| "the cluster hasn't admitted it".to_owned()))
+        Ok(client.ok_or_else(|| NOT_ADMITTED.to_owned()))
     });
     let client = client.await?;
     api::wait_for(PATIENCE, || async {

@@ -76,6 +76,9 @@ pub async fn apply(env: &Env, machine: &Machine, given: &Given) -> anyhow::Resul
         applied,
     }) = &agent
     {
+        if before.runtime.register_with_taints != after.runtime.register_with_taints {
+            println!("warning: --register-with-taints doesn't change a registered node; use `kubectl taint`");
+        }
         if before.address != after.address {
             address::forget_serving_certificate(after)?;
         }
@@ -130,6 +133,11 @@ async fn check(
     server: Option<&Changed<Server>>,
     agent: Option<&Changed<Agent>>,
 ) -> anyhow::Result<()> {
+    if let Some(Changed { before, after, .. }) = server
+        && before.virtual_ip.virtual_ip != after.virtual_ip.virtual_ip
+    {
+        trireme_roles::virtual_ip::check(after.virtual_ip)?;
+    }
     let (server, agent) = (
         server.map(|server| &server.after),
         agent.map(|agent| &agent.after),

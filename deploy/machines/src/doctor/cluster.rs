@@ -53,7 +53,7 @@ pub async fn own_node(agent: &Agent) -> Finding {
     let asking = async {
         let client = as_node(&Env::production(), agent)?;
         let Some(client) = client else {
-            return Ok(Err("the cluster hasn't admitted it".to_owned()));
+            return Ok(Err(crate::setup::NOT_ADMITTED.to_owned()));
         };
         api::node_ready(&client, &agent.name)
             .await
