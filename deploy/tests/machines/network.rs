@@ -49,7 +49,7 @@ fn the_virtual_ip_stays_on_a_working_server_and_pods_are_reached_through_wiregua
         "{routes}"
     );
 
-    a_host_port_survives_a_flush(&servers[1], node);
+    a_host_port_survives_lost_rules_and_routes(&servers[1], node);
 
     // A client on another machine.
     std::fs::copy(
@@ -93,7 +93,7 @@ fn the_virtual_ip_stays_on_a_working_server_and_pods_are_reached_through_wiregua
     holder(servers, Some(second));
 }
 
-fn a_host_port_survives_a_flush(server: &Machine, node: &Machine) {
+fn a_host_port_survives_lost_rules_and_routes(server: &Machine, node: &Machine) {
     server.kubectl("run front --image=trireme/hello:1 --port=80 --hostport=8080");
     let url = format!("http://{}:8080/", node.address);
     let responds = || {
@@ -104,10 +104,16 @@ fn a_host_port_survives_a_flush(server: &Machine, node: &Machine) {
         });
     };
     responds();
-    node.run("nft", &["flush ruleset"]);
-    let began = Instant::now();
-    responds();
-    tell("the host port responds after a flush after", began);
+    for damage in [
+        "nft flush ruleset",
+        "iptables -t nat -F",
+        "ip route del $(ip route show dev cni0 | cut -d' ' -f1)",
+    ] {
+        node.run("sh", &["-c", damage]);
+        let began = Instant::now();
+        responds();
+        tell(&format!("the host port responds after `{damage}`"), began);
+    }
     server.kubectl("delete pod front --now");
     let rules = node.run("iptables", &["-t", "nat", "-S"]);
     assert!(!rules.contains("8080"), "{rules}");

@@ -31,6 +31,7 @@ struct Message<'a> {
 /// changed them.
 pub fn changed_tables(datagram: &[u8]) -> impl Iterator<Item = (Watched, u32)> {
     const DELETED_TABLE: u8 = 2;
+    const DELETED_RULE: u8 = 8;
     const NEW_ELEMENT: u8 = 12;
     const DELETED_ELEMENT: u8 = 14;
     const NEW_GENERATION: u8 = 15;
@@ -44,12 +45,20 @@ pub fn changed_tables(datagram: &[u8]) -> impl Iterator<Item = (Watched, u32)> {
             PROXY_TABLE => Watched::Services,
             POLICY_TABLE => Watched::NetworkPolicies,
             _ if command == DELETED_TABLE => Watched::Firewall,
-            // Ignore NAT rules of host ports and set elements such as banned addresses, which change all the time.
+            // Host ports depend on rules in the base chains, which `iptables -F` deletes.
+            "nat" if command == DELETED_RULE && is_in_base_chain(&message) => Watched::Firewall,
+            // Other NAT rules and set elements, such as banned addresses, change all the time.
             _ if table == "nat" || matches!(command, NEW_ELEMENT | DELETED_ELEMENT) => return None,
             _ => Watched::Firewall,
         };
         Some((watched, message.sender))
     })
+}
+
+fn is_in_base_chain(rule: &Message<'_>) -> bool {
+    const CHAIN: u16 = 2;
+    let chain = rule.body.get(4..).and_then(|attributes| text(attributes, CHAIN));
+    matches!(chain, Some("PREROUTING" | "OUTPUT" | "POSTROUTING"))
 }
 
 /// Whether an rtnetlink datagram reports a change that may have broken the routes to pods. The kernel doesn't report
@@ -62,6 +71,9 @@ pub fn may_affect_routes(datagram: &[u8]) -> bool {
     const DELETED_ROUTE: u16 = 25;
     const DELETED_RULE: u16 = 33;
     const LINK_NAME: u16 = 3;
+    const IPV4: u8 = 2;
+    const MAIN_TABLE: u8 = 254;
+    const KERNEL_PROTOCOL: u8 = 2;
     messages(datagram).any(|Message { kind, body, .. }| match kind {
         NEW_LINK | DELETED_LINK => {
             let name = body.get(16..).and_then(|attributes| text(attributes, LINK_NAME));
@@ -70,7 +82,11 @@ pub fn may_affect_routes(datagram: &[u8]) -> bool {
         // Ignore /32 addresses: they add no subnet, and a virtual IP is renewed all the time.
         NEW_ADDRESS => body.get(1) != Some(&32),
         DELETED_ADDRESS => true,
-        DELETED_ROUTE => body.get(5) == Some(&ROUTE_PROTOCOL),
+        // The kernel's own routes include that to the node's pods. Those for IPv6 come and go with each pod.
+        DELETED_ROUTE => matches!(
+            body,
+            [_, _, _, _, _, ROUTE_PROTOCOL, ..] | [IPV4, _, _, _, MAIN_TABLE, KERNEL_PROTOCOL, ..]
+        ),
         DELETED_RULE => body.get(4) == Some(&TUNNEL_TABLE),
         _ => false,
     })
@@ -170,6 +186,7 @@ mod tests {
         assert!(may_affect_routes(&[link("veth12ab"), link("eth0")].concat()));
         let route = |protocol| message(25, 0, &[2, 24, 0, 0, 254, protocol, 0, 1, 0, 0, 0, 0], (0, ""));
         assert!(may_affect_routes(&route(177)));
-        assert!(!may_affect_routes(&route(2)));
+        assert!(may_affect_routes(&route(2)));
+        assert!(!may_affect_routes(&route(3)));
     }
 }

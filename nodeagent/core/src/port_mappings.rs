@@ -50,13 +50,16 @@ impl PortMappings {
         })
     }
 
-    /// Whether packets from other machines reach this sandbox's rules. `listing` is the output of `iptables -t nat -S`.
+    /// Whether packets reach this sandbox's rules. `listing` is the output of `iptables -t nat -S`.
     pub fn is_in(&self, listing: &str) -> bool {
         let has_rule = |chain: &str, text: &str| {
             let mut rules = listing.lines().filter_map(|line| line.strip_prefix("-A "));
             rules.any(|rule| rule.starts_with(chain) && rule.contains(text))
         };
-        has_rule("PREROUTING ", "-j CNI-HOSTPORT-DNAT") && has_rule("CNI-HOSTPORT-DNAT ", &self.sandbox_id)
+        has_rule("PREROUTING ", "-j CNI-HOSTPORT-DNAT")
+            && has_rule("OUTPUT ", "-j CNI-HOSTPORT-DNAT")
+            && has_rule("POSTROUTING ", "-j CNI-HOSTPORT-MASQ")
+            && has_rule("CNI-HOSTPORT-DNAT ", &self.sandbox_id)
     }
 }
 
@@ -84,7 +87,9 @@ mod tests {
     #[test]
     fn rules_count_only_while_a_base_chain_leads_to_them() {
         let mappings = cached(&json!([{"HostPort": 8080}])).expect("a host port");
-        let jump = "-A PREROUTING -m addrtype --dst-type LOCAL -j CNI-HOSTPORT-DNAT\n";
+        let jump = "-A PREROUTING -m addrtype --dst-type LOCAL -j CNI-HOSTPORT-DNAT\n\
+                    -A OUTPUT -m addrtype --dst-type LOCAL -j CNI-HOSTPORT-DNAT\n\
+                    -A POSTROUTING -j CNI-HOSTPORT-MASQ\n";
         let rule = r#"-A CNI-HOSTPORT-DNAT -p tcp -m comment --comment "dnat name: \"trireme-w1\" id: \"0629b8\"" -j CNI-DN-1"#;
         assert!(mappings.is_in(&format!("{jump}{rule}")));
         assert!(!mappings.is_in(jump) && !mappings.is_in(rule));

@@ -62,6 +62,17 @@ pub fn bridge_repairs(ranges: &[IpNet], ports: &[String], links: &Links) -> Vec<
     };
     let gateways: Vec<IpNet> = ranges.iter().filter_map(gateway).collect();
     commands.extend(configure(POD_BRIDGE, bridge, None, &gateways));
+    // The kernel adds this route with the address, but not again after somebody has deleted it.
+    commands.extend(gateways.iter().map(|gateway| {
+        let options = match gateway {
+            IpNet::V4(gateway) => format!("scope link src {}", gateway.addr()),
+            IpNet::V6(_) => "metric 256".to_owned(),
+        };
+        format!(
+            "route replace {} dev {POD_BRIDGE} proto kernel {options}",
+            gateway.trunc()
+        )
+    }));
     for Link { name, .. } in ports.iter().filter(|port| port.master.is_none()) {
         commands.push(format!("link set {name} master {POD_BRIDGE}"));
         commands.push(format!("link set {name} type bridge_slave hairpin on"));
@@ -204,9 +215,15 @@ mod tests {
         let ports = ["veth1".to_owned()];
         assert!(bridge_repairs(&ranges, &ports, &links([link("veth2", 1500, &[])])).is_empty());
         let mut port = link("veth1", 1500, &[]);
-        assert_eq!(bridge_repairs(&ranges, &ports, &links([port.clone()])).len(), 6);
+        assert_eq!(bridge_repairs(&ranges, &ports, &links([port.clone()])).len(), 8);
         port["master"] = "cni0".into();
         let bridge = link("cni0", 1500, &["10.244.1.1/24", "fd00:244::1/64"]);
-        assert!(bridge_repairs(&ranges, &ports, &links([port, bridge])).is_empty());
+        assert_eq!(
+            bridge_repairs(&ranges, &ports, &links([port, bridge])),
+            [
+                "route replace 10.244.1.0/24 dev cni0 proto kernel scope link src 10.244.1.1",
+                "route replace fd00:244::/64 dev cni0 proto kernel metric 256",
+            ]
+        );
     }
 }

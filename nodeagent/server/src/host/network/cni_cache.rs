@@ -2,7 +2,7 @@
 
 use nodeagent_core::BridgePort;
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 /// The cache directory, which has a file `NETWORK-SANDBOX-INTERFACE` for each result.
 const RESULTS: &str = "/var/lib/cni/results";
@@ -27,10 +27,29 @@ pub(super) async fn entries_of_network(network: &str) -> io::Result<Vec<(PathBuf
 }
 
 pub(super) async fn forget_network(network: &str) -> io::Result<()> {
-    for file in files(|name| is_of_network(name, network)).await? {
+    let own = files(|name| is_of_network(name, network)).await?;
+    for (file, entry) in entries(|name| name.starts_with("cni-loopback-")).await? {
+        if is_unused_loopback(&entry, &own) {
+            tokio::fs::remove_file(file).await?;
+        }
+    }
+    for file in own {
         tokio::fs::remove_file(file).await?;
     }
     Ok(())
+}
+
+/// containerd caches another result for each sandbox's loopback device, in a network that all its users share. Such a
+/// result is unused if its sandbox is among `own`, or if its network namespace is gone, as it is after a boot.
+fn is_unused_loopback(entry: &[u8], own: &[PathBuf]) -> bool {
+    let entry: serde_json::Value = serde_json::from_slice(entry).unwrap_or_default();
+    let is_own = |id: &str| {
+        own.iter()
+            .any(|file| file.to_string_lossy().ends_with(&format!("-{id}-eth0")))
+    };
+    let namespace = entry["result"]["interfaces"][0]["sandbox"].as_str();
+    entry["containerId"].as_str().is_some_and(is_own)
+        || namespace.is_some_and(|path| Path::new(path).try_exists().is_ok_and(|exists| !exists))
 }
 
 /// Whether a cache file belongs to `network`. A prefix check isn't enough, because one network's name can begin with
