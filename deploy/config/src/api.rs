@@ -14,6 +14,8 @@ use tokio::time::Instant;
 
 /// One request of a command; a healthy cluster answers in milliseconds.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+/// The API server's own timeout for a request.
+const SERVER_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL: Duration = Duration::from_millis(50);
 
 /// An unreadable stored value fails `/readyz` on all servers. It must not keep the cluster from starting.
@@ -192,13 +194,19 @@ where
     }
 }
 
-/// A request that is answered in time.
+/// Sends a request with a short timeout. Use it for probes and for requests that are repeated.
 pub async fn bounded<T>(request: impl Future<Output = kube::Result<T>>) -> anyhow::Result<T> {
-    match tokio::time::timeout(REQUEST_TIMEOUT, request).await {
-        Ok(answer) => Ok(answer?),
-        Err(_) => bail!(
-            "the API server did not answer within {} s",
-            REQUEST_TIMEOUT.as_secs()
-        ),
+    within(REQUEST_TIMEOUT, request).await
+}
+
+/// Sends a request whose failure ends a command. It waits as long as the API server does, because a busy machine is slow.
+pub async fn patiently<T>(request: impl Future<Output = kube::Result<T>>) -> anyhow::Result<T> {
+    within(SERVER_TIMEOUT, request).await
+}
+
+async fn within<T>(limit: Duration, request: impl Future<Output = kube::Result<T>>) -> anyhow::Result<T> {
+    match tokio::time::timeout(limit, request).await {
+        Ok(response) => Ok(response?),
+        Err(_) => bail!("the API server did not answer within {} s", limit.as_secs()),
     }
 }

@@ -24,7 +24,7 @@ const PATIENCE: Duration = Duration::from_secs(1800);
 /// After all nodes were tried: when a runtime has refused the archive, or a node will never get it.
 pub async fn load(access: &Access, archive: &[u8]) -> anyhow::Result<Vec<String>> {
     let nodes: Api<Node> = Api::all(access.client.clone());
-    let nodes = api::bounded(nodes.list(&ListParams::default())).await?.items;
+    let nodes = api::patiently(nodes.list(&ListParams::default())).await?.items;
     let kept = access
         .keys
         .as_deref()

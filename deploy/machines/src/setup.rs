@@ -269,7 +269,7 @@ pub fn as_node(env: &Env, agent: &Agent) -> anyhow::Result<Option<kube::Client>>
 /// When the API server refuses.
 pub async fn mark_server(client: &kube::Client, node: &str) -> anyhow::Result<()> {
     let nodes: Api<Node> = Api::all(client.clone());
-    let present = api::bounded(nodes.get(node))
+    let present = api::patiently(nodes.get(node))
         .await?
         .metadata
         .labels
@@ -278,7 +278,7 @@ pub async fn mark_server(client: &kube::Client, node: &str) -> anyhow::Result<()
         return Ok(());
     }
     let patch = json!({"metadata": {"labels": {CONTROL_PLANE: ""}, "annotations": {PENDING: "true"}}});
-    api::bounded(nodes.patch(node, &PatchParams::default(), &Patch::Merge(patch)))
+    api::patiently(nodes.patch(node, &PatchParams::default(), &Patch::Merge(patch)))
         .await
         .map(drop)
 }

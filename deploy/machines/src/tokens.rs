@@ -16,7 +16,7 @@ use kube::api::{Api, DeleteParams, ListParams};
 use serde_json::json;
 use std::path::Path;
 use support::Random;
-use trireme_config::api::{bounded, is_status};
+use trireme_config::api::{is_status, patiently};
 use trireme_config::pki::{EXTERNAL, SHARED, SHARED_BY_STORES, VOUCHED};
 use trireme_config::saved::server_of;
 use trireme_host::files;
@@ -108,7 +108,7 @@ pub async fn put(
     let (Some(key), Some(source)) = (&token.key, source) else {
         return Ok(());
     };
-    let owner = bounded(secrets.get(&name)).await?.metadata.uid;
+    let owner = patiently(secrets.get(&name)).await?.metadata.uid;
     let owners = json!([{"apiVersion": "v1", "kind": "Secret", "name": name, "uid": owner}]);
     let bundle = bundle(right, source)?.seal(key, &token.id, random)?;
     let shared = format!("{SHARED_SECRETS}{}", token.id);
@@ -155,7 +155,7 @@ pub async fn fetch(client: &kube::Client, token: &Token, right: Right) -> anyhow
         bail!("this token is for nodes; create one with `trireme token create --{word}`");
     };
     let secrets: Api<Secret> = Api::namespaced(client.clone(), SYSTEM);
-    let secret = match bounded(secrets.get(&format!("{SHARED_SECRETS}{}", token.id))).await {
+    let secret = match patiently(secrets.get(&format!("{SHARED_SECRETS}{}", token.id))).await {
         Ok(secret) => secret,
         Err(error) if is_status(&error, 401) => {
             bail!("the token has expired or was revoked; create one with `trireme token create --{word}`")
@@ -190,7 +190,7 @@ pub struct Listed {
 pub async fn list(client: &kube::Client) -> anyhow::Result<Vec<Listed>> {
     let secrets: Api<Secret> = Api::namespaced(client.clone(), SYSTEM);
     let tokens = ListParams::default().fields("type=bootstrap.kubernetes.io/token");
-    let found = bounded(secrets.list(&tokens)).await?;
+    let found = patiently(secrets.list(&tokens)).await?;
     let listed = found.items.into_iter().map(|secret| {
         let data = secret.data.unwrap_or_default();
         let text = |key: &str| {
@@ -221,7 +221,7 @@ pub async fn delete(client: &kube::Client, id: &str) -> anyhow::Result<()> {
     // The complete token is accepted as well.
     let id = id.split('.').next().unwrap_or(id);
     let secrets: Api<Secret> = Api::namespaced(client.clone(), SYSTEM);
-    match bounded(secrets.delete(&format!("{SECRETS}{id}"), &DeleteParams::default())).await {
+    match patiently(secrets.delete(&format!("{SECRETS}{id}"), &DeleteParams::default())).await {
         Err(error) if is_status(&error, 404) => {
             bail!("there is no token {id}; `trireme token list` lists them")
         }

@@ -24,7 +24,7 @@ use std::time::Duration;
 use support::Env;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};
-use trireme_config::api::bounded;
+use trireme_config::api::patiently;
 use trireme_config::flags::Server;
 use trireme_config::machine::{Part, admin_conf, config};
 use trireme_config::saved::server_of;
@@ -251,7 +251,7 @@ impl Rotation {
 
     async fn nodes_follow(&self, step: Step) -> anyhow::Result<()> {
         let nodes: Api<Node> = Api::all(access(&self.pki)?.client);
-        let nodes = bounded(nodes.list(&ListParams::default())).await?.items;
+        let nodes = patiently(nodes.list(&ListParams::default())).await?.items;
         let wanted = fingerprint(&self.keys.api.after(step).public);
         let lacks = |node: &&Node| {
             let annotations = node.metadata.annotations.as_ref();
@@ -275,14 +275,14 @@ impl Rotation {
         let mut data = json!({BUNDLE: self.keys.api.after(step).public});
         if waits {
             let nodes: Api<Node> = Api::all(client.clone());
-            let count = bounded(nodes.list(&ListParams::default())).await?.items.len();
+            let count = patiently(nodes.list(&ListParams::default())).await?.items.len();
             data[SPREAD] = (count / AGENTS).to_string().into();
         }
         let map =
             json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": AUTHORITIES}, "data": data});
         let maps: Api<ConfigMap> = Api::namespaced(client.clone(), SYSTEM);
         let params = PatchParams::apply("trireme").force();
-        bounded(maps.patch(AUTHORITIES, &params, &Patch::Apply(map))).await?;
+        patiently(maps.patch(AUTHORITIES, &params, &Patch::Apply(map))).await?;
         let rules = json!([{"apiGroups": [""], "resources": ["configmaps"], "resourceNames": [AUTHORITIES], "verbs": ["get"]}]);
         let nodes =
             json!([{"apiGroup": "rbac.authorization.k8s.io", "kind": "Group", "name": "system:nodes"}]);
@@ -309,7 +309,7 @@ impl Rotation {
         let secrets: Api<Secret> = Api::all(access(&self.pki)?.client);
         let tokens = ListParams::default().fields(&format!("type={ACCOUNT_TOKEN}"));
         let signer = self.keys.account_key_id()?;
-        for secret in bounded(secrets.list(&tokens)).await?.items {
+        for secret in patiently(secrets.list(&tokens)).await?.items {
             let (Some(namespace), Some(name)) = (secret.metadata.namespace, secret.metadata.name) else {
                 continue;
             };
@@ -327,7 +327,7 @@ async fn merge<K>(api: &Api<K>, name: &str, patch: &Value) -> anyhow::Result<()>
 where
     K: Clone + std::fmt::Debug + serde::de::DeserializeOwned,
 {
-    let patched = bounded(api.patch(name, &PatchParams::default(), &Patch::Merge(patch))).await;
+    let patched = patiently(api.patch(name, &PatchParams::default(), &Patch::Merge(patch))).await;
     patched.map(drop).with_context(|| format!("changing {name}"))
 }
 

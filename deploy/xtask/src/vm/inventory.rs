@@ -42,8 +42,21 @@ impl Inventory {
     /// # Errors
     /// When the machine has something that it didn't have when this inventory was taken.
     pub fn expect_nothing_new(&self, machine: &Machine) -> anyhow::Result<()> {
+        self.expect_nothing_new_but(machine, &[])
+    }
+
+    /// Like [`Self::expect_nothing_new`], but allows these paths. It doesn't allow their contents.
+    ///
+    /// # Errors
+    /// When the machine has anything else.
+    pub fn expect_nothing_new_but(&self, machine: &Machine, paths: &[&str]) -> anyhow::Result<()> {
         let now = Self::take(machine)?;
-        let new: Vec<&str> = now.0.difference(&self.0).map(String::as_str).collect();
+        let mut new: Vec<&str> = now.0.difference(&self.0).map(String::as_str).collect();
+        new.retain(|line| {
+            !line
+                .split_once(' ')
+                .is_some_and(|(_, path)| paths.contains(&path))
+        });
         ensure!(new.is_empty(), "left on {}:\n{}", machine.name, new.join("\n"));
         println!("nothing is left on {}", machine.name);
         Ok(())

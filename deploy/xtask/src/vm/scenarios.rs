@@ -22,6 +22,26 @@ pub const SCENARIOS: &[(&str, Scenario)] = &[
     ("store", external_store),
     ("upgrade", upgrade),
 ];
+/// What `trireme delete` leaves for other local clusters: empty mount points, locks, and root's kubeconfig.
+const LEFT_BY_DELETE: [&str; 17] = [
+    "/etc/trireme",
+    "/opt/cni",
+    "/opt/cni/bin",
+    "/root/.kube",
+    "/root/.kube/config",
+    "/run/netns",
+    "/run/trireme",
+    "/run/trireme-agent",
+    "/run/trireme/ha.lock",
+    "/run/trireme/trireme.lock",
+    "/var/lib/kubelet",
+    "/var/lib/trireme",
+    "/var/lib/trireme-agent",
+    "/var/lib/trireme-server",
+    "/var/lib/trireme/slots.lock",
+    "/var/log/containers",
+    "/var/log/pods",
+];
 const OPERATIONS: &str = "docs/operations.md";
 
 pub struct Inputs {
@@ -68,7 +88,7 @@ fn readme(inputs: &Inputs, report: &mut Report) -> anyhow::Result<()> {
     });
     report.step("delete", || {
         laptop.run("sudo trireme delete -p ha && sudo trireme delete")?;
-        before[0].expect_nothing_new(laptop)
+        before[0].expect_nothing_new_but(laptop, &LEFT_BY_DELETE)
     });
     Ok(())
 }
