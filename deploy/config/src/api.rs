@@ -1,4 +1,4 @@
-//! The commands' view of a cluster's API, as its administrator.
+//! API clients and requests that commands use as the cluster's administrator.
 
 use crate::flags::Server;
 use crate::pki::{Holder, Pki};
@@ -12,29 +12,31 @@ use std::time::Duration;
 use support::Env;
 use tokio::time::Instant;
 
-/// One request of a command; a healthy cluster answers in milliseconds.
+/// Timeout for probes and retried requests. A healthy cluster responds in milliseconds.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// The API server's own timeout for a request.
 const SERVER_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL: Duration = Duration::from_millis(50);
 
-/// An unreadable stored value fails `/readyz` on all servers. It must not keep the cluster from starting.
+/// The readiness path without the `stored-objects` check. One unreadable stored value fails that check on all servers,
+/// and must not keep the cluster from starting.
 pub const READY: &str = "/readyz?exclude=stored-objects";
 
-/// A client of this machine's own API server, with the administrator's certificate. It follows renewals.
+/// Returns a client for this machine's API server. It uses the administrator's certificate and reloads it after
+/// renewals.
 ///
 /// # Errors
-/// When the keys can't be read.
+/// Fails if the keys can't be read.
 pub fn of_server(env: &Env, server: &Server) -> anyhow::Result<kube::Client> {
     let pki = Pki::new(&server.keys.pki);
     let credentials = Credentials::Files(pki.identity_files(Holder::Admin));
     client(env, &[server.api_address()], &pki.ca()?, credentials)
 }
 
-/// A client of these API servers, `host:port` each.
+/// Returns a client for the API servers in `servers`, each given as `host:port`.
 ///
 /// # Errors
-/// When the credentials or the authority's certificate can't be used.
+/// Fails if the credentials or the CA's certificate can't be used.
 pub fn client(
     env: &Env,
     servers: &[String],
@@ -50,33 +52,33 @@ pub fn client(
     Ok(kubeclient::client(env, &config)?)
 }
 
-/// Asks the API server whether it is ready. Gives its message if it isn't.
+/// Checks that the API server is ready.
 ///
 /// # Errors
-/// When it can't be reached or isn't ready.
+/// Fails if the API server is unreachable or isn't ready. In the second case, the error carries its message.
 pub async fn ready(client: &kube::Client) -> anyhow::Result<()> {
     let request = http::Request::get(READY).body(Vec::new())?;
     bounded(client.request_text(request)).await.map(drop)
 }
 
-/// Like [`ready`], but unreadable stored values count too.
+/// Like [`ready`], but also fails if a stored value is unreadable.
 ///
 /// # Errors
-/// When it can't be reached or a check fails.
+/// Fails if the API server is unreachable or a check fails.
 pub async fn healthy(client: &kube::Client) -> anyhow::Result<()> {
     let request = http::Request::get("/readyz").body(Vec::new())?;
     bounded(client.request_text(request)).await.map(drop)
 }
 
-/// Whether the node is ready, and the reason if it isn't.
+/// Checks whether the node is ready. The inner error is the reason why it isn't.
 ///
 /// # Errors
-/// When the API server doesn't answer.
+/// Fails if the API server doesn't respond.
 pub async fn node_ready(client: &kube::Client, name: &str) -> anyhow::Result<Result<(), String>> {
     Ok(ready_condition(client, name).await?.and_then(is_true))
 }
 
-/// Whether a condition holds, and the reason if it doesn't.
+/// Returns `Ok` if the condition's status is `True`, and otherwise its message or reason.
 pub fn is_true(condition: NodeCondition) -> Result<(), String> {
     if condition.status == "True" {
         return Ok(());
@@ -84,14 +86,14 @@ pub fn is_true(condition: NodeCondition) -> Result<(), String> {
     Err(condition.message.or(condition.reason).unwrap_or(condition.status))
 }
 
-/// Whether an agent with this machine's clock has reported the condition between `since` and `now`. A report from the
-/// future was made before the clock was set back.
+/// Whether the condition's last heartbeat lies between `since` and `now`. The agent must use this machine's clock. A
+/// heartbeat in the future was sent before the clock was set back, so it doesn't count.
 pub fn is_reported(condition: &NodeCondition, since: Timestamp, now: Timestamp) -> bool {
     let time = condition.last_heartbeat_time.as_ref();
     time.is_some_and(|time| (since.as_second()..=now.as_second()).contains(&time.0.as_second()))
 }
 
-/// The address at which the cluster reaches a node.
+/// Returns the node's `InternalIP` address.
 pub fn internal_address(node: &Node) -> Option<&str> {
     let mut addresses = node.status.as_ref()?.addresses.iter().flatten();
     Some(&addresses.find(|address| address.type_ == "InternalIP")?.address)
@@ -100,15 +102,15 @@ pub fn internal_address(node: &Node) -> Option<&str> {
 /// Whether the node has joined and reported its state, ready or not.
 ///
 /// # Errors
-/// When the API server doesn't answer.
+/// Fails if the API server doesn't respond.
 pub async fn node_joined(client: &kube::Client, name: &str) -> anyhow::Result<Result<(), String>> {
     Ok(ready_condition(client, name).await?.map(drop))
 }
 
-/// The node's condition `Ready`, or why it has none.
+/// Returns the node's `Ready` condition, or the reason why it has none.
 ///
 /// # Errors
-/// When the API server doesn't answer.
+/// Fails if the API server doesn't respond.
 pub async fn ready_condition(
     client: &kube::Client,
     name: &str,
@@ -125,10 +127,10 @@ pub async fn ready_condition(
     Ok(ready.ok_or_else(|| "it has not reported yet".to_owned()))
 }
 
-/// Removes the node's object; one that is gone is fine.
+/// Deletes the Node object. Succeeds if it is already gone.
 ///
 /// # Errors
-/// When the API server refuses or doesn't answer.
+/// Fails if the API server rejects the request or doesn't respond.
 pub async fn forget_node(client: &kube::Client, name: &str) -> anyhow::Result<()> {
     let nodes: Api<Node> = Api::all(client.clone());
     match bounded(nodes.delete(name, &DeleteParams::default())).await {
@@ -137,15 +139,15 @@ pub async fn forget_node(client: &kube::Client, name: &str) -> anyhow::Result<()
     }
 }
 
-/// Whether the API server answered with this HTTP status.
+/// Whether the error is an API server response with this HTTP status code.
 pub fn is_status(error: &anyhow::Error, code: u16) -> bool {
     matches!(error.downcast_ref(), Some(kube::Error::Api(status)) if status.code == code)
 }
 
-/// The Service of that name.
+/// Gets a Service by namespace and name.
 ///
 /// # Errors
-/// When there is none.
+/// Fails if the Service doesn't exist or the request fails.
 pub async fn service(client: &kube::Client, namespace: &str, name: &str) -> anyhow::Result<Service> {
     let services: Api<Service> = Api::namespaced(client.clone(), namespace);
     bounded(services.get_opt(name))
@@ -156,7 +158,7 @@ pub async fn service(client: &kube::Client, namespace: &str, name: &str) -> anyh
 /// Whether some endpoint of the Service is ready.
 ///
 /// # Errors
-/// When the API server doesn't answer.
+/// Fails if the API server doesn't respond.
 pub async fn has_endpoint(client: &kube::Client, namespace: &str, service: &str) -> anyhow::Result<bool> {
     let slices: Api<EndpointSlice> = Api::namespaced(client.clone(), namespace);
     let of_service = ListParams::default().labels(&format!("kubernetes.io/service-name={service}"));
@@ -174,10 +176,11 @@ pub async fn has_endpoint(client: &kube::Client, namespace: &str, service: &str)
         }))
 }
 
-/// Tries `attempt` until it gives a value; after `patience` its last reason is the error.
+/// Polls `attempt` until it returns a value, for at most `patience`.
 ///
 /// # Errors
-/// The last reason, or an error of `attempt`, which ends the waiting at once.
+/// Fails if the timeout expires, with the last reason that `attempt` gave. An outer error from `attempt` is returned at
+/// once.
 pub async fn wait_for<T, F>(patience: Duration, mut attempt: impl FnMut() -> F) -> anyhow::Result<T>
 where
     F: Future<Output = anyhow::Result<Result<T, String>>>,
@@ -199,7 +202,8 @@ pub async fn bounded<T>(request: impl Future<Output = kube::Result<T>>) -> anyho
     within(REQUEST_TIMEOUT, request).await
 }
 
-/// Sends a request whose failure ends a command. It waits as long as the API server does, because a busy machine is slow.
+/// Sends a request with the API server's own timeout, because a busy machine is slow. Use it if a failure ends the
+/// command.
 pub async fn patiently<T>(request: impl Future<Output = kube::Result<T>>) -> anyhow::Result<T> {
     within(SERVER_TIMEOUT, request).await
 }

@@ -7,13 +7,13 @@ use clap::Command;
 use std::ffi::{OsStr, OsString};
 use std::path::PathBuf;
 
-/// The flag itself.
+/// Name of the `--config` flag.
 const CONFIG: &str = "config";
 
-/// `arguments` of this program, its name first, with those of the configuration file that they name.
+/// Appends the flags from the `--config` file to `arguments`, whose first element is the program name.
 ///
 /// # Errors
-/// When the file can't be read, or has a key that is no flag of the command.
+/// Fails if the file can't be read, or has a key that isn't a flag of the command.
 pub fn expand(program: &Command, mut arguments: Vec<OsString>) -> anyhow::Result<Vec<OsString>> {
     let command = arguments
         .get(1)
@@ -32,10 +32,10 @@ pub fn expand(program: &Command, mut arguments: Vec<OsString>) -> anyhow::Result
     Ok(arguments)
 }
 
-/// The flags of `command` that the text stands for, without those that are `given` already.
+/// Converts YAML text to flags of `command`, skipping those that are already `given`.
 ///
 /// # Errors
-/// When it isn't a mapping, has a key twice or one that is no flag of the command, or a flag doesn't take its value.
+/// Fails if the text isn't a mapping, a key is duplicated or isn't a flag of the command, or a value is invalid.
 pub fn flags(command: &Command, text: &str, given: impl Fn(&str) -> bool) -> anyhow::Result<Vec<String>> {
     let root = yaml::Document::parse(text.as_bytes())?.into_strict()?;
     let mut flags = Vec::new();

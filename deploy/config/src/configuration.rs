@@ -1,4 +1,4 @@
-//! Converts flags and the key folder to the components' configurations.
+//! Converts flags and the key directory to the components' configurations.
 
 use crate::flags::{
     Agent, ApiClient, ApiServer, ClusterNetwork, Cni, ConfigFile, Controllers, ExternalStore, NodeMonitoring,
@@ -24,23 +24,24 @@ use support::Env;
 use support::tls::{ClientTls, IdentityFiles, TlsFiles, TlsPolicy, Trust};
 use trireme_host::files;
 
-/// Port of API servers, unless they are told another one.
+/// Default port of the API server.
 pub const API_PORT: u16 = 6443;
-/// `--service-node-port-range` of upstream.
+/// Upstream's default for `--service-node-port-range`.
 const NODE_PORTS: std::ops::RangeInclusive<u16> = 30_000..=32_767;
-/// `--cluster-signing-duration` of upstream.
+/// Upstream's default for `--cluster-signing-duration`.
 const SIGNING_DURATION: Duration = Duration::from_secs(365 * 24 * 3600);
-/// Renewals of a node's lease in its duration, as upstream has it.
+/// How many times a node renews its lease per lease duration, as in upstream.
 const LEASE_RENEWALS: u32 = 4;
-/// File of an agent with the API servers that it has learned, one a line.
+/// File in which an agent saves the API servers that it has discovered, one per line.
 const LEARNED: &str = "servers";
-/// What the node of a server keeps from pods for that server, without `--kube-reserved`.
+/// Memory that a server's node reserves for the control plane if `--kube-reserved` isn't set.
 const SERVER_MEMORY_BYTES: i64 = 256 << 20;
 const AGENT_PORT: u16 = 10250;
 const ISSUER: &str = "https://kubernetes.default.svc.cluster.local";
 
 impl ClusterNetwork {
-    /// Pods and Services have addresses of the same families.
+    /// Checks that pods and Services use the same IP families, and that IPv6 is only used with the built-in pod
+    /// network.
     fn check(&self) -> anyhow::Result<()> {
         if self.service_cidr.v6.is_some() != self.pod_cidr.v6.is_some() {
             bail!("--service-cidr and --pod-cidr need an IPv6 range each, or neither");
@@ -51,7 +52,7 @@ impl ClusterNetwork {
         Ok(())
     }
 
-    /// The first address of the Services' is the API server's.
+    /// Returns the API server's cluster IP: the first address of the Service CIDR.
     fn api(&self) -> anyhow::Result<Ipv4Addr> {
         self.service_cidr
             .v4
@@ -60,7 +61,7 @@ impl ClusterNetwork {
             .context("--service-cidr has no address")
     }
 
-    /// The tenth address of the Services' is the DNS's, as kubeadm has it.
+    /// Returns the DNS server's cluster IP: the tenth address of the Service CIDR, as in kubeadm.
     fn dns(&self) -> anyhow::Result<Ipv4Addr> {
         self.service_cidr
             .v4
@@ -71,7 +72,7 @@ impl ClusterNetwork {
 }
 
 impl Server {
-    /// The flags of its store member. `known` are the members that this machine has heard of last.
+    /// Builds the flags for this server's store member. `known` is the member list that this machine saved last.
     fn store_flags(&self, known: &[KnownMember]) -> anyhow::Result<Vec<String>> {
         let (client, peer) = (self.client_url(), self.peer_url());
         let flag = |name: &str, value: &str| format!("--{name}={value}");
@@ -92,12 +93,12 @@ impl Server {
         Ok(flags)
     }
 
-    /// URL at which its store member serves clients.
+    /// Returns the client URL of this server's store member.
     pub fn client_url(&self) -> String {
         format!("https://{}", SocketAddr::new(self.address, CLIENT_PORT))
     }
 
-    /// URL at which its store member serves others.
+    /// Returns the peer URL of this server's store member.
     pub fn peer_url(&self) -> String {
         format!("https://{}", SocketAddr::new(self.address, PEER_PORT))
     }
@@ -112,7 +113,7 @@ impl Server {
                 .map(|(name, address)| format!("{name}=https://{address}:{PEER_PORT}"))
                 .collect();
         }
-        // The names only have to be different.
+        // The member names only have to be unique, so they are made up.
         for (number, member) in known.iter().enumerate() {
             if !member.peer_urls.contains(&own) {
                 let urls = member.peer_urls.iter().map(|url| format!("known-{number}={url}"));
@@ -122,7 +123,7 @@ impl Server {
         Ok(members.join(","))
     }
 
-    /// `host:port` of the store's members. The one in the same process comes first, so that the loss of another machine
+    /// Returns `host:port` of each store member. The in-process member comes first, so that losing another machine
     /// doesn't affect this server.
     pub fn store_endpoints(&self, known: &[KnownMember]) -> Vec<String> {
         let mut stores = self.external.endpoints();
@@ -143,7 +144,8 @@ impl Server {
         stores
     }
 
-    /// The same for those that join: nothing where the store isn't the cluster's own.
+    /// Returns the store endpoints to publish for joining machines. The list is empty if the cluster doesn't manage its
+    /// store.
     pub fn own_store(&self) -> anyhow::Result<Vec<String>> {
         if !self.external.is_ours() {
             return Ok(Vec::new());
@@ -180,7 +182,7 @@ impl Server {
         }
     }
 
-    /// `host:port` of this server.
+    /// Returns `host:port` of this server's API server.
     pub fn api_address(&self) -> String {
         let port = self.listen.first().and_then(|listen| listen.rsplit_once(':'));
         let port = port.and_then(|(_, port)| port.parse().ok()).unwrap_or(API_PORT);
@@ -194,14 +196,14 @@ impl Server {
         }
     }
 
-    /// The names and addresses that lead to any of the API servers.
+    /// Returns the names and addresses that all API servers share: `--endpoint` and the virtual IP.
     pub fn shared_endpoints(&self) -> Vec<String> {
         let address = self.virtual_ip.virtual_ip.map(|address| address.to_string());
         let address = address.filter(|address| !self.endpoints.contains(address));
         self.endpoints.iter().cloned().chain(address).collect()
     }
 
-    /// What its certificates must name.
+    /// Returns the names and addresses that this server's certificates must cover.
     pub fn names(&self) -> anyhow::Result<Names> {
         Ok(Names {
             own: [self.address.to_string()]
@@ -212,7 +214,7 @@ impl Server {
         })
     }
 
-    /// Name and address of every server; this one alone when none is named.
+    /// Returns the name and address of every server. Without `--member`, that is only this server.
     fn all_members(&self) -> anyhow::Result<Vec<(String, String)>> {
         if self.members.is_empty() {
             return Ok(vec![(self.name.clone(), self.address.to_string())]);
@@ -231,7 +233,7 @@ impl Server {
                 self.name
             );
         };
-        // A name is left to the store, which looks it up.
+        // Only IP addresses are compared. The store resolves host names itself.
         if address
             .parse::<IpAddr>()
             .is_ok_and(|address| address != self.address)
@@ -247,7 +249,7 @@ impl Server {
 }
 
 impl ExternalStore {
-    /// `host:port` of every member.
+    /// Returns `host:port` of every member.
     pub fn endpoints(&self) -> Vec<String> {
         let host = |url: &String| {
             let rest = url.split_once("://").map_or(url.as_str(), |(_, rest)| rest);
@@ -256,7 +258,7 @@ impl ExternalStore {
         self.urls.iter().map(host).collect()
     }
 
-    /// Whether its members have certificates of the cluster's own authority; as those on servers have.
+    /// Whether the store uses certificates from the cluster's own store CA, as members that run on servers do.
     pub fn is_ours(&self) -> bool {
         !self.is_plain() && self.store_ca.is_none()
     }
@@ -289,7 +291,7 @@ impl NodeMonitoring {
     }
 }
 
-/// The store member of a server: the same as `trireme kvstore` with these flags.
+/// Builds the configuration of a server's store member, as `trireme kvstore` would from the same flags.
 pub fn member(options: &Server) -> anyhow::Result<MemberConfig> {
     let known = members::known(&options.keys.pki)?;
     let store = kvstore_cli::options(&options.store_flags(&known)?, &Surroundings::default())?;
@@ -300,7 +302,7 @@ pub fn member(options: &Server) -> anyhow::Result<MemberConfig> {
     Ok(config)
 }
 
-/// An API server's certificate for the store, and the authority that it trusts. `None` without TLS.
+/// Returns the TLS settings with which an API server connects to the store, or `None` for plain connections.
 pub fn store_tls(options: &ApiServer) -> anyhow::Result<Option<ClientTls>> {
     if options.plain_store {
         return Ok(None);
@@ -352,8 +354,8 @@ pub fn apiserver(options: &ApiServer) -> anyhow::Result<ApiServerConfig> {
     })
 }
 
-/// How an API server reaches pods; `None` where its address is no IPv4 address, as those of pods are, and where a network
-/// plugin sets the routes.
+/// Returns the configuration for the API server's routes to pods. Returns `None` if the server has no IPv4 address, or
+/// if a CNI plugin manages the routes.
 pub fn pod_routes(options: &ApiServer) -> anyhow::Result<Option<(ClientConfig, PodRoutesConfig)>> {
     let IpAddr::V4(address) = options.address else {
         return Ok(None);
@@ -432,7 +434,7 @@ pub fn agent(options: &Agent) -> anyhow::Result<NodeAgentConfig> {
         config.reserved.memory_bytes = config.reserved.memory_bytes.saturating_add(SERVER_MEMORY_BYTES);
     }
     if config.has_cloud_provider {
-        // The cloud may know the machine by an address that it translates.
+        // Listen on all addresses, because the cloud provider may report a NAT address for this machine.
         config.listen = format!("0.0.0.0:{AGENT_PORT}");
     }
     config.lease_renewal = Duration::from_secs(options.node_lease_duration_seconds.into()) / LEASE_RENEWALS;
@@ -452,14 +454,14 @@ pub fn agent(options: &Agent) -> anyhow::Result<NodeAgentConfig> {
     options.network.check()?;
     config.cluster_cidr = options.network.pod_cidr.v4.to_string();
     config.cluster_cidr_v6 = options.network.pod_cidr.v6;
-    // Where collectors look for them.
+    // Log collectors expect pod logs below this directory.
     config.logs_dir = "/var/log".into();
     config.service_cidr = options.network.service_cidr.v4.to_string();
     config.service_cidr_v6 = options.network.service_cidr.v6;
     Ok(config)
 }
 
-/// The API servers that the agent saved in an earlier run, then those in its flags.
+/// Returns the API servers that the agent saved in an earlier run, then those in its flags.
 pub fn api_servers(options: &Agent) -> Vec<String> {
     let learned = std::fs::read_to_string(options.folders.data.join(LEARNED)).unwrap_or_default();
     let mut servers: Vec<String> = learned
@@ -484,20 +486,22 @@ fn client(pki: &Pki, servers: &[String], holder: Holder) -> anyhow::Result<Clien
     })
 }
 
-/// The name of this process in elections, which make it unique.
+/// Returns the host name as this process's name in leader elections. The election makes it unique.
 fn candidate() -> String {
     let name = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
     name.trim().to_owned()
 }
 
-/// The bootstrap token for the API server: the first two parts of any token.
+/// Extracts the bootstrap token, `ID.SECRET`, from a join token.
 pub fn bootstrap_token(text: &str) -> String {
     let parts: Vec<&str> = text.trim().splitn(3, '.').take(2).collect();
     parts.join(".")
 }
 
+/// Validates an agent's flags. Its CA file and token file need not exist yet.
+///
 /// # Errors
-/// When an agent would refuse to start with these flags. Its CA and its token need not exist yet.
+/// Fails if an agent would refuse to start with these flags.
 pub fn check_agent(options: &Agent) -> anyhow::Result<()> {
     let without_files = Agent {
         ca: "/dev/null".into(),
@@ -544,7 +548,8 @@ mod tests {
         assert_eq!(config.status_interval, defaults.status_interval);
     }
 
-    /// With the default settings, and a second for everything else, replacements are bound within 20 s.
+    /// With default settings, replacement pods are bound within 20 s. One second of that is left for scheduling and
+    /// other work.
     #[test]
     fn a_lost_nodes_pods_are_replaced_in_less_than_twenty_seconds_by_default() {
         let node = NodeConfig::default();
@@ -592,7 +597,7 @@ mod tests {
         assert_eq!(format!("{read:?}"), format!("{server:?}"), "{text}");
     }
 
-    /// Earlier releases refuse a file with a key that they don't know.
+    /// Earlier releases reject a configuration file with an unknown key.
     #[test]
     fn place_and_timers_are_passed_on_only_if_they_are_given() {
         let line = "trireme server --pki /p --address 10.0.0.2";

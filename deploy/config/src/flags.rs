@@ -1,4 +1,4 @@
-//! The flags of the roles.
+//! Command-line flags of the roles: server, store member, API server, scheduler, controllers, agent and balancer.
 
 pub mod location;
 mod protection;
@@ -350,7 +350,7 @@ fn text<S: Serializer>(value: &impl Display, serializer: S) -> Result<S::Ok, S::
     serializer.collect_str(value)
 }
 
-/// In a form that the flag takes.
+/// Serializes a duration in milliseconds, in a format that the flag parses.
 fn milliseconds<S: Serializer>(duration: &Duration, serializer: S) -> Result<S::Ok, S::Error> {
     serializer.collect_str(&format_args!("{}ms", duration.as_millis()))
 }

@@ -1,8 +1,9 @@
 //! Adds and removes one context, cluster and user in the user's kubeconfig.
 //!
-//! - Everything else stays as it is: other entries, comments, and what the user has added to ours, such as a namespace.
-//! - The file is the first of `$KUBECONFIG`, else `~/.kube/config`, as kubectl writes it. With `sudo`, that of the user who has
-//!   typed it is changed too.
+//! - Everything else is preserved: other entries, comments, and fields that the user added to our entry, such as a
+//!   namespace.
+//! - Like kubectl, this writes the first file in `$KUBECONFIG`, or else `~/.kube/config`. Under `sudo`, the invoking
+//!   user's file is changed too.
 
 use anyhow::{Context as _, bail};
 use base64::Engine as _;
@@ -15,7 +16,7 @@ use support::tls::Identity;
 use trireme_host::{files, sudo, yaml_edit};
 
 const IN_HOME: &str = ".kube/config";
-/// The keys of a kubeconfig whose values aren't made of strings.
+/// Kubeconfig keys whose values aren't strings.
 const TYPED_KEYS: [&str; 5] = [
     "colors",
     "disable-compression",
@@ -24,7 +25,7 @@ const TYPED_KEYS: [&str; 5] = [
     "provideClusterInfo",
 ];
 
-/// Keys that contradict the CA and the credentials that we write.
+/// Keys that conflict with the CA and the credentials that we write. They are removed from our entry.
 const REPLACED_KEYS: [&str; 10] = [
     "auth-provider",
     "certificate-authority",
@@ -44,7 +45,7 @@ type Mapping = Map<String, Value>;
 pub struct Entry<'a> {
     /// Name of the context, the cluster and the user.
     pub name: &'a str,
-    /// `host:port`.
+    /// The API server's address, as `host:port`.
     pub server: &'a str,
     pub ca_pem: &'a str,
     pub identity: &'a Identity,
@@ -52,24 +53,24 @@ pub struct Entry<'a> {
 
 /// The cluster and credentials of a kubeconfig's current context.
 pub struct Access {
-    /// `host:port`.
+    /// The API server's address, as `host:port`.
     pub server: String,
     pub ca_pem: String,
     pub credentials: Credentials,
 }
 
-/// Reads the current context of a kubeconfig: a server with its authority, a certificate or a token.
+/// Reads the current context of a kubeconfig: the server, its CA, and a client certificate or token.
 ///
 /// # Errors
-/// When the file can't be read or has other contents.
+/// Fails if the file can't be read, or the context lacks one of these.
 pub fn read(path: &Path) -> anyhow::Result<Access> {
     read_any(path, None)
 }
 
-/// The same for the context with this name.
+/// Like [`read`], but reads the named context.
 ///
 /// # Errors
-/// As [`read`].
+/// Fails in the same cases as [`read`].
 pub fn read_context(path: &Path, context: &str) -> anyhow::Result<Access> {
     read_any(path, Some(context))
 }
@@ -83,7 +84,8 @@ fn read_any(path: &Path, context: Option<&str>) -> anyhow::Result<Access> {
     access(config, path.parent().unwrap_or(Path::new("."))).with_context(|| format!("in {}", path.display()))
 }
 
-/// Whether the file exists and has a current context. A damaged file counts, so that reading it tells what is wrong.
+/// Whether the file exists and has a current context. Also true for a malformed file, so that the caller reads it and
+/// reports the error.
 pub fn has_context(path: &Path) -> bool {
     let Ok(bytes) = std::fs::read(path) else {
         return false;
@@ -134,10 +136,10 @@ fn access(config: Kubeconfig, folder: &Path) -> anyhow::Result<Access> {
     })
 }
 
-/// The file that kubectl reads in this process.
+/// Returns the kubeconfig path that kubectl would use in this process's environment.
 ///
 /// # Errors
-/// When no home folder is known.
+/// Fails if neither `KUBECONFIG` nor `HOME` is set.
 pub fn path() -> anyhow::Result<PathBuf> {
     let home = || Some(Path::new(&std::env::var_os("HOME")?).join(IN_HOME));
     named()
@@ -145,10 +147,10 @@ pub fn path() -> anyhow::Result<PathBuf> {
         .context("neither KUBECONFIG nor HOME is set")
 }
 
-/// The files to change: with `sudo`, first that of the user who has typed it.
+/// Returns the kubeconfig files to change. Under `sudo`, the invoking user's file comes first.
 ///
 /// # Errors
-/// As [`path`].
+/// Fails in the same cases as [`path`].
 pub fn paths() -> anyhow::Result<Vec<PathBuf>> {
     let of_user = named().is_none().then(sudo::home).flatten();
     let mut paths = Vec::from_iter(of_user.map(|home| home.join(IN_HOME)));
@@ -164,7 +166,7 @@ fn named() -> Option<PathBuf> {
 /// Adds or replaces the entry and makes it the current context.
 ///
 /// # Errors
-/// When the existing file isn't a kubeconfig, or can't be written.
+/// Fails if the existing file isn't a kubeconfig, or can't be written.
 pub fn add(path: &Path, entry: &Entry<'_>) -> anyhow::Result<()> {
     change(path, |config| {
         let server = format!("https://{}", entry.server);
@@ -188,10 +190,10 @@ pub fn add(path: &Path, entry: &Entry<'_>) -> anyhow::Result<()> {
     })
 }
 
-/// Removes the entry. If it was the current context, there is none afterwards.
+/// Removes the entry. If it was the current context, `current-context` is cleared.
 ///
 /// # Errors
-/// As [`add`].
+/// Fails in the same cases as [`add`].
 pub fn remove(path: &Path, name: &str) -> anyhow::Result<()> {
     if !path.exists() {
         return Ok(());

@@ -1,5 +1,5 @@
-//! The PKI and the configuration of a machine: keys, kubeconfigs, the flags of roles and the files that hold them. Also the
-//! clients of the API and of the store that are made from these.
+//! A machine's PKI and configuration: keys, kubeconfigs, role flags and configuration files. It also builds API and
+//! store clients from them.
 
 pub mod api;
 pub mod config_file;

@@ -1,4 +1,4 @@
-//! The folders and configuration files that `init` and `join` create on a machine.
+//! The directories and configuration files that `init` and `join` create on a machine.
 
 use anyhow::bail;
 use clap::{Args, ValueEnum};
@@ -47,7 +47,7 @@ impl Part {
         }
     }
 
-    /// Name of its systemd unit.
+    /// Returns the name of the part's systemd unit.
     pub fn unit(self) -> String {
         format!("trireme-{}.service", self.role())
     }
@@ -58,7 +58,7 @@ impl Folders {
         config(&self.pki, part)
     }
 
-    /// The administrator's kubeconfig.
+    /// Returns the path of the administrator's kubeconfig.
     pub fn admin(&self) -> PathBuf {
         admin_conf(&self.pki)
     }
@@ -70,37 +70,42 @@ impl Folders {
         }
     }
 
-    /// The parts that were set up here, in the order in which they are started.
+    /// Returns the parts that are configured on this machine, in start order.
     pub fn parts(&self) -> Vec<Part> {
         let mut parts = vec![Part::Server, Part::Agent];
         parts.retain(|part| self.config(*part).exists());
         parts
     }
 
+    /// Writes the configuration file of a part.
+    ///
     /// # Errors
-    /// When the folder can't be written.
+    /// Fails if the directory can't be written.
     pub fn write(&self, part: Part, options: &impl Serialize) -> anyhow::Result<()> {
         write_config(&self.pki, part, options)
     }
 }
 
-/// The configuration file of a part, beside the keys.
+/// Returns the path of a part's configuration file in the PKI directory.
 pub fn config(pki: &Path, part: Part) -> PathBuf {
     pki.join(format!("{}.yaml", part.role()))
 }
 
-/// The administrator's kubeconfig, beside the keys.
+/// Returns the path of the administrator's kubeconfig in the PKI directory.
 pub fn admin_conf(pki: &Path) -> PathBuf {
     pki.join("admin.conf")
 }
 
-/// The file that exists while this server's member leaves because the store moves.
+/// Returns the path of the marker file that exists while this server's member leaves a store that is moving to
+/// dedicated machines.
 pub fn moving(pki: &Path) -> PathBuf {
     pki.join("store-moves")
 }
 
+/// Writes the configuration file of a part to the PKI directory.
+///
 /// # Errors
-/// When the folder can't be written.
+/// Fails if the directory can't be written.
 pub fn write_config(pki: &Path, part: Part, options: &impl Serialize) -> anyhow::Result<()> {
     let text = format!(
         "# Configuration of `trireme {0}`: its flags, as `trireme {0} --help` lists them.\n{1}",
@@ -110,10 +115,10 @@ pub fn write_config(pki: &Path, part: Part, options: &impl Serialize) -> anyhow:
     files::write(&config(pki, part), text.as_bytes(), files::SECRET)
 }
 
-/// The machine's host name, which is the default name of its node.
+/// Returns the machine's host name, which is the default name of its node.
 ///
 /// # Errors
-/// When it has none.
+/// Fails if the machine has no usable host name.
 pub fn host_name() -> anyhow::Result<String> {
     let name = files::read(Path::new("/proc/sys/kernel/hostname"))?;
     let name = name.trim().to_lowercase();
@@ -123,10 +128,10 @@ pub fn host_name() -> anyhow::Result<String> {
     Ok(name)
 }
 
-/// Names of machines are names of nodes (RFC 1123).
+/// Checks that a machine name is a valid node name (RFC 1123).
 ///
 /// # Errors
-/// When it isn't one.
+/// Fails if the name is invalid.
 pub fn check_name(name: &str) -> anyhow::Result<()> {
     let good = |label: &str| {
         !label.is_empty()

@@ -1,5 +1,5 @@
-//! Queries, adds and removes members of the store. The list is also saved in a file, so that a member that lost its folder
-//! finds the others.
+//! Lists, adds and removes store members. The member list is also saved in a file, so that a member that lost its data
+//! directory can find the others.
 
 use crate::flags::Server;
 use crate::pki::{Holder, Pki};
@@ -25,25 +25,26 @@ use trireme_host::{files, ip};
 pub const CLIENT_PORT: u16 = 2379;
 /// Port on which members talk to each other.
 pub const PEER_PORT: u16 = 2380;
-/// One question to one member.
+/// Timeout for one request to one member.
 const ANSWER: Duration = Duration::from_secs(5);
-/// A store that has just changed takes no further change for five seconds, and an election may come on top.
+/// Timeout for a membership change. The store rejects changes for five seconds after the last one, and an election may
+/// add to that.
 const CHANGE: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_millis(250);
-/// Prefix of the names of members on separate machines.
+/// Name prefix of members that run on dedicated machines.
 pub const DEDICATED: &str = "store/";
 
-/// A client of the store's members, with the rights of an API server.
+/// A client for store membership. It authenticates with the API server's store client certificate.
 pub struct Members {
     env: Env,
     tls: ClientTls,
-    /// `host:port` of those that are known.
+    /// `host:port` of each known member.
     endpoints: Vec<String>,
 }
 
 impl Members {
     /// # Errors
-    /// When the keys can't be read.
+    /// Fails if the keys can't be read.
     pub fn new(env: &Env, pki: &Pki, endpoints: Vec<String>) -> anyhow::Result<Self> {
         let files = TlsFiles {
             identity: pki.identity_files(Holder::StoreClient),
@@ -57,10 +58,10 @@ impl Members {
         })
     }
 
-    /// All members, as a quorum knows them.
+    /// Lists all members with a linearizable read.
     ///
     /// # Errors
-    /// When no member answers, or there is no quorum.
+    /// Fails if no member responds, or there is no quorum.
     pub async fn list(&self) -> anyhow::Result<Vec<Member>> {
         let answer = self.ask(|channel| async move {
             let request = MemberListRequest { linearizable: true };
@@ -69,7 +70,7 @@ impl Members {
         Ok(answer.await.context("asking for the store's members")?.members)
     }
 
-    /// Asks all members whether they make progress. This works without a quorum too.
+    /// Checks the health of all members. This also works without a quorum.
     pub async fn health(&self) -> StoreHealth {
         let known = self
             .endpoints
@@ -78,10 +79,10 @@ impl Members {
         judge(&observe(known.collect(), |endpoint| Some(self.channel(endpoint))).await)
     }
 
-    /// The status of a member.
+    /// Returns the status of the member at `endpoint`.
     ///
     /// # Errors
-    /// When it doesn't answer.
+    /// Fails if the member doesn't respond.
     pub async fn status(&self, endpoint: &str) -> anyhow::Result<StatusResponse> {
         let mut client = MaintenanceClient::new(self.channel(endpoint));
         Ok(timeout(ANSWER, client.status(StatusRequest {}))
@@ -89,12 +90,12 @@ impl Members {
             .into_inner())
     }
 
-    /// Finds out which member is that of `server`. `known` is its saved list.
+    /// Identifies the member that belongs to `server`. `known` is the server's saved member list.
     pub async fn own(&self, server: &Server, known: &[KnownMember]) -> Own {
         let is_at_its_address = ip::is_local(server.address);
         let saved = known.iter().find(|member| member.is_of(server));
         let mut id = saved.and_then(|member| member.id);
-        // Another server may have got its former address.
+        // Only query the address if it is still ours, because another server may have taken it over.
         if is_at_its_address
             && let Ok(status) = self.status(&format!("{}:{CLIENT_PORT}", server.address)).await
         {
@@ -110,10 +111,10 @@ impl Members {
         }
     }
 
-    /// Gives a member another peer URL.
+    /// Changes a member's peer URL.
     ///
     /// # Errors
-    /// When the store refuses, or no member answers.
+    /// Fails if the store rejects the request, or no member responds.
     pub async fn update(&self, id: u64, peer_url: &str) -> anyhow::Result<()> {
         let answer = self.ask(|channel| {
             let peer_ur_ls = vec![peer_url.to_owned()];
@@ -125,10 +126,10 @@ impl Members {
         answer.await.map(drop).context("changing the member's address")
     }
 
-    /// Makes sure that there is a member with this peer URL; gives all members.
+    /// Adds a member with this peer URL unless one exists. Returns all members.
     ///
     /// # Errors
-    /// When the store takes no change within a minute.
+    /// Fails if the store doesn't accept the change within a minute.
     pub async fn ensure(&self, peer_url: &str) -> anyhow::Result<Vec<Member>> {
         self.change(|| async {
             let members = self.list().await?;
@@ -152,10 +153,10 @@ impl Members {
         .context("adding a member to the store")
     }
 
-    /// Removes a member; one that isn't there any more is fine.
+    /// Removes a member. Succeeds if it is already gone.
     ///
     /// # Errors
-    /// When the store takes no change within a minute.
+    /// Fails if the store doesn't accept the change within a minute.
     pub async fn remove(&self, id: u64) -> anyhow::Result<()> {
         self.change(|| async {
             if !self.list().await?.iter().any(|member| member.id == id) {
@@ -172,7 +173,7 @@ impl Members {
         .context("removing a member from the store")
     }
 
-    /// Retries until the store accepts the change. It refuses changes that are too risky at the moment.
+    /// Retries a membership change until the store accepts it. The store rejects changes while they are unsafe.
     async fn change<T, F>(&self, attempt: impl Fn() -> F) -> anyhow::Result<T>
     where
         F: Future<Output = anyhow::Result<T>>,
@@ -193,7 +194,7 @@ impl Members {
         }
     }
 
-    /// Asks one member after the other until one answers.
+    /// Sends a request to each member in turn until one succeeds.
     async fn ask<T, F>(&self, question: impl Fn(Channel) -> F) -> anyhow::Result<T>
     where
         F: Future<Output = Result<Response<T>, Status>>,
@@ -214,10 +215,10 @@ impl Members {
     }
 }
 
-/// How this machine's member is recognised. Its address may have changed, and its name may have passed to a replacement.
+/// Identifies this machine's member. Its address may have changed, and a replacement may have taken its name.
 pub struct Own {
     pub id: Option<u64>,
-    /// For a member that has never run, or whose list was saved by an earlier release.
+    /// Identifies a member whose id is unknown: it has never run, or an earlier release saved the list.
     peer_urls: Vec<String>,
     /// Whether the machine still has the address in its configuration.
     pub is_at_its_address: bool,
@@ -234,7 +235,7 @@ impl Own {
 /// A member in the saved list.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KnownMember {
-    /// Earlier releases didn't save it.
+    /// `None` in lists that earlier releases saved.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub id: Option<u64>,
     pub name: String,
@@ -243,7 +244,7 @@ pub struct KnownMember {
 }
 
 impl KnownMember {
-    /// `host:port` at which it serves clients, once it has been started.
+    /// Returns the member's client address as `host:port`, or `None` if the member has never started.
     pub fn endpoint(&self) -> Option<String> {
         let url = self.client_urls.first()?;
         Some(
@@ -253,7 +254,7 @@ impl KnownMember {
         )
     }
 
-    /// Whether it is the member of the server that saved the list.
+    /// Whether this member belongs to `server`, the server that saved the list.
     pub fn is_of(&self, server: &Server) -> bool {
         self.name == server.name || self.name.is_empty() && self.peer_urls.contains(&server.peer_url())
     }
@@ -274,10 +275,11 @@ impl From<&Member> for KnownMember {
     }
 }
 
-/// The saved list of members. Empty on a machine that founded the cluster or was configured by hand.
+/// Reads the saved member list. It is empty if none was saved, as on a machine that bootstrapped the cluster or was
+/// configured by hand.
 ///
 /// # Errors
-/// When the file is damaged.
+/// Fails if the file is corrupt.
 pub fn known(pki: &Path) -> anyhow::Result<Vec<KnownMember>> {
     let file = file(pki);
     if !file.exists() {
@@ -286,10 +288,10 @@ pub fn known(pki: &Path) -> anyhow::Result<Vec<KnownMember>> {
     serde_json::from_str(&files::read(&file)?).with_context(|| format!("{} is damaged", file.display()))
 }
 
-/// Saves the list if it has changed.
+/// Saves the member list if it has changed.
 ///
 /// # Errors
-/// When the file can't be written.
+/// Fails if the file can't be written.
 pub fn remember(pki: &Path, members: &[KnownMember]) -> anyhow::Result<()> {
     if known(pki).is_ok_and(|known| known == members) {
         return Ok(());

@@ -1,11 +1,12 @@
 //! Keys and certificates of a cluster.
 //!
-//! - Two authorities: one for the Kubernetes API and its clients, one for the store. A client of the API
-//!   can therefore not talk to the store.
-//! - File names follow kubeadm where it has one. Private files have mode 0600 from the first byte on.
-//! - [`Pki::ensure`] renews certificates after two thirds of their validity, or if they lack a name. Authorities and the
-//!   two symmetric secrets are created once.
-//! - Servers share [`SHARED`]. Each server issues all other certificates for itself, with its own names.
+//! - There are two CAs: one for the Kubernetes API and its clients, and one for the store. An API client therefore
+//!   can't connect to the store.
+//! - File names follow kubeadm where it has an equivalent. Private files are created with mode 0600.
+//! - [`Pki::ensure`] renews certificates after two thirds of their validity, or if they lack a name. The CAs, the
+//!   service account key and the encryption key are created once.
+//! - All servers have the same [`SHARED`] files. Each server issues all other certificates for itself, with its own
+//!   names.
 
 use anyhow::{Context as _, bail, ensure};
 use jiff::Timestamp;
@@ -17,13 +18,13 @@ use support::tls::{CertificateAuthority, CertificateRequest, Identity, IdentityF
 use trireme_host::files;
 use x509_parser::extensions::GeneralName;
 
-/// How long certificates live, unless told otherwise.
+/// Default validity of certificates.
 pub const VALIDITY: Duration = Duration::from_secs(365 * 24 * 3600);
-/// File with the keys for Secrets in the store, in hexadecimal, one a line.
+/// File with the keys that encrypt Secrets in the store: one hex-encoded key per line.
 pub const ENCRYPTION_KEY: &str = "encryption.key";
-/// AES-256.
+/// Key length for AES-256.
 const ENCRYPTION_KEY_BYTES: usize = 32;
-/// The `kubernetes` Service, unless the service network is another one.
+/// Cluster IP of the `kubernetes` Service with the default Service CIDR.
 const KUBERNETES_SERVICE: Ipv4Addr = Ipv4Addr::new(10, 96, 0, 1);
 
 /// Files that all servers of a cluster share.
@@ -36,39 +37,39 @@ pub const SHARED: [&str; 7] = [
     "sa.pub",
     ENCRYPTION_KEY,
 ];
-/// Files for an external store: the authority's certificate, the client certificate and its key.
+/// Files for an external store: the CA's certificate, the client certificate and its key.
 pub const EXTERNAL: [&str; 3] = [
     "external-store-ca.crt",
     "external-store.crt",
     "external-store.key",
 ];
-/// The authority's certificate, signed by the previous authority: clients that know only the previous one still trust the
+/// The CA certificate, cross-signed by the previous CA, so that clients that only know the previous CA still trust the
 /// API server.
 pub const VOUCHED: &str = "ca-vouched.crt";
-/// Files that separate store members share. They hold all data, so they may also admit other members.
+/// Files that dedicated store members share. They get the store CA's key because they already hold all data.
 pub const SHARED_BY_STORES: [&str; 2] = ["store-ca.crt", "store-ca.key"];
 
-/// The folder with a cluster's keys.
+/// The directory with a cluster's keys.
 #[derive(Debug, Clone)]
 pub struct Pki {
     folder: PathBuf,
-    /// Of what will be issued.
+    /// Validity of newly issued certificates.
     validity: Duration,
 }
 
-/// How long a certificate lives.
+/// The validity period of a certificate.
 #[derive(Debug, Clone)]
 pub struct Life {
-    /// Of its file, without the ending.
+    /// The certificate's file name, without the extension.
     pub name: &'static str,
     pub from: Timestamp,
     pub until: Timestamp,
 }
 
-/// The names and addresses of a machine.
+/// The names and addresses that a machine's certificates must cover.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Names {
-    /// Addresses and DNS names at which it is reached.
+    /// IP addresses and DNS names of the machine.
     pub own: Vec<String>,
     /// Address of the Service `default/kubernetes`.
     pub service: Ipv4Addr,
@@ -87,14 +88,14 @@ impl Names {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Holder {
     ApiServer,
-    /// The API server as the kubelets' client.
+    /// The API server as a client of kubelets.
     KubeletClient,
     Admin,
     ControllerManager,
     Scheduler,
-    /// A store member, to its clients and its peers.
+    /// A store member, serving clients and peers.
     StoreMember,
-    /// The API server as the store's client.
+    /// The API server as a client of the store.
     StoreClient,
 }
 
@@ -190,18 +191,20 @@ impl Pki {
         Self { validity, ..self }
     }
 
-    /// Creates what is missing and renews what is about to expire. `addresses` are those of the servers.
+    /// Creates missing keys and certificates, and renews certificates that expire soon. `addresses` are the servers'
+    /// addresses.
     ///
     /// # Errors
-    /// When a file is damaged, missing beside others that need it, or can't be written.
+    /// Fails if a file is corrupt or can't be written, or if a CA is missing although certificates that it signed
+    /// exist.
     pub fn ensure(&self, addresses: &[IpAddr], random: &Random, now: Timestamp) -> anyhow::Result<()> {
         self.ensure_named(&Names::of(addresses), random, now)
     }
 
-    /// As [`Pki::ensure`], for a server with these names. Names that a certificate has already stay in it.
+    /// Like [`Pki::ensure`], for a server with these names. A reissued certificate keeps its existing names.
     ///
     /// # Errors
-    /// As [`Pki::ensure`].
+    /// Fails in the same cases as [`Pki::ensure`].
     pub fn ensure_named(&self, names: &Names, random: &Random, now: Timestamp) -> anyhow::Result<()> {
         files::private_folder(&self.folder)?;
         self.ensure_authority("ca", "kubernetes", now)?;
@@ -211,10 +214,11 @@ impl Pki {
         self.ensure_encryption_key(random)
     }
 
-    /// Issues certificates that are missing, about to expire, or lack one of the names. Gives their names.
+    /// Issues certificates that are missing, expire soon, or lack one of `names`. Returns their file names without
+    /// extension.
     ///
     /// # Errors
-    /// When the authorities aren't here, or a file is damaged or can't be written.
+    /// Fails if a CA is missing, or a file is corrupt or can't be written.
     pub fn issue(
         &self,
         holders: &[Holder],
@@ -224,10 +228,10 @@ impl Pki {
         self.issue_some(holders, names, now, false)
     }
 
-    /// Replaces all of them, whether they are due or not. Names that a certificate already has are kept.
+    /// Reissues the certificates of all `holders`, even those that aren't due. Each keeps its existing names.
     ///
     /// # Errors
-    /// As [`Pki::issue`].
+    /// Fails in the same cases as [`Pki::issue`].
     pub fn issue_anew(
         &self,
         holders: &[Holder],
@@ -255,7 +259,7 @@ impl Pki {
         Ok(issued)
     }
 
-    /// Lets only one process issue certificates in the folder at a time.
+    /// Locks the directory, so that only one process issues certificates at a time.
     fn lock(&self) -> anyhow::Result<std::fs::File> {
         let lock = files::open_secret(&self.path("renewal.lock"))?;
         lock.lock()
@@ -263,10 +267,11 @@ impl Pki {
         Ok(lock)
     }
 
-    /// Renews existing certificates that are about to expire, and the API server's if it lacks one of the `endpoints`.
+    /// Renews existing certificates that expire soon. Also renews the API server's certificate if it lacks one of
+    /// `endpoints`.
     ///
     /// # Errors
-    /// As [`Pki::issue`].
+    /// Fails in the same cases as [`Pki::issue`].
     pub fn renew(
         &self,
         holders: &[Holder],
@@ -292,7 +297,7 @@ impl Pki {
     /// Issues a client certificate for a node's agent.
     ///
     /// # Errors
-    /// When the authority isn't here.
+    /// Fails if the CA's certificate or key can't be loaded.
     pub fn node_identity(&self, node: &str, now: Timestamp) -> anyhow::Result<Identity> {
         let request = CertificateRequest {
             common_name: format!("system:node:{node}"),
@@ -304,7 +309,7 @@ impl Pki {
         Ok(self.authority("ca")?.issue(&request, now)?)
     }
 
-    /// Whether the keys of the authorities are here, so that certificates can be issued.
+    /// Whether the directory has the CA keys that are needed to issue certificates for `holders`.
     pub fn can_issue(&self, holders: &[Holder]) -> bool {
         let needed = |holder: &Holder| {
             if holder.is_of_store() {
@@ -316,12 +321,12 @@ impl Pki {
         holders.iter().all(|holder| self.path(needed(holder)).exists())
     }
 
-    /// The validity of each certificate in the folder.
+    /// Returns the validity period of each leaf certificate in the directory.
     pub fn ends(&self) -> Vec<Life> {
         self.lives(OF_SERVERS.iter().map(|holder| holder.file()))
     }
 
-    /// The validity of the authorities, which aren't renewed automatically.
+    /// Returns the validity periods of the CAs, which aren't renewed automatically.
     pub fn authorities(&self) -> Vec<Life> {
         self.lives(["ca", "store-ca"].into_iter())
     }
@@ -339,7 +344,7 @@ impl Pki {
         names.filter_map(life).collect()
     }
 
-    /// Certificate of the authority of the Kubernetes API.
+    /// Reads the CA certificate of the Kubernetes API.
     pub fn ca(&self) -> anyhow::Result<String> {
         files::read(&self.path("ca.crt"))
     }
@@ -348,7 +353,7 @@ impl Pki {
         files::read(&self.path("ca.key"))
     }
 
-    /// File with the certificate of the store's authority.
+    /// Returns the path of the store's CA certificate.
     pub fn store_ca_file(&self) -> PathBuf {
         self.path("store-ca.crt")
     }
@@ -361,10 +366,11 @@ impl Pki {
         })
     }
 
-    /// The names and addresses in the API server's certificate. There are none on a machine without one.
+    /// Returns the subject alternative names of the API server's certificate, or none if this machine has no such
+    /// certificate.
     ///
     /// # Errors
-    /// When the certificate can't be read.
+    /// Fails if the certificate can't be read.
     pub fn api_server_names(&self) -> anyhow::Result<Vec<String>> {
         let path = self.identity_files(Holder::ApiServer).cert;
         if !path.try_exists()? {
@@ -376,15 +382,16 @@ impl Pki {
             .names)
     }
 
-    /// Private key (PKCS#8, P-256) that signs service-account tokens.
+    /// Reads the private key (PKCS#8, P-256) that signs service account tokens.
     pub fn account_key(&self) -> anyhow::Result<String> {
         files::read(&self.path("sa.key"))
     }
 
-    /// Public keys whose service-account tokens are accepted. They always include that of the signing key.
+    /// Reads the public keys that verify service account tokens, including that of the signing key. Returns an empty
+    /// string if the file is missing.
     ///
     /// # Errors
-    /// When the file can't be read.
+    /// Fails if the file can't be read.
     pub fn account_public_keys(&self) -> anyhow::Result<String> {
         let path = self.path("sa.pub");
         if path.exists() {
@@ -394,11 +401,11 @@ impl Pki {
         }
     }
 
-    /// The keys for Secrets in the store, never none: API servers encrypt with the first one, and decrypt with all. There are two
-    /// while the key is replaced.
+    /// Reads the keys that encrypt Secrets in the store. There is at least one, and two during a rotation. API servers
+    /// encrypt with the first and decrypt with any.
     ///
     /// # Errors
-    /// When the file is missing or damaged.
+    /// Fails if the file is missing or corrupt.
     pub fn encryption_keys(&self) -> anyhow::Result<Vec<[u8; ENCRYPTION_KEY_BYTES]>> {
         let path = self.path(ENCRYPTION_KEY);
         let key = |line: &str| {
@@ -413,7 +420,7 @@ impl Pki {
         Ok(keys)
     }
 
-    /// The files of an identity, for components that reload them.
+    /// Returns the certificate and key paths of `holder`, for components that reload them.
     pub fn identity_files(&self, holder: Holder) -> IdentityFiles {
         let file = holder.file();
         IdentityFiles {
@@ -439,7 +446,7 @@ impl Pki {
         if cert.exists() {
             return Ok(());
         }
-        // Certificates that exist would be worthless with a new authority.
+        // A new CA would invalidate the existing certificates.
         let of_store = file == "store-ca";
         let mut signed = OF_SERVERS
             .iter()
@@ -453,12 +460,12 @@ impl Pki {
             );
         }
         let authority = CertificateAuthority::generate(name, now)?;
-        // The key first: a certificate without its key would look complete.
+        // Write the key first: after a crash, a certificate without its key would look like a complete CA.
         files::write(&key, authority.key_pem().as_bytes(), files::SECRET)?;
         files::write(&cert, authority.cert_pem().as_bytes(), files::PUBLIC)
     }
 
-    /// Gives whether a certificate was issued. With `anew`, even a valid one is replaced.
+    /// Returns whether a certificate was issued. With `anew`, even a valid one is replaced.
     fn ensure_certificate(
         &self,
         holder: Holder,
@@ -469,7 +476,7 @@ impl Pki {
     ) -> anyhow::Result<bool> {
         let files = self.identity_files(holder);
         let mut request = holder.request(names, self.validity);
-        // A joining machine knows the hash of the authority and gets its certificate with the server's.
+        // The API server's chain includes the CA certificate, because a joining machine only knows the CA's hash.
         let shown = (holder == Holder::ApiServer).then_some(authority.cert_pem());
         if files.cert.exists() && files.key.exists() {
             let text = files::read(&files.cert)?;
@@ -492,7 +499,8 @@ impl Pki {
         let identity = authority.issue(&request, now)?;
         let mut chain = identity.cert_pem;
         if let Some(authority) = shown {
-            // Self-signed first: a joining machine keeps the first certificate with the hash in its token.
+            // The self-signed CA certificate goes first: a joining machine keeps the first certificate that matches its
+            // token's hash.
             chain.push_str(authority);
             let vouched = self.path(VOUCHED);
             if vouched.exists() {
@@ -534,35 +542,36 @@ impl Pki {
     }
 }
 
-/// A key as [`ENCRYPTION_KEY`] holds it.
+/// Generates a random key in the format of the [`ENCRYPTION_KEY`] file.
 pub fn new_encryption_key(random: &Random) -> String {
     let mut key = [0; ENCRYPTION_KEY_BYTES];
     random.fill(&mut key);
     hex::encode(key)
 }
 
-/// The properties of a certificate that matter here.
+/// The fields of an X.509 certificate that this module uses.
 struct Certificate {
-    /// Seconds since 1970.
+    /// Start of the validity period, in seconds since the Unix epoch.
     from: i64,
     until: i64,
     names: Vec<String>,
-    /// In DER.
+    /// The DER-encoded subject name.
     subject: Vec<u8>,
     issuer: Vec<u8>,
 }
 
-/// Whether the first authority has issued the first certificate, judged by their names.
+/// Whether the first CA in `authority_pem` issued the first certificate in `certificate_pem`. Compares names only, not
+/// signatures.
 ///
 /// # Errors
-/// When one of them is no certificate.
+/// Fails if either text isn't a certificate.
 pub fn is_issued_by(certificate_pem: &str, authority_pem: &str) -> anyhow::Result<bool> {
     let authority = Certificate::parse(authority_pem)?;
     Ok(Certificate::parse(certificate_pem)?.issuer == authority.subject)
 }
 
 impl Certificate {
-    /// The first of a text.
+    /// Parses the first certificate in a PEM text.
     fn parse(pem: &str) -> anyhow::Result<Self> {
         let block = pem::parse(pem).context("a certificate in PEM")?;
         let (_, certificate) =
@@ -581,7 +590,7 @@ impl Certificate {
         })
     }
 
-    /// Whether less than a third of its life is left.
+    /// Whether less than a third of the validity period is left.
     fn is_due(&self, now: Timestamp) -> bool {
         self.until - now.as_second() < (self.until - self.from) / 3
     }

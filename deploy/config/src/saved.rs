@@ -10,10 +10,10 @@ use std::path::{Path, PathBuf};
 use trireme_host::files;
 
 impl Folders {
-    /// The folders that the machine's configuration names.
+    /// Returns the directories from the machine's saved configuration.
     ///
     /// # Errors
-    /// When a flag names another one.
+    /// Fails if a flag names a different directory.
     pub fn as_saved(&self, server: Option<&Server>, agent: Option<&Agent>) -> anyhow::Result<Self> {
         let choose = |flag: &str, given: &PathBuf, default: &str, saved: Option<&PathBuf>| {
             let saved = saved.unwrap_or(given);
@@ -47,8 +47,10 @@ impl Folders {
         })
     }
 
+    /// Reads the saved server configuration.
+    ///
     /// # Errors
-    /// When there is none, or it can't be used.
+    /// Fails if the file is missing or invalid.
     pub fn server(&self) -> anyhow::Result<Server> {
         let file = self.config(Part::Server);
         ensure!(
@@ -59,18 +61,20 @@ impl Folders {
         server_of(&files::read(&file)?).with_context(|| format!("in {}", file.display()))
     }
 
+    /// Reads the saved agent configuration.
+    ///
     /// # Errors
-    /// When there is none, or it can't be used.
+    /// Fails if the file is missing or invalid.
     pub fn node(&self) -> anyhow::Result<Agent> {
         let file = self.config(Part::Agent);
         agent_of(&files::read(&file)?).with_context(|| format!("in {}", file.display()))
     }
 }
 
-/// What the certificates of a new server name: also the machine, as with kubeadm.
+/// Returns the names for a new server's certificates. As with kubeadm, they include the machine's name.
 ///
 /// # Errors
-/// When the range of Services has no address.
+/// Fails if the Service CIDR has no usable address.
 pub fn names(server: &Server) -> anyhow::Result<Names> {
     let mut names = server.names()?;
     if check_name(&server.name).is_ok() && !names.own.contains(&server.name) {
@@ -79,10 +83,10 @@ pub fn names(server: &Server) -> anyhow::Result<Names> {
     Ok(names)
 }
 
-/// A server's flags from its configuration file.
+/// Parses a server's configuration file.
 ///
 /// # Errors
-/// When it has a key that is no flag, or lacks one.
+/// Fails if the file has an unknown key or an invalid value, or lacks a required key.
 pub fn server_of(text: &str) -> anyhow::Result<Server> {
     match role_of("server", text)? {
         Command::Server(ServerRole::Run(server)) => Ok(*server),
@@ -90,10 +94,10 @@ pub fn server_of(text: &str) -> anyhow::Result<Server> {
     }
 }
 
-/// An agent's flags from its configuration file.
+/// Parses an agent's configuration file.
 ///
 /// # Errors
-/// When it has a key that is no flag, or lacks one.
+/// Fails if the file has an unknown key or an invalid value, or lacks a required key.
 pub fn agent_of(text: &str) -> anyhow::Result<Agent> {
     match role_of("agent", text)? {
         Command::Agent(agent) => Ok(agent),

@@ -1,5 +1,5 @@
-//! Records that the machines of a cluster share through its store. They aren't API objects, because machines that are only store
-//! members have no access to the API.
+//! Records that a cluster's machines share through the store. They aren't API objects, because dedicated store members
+//! have no access to the API.
 
 use crate::configuration::store_tls;
 use crate::flags::Server;
@@ -20,9 +20,9 @@ use tokio::time::timeout;
 use tonic::transport::Channel;
 use tonic::{Response, Status};
 
-/// One question to one member.
+/// Timeout for one request to one member.
 const ANSWER: Duration = Duration::from_secs(5);
-/// Keys that are listed at once; each may have some hundred bytes, and an answer a few MiB.
+/// Page size for listing keys. A key may have a few hundred bytes, and a response is limited to a few MiB.
 const PAGE: i64 = 2000;
 
 /// A record and the revision at which it was written.
@@ -38,10 +38,10 @@ pub struct Notes {
 }
 
 impl Notes {
-    /// Access to the store with a server's configuration.
+    /// Creates a store client from a server's configuration.
     ///
     /// # Errors
-    /// When the keys can't be read.
+    /// Fails if the keys can't be read.
     pub fn new(env: &Env, server: &Server) -> anyhow::Result<Self> {
         let options = server.apiserver(&members::known(&server.keys.pki)?)?;
         let tls = store_tls(&options)?;
@@ -54,18 +54,18 @@ impl Notes {
         })
     }
 
-    /// Reads a record from the first member that answers. The member may lag behind a little.
+    /// Reads a record from the first member that responds. The read isn't linearizable, so it may be slightly stale.
     ///
     /// # Errors
-    /// When no member answers, or the record has another release's format.
+    /// Fails if no member responds, or the record can't be decoded, for example because another release wrote it.
     pub async fn read<T: DeserializeOwned>(&self, key: &str) -> anyhow::Result<Option<Note<T>>> {
         Ok(self.range(key, Vec::new()).await?.pop())
     }
 
-    /// All records below `prefix`, which ends in a slash. Their keys lack the prefix.
+    /// Reads all records below `prefix`, which must end in a slash. The prefix is stripped from the returned keys.
     ///
     /// # Errors
-    /// As [`Notes::read`].
+    /// Fails in the same cases as [`Notes::read`].
     pub async fn below<T: DeserializeOwned>(&self, prefix: &str) -> anyhow::Result<Vec<Note<T>>> {
         self.range(prefix, after(prefix)).await
     }
@@ -94,7 +94,7 @@ impl Notes {
     /// Writes a record, replacing an existing one.
     ///
     /// # Errors
-    /// When no member accepts it.
+    /// Fails if no store member accepts the write.
     pub async fn write(&self, key: &str, content: &impl Serialize) -> anyhow::Result<()> {
         let value = serde_json::to_vec(content)?;
         self.ask(|mut client| {
@@ -105,19 +105,20 @@ impl Notes {
         .map(drop)
     }
 
-    /// Writes a record if the existing one still has this `revision` (0: there is none). Gives whether it was written.
+    /// Writes a record if its current revision is `revision`, where 0 means that it doesn't exist. Returns whether it
+    /// was written.
     ///
     /// # Errors
-    /// When no member answers. The record may have been written all the same.
+    /// Fails if no member responds. The write may still have happened.
     pub async fn replace(&self, key: &str, revision: i64, content: &impl Serialize) -> anyhow::Result<bool> {
         self.replace_bytes(key, revision, &serde_json::to_vec(content)?)
             .await
     }
 
-    /// As [`Notes::replace`], for what isn't ours.
+    /// Like [`Notes::replace`], but writes raw bytes, for values that the API server owns.
     ///
     /// # Errors
-    /// As [`Notes::replace`].
+    /// Fails in the same cases as [`Notes::replace`].
     pub async fn replace_bytes(&self, key: &str, revision: i64, value: &[u8]) -> anyhow::Result<bool> {
         let answer = self.ask(|mut client| {
             let request = TxnRequest {
@@ -141,7 +142,7 @@ impl Notes {
     /// Removes a record, and with `and_below` also all records below its key.
     ///
     /// # Errors
-    /// When no member accepts it.
+    /// Fails if no store member accepts the write.
     pub async fn remove(&self, key: &str, and_below: bool) -> anyhow::Result<()> {
         let end = if and_below {
             after(&format!("{key}/"))
@@ -160,10 +161,10 @@ impl Notes {
         .map(drop)
     }
 
-    /// All keys below `prefix`, which ends in a slash, as a quorum knows them.
+    /// Lists all keys below `prefix`, which must end in a slash, with linearizable reads.
     ///
     /// # Errors
-    /// When no member answers, or there is no quorum.
+    /// Fails if no member responds, or there is no quorum.
     pub async fn keys(&self, prefix: &str) -> anyhow::Result<Vec<String>> {
         let (mut keys, mut start) = (Vec::new(), prefix.as_bytes().to_vec());
         loop {
@@ -190,10 +191,10 @@ impl Notes {
         }
     }
 
-    /// The value of a key as a quorum knows it.
+    /// Reads the raw value of a key with a linearizable read.
     ///
     /// # Errors
-    /// As [`Notes::keys`].
+    /// Fails in the same cases as [`Notes::keys`].
     pub async fn bytes(&self, key: &str) -> anyhow::Result<Option<Note<Bytes>>> {
         let found = self.ask(|mut client| {
             let request = RangeRequest {
@@ -210,10 +211,10 @@ impl Notes {
         Ok(found.await?.kvs.into_iter().next().map(note))
     }
 
-    /// Removes all versions of values but the present ones.
+    /// Compacts the store at its current revision, which discards all earlier values.
     ///
     /// # Errors
-    /// When no member accepts it.
+    /// Fails if no member accepts the request.
     pub async fn forget_history(&self) -> anyhow::Result<()> {
         let newest = self.ask(|mut client| async move {
             let request = RangeRequest {
@@ -241,7 +242,7 @@ impl Notes {
         }
     }
 
-    /// Asks one member after the other until one answers. A write may be performed twice.
+    /// Sends a request to each member in turn until one succeeds. A write may therefore be applied twice.
     async fn ask<T, F>(&self, question: impl Fn(KvClient<Channel>) -> F) -> anyhow::Result<T>
     where
         F: Future<Output = Result<Response<T>, Status>>,
@@ -266,7 +267,7 @@ fn put(key: &str, value: &[u8]) -> PutRequest {
     }
 }
 
-/// The first key after all that begin with `prefix`, which ends in a slash.
+/// Returns the exclusive end of the key range with this prefix. `prefix` must end in a slash.
 fn after(prefix: &str) -> Vec<u8> {
     let mut end = prefix.as_bytes().to_vec();
     if let Some(last) = end.last_mut() {

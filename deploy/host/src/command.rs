@@ -1,21 +1,21 @@
-//! Runs the system's tools. What they print on failure becomes the error message.
+//! Runs external programs. If one fails, its standard error becomes the error message.
 
 use anyhow::{Context as _, bail};
 use std::io::Write as _;
 use std::process::{Command, Stdio};
 
-/// Runs it and gives its standard output.
+/// Runs `program` and returns its standard output.
 ///
 /// # Errors
-/// When it can't be started or fails; with what it wrote to standard error.
+/// Fails if the program can't be started or exits with an error. The message includes its standard error.
 pub fn run(program: &str, args: &[&str]) -> anyhow::Result<String> {
     run_with_input(program, args, &[])
 }
 
-/// As [`run`], with `input` on its standard input.
+/// Like [`run`], but writes `input` to the program's standard input.
 ///
 /// # Errors
-/// As [`run`].
+/// Fails in the same cases as [`run`].
 pub fn run_with_input(program: &str, args: &[&str], input: &[u8]) -> anyhow::Result<String> {
     let shown = || format!("`{program} {}`", args.join(" "));
     let mut child = Command::new(program)
@@ -26,7 +26,7 @@ pub fn run_with_input(program: &str, args: &[&str], input: &[u8]) -> anyhow::Res
         .spawn()
         .with_context(|| format!("starting {}", shown()))?;
     let mut stdin = child.stdin.take().context("standard input is a pipe")?;
-    // The tools called here read all their input before they write more than a pipe holds.
+    // This can't deadlock: the programs run here read all their input before they fill an output pipe.
     let written = stdin.write_all(input);
     drop(stdin);
     let output = child
@@ -36,7 +36,7 @@ pub fn run_with_input(program: &str, args: &[&str], input: &[u8]) -> anyhow::Res
         let said = String::from_utf8_lossy(&output.stderr);
         bail!("{} failed ({}): {}", shown(), output.status, said.trim());
     }
-    // If the program failed, that is reported instead of the broken pipe.
+    // Checked last, so that the program's own failure is reported instead of a broken pipe.
     written.with_context(|| format!("writing to {}", shown()))?;
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }

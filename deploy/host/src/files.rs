@@ -17,17 +17,17 @@ pub const PUBLIC: u32 = 0o644;
 pub const SECRET: u32 = 0o600;
 const STICKY: u32 = 0o1000;
 
-/// Replaces `path` atomically: written beside it, synced, renamed. After a crash, a file that was written later never
-/// exists without those before it.
+/// Replaces `path` atomically: writes a temporary file next to it, syncs it and renames it. Writes are durable in call
+/// order, so after a crash a later file never exists without the earlier ones.
 ///
 /// # Errors
-/// When the folder can't be written.
+/// Fails if the directory can't be written.
 pub fn write(path: &Path, content: &[u8], mode: u32) -> anyhow::Result<()> {
     let attempt = || -> std::io::Result<()> {
         let mut beside = path.as_os_str().to_owned();
         beside.push(".new");
         let beside = Path::new(&beside);
-        // A leftover could have another mode.
+        // Remove any leftover temporary file, because it could have a different mode.
         match std::fs::remove_file(beside) {
             Err(error) if error.kind() != std::io::ErrorKind::NotFound => return Err(error),
             _ => {}
@@ -44,10 +44,10 @@ pub fn write(path: &Path, content: &[u8], mode: u32) -> anyhow::Result<()> {
     attempt().with_context(|| format!("writing {}", path.display()))
 }
 
-/// Renames a file or folder, and syncs the folders of both names.
+/// Renames a file or directory, and syncs both parent directories.
 ///
 /// # Errors
-/// When one of them can't be written.
+/// Fails if either parent directory can't be written.
 pub fn rename(from: &Path, to: &Path) -> std::io::Result<()> {
     std::fs::rename(from, to)?;
     sync_parent(to)?;
@@ -57,10 +57,10 @@ pub fn rename(from: &Path, to: &Path) -> std::io::Result<()> {
     Ok(())
 }
 
-/// Removes a file durably; a missing one is fine.
+/// Removes a file durably. Succeeds if it doesn't exist.
 ///
 /// # Errors
-/// When the folder can't be written.
+/// Fails if the directory can't be written.
 pub fn remove(path: &Path) -> anyhow::Result<()> {
     match std::fs::remove_file(path) {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
@@ -70,21 +70,21 @@ pub fn remove(path: &Path) -> anyhow::Result<()> {
     }
 }
 
-/// Makes the name of a file durable.
+/// Syncs the parent directory of `path`, which makes its directory entry durable.
 fn sync_parent(path: &Path) -> std::io::Result<()> {
     let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty());
     match File::open(parent.unwrap_or(Path::new("."))).and_then(|folder| folder.sync_all()) {
-        // Some file systems can't sync folders, and a folder may be writable without being readable.
+        // Some file systems can't sync directories, and a directory may be writable without being readable.
         Err(error) if matches!(error.kind(), InvalidInput | Unsupported | PermissionDenied) => Ok(()),
         synced => synced,
     }
 }
 
-/// Creates a file without a name on the file system of `path`, which must be unused. Its content is gone when the process ends,
-/// however that happens.
+/// Creates a temporary file at `path` and unlinks it at once. `path` must not be in use. The content disappears when
+/// the process exits, even after a crash.
 ///
 /// # Errors
-/// When the folder can't be written.
+/// Fails if the directory can't be written.
 pub fn nameless(path: &Path) -> anyhow::Result<File> {
     remove(path)?;
     let mut options = OpenOptions::new();
@@ -102,7 +102,7 @@ pub fn nameless(path: &Path) -> anyhow::Result<File> {
 /// Opens a lock file, and creates it if necessary. Only the owner can read it.
 ///
 /// # Errors
-/// When the folder can't be written.
+/// Fails if the directory can't be written.
 pub fn open_secret(path: &Path) -> anyhow::Result<File> {
     let mut options = OpenOptions::new();
     let file = options
@@ -114,10 +114,10 @@ pub fn open_secret(path: &Path) -> anyhow::Result<File> {
     file.with_context(|| format!("opening {}", path.display()))
 }
 
-/// Reads a text in UTF-8, or in UTF-16 as PowerShell writes it.
+/// Reads a text file in UTF-8, or in UTF-16 as PowerShell writes it.
 ///
 /// # Errors
-/// When it can't be read.
+/// Fails if the file can't be read or decoded.
 pub fn read(path: &Path) -> anyhow::Result<String> {
     let attempt = || anyhow::Ok(yaml::decode(&std::fs::read(path)?)?.into_owned());
     attempt().with_context(|| format!("reading {}", path.display()))
@@ -126,7 +126,7 @@ pub fn read(path: &Path) -> anyhow::Result<String> {
 /// Creates an empty file that only the owner may read. An existing file is replaced, because it would keep its mode.
 ///
 /// # Errors
-/// When the folder can't be written.
+/// Fails if the directory can't be written.
 pub fn create_secret(path: &Path) -> anyhow::Result<File> {
     let attempt = || {
         if path.symlink_metadata().is_ok_and(|found| found.is_file()) {
@@ -142,11 +142,11 @@ pub fn create_secret(path: &Path) -> anyhow::Result<File> {
     attempt().with_context(|| format!("writing {}", path.display()))
 }
 
-/// Creates a folder that only the owner may read, with its parents. An existing one is made private too, unless it is
-/// another user's, read-only, or shared like `/tmp`.
+/// Creates a directory that only the owner may read, with its parents. An existing one is made private too, unless it
+/// is another user's, read-only, or shared like `/tmp`.
 ///
 /// # Errors
-/// When a parent can't be written.
+/// Fails if a parent can't be written.
 pub fn private_folder(path: &Path) -> anyhow::Result<()> {
     let attempt = || {
         let is_new = |folder: &&Path| !folder.as_os_str().is_empty() && !folder.exists();
@@ -167,10 +167,10 @@ pub fn private_folder(path: &Path) -> anyhow::Result<()> {
     attempt().with_context(|| format!("making {}", path.display()))
 }
 
-/// Removes a folder and everything in it; a missing one is fine.
+/// Removes a directory recursively. Succeeds if it doesn't exist.
 ///
 /// # Errors
-/// When something in it can't be removed.
+/// Fails if something in it can't be removed.
 pub fn remove_folder(path: &Path) -> anyhow::Result<()> {
     match std::fs::remove_dir_all(path) {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => {

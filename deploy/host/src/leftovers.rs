@@ -1,4 +1,4 @@
-//! Removes mounts and control groups that container runtimes leave behind.
+//! Removes mounts and cgroups that container runtimes leave behind.
 
 use crate::process::Identity;
 use anyhow::{Context as _, ensure};
@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 
-/// Where control groups are; with version 1, one hierarchy a folder.
+/// Mount point of the cgroup file system. With cgroup v1, each hierarchy is a subdirectory.
 const CGROUP_ROOT: &str = "/sys/fs/cgroup";
 
 /// A line of proc_pid_mountinfo(5).
@@ -16,21 +16,21 @@ struct Mount<'a> {
     id: &'a [u8],
     parent: &'a [u8],
     device: &'a [u8],
-    /// The folder of the file system that is mounted.
+    /// The directory within the source file system that forms the root of this mount.
     root: PathBuf,
     point: PathBuf,
 }
 
-/// Unmounts everything at or below `folder`, the innermost first.
+/// Unmounts everything at or below `folder`, innermost first.
 ///
 /// # Errors
-/// When something is still mounted afterwards.
+/// Fails if something is still mounted afterwards.
 pub fn unmount_below(folder: &Path) -> anyhow::Result<()> {
     let folder = resolved(folder);
     let mut points = mounts_below(&table()?, &folder);
     while let Some(point) = points.first() {
         points.iter().try_for_each(|point| detach(point))?;
-        // Mounts that others covered can be reached now.
+        // Read the table again, because unmounting may have uncovered other mounts.
         let left = mounts_below(&table()?, &folder);
         ensure!(left.len() < points.len(), "failed to unmount {}", point.display());
         points = left;
@@ -38,10 +38,10 @@ pub fn unmount_below(folder: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Undoes a bind mount of `folder` on itself. Another file system that is mounted there stays.
+/// Undoes a bind mount of `folder` onto itself. Any other mount at that path is left alone.
 ///
 /// # Errors
-/// When the mount can't be detached.
+/// Fails if the mount can't be detached.
 pub fn unmount_from_itself(folder: &Path) -> anyhow::Result<()> {
     match folder.canonicalize() {
         Ok(folder) if is_bound_on_itself(&table()?, &folder) => detach(&folder),
@@ -49,16 +49,16 @@ pub fn unmount_from_itself(folder: &Path) -> anyhow::Result<()> {
     }
 }
 
-/// Lazy, because a process that is just ending may still hold a file.
+/// Unmounts lazily, because an exiting process may still have a file open.
 fn detach(point: &Path) -> anyhow::Result<()> {
     match unmount(point, UnmountFlags::DETACH | UnmountFlags::NOFOLLOW) {
-        // Below a shared mount, it is listed twice and both entries go together.
+        // A mount below a shared mount is listed twice, and the first unmount removes both entries.
         Ok(()) | Err(Errno::INVAL | Errno::NOENT) => Ok(()),
         Err(error) => Err(error).with_context(|| format!("unmounting {}", point.display())),
     }
 }
 
-/// The path as the table of mounts has it. A symbolic link at its end isn't followed.
+/// Canonicalizes `path` to match the mount table. A symlink in the last component isn't followed.
 fn resolved(path: &Path) -> PathBuf {
     let resolve = || Some(path.parent()?.canonicalize().ok()?.join(path.file_name()?));
     resolve().unwrap_or_else(|| path.to_owned())
@@ -68,7 +68,7 @@ fn table() -> anyhow::Result<Vec<u8>> {
     std::fs::read("/proc/self/mountinfo").context("reading the table of mounts")
 }
 
-/// Pods choose some of the paths, so the table need not be UTF-8.
+/// Parses the mount table as bytes: pods choose some of the paths, so it may not be UTF-8.
 fn mounts(table: &[u8]) -> impl DoubleEndedIterator<Item = Mount<'_>> {
     table.split(|byte| *byte == b'\n').filter_map(|line| {
         let mut fields = line.split(|byte| *byte == b' ');
@@ -82,7 +82,7 @@ fn mounts(table: &[u8]) -> impl DoubleEndedIterator<Item = Mount<'_>> {
     })
 }
 
-/// Mount points at or below `folder`, later mounts first.
+/// Returns the mount points at or below `folder`, most recent first.
 fn mounts_below(table: &[u8], folder: &Path) -> Vec<PathBuf> {
     let points = mounts(table).rev().map(|mount| mount.point);
     points.filter(|point| point.starts_with(folder)).collect()
@@ -100,7 +100,7 @@ fn is_bound_on_itself(table: &[u8], folder: &Path) -> bool {
     })
 }
 
-/// Blanks and backslashes are written as three octal digits.
+/// Decodes the three-digit octal escapes that the kernel uses for whitespace and backslashes.
 fn unescape(mut rest: &[u8]) -> PathBuf {
     let mut bytes = Vec::new();
     while let [first, tail @ ..] = rest {
@@ -118,13 +118,13 @@ fn unescape(mut rest: &[u8]) -> PathBuf {
     PathBuf::from(std::ffi::OsStr::from_bytes(&bytes))
 }
 
-/// Removes a top-level control group and its children, whose processes have ended. Groups that the kernel doesn't release
-/// stay; empty ones are harmless.
+/// Removes a top-level cgroup and its children after their processes have exited. Cgroups that the kernel doesn't
+/// release are left; empty ones are harmless.
 pub fn remove_cgroups(name: &str) {
     groups(name).iter().for_each(|group| remove_group(group));
 }
 
-/// Every process in a top-level control group and those below it.
+/// Returns every process in a top-level cgroup and its descendants.
 pub fn members_of_cgroup(name: &str) -> Vec<Identity> {
     let (mut folders, mut found) = (groups(name), BTreeSet::new());
     while let Some(folder) = folders.pop() {
@@ -137,7 +137,7 @@ pub fn members_of_cgroup(name: &str) -> Vec<Identity> {
     found.into_iter().collect()
 }
 
-/// Where a top-level group may be, in any hierarchy.
+/// Returns the possible paths of a top-level cgroup, one per hierarchy.
 fn groups(name: &str) -> Vec<PathBuf> {
     let hierarchies = std::fs::read_dir(CGROUP_ROOT).into_iter().flatten().flatten();
     let hierarchies = hierarchies.map(|entry| entry.path()).chain([CGROUP_ROOT.into()]);
@@ -150,7 +150,7 @@ fn remove_group(group: &Path) {
             remove_group(&entry.path());
         }
     }
-    // Only a group without members and children can go; there may be none at all.
+    // Ignore errors: the cgroup may not exist, or may still have processes or children.
     let _kept = std::fs::remove_dir(group);
 }
 
@@ -180,7 +180,7 @@ mod tests {
         assert_eq!(bound, [true, false, false, false]);
     }
 
-    /// As under systemd, where a volume is listed twice.
+    /// Reproduces the mounts under systemd, where a volume is listed twice.
     #[test]
     fn a_mount_below_shared_ones_goes_at_once_and_through_a_link() {
         let folder = tempfile::tempdir().expect("a folder");

@@ -1,4 +1,4 @@
-//! What the commands need of the operating system: files, processes, the system's tools and the terminal.
+//! Operating system support for commands: files, processes, external programs and the terminal.
 //!
 //! The crates below `deploy/` depend on each other in one direction: `host` ← `config` ← `roles` ← `machines` ← `local`.
 

@@ -1,12 +1,12 @@
-//! What commands print.
+//! Error formatting and broken-pipe handling for command output.
 
 use std::panic;
 use std::process;
 
-/// The status that a shell reports for a program ended by SIGPIPE.
+/// The exit status that a shell reports for a program killed by SIGPIPE.
 const READER_GONE: i32 = 141;
 
-/// Makes a command end quietly when nobody reads its output any more, as in `trireme image list | head`.
+/// Makes the command exit quietly when its standard output is closed, as in `trireme image list | head`.
 ///
 /// Rust programs ignore SIGPIPE, so `println!` panics instead. Restoring the signal needs unsafe code.
 pub fn end_with_reader() {
@@ -20,16 +20,16 @@ pub fn end_with_reader() {
     }));
 }
 
-/// An error with its causes on one line, as users read it: each text once, and without the names of Rust types.
+/// Formats an error and its causes on one line for users, without repeated messages or Rust type names.
 pub fn explain(error: &anyhow::Error) -> String {
     let mut texts: Vec<String> = Vec::new();
     for cause in error.chain() {
-        // The message of a server says everything that its client knows.
+        // Stop at a server's status message, because the client's error adds nothing to it.
         let answer = cause
             .downcast_ref::<tonic::Status>()
             .map(|status| status.message().to_owned());
         let (text, is_last) = match cause.downcast_ref::<kube::Error>() {
-            // It only wraps its cause.
+            // Skip this error, because it only wraps its cause.
             Some(kube::Error::Service(_)) => continue,
             Some(kube::Error::Api(status)) => (status.message.clone(), true),
             _ => answer.map_or_else(|| (cause.to_string(), false), |message| (message, true)),

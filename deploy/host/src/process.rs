@@ -20,7 +20,7 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// A larger log is renamed to `.1` when its process starts.
+/// A log that exceeds this size is rotated to `.log.1` when its process starts.
 const LOG_LIMIT_BYTES: u64 = 32 << 20;
 const POLL: Duration = Duration::from_millis(20);
 
@@ -28,12 +28,12 @@ const POLL: Duration = Duration::from_millis(20);
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Identity {
     pub pid: i32,
-    /// Clock ticks since boot, field 22 of `/proc/PID/stat`.
+    /// Start time in clock ticks since boot: field 22 of `/proc/PID/stat`.
     start_time: u64,
 }
 
 impl Identity {
-    /// The process that has this pid now.
+    /// Identifies the process that currently has this pid. Returns `None` if there is none, or only a zombie.
     pub fn of(pid: i32) -> Option<Self> {
         let stat = Stat::read(pid)?;
         (!stat.ended).then_some(Self {
@@ -46,31 +46,31 @@ impl Identity {
         Self::of(self.pid) == Some(self)
     }
 
-    /// Whether it was told to stop for a while (SIGSTOP).
+    /// Whether the process is suspended, as by SIGSTOP.
     pub fn is_stopped(self) -> bool {
         Stat::read(self.pid).is_some_and(|stat| stat.start_time == self.start_time && stat.stopped)
     }
 
-    /// Sends `signal`; a process that is gone is fine.
+    /// Sends `signal`. Does nothing if the process has exited.
     pub fn signal(self, signal: Signal) {
         if let Some(fd) = self.open() {
-            // It may end between the check and the signal, which then goes nowhere.
+            // Ignore the error, because the process may exit between the check and the signal.
             let _gone = pidfd_send_signal(&fd, signal);
         }
     }
 
-    /// A pidfd of this process. It is checked after it was opened, so it can't belong to another one.
+    /// Opens a pidfd for this process. The identity is checked afterwards, so the pidfd can't refer to a reused pid.
     fn open(self) -> Option<OwnedFd> {
         let fd = pidfd_open(Pid::from_raw(self.pid)?, PidfdFlags::empty()).ok()?;
         self.is_alive().then_some(fd)
     }
 }
 
-/// What we need of `/proc/PID/stat` (proc_pid_stat(5)).
+/// The fields of `/proc/PID/stat` that this module uses (proc_pid_stat(5)).
 struct Stat {
     parent: i32,
     start_time: u64,
-    /// A zombie: ended, only not collected yet.
+    /// Whether the process has exited but hasn't been reaped yet.
     ended: bool,
     stopped: bool,
 }
@@ -81,7 +81,7 @@ impl Stat {
     }
 
     fn parse(text: &str) -> Option<Self> {
-        // The name may hold blanks and parentheses; the last `)` ends it.
+        // The command name may contain spaces and parentheses, so split at the last `)`.
         let fields: Vec<&str> = text.rsplit_once(')')?.1.split_whitespace().collect();
         let state = *fields.first()?;
         Some(Self {
@@ -95,17 +95,17 @@ impl Stat {
 
 /// How to start a process.
 pub struct Launch<'a> {
-    /// Also the name of its record and log.
+    /// Name of the process, also used for its record file and log file.
     pub name: &'a str,
-    /// Arguments of `nsenter` that say where.
+    /// Arguments for `nsenter` that select the namespaces to enter.
     pub entrance: Vec<String>,
     pub program: &'a Path,
     pub args: Vec<String>,
-    /// Beside our own.
+    /// Environment variables to set in addition to the inherited ones.
     pub environment: Vec<(&'static str, String)>,
 }
 
-/// The processes of one profile.
+/// The background processes of one local cluster.
 pub struct Processes {
     records: PathBuf,
     logs: PathBuf,
@@ -119,7 +119,7 @@ impl Processes {
         }
     }
 
-    /// The process of that name, when it runs.
+    /// Returns the named process if it is running.
     pub fn find(&self, name: &str) -> Option<Identity> {
         let text = std::fs::read_to_string(self.record(name)).ok()?;
         serde_json::from_str::<Identity>(&text)
@@ -131,10 +131,10 @@ impl Processes {
         self.logs.join(format!("{name}.log"))
     }
 
-    /// Starts the process unless it runs already; it outlives us.
+    /// Starts the process unless it is already running. It keeps running after this command exits.
     ///
     /// # Errors
-    /// When it can't be started.
+    /// Fails if the process can't be started.
     pub fn start(&self, launch: &Launch<'_>) -> anyhow::Result<Identity> {
         if let Some(running) = self.find(launch.name) {
             return Ok(running);
@@ -142,8 +142,8 @@ impl Processes {
         files::private_folder(&self.records)?;
         files::private_folder(&self.logs)?;
         let log = self.open_log(launch.name)?;
-        // setsid and nsenter replace themselves, so the pid stays the same all the way. `ip netns exec`
-        // would also change the mount namespace and hide the cgroups.
+        // setsid and nsenter both exec the next program, so the pid stays the same. `ip netns exec` isn't used, because
+        // it would also change the mount namespace and hide the cgroups.
         let child = Command::new("setsid")
             .arg("nsenter")
             .args(&launch.entrance)
@@ -151,7 +151,8 @@ impl Processes {
             .arg(launch.program)
             .args(&launch.args)
             .envs(launch.environment.iter().map(|(name, value)| (name, value)))
-            // The variable selects a cluster for the user's commands, not for those on the machine.
+            // This variable selects a cluster for the user's commands. Processes inside the cluster must not inherit
+            // it.
             .env_remove("TRIREME_PROFILE")
             .current_dir("/")
             .stdin(Stdio::null())
@@ -168,7 +169,7 @@ impl Processes {
         Ok(identity)
     }
 
-    /// Asks the process to end, and doesn't wait for it.
+    /// Sends SIGTERM to the process without waiting for it to exit.
     pub fn ask_to_stop(&self, name: &str) {
         if let Some(identity) = self.find(name) {
             identity.signal(Signal::TERM);
@@ -178,7 +179,7 @@ impl Processes {
     /// Sends SIGTERM, and SIGKILL after `patience`. Returns when the process is gone.
     ///
     /// # Errors
-    /// When not even SIGKILL ends it.
+    /// Fails if the process survives SIGKILL.
     pub async fn stop(&self, name: &str, patience: Duration) -> anyhow::Result<()> {
         if let Some(identity) = self.find(name) {
             end(&[identity], patience)
@@ -193,7 +194,7 @@ impl Processes {
         }
     }
 
-    /// The end of the log, to be appended to an error message.
+    /// Returns the last lines of the process's log, formatted for an error message.
     pub fn last_words(&self, name: &str) -> String {
         let log = self.log(name);
         match std::fs::read(&log) {
@@ -232,10 +233,10 @@ impl Processes {
     }
 }
 
-/// Ends processes: SIGTERM, after `patience` SIGKILL.
+/// Terminates processes: sends SIGTERM, and SIGKILL after `patience`.
 ///
 /// # Errors
-/// As [`kill`].
+/// Fails in the same cases as [`kill`].
 pub async fn end(processes: &[Identity], patience: Duration) -> anyhow::Result<()> {
     for process in processes {
         process.signal(Signal::TERM);
@@ -249,7 +250,7 @@ pub async fn end(processes: &[Identity], patience: Duration) -> anyhow::Result<(
 /// Kills processes, and waits until they are gone.
 ///
 /// # Errors
-/// When some are still there five seconds later (stuck in the kernel).
+/// Fails if a process still exists after five seconds, which means that it is stuck in the kernel.
 pub async fn kill(processes: &[Identity]) -> anyhow::Result<()> {
     for process in processes {
         process.signal(Signal::KILL);
@@ -272,8 +273,8 @@ async fn gone(processes: &[Identity], patience: Duration) -> bool {
     true
 }
 
-/// Every process in the named network namespace and all their descendants: a node's agent, its
-/// container runtime, the shims and the containers.
+/// Returns every process in the named network namespace and all their descendants: a node's agent, its container
+/// runtime, the shims and the containers.
 pub fn inhabitants(namespace: &str) -> Vec<Identity> {
     let Ok(inode) = std::fs::metadata(format!("/run/netns/{namespace}")).map(|m| m.ino()) else {
         return Vec::new();
@@ -286,7 +287,7 @@ pub fn inhabitants(namespace: &str) -> Vec<Identity> {
         .copied()
         .filter(|pid| std::fs::metadata(format!("/proc/{pid}/ns/net")).is_ok_and(|m| m.ino() == inode))
         .collect();
-    // The caller itself may have been started inside.
+    // Exclude this process, which may itself run inside the namespace.
     let own = i32::try_from(std::process::id()).unwrap_or_default();
     with_descendants(inside, &parents)
         .into_iter()

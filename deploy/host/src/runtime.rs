@@ -1,12 +1,12 @@
-//! The tokio runtimes of commands.
+//! Builds tokio runtimes for commands.
 
 use anyhow::Context as _;
 use tokio::runtime::{Builder, Runtime};
 
-/// Commands mostly wait, so one thread is enough.
+/// Builds a current-thread runtime, which is enough for commands that mostly wait.
 ///
 /// # Errors
-/// When the runtime can't be started.
+/// Fails if the runtime can't be started.
 pub fn single_threaded() -> anyhow::Result<Runtime> {
     Builder::new_current_thread()
         .enable_all()
@@ -14,10 +14,10 @@ pub fn single_threaded() -> anyhow::Result<Runtime> {
         .context("starting the runtime")
 }
 
-/// With several threads, because this process may found and run a store.
+/// Builds a multi-threaded runtime, for commands that may bootstrap and run a store.
 ///
 /// # Errors
-/// When its threads can't be started.
+/// Fails if its threads can't be started.
 pub fn multi_threaded() -> anyhow::Result<Runtime> {
     let runtime = Builder::new_multi_thread().enable_all().build();
     runtime.context("starting the runtime")

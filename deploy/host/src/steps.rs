@@ -6,12 +6,12 @@ use std::io::Write as _;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// After this time, the user is told what the step waits for.
+/// After this time, a step prints what it is waiting for.
 const TELL: Duration = Duration::from_secs(10);
 /// Pause between two attempts.
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// Tells the user what is going on. Steps don't overlap: one line is open at a time.
+/// Prints a command's progress. Steps must not overlap, because each keeps its output line open.
 pub struct Steps {
     start: Instant,
 }
@@ -24,10 +24,10 @@ impl Steps {
         }
     }
 
-    /// Runs `body`; its failure is named after the step.
+    /// Runs `body` as a step, and prints its name and duration.
     ///
     /// # Errors
-    /// The body's own.
+    /// Returns the error of `body`, with the step's name as context.
     pub async fn step<T>(
         &self,
         what: &str,
@@ -43,7 +43,7 @@ impl Steps {
         result.with_context(|| format!("{what} failed"))
     }
 
-    /// The last line, with the time that everything took.
+    /// Prints the final message with the total elapsed time.
     pub fn finish(&self, message: &str) {
         println!("{message} ({:.1} s)", self.start.elapsed().as_secs_f64());
     }
@@ -68,7 +68,7 @@ impl Waiting {
     /// Waits until the next attempt.
     ///
     /// # Errors
-    /// With the reason, when the time is over.
+    /// Fails if the timeout has expired. The message includes `reason`.
     pub async fn because(&mut self, reason: &str) -> anyhow::Result<()> {
         if self.start.elapsed() >= self.patience {
             bail!("timed out after {} s: {reason}", self.patience.as_secs());

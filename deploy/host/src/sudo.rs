@@ -11,7 +11,7 @@ pub struct Owner {
     pub gid: u32,
 }
 
-/// `None` without `sudo`, or if root ran it.
+/// Returns the user who invoked `sudo`, or `None` without `sudo` or if root invoked it.
 pub fn user() -> Option<Owner> {
     let id = |name| std::env::var(name).ok()?.parse().ok();
     let owner = Owner {
@@ -21,10 +21,10 @@ pub fn user() -> Option<Owner> {
     (rustix::process::geteuid().is_root() && owner.uid != 0).then_some(owner)
 }
 
-/// That user's home folder, if it exists.
+/// Returns the home directory of the user who invoked `sudo`, if it exists.
 pub fn home() -> Option<PathBuf> {
     let uid = user()?.uid.to_string();
-    // Only recent versions of sudo set the variable. `getent` also knows the users of a directory service.
+    // Only recent versions of sudo set `SUDO_HOME`. The fallback, `getent`, also finds users from a directory service.
     let listed = || {
         Some(
             command::run("getent", &["passwd", &uid])
@@ -38,7 +38,7 @@ pub fn home() -> Option<PathBuf> {
     home.filter(|home| home.is_dir())
 }
 
-/// What to add to the message of an error that root wouldn't have had.
+/// Returns a hint to use sudo if a user other than root got a permission error, and otherwise an empty string.
 pub fn hint(error: &anyhow::Error) -> &'static str {
     let mut causes = error
         .chain()
@@ -52,7 +52,7 @@ pub fn hint(error: &anyhow::Error) -> &'static str {
 }
 
 /// # Errors
-/// When we aren't root.
+/// Fails if this process doesn't run as root.
 pub fn require_root() -> anyhow::Result<()> {
     ensure!(
         rustix::process::geteuid().is_root(),

@@ -1,4 +1,5 @@
-//! Changes a user's YAML file. Everything else in it keeps its meaning, and in block style also its text and comments.
+//! Edits a user's YAML file. Untouched entries keep their meaning; in block style, they also keep their formatting and
+//! comments.
 
 mod splice;
 
@@ -8,12 +9,12 @@ use serde_json::{Map, Value};
 use std::path::Path;
 use yaml::{Content, Document, Node};
 
-/// The map in a file, with aliases and merges resolved. A missing file is empty.
+/// Loads the top-level map of a file, with aliases and merge keys resolved. A missing file yields an empty map.
 ///
-/// A plain `no` or `0123` stays a string, except below the keys for which `is_typed` holds.
+/// An unquoted `no` or `0123` stays a string, except below keys for which `is_typed` returns true.
 ///
 /// # Errors
-/// When the file can't be read, isn't a map, or has a second document, which would be lost.
+/// Fails if the file can't be read, isn't a map, or has a second document, which would be lost.
 pub fn load(path: &Path, is_typed: &dyn Fn(&str) -> bool) -> anyhow::Result<Map<String, Value>> {
     parse(&read(path)?, is_typed).with_context(|| format!("in {}", path.display()))
 }
@@ -21,7 +22,7 @@ pub fn load(path: &Path, is_typed: &dyn Fn(&str) -> bool) -> anyhow::Result<Map<
 /// Changes the map in a file. The file isn't written if nothing changes.
 ///
 /// # Errors
-/// As [`load`], those of `change`, or when the file can't be written.
+/// Fails in the same cases as [`load`], if `change` fails, or if the file can't be written.
 pub fn change(
     path: &Path,
     is_typed: &dyn Fn(&str) -> bool,
@@ -36,10 +37,10 @@ pub fn change(
     files::write_theirs(path, edited.as_bytes())
 }
 
-/// The same for a text.
+/// Applies `change` to the map in a YAML text, and returns the new text.
 ///
 /// # Errors
-/// When it isn't a single map, or those of `change`.
+/// Fails if the text isn't a single map, or `change` fails.
 pub fn edit(
     text: &str,
     is_typed: &dyn Fn(&str) -> bool,
@@ -67,7 +68,7 @@ fn read(path: &Path) -> anyhow::Result<String> {
 
 fn parse(text: &str, is_typed: &dyn Fn(&str) -> bool) -> Result<Map<String, Value>, yaml::Error> {
     let mut document = Document::parse(text.as_bytes())?;
-    // The earlier value of a repeated key has no meaning that could be lost.
+    // Allow duplicate keys: the last value wins, so dropping the earlier ones loses nothing.
     document.repeated_keys.clear();
     map(&document.into_strict()?, is_typed)
 }

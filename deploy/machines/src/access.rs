@@ -1,4 +1,4 @@
-//! Access to a cluster as administrator: a local cluster, that of this machine, or any other by its kubeconfig.
+//! Administrator access to a cluster: a local cluster, this machine's cluster, or any cluster with a kubeconfig.
 
 use anyhow::Context as _;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
@@ -18,18 +18,18 @@ pub struct Access {
     pub client: kube::Client,
     ca_pem: String,
     credentials: Credentials,
-    /// Folder with the keys of a server, if they are on this machine.
+    /// A server's PKI directory, if there is one on this machine.
     pub keys: Option<PathBuf>,
     /// `host:port` of the known store members. Empty for an external store.
     pub stores: Vec<String>,
 }
 
 impl Access {
-    /// Access with the administrator's certificate in `keys`. Without a server's configuration there, the store's only member
-    /// is at `store`.
+    /// Creates access with the administrator's certificate in `keys`. If that directory has no server configuration,
+    /// the store is taken to have a single member at `store`.
     ///
     /// # Errors
-    /// When the keys can't be read.
+    /// Fails if the keys can't be read.
     pub fn by_keys(keys: &Path, api_server: String, store: Ipv4Addr) -> anyhow::Result<Self> {
         let (env, pki) = (Env::production(), Pki::new(keys));
         let (ca_pem, credentials) = (pki.ca()?, Credentials::Certificate(pki.identity(Holder::Admin)?));
@@ -43,10 +43,10 @@ impl Access {
         })
     }
 
-    /// Access by a kubeconfig, and by the keys of a server if they are beside it.
+    /// Creates access from a kubeconfig. If it is in a server's PKI directory, that server's keys are used too.
     ///
     /// # Errors
-    /// When the files can't be used.
+    /// Fails if the files can't be used.
     pub fn by_kubeconfig(file: &Path) -> anyhow::Result<Self> {
         let remote = Self::remote(&kubeconfig::read(file)?)?;
         let folder = file.parent().unwrap_or(Path::new("."));
@@ -57,10 +57,10 @@ impl Access {
         })
     }
 
-    /// Access through the API alone.
+    /// Creates access that uses only the API, not the store.
     ///
     /// # Errors
-    /// When the credentials can't be used.
+    /// Fails if the credentials can't be used.
     pub fn remote(entry: &kubeconfig::Access) -> anyhow::Result<Self> {
         let (env, credentials) = (Env::production(), entry.credentials.clone());
         Ok(Self {
@@ -78,10 +78,10 @@ impl Access {
         })
     }
 
-    /// A client of a single API server or node agent.
+    /// Returns a client for a single API server or node agent.
     ///
     /// # Errors
-    /// When the credentials can't be used.
+    /// Fails if the credentials can't be used.
     pub fn client_of(&self, server: &str) -> anyhow::Result<kube::Client> {
         api::client(
             &self.env,
@@ -91,10 +91,10 @@ impl Access {
         )
     }
 
-    /// A client of the store's members. `None` for an external etcd, or without its keys.
+    /// Returns a client for store membership, or `None` if the store is external or its keys aren't on this machine.
     ///
     /// # Errors
-    /// When the keys can't be read.
+    /// Fails if the keys can't be read.
     pub fn members(&self) -> anyhow::Result<Option<Members>> {
         match &self.keys {
             Some(keys) if !self.stores.is_empty() => {
@@ -104,10 +104,10 @@ impl Access {
         }
     }
 
-    /// `host:port` of every API server in the cluster's list.
+    /// Returns `host:port` of every API server in the `kubernetes` EndpointSlice.
     ///
     /// # Errors
-    /// When none answers.
+    /// Fails if no API server responds.
     pub async fn api_servers(&self) -> anyhow::Result<Vec<String>> {
         let slices: Api<EndpointSlice> = Api::namespaced(self.client.clone(), "default");
         let slice = api::bounded(slices.get("kubernetes")).await?;
@@ -121,8 +121,8 @@ impl Access {
     }
 }
 
-/// The store's members as the server with these keys knows them; none if the store is another product's. `None` without
-/// a server's configuration.
+/// Returns the store endpoints known to the server whose PKI directory is `keys`. The list is empty for a third-party
+/// store. Returns `None` if the directory has no server configuration.
 fn stores(keys: &Path) -> anyhow::Result<Option<Vec<String>>> {
     let file = keys.join("server.yaml");
     if !file.exists() {
@@ -135,10 +135,10 @@ fn stores(keys: &Path) -> anyhow::Result<Option<Vec<String>>> {
     Ok(Some(server.store_endpoints(&members::known(keys)?)))
 }
 
-/// A client of the cluster in a kubeconfig.
+/// Returns a client for the current context of a kubeconfig.
 ///
 /// # Errors
-/// When the kubeconfig can't be used.
+/// Fails if the kubeconfig can't be used.
 pub fn client_of(env: &Env, file: &Path) -> anyhow::Result<kube::Client> {
     let access = kubeconfig::read(file)?;
     api::client(env, &[access.server], &access.ca_pem, access.credentials)

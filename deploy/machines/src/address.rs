@@ -1,8 +1,9 @@
 //! The address of this machine, and what happens when it changes.
 //!
-//! - A worker whose address was detected follows a new one by itself. A file beside its configuration records that, so that
-//!   the configuration stays readable for earlier releases. An address that the user has given or edited is never changed.
-//! - A server changes its address only by `init` or `join` with `--address`.
+//! - A worker whose address was auto-detected switches to a new address by itself. That is recorded in a separate file,
+//!   so that earlier releases can still read the configuration. An address that the user has set or edited is never
+//!   changed.
+//! - A server's address changes only through `init` or `join` with `--address`.
 
 use crate::restart::Restart;
 use crate::setup::write_kubeconfig;
@@ -22,15 +23,15 @@ use trireme_host::ip::is_local;
 use trireme_host::output::explain;
 use trireme_host::{files, yaml_edit};
 
-/// File with the detected address. While the address changes, it has both, one a line.
+/// File that records the auto-detected address. During a change, it holds the old and the new address, one per line.
 const DETECTED: &str = "detected-address";
 const LOOK: Duration = Duration::from_secs(2);
 const CONNECTING: Duration = Duration::from_secs(3);
 
-/// Records a worker's detected address, or with `None` that the user has chosen one.
+/// Records a worker's auto-detected address. `None` records that the user chose the address.
 ///
 /// # Errors
-/// When the folder can't be written.
+/// Fails if the directory can't be written.
 pub fn note_detected(pki: &Path, address: Option<IpAddr>) -> anyhow::Result<()> {
     match address {
         Some(address) => files::write(
@@ -42,18 +43,19 @@ pub fn note_detected(pki: &Path, address: Option<IpAddr>) -> anyhow::Result<()> 
     }
 }
 
-/// Whether the worker with these keys follows its machine away from `address`.
+/// Whether `address` was auto-detected, so that the worker replaces it when the machine's address changes.
 pub fn is_detected(pki: &Path, address: IpAddr) -> bool {
     let noted = std::fs::read_to_string(pki.join(DETECTED)).unwrap_or_default();
     noted.lines().any(|line| line.parse() == Ok(address))
 }
 
-/// Whether the agent has to wait for [`follow`] before it can start.
+/// Whether the machine has lost the agent's auto-detected address. The agent must then wait for [`follow`] before it
+/// starts.
 pub fn is_lost(agent: &Agent) -> bool {
     followed_in(agent).is_some() && !is_local(agent.address)
 }
 
-/// Returns when the machine has lost the agent's address, and the configuration has its new one.
+/// Waits until the machine loses the agent's address, then saves the new address in the configuration and returns.
 pub async fn follow(agent: &Agent) -> Restart {
     let Some(pki) = followed_in(agent) else {
         return std::future::pending().await;
@@ -77,7 +79,7 @@ pub async fn follow(agent: &Agent) -> Restart {
     }
 }
 
-/// The folder of the agent's configuration, if its address was detected.
+/// Returns the directory of the agent's configuration if its address was auto-detected.
 fn followed_in(agent: &Agent) -> Option<&Path> {
     let file = agent.file.config.as_deref()?;
     let pki = file.parent()?;
@@ -97,7 +99,8 @@ async fn change(pki: &Path, agent: &Agent) -> anyhow::Result<IpAddr> {
     Ok(address)
 }
 
-/// The source address of a working connection to a server. A route alone may lead over a link that is of no use.
+/// Returns the source address of a successful connection to a server. A route lookup isn't enough, because the route
+/// may use a link that doesn't reach the server.
 async fn source(agent: &Agent) -> Option<IpAddr> {
     let network = &agent.network;
     for server in api_servers(agent) {
@@ -112,19 +115,19 @@ async fn source(agent: &Agent) -> Option<IpAddr> {
     None
 }
 
-/// Makes the agent request a certificate for its new address when it starts.
+/// Deletes the agent's serving certificate, so that it requests one for its new address at the next start.
 ///
 /// # Errors
-/// When the folder can't be written.
+/// Fails if the directory can't be written.
 pub fn forget_serving_certificate(agent: &Agent) -> anyhow::Result<()> {
     files::remove(&agent.folders.data.join("pki/kubelet-server.pem"))
 }
 
-/// Issues a server's certificates for its new address and endpoints. They lose the `former` address, which another machine
-/// may get.
+/// Issues a server's certificates for its new address and endpoints. The `former` address is dropped from them, because
+/// another machine may get it.
 ///
 /// # Errors
-/// When the keys of the CAs aren't here, or a file can't be written.
+/// Fails if the CA keys are missing, or a file can't be written.
 pub fn certify(server: &Server, former: Option<IpAddr>) -> anyhow::Result<()> {
     let pki = Pki::new(&server.keys.pki).with_validity(server.certificate_validity);
     let holders = if server.store_only {
@@ -144,7 +147,7 @@ pub fn certify(server: &Server, former: Option<IpAddr>) -> anyhow::Result<()> {
             .filter(|name| *name != former.to_string() && !names.own.contains(name))
             .collect();
         names.own.extend(kept);
-        // A certificate that is replaced passes its names on.
+        // Delete the old certificates, because reissued ones would inherit their names.
         for holder in [Holder::ApiServer, Holder::StoreMember] {
             files::remove(&pki.identity_files(holder).cert)?;
         }

@@ -1,9 +1,10 @@
 //! `trireme backup save`: writes a cluster's state, keys and settings to one encrypted file.
 //!
-//! - The file gets its name only when it is complete and synced.
-//! - The state comes from a member that is in touch with a quorum. Any other backup has to be asked for, and is marked.
-//! - The state is never on disk unsealed under a name.
-//! - Time and place of the last backup are recorded in the cluster.
+//! - The file is renamed into place only after it is complete and synced.
+//! - The snapshot comes from a member that can reach a quorum. Any other backup needs `--allow-stale` and is marked as
+//!   stale.
+//! - The unencrypted snapshot is only written to an unlinked file.
+//! - The time and path of the last backup are recorded in the cluster.
 
 pub mod archive;
 pub mod schedule;
@@ -31,7 +32,7 @@ use trireme_config::pki::Pki;
 use trireme_host::files;
 use trireme_host::steps::Steps;
 
-/// How long a quorum is waited for. An election is over by then.
+/// How long to wait for a quorum. This is long enough for an election.
 const ELECTION: Duration = Duration::from_secs(10);
 const PAUSE: Duration = Duration::from_millis(500);
 /// ConfigMap that records the last backup.
@@ -45,23 +46,24 @@ pub enum Staleness {
     Allowed,
 }
 
-/// A complete backup.
+/// A backup that was written successfully.
 pub struct Written {
     pub bytes: u64,
     contents: Contents,
 }
 
-/// Time and place of the last backup.
+/// Time and path of the last backup.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Record {
     pub time: String,
     pub file: String,
 }
 
-/// Saves a backup of the cluster that `open` gives access to.
+/// Saves a backup of the cluster, which `open` connects to.
 ///
 /// # Errors
-/// When the store has no quorum, keys are missing, or the file can't be written; an older file stays.
+/// Fails if the store has no quorum, keys are missing, or the file can't be written. An existing file is then left
+/// unchanged.
 pub async fn save(options: &Save, open: fn(&Target) -> anyhow::Result<Access>) -> anyhow::Result<()> {
     let passphrase = options.passphrase.read(true)?;
     let access = open(&options.target)?;
@@ -100,7 +102,7 @@ pub async fn save(options: &Save, open: fn(&Target) -> anyhow::Result<Access>) -
 /// Saves a backup to `file`.
 ///
 /// # Errors
-/// As [`save`].
+/// Fails in the same cases as [`save`].
 pub async fn write(
     access: &Access,
     file: &Path,
@@ -145,7 +147,7 @@ pub async fn write(
     };
     let bytes = packing().with_context(|| format!("writing {}", file.display()));
     if bytes.is_err() {
-        // The first error is reported.
+        // Ignore a cleanup failure, so that the original error is reported.
         let _left = files::remove(&fresh);
     }
     Ok(Written {
@@ -160,7 +162,7 @@ fn beside(file: &Path, ending: &str) -> PathBuf {
     name.into()
 }
 
-/// A member that has every acknowledged write.
+/// Finds a member that has every acknowledged write. Returns `None` if there is no quorum.
 async fn current(access: &Access, keys: &Path) -> anyhow::Result<Option<String>> {
     let deadline = Instant::now() + ELECTION;
     loop {
@@ -172,7 +174,7 @@ async fn current(access: &Access, keys: &Path) -> anyhow::Result<Option<String>>
     }
 }
 
-/// The member that has applied the most, of those that answer.
+/// Returns the endpoint of the reachable member with the highest applied index.
 async fn newest(access: &Access) -> anyhow::Result<String> {
     let members = access.members()?.context("the store's keys are at hand")?;
     let asked = access.stores.iter().map(|endpoint| async {
@@ -202,10 +204,10 @@ async fn fetch(
     Ok(())
 }
 
-/// When the cluster was last saved.
+/// Returns the record of the last backup, if there is one.
 ///
 /// # Errors
-/// When the API server refuses.
+/// Fails if the API server rejects the request.
 pub async fn last(client: &kube::Client) -> anyhow::Result<Option<Record>> {
     let maps: Api<ConfigMap> = Api::namespaced(client.clone(), NAMESPACE);
     let map = api::bounded(maps.get_opt(RECORD)).await?;
@@ -216,8 +218,10 @@ pub async fn last(client: &kube::Client) -> anyhow::Result<Option<Record>> {
         .map(|(time, file)| Record { time, file }))
 }
 
+/// Records in the cluster that a backup was just saved to `file`.
+///
 /// # Errors
-/// When the API server refuses.
+/// Fails if the API server rejects the request.
 pub async fn remember(client: &kube::Client, file: &Path) -> anyhow::Result<()> {
     let maps: Api<ConfigMap> = Api::namespaced(client.clone(), NAMESPACE);
     let time = Timestamp::now().strftime("%Y-%m-%dT%H:%M:%SZ").to_string();

@@ -1,4 +1,5 @@
-//! How machines become a cluster: `trireme init` bootstraps one, `trireme join` never does.
+//! The commands `init`, `join`, `leave` and `token`. Only `trireme init` bootstraps a cluster; `trireme join` never
+//! does.
 
 pub mod init;
 mod join;
@@ -19,10 +20,10 @@ use trireme_host::runtime::multi_threaded;
 /// Returns an administrator's client of the local cluster with this name.
 pub type LocalClient = fn(&str) -> anyhow::Result<kube::Client>;
 
-/// Does what the command says.
+/// Runs the subcommand.
 ///
 /// # Errors
-/// The command's own.
+/// Returns the subcommand's error.
 pub fn run(command: Command, local: LocalClient) -> anyhow::Result<()> {
     multi_threaded()?.block_on(async {
         match command {
@@ -40,7 +41,7 @@ pub fn run(command: Command, local: LocalClient) -> anyhow::Result<()> {
     })
 }
 
-/// A client with an administrator's rights.
+/// Returns an administrator's client for the target cluster.
 fn administrator(target: &Target, local: LocalClient) -> anyhow::Result<kube::Client> {
     match target.cluster() {
         Cluster::Local(profile) => local(&profile),
@@ -58,7 +59,8 @@ async fn create_token(options: &CreateToken, local: LocalClient) -> anyhow::Resu
     let hours = options.hours.unwrap_or(if right == Right::Node { 24 } else { 1 });
     let client = administrator(target, local)?;
     let hash = match target.cluster() {
-        // Such a cluster is reached from this machine only: its nodes know the authority.
+        // The token needs no CA hash: a local cluster is only reachable from this machine, and its nodes already have
+        // the CA.
         Cluster::Local(_) => String::new(),
         Cluster::Any(file) => authority_hash(&kubeconfig::read(&file)?.ca_pem)?,
     };

@@ -10,45 +10,47 @@ use sha2::Sha256;
 use std::collections::BTreeMap;
 use support::Random;
 
-/// First byte of a sealed bundle.
+/// Format version, which is the first byte of an encrypted bundle.
 const VERSION: u8 = 1;
 const NONCE: usize = 12;
-/// Separates this use of the token's key from others.
+/// Domain separator for deriving the cipher key from the token's key.
 const PURPOSE: &[u8] = b"trireme: what servers share, 1";
 
-/// Files of the folder with keys, and how servers are configured.
+/// The keys and the configuration that a joining server or store member receives.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Bundle {
-    /// By their names.
+    /// Contents of the key files, by file name.
     pub files: BTreeMap<String, String>,
-    /// Configuration file of the server that made it.
+    /// The configuration file of the server that created the bundle.
     pub server: String,
-    /// The files that this configuration names.
+    /// The files that this configuration refers to.
     #[serde(default)]
     pub named: NamedFiles,
 }
 
 impl Bundle {
-    /// Encrypts and authenticates the bundle. It can't be used with another token.
+    /// Encrypts and authenticates the bundle, binding it to the token with this id.
     ///
     /// # Errors
-    /// When encryption fails.
+    /// Fails if encryption fails.
     pub fn seal(&self, key: &str, token_id: &str, random: &Random) -> anyhow::Result<Vec<u8>> {
         seal(&serde_json::to_vec(self)?, key, token_id, random)
     }
 
+    /// Decrypts a bundle.
+    ///
     /// # Errors
-    /// When it is damaged, of another release, or the key is wrong.
+    /// Fails if the bundle is corrupt or has another release's format, or the key is wrong.
     pub fn open(sealed: &[u8], key: &str, token_id: &str) -> anyhow::Result<Self> {
         let text = open(sealed, key, token_id)?.context("the last part of the token is wrong")?;
         serde_json::from_slice(&text).context("the servers' shared keys are damaged")
     }
 }
 
-/// Encrypts and authenticates a text together with `about`, so that one text can't replace another.
+/// Encrypts `text` with `about` as associated data, so that the result can't be used in another context.
 ///
 /// # Errors
-/// When encryption fails.
+/// Fails if encryption fails.
 pub fn seal(text: &[u8], key: &str, about: &str, random: &Random) -> anyhow::Result<Vec<u8>> {
     let mut nonce = [0; NONCE];
     random.fill(&mut nonce);
@@ -62,10 +64,10 @@ pub fn seal(text: &[u8], key: &str, about: &str, random: &Random) -> anyhow::Res
     Ok([&[VERSION][..], &nonce, &sealed].concat())
 }
 
-/// Decrypts a sealed text. `None` if the key is wrong.
+/// Decrypts the output of `seal`. Returns `None` if the key is wrong.
 ///
 /// # Errors
-/// When it is truncated, or has the format of another release.
+/// Fails if the input is truncated, or has another release's format.
 pub fn open(sealed: &[u8], key: &str, about: &str) -> anyhow::Result<Option<Vec<u8>>> {
     let Some((&[VERSION], rest)) = sealed.split_at_checked(1) else {
         bail!("the servers' shared keys were sealed by another release: join with that one, then upgrade");

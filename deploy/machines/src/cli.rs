@@ -14,9 +14,9 @@ use trireme_config::flags::{
 };
 use trireme_config::machine::Folders;
 
-/// The profile that commands mean when none is named.
+/// The profile that commands use if none is given.
 pub const DEFAULT_PROFILE: &str = "trireme";
-/// The variable for `--no-tokens`. It also applies to `trireme restore`.
+/// The environment variable for `--no-tokens`. It also applies to `trireme restore`.
 pub const NO_TOKENS: &str = "TRIREME_NO_TOKENS";
 
 /// The part of the command line that works on machines.
@@ -192,10 +192,10 @@ pub struct Target {
     pub pki: PathBuf,
 }
 
-/// What a [`Target`] means.
+/// The cluster that a [`Target`] selects.
 pub enum Cluster {
     Local(String),
-    /// By this kubeconfig.
+    /// The cluster in this kubeconfig.
     Any(PathBuf),
 }
 
@@ -205,7 +205,8 @@ impl Target {
         match (&self.kubeconfig, &self.profile) {
             (Some(file), _) => Cluster::Any(file.clone()),
             (None, Some(profile)) => Cluster::Local(profile.clone()),
-            // A user who may not look is told so, instead of being told about local clusters.
+            // If the file can't be checked, use it anyway, so that the user gets a permission error instead of one
+            // about local clusters.
             (None, None) if own.try_exists().unwrap_or(true) => Cluster::Any(own),
             (None, None) => Cluster::Local(DEFAULT_PROFILE.to_owned()),
         }

@@ -1,5 +1,5 @@
-//! Runs a role in the foreground, configured by flags, until a signal stops it. Servers and agents also get the background
-//! tasks of their machine here.
+//! Runs a role in the foreground until a signal stops it. For servers and agents, it also runs the machine's background
+//! tasks.
 
 mod readiness;
 
@@ -27,10 +27,10 @@ use trireme_roles::{balancer, server_label, traces};
 const AFTER_REMOVAL: &str = "It was removed, or the cluster was recovered without it. To join again, first run \
                              `trireme leave --force --keep-volumes`";
 
-/// Runs the role until it ends.
+/// Runs the role until it exits.
 ///
 /// # Errors
-/// The role's own.
+/// Returns the role's error.
 pub fn run(command: Command) -> anyhow::Result<ExitCode> {
     let ended = match command {
         Command::Server(ServerRole::LookAfter(action)) => look_after_servers(&action),
@@ -69,12 +69,12 @@ pub fn run(command: Command) -> anyhow::Result<ExitCode> {
     }
 }
 
-/// `trireme server list` and the other subcommands.
+/// Runs a subcommand of `trireme server`, such as `list`.
 fn look_after_servers(action: &ServerAction) -> anyhow::Result<()> {
     runtime::multi_threaded()?.block_on(servers::run(action))
 }
 
-/// Whether this machine's member was removed from the store.
+/// Whether the error means that this machine's member was removed from the store.
 fn is_removed(error: &anyhow::Error) -> bool {
     matches!(error.downcast_ref(), Some(MemberError::Removed))
 }
@@ -82,7 +82,7 @@ fn is_removed(error: &anyhow::Error) -> bool {
 /// Runs a role until it ends, or until SIGTERM or SIGINT.
 ///
 /// # Errors
-/// The role's own.
+/// Returns the role's error.
 fn until_stopped<F>(
     traces: anyhow::Result<Option<TraceExport>>,
     role: impl FnOnce(CancellationToken) -> F,
@@ -97,7 +97,7 @@ where
         .build()
         .context("starting the runtime")?;
     let _inside = runtime.enter();
-    // Dropped before the runtime, which carries the last spans to the collector.
+    // This must be dropped before the runtime, which sends the last spans to the collector.
     let _traces = traces?
         .map(|traces| traces.start(&Env::production()))
         .transpose()?;
@@ -105,10 +105,10 @@ where
     runtime.block_on(async { role(support::shutdown_signal()?).await })
 }
 
-/// A whole control plane.
+/// Runs a complete control plane.
 ///
 /// # Errors
-/// That of the first role that fails.
+/// Returns the error of the first role that fails.
 pub async fn server(options: Server, cancel: CancellationToken) -> anyhow::Result<()> {
     unfinished::reject_if_restoring(&options.keys.pki)?;
     readiness::refresh_unit(machine::Part::Server, &options.file);
@@ -121,7 +121,8 @@ pub async fn server(options: Server, cancel: CancellationToken) -> anyhow::Resul
         let member = Member::new(configuration::member(&options)?, Env::production());
         store = member.as_ref().ok().and_then(Member::cluster);
         if member.is_err() && !machine::moving(&options.keys.pki).exists() {
-            // Nothing else may start: it would use the members at the known addresses, whichever cluster they belong to now.
+            // Start nothing else: the API server would use the members at the saved addresses, which may now belong to
+            // another cluster.
             return member.map(drop).context("store");
         }
         let server = options.clone();
@@ -130,12 +131,13 @@ pub async fn server(options: Server, cancel: CancellationToken) -> anyhow::Resul
     if !options.store_only {
         let (client, controllers) = (options.api_client(), options.controllers());
         let api = options.apiserver(&known)?;
-        // The API server serves the metrics of all three.
+        // The API server also serves the metrics of the scheduler and the controllers.
         let metrics = Registry::new();
         supervisor.start("API server", |stop| {
             components::apiserver(api, store, metrics.clone(), schedule::metrics, stop)
         });
-        // Until its start-up objects exist, the API server refuses their requests.
+        // The other components wait for this, because the API server rejects their requests until its bootstrap objects
+        // exist.
         let ready = CancellationToken::new();
         let (server, signal) = (options.clone(), ready.clone());
         tokio::spawn(supervise("readiness check", move || {
@@ -169,7 +171,7 @@ pub async fn server(options: Server, cancel: CancellationToken) -> anyhow::Resul
     supervisor.run(cancel).await
 }
 
-/// Starts the role when `ready` is cancelled, unless it is stopped first.
+/// Runs `role` once `ready` is cancelled, unless `stop` is cancelled first.
 async fn once(
     ready: CancellationToken,
     stop: CancellationToken,
@@ -182,7 +184,7 @@ async fn once(
     }
 }
 
-/// Refuses to start a server that only joins a store if it has no data and knows no other member.
+/// Fails if the server may only join an existing store, but has no data and knows no other member.
 fn check_place(options: &Server, known: &[members::KnownMember]) -> anyhow::Result<()> {
     let own = options.peer_url();
     let alone = known.iter().all(|member| member.peer_urls.contains(&own));
@@ -197,7 +199,7 @@ fn check_place(options: &Server, known: &[members::KnownMember]) -> anyhow::Resu
     Ok(())
 }
 
-/// Runs a server's store member. If the store moves to separate machines, the server continues without one.
+/// Runs a server's store member. If the store moves to dedicated machines, the server continues without a member.
 async fn own_member(
     server: Server,
     member: Result<Member, MemberError>,
@@ -215,10 +217,10 @@ async fn own_member(
     Ok(())
 }
 
-/// A member of the store.
+/// Runs a store member. With `alone`, it also notifies systemd when the member is ready.
 ///
 /// # Errors
-/// When it can't start, or its disk fails.
+/// Fails if the member can't start, or its disk fails.
 async fn kvstore(member: Member, alone: bool, cancel: CancellationToken) -> anyhow::Result<()> {
     if alone {
         let ready = member.ready();
@@ -230,10 +232,10 @@ async fn kvstore(member: Member, alone: bool, cancel: CancellationToken) -> anyh
     Ok(member.run(cancel).await?)
 }
 
-/// A node agent.
+/// Runs a node agent and its background tasks.
 ///
 /// # Errors
-/// When it can't start or its runtime fails for good.
+/// Fails if the agent can't start, or its container runtime fails permanently.
 pub async fn agent(options: Agent, cancel: CancellationToken) -> anyhow::Result<()> {
     readiness::refresh_unit(machine::Part::Agent, &options.file);
     if address::is_lost(&options) {

@@ -1,7 +1,7 @@
-//! The first contact of a joining machine: it knows the hash of the cluster's CA and gets the certificate from a server.
+//! CA discovery: a joining machine knows only the hash of the cluster's CA, and gets the CA certificate from a server.
 //!
-//! API servers send the CA's certificate after their own. It is only accepted if it has the hash in the token and has signed
-//! the certificate of an API server. No secret is sent before that. The user may call the server by any name.
+//! API servers send the CA certificate after their own. It is accepted only if it matches the hash in the token and has
+//! signed an API server certificate. No secret is sent before that. The user may address the server by any name.
 
 use crate::token::hash_of;
 use anyhow::{Context as _, bail};
@@ -23,16 +23,16 @@ const PATIENCE: Duration = Duration::from_secs(5);
 /// Only API servers have certificates for this name.
 const OF_API_SERVERS: &str = "kubernetes.default.svc";
 
-/// A server that has proved to own its certificate. Nothing else is known about it.
+/// An unverified server. It has only proved that it has the private key for its certificate.
 pub struct Stranger {
-    /// `host:port`, as the user has called it.
+    /// `host:port` as the user gave it.
     called: String,
     peer: SocketAddr,
-    /// Never empty.
+    /// The server's certificate chain. It is never empty.
     chain: Vec<CertificateDer<'static>>,
 }
 
-/// `host:port` for what the user has typed.
+/// Normalizes a server address from the user to `host:port`, adding the default port if necessary.
 pub fn with_port(server: &str) -> String {
     let port = trireme_config::configuration::API_PORT;
     match server.trim_start_matches("https://").trim_end_matches('/') {
@@ -42,10 +42,10 @@ pub fn with_port(server: &str) -> String {
     }
 }
 
-/// Starts TLS with a server without trusting it.
+/// Performs a TLS handshake without verifying the server's certificate chain.
 ///
 /// # Errors
-/// When the handshake fails.
+/// Fails if the handshake fails.
 pub async fn handshake(address: &str, stream: TcpStream) -> anyhow::Result<TlsStream<TcpStream>> {
     let provider = Arc::new(ring::default_provider());
     let config = ClientConfig::builder_with_provider(Arc::clone(&provider))
@@ -59,8 +59,10 @@ pub async fn handshake(address: &str, stream: TcpStream) -> anyhow::Result<TlsSt
 }
 
 impl Stranger {
+    /// Connects to `address` (`host:port`) and records the server's certificate chain.
+    ///
     /// # Errors
-    /// When nothing answers with TLS at `address` (`host:port`).
+    /// Fails if the connection or the TLS handshake fails.
     pub async fn at(address: &str) -> anyhow::Result<Self> {
         let greet = async { handshake(address, TcpStream::connect(address).await?).await };
         let stream = timeout(PATIENCE, greet)
@@ -78,10 +80,11 @@ impl Stranger {
         })
     }
 
-    /// The certificate, in PEM, of the CA with this hash. [`Stranger::verify`] has to follow.
+    /// Returns the CA certificate with this hash from the server's chain, in PEM. The caller must then call
+    /// [`Stranger::verify`].
     ///
     /// # Errors
-    /// When the server doesn't show it.
+    /// Fails if the chain has no such certificate.
     pub fn authority(&self, hash: &str) -> anyhow::Result<String> {
         let address = &self.called;
         let found = self
@@ -105,11 +108,11 @@ impl Stranger {
         }
     }
 
-    /// Checks that it is an API server of the cluster with these CAs. Gives a `host:port` that its certificate is valid
-    /// for: the user's, or else one of its addresses.
+    /// Verifies that the server is an API server of the cluster with these CAs. Returns a `host:port` for which its
+    /// certificate is valid: the one that the user gave, or else one of the server's IP addresses.
     ///
     /// # Errors
-    /// When it isn't one, or its certificate isn't valid now.
+    /// Fails if the server isn't such an API server, or its certificate isn't currently valid.
     pub fn verify(&self, ca_pem: &str) -> anyhow::Result<String> {
         let mut roots = RootCertStore::empty();
         for block in pem::parse_many(ca_pem)? {
@@ -136,7 +139,8 @@ impl Stranger {
         Ok(SocketAddr::new(own, trireme_config::configuration::API_PORT).to_string())
     }
 
-    /// The server's address. In its certificate, that follows those of the Service `kubernetes` and of loopback.
+    /// Returns the server's own IP address from its certificate, where it follows the `kubernetes` Service IP and
+    /// loopback.
     fn own_address(&self) -> Option<IpAddr> {
         let (_, certificate) = x509_parser::parse_x509_certificate(&self.chain[0]).ok()?;
         let names = &certificate.subject_alternative_name().ok()??.value.general_names;
@@ -157,7 +161,7 @@ fn short(hash: &str) -> &str {
     hash.get(..12).unwrap_or(hash)
 }
 
-/// Checks only that the server has the key of its certificate.
+/// A verifier that only checks that the server has the private key for its certificate.
 #[derive(Debug)]
 struct SignatureOnly(Arc<CryptoProvider>);
 

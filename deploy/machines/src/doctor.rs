@@ -1,8 +1,8 @@
 //! `trireme doctor`: checks a machine and its cluster, and says how to repair each problem. `init`, `join` and `restore` run the
 //! same checks before they change anything.
 //!
-//! Each module gathers some facts and judges them with pure functions. Nothing is changed. What can't be found out is reported as
-//! unknown.
+//! Each module gathers facts and evaluates them with pure functions. Nothing is changed. Whatever can't be determined
+//! is reported as unknown.
 
 mod cluster;
 mod disks;
@@ -30,7 +30,7 @@ use trireme_config::flags::{AgentRuntime, ClusterNetwork};
 use trireme_config::machine::{Folders, Part};
 use trireme_host::ip;
 
-/// As `trireme status` has it for a cluster that isn't healthy.
+/// Exit code if a check finds an error. `trireme status` uses the same code for an unhealthy cluster.
 const HAS_ERRORS: u8 = 4;
 
 #[derive(Debug, Args)]
@@ -64,10 +64,10 @@ pub struct Doctor {
     runtime: AgentRuntime,
 }
 
-/// Prints all findings, and gives the exit code for them.
+/// Runs all checks, prints the findings and returns the exit code.
 ///
 /// # Errors
-/// When the machine's configuration can't be read, or the flags don't apply to it.
+/// Fails if the machine's configuration can't be read, or the flags don't apply to it.
 pub async fn run(options: &Doctor) -> anyhow::Result<ExitCode> {
     let folders = &options.folders;
     let findings = match &options.kubeconfig {
@@ -113,7 +113,7 @@ pub async fn run(options: &Doctor) -> anyhow::Result<ExitCode> {
 }
 
 impl Doctor {
-    /// Whether flags say what this machine is going to be.
+    /// Whether any flag describes a planned setup of this machine.
     fn describes_machine(&self) -> bool {
         let has_network = json!(self.network) != json!(ClusterNetwork::default());
         self.server.is_some()
@@ -123,7 +123,7 @@ impl Doctor {
             || self.runtime != AgentRuntime::default()
     }
 
-    /// The machine as it is set up, or else as the flags describe it.
+    /// Describes the machine from its saved configuration, or from the flags if it isn't set up.
     fn subject(&self) -> anyhow::Result<Subject> {
         let folders = &self.folders;
         let has = |part| folders.config(part).try_exists();
@@ -171,15 +171,15 @@ async fn examine(subject: &Subject) -> Vec<Finding> {
 /// Runs all checks for a machine that is about to be set up, and prints the warnings.
 ///
 /// # Errors
-/// All findings that are errors.
+/// Fails if any check finds an error. The message lists all of them.
 pub async fn require(subject: &Subject) -> anyhow::Result<()> {
     enforce(&examine(subject).await)
 }
 
-/// Checks only what a machine can't start without. A full disk or a missing server must not keep it from starting.
+/// Runs only the checks that are essential for starting. A full disk or an unreachable server must not prevent a start.
 ///
 /// # Errors
-/// As [`require`].
+/// Fails in the same cases as [`require`].
 pub async fn require_to_start(subject: &Subject) -> anyhow::Result<()> {
     let mut findings = vec![network::address(subject)];
     findings.extend(subject.node.as_ref().map(programs::of_node));
@@ -188,13 +188,13 @@ pub async fn require_to_start(subject: &Subject) -> anyhow::Result<()> {
 }
 
 /// # Errors
-/// When other programs use ports of the machine's parts.
+/// Fails if another program uses a port that the server or the agent needs.
 pub fn require_ports(subject: &Subject) -> anyhow::Result<()> {
     enforce(&ports::examine(subject))
 }
 
 /// # Errors
-/// When a program is missing that local clusters need.
+/// Fails if a program is missing that local clusters need.
 pub fn require_for_local_clusters() -> anyhow::Result<()> {
     enforce(&[programs::of_local_clusters(), programs::kubectl()])
 }

@@ -1,4 +1,4 @@
-//! The parts of a machine as children of this process, treated as systemd treats its units.
+//! Runs a machine's server and agent as child processes, and supervises them as systemd would.
 
 use anyhow::Context as _;
 use rustix::process::{Pid, Signal, getppid, kill_process, set_parent_process_death_signal};
@@ -10,14 +10,14 @@ use tokio_util::sync::CancellationToken;
 use trireme_config::machine::{Folders, Part};
 use trireme_roles::member::REMOVED;
 
-/// `RestartSec` of the units.
+/// Delay before a restart. It equals `RestartSec` in the systemd units.
 const RESTART: Duration = Duration::from_secs(2);
-/// A server stops in several stages, each with its own timeout.
+/// How long to wait before SIGKILL. A server stops in several stages, each with its own timeout.
 const STOP: Duration = Duration::from_secs(30);
-/// Variable that makes a child end with its parent. It contains the parent's process id.
+/// Environment variable that makes a child exit with its parent. It contains the parent's process id.
 const PARENT: &str = "TRIREME_PARENT";
 
-/// Running parts.
+/// The running child processes.
 pub struct Children(Vec<Running>);
 
 struct Running {
@@ -26,10 +26,10 @@ struct Running {
 }
 
 impl Children {
-    /// Starts the parts, and restarts them when they end, until [`Children::stop`].
+    /// Starts the parts, and restarts each one that exits until [`Children::stop`] is called.
     ///
     /// # Errors
-    /// When this program can't be found.
+    /// Fails if this program can't be found.
     pub fn start(folders: &Folders, parts: &[Part]) -> anyhow::Result<Self> {
         let program = std::env::current_exe().context("finding this program")?;
         let supervise = |part: &Part| {
@@ -62,7 +62,7 @@ impl Children {
         }
     }
 
-    /// Waits until all have ended for good.
+    /// Waits until all parts have exited and won't be restarted.
     pub async fn ended(&self) {
         for part in &self.0 {
             part.ended.cancelled().await;
@@ -101,7 +101,7 @@ async fn supervise(part: Part, mut command: Command, stop: CancellationToken) {
 
 async fn end(child: &mut Child) {
     if let Some(pid) = child.id().and_then(|id| Pid::from_raw(i32::try_from(id).ok()?)) {
-        // It may have ended just now.
+        // Ignore the error, because the child may have just exited.
         let _gone = kill_process(pid, Signal::TERM);
     }
     if timeout(STOP, child.wait()).await.is_err() {
@@ -109,11 +109,10 @@ async fn end(child: &mut Child) {
     }
 }
 
-/// Called first by every process of this program: a child of [`Children`] ends when its parent does, however that
-/// ends.
+/// Makes a child of [`Children`] receive SIGTERM when its parent exits for any reason. Every process calls this first.
 ///
 /// # Errors
-/// When the parent has ended already.
+/// Fails if the parent has already exited.
 pub fn follow_parent() -> anyhow::Result<()> {
     let Some(parent) = std::env::var(PARENT).ok().and_then(|pid| pid.parse::<i32>().ok()) else {
         return Ok(());

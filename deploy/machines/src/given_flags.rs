@@ -1,7 +1,7 @@
-//! What the flags of a repeated `init` or `join` mean for the saved configuration.
+//! Applies the flags of a repeated `init` or `join` to the saved configuration.
 //!
-//! A flag stands for the key of the same name in `server.yaml` and `agent.yaml`, so new flags need no code here. One that
-//! differs is applied or refused; one that isn't given keeps its saved value.
+//! A flag maps to the key of the same name in `server.yaml` and `agent.yaml`, so new flags need no code here. A changed
+//! flag is applied or rejected. An omitted flag keeps its saved value.
 
 use anyhow::bail;
 use clap::parser::ValueSource;
@@ -13,7 +13,7 @@ use trireme_config::machine::Part;
 use trireme_config::saved::{agent_of, server_of};
 use trireme_host::yaml_edit;
 
-/// Flags that aren't settings. The commands look at them.
+/// Flags that the commands handle themselves, and that aren't saved as settings.
 const OF_COMMAND: [&str; 9] = [
     "config",
     "foreground",
@@ -25,22 +25,22 @@ const OF_COMMAND: [&str; 9] = [
     "store-key",
     "token",
 ];
-/// The same for `join` only. Roles have other flags with these names.
+/// Flags that only `join` handles itself. The roles have unrelated flags with the same names.
 const OF_JOIN: [&str; 2] = ["server", "store"];
-/// Flags whose key has another name, and the part that has it.
+/// Flags that are saved under a different key: the flag, the part that has the key, and the key.
 const RENAMED: [(&str, Part, &str); 3] = [
     ("server-data", Part::Server, "data"),
     ("agent-data", Part::Agent, "data"),
     ("agent-run", Part::Agent, "run"),
 ];
-/// Certificates and clients go on using the earlier values, so new ones are added.
+/// This flag's values are added to the saved ones, because certificates and clients still use those.
 const ADDED: &str = "endpoint";
 
-/// The settings that the user has given, on the command line or by `--config`, by the names of their flags.
+/// The settings that the user gave on the command line or with `--config`, by flag name.
 #[derive(Debug, Clone, Default)]
 pub struct Given(BTreeMap<String, Value>);
 
-/// A setting that gets another value.
+/// A setting whose value changes.
 #[derive(Debug, PartialEq)]
 pub struct Change {
     pub key: String,
@@ -90,7 +90,7 @@ impl Given {
         self.0.insert(key.to_owned(), value);
     }
 
-    /// Prints a warning for each flag that none of the machine's parts has.
+    /// Prints a warning for each flag that applies to none of the machine's parts.
     pub fn warn_of_unused(&self, parts: &[Part]) {
         for flag in self.unused(parts) {
             let lacking = if parts.contains(&Part::Agent) {
@@ -110,10 +110,10 @@ impl Given {
             .collect()
     }
 
-    /// Applies the flags to the text of a part's configuration. Its comments and other keys stay.
+    /// Applies the flags to the text of a part's configuration, preserving comments and other keys.
     ///
     /// # Errors
-    /// When the text is damaged, or flags differ that can't change. All of them are named.
+    /// Fails if the text is invalid, or flags would change immutable settings. The error lists all such flags.
     pub fn apply(&self, part: Part, saved: &str) -> anyhow::Result<Applied> {
         let (role, before) = (role(part), settings(part, saved)?);
         let mut wanted = Vec::new();
@@ -126,7 +126,7 @@ impl Given {
                     let new = new.iter().filter(|value| !old.contains(value));
                     old.iter().chain(new).cloned().collect()
                 }
-                // A store member's name has a prefix.
+                // A dedicated store member's saved name has a prefix, which isn't a change.
                 ("name", Value::String(name), Some(Value::String(old)))
                     if old.strip_prefix(trireme_config::members::DEDICATED) == Some(name) =>
                 {
@@ -146,7 +146,7 @@ impl Given {
                 Ok(())
             })
         };
-        // Values are compared as the role understands them: `1m` is `60s`.
+        // Compare parsed values, so that `1m` equals `60s`.
         let after = settings(part, &edited(&wanted)?)?;
         wanted.retain(|(_, key, _)| before.get(*key) != after.get(*key));
         let value = |settings: &Map<String, Value>, key: &str| settings.get(key).cloned().unwrap_or_default();
@@ -194,7 +194,7 @@ fn shown(value: &Value) -> String {
     }
 }
 
-/// Why a setting can't change on a machine that is set up, if it can't.
+/// Returns the reason why a setting is immutable once the machine is set up, or `None` if it can change.
 fn why_fixed(key: &str) -> Option<&'static str> {
     match key {
         "name" => Some("a machine keeps its name until `trireme leave`"),
@@ -228,7 +228,7 @@ fn is_switch(role: &Command, key: &str) -> bool {
     })
 }
 
-/// The key in a part's configuration that a flag stands for.
+/// Returns the key for `flag` in a part's configuration, if the part has one.
 fn key<'a>(part: Part, role: &Command, flag: &'a str) -> Option<&'a str> {
     match RENAMED.iter().find(|(renamed, ..)| *renamed == flag) {
         Some((_, owner, key)) => (*owner == part).then_some(key),
@@ -236,7 +236,7 @@ fn key<'a>(part: Part, role: &Command, flag: &'a str) -> Option<&'a str> {
     }
 }
 
-/// All settings of a part, including the defaults.
+/// Returns all settings of a part, including the defaults.
 fn settings(part: Part, text: &str) -> anyhow::Result<Map<String, Value>> {
     let value = match part {
         Part::Server => serde_json::to_value(server_of(text)?),

@@ -15,13 +15,14 @@ use trireme_config::saved::server_of;
 use trireme_host::files;
 use trireme_host::output::explain;
 
-/// Some gigabytes over a slow network.
+/// Timeout for one upload. It allows for several gigabytes over a slow network.
 const PATIENCE: Duration = Duration::from_secs(1800);
 
-/// Sends an image archive to every node that can be reached; gives the images' names.
+/// Sends an image archive to every reachable node. Returns the image names.
 ///
 /// # Errors
-/// After all nodes were tried: when a runtime has refused the archive, or a node will never get it.
+/// Fails if a runtime rejects the archive, or a node is unreachable and no server keeps the archive for it. All nodes
+/// are tried first.
 pub async fn load(access: &Access, archive: &[u8]) -> anyhow::Result<Vec<String>> {
     let nodes: Api<Node> = Api::all(access.client.clone());
     let nodes = api::patiently(nodes.list(&ListParams::default())).await?.items;
@@ -48,7 +49,7 @@ pub async fn load(access: &Access, archive: &[u8]) -> anyhow::Result<Vec<String>
         }
     }
     if !refusals.is_empty() {
-        // Otherwise the server would offer a damaged archive for ever.
+        // If no node accepted the archive, delete it. Otherwise the server would keep sending a corrupt archive.
         if let (Some(file), None) = (&kept, &names) {
             files::remove(file)?;
         }
@@ -66,19 +67,19 @@ pub async fn load(access: &Access, archive: &[u8]) -> anyhow::Result<Vec<String>
     Ok(names.unwrap_or_default())
 }
 
-/// A client of the node's agent.
+/// Returns a client for the node's agent.
 ///
 /// # Errors
-/// When the node has no address.
+/// Fails if the node has no address.
 pub fn agent_of(access: &Access, node: &Node) -> anyhow::Result<kube::Client> {
     let address = api::internal_address(node).context("it has no address")?;
     access.client_of(&format!("{address}:10250"))
 }
 
-/// Has an agent import an archive; gives the images' names.
+/// Uploads an archive for an agent to import. Returns the image names.
 ///
 /// # Errors
-/// When it isn't reached, or refuses.
+/// Fails if the agent is unreachable or rejects the archive.
 pub async fn send(agent: &kube::Client, archive: &[u8]) -> anyhow::Result<Vec<String>> {
     let request = http::Request::post("/images/import").body(archive.to_vec())?;
     match timeout(PATIENCE, agent.request_text(request)).await {
@@ -87,7 +88,7 @@ pub async fn send(agent: &kube::Client, archive: &[u8]) -> anyhow::Result<Vec<St
     }
 }
 
-/// Where a server keeps archives: in its data folder.
+/// Returns the directory in which a server keeps image archives.
 pub fn kept(server_data: &Path) -> PathBuf {
     server_data.join("images")
 }

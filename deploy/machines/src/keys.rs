@@ -12,13 +12,13 @@ use trireme_config::pki::{Holder, OF_SERVERS, OF_STORES, Pki};
 use trireme_config::saved::server_of;
 use trireme_host::files;
 
-/// Certificates that expire sooner are marked.
+/// `trireme keys list` marks certificates that expire within this many days.
 const SOON_DAYS: i64 = 30;
 
-/// Does what the command says.
+/// Runs the subcommand.
 ///
 /// # Errors
-/// When a file is missing, damaged or can't be written.
+/// Fails if a file is missing or corrupt, or can't be written.
 pub fn run(keys: &Keys) -> anyhow::Result<()> {
     match (&keys.command, &keys.make) {
         (Some(KeyCommand::List { pki }), _) => list(pki),

@@ -1,6 +1,6 @@
-//! Who leads the scheduler and the controllers, and whether they work.
+//! Reports the elected leaders of the scheduler and the controllers, and whether they are healthy.
 //!
-//! The API server judges the leases, so the clock of the administrator's machine doesn't matter.
+//! The API server checks the leases for expiry, so the clock of the administrator's machine doesn't matter.
 
 use anyhow::{Context as _, ensure};
 use k8s_openapi::api::coordination::v1::Lease;
@@ -12,19 +12,19 @@ use tokio::time::{Instant, sleep};
 use trireme_config::api;
 use trireme_host::output::explain;
 
-/// An ordinary change of leader is over within this time.
+/// A normal leader change completes within this time.
 pub const HANDOVER: Duration = Duration::from_secs(3);
 const POLL: Duration = Duration::from_millis(100);
-/// The name that is shown, and upstream's name.
+/// Each component's display name and upstream name.
 const COMPONENTS: [(&str, &str); 2] = [("scheduler", "scheduler"), ("controllers", "controller-manager")];
 
 #[derive(Debug, Serialize)]
 pub struct Leader {
     pub of: &'static str,
-    /// The holder of the lease. Empty after an orderly stop.
+    /// The holder of the lease, or `None` if there is none, as after a graceful shutdown.
     pub holder: Option<String>,
     pub healthy: bool,
-    /// Why it isn't healthy.
+    /// Why the leader isn't healthy.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub message: Option<String>,
 }
@@ -44,7 +44,7 @@ impl std::fmt::Display for Leader {
     }
 }
 
-/// The leaders as soon as all of them work, or as they are after `patience`.
+/// Returns the leaders once all are healthy, or in their current state after `patience`.
 pub async fn within(client: &kube::Client, patience: Duration) -> Vec<Leader> {
     let deadline = Instant::now() + patience;
     loop {
@@ -56,10 +56,10 @@ pub async fn within(client: &kube::Client, patience: Duration) -> Vec<Leader> {
     }
 }
 
-/// Waits until all leaders work.
+/// Waits until all leaders are healthy.
 ///
 /// # Errors
-/// When one doesn't after `patience`.
+/// Fails if a leader is still unhealthy after `patience`.
 pub async fn wait(client: &kube::Client, patience: Duration) -> anyhow::Result<()> {
     for leader in within(client, patience).await {
         ensure!(leader.healthy, "{leader}");
@@ -91,7 +91,7 @@ async fn holder(client: &kube::Client, component: &str) -> anyhow::Result<String
 
 async fn works(client: &kube::Client, component: &str) -> anyhow::Result<()> {
     let statuses: Api<ComponentStatus> = Api::all(client.clone());
-    // A server of the first release has none. There, the holder is all that can be known.
+    // The first release serves no ComponentStatus. In that case, having a lease holder counts as healthy.
     let status = api::bounded(statuses.get_opt(component)).await?;
     for condition in status.and_then(|status| status.conditions).unwrap_or_default() {
         ensure!(

@@ -1,10 +1,12 @@
 //! `trireme leave`: removes this machine from its cluster.
 //!
-//! 1. Everything that can refuse comes first ([`verdict`]), and the store's removal of the member last of that. A refusal
-//!    changes nothing.
-//! 2. A marker is written. From here on, the command needs nothing of the cluster, and `init` and `join` refuse.
-//! 3. The machine's parts and pods are stopped. Only then is the Node deleted, because a running agent registers it again.
-//! 4. Everything is removed ([`traces`]); the configuration and the marker are last.
+//! 1. All checks that can reject the command run first ([`verdict`]), followed by the member's removal from the store.
+//!    A rejection changes nothing.
+//! 2. A marker file is written. From here on, the command doesn't depend on the cluster, and `init` and `join` refuse
+//!    to run.
+//! 3. The machine's parts and pods are stopped. Only then is the Node deleted, because a running agent would register
+//!    it again.
+//! 4. All files are removed ([`traces`]), the configuration and the marker last.
 
 mod traces;
 mod verdict;
@@ -32,18 +34,18 @@ use trireme_host::steps::Steps;
 use trireme_host::{files, sudo};
 use verdict::{Copies, Membership};
 
-/// The administrator's settings for registries, beside the keys. They stay.
+/// The administrator's registry settings in the PKI directory. This file is kept.
 const REGISTRIES: &str = "registries.yaml";
 const WITHOUT_RUNTIME: &str = "the container runtime has to remove the pods; --force leaves without it";
 /// How long to wait for another server to accept a connection.
 const CONNECTING: Duration = Duration::from_secs(5);
-/// The remaining servers may have to elect a leader first.
+/// Timeout for deleting the Node. The remaining servers may have to elect a leader first.
 const FORGETTING: Duration = Duration::from_secs(20);
 
 /// Leaves the cluster.
 ///
 /// # Errors
-/// A refusal, or the step that failed.
+/// Fails if a safety check rejects the command, or a step fails.
 pub async fn leave(options: &Leave) -> anyhow::Result<()> {
     sudo::require_root()?;
     let pki = &options.folders.pki;
@@ -109,7 +111,7 @@ pub async fn leave(options: &Leave) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The machine as its configuration describes it.
+/// The leaving machine's saved configuration.
 struct Leaving {
     env: Env,
     folders: Folders,
@@ -140,11 +142,11 @@ impl Leaving {
         })
     }
 
-    /// Finds out who else has the cluster's data. With `--force`, no quorum is asked.
+    /// Determines whether other machines have the cluster's data. With `--force`, the member list isn't requested.
     async fn copies(&self, options: &Leave) -> Copies {
         let has_store = self.folders.server_data.join("CURRENT").exists();
         let Some(server) = &self.server else {
-            // On a worker, that folder isn't ours unless `init` or `join --server` has been tried.
+            // On a worker, a store in that directory is only ours if `init` or `join --server` was attempted.
             let was_server = self.folders.pki.join("store-ca.key").exists();
             return Copies::unasked(has_store && was_server);
         };
@@ -227,7 +229,7 @@ impl Leaving {
         traces::end_pods(&self.folders, self.agent.as_ref()).await
     }
 
-    /// Removes the Node and the server's record. The machine is cleaned even if that fails.
+    /// Deletes the Node and the server's record. Failures are only printed, so that the machine is still cleaned up.
     async fn tell_cluster(&self, steps: &Steps) {
         if let Some(agent) = &self.agent {
             let is_removed = match &self.server {
@@ -239,10 +241,10 @@ impl Leaving {
                         .inspect_err(|error| println!("  {}", explain(error)))
                         .is_ok()
                 }
-                // A node has no right to delete itself.
+                // A node isn't authorized to delete itself.
                 None => false,
             };
-            // A machine that was never admitted has no Node. One with its name belongs to another machine.
+            // A machine that never got a certificate has no Node. A Node with its name belongs to another machine.
             let is_admitted = !matches!(crate::setup::as_node(&self.env, agent), Ok(None));
             if !is_removed && is_admitted {
                 println!(
@@ -256,7 +258,7 @@ impl Leaving {
         }
     }
 
-    /// Asks the other servers, because this machine's has stopped.
+    /// Deletes the Node through the other API servers, because the local one has stopped.
     async fn forget_node(&self, server: &Server, agent: &Agent) -> anyhow::Result<()> {
         let known = members::known(&server.keys.pki)?;
         let beside_members = known.iter().filter(|member| !member.is_dedicated());
@@ -271,7 +273,7 @@ impl Leaving {
         let forget = async || {
             let nodes = kube::Api::<Node>::all(client.clone());
             let node = api::bounded(nodes.get_opt(&agent.name)).await?;
-            // A machine that has replaced this one may have its name.
+            // Compare addresses, because a replacement machine may have taken over the name.
             let address = node.as_ref().and_then(api::internal_address);
             if address.is_none_or(|address| address == agent.address.to_string()) {
                 api::forget_node(&client, &agent.name).await?;
@@ -289,7 +291,7 @@ impl Leaving {
         if self.agent.is_some() || folders.config(Part::Agent).exists() {
             traces::remove_node_files(folders, keep_volumes)?;
         }
-        // The store goes before its keys, which show that it is ours.
+        // Delete the store before its keys, because the keys show that the store is ours.
         if folders.config(Part::Server).exists() || folders.pki.join("store-ca.key").exists() {
             traces::empty(&folders.server_data, &[])?;
         }

@@ -1,6 +1,7 @@
-//! The life of a machine in a cluster: `init`, `join`, `leave`, backup and restore, upgrade, key rotation and `doctor`.
+//! The lifecycle of a machine in a cluster: `init`, `join`, `leave`, backup and restore, upgrade, key rotation and
+//! `doctor`.
 //!
-//! This crate doesn't know local clusters. Commands that also work on them take a function that opens one.
+//! This crate doesn't depend on local clusters. Commands that also support them take a function that opens one.
 
 pub mod access;
 mod address;

@@ -15,13 +15,13 @@ use trireme_config::flags::Server;
 
 pub use store::moved;
 
-/// After a panic, only the task that panicked starts again.
+/// The name under which these tasks are supervised. After a panic, only the task that panicked is restarted.
 const UNIT: &str = "upkeep task";
 
-/// Runs until cancelled.
+/// Runs the background tasks until cancelled.
 ///
 /// # Errors
-/// When the keys can't be read, or [`Restart`](crate::restart::Restart) when they have been replaced.
+/// Fails if the keys can't be read. Returns [`Restart`](crate::restart::Restart) after they have been rotated.
 pub async fn run(server: Server, cancel: CancellationToken) -> anyhow::Result<()> {
     let env = Env::production();
     let all = async {

@@ -1,8 +1,9 @@
-//! The files that a server's settings name, such as an audit policy or the kubeconfig of a webhook. They go wherever the
-//! settings go: into backups, and to joining servers.
+//! The files that a server's settings refer to, such as an audit policy or a webhook's kubeconfig. They are copied with
+//! the settings into backups and to joining servers.
 //!
-//! - Every flag of `trireme server` whose value is a `FILE` counts, so a new flag needs no change here.
-//! - Files return to their own paths, because they may name each other. An existing file is never replaced.
+//! - Every `trireme server` flag with a `FILE` value is included, so a new flag needs no change here.
+//! - Files are restored to their original paths, because they may refer to each other. An existing file is never
+//!   replaced.
 
 use anyhow::Context as _;
 use base64::Engine as _;
@@ -15,9 +16,9 @@ use std::path::{Path, PathBuf};
 use trireme_config::flags::{Cli, ExternalStore, Server};
 use trireme_host::files;
 
-/// Settings that name a file which the server writes.
+/// Settings that name an output file of the server.
 const WRITTEN: [&str; 1] = ["audit-log-path"];
-/// Keys with which a kubeconfig or an AuthorizationConfiguration names further files.
+/// Keys in a kubeconfig or an AuthorizationConfiguration that refer to further files.
 const NAMING: [&str; 5] = [
     "certificate-authority",
     "client-certificate",
@@ -25,7 +26,7 @@ const NAMING: [&str; 5] = [
     "tokenFile",
     "kubeConfigFile",
 ];
-/// A larger file isn't taken along: joining servers get these files in a Secret, which holds 1 MiB.
+/// Larger files aren't copied, because joining servers get these files in a Secret, which is limited to 1 MiB.
 const LARGEST_BYTES: u64 = 384 << 10;
 
 /// Files by their paths. They may hold credentials, so this doesn't implement `Debug`.
@@ -34,9 +35,9 @@ pub struct NamedFiles(BTreeMap<PathBuf, NamedFile>);
 
 #[derive(Clone, Serialize, Deserialize)]
 struct NamedFile {
-    /// The settings that need it.
+    /// The settings that need this file.
     settings: BTreeSet<String>,
-    /// In base64. `None` if it couldn't be taken along.
+    /// The base64-encoded content, or `None` if the file couldn't be copied.
     content: Option<String>,
 }
 
@@ -48,10 +49,11 @@ pub struct Missing {
 }
 
 impl NamedFiles {
-    /// Reads the files of `server`. `root` is the root folder of its machine, which differs from ours in a local cluster.
+    /// Reads the files that the settings of `server` refer to. `root` is the root directory of its machine, which isn't
+    /// `/` in a local cluster.
     ///
     /// # Errors
-    /// When the settings can't be serialized.
+    /// Fails if the settings can't be serialized.
     pub fn of(server: &Server, root: &Path) -> anyhow::Result<Self> {
         let mut named = Self::default();
         for (setting, path) in settings(server)? {
@@ -62,7 +64,7 @@ impl NamedFiles {
         Ok(named)
     }
 
-    /// Adds a file, and those that it names.
+    /// Adds a file and, recursively, the files that it refers to.
     pub fn add(&mut self, setting: &str, path: &Path, root: &Path) {
         let content = read(path, root);
         let file = self.0.entry(path.to_owned()).or_insert_with(|| NamedFile {
@@ -78,16 +80,16 @@ impl NamedFiles {
         }
     }
 
-    /// The paths of the files that couldn't be taken along.
+    /// Returns the paths of the files that couldn't be copied.
     pub fn left_out(&self) -> impl Iterator<Item = &Path> {
         let left_out = self.0.iter().filter(|(_, file)| file.content.is_none());
         left_out.map(|(path, _)| path.as_path())
     }
 
-    /// The settings that wouldn't find their files on this machine, even after [`NamedFiles::put_back`].
+    /// Returns the settings whose files would be missing on this machine even after [`NamedFiles::put_back`].
     ///
     /// # Errors
-    /// When the settings can't be serialized.
+    /// Fails if the settings can't be serialized.
     pub fn missing(&self, server: &Server) -> anyhow::Result<Vec<Missing>> {
         let mut needed = settings(server)?;
         needed.retain(|(setting, path)| !WRITTEN.contains(&setting.as_str()) && !self.0.contains_key(path));
@@ -105,11 +107,11 @@ impl NamedFiles {
         Ok(missing.collect())
     }
 
-    /// Writes the files that this machine lacks, and creates the folders into which `server` writes. Returns a remark for each
-    /// file that exists with other content.
+    /// Writes the files that this machine lacks, and creates the directories for the server's output files. Returns a
+    /// notice for each file that already exists with different content.
     ///
     /// # Errors
-    /// When a folder can't be written.
+    /// Fails if a directory can't be written.
     pub fn put_back(&self, server: &Server) -> anyhow::Result<Vec<String>> {
         let mut remarks = Vec::new();
         for (path, file) in &self.0 {
@@ -135,7 +137,8 @@ impl NamedFiles {
     }
 }
 
-/// The settings of `server` that name a file. Those of an external store are among the keys that servers share.
+/// Returns the settings of `server` that name a file. The external store's TLS files are excluded, because they are
+/// among the shared keys.
 fn settings(server: &Server) -> anyhow::Result<Vec<(String, PathBuf)>> {
     let values = serde_json::to_value(Server {
         external: ExternalStore::default(),
@@ -159,9 +162,10 @@ fn settings(server: &Server) -> anyhow::Result<Vec<(String, PathBuf)>> {
     Ok(settings)
 }
 
-/// `None` for a relative path, whose meaning depends on how the server is started.
+/// Reads a file below `root`. Returns `None` if it is unreadable or too large, or if the path is relative and so
+/// depends on the server's working directory.
 fn read(path: &Path, root: &Path) -> Option<Vec<u8>> {
-    // A machine of a local cluster has only some folders of its own.
+    // A machine in a local cluster has only some directories of its own, and shares the rest with the host.
     let own = root.join(path.strip_prefix("/").ok()?);
     let found = if own.exists() { own.as_path() } else { path };
     let is_small = |file: std::fs::Metadata| file.is_file() && file.len() <= LARGEST_BYTES;
@@ -185,7 +189,7 @@ fn named_in(value: &Value) -> Vec<&str> {
     }
 }
 
-/// An existing folder has other uses, and keeps its mode.
+/// Creates a missing parent directory as private. An existing one keeps its mode, because it may have other uses.
 fn make_parent(path: &Path) -> anyhow::Result<()> {
     match path.parent() {
         Some(parent) if path.is_absolute() && !parent.exists() => files::private_folder(parent),

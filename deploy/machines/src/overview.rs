@@ -1,7 +1,7 @@
 //! The state of a cluster: store with quorum, leader and lag, API servers, leaders, nodes, certificates, the last backup.
 //!
-//! Each component is asked directly, so that an unreachable one is shown as such. What can't be found out is recorded as
-//! unknown. [`verdict`] and [`regions`] judge the result, and [`text`] prints it.
+//! Each component is queried directly, so that an unreachable one is shown as such. Whatever can't be determined is
+//! recorded as unknown. [`verdict`] and [`regions`] evaluate the result, and [`text`] formats it.
 
 mod regions;
 mod round_trips;
@@ -31,26 +31,26 @@ use trireme_host::output::explain;
 
 #[derive(Debug, Default, Serialize)]
 pub struct Overview {
-    /// Members of the store, by name.
+    /// The store members, sorted by name.
     pub store: Vec<StoreMember>,
     pub quorum: Quorum,
     /// The store's alarms, such as `NOSPACE`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub alarms: Vec<String>,
-    /// API servers, dead ones too.
+    /// The API servers, including those that are down.
     pub servers: Vec<Part>,
     pub leaders: Vec<Leader>,
     pub nodes: Vec<Part>,
-    /// Only [`Overview::for_status`] fills this and the regions.
+    /// Round-trip times between store members. Only [`Overview::for_status`] fills this field and `regions`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub round_trips: Vec<round_trips::RoundTrip>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub regions: Vec<regions::Region>,
-    /// The certificates on this machine, by expiry.
+    /// The certificates on this machine, sorted by expiry.
     pub certificates: Vec<Certificate>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_backup: Option<backup::Record>,
-    /// The fields that are empty because they are unknown, with the reason.
+    /// The sections that couldn't be determined, each with the reason. Their fields are empty.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub unknown: BTreeMap<Section, String>,
 }
@@ -81,7 +81,7 @@ pub struct Part {
     pub release: Option<String>,
     #[serde(flatten)]
     pub place: Location,
-    /// Whether a node takes ordinary pods while it is ready.
+    /// Whether the node accepts ordinary pods when it is ready.
     #[serde(skip)]
     pub takes_pods: bool,
 }
@@ -93,7 +93,7 @@ pub struct Certificate {
 }
 
 impl Overview {
-    /// Asks all components. `keys` are the folders of further servers whose certificates are checked.
+    /// Queries all components. `keys` lists the PKI directories of additional servers whose certificates are checked.
     pub async fn of(access: &Access, keys: &[PathBuf]) -> Self {
         let (mut overview, client) = Self::of_control_plane(access).await;
         overview.certificates = certificates(access.keys.iter().chain(keys));
@@ -118,7 +118,7 @@ impl Overview {
         overview
     }
 
-    /// The same, with the round trips between members and what the loss of each region would do.
+    /// Queries all components, measures round-trip times between members, and evaluates the loss of each region.
     pub async fn for_status(access: &Access, keys: &[PathBuf]) -> Self {
         let mut overview = Self::of(access, keys).await;
         overview.round_trips = round_trips::measure(access, &overview).await;
@@ -126,7 +126,7 @@ impl Overview {
         overview
     }
 
-    /// Only the store and the API servers. Also gives a client that works, or the reason why there is none.
+    /// Queries only the store and the API servers. Also returns a working client, or the reason why there is none.
     pub async fn of_control_plane(access: &Access) -> (Self, Result<kube::Client, &'static str>) {
         let mut overview = Self::default();
         let (health, listed) = tokio::join!(store::health(access), access.api_servers());

@@ -14,10 +14,11 @@ pub struct Passphrase {
 }
 
 impl Passphrase {
-    /// With `new`, asks twice, because a backup with a mistyped passphrase can't be opened.
+    /// Reads the passphrase from the key file, or prompts for it. With `new`, it prompts twice, because a backup with a
+    /// mistyped passphrase can't be opened.
     ///
     /// # Errors
-    /// When there is none, or the file can't be read.
+    /// Fails if the passphrase is empty or missing, the two entries differ, or the file can't be read.
     pub fn read(&self, new: bool) -> anyhow::Result<Vec<u8>> {
         let mut passphrase = match &self.key_file {
             Some(file) => std::fs::read(file).with_context(|| format!("reading {}", file.display()))?,
@@ -39,7 +40,7 @@ impl Passphrase {
     }
 }
 
-/// Reads a line without showing it.
+/// Prompts for a line with terminal echo turned off.
 fn ask(question: &str) -> anyhow::Result<String> {
     let stdin = std::io::stdin();
     let hidden = stdin.is_terminal();
@@ -47,7 +48,7 @@ fn ask(question: &str) -> anyhow::Result<String> {
     std::io::stderr().flush()?;
     let echo = |state: &str| {
         let mut stty = Command::new("stty");
-        // It works on its standard input, which is ours.
+        // `stty` configures the terminal on its standard input, so it must inherit ours.
         stty.arg(state).stdin(Stdio::inherit()).status()
     };
     if hidden {

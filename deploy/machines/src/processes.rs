@@ -1,7 +1,7 @@
 //! Finds and stops the processes that `init`, `join` or `restore` have started on this machine.
 //!
-//! If machines are namespaces, the processes of other machines are visible too. Only those in our own network and mount
-//! namespaces count.
+//! In a local cluster, machines are namespaces, so other machines' processes are visible too. Only processes in our own
+//! network and mount namespaces count.
 
 use crate::cli::operations::Command as Operation;
 use crate::cli::{AnyCommand, Cli, Command as Bootstrap};
@@ -15,7 +15,7 @@ use trireme_config::config_file;
 use trireme_config::machine::{Part, config};
 use trireme_host::process::{self, Identity};
 
-/// Time for the server and the agent to stop in order.
+/// Time for the server and the agent to shut down gracefully.
 pub const STOP: Duration = Duration::from_secs(40);
 const LAST_BYTES: u64 = 16 << 10;
 /// The commands that may run the parts of a machine in the foreground.
@@ -41,19 +41,19 @@ impl Running {
         })
     }
 
-    /// The program that it runs. This can be read even after the file was replaced.
+    /// Returns the path `/proc/PID/exe`, through which the running binary can be read even after its file was replaced.
     pub fn image(&self) -> PathBuf {
         self.entry("exe")
     }
 
-    /// The path from which it was started, and from which it would be started again.
+    /// Returns the path of the binary from which the process was started, and would be restarted.
     pub fn program(&self) -> Option<PathBuf> {
         let path = std::fs::read_link(self.image()).ok()?;
         let path = path.to_string_lossy();
         Some(path.strip_suffix(" (deleted)").unwrap_or(&path).into())
     }
 
-    /// The end of its output, if that goes to a file.
+    /// Returns the last lines of the process's standard error, if that goes to a file.
     pub fn last_words(&self) -> Option<String> {
         let log = self.entry("fd/2");
         let size = log.metadata().ok().filter(|found| found.is_file())?.len();
@@ -82,7 +82,7 @@ impl Running {
         })
     }
 
-    /// The configuration file with which it runs `part`.
+    /// Returns the process's `--config` file if it runs `part`.
     fn config_of(&self, part: Part) -> Option<&Path> {
         match &self.words[..] {
             [_, role, flag, file] if role == part.role() && flag == "--config" => Some(Path::new(file)),
@@ -90,13 +90,13 @@ impl Running {
         }
     }
 
-    /// The folder with the keys, if it is `init`, `join` or `restore`.
+    /// Returns the process's PKI directory if it is an `init`, `join` or `restore` command.
     fn supervised(&self) -> Option<PathBuf> {
         if !SUPERVISING.contains(&self.words.get(1)?.as_str()) {
             return None;
         }
         let words: Vec<OsString> = self.words.iter().map(OsString::from).collect();
-        // Its configuration file may be gone.
+        // Fall back to the plain arguments, because the command's `--config` file may be gone.
         let words = config_file::expand(&Cli::command(), words.clone()).unwrap_or(words);
         let machine = match Cli::try_parse_from(words).ok()?.command {
             AnyCommand::Bootstrap(Bootstrap::Init(init)) => init.machine,
@@ -112,7 +112,7 @@ impl Running {
     }
 }
 
-/// The ids of all processes.
+/// Returns the ids of all processes.
 pub fn pids() -> impl Iterator<Item = i32> {
     let entries = std::fs::read_dir("/proc").into_iter().flatten().flatten();
     entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok())
@@ -123,23 +123,23 @@ fn all() -> impl Iterator<Item = Running> {
     pids().filter(move |pid| *pid != own).filter_map(Running::of)
 }
 
-/// The process of a part of the machine with this folder of keys.
+/// Finds the process that runs `part` with this PKI directory.
 pub fn of_part(pki: &Path, part: Part) -> Option<Running> {
     let file = config(pki, part);
     let runs_part = |process: &Running| process.config_of(part) == Some(&file);
-    // Settings such as `PrivateTmp` give a unit a mount namespace of its own.
+    // Also ask systemd, because settings such as `PrivateTmp` give a unit its own mount namespace.
     let of_unit = || Running::of(systemd::main_pid(pki, part)?).filter(runs_part);
     all()
         .find(|process| runs_part(process) && process.is_here())
         .or_else(of_unit)
 }
 
-/// The process of a part that `supervisor` runs, on whichever machine.
+/// Finds the child process of `supervisor` that runs `part`, in any namespace.
 pub fn below(supervisor: Identity, part: Part) -> Option<Running> {
     all().find(|process| process.config_of(part).is_some() && process.parent() == Some(supervisor.pid))
 }
 
-/// The command that runs the machine's parts in the foreground. It is found even while they don't start.
+/// Finds the command that runs the machine's parts in the foreground, even while they fail to start.
 pub fn supervisor(pki: &Path) -> Option<Running> {
     let parts = [Part::Server, Part::Agent].into_iter();
     let mut parents = parts.filter_map(|part| Running::of(of_part(pki, part)?.parent()?));
@@ -154,10 +154,10 @@ pub fn supervisor(pki: &Path) -> Option<Running> {
         .or_else(|| all().find(|process| process.supervised().as_deref() == Some(pki) && process.is_here()))
 }
 
-/// Stops the machine's server and agent, and what would restart them. Pods keep running.
+/// Stops the machine's server and agent, and the supervisor that would restart them. Pods keep running.
 ///
 /// # Errors
-/// When systemd refuses, or a process doesn't end.
+/// Fails if systemd rejects the request, or a process doesn't exit.
 pub async fn stop(pki: &Path) -> anyhow::Result<()> {
     if let Some(supervisor) = supervisor(pki) {
         process::end(&[supervisor.identity], STOP).await?;

@@ -1,4 +1,4 @@
-//! Finds a member of the store that is in touch with a quorum.
+//! Finds a store member that can reach a quorum.
 
 use futures::StreamExt as _;
 use futures::stream::FuturesOrdered;
@@ -7,26 +7,26 @@ use support::Env;
 use trireme_config::members::Members;
 use trireme_config::pki::Pki;
 
-/// A member that has passed a linearizable read: it has every write that was acknowledged before.
+/// A member that has served a linearizable read, so it has every write that was acknowledged before that.
 pub struct Current {
-    /// `host:port`.
+    /// The member's client address, as `host:port`.
     pub endpoint: String,
-    /// All members of its store.
+    /// The member list that it returned.
     pub members: Vec<Member>,
 }
 
 impl Current {
-    /// Whether its store has a member with this peer URL.
+    /// Whether the member list includes this peer URL.
     pub fn lists(&self, peer_url: &str) -> bool {
         let mut urls = self.members.iter().flat_map(|member| &member.peer_ur_ls);
         urls.any(|url| url == peer_url)
     }
 }
 
-/// The first of `endpoints` that passes a linearizable read. All are asked at once.
+/// Returns the first of `endpoints` that serves a linearizable read. All are queried concurrently.
 ///
 /// # Errors
-/// When the keys can't be read.
+/// Fails if the keys can't be read.
 pub async fn find(env: &Env, pki: &Pki, endpoints: &[String]) -> anyhow::Result<Option<Current>> {
     let mut asked = FuturesOrdered::new();
     for endpoint in endpoints {

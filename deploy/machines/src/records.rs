@@ -1,4 +1,4 @@
-//! Keeps and removes the records of servers and store machines. See [`Machine`].
+//! Maintains the store records that describe servers and dedicated store machines. See [`Machine`].
 
 use apiserver_server::store_health::{MACHINES, Machine};
 use std::time::Duration;
@@ -8,10 +8,10 @@ use trireme_config::flags::Server;
 use trireme_config::members::{self, KnownMember};
 use trireme_config::store::Notes;
 
-/// The key with which an API server makes a store its own. Nothing is written to any other store.
+/// The key that an API server writes to claim a store. Records are only written to a store that has it.
 const TAKEN: &str = "/registry/trireme/store";
 const RETRY: Duration = Duration::from_millis(500);
-/// A record changes when the store moves, and is gone after a restore.
+/// Interval between checks of the record, which changes when the store migrates and is deleted by a restore.
 const LOOK: Duration = Duration::from_secs(5);
 
 /// Keeps this machine's record up to date, until dropped.
@@ -21,7 +21,7 @@ pub async fn keep(env: &Env, server: &Server) {
         let pause = match update(env, server, &mut notes).await {
             Ok(()) => LOOK,
             Err(error) => {
-                // The store's members may have changed.
+                // Rebuild the client, because the store members may have changed.
                 notes = None;
                 tracing::debug!(
                     error = format!("{error:#}"),
@@ -47,7 +47,7 @@ async fn update(env: &Env, server: &Server, notes: &mut Option<Notes>) -> anyhow
         notes.bytes(TAKEN).await?.is_some(),
         "no API server has used the store yet"
     );
-    // The names of members are unique, so this is the same machine at an earlier address.
+    // Member names are unique, so a record with the same name describes this machine at an earlier address.
     let is_former = |other: &&Machine| {
         own.member && other.member && other.name == own.name && other.address != own.address
     };
@@ -58,7 +58,7 @@ async fn update(env: &Env, server: &Server, notes: &mut Option<Notes>) -> anyhow
 }
 
 fn record(server: &Server) -> anyhow::Result<Machine> {
-    // When the store moves, the server loses its member and goes on running.
+    // After the store migrates to dedicated machines, the server keeps running without a member.
     let (own, known) = (server.peer_url(), members::known(&server.keys.pki)?);
     let has_moved = known.iter().any(KnownMember::is_dedicated)
         && !server.store_only
@@ -74,22 +74,25 @@ fn record(server: &Server) -> anyhow::Result<Machine> {
     })
 }
 
+/// Returns the records of all machines.
+///
 /// # Errors
-/// When no member answers.
+/// Fails if no member responds.
 pub async fn all(notes: &Notes) -> anyhow::Result<Vec<Machine>> {
     let found = notes.below::<Machine>(MACHINES).await?;
     Ok(found.into_iter().map(|note| note.content).collect())
 }
 
-/// Removes the record of the machine at this address. If it still runs, it writes a new one.
+/// Removes the record of the machine at this address. If that machine is still running, it writes a new one.
 ///
 /// # Errors
-/// When no member accepts it.
+/// Fails if no store member accepts the write.
 pub async fn remove(notes: &Notes, address: &str) -> anyhow::Result<()> {
     notes.remove(&format!("{MACHINES}{address}"), false).await
 }
 
-/// Removes the record of this machine after it has stopped. One with a member has left together with that.
+/// Removes this machine's record after it has stopped. Does nothing for a machine with a store member, which leaves by
+/// removing that member.
 pub async fn withdraw(env: &Env, server: &Server) {
     if server.external.urls.is_empty() {
         return;

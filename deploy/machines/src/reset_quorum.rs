@@ -1,4 +1,4 @@
-//! `trireme server reset-quorum`: continues with the data of this machine's member alone, as a new cluster.
+//! `trireme server reset-quorum`: turns this machine's member into a new single-member cluster with the same data.
 
 use crate::{processes, quorum, systemd, unfinished};
 use anyhow::{Context as _, bail, ensure};
@@ -8,10 +8,10 @@ use trireme_config::members::{self, KnownMember};
 use trireme_config::pki::Pki;
 use trireme_roles::member::recover_store;
 
-/// Does what the command says.
+/// Runs `trireme server reset-quorum`.
 ///
 /// # Errors
-/// When this machine has no member, the store has a quorum, or the member runs.
+/// Fails if this machine has no member, the store still has a quorum, or the member is still running.
 pub async fn reset_quorum(folders: &Folders) -> anyhow::Result<()> {
     let (server, pki) = (folders.server()?, &folders.pki);
     unfinished::reject_if_restoring(pki)?;

@@ -5,7 +5,7 @@ use std::fmt;
 use std::os::unix::process::CommandExt as _;
 use std::process::Command;
 
-/// Ends a role that must restart to use new keys.
+/// The error with which a role exits when it must restart to use new keys or a new address.
 #[derive(Debug)]
 pub struct Restart;
 
@@ -17,14 +17,13 @@ impl fmt::Display for Restart {
 
 impl std::error::Error for Restart {}
 
-/// Replaces this process with a new run of the same program and arguments. It keeps its process id, so systemd sees no
-/// restart.
+/// Re-executes this program with the same arguments. The process id stays the same, so systemd sees no restart.
 ///
 /// Returns only on failure.
 pub fn restart() -> anyhow::Error {
     let mut arguments = std::env::args_os();
     let name = arguments.next().unwrap_or_else(|| OsString::from("trireme"));
-    // The file at the program's path may be another release by now.
+    // Use `/proc/self/exe`, because an upgrade may have replaced the file at the program's path.
     let failed = Command::new("/proc/self/exe").arg0(name).args(arguments).exec();
     anyhow::Error::new(failed).context("running this program again")
 }

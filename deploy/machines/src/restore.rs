@@ -1,9 +1,10 @@
 //! `trireme restore`: creates the first server of a cluster from a backup. Other machines join it.
 //!
-//! - The backup is restored into folders of its own first. Until that has succeeded, nothing on the machine is stopped or changed.
-//! - What the machine had is set aside, never deleted. The node's pods, images and volumes stay.
+//! - The backup is first restored into staging directories. Until that has succeeded, nothing on the machine is stopped
+//!   or changed.
+//! - The machine's previous keys and store are set aside, never deleted. The node's pods, images and volumes are kept.
 //! - The store is a new cluster, at a revision above all earlier ones ([`recover_store`]).
-//! - After an interruption, the server doesn't start until the command has been repeated.
+//! - After an interruption, the server refuses to start until the command is run again.
 
 mod exchange;
 mod settings;
@@ -32,7 +33,8 @@ use trireme_roles::member::{bootstrap_store, recover_store};
 /// Restores a backup and starts the server.
 ///
 /// # Errors
-/// When it would replace a cluster without `--replace`, the backup can't be used, or the server doesn't get ready.
+/// Fails if the restore would replace a cluster without `--replace`, the backup can't be used, or the server doesn't
+/// become ready.
 pub async fn restore(options: &Restore) -> anyhow::Result<()> {
     sudo::require_root()?;
     unfinished::reject_if_leaving(&options.machine.folders.pki)?;
@@ -97,7 +99,7 @@ fn refuse_used(folders: &Folders) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Creates keys, certificates and the store of `server` in the folders of `exchange`.
+/// Creates the keys, certificates and store of `server` in the staging directories of `exchange`.
 fn stage(
     env: &Env,
     exchange: &Exchange,
@@ -110,7 +112,7 @@ fn stage(
         data: exchange.store(),
         ..server.clone()
     };
-    // A new key would be created instead, and Secrets or tokens would be unreadable.
+    // A missing key would be regenerated, which would make Secrets unreadable or tokens invalid.
     if let Some(name) = SHARED.iter().find(|name| !contents.keys.contains_key(**name)) {
         bail!("the backup lacks {name}");
     }
@@ -135,8 +137,8 @@ fn stage(
     recover_store(&staged).map(drop)
 }
 
-/// `host:port` of the former cluster's store members on other machines, if this machine takes the place of one of its servers.
-/// A copy at another address leaves the original alone.
+/// Returns `host:port` of the former cluster's store members on other machines, if this machine replaces one of its
+/// servers. Returns none for a copy at another address, which doesn't affect the original.
 fn others(server: &Server, former: &Former, contents: &Contents) -> anyhow::Result<Vec<String>> {
     let own = server.peer_url();
     let is_own = |member: &KnownMember| member.peer_urls.contains(&own);
@@ -153,7 +155,7 @@ fn others(server: &Server, former: &Former, contents: &Contents) -> anyhow::Resu
     Ok(others)
 }
 
-/// Refuses to end a working cluster by mistake, and to start beside one that wouldn't notice.
+/// Fails if the former cluster still has a quorum, unless this restore will stop it and `may_replace` allows that.
 async fn refuse_living(
     env: &Env,
     exchange: &Exchange,
@@ -164,7 +166,7 @@ async fn refuse_living(
     let (saved, present) = (Pki::new(&exchange.keys()), Pki::new(&server.keys.pki));
     let (with_saved, with_present) = tokio::join!(
         quorum::find(env, &saved, others),
-        // The keys may have been replaced since the backup. An empty machine has none.
+        // Also try the machine's current keys, if it has any, because they may have been rotated since the backup.
         quorum::find(env, &present, others)
     );
     let (current, notices) = match (with_saved?, with_present.unwrap_or_default()) {
@@ -189,7 +191,7 @@ async fn refuse_living(
     Ok(())
 }
 
-/// Puts the restored cluster in place of what the machine had. Returns remarks for the user.
+/// Replaces the machine's keys, store and configuration with the restored ones. Returns notices for the user.
 async fn install(
     exchange: Exchange,
     settings: &Settings,

@@ -1,7 +1,7 @@
 //! Objects that a cluster needs so that machines can join: RBAC rules and published settings.
 //!
-//! Names and rights of joining nodes follow kubeadm (`cmd/kubeadm/app/phases/bootstraptoken/node/tlsbootstrap.go`),
-//! so that documentation and tools written for it apply.
+//! The names and permissions for joining nodes follow kubeadm
+//! (`cmd/kubeadm/app/phases/bootstraptoken/node/tlsbootstrap.go`), so that its documentation and tools apply.
 
 use anyhow::{Context as _, bail};
 use clap::ValueEnum as _;
@@ -13,10 +13,10 @@ use serde_json::{Value, json};
 use trireme_config::api::{is_status, patiently};
 use trireme_config::flags::{ClusterNetwork, Cni};
 
-/// The group of tokens made for joining nodes.
+/// The group as which node join tokens authenticate.
 pub const JOINERS: &str = "system:bootstrappers:kubeadm:default-node-token";
 const NODES: &str = "system:nodes";
-/// Binding, cluster role, group.
+/// The ClusterRoleBindings to create, each as its name, ClusterRole and group.
 const BINDINGS: &[(&str, &str, &str)] = &[
     ("kubeadm:kubelet-bootstrap", "system:node-bootstrapper", JOINERS),
     (
@@ -31,7 +31,7 @@ const BINDINGS: &[(&str, &str, &str)] = &[
     ),
 ];
 pub const SYSTEM: &str = "kube-system";
-/// ConfigMap, and the role and binding that let joining nodes read it.
+/// Name of the settings ConfigMap, and of the Role and RoleBinding that let joining nodes read it.
 const SETTINGS: &str = "trireme-settings";
 const STORE: &str = "store";
 const RBAC: &str = "rbac.authorization.k8s.io";
@@ -39,7 +39,7 @@ const RBAC: &str = "rbac.authorization.k8s.io";
 /// Allows joining nodes to request certificates, which are approved automatically.
 ///
 /// # Errors
-/// When the API server refuses.
+/// Fails if the API server rejects the request.
 pub async fn allow(client: &kube::Client) -> anyhow::Result<()> {
     for (name, role, group) in BINDINGS {
         let binding = json!({
@@ -55,14 +55,14 @@ pub async fn allow(client: &kube::Client) -> anyhow::Result<()> {
 /// Settings that a machine needs before it has joined.
 pub struct Settings {
     pub network: ClusterNetwork,
-    /// `host:port` of the store's members, if they are the cluster's own.
+    /// `host:port` of each store member. Empty if the cluster doesn't manage its store.
     pub store: Vec<String>,
 }
 
 /// Publishes the cluster's settings for joining machines.
 ///
 /// # Errors
-/// When the API server refuses.
+/// Fails if the API server rejects the request.
 pub async fn publish(
     client: &kube::Client,
     network: &ClusterNetwork,
@@ -86,12 +86,12 @@ pub async fn publish(
 /// Publishes the addresses of the store if they have changed.
 ///
 /// # Errors
-/// When the API server refuses.
+/// Fails if the API server rejects the request.
 pub async fn publish_store(client: &kube::Client, endpoints: &[String]) -> anyhow::Result<()> {
     let maps: Api<ConfigMap> = Api::namespaced(client.clone(), SYSTEM);
     let text = endpoints.join(",");
     let Some(map) = patiently(maps.get_opt(SETTINGS)).await? else {
-        // `trireme init` makes it, and `trireme token create`.
+        // `trireme init` or `trireme token create` will create the ConfigMap.
         return Ok(());
     };
     if map.data.is_some_and(|data| data.get(STORE) == Some(&text)) {
@@ -103,10 +103,10 @@ pub async fn publish_store(client: &kube::Client, endpoints: &[String]) -> anyho
         .map(drop)
 }
 
-/// The published settings, or the defaults if there are none.
+/// Returns the published settings, or the defaults if there are none.
 ///
 /// # Errors
-/// When the API server refuses or doesn't answer.
+/// Fails if the API server rejects the request or doesn't respond.
 pub async fn settings(client: &kube::Client) -> anyhow::Result<Settings> {
     let maps: Api<ConfigMap> = Api::namespaced(client.clone(), SYSTEM);
     let map = match patiently(maps.get(SETTINGS)).await {
@@ -114,7 +114,7 @@ pub async fn settings(client: &kube::Client) -> anyhow::Result<Settings> {
         Err(error) if is_status(&error, 401) => {
             bail!("the token has expired or was revoked; `trireme token create` creates another one")
         }
-        // Without rights, a client can't distinguish a missing object from a forbidden one.
+        // A missing ConfigMap also shows as 403, because its Role is created together with it.
         Err(error) if is_status(&error, 404) || is_status(&error, 403) => {
             return Ok(Settings {
                 network: ClusterNetwork::default(),
@@ -133,7 +133,7 @@ pub async fn settings(client: &kube::Client) -> anyhow::Result<Settings> {
         network: ClusterNetwork {
             service_cidr: text("service-cidr")?.parse()?,
             pod_cidr: text("pod-cidr")?.parse()?,
-            // Clusters of earlier releases don't say.
+            // Earlier releases don't publish this key.
             cni: match data.get("cni") {
                 Some(name) => Cni::from_str(name, false).map_err(anyhow::Error::msg)?,
                 None => Cni::default(),
@@ -147,10 +147,10 @@ pub async fn settings(client: &kube::Client) -> anyhow::Result<Settings> {
     })
 }
 
-/// A role in `kube-system` with these rules, bound to these subjects.
+/// Creates a Role with `rules` in `kube-system`, and binds it to `subjects`.
 ///
 /// # Errors
-/// When the API server refuses.
+/// Fails if the API server rejects the request.
 pub async fn let_read(
     client: &kube::Client,
     name: &str,
@@ -169,10 +169,10 @@ pub async fn let_read(
     create::<RoleBinding>(&Api::namespaced(client.clone(), SYSTEM), binding).await
 }
 
-/// Creates the object unless it is there.
+/// Creates the object unless it already exists.
 ///
 /// # Errors
-/// When the API server refuses.
+/// Fails if the API server rejects the request.
 pub async fn create<K>(api: &Api<K>, object: Value) -> anyhow::Result<()>
 where
     K: kube::Resource + Clone + std::fmt::Debug + serde::Serialize + DeserializeOwned,

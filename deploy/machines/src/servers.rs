@@ -1,4 +1,4 @@
-//! `trireme server list | remove | reset-quorum`: manages the members of the store.
+//! `trireme server list | remove | reset-quorum`: manages the store members.
 
 use crate::access::{Access, client_of};
 use crate::overview::{self, Overview};
@@ -17,13 +17,13 @@ use trireme_config::members::{DEDICATED, Members};
 use trireme_config::pki::Pki;
 use trireme_config::store::Notes;
 
-/// How long to wait for a server that is said to be lost.
+/// Connect timeout for checking that a server to be removed is really down.
 const CONNECTING: Duration = Duration::from_secs(2);
 
-/// Does what the command says.
+/// Runs the subcommand.
 ///
 /// # Errors
-/// The command's own.
+/// Returns the subcommand's error.
 pub async fn run(action: &ServerAction) -> anyhow::Result<()> {
     match action {
         ServerAction::List { folders } => list(folders).await,
@@ -32,10 +32,10 @@ pub async fn run(action: &ServerAction) -> anyhow::Result<()> {
     }
 }
 
-/// A client of the store with this server's configuration. The own member is asked first.
+/// Returns a store membership client with this server's configuration. It tries the local member first.
 ///
 /// # Errors
-/// When the store is another product's, or the keys can't be read.
+/// Fails if the cluster uses a third-party store, or the keys can't be read.
 pub fn store(env: &Env, server: &Server) -> anyhow::Result<Members> {
     if !server.external.is_ours() {
         bail!(
@@ -50,7 +50,7 @@ pub fn store(env: &Env, server: &Server) -> anyhow::Result<Members> {
 async fn list(folders: &Folders) -> anyhow::Result<()> {
     let server = folders.server()?;
     let overview = if server.store_only {
-        // It has no access to the API.
+        // A dedicated store member has no access to the API, so query the store directly.
         let known = trireme_config::members::known(&folders.pki)?;
         Overview {
             store: overview::store(&store(&Env::production(), &server)?, known).await,
@@ -84,7 +84,7 @@ async fn list(folders: &Folders) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// One line for each member, then one for each server without a member.
+/// Formats a table with one row for each member, then one for each server without a member.
 fn table(overview: &Overview) -> Vec<String> {
     let line = |[name, address, store, api, lag, rest]: [&str; 6]| {
         let name = if name.is_empty() { "-" } else { name };
@@ -140,7 +140,7 @@ fn table(overview: &Overview) -> Vec<String> {
     lines
 }
 
-/// The host of a member's first peer URL.
+/// Returns the host of a member's first peer URL.
 pub fn address(member: &Member) -> &str {
     member.peer_ur_ls.first().map_or("", |url| host(url))
 }
@@ -180,7 +180,7 @@ async fn remove(name: &str, folders: &Folders) -> anyhow::Result<()> {
         store.remove(member.id).await?;
         println!("{name} has left the store");
     } else if let Some(api) = machines.iter().find_map(|machine| machine.api.as_ref()) {
-        // Unlike a member, an API server doesn't learn that it was removed.
+        // Check that it is down: unlike a store member, an API server doesn't notice that it was removed.
         ensure!(
             !matches!(timeout(CONNECTING, env.net.connect(api)).await, Ok(Ok(_))),
             "{name} is still running; run `trireme leave` on it"

@@ -24,17 +24,17 @@ use trireme_host::files;
 use trireme_host::output::explain;
 use trireme_host::steps::Steps;
 
-/// Why a node has no certificate yet.
+/// The message for a node that has no certificate yet.
 pub const NOT_ADMITTED: &str = "the cluster hasn't admitted it: its token may have expired, or a server has its name; see `kubectl get csr`";
 
-/// Annotation of a server's node that has no taint yet.
+/// Annotation that marks a server's node to be tainted once a worker is ready.
 pub const PENDING: &str = "trireme.io/taint-when-workers-join";
-/// A first start on a slow, busy machine.
+/// Readiness timeout. It allows for a first start on a slow, busy machine.
 const PATIENCE: Duration = Duration::from_secs(180);
-/// Label of nodes that are servers, as kubeadm has it.
+/// The label for control plane nodes, as in kubeadm.
 pub const CONTROL_PLANE: &str = "node-role.kubernetes.io/control-plane";
 
-/// The machine's parts, started.
+/// The machine's running parts, supervised either by systemd or by this process.
 pub enum Started {
     BySystemd,
     Here(Children),
@@ -44,7 +44,7 @@ impl Started {
     /// Starts all parts of the machine, with systemd if it is running and `--foreground` isn't given.
     ///
     /// # Errors
-    /// When systemd refuses, or this program can't be found.
+    /// Fails if systemd rejects the request, or this program can't be found.
     pub fn new(machine: &Machine) -> anyhow::Result<Self> {
         let (folders, parts) = (&machine.folders, machine.folders.parts());
         if !machine.foreground {
@@ -57,7 +57,7 @@ impl Started {
         Ok(Self::Here(Children::start(folders, &parts)?))
     }
 
-    /// Stops the parts in the foreground after a failure. With systemd, they are restarted.
+    /// Stops foreground parts after a failure. Parts under systemd are left alone, and systemd keeps restarting them.
     pub async fn abandon(self) {
         if let Self::Here(children) = self {
             children.stop().await;
@@ -77,10 +77,10 @@ impl Started {
     }
 }
 
-/// Writes the configuration of this machine's node, with a certificate.
+/// Writes the configuration of a server's agent, and issues its client certificate if it has none.
 ///
 /// # Errors
-/// When a file can't be written.
+/// Fails if a file can't be written.
 pub fn prepare_node_of_server(machine: &Machine, server: &Server, agent: &Agent) -> anyhow::Result<()> {
     let folders = &machine.folders;
     let file = folders.agent_data.join("pki/kubelet-client.pem");
@@ -96,7 +96,7 @@ pub fn prepare_node_of_server(machine: &Machine, server: &Server, agent: &Agent)
 /// Writes the administrator's kubeconfig, with a context for this server and one for each endpoint.
 ///
 /// # Errors
-/// When a key is missing or the file can't be written.
+/// Fails if a key is missing or the file can't be written.
 pub fn write_kubeconfig(folder: &Path, server: &Server) -> anyhow::Result<()> {
     let pki = Pki::new(folder);
     let (ca_pem, identity) = (pki.ca()?, pki.identity(Holder::Admin)?);
@@ -107,7 +107,7 @@ pub fn write_kubeconfig(folder: &Path, server: &Server) -> anyhow::Result<()> {
         };
         (format!("trireme@{endpoint}"), address)
     });
-    // The last one written is the current one.
+    // This server's context is written last, so that it becomes the current context.
     for (name, address) in endpoints.chain([("trireme".to_owned(), server.api_address())]) {
         let entry = kubeconfig::Entry {
             name: &name,
@@ -120,10 +120,10 @@ pub fn write_kubeconfig(folder: &Path, server: &Server) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Waits for this machine's API server; gives a client with the administrator's rights.
+/// Waits until this machine's API server is ready. Returns an administrator's client for it.
 ///
 /// # Errors
-/// When it isn't ready in time.
+/// Fails if the API server isn't ready in time.
 pub async fn wait_for_server(env: &Env, steps: &Steps, server: &Server) -> anyhow::Result<kube::Client> {
     let pki = Pki::new(&server.keys.pki);
     let credentials = Credentials::Certificate(pki.identity(Holder::Admin)?);
@@ -137,10 +137,10 @@ pub async fn wait_for_server(env: &Env, steps: &Steps, server: &Server) -> anyho
     Ok(client)
 }
 
-/// Waits until this machine's store member is a voter. If the store knows it by a former address, that is corrected.
+/// Waits until this machine's store member is a voter. Updates its peer URL if the store has an old one.
 ///
 /// # Errors
-/// When it doesn't in time.
+/// Fails if the member doesn't become a voter in time.
 pub async fn wait_for_member(env: &Env, steps: &Steps, server: &Server) -> anyhow::Result<()> {
     let (pki, peer_url) = (Pki::new(&server.keys.pki), server.peer_url());
     let known = members::known(&server.keys.pki)?;
@@ -149,7 +149,7 @@ pub async fn wait_for_member(env: &Env, steps: &Steps, server: &Server) -> anyho
     let saved = known.iter().find(|member| member.is_of(server));
     let has_moved = saved.is_some_and(|member| !member.peer_urls.contains(&peer_url));
     let attempt = async || {
-        // A member that the others can't reach has no quorum, so they are asked too.
+        // After an address change, use the other members too: they can't reach this one yet, so it has no quorum.
         let store = if has_moved { &all } else { &itself };
         let members = store.list().await?;
         let own = store.own(server, &known).await;
@@ -173,10 +173,10 @@ pub async fn wait_for_member(env: &Env, steps: &Steps, server: &Server) -> anyho
         .await
 }
 
-/// Waits for the machine's node, with a line for the user. Its agent was started at `since`.
+/// Waits until the machine's node is ready, and prints that as a step. `since` is when its agent was started.
 ///
 /// # Errors
-/// When it isn't ready in time.
+/// Fails if the node isn't ready in time.
 pub async fn wait_for_node(env: &Env, steps: &Steps, agent: &Agent, since: Timestamp) -> anyhow::Result<()> {
     let what = format!("waiting for node {} to be ready", agent.name);
     let waiting = async {
@@ -186,16 +186,16 @@ pub async fn wait_for_node(env: &Env, steps: &Steps, agent: &Agent, since: Times
     steps.step(&what, waiting).await
 }
 
-/// Waits for the agent's node, as that node, and for its unit.
+/// Waits until the agent's node is ready and its systemd unit has started. Uses the node's own credentials.
 ///
 /// # Errors
-/// When it isn't ready in time.
+/// Fails if the node isn't ready in time.
 pub async fn node_is_ready(env: &Env, agent: &Agent) -> anyhow::Result<()> {
     node_reports(env, agent, None).await?;
     unit_has_started(agent).await
 }
 
-/// The agent notifies systemd only after it has seen its own report.
+/// Waits until the agent's unit has started. The agent notifies systemd only after it has seen its own status report.
 async fn unit_has_started(agent: &Agent) -> anyhow::Result<()> {
     let is_starting = || {
         agent
@@ -213,10 +213,11 @@ async fn unit_has_started(agent: &Agent) -> anyhow::Result<()> {
     .await
 }
 
-/// Waits for the agent's node. A condition from before `since` doesn't count: an earlier agent has written it.
+/// Waits until the agent's node is ready. A condition from before `since` is ignored, because an earlier agent process
+/// wrote it.
 ///
 /// # Errors
-/// When it isn't ready in time.
+/// Fails if the node isn't ready in time.
 pub async fn node_reports(env: &Env, agent: &Agent, since: Option<Timestamp>) -> anyhow::Result<()> {
     let client = api::wait_for(PATIENCE, || async {
         let client = as_node(env, agent)?;
@@ -231,7 +232,8 @@ pub async fn node_reports(env: &Env, agent: &Agent, since: Option<Timestamp>) ->
                 if since.is_some_and(|since| !api::is_reported(&condition, since, env.clock.now())) {
                     return Err("its agent hasn't reported since it was started".to_owned());
                 }
-                // A network plugin can only be installed after this.
+                // With an external CNI plugin, any report is enough: the node only becomes ready once the user has
+                // installed the plugin.
                 if agent.network.cni.is_built_in() {
                     api::is_true(condition)
                 } else {
@@ -242,10 +244,10 @@ pub async fn node_reports(env: &Env, agent: &Agent, since: Option<Timestamp>) ->
     .await
 }
 
-/// A client with the rights of this machine's node; `None` while it has no certificate.
+/// Returns a client with this node's credentials, or `None` while the node has no certificate.
 ///
 /// # Errors
-/// When a file can't be read.
+/// Fails if a file can't be read.
 pub fn as_node(env: &Env, agent: &Agent) -> anyhow::Result<Option<kube::Client>> {
     let file = agent.folders.data.join("pki/kubelet-client.pem");
     if !file.exists() {
@@ -263,10 +265,11 @@ pub fn as_node(env: &Env, agent: &Agent) -> anyhow::Result<Option<kube::Client>>
     api::client(env, &api_servers(agent), &files::read(&agent.ca)?, credentials).map(Some)
 }
 
-/// Labels the node as a control plane, which agents aren't allowed to do. Done once, so that later changes are kept.
+/// Adds the control plane label, which agents aren't allowed to set. Does nothing if the node has it, so that later
+/// changes are kept.
 ///
 /// # Errors
-/// When the API server refuses.
+/// Fails if the API server rejects the request.
 pub async fn mark_server(client: &kube::Client, node: &str) -> anyhow::Result<()> {
     let nodes: Api<Node> = Api::all(client.clone());
     let present = api::patiently(nodes.get(node))

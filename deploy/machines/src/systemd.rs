@@ -1,4 +1,4 @@
-//! Units for systemd.
+//! Writes and controls the systemd units of the server and the agent.
 
 use anyhow::Context as _;
 use sha2::{Digest as _, Sha256};
@@ -7,10 +7,11 @@ use trireme_config::machine::{Folders, Part, config};
 use trireme_host::command;
 use trireme_roles::member::REMOVED;
 
-/// How much of a log is shown with an error.
+/// Number of log lines to show with an error.
 pub const LAST_LINES: usize = 20;
 const UNITS: &str = "/etc/systemd/system";
-/// The first line of a unit. The digest of the other lines follows, and shows whether somebody has edited them.
+/// The start of a unit file's first line. A digest of the remaining lines follows it, so that manual edits can be
+/// detected.
 const HEAD: &str = "# Written by trireme; change it with `systemctl edit`. ";
 
 /// Whether systemd manages this machine (`sd_booted`).
@@ -18,10 +19,10 @@ pub fn is_running() -> bool {
     Path::new("/run/systemd/system").is_dir()
 }
 
-/// Writes the units of these parts, and starts them now and at each boot. Doesn't wait for them.
+/// Writes, enables and starts the units of these parts. Doesn't wait for them to start.
 ///
 /// # Errors
-/// When a unit can't be written, or systemd refuses it.
+/// Fails if a unit can't be written, or systemd rejects it.
 pub fn start(folders: &Folders, parts: &[Part]) -> anyhow::Result<()> {
     let program = std::env::current_exe().context("finding this program")?;
     for part in parts {
@@ -36,10 +37,10 @@ pub fn start(folders: &Folders, parts: &[Part]) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Stops the part, until it is started or the machine boots.
+/// Stops the part's unit. It stays enabled, so it starts again at boot.
 ///
 /// # Errors
-/// When systemd refuses.
+/// Fails if systemd rejects the request.
 pub fn stop(part: Part) -> anyhow::Result<()> {
     command::run("systemctl", &["stop", &part.unit()]).map(drop)
 }
@@ -47,14 +48,14 @@ pub fn stop(part: Part) -> anyhow::Result<()> {
 /// Restarts the part, even after systemd has given up on it. Doesn't wait for it.
 ///
 /// # Errors
-/// When systemd refuses.
+/// Fails if systemd rejects the request.
 pub fn restart(part: Part) -> anyhow::Result<()> {
     // This fails for a unit that isn't loaded, which has nothing to reset.
     let _not_loaded = command::run("systemctl", &["reset-failed", &part.unit()]);
     command::run("systemctl", &["restart", "--no-block", &part.unit()]).map(drop)
 }
 
-/// The program of the part's unit, if systemd runs the part with this folder of keys.
+/// Returns the binary in the unit's `ExecStart`, if systemd runs the part with this PKI directory.
 pub fn program(pki: &Path, part: Part) -> Option<PathBuf> {
     let unit = std::fs::read_to_string(file(part))
         .ok()
@@ -64,16 +65,17 @@ pub fn program(pki: &Path, part: Part) -> Option<PathBuf> {
     command.strip_suffix(&arguments).map(unquoted)
 }
 
-/// Whether systemd has a unit for the part with this folder of keys, even an edited one.
+/// Whether systemd has a unit for the part with this PKI directory, even a manually edited one.
 pub fn is_installed(pki: &Path, part: Part) -> bool {
     let names_config = |unit: String| unit.contains(&argument(&config(pki, part)));
     is_running() && std::fs::read_to_string(file(part)).is_ok_and(names_config)
 }
 
-/// Replaces the unit of a running part by that of this release, unless somebody has edited it. Gives whether it did.
+/// Updates a running part's unit to this release's version, unless it was edited manually. Returns whether it was
+/// updated.
 ///
 /// # Errors
-/// When the unit can't be written, or systemd refuses it.
+/// Fails if the unit can't be written, or systemd rejects it.
 pub fn refresh(pki: &Path, part: Part) -> anyhow::Result<bool> {
     let Some(program) = program(pki, part) else {
         return Ok(false);
@@ -85,12 +87,12 @@ pub fn refresh(pki: &Path, part: Part) -> anyhow::Result<bool> {
     }
     trireme_host::files::write(&file(part), wanted.as_bytes(), trireme_host::files::PUBLIC)?;
     command::run("systemctl", &["daemon-reload"])?;
-    // The unit's value applies only from the next start. A container may not be allowed to lower it.
+    // Set the score now, because `OOMScoreAdjust` only applies from the next start. This may fail inside a container.
     let _not_allowed = std::fs::write("/proc/self/oom_score_adj", oom_score(part).to_string());
     Ok(true)
 }
 
-/// The process of the part's unit, if systemd runs the part with this folder of keys.
+/// Returns the main pid of the part's unit, if systemd runs the part with this PKI directory.
 pub fn main_pid(pki: &Path, part: Part) -> Option<i32> {
     program(pki, part)?;
     let shown = command::run(
@@ -100,7 +102,7 @@ pub fn main_pid(pki: &Path, part: Part) -> Option<i32> {
     shown.ok()?.trim().parse().ok().filter(|pid| *pid != 0)
 }
 
-/// Whether systemd runs the part with this folder of keys, and waits for its notification.
+/// Whether systemd runs the part with this PKI directory and is still waiting for its readiness notification.
 pub fn is_starting(pki: &Path, part: Part) -> bool {
     let state = || {
         command::run(
@@ -111,7 +113,7 @@ pub fn is_starting(pki: &Path, part: Part) -> bool {
     program(pki, part).is_some() && state().is_ok_and(|state| state.trim() == "activating")
 }
 
-/// The end of the part's journal.
+/// Returns the last lines of the part's journal.
 pub fn last_words(part: Part) -> Option<String> {
     let (unit, lines) = (part.unit(), LAST_LINES.to_string());
     let flags = [
@@ -126,10 +128,10 @@ pub fn last_words(part: Part) -> Option<String> {
     command::run("journalctl", &flags).ok()
 }
 
-/// Stops the part and removes its unit; one that isn't there is fine.
+/// Stops the part and removes its unit. Succeeds if there is no unit.
 ///
 /// # Errors
-/// When systemd refuses.
+/// Fails if systemd rejects the request.
 pub fn remove(part: Part) -> anyhow::Result<()> {
     let file = file(part);
     if !file.exists() {
@@ -146,13 +148,13 @@ fn file(part: Part) -> PathBuf {
     Path::new(UNITS).join(part.unit())
 }
 
-/// The text of a unit.
+/// Renders a part's unit file.
 pub fn unit(part: Part, program: &Path, config: &Path) -> String {
     let (role, score) = (part.role(), oom_score(part));
     let (what, special) = particulars(part);
     let after = match part {
         Part::Server => "",
-        // Units stop in the reverse order, so the API and the runtime are there while pods end.
+        // Units stop in reverse order, so the API server and the runtime stay available while pods terminate.
         Part::Agent => " trireme-server.service containerd.service crio.service",
     };
     let installed = program
@@ -180,16 +182,17 @@ pub fn unit(part: Part, program: &Path, config: &Path) -> String {
     format!("{HEAD}{}\n{body}", digest(&body))
 }
 
-/// The program tells systemd when it has started, and for how long it is going to stop.
+/// Settings that both units share. The program itself notifies systemd when it has started, and extends the stop
+/// timeout.
 const COMMON: &str = "Restart=always\nRestartSec=2\nTimeoutStartSec=infinity\nTimeoutStopSec=60\n\
                       LimitNOFILE=1048576\nLimitNPROC=infinity\nTasksMax=infinity\n";
 const INSTALL: &str = "\n[Install]\nWantedBy=multi-user.target\n";
 
-/// The description of a part, and the lines that only its unit has.
+/// Returns a part's description, and the settings that only its unit has.
 fn particulars(part: Part) -> (&'static str, String) {
     match part {
         Part::Server => ("Trireme server", format!("RestartPreventExitStatus={REMOVED}\n")),
-        // Pods are children of the agent. They keep running without it, and the next agent finds them.
+        // Pods are child processes of the agent. They must survive its restart, after which it finds them again.
         Part::Agent => (
             "Trireme node agent",
             "KillMode=process\nDelegate=yes\n".to_owned(),
@@ -197,7 +200,7 @@ fn particulars(part: Part) -> (&'static str, String) {
     }
 }
 
-/// As upstream has it for the pods of a control plane, and for the kubelet.
+/// Returns the OOM score adjustment that upstream uses for control plane pods and for the kubelet.
 fn oom_score(part: Part) -> i32 {
     match part {
         Part::Server => -997,
@@ -213,7 +216,7 @@ fn is_unedited(text: &str, part: Part, program: &Path, config: &Path) -> bool {
     if let Some((written, body)) = text.strip_prefix(HEAD).and_then(|rest| rest.split_once('\n')) {
         return written == digest(body);
     }
-    // The first units had no digest.
+    // Units from earlier releases have no digest, so compare the whole text.
     let (role, (what, special)) = (part.role(), particulars(part));
     let (program, config) = (program.display(), config.display());
     text == format!(
@@ -222,7 +225,7 @@ fn is_unedited(text: &str, part: Part, program: &Path, config: &Path) -> bool {
     )
 }
 
-/// A path as a word of a command line in systemd.service(5).
+/// Quotes a path as one word of a systemd.service(5) command line.
 fn quoted(path: &Path) -> String {
     let text = path.display().to_string();
     if text
@@ -238,12 +241,13 @@ fn quoted(path: &Path) -> String {
     format!("\"{}\"", escaped.replace('%', "%%"))
 }
 
-/// systemd replaces variables in arguments, but not in the program.
+/// Quotes a path as an argument. `$` is escaped too, because systemd expands variables in arguments but not in the
+/// program path.
 fn argument(path: &Path) -> String {
     quoted(path).replace('$', "$$")
 }
 
-/// systemd accepts no program with quotes or backslashes in its path.
+/// Reverses `quoted` for a program path. Backslash escapes can't occur, because systemd rejects such program paths.
 fn unquoted(program: &str) -> PathBuf {
     program.trim_matches('"').replace("%%", "%").into()
 }

@@ -1,9 +1,10 @@
-//! The token with which a machine joins: `ID.SECRET.AUTHORITY`, for servers and store members `.KEY` behind it.
+//! The join token: `ID.SECRET.AUTHORITY`, followed by `.KEY` for servers and store members.
 //!
-//! - `ID.SECRET` is a bootstrap token, as kubeadm's are.
-//! - `AUTHORITY` is the hash of the authority's public key, as in kubeadm's `--discovery-token-ca-cert-hash`: the
-//!   machine gets the authority itself from the server and compares.
-//! - `KEY` decrypts the files that servers share. The cluster doesn't store it, so reading all Secrets isn't enough.
+//! - `ID.SECRET` is a bootstrap token, as in kubeadm.
+//! - `AUTHORITY` is the hash of the CA's public key, as in kubeadm's `--discovery-token-ca-cert-hash`. The machine gets
+//!   the CA certificate from the server and checks it against this hash.
+//! - `KEY` decrypts the files that servers share. The cluster doesn't store it, so read access to all Secrets doesn't
+//!   expose them.
 
 use anyhow::{Context as _, bail};
 use clap::builder::TypedValueParser;
@@ -16,17 +17,17 @@ use support::Random;
 const ALPHABET: &[u8] = b"abcdefghijklmnopqrstuvwxyz0123456789";
 const ID: usize = 6;
 const SECRET: usize = 16;
-/// 134 bits.
+/// Length of the key in characters, which gives 134 bits of entropy.
 const KEY: usize = 26;
-/// SHA-256 in hexadecimal digits.
+/// Length of a hex-encoded SHA-256 hash.
 const AUTHORITY: usize = 64;
 
-/// What a machine must know to join.
+/// A join token.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Token {
     pub id: String,
     pub secret: String,
-    /// Hash of the authority's public key.
+    /// Hash of the CA's public key.
     pub authority: String,
     /// Decrypts the files that servers or store members share.
     pub key: Option<String>,
@@ -42,12 +43,12 @@ impl Token {
         }
     }
 
-    /// The part that API servers know.
+    /// Returns the bootstrap token, `ID.SECRET`, which authenticates to the API server.
     pub fn bootstrap(&self) -> String {
         format!("{}.{}", self.id, self.secret)
     }
 
-    /// The token as text. This isn't `Display`, so that tokens aren't logged by accident.
+    /// Formats the whole token. This isn't `Display`, so that tokens aren't logged by accident.
     pub fn text(&self) -> String {
         let key = self.key.iter().map(|key| format!(".{key}")).collect::<String>();
         format!("{}.{}{key}", self.bootstrap(), self.authority)
@@ -64,7 +65,7 @@ impl FromStr for Token {
     type Err = anyhow::Error;
 
     fn from_str(text: &str) -> anyhow::Result<Self> {
-        // Editors, terminals and files of variables add these.
+        // Strip whitespace, byte order marks and quotes, which editors, terminals and environment files may add.
         let text = text.replace(|c: char| c.is_whitespace() || c == '\u{feff}', "");
         let parts: Vec<&str> = text.trim_matches(['"', '\'']).split('.').collect();
         let plain = |part: &str, length: usize| {
@@ -91,7 +92,7 @@ impl FromStr for Token {
     }
 }
 
-/// Parses a flag. Unlike clap's own parsers, it doesn't repeat the value in its error.
+/// Parses `--token`. Unlike clap's own parsers, it doesn't print the value in its error.
 #[derive(Clone)]
 pub struct TokenParser;
 
@@ -109,19 +110,19 @@ impl TypedValueParser for TokenParser {
     }
 }
 
-/// The hash of an authority's public key. Takes the certificate in PEM.
+/// Returns the SHA-256 hash of the public key in a PEM-encoded CA certificate.
 ///
 /// # Errors
-/// When it is no certificate.
+/// Fails if the text isn't a certificate.
 pub fn authority_hash(ca_pem: &str) -> anyhow::Result<String> {
     let block = pem::parse(ca_pem).context("the authority's certificate")?;
     hash_of(block.contents())
 }
 
-/// The same for a certificate in DER.
+/// Returns the SHA-256 hash of the public key in a DER-encoded certificate.
 ///
 /// # Errors
-/// When it is no certificate.
+/// Fails if the bytes aren't a certificate.
 pub fn hash_of(der: &[u8]) -> anyhow::Result<String> {
     let (_, certificate) = x509_parser::parse_x509_certificate(der).context("a certificate in DER")?;
     Ok(hex::encode(Sha256::digest(certificate.public_key().raw)))

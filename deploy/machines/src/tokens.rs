@@ -21,12 +21,12 @@ use trireme_config::pki::{EXTERNAL, SHARED, SHARED_BY_STORES, VOUCHED};
 use trireme_config::saved::server_of;
 use trireme_host::files;
 
-/// Prefix of a token's Secret, by upstream.
+/// Upstream's name prefix for bootstrap token Secrets.
 const SECRETS: &str = "bootstrap-token-";
-/// Prefix of the second Secret.
+/// Name prefix of the Secret that holds a token's encrypted bundle.
 const SHARED_SECRETS: &str = "trireme-join-";
 const BUNDLE: &str = "bundle";
-/// Groups of the tokens for servers and store members.
+/// The groups as which server tokens and store member tokens authenticate.
 const SERVERS: &str = "system:bootstrappers:trireme:servers";
 const STORES: &str = "system:bootstrappers:trireme:stores";
 
@@ -47,7 +47,7 @@ impl Right {
         }
     }
 
-    /// Files that it gets.
+    /// Returns the key files that this kind of machine receives.
     fn files(self) -> &'static [&'static str] {
         match self {
             Self::Node => &[],
@@ -67,7 +67,7 @@ impl Right {
 
 /// Where the files for joining machines come from.
 pub struct Source<'a> {
-    /// Folder with the cluster's keys.
+    /// Directory with the cluster's keys.
     pub pki: &'a Path,
     /// Configuration file of the server.
     pub server: String,
@@ -76,7 +76,7 @@ pub struct Source<'a> {
 /// Creates a token that is valid for `hours`. `source` is needed for servers and store members.
 ///
 /// # Errors
-/// When the API server refuses, or a key is missing.
+/// Fails if the API server rejects the request, or a key is missing.
 pub async fn put(
     client: &kube::Client,
     random: &Random,
@@ -148,7 +148,7 @@ fn bundle(right: Right, source: &Source<'_>) -> anyhow::Result<Bundle> {
 /// Downloads the files for a joining machine, with its token.
 ///
 /// # Errors
-/// When the token is for another kind of machine, or has expired.
+/// Fails if the token is for another kind of machine, or has expired.
 pub async fn fetch(client: &kube::Client, token: &Token, right: Right) -> anyhow::Result<Bundle> {
     let word = right.word();
     let Some(key) = &token.key else {
@@ -176,17 +176,17 @@ pub async fn fetch(client: &kube::Client, token: &Token, right: Right) -> anyhow
     Ok(bundle)
 }
 
-/// A token in a list, without its secret part.
+/// A token's metadata for listing, without its secret.
 pub struct Listed {
     pub id: String,
     pub right: String,
     pub expiration: String,
 }
 
-/// All tokens of the cluster.
+/// Lists all tokens of the cluster.
 ///
 /// # Errors
-/// When the API server refuses.
+/// Fails if the API server rejects the request.
 pub async fn list(client: &kube::Client) -> anyhow::Result<Vec<Listed>> {
     let secrets: Api<Secret> = Api::namespaced(client.clone(), SYSTEM);
     let tokens = ListParams::default().fields("type=bootstrap.kubernetes.io/token");
@@ -216,9 +216,9 @@ pub async fn list(client: &kube::Client) -> anyhow::Result<Vec<Listed>> {
 /// Revokes a token immediately.
 ///
 /// # Errors
-/// When there is none, or the API server refuses.
+/// Fails if the token doesn't exist, or the API server rejects the request.
 pub async fn delete(client: &kube::Client, id: &str) -> anyhow::Result<()> {
-    // The complete token is accepted as well.
+    // Accept a complete token as well as an id.
     let id = id.split('.').next().unwrap_or(id);
     let secrets: Api<Secret> = Api::namespaced(client.clone(), SYSTEM);
     match patiently(secrets.delete(&format!("{SECRETS}{id}"), &DeleteParams::default())).await {

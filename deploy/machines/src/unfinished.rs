@@ -1,15 +1,16 @@
-//! Marker files that keep other commands off a machine on which `leave` or `restore` was interrupted.
+//! Marker files that block other commands on a machine where `leave` or `restore` was interrupted.
 
 use anyhow::ensure;
 use std::path::Path;
 
-/// File beside the keys. It contains the name of the folders for the former files.
+/// Marker file in the PKI directory during a restore. It contains the name of the directories in which former files are
+/// set aside.
 pub const RESTORE_MARKER: &str = "restore-unfinished";
-/// File beside the keys that exists while the machine is being cleaned.
+/// Marker file in the PKI directory while `leave` cleans up the machine.
 pub const LEAVE_MARKER: &str = "leave-unfinished";
 
 /// # Errors
-/// When `trireme leave` has begun to clean this machine, and hasn't finished.
+/// Fails if `trireme leave` has begun to clean this machine, and hasn't finished.
 pub fn reject_if_leaving(pki: &Path) -> anyhow::Result<()> {
     ensure!(
         !pki.join(LEAVE_MARKER).exists(),
@@ -19,7 +20,7 @@ pub fn reject_if_leaving(pki: &Path) -> anyhow::Result<()> {
 }
 
 /// # Errors
-/// When a restore has begun to replace this machine's files, and hasn't finished.
+/// Fails if a restore has begun to replace this machine's files, and hasn't finished.
 pub fn reject_if_restoring(pki: &Path) -> anyhow::Result<()> {
     ensure!(
         !pki.join(RESTORE_MARKER).exists(),

@@ -1,9 +1,9 @@
 //! `trireme upgrade`: installs another release. Each machine is ready before the next one is restarted.
 //!
-//! - On a machine that was set up by `init` or `join`: only this machine ([`machine`]).
-//! - For a local cluster: all machines (in the crate `trireme-local`).
-//! - A machine is only stopped while the others can do without it. Pods keep running.
-//! - A machine on which the release doesn't start returns to the previous one, and no further machine is changed.
+//! - On a machine that was set up by `init` or `join`, it upgrades only that machine ([`machine`]).
+//! - For a local cluster, it upgrades all machines (see the crate `trireme-local`).
+//! - A machine is only stopped while the cluster can tolerate its loss. Pods keep running.
+//! - If the release doesn't start on a machine, that machine rolls back, and no further machine is changed.
 
 pub mod crashes;
 pub mod machine;
@@ -16,12 +16,13 @@ use trireme_host::steps::Waiting;
 
 pub use turns::offer_to_nodes;
 
-/// If a machine isn't ready by then, the upgrade stops and the remaining machines aren't changed.
+/// How long a machine may take to become ready. After that, the upgrade stops and the remaining machines aren't
+/// changed.
 pub const PATIENCE: Duration = Duration::from_secs(180);
-/// How long a cluster may take to become healthy again.
+/// How long a machine waits for its turn, and for the cluster to become healthy again.
 pub const TURN: Duration = Duration::from_secs(1800);
 
-/// Repeats `attempt` until it succeeds, and reports what it waits for.
+/// Retries `attempt` until it succeeds or `patience` expires, and prints what it is waiting for.
 async fn until(
     patience: Duration,
     mut attempt: impl AsyncFnMut() -> anyhow::Result<()>,

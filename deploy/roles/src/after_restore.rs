@@ -1,5 +1,5 @@
-//! Corrects what a restored store says about machines that may be gone since the backup: API servers that don't serve any
-//! more, and nodes that look ready although they haven't reported.
+//! Corrects stale machine state in a restored store: API servers that may no longer exist, and nodes that look ready
+//! although they haven't reported since the backup.
 
 use apiserver_server::store_health::MACHINES;
 use controllers::NODE_RESTORED;
@@ -7,19 +7,19 @@ use jiff::Timestamp;
 use serde_json::{Value, json};
 use trireme_config::store::Notes;
 
-/// Prefix of the leases of API servers.
+/// Key prefix of the API servers' endpoint leases.
 const API_SERVERS: &str = "/registry/masterleases";
 const NODES: &str = "/registry/nodes/";
 /// Conditions that a node reports.
 const REPORTED: [&str; 4] = ["Ready", "MemoryPressure", "DiskPressure", "PIDPressure"];
-/// Taint of nodes whose condition `Ready` is unknown.
+/// The taint for nodes whose `Ready` condition is `Unknown`.
 const UNREACHABLE: &str = "node.kubernetes.io/unreachable";
 
-/// Removes the servers and marks the nodes as unreachable, so that no pod is bound to a node before it has reported
-/// again. The store must have no other clients. An empty store isn't changed.
+/// Deletes the servers' leases and records, and marks the nodes as unreachable, so that no pod is bound to a node
+/// before it has reported again. The store must have no other clients. An empty store isn't changed.
 ///
 /// # Errors
-/// When the store accepts no change.
+/// Fails if a store request fails.
 pub async fn forget(store: &Notes, now: Timestamp) -> anyhow::Result<()> {
     store.remove(API_SERVERS, true).await?;
     store.remove(MACHINES.trim_end_matches('/'), true).await?;
@@ -30,7 +30,8 @@ pub async fn forget(store: &Notes, now: Timestamp) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Changes a node as the controllers do after it has stopped reporting, except that its pods still count as running.
+/// Marks a node as the node lifecycle controller does after missed heartbeats, except that its pods still count as
+/// running.
 fn unreachable(mut node: Value, now: Timestamp) -> Value {
     let now = now.strftime("%Y-%m-%dT%H:%M:%SZ").to_string();
     let conditions = node["status"]["conditions"].as_array_mut();

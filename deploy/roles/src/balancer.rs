@@ -1,15 +1,15 @@
-//! One address for several API servers, for clients that know only one: `kubectl` above all.
+//! A TCP load balancer for the API servers, for clients such as `kubectl` that take only one address.
 //!
-//! - Bytes are passed on as they are: clients see the API server's own certificate, and it sees theirs.
-//! - A new connection goes to a server that reports to be ready. What the client sends is kept until the server's first
-//!   byte arrives. A server that refuses, hangs up or stays silent before that hasn't seen a request, so another server is
-//!   tried, or the same one again for a while.
-//! - Connections to a server that stops answering are closed, so that clients reconnect. So are those to a server that
+//! - TLS is passed through: clients see the API server's own certificate, and it sees theirs.
+//! - A new connection goes to a ready server. The client's bytes are buffered until the server's first byte arrives. A
+//!   server that refuses, closes or times out before that hasn't seen a request, so the balancer tries another server,
+//!   or retries for a while.
+//! - Connections to a server that stops responding are closed, so that clients reconnect. So are those to a server that
 //!   stays unready while another one is ready.
-//! - Time limits grow with the measured answers of each server.
-//! - With a kubeconfig it follows the cluster's own list of servers, and keeps it for its next start.
+//! - Timeouts grow with each server's measured response time.
+//! - With a kubeconfig, the balancer watches the cluster's list of API servers, and can save it for its next start.
 //!
-//! A request that is in progress when its server dies fails. Its client can't know whether it had an effect.
+//! A request fails if its server dies while handling it. The client can't know whether the request took effect.
 
 mod backends;
 mod probe;
@@ -31,18 +31,18 @@ use trireme_config::flags;
 use trireme_config::kubeconfig::{self, Access};
 use trireme_host::files;
 
-/// Connections at a time: two descriptors each; further clients wait to be accepted.
+/// Maximum number of concurrent connections. Each uses two file descriptors. Further clients wait to be accepted.
 const CONNECTIONS: usize = 4096;
-/// Out of descriptors and the like: the next accept may work again.
+/// Delay after a failed accept. Errors such as running out of file descriptors may be transient.
 const PAUSE: Duration = Duration::from_millis(50);
 
 /// Interval between checks whether the kubeconfig was replaced.
 const LOOK: Duration = Duration::from_secs(10);
 
-/// Balances until cancelled.
+/// Runs the balancer until cancelled.
 ///
 /// # Errors
-/// When it can't listen, or the certificate can't be used.
+/// Fails if the listen address can't be bound, or the CA certificate can't be used.
 pub async fn run(options: flags::Balancer, cancel: CancellationToken) -> anyhow::Result<()> {
     let env = Env::production();
     let access = options.kubeconfig.as_deref().map(kubeconfig::read).transpose()?;
@@ -108,7 +108,7 @@ pub async fn run(options: flags::Balancer, cancel: CancellationToken) -> anyhow:
     }
 }
 
-/// Starts probers.
+/// The settings for starting a prober for each server.
 struct Probing {
     env: Env,
     ca_pem: String,
@@ -124,7 +124,7 @@ impl Probing {
     }
 }
 
-/// Follows the cluster's own list of servers.
+/// Watches the cluster's list of API servers, and updates the backends.
 async fn follow(
     env: &Env,
     options: &flags::Balancer,
@@ -158,7 +158,7 @@ async fn follow(
     Ok(())
 }
 
-/// The kubeconfig is replaced whenever the administrator's certificate is renewed.
+/// Reloads the credentials when the kubeconfig changes, as it does whenever the administrator's certificate is renewed.
 async fn renew(options: &flags::Balancer, handle: &ClientHandle) {
     let Some(file) = &options.kubeconfig else { return };
     let mut used = files::read(file).unwrap_or_default();
@@ -179,7 +179,7 @@ async fn renew(options: &flags::Balancer, handle: &ClientHandle) {
     }
 }
 
-/// The servers of an earlier run, one a line.
+/// Reads the server list that an earlier run saved, one address per line.
 fn kept(file: &Path) -> anyhow::Result<Vec<String>> {
     if !file.exists() {
         return Ok(Vec::new());

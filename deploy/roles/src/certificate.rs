@@ -10,7 +10,7 @@ use trireme_host::files;
 const LOOK: Duration = Duration::from_secs(10);
 const ENDS: &str = "trireme_certificate_expiration_timestamp_seconds";
 
-/// The expiry of each certificate in `pki`, in Prometheus' text format.
+/// Returns the expiry of each certificate in `pki`, in the Prometheus text format.
 pub fn ends(pki: &Pki) -> String {
     let mut text =
         format!("# HELP {ENDS} When the certificate expires, in seconds since 1970.\n# TYPE {ENDS} gauge\n");
@@ -22,7 +22,7 @@ pub fn ends(pki: &Pki) -> String {
     text
 }
 
-/// Runs until dropped. A damaged file is ignored.
+/// Reloads the serving certificate whenever its file changes, until dropped. An invalid file is ignored.
 pub async fn follow<T>(tls: ServerTls, from: IdentityFiles) -> T {
     let mut served = files::read(&from.cert).unwrap_or_default();
     loop {

@@ -14,10 +14,11 @@ use trireme_config::configuration;
 use trireme_config::flags::{ApiClient, ApiServer, Controllers};
 use trireme_config::pki::{Holder, Pki};
 
-/// An API server, which also serves `metrics` and the text of `backup_metrics`. `store` is the cluster id of the member beside it.
+/// Runs an API server, which also serves `metrics` and the output of `backup_metrics`. `store` is the cluster id of the
+/// in-process store member.
 ///
 /// # Errors
-/// When it can't start.
+/// Fails if the API server can't start.
 pub async fn apiserver(
     options: ApiServer,
     store: Option<u64>,
@@ -31,7 +32,7 @@ pub async fn apiserver(
         .with_tolerations(options.tolerations.defaults())
         .with_metrics(more_metrics(&options, metrics, backup_metrics))
         .with_encryption_keys(&Pki::new(&options.keys.pki).encryption_keys()?);
-    // The members of an external etcd may advertise addresses that can't be reached from here.
+    // Sync endpoints only from our own store: an external etcd may advertise addresses that are unreachable from here.
     if !options.plain_store && options.store_ca.is_none() {
         server = server.with_member_sync();
     }
@@ -43,7 +44,7 @@ pub async fn apiserver(
     let tls = server
         .tls()
         .context("an API server of this program has a certificate")?;
-    // The API server connects to pods and their webhooks, even on machines without an agent.
+    // The API server needs routes to pods, such as webhooks, even on machines without an agent.
     let stop = cancel.child_token();
     let routes = pod_routes(&options, stop.clone())?;
     let (result, ()) = tokio::join!(
@@ -60,7 +61,7 @@ pub async fn apiserver(
     result
 }
 
-/// `metrics`, the expiry of this server's certificates, and its scheduled backups.
+/// Returns a function that renders `metrics`, the certificate expiry metrics and the backup metrics.
 fn more_metrics(options: &ApiServer, metrics: Registry, backup_metrics: fn() -> String) -> MoreMetrics {
     let pki = Pki::new(&options.keys.pki);
     Arc::new(move || {
@@ -69,7 +70,7 @@ fn more_metrics(options: &ApiServer, metrics: Registry, backup_metrics: fn() -> 
     })
 }
 
-/// Routes to every node's pods.
+/// Returns a task that maintains routes to every node's pods.
 fn pod_routes(options: &ApiServer, cancel: CancellationToken) -> anyhow::Result<impl Future<Output = ()>> {
     let env = Env::production();
     let settings = match configuration::pod_routes(options)? {
@@ -86,10 +87,10 @@ fn pod_routes(options: &ApiServer, cancel: CancellationToken) -> anyhow::Result<
     })
 }
 
-/// A scheduler.
+/// Runs a scheduler until cancelled.
 ///
 /// # Errors
-/// When its configuration can't be used.
+/// Fails if its configuration can't be used.
 pub async fn scheduler(
     options: ApiClient,
     metrics: Registry,
@@ -104,10 +105,10 @@ pub async fn scheduler(
     Ok(())
 }
 
-/// All controllers.
+/// Runs all controllers until cancelled.
 ///
 /// # Errors
-/// When their configuration can't be used.
+/// Fails if their configuration can't be used.
 pub async fn controllers(
     options: Controllers,
     metrics: Registry,

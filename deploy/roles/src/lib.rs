@@ -1,6 +1,6 @@
 //! Runs the components of a cluster from their flags: store member, API server, scheduler, controllers, balancer and virtual IP.
 //!
-//! `trireme-machines` combines them with a machine's background tasks to `trireme server` and `trireme agent`.
+//! `trireme-machines` combines them with a machine's background tasks into `trireme server` and `trireme agent`.
 
 mod after_restore;
 pub mod balancer;

@@ -14,12 +14,12 @@ use trireme_config::store::Notes;
 
 /// Exit status of a server whose member was removed from the store. Restarting it wouldn't help.
 pub const REMOVED: u8 = 64;
-/// The subcommand for backups of a store.
+/// The subcommand for store snapshots.
 const SNAPSHOT: &str = "snapshot";
-/// A store of one member is ready within a second, on a busy machine a little later.
+/// Timeout for bootstrapping. A single-member store is usually ready within a second, but a busy machine takes longer.
 const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Runs a store member, or a subcommand if the first argument isn't a flag.
+/// Runs a store member, or the `snapshot` subcommand if that is the first argument.
 pub fn run(program: &str, arguments: &[String]) -> ExitCode {
     match arguments.split_first() {
         Some((word, rest)) if word == SNAPSHOT => {
@@ -29,32 +29,34 @@ pub fn run(program: &str, arguments: &[String]) -> ExitCode {
     }
 }
 
-/// Bootstraps the store of a new cluster in the server's folder. In a store from a backup, the machines of that time are
-/// marked as gone.
+/// Bootstraps a new cluster's store in the server's data directory. If the data comes from a backup, the machines
+/// recorded in it are marked as gone.
 ///
 /// # Errors
-/// When the member can't start.
+/// Fails if the member can't start.
 pub async fn bootstrap_store(server: &Server) -> anyhow::Result<()> {
     let env = Env::production();
     let mut config = configuration::member(&Server {
         store_state: StoreState::New,
         ..server.clone()
     })?;
-    // Otherwise the ids would follow from the address, and be those of every earlier cluster that was founded here.
+    // Use a random token. Otherwise the ids would depend only on the address, and match those of earlier clusters on
+    // this machine.
     config.cluster_token = env.random.uuid();
     let forgetting = async { after_restore::forget(&Notes::new(&env, server)?, env.clock.now()).await };
     run_once(config, forgetting).await
 }
 
-/// Makes the member in the server's folder the only one of a new cluster with the same data.
+/// Turns the server's store member into the only member of a new cluster with the same data.
 ///
 /// # Errors
-/// When there is no data, or the member runs.
+/// Fails if there is no data, or the member is running.
 pub fn recover_store(server: &Server) -> anyhow::Result<Recovered> {
     if !server.data.join("CURRENT").exists() {
         bail!("{} holds no store", server.data.display());
     }
-    // API servers without members of their own go on with the recovered store. Those beside former members must not.
+    // API servers without their own member may continue with the recovered store. Those that ran next to a former
+    // member must not.
     let stamp = |ids: Succession| {
         vec![store_record(
             ids.cluster,
@@ -68,7 +70,7 @@ pub fn recover_store(server: &Server) -> anyhow::Result<Recovered> {
     )?)
 }
 
-/// Runs a member until it is ready and `work` is done, and stops it.
+/// Starts a member, runs `work` once the member is ready, and then stops the member.
 async fn run_once(
     config: MemberConfig,
     work: impl Future<Output = anyhow::Result<()>>,

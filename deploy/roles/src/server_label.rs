@@ -1,6 +1,8 @@
-//! Labels the node of an agent that runs beside an API server, so that it gets a certificate for their common address.
+//! Labels the node of an agent that runs on an API server's machine, so that it can get a certificate for their shared
+//! address.
 //!
-//! A node can't set this label. The agent proves where it runs by using the administrator's key from the server's directory.
+//! A node can't set this label itself. The agent proves that it runs on a server by using the administrator's key from
+//! the server's directory.
 
 use controllers::API_SERVER_LABEL;
 use k8s_openapi::api::core::v1::Node;
@@ -18,7 +20,7 @@ use trireme_config::pki::{Holder, Pki};
 const FIRST_RETRY: Duration = Duration::from_millis(250);
 const LONGEST_RETRY: Duration = Duration::from_secs(5);
 
-/// Sets the label as soon as the node is registered, and then waits until it is dropped.
+/// Sets the label as soon as the node is registered. Never returns.
 pub async fn apply(env: &Env, agent: &Agent) -> Infallible {
     if let Some(pki) = keys_of_server(agent) {
         let mut backoff = Backoff::new(FIRST_RETRY, LONGEST_RETRY, env.random.fork());
@@ -30,7 +32,7 @@ pub async fn apply(env: &Env, agent: &Agent) -> Infallible {
     std::future::pending().await
 }
 
-/// The directory of the agent's CA file, if it is that of an API server with the agent's address.
+/// Returns the PKI in the directory of the agent's CA file, if its API server certificate covers the agent's address.
 fn keys_of_server(agent: &Agent) -> Option<Pki> {
     let pki = Pki::new(agent.ca.parent()?);
     let names = pki.api_server_names().ok()?;

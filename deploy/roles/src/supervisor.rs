@@ -1,4 +1,5 @@
-//! Runs several roles in one process: starts them in order and stops them in reverse order. If one ends, all end.
+//! Runs several roles in one process: starts them in order and stops them in reverse order. If one exits, all are
+//! stopped.
 
 use anyhow::{Context as _, anyhow};
 use std::time::Duration;
@@ -22,7 +23,7 @@ struct Started {
 }
 
 impl Supervisor {
-    /// Starts a role; those started later depend on it and will be stopped before it.
+    /// Starts a role. Roles that are started later may depend on it, and are stopped before it.
     pub fn start<F>(&mut self, name: &'static str, role: impl FnOnce(CancellationToken) -> F)
     where
         F: Future<Output = anyhow::Result<()>> + Send + 'static,
@@ -42,10 +43,10 @@ impl Supervisor {
         self.started.push(started);
     }
 
-    /// Runs until `cancel`, or until one role ends, which ends all.
+    /// Runs until `cancel` fires or a role exits, and then stops all roles.
     ///
     /// # Errors
-    /// The error of the role that ended. If a role ends without being stopped, that is an error too.
+    /// Returns the error of the role that exited. A role that exits without being stopped counts as failed.
     pub async fn run(mut self, cancel: CancellationToken) -> anyhow::Result<()> {
         let outcome = tokio::select! {
             biased;

@@ -1,4 +1,5 @@
-//! Where a role's traces go: as `--tracing-config-file` says, upstream's flag, or else OpenTelemetry's variables.
+//! Configures trace export from upstream's `--tracing-config-file` flag, or else from OpenTelemetry's environment
+//! variables.
 
 use anyhow::{Context as _, ensure};
 use serde::Deserialize;
@@ -9,7 +10,7 @@ use trireme_host::files;
 const MILLION: u32 = 1_000_000;
 const VERSIONS: [&str; 3] = ["v1", "v1beta1", "v1alpha1"];
 
-/// `k8s.io/component-base/tracing/api/v1`, `TracingConfiguration`.
+/// Upstream's `TracingConfiguration`, from `k8s.io/component-base/tracing/api/v1`.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 struct TracingConfiguration {
@@ -25,10 +26,10 @@ fn collector() -> String {
     "localhost:4317".to_owned()
 }
 
-/// `service` is the role's name in traces.
+/// Returns the trace export settings, or `None` if tracing is off. `service` is the role's name in traces.
 ///
 /// # Errors
-/// When the file or a variable can't be used.
+/// Fails if the file or an environment variable is invalid.
 pub fn export(service: &str, file: Option<&Path>) -> anyhow::Result<Option<TraceExport>> {
     match file {
         Some(file) => read(service, &files::read(file)?)

@@ -1,8 +1,9 @@
-//! One address for the API servers. The server that holds a Lease has it, and announces it by ARP.
+//! A virtual IP for the API servers. The server that holds a Lease assigns the address to itself and announces it by
+//! ARP.
 //!
-//! - A server takes part only through its own API server, so the address is on one that works.
-//! - It gives the address up when its renewals are no longer stored. It needs nobody to tell it so.
-//! - The address has a lifetime in the kernel, so a killed or hanging process loses it too.
+//! - A server competes for the Lease only through its own API server, so the address is always on a working server.
+//! - A server releases the address by itself as soon as its Lease renewals are no longer stored.
+//! - The address has a lifetime in the kernel, so it also expires if the process is killed or hangs.
 
 mod arp;
 mod machine;
@@ -25,24 +26,24 @@ use trireme_config::flags::{Server, VirtualIp};
 const LEASE: &str = "trireme-virtual-ip";
 /// How often the address is renewed in the kernel.
 const REFRESH: Duration = Duration::from_millis(500);
-/// A new holder announces the address with each renewal for this long, because packets get lost and the former holder may
-/// still answer. Later, it does so once in this time.
+/// For this long, a new holder announces the address with every refresh, because packets get lost and the former holder
+/// may still respond. After that, it announces once per this interval.
 const ANNOUNCE: Duration = Duration::from_secs(5);
-/// How long a server that can't hold the address leaves it to the others.
+/// How long a server that failed to hold the address waits before it competes again.
 const ABSTAIN: Duration = Duration::from_secs(2);
 
 /// Checks that a new cluster can use the address.
 ///
 /// # Errors
-/// When it isn't a free address in a subnet of this machine.
+/// Fails if the address is in use, or isn't in one of this machine's subnets.
 pub fn check(flag: VirtualIp) -> anyhow::Result<()> {
     flag.virtual_ip.map_or(Ok(()), machine::check)
 }
 
-/// Takes part until cancelled.
+/// Competes for the virtual IP until cancelled.
 ///
 /// # Errors
-/// When the server has no virtual IP, or its keys can't be read.
+/// Fails if the server has no virtual IP, or its keys can't be read.
 pub async fn run(server: Server, cancel: CancellationToken) -> anyhow::Result<()> {
     let (env, address) = (Env::production(), server.virtual_ip.virtual_ip);
     let machine = Machine {
@@ -56,7 +57,7 @@ pub async fn run(server: Server, cancel: CancellationToken) -> anyhow::Result<()
     Ok(())
 }
 
-/// The address on this machine.
+/// Operations on this machine's virtual IP.
 trait Address: Sync {
     /// Fails if the machine has no working link to the address's subnet.
     fn check_link(&self) -> io::Result<()>;
@@ -66,13 +67,13 @@ trait Address: Sync {
     fn release(&self) -> impl Future<Output = ()> + Send;
 }
 
-/// Competes for the address until cancelled. `client` must ask only this machine's API server.
+/// Competes for the address until cancelled. `client` must connect only to this machine's API server.
 async fn keep(address: &impl Address, client: &Client, name: &str, env: &Env, cancel: &CancellationToken) {
     let config = LeaderElectionConfig::new(LEASE, name);
     let selection = watcher::Config::default().fields(&format!("metadata.name={LEASE}"));
     let lease = Informer::new(Api::namespaced(client.clone(), &config.namespace), selection, env);
     let election = LeaderElection::new(client.clone(), config, env);
-    // An earlier process may have left it.
+    // An earlier process may have left the address assigned.
     address.release().await;
     let mut logged = None;
     while !cancel.is_cancelled() {
@@ -102,12 +103,12 @@ async fn keep(address: &impl Address, client: &Client, name: &str, env: &Env, ca
     }
 }
 
-/// Has the address while the stored Lease names this server and is current. Returns only with an error.
+/// Holds the address while the stored Lease names this server and hasn't expired. Returns only with an error.
 async fn hold(address: &impl Address, lease: &Informer<Lease>, identity: &str) -> io::Result<()> {
     let mut changes = lease.subscribe();
     let mut stored = lease.store().list().pop();
     loop {
-        // The lease may be renewed again after a pause of the store.
+        // Keep waiting, because renewals may resume after a store outage.
         let Some(mut valid_until) = end_of(stored.as_deref(), identity) else {
             stored = changes.recv().await.new;
             continue;
@@ -136,7 +137,7 @@ async fn hold(address: &impl Address, lease: &Informer<Lease>, identity: &str) -
     }
 }
 
-/// When a Lease that was stored just now ends, if it is this server's.
+/// Returns the expiry of a Lease that was just stored, if this server holds it.
 fn end_of(lease: Option<&Lease>, identity: &str) -> Option<Instant> {
     let record = LeaseRecord::from_lease(lease?);
     (record.holder == identity).then(|| Instant::now() + record.duration)

@@ -6,7 +6,7 @@ use std::any::TypeId;
 use std::error::Error as _;
 use yaml::{Content, Node, Scalar};
 
-/// The flags for `key: node`.
+/// Converts the entry `key: node` to command-line flags.
 pub(super) fn flags(flag: &Arg, key: &str, node: &Node) -> anyhow::Result<Vec<String>> {
     let values = match (&node.content, flag.get_action()) {
         _ if node.is_null() => &[],
@@ -29,7 +29,8 @@ pub(super) fn flags(flag: &Arg, key: &str, node: &Node) -> anyhow::Result<Vec<St
     flags.collect()
 }
 
-/// A text that the flag takes means the same as on the command line, so `010` is ten. Others are read as YAML 1.1.
+/// Converts a scalar to a flag value. Text that the flag accepts means the same as on the command line, so `010` is
+/// ten. Other text is read as YAML 1.1.
 fn argument(flag: &Arg, scalar: &Scalar) -> Result<String, String> {
     if let Some(value) = scalar.as_bool()
         && flag.get_value_parser().type_id() == TypeId::of::<bool>()
@@ -40,7 +41,7 @@ fn argument(flag: &Arg, scalar: &Scalar) -> Result<String, String> {
         .or_else(|why| checked(flag, scalar.as_number().ok_or(why)?.to_string()))
 }
 
-/// Runs the flag's parser. If the text were refused with the whole command line, the error wouldn't name the file.
+/// Validates `text` with the flag's own parser. An error from parsing the whole command line wouldn't name the file.
 fn checked(flag: &Arg, text: String) -> Result<String, String> {
     let alone = Arg::new("value")
         .long("value")

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 const REGION_LABEL: &str = "topology.kubernetes.io/region";
 const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
-/// The longest value of a label.
+/// Maximum length of a label value.
 const LONGEST: usize = 63;
 
 /// Where a machine is. It is never copied from another machine.
@@ -33,7 +33,7 @@ impl From<&Machine> for Location {
 }
 
 impl Location {
-    /// The place of a node with these labels.
+    /// Reads the region and zone from a node's topology labels.
     pub fn of_labels(labels: &BTreeMap<String, String>) -> Self {
         let value = |key| labels.get(key).filter(|value| !value.is_empty()).cloned();
         Self {
@@ -42,7 +42,7 @@ impl Location {
         }
     }
 
-    /// `[region/zone] `, or nothing if neither is known.
+    /// Formats the location as `[region/zone] `, or as an empty string if neither is known.
     pub fn prefix(&self) -> String {
         match (&self.region, &self.zone) {
             (Some(region), Some(zone)) => format!("[{region}/{zone}] "),
@@ -51,7 +51,7 @@ impl Location {
         }
     }
 
-    /// The labels of a node in this place.
+    /// Returns the topology labels for a node in this location.
     pub fn labels(&self) -> BTreeMap<String, String> {
         [(REGION_LABEL, &self.region), (ZONE_LABEL, &self.zone)]
             .into_iter()
@@ -60,10 +60,10 @@ impl Location {
     }
 }
 
-/// Accepts the value of a label, except for the empty one. Source: `IsValidLabelValue` (1.36).
+/// Validates a non-empty label value. Source: `IsValidLabelValue` (1.36).
 ///
 /// # Errors
-/// The rule that the text breaks.
+/// Returns a description of the valid values.
 pub fn label_value(text: &str) -> Result<String, String> {
     let is_end = |c: char| c.is_ascii_alphanumeric();
     let is_inner = |c: char| is_end(c) || matches!(c, '-' | '_' | '.');

@@ -8,7 +8,7 @@ use serde::Serialize;
 use std::path::PathBuf;
 use trireme_host::files::read;
 
-/// The machine's certificate authorities on Debian, Red Hat and other distributions.
+/// Paths of the system CA bundle on Debian, Red Hat and other distributions.
 const AUTHORITIES: [&str; 3] = [
     "/etc/ssl/certs/ca-certificates.crt",
     "/etc/pki/tls/certs/ca-bundle.crt",
@@ -80,7 +80,7 @@ impl Protection {
     /// Configures the server according to these flags.
     ///
     /// # Errors
-    /// When a file can't be read or has the wrong content.
+    /// Fails if a file can't be read or is invalid.
     pub fn apply(&self, mut server: ApiServer) -> anyhow::Result<ApiServer> {
         if let (Some(policy), Some(log)) = (&self.audit_policy_file, &self.audit_log_path) {
             let audit = AuditLog::open(&read(policy)?, log);

@@ -1,11 +1,11 @@
-//! Addresses of the cluster as its flags have them.
+//! The value of `--pod-cidr` and `--service-cidr`.
 
 use anyhow::{Context as _, bail};
 use ipnet::{Ipv4Net, Ipv6Net};
 use std::fmt::{self, Display, Formatter};
 use std::str::FromStr;
 
-/// An IPv4 range, and behind a comma an IPv6 range in a cluster with both.
+/// An IPv4 CIDR and, in a dual-stack cluster, an IPv6 CIDR after a comma.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Ranges {
     pub v4: Ipv4Net,

@@ -10,7 +10,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 use trireme_host::files::read;
 
-/// Upstream's timeout of the webhook that `--authorization-webhook-config-file` names.
+/// Upstream's timeout for the webhook in `--authorization-webhook-config-file`.
 const AUTHORIZATION_TIMEOUT: Duration = Duration::from_secs(30);
 const WEBHOOK: &str = "Webhook";
 
@@ -67,7 +67,7 @@ pub struct Reviewers {
     pub authorization_webhook_cache_unauthorized_ttl: Option<String>,
 }
 
-/// Zero is allowed and turns the cache off.
+/// Parses a cache TTL. Zero is allowed and turns the cache off.
 fn duration(text: &str) -> Result<Duration, String> {
     let duration: jiff::SignedDuration = text.parse().map_err(|error| format!("{error}"))?;
     Duration::try_from(duration).map_err(|_| "must not be negative".to_owned())
@@ -90,7 +90,7 @@ impl Reviewers {
     /// Configures the server according to these flags.
     ///
     /// # Errors
-    /// When a file can't be read or has the wrong content.
+    /// Fails if a file can't be read or is invalid.
     pub fn apply(&self, mut server: ApiServer) -> anyhow::Result<ApiServer> {
         if self.anonymous_auth == Some(false) {
             server = server.with_anonymous(Anonymous::Nowhere);

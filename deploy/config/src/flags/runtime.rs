@@ -1,6 +1,6 @@
-//! The flags of a node that `init` and `join` take too: labels, resources, runtime, registries and cloud.
+//! Agent flags that `init` and `join` also accept: labels, resources, runtime, registries and cloud provider.
 //!
-//! A flag that wasn't given isn't saved, because earlier releases refuse a file with a key that they don't know.
+//! Unset flags aren't saved, because earlier releases reject a configuration file with an unknown key.
 
 use anyhow::{Context as _, bail, ensure};
 use clap::{Args, ValueEnum};
@@ -14,7 +14,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::path::{Path, PathBuf};
 
 const REGISTRIES_FILE: &str = "/etc/trireme/registries.yaml";
-/// Exists if systemd has booted the machine (`sd_booted`).
+/// This directory exists if the machine was booted with systemd (see `sd_booted`).
 const SYSTEMD: &str = "/run/systemd/system";
 
 /// What a node is like, and how it runs its pods.
@@ -85,15 +85,15 @@ pub enum CloudProvider {
 }
 
 impl AgentRuntime {
-    /// Whether the node uses the machine's own runtime, and so needs no containerd or runc of ours.
+    /// Whether the node uses an external container runtime, so that the agent doesn't run its own containerd.
     pub fn is_external(&self) -> bool {
         self.container_runtime_endpoint.is_some()
     }
 
-    /// Changes nothing.
+    /// Validates the flags without applying them.
     ///
     /// # Errors
-    /// As [`Self::apply`].
+    /// Fails in the same cases as [`Self::apply`].
     pub fn check(&self) -> anyhow::Result<()> {
         let address = IpAddr::V4(Ipv4Addr::LOCALHOST);
         self.apply(&mut NodeAgentConfig::new(
@@ -104,8 +104,10 @@ impl AgentRuntime {
         ))
     }
 
+    /// Checks that the external container runtime responds, if one is configured.
+    ///
     /// # Errors
-    /// When the machine's own runtime is to be used and doesn't answer.
+    /// Fails if the runtime doesn't respond.
     pub async fn reach(&self) -> anyhow::Result<()> {
         match self.external() {
             Some(runtime) => runtime.reach().await,
@@ -113,10 +115,10 @@ impl AgentRuntime {
         }
     }
 
-    /// Puts the flags into an agent's configuration.
+    /// Applies the flags to an agent's configuration.
     ///
     /// # Errors
-    /// When they contradict each other or don't fit this machine, or the file for registries is invalid.
+    /// Fails if the flags conflict or don't fit this machine, or if the registries file is invalid.
     pub fn apply(&self, config: &mut NodeAgentConfig) -> anyhow::Result<()> {
         for (key, value) in node_labels(&self.node_labels).context("--node-labels")? {
             let other = config.labels.insert(key.clone(), value.clone());
@@ -134,7 +136,8 @@ impl AgentRuntime {
         self.apply_registries(config)
     }
 
-    /// Sets only where the node's pods are: their runtime and cgroup driver. Unlike [`Self::apply`], it checks nothing.
+    /// Sets only the container runtime and the cgroup driver, which is enough to find the node's pods. Unlike
+    /// [`Self::apply`], it validates nothing.
     pub fn locate(&self, config: &mut NodeAgentConfig) {
         config.external_runtime = self.external();
         let driver = self.cgroup_driver.as_deref().and_then(|name| name.parse().ok());
@@ -207,7 +210,7 @@ impl AgentRuntime {
     }
 }
 
-/// Checks one entry of a list with the parser of the whole list, and keeps its text.
+/// Returns a parser that validates one list entry with `parse` and keeps the entry's text.
 fn entry<T: 'static>(
     parse: fn(&[String]) -> Result<T, SettingError>,
 ) -> impl Fn(&str) -> Result<String, SettingError> + Clone {
@@ -229,7 +232,7 @@ fn socket(endpoint: &str) -> &str {
     endpoint.strip_prefix("unix://").unwrap_or(endpoint)
 }
 
-/// The agent runs in another folder than the command that saves the flag.
+/// Makes a path absolute, because the agent's working directory differs from that of the command that saves the flag.
 fn absolute(text: &str) -> std::io::Result<PathBuf> {
     std::path::absolute(text)
 }

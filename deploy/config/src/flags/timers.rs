@@ -23,7 +23,7 @@ impl StoreTimers {
         self != Self::default()
     }
 
-    /// The flags of the store member.
+    /// Returns the timers that are set, as flags for the store member.
     pub fn flags(self) -> impl Iterator<Item = String> {
         [
             ("heartbeat-interval", self.heartbeat_interval),
@@ -34,7 +34,7 @@ impl StoreTimers {
     }
 
     /// # Errors
-    /// When the store would refuse to start with these values.
+    /// Fails if the store would refuse to start with these values.
     pub fn check(self) -> anyhow::Result<()> {
         kvstore_cli::options(&Vec::from_iter(self.flags()), &Surroundings::default())?;
         Ok(())

@@ -1,4 +1,4 @@
-//! Writes a file that belongs to the user. It keeps its owner, its mode, its extended attributes and its links.
+//! Writes a file that belongs to the user, preserving its owner, mode, extended attributes and links.
 
 use super::{SECRET, STICKY, rename};
 use crate::sudo::{self, Owner};
@@ -9,23 +9,23 @@ use std::io::{self, ErrorKind, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _, fchown, lchown};
 use std::path::{Path, PathBuf};
 
-/// As many as the kernel follows.
+/// Maximum number of symlinks to follow. This is the kernel's limit.
 const MOST_LINKS: usize = 40;
-/// The largest list or value of extended attributes (xattr(7)).
+/// Maximum size of an extended attribute's value, and of the list of names (xattr(7)).
 const ATTRIBUTE_BYTES: usize = 64 << 10;
 
-/// Replaces the content of `path`, atomically where its links and its owner allow that. A new file is private, and belongs to
-/// the owner of its folder.
+/// Replaces the content of `path`, atomically unless hard links or ownership prevent that. A new file is private and
+/// belongs to the owner of its directory.
 ///
 /// # Errors
-/// When it can't be written.
+/// Fails if the file can't be written.
 pub fn write_theirs(path: &Path, content: &[u8]) -> anyhow::Result<()> {
     let attempt = || {
         let target = behind_links(path)?;
         match target.metadata() {
             Ok(old) if old.nlink() > 1 || !old.is_file() => overwrite(&target, content),
             Ok(old) => match replace(&target, content, Some(&old), None) {
-                // It is a mount point, or we may write it without owning it or its folder.
+                // Write in place if the file is a mount point, or if we don't own it or its directory.
                 Err(error)
                     if matches!(
                         error.kind(),
@@ -45,7 +45,7 @@ pub fn write_theirs(path: &Path, content: &[u8]) -> anyhow::Result<()> {
     attempt().with_context(|| format!("writing {}", path.display()))
 }
 
-/// Where symbolic links lead, even if nothing is there yet.
+/// Resolves symlinks in the last path component, even if the target doesn't exist yet.
 fn behind_links(path: &Path) -> io::Result<PathBuf> {
     let mut path = std::path::absolute(path)?;
     for _ in 0..MOST_LINKS {
@@ -58,7 +58,8 @@ fn behind_links(path: &Path) -> io::Result<PathBuf> {
     Err(rustix::io::Errno::LOOP.into())
 }
 
-/// Creates the folders above a new file. Gives the owner of what is new, unless that is this process's user.
+/// Creates the missing parent directories of a new file. Returns the owner for the file, or `None` to keep this
+/// process's user.
 fn make_folders(file: &Path) -> io::Result<Option<Owner>> {
     let missing: Vec<&Path> = file
         .ancestors()
@@ -93,7 +94,7 @@ fn make_folders(file: &Path) -> io::Result<Option<Owner>> {
 
 fn replace(path: &Path, content: &[u8], old: Option<&Metadata>, owner: Option<Owner>) -> io::Result<()> {
     let mut beside = path.as_os_str().to_owned();
-    // The user may have a file with a plainer name.
+    // Use an unusual suffix, so that the temporary file doesn't replace one of the user's.
     beside.push(format!(".trireme-{}", std::process::id()));
     let beside = Path::new(&beside);
     let _none_is_left = std::fs::remove_file(beside);
@@ -119,7 +120,8 @@ fn replace(path: &Path, content: &[u8], old: Option<&Metadata>, owner: Option<Ow
     })
 }
 
-/// Access control lists and security labels are extended attributes. Many file systems have none.
+/// Copies extended attributes, which include ACLs and security labels. Errors are ignored, because many file systems
+/// lack them.
 fn copy_attributes(from: &Path, to: &File) {
     let (mut names, mut value) = (vec![0; ATTRIBUTE_BYTES], vec![0; ATTRIBUTE_BYTES]);
     let length = listxattr(from, &mut names[..]).unwrap_or(0);

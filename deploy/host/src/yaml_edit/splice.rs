@@ -1,19 +1,20 @@
 //! Writes a changed YAML map so that the lines of unchanged keys and list items stay, with their comments.
 //!
-//! This looks at lines only. The caller parses the result, and discards it unless it has the intended meaning.
+//! The edit is purely line-based. The caller parses the result, and discards it unless it has the intended meaning.
 
 use serde_json::{Map, Value};
 
 type Mapping = Map<String, Value>;
 
-/// A key or a list item.
+/// The lines of one key or list item.
 struct Block<'a> {
     lines: Vec<&'a str>,
-    /// The comments and blank lines that follow it.
+    /// The comments and blank lines that follow the block.
     after: Vec<&'a str>,
 }
 
-/// `text` means `before`. Gives a text that should mean `after`, unless its form isn't understood.
+/// Rewrites `text`, which parses to `before`, so that it should parse to `after`. Returns `None` for an unsupported
+/// layout.
 pub fn splice(text: &str, before: &Mapping, after: &Mapping) -> Option<String> {
     let lines: Vec<&str> = text.trim_start_matches('\u{feff}').lines().collect();
     let (mut out, blocks) = split(&lines, |line| key_of(line).is_some());
@@ -36,7 +37,7 @@ pub fn splice(text: &str, before: &Mapping, after: &Mapping) -> Option<String> {
     })
 }
 
-/// The lines of a key whose value is a list in block style.
+/// Rewrites the lines of a key whose value is a block-style list, keeping the unchanged items.
 fn list(lines: &[&str], before: Option<&Value>, after: &Value) -> Option<String> {
     let (before, after) = (
         before?.as_array()?,
@@ -75,7 +76,7 @@ fn list(lines: &[&str], before: Option<&Value>, after: &Value) -> Option<String>
     Some(out)
 }
 
-/// The text before the first block, and the blocks.
+/// Splits lines into the text before the first block, and the blocks.
 fn split<'a>(lines: &[&'a str], starts_block: impl Fn(&str) -> bool) -> (String, Vec<Block<'a>>) {
     let (mut head, mut blocks) = (String::new(), Vec::<Block<'a>>::new());
     for &line in lines {

@@ -1,4 +1,4 @@
-//! What is in a backup: a compressed tar archive, sealed with the passphrase.
+//! The contents of a backup: a compressed tar archive, encrypted with the passphrase.
 //!
 //! | entry | content | since format |
 //! |---|---|---|
@@ -35,49 +35,49 @@ const SERVER: &str = "server.yaml";
 const AGENT: &str = "agent.yaml";
 const NAMED: &str = "files.json";
 const KEYS: &str = "keys/";
-/// The name of the schedule among the settings that name files.
+/// The setting name under which the schedule's passphrase file is listed in `files.json`.
 pub const SCHEDULE: &str = "backup-schedule";
 
-/// The description of a backup.
+/// A backup's metadata.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct About {
     format: u32,
-    /// The release that saved it.
+    /// The release that saved the backup.
     release: String,
     pub time: String,
-    /// Whether it was saved without a quorum.
+    /// Whether the backup was saved without a quorum.
     #[serde(default)]
     pub stale: bool,
-    /// The members of the store at that time.
+    /// The store members at the time of the backup.
     #[serde(default)]
     pub members: Vec<KnownMember>,
-    /// The schedule of the server that saved it.
+    /// The backup schedule of the server that saved the backup.
     #[serde(default)]
     pub schedule: Option<Plan>,
 }
 
-/// Everything in a backup but the store.
+/// Everything in a backup except the store snapshot.
 #[derive(Default)]
 pub struct Contents {
     pub about: About,
-    /// By the names of their files.
+    /// Contents of the key files, by file name.
     pub keys: BTreeMap<String, String>,
-    /// `None` for a server that was configured by hand.
+    /// The text of `server.yaml`, or `None` for a server that was configured by hand.
     pub server: Option<String>,
     pub agent: Option<String>,
     pub named: NamedFiles,
 }
 
-/// The names of the keys in a backup.
+/// Returns the names of the key files that a backup may contain.
 pub fn key_names() -> impl Iterator<Item = &'static str> {
     SHARED.into_iter().chain(EXTERNAL).chain([VOUCHED])
 }
 
 impl Contents {
-    /// Reads those of the server whose keys are in this folder.
+    /// Collects the backup contents of the server whose PKI directory is `keys`.
     ///
     /// # Errors
-    /// When a file can't be read or is damaged.
+    /// Fails if a file can't be read or is corrupt.
     pub fn of(keys: &Path) -> anyhow::Result<Self> {
         let read = |name: &str| {
             let path = keys.join(name);
@@ -112,10 +112,10 @@ impl Contents {
         Ok(contents)
     }
 
-    /// Writes the backup to `out`, and returns that.
+    /// Writes the encrypted backup to `out`, and returns the file.
     ///
     /// # Errors
-    /// When it can't be written.
+    /// Fails if the backup can't be written.
     pub fn pack(
         &self,
         mut snapshot: &File,
@@ -126,7 +126,7 @@ impl Contents {
         let sealer = Sealer::new(BufWriter::new(out), passphrase, random)?;
         let mut archive = tar::Builder::new(GzEncoder::new(sealer, Compression::fast()));
         let mut add = |name: &str, content: &[u8]| append(&mut archive, name, content.len() as u64, content);
-        // First, so that an earlier release refuses it for its format.
+        // The metadata goes first, so that an earlier release reports the newer format instead of an unknown entry.
         add(ABOUT, &serde_json::to_vec(&self.about)?)?;
         for (name, text) in &self.keys {
             add(&format!("{KEYS}{name}"), text.as_bytes())?;
@@ -143,10 +143,10 @@ impl Contents {
         Ok(written.into_inner().map_err(|error| error.into_error())?)
     }
 
-    /// Decrypts a backup. Its store is written to `snapshot`.
+    /// Decrypts a backup, and writes its store snapshot to `snapshot`.
     ///
     /// # Errors
-    /// When it is damaged, of a newer release, or sealed under another passphrase.
+    /// Fails if the backup is corrupt, comes from a newer release, or was encrypted with another passphrase.
     pub fn unpack(file: &Path, passphrase: &[u8], mut snapshot: &File) -> anyhow::Result<Self> {
         let opening = || Opener::new(BufReader::new(File::open(file)?), passphrase);
         let opener = opening().with_context(|| format!("opening {}", file.display()))?;
@@ -169,7 +169,7 @@ impl Contents {
 
     fn take(&mut self, name: &str, text: String) -> anyhow::Result<()> {
         match (name, name.strip_prefix(KEYS)) {
-            // Accept only plain file names, although the archive is our own.
+            // Accept only known key names, so that even an authenticated archive can't name an arbitrary path.
             (_, Some(key)) if key_names().any(|known| known == key) => {
                 self.keys.insert(key.to_owned(), text);
             }
@@ -190,7 +190,7 @@ impl Contents {
     }
 }
 
-/// The root folder of a machine whose folder `own` we see as `keys`.
+/// Returns a machine's root directory, given that the directory which it calls `own` is visible here as `keys`.
 fn root_of<'a>(keys: &'a Path, own: &Path) -> &'a Path {
     let below = own.strip_prefix("/").ok().filter(|below| keys.ends_with(below));
     let root = below.and_then(|below| keys.ancestors().nth(below.components().count()));

@@ -1,7 +1,7 @@
-//! Regular backups: a server saves the cluster at the interval in `backup.yaml`, beside its keys.
+//! Scheduled backups: a server saves the cluster at the interval set in `backup.yaml` in its PKI directory.
 //!
-//! The time of the last backup is that of the newest file, so a restart neither skips nor repeats one. Without a quorum,
-//! nothing is saved and nothing is deleted. A file dated in the future comes from a wrong clock: it neither counts nor is deleted.
+//! The newest file determines the time of the last backup, so a restart neither skips nor repeats one. Without a
+//! quorum, nothing is saved or deleted. A file dated in the future comes from a wrong clock, so it is ignored and kept.
 
 use super::super::access::Access;
 use super::{Staleness, remember, write};
@@ -24,7 +24,8 @@ const NAME: &str = "trireme-%Y%m%dT%H%M%SZ.backup";
 const INTERVAL: &str = "trireme_backup_interval_seconds";
 const LAST: &str = "trireme_backup_last_success_timestamp_seconds";
 
-/// What the last check has found. A scrape doesn't read the folder, which may be on a disk that hangs.
+/// Caches the result of the last check, so that a metrics scrape doesn't read the backup directory, whose disk may
+/// hang.
 static FOUND: Mutex<Option<Found>> = Mutex::new(None);
 
 #[derive(Debug, Clone, Copy)]
@@ -45,10 +46,10 @@ pub struct Plan {
 }
 
 impl Plan {
-    /// The schedule of the server with these keys, if it has one.
+    /// Reads the schedule from the PKI directory `keys`, if there is one.
     ///
     /// # Errors
-    /// When the file is damaged.
+    /// Fails if the file is corrupt.
     pub fn read(keys: &Path) -> anyhow::Result<Option<Self>> {
         let file = keys.join(FILE);
         if !file.exists() {
@@ -59,29 +60,29 @@ impl Plan {
             .with_context(|| format!("{} is damaged", file.display()))
     }
 
-    /// Makes it the schedule of the server with these keys.
+    /// Saves this schedule in the PKI directory `keys`, and creates the backup directory if necessary.
     ///
     /// # Errors
-    /// When a folder can't be written.
+    /// Fails if a directory can't be written.
     pub fn install(&self, keys: &Path) -> anyhow::Result<()> {
-        // An existing directory may have other uses. Each backup is private by itself.
+        // Keep the mode of an existing directory, which may have other uses. Each backup file is private anyway.
         if !self.folder.is_dir() {
             files::private_folder(&self.folder)?;
         }
         files::write(&keys.join(FILE), yaml::to_string(self)?.as_bytes(), files::PUBLIC)
     }
 
-    /// The bytes that a restore reads from the same file.
+    /// Reads the passphrase from the key file in the same way as a restore does.
     fn passphrase(&self) -> anyhow::Result<Vec<u8>> {
         let key_file = Some(self.key_file.clone());
         Passphrase { key_file }.read(false)
     }
 }
 
-/// Sets or ends the schedule of this machine's server.
+/// Sets or removes the backup schedule of this machine's server.
 ///
 /// # Errors
-/// When there is no server here, or a file can't be read or written.
+/// Fails if this machine isn't a server, or a file can't be read or written.
 pub fn set(options: &Schedule) -> anyhow::Result<()> {
     if options.off {
         files::remove(&options.pki.join(FILE))?;
@@ -128,7 +129,7 @@ pub async fn follow(keys: &Path) {
     }
 }
 
-/// The interval and the last success of this server's schedule, in Prometheus' text format.
+/// Returns the backup interval and the time of the last success, in the Prometheus text format.
 pub fn metrics() -> String {
     let found = *FOUND.lock().unwrap_or_else(PoisonError::into_inner);
     let gauge = |name: &str, help: &str, value: Option<String>| {
@@ -183,7 +184,7 @@ async fn look(keys: &Path) -> anyhow::Result<()> {
     remember(&access.client, &path).await
 }
 
-/// The backups in the folder that a schedule has made until `now`, the oldest first.
+/// Lists the scheduled backups in `folder` that are dated up to `now`, oldest first.
 fn saved(folder: &Path, now: Timestamp) -> anyhow::Result<Vec<(Timestamp, PathBuf)>> {
     let mut found = Vec::new();
     for entry in std::fs::read_dir(folder).with_context(|| format!("reading {}", folder.display()))? {

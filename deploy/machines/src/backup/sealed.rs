@@ -4,9 +4,9 @@
 //! "trireme-backup\n" · version · salt (16) · memory (KiB, 4) · passes (4) · nonce prefix (7) · chunks
 //! ```
 //!
-//! The key comes from the passphrase by Argon2id. Chunks of 64 KiB are sealed with AES-256-GCM under nonces that count
-//! them and mark the last one (the STREAM construction), so that none can be left out, repeated or moved, and a file that
-//! was cut off is noticed. The header is authenticated with each of them.
+//! The key is derived from the passphrase with Argon2id. Chunks of 64 KiB are encrypted with AES-256-GCM. Each nonce
+//! holds the chunk's index and marks the last chunk (the STREAM construction), so dropped, repeated or reordered chunks
+//! and truncation are detected. The header is authenticated with every chunk.
 
 use aes_gcm::aead::{Aead as _, KeyInit as _, Payload};
 use aes_gcm::{Aes256Gcm, Nonce};
@@ -22,10 +22,11 @@ const PREFIX: usize = 7;
 const HEADER: usize = MAGIC.len() + 1 + SALT + 4 + 4 + PREFIX;
 const CHUNK: usize = 64 << 10;
 const TAG: usize = 16;
-/// As RFC 9106 recommends where memory is scarce: 64 MiB, three passes; a fifth of a second on a server.
+/// RFC 9106's recommendation for memory-constrained systems: 64 MiB and three passes. This takes about 0.2 s on a
+/// server.
 const MEMORY_KIB: u32 = 64 << 10;
 const PASSES: u32 = 3;
-/// Limits what a file can request, because it may come from an attacker.
+/// Limits the Argon2 parameters that a file can request, because the file may come from an attacker.
 const MOST_MEMORY_KIB: u32 = 1 << 20;
 const MOST_PASSES: u32 = 16;
 
@@ -60,7 +61,7 @@ impl Seal {
         })
     }
 
-    /// The nonce of the next chunk.
+    /// Returns the nonce for the next chunk, and advances the counter.
     fn nonce(&mut self, last: bool) -> io::Result<[u8; 12]> {
         let mut nonce = [0; 12];
         nonce[..PREFIX].copy_from_slice(&self.header[HEADER - PREFIX..]);
@@ -74,7 +75,7 @@ impl Seal {
     }
 }
 
-/// Seals what is written to it. [`Sealer::finish`] writes the end.
+/// A writer that encrypts its input. Call [`Sealer::finish`] to write the last chunk.
 pub struct Sealer<W> {
     seal: Seal,
     out: W,
@@ -83,7 +84,7 @@ pub struct Sealer<W> {
 
 impl<W: Write> Sealer<W> {
     /// # Errors
-    /// When the beginning can't be written.
+    /// Fails if the header can't be written.
     pub fn new(mut out: W, passphrase: &[u8], random: &Random) -> anyhow::Result<Self> {
         let (mut salt, mut prefix) = ([0; SALT], [0; PREFIX]);
         random.fill(&mut salt);
@@ -122,7 +123,7 @@ impl<W: Write> Sealer<W> {
     /// Writes the last chunk and returns the inner writer.
     ///
     /// # Errors
-    /// When it can't be written.
+    /// Fails if the chunk can't be written.
     pub fn finish(mut self) -> io::Result<W> {
         self.write_chunk(true)?;
         Ok(self.out)
@@ -131,7 +132,7 @@ impl<W: Write> Sealer<W> {
 
 impl<W: Write> Write for Sealer<W> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        // A full chunk waits for the next byte: it may be the last.
+        // Write a full chunk only once more data arrives, because it may turn out to be the last chunk.
         if self.chunk.len() == CHUNK && !bytes.is_empty() {
             self.write_chunk(false)?;
         }
@@ -145,11 +146,11 @@ impl<W: Write> Write for Sealer<W> {
     }
 }
 
-/// Reads what a [`Sealer`] has written.
+/// A reader that decrypts the output of a [`Sealer`].
 pub struct Opener<R> {
     seal: Seal,
     sealed: R,
-    /// The next chunk, still sealed; it was read to know whether another one follows.
+    /// The next encrypted chunk. Reading ahead shows whether a chunk is the last one.
     next: Vec<u8>,
     chunk: Vec<u8>,
     read: usize,
@@ -158,7 +159,7 @@ pub struct Opener<R> {
 
 impl<R: Read> Opener<R> {
     /// # Errors
-    /// When it is no backup, of a newer release, or the passphrase is another one.
+    /// Fails if the input isn't a backup, comes from a newer release, or the passphrase is wrong.
     pub fn new(mut sealed: R, passphrase: &[u8]) -> anyhow::Result<Self> {
         let mut header = [0; HEADER];
         let complete = sealed.read_exact(&mut header).is_ok();
@@ -179,7 +180,7 @@ impl<R: Read> Opener<R> {
             ended: false,
         };
         opener.next = opener.fetch()?;
-        // The two causes can't be told apart.
+        // A wrong passphrase can't be distinguished from a modified first chunk.
         ensure!(
             opener.open_chunk().is_ok(),
             "wrong passphrase{}; less likely, the beginning of the backup was changed",
@@ -213,7 +214,7 @@ impl<R: Read> Opener<R> {
     }
 }
 
-/// Names what an editor may have changed in a passphrase without the user seeing it.
+/// Returns a hint about invisible characters or encodings that an editor may have introduced into the passphrase.
 fn invisible(passphrase: &[u8]) -> &'static str {
     match passphrase {
         [0xef, 0xbb, 0xbf, ..] | [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => " (it begins with a byte order mark)",

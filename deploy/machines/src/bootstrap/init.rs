@@ -1,9 +1,9 @@
-//! `trireme init`: the first server of a cluster.
+//! `trireme init`: sets up the first server of a cluster.
 //!
-//! - Only this command founds a store, before anything else runs. The configuration of the server only lets it join one,
-//!   so a server that has lost its data can't start an empty cluster.
-//! - `server.yaml` is written last. If it exists, all earlier steps are complete, and the same command applies the flags
-//!   that differ ([`reconfigure`]) and starts the server.
+//! - This command bootstraps the store before anything else runs. The saved configuration only lets the server join an
+//!   existing store, so a server that has lost its data can't start an empty cluster.
+//! - `server.yaml` is written last. If it exists, all earlier steps are complete: running the command again applies
+//!   changed flags ([`reconfigure`]) and starts the server.
 
 use crate::bootstrap::reconfigure;
 use crate::cli::{Init, Machine};
@@ -32,15 +32,15 @@ use trireme_host::{files, sudo};
 use trireme_roles::member::bootstrap_store;
 use trireme_roles::virtual_ip;
 
-/// One question to an external store.
+/// Timeout for one request to an external store.
 const ANSWER: Duration = Duration::from_secs(5);
 const NODE_HOURS: u32 = 24;
 const SERVER_HOURS: u32 = 1;
 
-/// Founds a cluster, or starts what was founded here.
+/// Bootstraps a cluster, or starts this machine if it is already a server.
 ///
 /// # Errors
-/// What failed.
+/// Returns the error of the step that failed.
 pub async fn init(options: &Init, cancel: CancellationToken) -> anyhow::Result<()> {
     let machine = &options.machine;
     sudo::require_root()?;
@@ -89,10 +89,10 @@ pub async fn init(options: &Init, cancel: CancellationToken) -> anyhow::Result<(
     start(&steps, options, cancel).await
 }
 
-/// Starts the parts of a machine that is a server, and waits until they are ready.
+/// Starts the server and its agent, if it has one, and waits until they are ready.
 ///
 /// # Errors
-/// What failed.
+/// Returns the error of the step that failed.
 pub async fn start(steps: &Steps, options: &Init, cancel: CancellationToken) -> anyhow::Result<()> {
     let (env, machine) = (Env::production(), &options.machine);
     let server = machine.folders.server()?;
@@ -111,10 +111,10 @@ pub async fn start(steps: &Steps, options: &Init, cancel: CancellationToken) -> 
     Ok(())
 }
 
-/// The configuration of a server with these flags.
+/// Builds a server's configuration from the flags of `init`.
 ///
 /// # Errors
-/// When the machine has no usable name or address, or flags contradict each other.
+/// Fails if the machine has no usable name or address, or flags contradict each other.
 pub fn plan(options: &Init) -> anyhow::Result<Server> {
     let machine = &options.machine;
     let name = match &machine.name {
@@ -186,7 +186,8 @@ async fn found(env: &Env, steps: &Steps, options: &Init, server: &Server) -> any
     folders.write(Part::Server, &server)
 }
 
-/// A new cluster has new keys: it can't read the Secrets of an old one and doesn't trust its tokens.
+/// Checks that the external store is empty. A new cluster has new keys, so it couldn't read old Secrets or verify old
+/// tokens.
 async fn must_be_empty(env: &Env, server: &Server) -> anyhow::Result<()> {
     let options = server.apiserver(&[])?;
     let tls = store_tls(&options)?;
@@ -214,7 +215,7 @@ async fn must_be_empty(env: &Env, server: &Server) -> anyhow::Result<()> {
     Err(last)
 }
 
-/// Copies the certificates for the external store to the machine's folder, from which joining servers get them.
+/// Copies the external store's TLS files to the PKI directory, from which they are passed to joining servers.
 fn keep_files(external: &ExternalStore, pki: &std::path::Path) -> anyhow::Result<ExternalStore> {
     let keep = |from: &Option<PathBuf>, name: &str, mode: u32| -> anyhow::Result<Option<PathBuf>> {
         let Some(from) = from else { return Ok(None) };
@@ -231,7 +232,8 @@ fn keep_files(external: &ExternalStore, pki: &std::path::Path) -> anyhow::Result
     })
 }
 
-/// The copies of [`keep_files`] that differ from what the flags name now, with their new content and their mode.
+/// Compares the copies made by [`keep_files`] with the files in the flags. Returns the path, new content and mode of
+/// each that differs.
 fn changed_files(given: &ExternalStore, server: &Server) -> anyhow::Result<Vec<(PathBuf, String, u32)>> {
     let (kept, mut changed) = (&server.external, Vec::new());
     for (flag, given, kept, mode) in [
@@ -258,7 +260,7 @@ fn changed_files(given: &ExternalStore, server: &Server) -> anyhow::Result<Vec<(
     Ok(changed)
 }
 
-/// The agent of a machine that is a server.
+/// Builds the configuration of the agent that runs on a server.
 pub fn agent(machine: &Machine, server: &Server) -> Agent {
     Agent {
         file: ConfigFile::default(),

@@ -1,7 +1,8 @@
 //! `trireme join`: adds a machine to a cluster.
 //!
-//! This never founds a cluster. The machine's configuration is written last: if it exists, the same command applies the
-//! flags that differ ([`reconfigure`]) and starts the machine's parts, without token or network. All earlier steps can be repeated after a crash.
+//! This never bootstraps a cluster. The machine's configuration is written last, and all earlier steps can be repeated
+//! after a crash. If the configuration exists, running the command again applies changed flags ([`reconfigure`]) and
+//! starts the machine's parts, which needs neither a token nor the network.
 
 use super::init;
 use crate::bootstrap::reconfigure;
@@ -32,7 +33,7 @@ use trireme_host::{files, ip, sudo};
 /// Joins a cluster, or starts a machine that has joined already.
 ///
 /// # Errors
-/// What failed.
+/// Returns the error of the step that failed.
 pub async fn join(options: &Join, cancel: CancellationToken) -> anyhow::Result<()> {
     let machine = &options.machine;
     sudo::require_root()?;
@@ -79,7 +80,7 @@ pub async fn join(options: &Join, cancel: CancellationToken) -> anyhow::Result<(
     Ok(())
 }
 
-/// Applies the arguments to a machine that has joined.
+/// Applies the arguments of a repeated `join` to a machine that has already joined.
 async fn repeat(env: &Env, options: &Join) -> anyhow::Result<()> {
     let (machine, folders) = (&options.machine, &options.machine.folders);
     let server = folders
@@ -115,7 +116,7 @@ async fn repeat(env: &Env, options: &Join) -> anyhow::Result<()> {
     let is_new_address = worker
         .as_ref()
         .is_some_and(|agent| !api_servers(agent).contains(&first));
-    // A token from before the keys were replaced is foreign too, so the server decides.
+    // A token from before a key rotation also has an unknown CA hash, so check the server's certificate instead.
     if is_new_address || options.token.as_ref().is_some_and(|token| !is_ours(token)) {
         match Stranger::at(&first).await {
             Ok(stranger) => {
@@ -133,14 +134,14 @@ async fn repeat(env: &Env, options: &Join) -> anyhow::Result<()> {
         }
     }
     reconfigure::apply(env, machine, &given).await?;
-    // A node that never got a certificate may need a newer token than that of its first attempt.
+    // Save the token, because a node that never got a certificate may need a newer one than in its first attempt.
     match (&options.token, worker.and_then(|agent| agent.token_file)) {
         (Some(token), Some(file)) => files::write(&file, token.bootstrap().as_bytes(), files::SECRET),
         _ => Ok(()),
     }
 }
 
-/// What a server has told a machine that is about to join.
+/// The result of a joining machine's first contact with a server.
 struct Contact {
     /// `host:port` for which the server's certificate is valid.
     address: String,
@@ -155,7 +156,7 @@ struct Joining<'a> {
     machine: &'a Machine,
     right: Right,
     token: &'a Token,
-    /// `host:port` of the first contact.
+    /// `host:port` of the server to contact first.
     first: String,
     name: String,
     address: IpAddr,
@@ -187,7 +188,7 @@ impl<'a> Joining<'a> {
                 "--heartbeat-interval and --election-timeout need --server or --store: a node has no store member"
             );
         }
-        // A member that was added and can't start would count against the quorum.
+        // Validate the timers early: a member that is added but can't start would count against the quorum.
         machine.timers.check()?;
         Ok(Self {
             env,
@@ -200,10 +201,10 @@ impl<'a> Joining<'a> {
         })
     }
 
-    /// Checks the machine, then creates all files; the configuration is the last one.
+    /// Checks the machine, then creates all files. The configuration is written last.
     async fn prepare(&self, steps: &Steps) -> anyhow::Result<()> {
         let contact = self.contact(steps).await;
-        // The checks may know why there is no contact.
+        // Run the checks even if the contact failed, because they may explain why.
         let checked = doctor::require(&self.subject(contact.as_ref().ok())).await;
         let contact = match (contact, checked) {
             (Err(error), Err(found)) => bail!("{}\n{found}", explain(&error)),
@@ -268,7 +269,7 @@ impl<'a> Joining<'a> {
         subject
     }
 
-    /// The agent of a worker.
+    /// Builds the configuration of a worker's agent.
     fn agent(&self, contact: &Contact) -> Agent {
         let folders = &self.machine.folders;
         Agent {
@@ -336,7 +337,7 @@ impl<'a> Joining<'a> {
             server.external.urls = steps.step("joining the store", joining).await?;
         }
         if !self.machine.no_node {
-            // It may have been a worker.
+            // The machine may have been a worker with an auto-detected address. A server's address is fixed.
             address::note_detected(&folders.pki, None)?;
             let agent = init::agent(self.machine, &server);
             setup::prepare_node_of_server(self.machine, &server, &agent)?;
@@ -406,14 +407,14 @@ impl<'a> Joining<'a> {
             store_state: StoreState::Existing,
             store_only: false,
             place: self.machine.place.clone(),
-            // The members of a store should agree on their timers.
+            // Inherit the timers unless flags set them, because all store members should use the same values.
             timers: match self.machine.timers {
                 own if own.is_set() => own,
                 _ => first.timers,
             },
             ..first.clone()
         };
-        // Copies of these files are part of the bundle.
+        // The bundle contains copies of these files, so point to those in the PKI directory.
         let here = |file: &mut Option<std::path::PathBuf>| {
             if let Some(name) = file.as_ref().and_then(|file| file.file_name()) {
                 *file = Some(folders.pki.join(name));
@@ -425,8 +426,8 @@ impl<'a> Joining<'a> {
         server
     }
 
-    /// Adds this machine's member to the store and saves the list of the others. If the store is on separate machines, a
-    /// server has no member: then this gives the URLs of the store.
+    /// Adds this machine's member to the store and saves the member list. If the store runs on dedicated machines, a
+    /// server gets no member, and this returns the store's client URLs.
     async fn join_store(
         &self,
         pki: &Pki,
@@ -458,8 +459,8 @@ async fn get_ready(env: &Env, steps: &Steps, machine: &Machine, since: Timestamp
     let mut admin = None;
     if parts.contains(&Part::Server) {
         let server = folders.server()?;
-        // The API server is ready before the own member is, because it uses the others. Wait until the member counts, so
-        // that another one may fail.
+        // The API server can be ready before the local member is, because it uses the other members. Wait until the
+        // local member votes, so that the cluster tolerates the loss of another one.
         if server.external.urls.is_empty() {
             setup::wait_for_member(env, steps, &server).await?;
         }

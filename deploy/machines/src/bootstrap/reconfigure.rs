@@ -1,7 +1,7 @@
-//! `init` or `join` on a machine that is set up already: applies the flags that differ, or refuses them.
+//! Handles `init` or `join` on a machine that is already set up: applies changed flags, or rejects them.
 //!
-//! Nothing is changed until all flags have been checked. The configuration is written last, so the same command finds the
-//! same differences after an interruption.
+//! Nothing is changed until all flags have been checked. The configuration is written last, so running the command
+//! again after an interruption finds the same changes.
 
 use crate::cli::Machine;
 use crate::doctor::{self, Subject};
@@ -18,7 +18,7 @@ use trireme_config::pki::Pki;
 use trireme_config::saved::{agent_of, server_of};
 use trireme_host::{files, ip, yaml_edit};
 
-/// A part's configuration before and after.
+/// A part's configuration before and after the flags are applied.
 struct Changed<T> {
     before: T,
     after: T,
@@ -28,7 +28,7 @@ struct Changed<T> {
 /// Applies `given` to the machine's configuration.
 ///
 /// # Errors
-/// When a flag can't be applied, or the machine couldn't run with it.
+/// Fails if a flag can't be applied, or the machine couldn't run with it.
 pub async fn apply(env: &Env, machine: &Machine, given: &Given) -> anyhow::Result<()> {
     let folders = &machine.folders;
     if let Some(running) = processes::supervisor(&folders.pki) {
@@ -149,7 +149,7 @@ async fn check(
     doctor::require_to_start(&Subject::of_machine(&folders.pki, server, agent)).await
 }
 
-/// A copy of a running server must not take the place of its member.
+/// Fails if the server's member still runs at its old address, so that a cloned machine can't take its place.
 async fn refuse_copy(env: &Env, before: &Server) -> anyhow::Result<()> {
     if ip::is_local(before.address) || !before.external.urls.is_empty() {
         return Ok(());
@@ -170,7 +170,7 @@ async fn refuse_copy(env: &Env, before: &Server) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The text of a server's configuration, with listeners at its former address moved to the new one.
+/// Returns the server's configuration text with `listen` entries changed from the old address to the new one.
 fn listening(text: &str, before: &Server, address: IpAddr) -> anyhow::Result<String> {
     let moved = |listen: &String| match listen.parse::<SocketAddr>() {
         Ok(socket) if socket.ip() == before.address => SocketAddr::new(address, socket.port()).to_string(),

@@ -1,6 +1,6 @@
 //! Tells systemd when a role has started (`Type=notify`), and how long it takes to stop.
 //!
-//! A role has started when it is ready, or after a short time: the machine's boot must not wait for the cluster.
+//! A role counts as started once it is ready or after a short timeout, because booting must not wait for the cluster.
 
 use crate::setup::node_reports;
 use crate::systemd;
@@ -18,9 +18,9 @@ use trireme_host::output::explain;
 
 const PAUSE: Duration = Duration::from_millis(200);
 const WARN_AFTER: Duration = Duration::from_secs(30);
-/// A role that isn't ready by then counts as started.
+/// After this time, a role counts as started even if it isn't ready.
 const LONGEST_START: Duration = Duration::from_secs(15);
-/// What an agent needs to stop, beside the time of its pods.
+/// Time that an agent needs to stop, in addition to its pods' grace period.
 const STOP_MARGIN: Duration = Duration::from_secs(15);
 const SOCKET: &str = "NOTIFY_SOCKET";
 
@@ -28,7 +28,7 @@ const SOCKET: &str = "NOTIFY_SOCKET";
 pub async fn of_server(server: Server, ready: CancellationToken) {
     let env = Env::production();
     let mut warn_at = Instant::now() + WARN_AFTER;
-    // With credentials, because anonymous requests may be refused.
+    // The probe uses credentials, because anonymous requests may be disabled.
     while let Err(error) = async { api::ready(&api::of_server(&env, &server)?).await }.await {
         if Instant::now() >= warn_at {
             warn_at += WARN_AFTER;
@@ -54,13 +54,13 @@ pub async fn of_agent(agent: Agent, since: Timestamp) {
     notify();
 }
 
-/// Notifies systemd after a while, whatever the state of the cluster is.
+/// Notifies systemd after a timeout, even if the role isn't ready.
 pub async fn at_last() {
     sleep(LONGEST_START).await;
     notify();
 }
 
-/// When the agent is asked to stop, asks systemd for the time that its pods may take.
+/// When the agent is told to stop, extends systemd's stop timeout to cover the pods' grace period.
 pub async fn extend_stop(grace: Duration, cancel: CancellationToken) {
     cancel.cancelled().await;
     send(&format!(
@@ -69,7 +69,7 @@ pub async fn extend_stop(grace: Duration, cancel: CancellationToken) {
     ));
 }
 
-/// Gives a part that systemd has started the unit of this release.
+/// Updates a part's unit file to this release's version, if systemd started the part.
 pub fn refresh_unit(part: Part, file: &ConfigFile) {
     let file = file
         .config
@@ -89,7 +89,7 @@ pub fn notify() {
     send("READY=1");
 }
 
-/// Follows sd_notify(3).
+/// Sends a notification to systemd, as described in sd_notify(3).
 fn send(message: &str) {
     let Ok(socket) = std::env::var(SOCKET) else { return };
     let address = match socket.strip_prefix('@') {

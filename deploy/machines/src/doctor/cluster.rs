@@ -1,4 +1,4 @@
-//! The state of a running cluster, and the versions of its machines.
+//! Checks the state of a running cluster, and the versions of its machines.
 
 use super::Subject;
 use super::finding::{Check, Finding};
@@ -22,10 +22,10 @@ const SERVERS: Check = Check("servers");
 const NODES: Check = Check("nodes");
 const ON_IT: &str = "run `trireme doctor` on that machine";
 
-/// Judges the cluster. Also gives `subject` with the machines that it has to reach.
+/// Checks the cluster. Returns the findings, and `subject` extended with the machines that it must be able to reach.
 ///
 /// # Errors
-/// When the kubeconfig can't be used.
+/// Fails if the kubeconfig can't be used.
 pub async fn examine(kubeconfig: &Path, mut subject: Subject) -> anyhow::Result<(Vec<Finding>, Subject)> {
     let access = Access::by_kubeconfig(kubeconfig)?;
     let overview = Overview::of(&access, &[]).await;
@@ -48,7 +48,7 @@ pub async fn examine(kubeconfig: &Path, mut subject: Subject) -> anyhow::Result<
     Ok((judge(&overview), subject))
 }
 
-/// A worker sees only its own node.
+/// Checks a worker's own node, which is all that a worker can see of the cluster.
 pub async fn own_node(agent: &Agent) -> Finding {
     let asking = async {
         let client = as_node(&Env::production(), agent)?;

@@ -1,4 +1,4 @@
-//! Free space, and how long the store's disk takes to sync.
+//! Checks free disk space and the sync latency of the store's disk.
 
 use super::Subject;
 use super::finding::{Check, Finding};
@@ -11,24 +11,24 @@ use std::time::{Duration, Instant};
 const SPACE: Check = Check("disk-space");
 const SYNC: Check = Check("disk-sync");
 const MIB: u64 = 1 << 20;
-/// With less, a store can't be created and no image can be unpacked.
+/// Minimum free space for creating a store or unpacking an image.
 const NEEDED_BYTES: u64 = 32 * MIB;
 const GOOD_BYTES: u64 = 2048 * MIB;
-/// Below this percentage of space or inodes, a node evicts pods.
+/// A node evicts pods if its free space or free inodes fall below this percentage.
 const EVICTION_PERCENT: u64 = 5;
-/// etcd's recommendation for the syncs of its log.
+/// The maximum WAL sync latency that etcd recommends.
 const GOOD_SYNC: Duration = Duration::from_millis(10);
-/// The measurement ends after so many syncs, or after this time.
+/// The measurement stops after this many syncs or after `MEASURING`, whichever comes first.
 const SYNCS: usize = 20;
 const MEASURING: Duration = Duration::from_millis(500);
-/// `f_type` in statfs(2).
+/// The `f_type` of tmpfs in statfs(2).
 const TMPFS: rustix::fs::FsWord = 0x0102_1994;
 
 struct Space {
     free_bytes: u64,
     bytes: u64,
     free_inodes: u64,
-    /// 0 if the file system has no limit.
+    /// Total number of inodes, or 0 if the file system has no limit.
     inodes: u64,
 }
 
@@ -54,7 +54,7 @@ pub fn examine(subject: &Subject) -> Vec<Finding> {
     findings
 }
 
-/// The folder, or the one in which it would be created.
+/// Returns `folder` or its nearest existing ancestor.
 fn existing(folder: &Path) -> &Path {
     folder
         .ancestors()
@@ -72,7 +72,7 @@ fn measure_space(folder: &Path) -> io::Result<Space> {
     })
 }
 
-/// Appends to a file without a name, as the store appends to its log.
+/// Measures sync latency by appending to an unnamed file, as the store appends to its log.
 fn measure_syncs(folder: &Path) -> io::Result<Vec<Duration>> {
     let flags = OFlags::TMPFILE | OFlags::WRONLY | OFlags::CLOEXEC;
     let mut file = File::from(rustix::fs::open(folder, flags, Mode::RUSR | Mode::WUSR)?);

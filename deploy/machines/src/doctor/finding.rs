@@ -5,11 +5,11 @@ use std::fmt;
 
 #[derive(Debug, Clone, Serialize)]
 pub struct Finding {
-    /// The name of the check. Several findings may have the same.
+    /// The name of the check. Several findings may share it.
     pub check: &'static str,
     pub verdict: Verdict,
     pub message: String,
-    /// Warnings and errors have one.
+    /// How to fix the problem. Only warnings and errors have this.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub repair: Option<String>,
 }
@@ -19,13 +19,13 @@ pub struct Finding {
 pub enum Verdict {
     Ok,
     Unknown,
-    /// The machine works, but worse than it could.
+    /// The machine works, but not as well as it could.
     Warning,
     /// The machine doesn't work.
     Error,
 }
 
-/// The name of a check, from which its findings are made.
+/// A named check, with constructors for its findings.
 #[derive(Clone, Copy)]
 pub struct Check(pub &'static str);
 

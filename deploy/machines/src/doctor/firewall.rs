@@ -1,4 +1,5 @@
-//! Whether the machine's firewall lets other machines reach its ports. The agent opens it for pods by itself.
+//! Checks that the firewall lets other machines reach this machine's ports. The agent opens the firewall for pods
+//! itself.
 
 use super::finding::{Check, Finding};
 use super::ports::Port;
@@ -8,11 +9,11 @@ use serde_json::Value;
 const FIREWALL: Check = Check("firewall");
 
 enum Firewall {
-    /// With the output of `ufw status verbose`.
+    /// ufw is active. Holds the output of `ufw status verbose`.
     Ufw(String),
-    /// With the output of `firewall-cmd --list-all`.
+    /// firewalld is active. Holds the output of `firewall-cmd --list-all`.
     Firewalld(String),
-    /// With the chains for incoming packets that drop what no rule accepts.
+    /// Neither is active. Holds the names of the input chains whose policy is to drop packets.
     Chains(Vec<String>),
     Unknown,
 }
@@ -25,7 +26,7 @@ fn find() -> Firewall {
     if !rustix::process::geteuid().is_root() {
         return Firewall::Unknown;
     }
-    // Its output is translated.
+    // Force the C locale, because ufw localizes its output.
     let ufw = programs::find("ufw")
         .and_then(|_| programs::output("env", &["LC_ALL=C", "ufw", "status", "verbose"]));
     if let Some(status) = ufw.filter(|status| status.starts_with("Status: active")) {
@@ -39,7 +40,7 @@ fn find() -> Firewall {
     else {
         return Firewall::Unknown;
     };
-    // The legacy iptables isn't part of nftables.
+    // Check iptables too, because nftables doesn't list the rules of its legacy backend.
     let input = programs::output("iptables", &["-w", "-S", "INPUT"]).unwrap_or_default();
     if chains.is_empty() && input.starts_with("-P INPUT DROP") {
         chains.push("INPUT".to_owned());
@@ -136,7 +137,7 @@ fn firewalld_allows(zone: &str, port: Port) -> bool {
             .any(|open| covers(open, port))
 }
 
-/// Whether `6443`, `2379,2380/tcp`, `2379:2380/tcp` or `2379-2380/tcp` includes the port.
+/// Whether a port specification such as `6443`, `2379,2380/tcp`, `2379:2380/tcp` or `2379-2380/tcp` includes the port.
 fn covers(open: &str, (number, protocol): Port) -> bool {
     let (ranges, own) = open.split_once('/').unwrap_or((open, protocol));
     let includes = |range: &str| {

@@ -1,4 +1,4 @@
-//! The machine's address, its name servers, and networks that overlap with the cluster's ranges.
+//! Checks the machine's address and name servers, and looks for networks that overlap with the cluster's CIDRs.
 
 use super::finding::{Check, Finding};
 use super::{Subject, programs};
@@ -26,7 +26,7 @@ pub struct Link {
 #[serde(default)]
 struct LinkAddress {
     local: Option<IpAddr>,
-    /// Whether it expires, as one from DHCP does.
+    /// Whether the address expires, as a DHCP lease does.
     dynamic: bool,
 }
 
@@ -56,7 +56,7 @@ pub fn examine(subject: &Subject) -> Vec<Finding> {
     findings
 }
 
-/// The link that has this address.
+/// Returns the network interface that has this address.
 pub fn link_of(address: IpAddr) -> Option<Link> {
     let links: Vec<Link> = serde_json::from_str(&programs::output("ip", &["-json", "address"])?).ok()?;
     links
@@ -78,7 +78,7 @@ pub fn address(subject: &Subject) -> Finding {
     of_address(subject, address, is_local(address).then_some(expires))
 }
 
-/// `expires` is `None` if the machine doesn't have the address.
+/// Evaluates the machine's address. `expires` is `None` if the address isn't assigned to the machine.
 fn of_address(subject: &Subject, address: IpAddr, expires: Option<bool>) -> Finding {
     let is_server = subject.member.is_some() || !subject.listen.is_empty();
     match expires {
@@ -124,7 +124,8 @@ fn ranges(subject: &Subject, network: &ClusterNetwork, routes: Option<&[Route]>)
         let Some(to) = route.dst.parse().ok().or_else(host) else {
             continue;
         };
-        // A machine that is set up has routes to pods. Those of a VPN that takes all traffic are like a default route.
+        // Ignore the cluster's own routes on a machine that is set up, and a VPN's catch-all routes, which act like a
+        // default route.
         let is_harmless = |range: &IpNet| subject.pki.is_some() && range.contains(&to) || to.prefix_len() < 8;
         if let Some((what, range)) = named
             .iter()
@@ -140,7 +141,7 @@ fn ranges(subject: &Subject, network: &ClusterNetwork, routes: Option<&[Route]>)
     RANGES.ok(format!("pods {pods}, Services {services}"))
 }
 
-/// `text` is resolv.conf(5).
+/// Checks that `text`, the content of resolv.conf(5), lists a name server.
 fn name_servers(text: Option<&str>) -> Finding {
     let check = Check("name-servers");
     let lines = text.unwrap_or_default().lines();

@@ -1,4 +1,5 @@
-//! The ports of a machine's parts. If one is taken, the part would be restarted until the command gives up.
+//! Checks the ports of the server and the agent. If one is in use, that part would keep restarting until the command
+//! times out.
 
 use super::Subject;
 use super::finding::{Check, Finding};
@@ -12,10 +13,10 @@ use trireme_config::members::{CLIENT_PORT, PEER_PORT};
 
 const PORTS: Check = Check("ports");
 const SERVICES: Check = Check("services");
-/// The node agent's, as a kubelet's.
+/// The node agent's port, which is the same as the kubelet's.
 pub const AGENT_PORT: u16 = 10250;
 
-/// A component that listens, the part that it belongs to, and where.
+/// A listening component's name, the part that it belongs to, and its address.
 type Listener = (&'static str, Part, SocketAddr);
 
 /// A port that other machines of the cluster connect to, with its protocol.
@@ -41,7 +42,7 @@ impl Subject {
         listeners
     }
 
-    /// The ports that the machine's firewall has to open.
+    /// Returns the ports that the machine's firewall has to open.
     pub(super) fn open_ports(&self) -> Vec<Port> {
         let mut ports: Vec<Port> = self
             .listeners()

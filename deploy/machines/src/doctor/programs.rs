@@ -1,4 +1,4 @@
-//! The programs that a machine needs, and their versions.
+//! Checks that the required programs are installed and recent enough.
 
 use super::finding::{Check, Finding};
 use super::{Node, Subject};
@@ -10,10 +10,10 @@ use trireme_host::output::explain;
 
 const PROGRAMS: Check = Check("programs");
 
-/// A program, and the Debian package that has it.
+/// A program, and the Debian package that provides it.
 type Needed = (&'static str, &'static str);
 
-/// What the agent's own containerd needs. The machine's runtime has its own folder for plugins.
+/// Programs that the agent's own containerd needs. An external runtime has its own CNI plugin directory.
 const OF_RUNTIME: [Needed; 7] = [
     ("containerd", "containerd"),
     ("ctr", "containerd"),
@@ -31,13 +31,13 @@ const OF_LOCAL_CLUSTERS: [Needed; 5] = [
     ("sysctl", "procps"),
     ("kubectl", "kubernetes-client"),
 ];
-/// Root's `PATH` has these, a user's often doesn't.
+/// Directories that are in root's `PATH`, but often not in other users'.
 const OF_ROOT: [&str; 3] = ["/usr/local/sbin", "/usr/sbin", "/sbin"];
 
 const CONTAINERD: Version = Version(1, 6, 0);
-/// What kube-proxy asks for its rules in nftables.
+/// The minimum nft version, as for kube-proxy's nftables mode.
 const NFT: Version = Version(1, 0, 1);
-/// The oldest that the tests use.
+/// The oldest kubectl version that the tests use.
 const KUBECTL: Version = Version(1, 32, 0);
 const GET_KUBECTL: &str =
     "install kubectl 1.36 as https://kubernetes.io/docs/tasks/tools/ describes; that of Debian 12 is 1.20";
@@ -46,7 +46,7 @@ const GET_KUBECTL: &str =
 pub struct Version(pub u32, pub u32, pub u32);
 
 impl Version {
-    /// The first version in a program's output.
+    /// Parses the first version number in a program's output.
     pub fn find(text: &str) -> Option<Self> {
         text.split(|c: char| !c.is_ascii_digit() && c != '.')
             .find_map(|word| {
@@ -82,7 +82,7 @@ pub async fn examine(subject: &Subject) -> Vec<Finding> {
             find(program).is_some()
         }));
     }
-    // Administrators work on servers.
+    // Only check kubectl on servers, where administrators use it.
     if !subject.listen.is_empty() {
         findings.push(kubectl());
     }
@@ -132,7 +132,7 @@ pub fn kubectl() -> Finding {
     of_kubectl(version("kubectl", &["version", "--client"]))
 }
 
-/// The path of a program.
+/// Finds a program in `PATH` and, for users other than root, in the `sbin` directories.
 pub fn find(program: &str) -> Option<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let of_root = OF_ROOT.iter().filter(|_| !rustix::process::geteuid().is_root());
@@ -142,7 +142,7 @@ pub fn find(program: &str) -> Option<PathBuf> {
         .find(|file| file.is_file())
 }
 
-/// What a program prints, unless it is missing or fails.
+/// Runs a program and returns its standard output, or `None` if it is missing or fails.
 pub fn output(program: &str, args: &[&str]) -> Option<String> {
     command::run(find(program)?.to_str()?, args).ok()
 }

@@ -1,6 +1,7 @@
-//! The way to the cluster's other machines: open ports, the MTU of the path, and the servers' clocks.
+//! Checks connectivity to the cluster's other machines: open ports, the path MTU, and clock skew against the servers.
 //!
-//! A server is asked without credentials and isn't verified, because a wrong clock would fail that. Even its refusal has a date.
+//! Requests are anonymous and skip certificate verification, which a wrong clock would break. Even a rejection has a
+//! `Date` header.
 
 use super::finding::{Check, Finding};
 use super::network::link_of;
@@ -19,24 +20,25 @@ const REACH: Check = Check("reachability");
 const CLOCK: Check = Check("clock");
 const MTU: Check = Check("mtu");
 const PATIENCE: Duration = Duration::from_secs(3);
-/// Connections at a time; a cluster may have thousands of nodes.
+/// Maximum number of concurrent connections. A cluster may have thousands of nodes.
 const AT_ONCE: usize = 200;
-/// Fills a jumbo frame, so that the request meets the narrowest link of the path.
+/// Pads the request to fill a jumbo frame, so that it runs into the smallest MTU on the path.
 const PADDING: usize = 9000;
 const LONGEST_HEAD: u64 = 16 << 10;
-/// Certificates are valid from so long before they are issued.
+/// Certificates are backdated by this much, so a smaller clock skew doesn't invalidate them.
 const TOLERATED: SignedDuration = SignedDuration::from_mins(5);
 const NOTICEABLE: SignedDuration = SignedDuration::from_secs(2);
 
-/// What a request to a server has shown.
+/// The result of probing a server.
 struct Contact {
-    /// `None` if it accepted the connection, but didn't respond.
+    /// `None` if the server accepted the connection but didn't respond.
     response: Option<Response>,
     link_mtu: Option<u32>,
 }
 
 struct Response {
-    /// The least by which this machine's clock is ahead of the server's. Negative if it is behind.
+    /// The smallest clock skew that fits the response: positive if this machine is ahead of the server, negative if it
+    /// is behind.
     ahead: Option<SignedDuration>,
     path_mtu: Option<u32>,
 }
@@ -110,7 +112,8 @@ async fn ask(server: &str, stream: TcpStream) -> anyhow::Result<Response> {
     })
 }
 
-/// The server read its clock between `sent` and `received`, and cut off the fraction of the second.
+/// Returns the smallest possible clock skew. The server read its clock between `sent` and `received`, and truncated
+/// `date` to whole seconds.
 fn ahead(sent: Timestamp, received: Timestamp, date: Timestamp) -> SignedDuration {
     let at_least = sent.duration_since(date) - SignedDuration::from_secs(1);
     SignedDuration::ZERO

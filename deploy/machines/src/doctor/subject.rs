@@ -1,4 +1,4 @@
-//! What a machine does or is going to do. This decides which checks apply.
+//! Describes a machine's current or planned setup, which determines the checks that apply.
 
 use crate::address;
 use apiserver_server::store_health::host;
@@ -10,21 +10,21 @@ use trireme_config::members::{self, KnownMember};
 
 #[derive(Debug, Clone, Default)]
 pub struct Subject {
-    /// The folder with its configuration, if it is set up.
+    /// The machine's PKI directory, if it is set up.
     pub pki: Option<PathBuf>,
-    /// `None` if it has no route from which to detect one.
+    /// The machine's address, or `None` if there is no route from which to detect it.
     pub address: Option<IpAddr>,
-    /// Whether its agent follows a new address.
+    /// Whether the agent switches to a new address by itself.
     pub follows_address: bool,
-    /// Where its API server listens, if it has one.
+    /// Listen addresses of the machine's API server. Empty if it has none.
     pub listen: Vec<SocketAddr>,
-    /// The folder of its store member, if it has one.
+    /// The data directory of the machine's store member, if it has one.
     pub member: Option<PathBuf>,
     pub node: Option<Node>,
     pub network: Option<ClusterNetwork>,
     /// `host:port` of API servers on other machines.
     pub servers: Vec<String>,
-    /// The other ports that it connects to: what listens there, and `host:port`.
+    /// Other endpoints that the machine connects to, each as a component name and `host:port`.
     pub peers: Vec<(&'static str, String)>,
 }
 
@@ -35,7 +35,7 @@ pub struct Node {
 }
 
 impl Subject {
-    /// A machine that is set up with these parts.
+    /// Describes a machine that is set up with these parts.
     pub fn of_machine(pki: &Path, server: Option<&Server>, agent: Option<&Agent>) -> Self {
         let mut subject = Self::planned(server, agent);
         subject.pki = Some(pki.to_owned());
@@ -56,7 +56,7 @@ impl Subject {
         subject
     }
 
-    /// A machine that is going to have these parts.
+    /// Describes a machine that is about to be set up with these parts.
     pub fn planned(server: Option<&Server>, agent: Option<&Agent>) -> Self {
         let listen = server
             .iter()
@@ -81,7 +81,7 @@ impl Subject {
         }
     }
 
-    /// Where the API server of a new machine listens.
+    /// Returns the default listen address of a new API server, or none if the machine isn't a server.
     pub fn default_listen(is_server: bool) -> Vec<SocketAddr> {
         Vec::from_iter(is_server.then_some((Ipv4Addr::UNSPECIFIED, API_PORT).into()))
     }

@@ -1,4 +1,4 @@
-//! The kernel, control groups, swap and the synchronisation of the clock.
+//! Checks the kernel, cgroups, swap and clock synchronisation.
 
 use super::Subject;
 use super::finding::{Check, Finding};
@@ -6,9 +6,9 @@ use super::programs::{self, Version};
 use crate::systemd;
 use std::path::Path;
 
-/// The first with `pidfd_open`.
+/// The first kernel version with `pidfd_open`.
 const NEEDED_KERNEL: Version = Version(5, 3, 0);
-/// What kube-proxy asks for its rules in nftables.
+/// The minimum kernel version for kube-proxy's nftables mode.
 const GOOD_KERNEL: Version = Version(5, 13, 0);
 const CGROUPS: &str = "/sys/fs/cgroup";
 const CONTROLLERS: [&str; 3] = ["cpu", "memory", "pids"];
@@ -45,7 +45,7 @@ fn kernel(release: Option<&str>) -> Finding {
     }
 }
 
-/// `unified` are the controllers of version 2. Version 1 has a hierarchy for each.
+/// Checks the cgroup controllers. `unified` lists those of cgroup v2. With v1, each controller has its own hierarchy.
 fn cgroups(unified: Option<&str>, has_hierarchy: impl Fn(&str) -> bool) -> Finding {
     let check = Check("cgroups");
     let has = |name: &str| {
@@ -74,7 +74,7 @@ fn cgroups(unified: Option<&str>, has_hierarchy: impl Fn(&str) -> bool) -> Findi
     )
 }
 
-/// `table` is proc_swaps(5).
+/// Checks that swap is off. `table` is the content of `/proc/swaps`.
 fn swap(table: Option<&str>, has_member: bool) -> Finding {
     let check = Check("swap");
     match table.map(|table| table.lines().count() > 1) {

@@ -1,4 +1,4 @@
-//! What a node leaves on its machine, and how it is removed. Every function can be repeated.
+//! Removes what a node leaves behind on its machine. Every function is idempotent.
 
 use crate::processes::{self, STOP};
 use anyhow::Context as _;
@@ -11,12 +11,12 @@ use trireme_config::machine::Folders;
 use trireme_host::process::{self, Identity};
 use trireme_host::{files, leftovers};
 
-/// Containers get this long to end.
+/// Grace period for containers between SIGTERM and SIGKILL.
 const CONTAINERS: Duration = Duration::from_secs(30);
-/// The folder of a node's persistent volumes, in its data folder.
+/// The subdirectory of the agent's data directory that holds persistent volumes.
 const VOLUMES: &str = "volumes";
 const KUBELET: &str = "/var/lib/kubelet";
-/// The agent's folders in [`KUBELET`]. Others, such as `seccomp`, are the administrator's.
+/// The agent's subdirectories in [`KUBELET`]. Others, such as `seccomp`, belong to the administrator.
 const OF_KUBELET: [&str; 5] = [
     "pods",
     "plugins",
@@ -26,20 +26,20 @@ const OF_KUBELET: [&str; 5] = [
 ];
 const LOGS: [&str; 2] = ["/var/log/pods", "/var/log/containers"];
 
-/// The folders of the node's persistent volumes.
+/// Lists the directories of the node's persistent volumes.
 ///
 /// # Errors
-/// When they can't be listed.
+/// Fails if the volumes directory can't be read.
 pub fn volumes(folders: &Folders) -> anyhow::Result<Vec<PathBuf>> {
     let mut volumes = entries(&folders.agent_data.join(VOLUMES))?;
     volumes.retain(|volume| !volume.ends_with("lost+found"));
     Ok(volumes)
 }
 
-/// Removes the pods of a node whose agent has stopped from the machine's own runtime and from systemd.
+/// Removes the node's pods from the external container runtime and from systemd. The agent must have stopped.
 ///
 /// # Errors
-/// When the runtime doesn't answer, or refuses.
+/// Fails if the runtime doesn't respond, or rejects the request.
 pub async fn release_runtime(agent: &Agent) -> anyhow::Result<()> {
     let folders = agent.folders.clone();
     let mut config = NodeAgentConfig::new(&agent.name, agent.address, folders.data, folders.run);
@@ -47,16 +47,16 @@ pub async fn release_runtime(agent: &Agent) -> anyhow::Result<()> {
     nodeagent_server::remove_pods(&config).await
 }
 
-/// Ends the pods of a node whose agent has stopped, and removes their control groups.
+/// Terminates the node's pod processes and removes their cgroups. The agent must have stopped.
 ///
 /// # Errors
-/// When a process doesn't end.
+/// Fails if a process doesn't exit.
 pub async fn end_pods(folders: &Folders, agent: Option<&Agent>) -> anyhow::Result<()> {
     let group = agent.map(|agent| format!("trireme-{}", agent.name));
     if let Some(group) = &group {
         process::end(&leftovers::members_of_cgroup(group), CONTAINERS).await?;
     }
-    // Only the containers' shims are left.
+    // Now only the containerd shims are left. Find them by the socket path in their arguments.
     process::end(&with_argument(&folders.agent_run.join("containerd.sock")), STOP).await?;
     group.inspect(|group| leftovers::remove_cgroups(group));
     Ok(())
@@ -65,10 +65,10 @@ pub async fn end_pods(folders: &Folders, agent: Option<&Agent>) -> anyhow::Resul
 /// Removes the node's mounts, data and logs.
 ///
 /// # Errors
-/// When something can't be unmounted or removed.
+/// Fails if something can't be unmounted or removed.
 pub fn remove_node_files(folders: &Folders, keep_volumes: bool) -> anyhow::Result<()> {
     let kubelet = Path::new(KUBELET);
-    // Volumes are mounted here, so these go before the folders that they come from.
+    // Remove these first, because volumes from the data directory are mounted below them.
     OF_KUBELET
         .iter()
         .try_for_each(|name| remove(&kubelet.join(name)))?;
@@ -79,10 +79,11 @@ pub fn remove_node_files(folders: &Folders, keep_volumes: bool) -> anyhow::Resul
     LOGS.iter().try_for_each(|folder| empty(Path::new(folder), &[]))
 }
 
-/// Removes what is in a folder except the names in `kept`, and the folder unless it is a mount point or something is kept.
+/// Removes all entries of `folder` except those in `kept`. Also removes `folder` itself, unless it is a mount point or
+/// isn't empty.
 ///
 /// # Errors
-/// When something can't be unmounted or removed.
+/// Fails if something can't be unmounted or removed.
 pub fn empty(folder: &Path, kept: &[&str]) -> anyhow::Result<()> {
     let mut entries = entries(folder)?;
     entries.retain(|path| !kept.iter().any(|name| path.ends_with(name)));
@@ -91,7 +92,7 @@ pub fn empty(folder: &Path, kept: &[&str]) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Unmounts first, so that nothing of a mounted volume is deleted.
+/// Removes a path. Mounts below it are unmounted first, so that no volume data is deleted.
 fn remove(path: &Path) -> anyhow::Result<()> {
     leftovers::unmount_below(path)?;
     if path.symlink_metadata().is_ok_and(|found| found.is_dir()) {
@@ -112,7 +113,7 @@ fn entries(folder: &Path) -> anyhow::Result<Vec<PathBuf>> {
     Ok(paths)
 }
 
-/// Processes in this machine's network namespace that have this path among their arguments.
+/// Returns the processes in this network namespace that have `path` as a command-line argument.
 fn with_argument(path: &Path) -> Vec<Identity> {
     let network = |pid: &str| std::fs::read_link(format!("/proc/{pid}/ns/net")).ok();
     let own = network("self");

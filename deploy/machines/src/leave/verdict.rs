@@ -1,4 +1,4 @@
-//! Decides whether a machine may leave. What is unknown never counts as a copy of the data.
+//! Decides whether a machine may leave. Only confirmed copies of the data count; unknown ones never do.
 
 use crate::cli::Leave;
 use anyhow::{bail, ensure};
@@ -15,22 +15,22 @@ const ONLY_KEYS: &str = "no other server answers, so this machine may have the o
 /// What the cluster would lose with this machine.
 #[derive(Debug)]
 pub enum Copies {
-    /// It is a worker.
+    /// The machine is a worker, so nothing is lost.
     Nothing,
-    /// It is a server whose store is elsewhere.
+    /// The machine is a server without a store member, so only its keys are at stake.
     OfKeys { elsewhere: bool },
     OfData {
-        /// Whether its folder has a store.
+        /// Whether this machine's data directory contains a store.
         here: bool,
-        /// Whether a voter on another machine answers.
+        /// Whether a voting member on another machine responds.
         elsewhere: bool,
-        /// Whether the saved list has other members.
+        /// Whether the saved member list includes other members.
         knows_others: bool,
         membership: Membership,
     },
 }
 
-/// What a quorum of the store says about this machine's member.
+/// The status of this machine's member, according to a quorum of the store.
 #[derive(Debug)]
 pub enum Membership {
     OneOfSeveral(u64),
@@ -40,7 +40,7 @@ pub enum Membership {
     Unasked,
 }
 
-/// What to do in the cluster.
+/// The changes to make in the cluster when the machine leaves.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Departure {
     /// The id of the member to remove.
@@ -50,7 +50,7 @@ pub struct Departure {
 }
 
 impl Copies {
-    /// For a machine that has no means to ask.
+    /// Returns the worst case, for a machine that can't query the store.
     pub fn unasked(has_store: bool) -> Self {
         if !has_store {
             return Self::Nothing;
@@ -64,8 +64,11 @@ impl Copies {
     }
 }
 
+/// Checks that leaving doesn't lose the cluster's data, and returns the changes to make in the cluster.
+///
 /// # Errors
-/// When the last copy could be lost without `--delete-cluster`, or the store can't be told without `--force`.
+/// Fails if the last copy could be lost and `--delete-cluster` isn't set, or the store has no quorum and `--force`
+/// isn't set.
 pub fn of_data(options: &Leave, copies: &Copies) -> anyhow::Result<Departure> {
     let departure = |member, tells: bool| Departure {
         member,
@@ -101,7 +104,7 @@ pub fn of_data(options: &Leave, copies: &Copies) -> anyhow::Result<Departure> {
 }
 
 /// # Errors
-/// When there are volumes, and the user hasn't said what happens to them.
+/// Fails if the node has volumes, and neither `--keep-volumes` nor `--delete-volumes` is set.
 pub fn of_volumes(options: &Leave, volumes: &[PathBuf]) -> anyhow::Result<()> {
     if volumes.is_empty() || options.keep_volumes || options.delete_volumes {
         return Ok(());
@@ -144,7 +147,7 @@ mod tests {
     fn only_delete_cluster_deletes_what_may_be_the_last_copy() {
         for copies in [
             data(false, Membership::Alone),
-            // Another cluster's member, or a learner, answers at a known address.
+            // Another cluster's member, or a learner, responds at a known address.
             data(true, Membership::Alone),
             data(false, Membership::Gone),
             data(false, no_quorum()),

@@ -11,7 +11,7 @@ use trireme_config::pki::{OF_SERVERS, OF_STORES, Pki};
 
 /// Interval between checks of the certificates. It is shorter if certificates are valid for a few minutes only.
 const LOOK: Duration = Duration::from_secs(60);
-/// A certificate that expires sooner wasn't renewed. This is logged as a warning.
+/// A certificate that expires within this time has missed its renewal, and causes a warning.
 const WARNING: Duration = Duration::from_secs(30 * 24 * 3600);
 /// Interval between warnings.
 const REPEAT: Duration = Duration::from_secs(24 * 3600);
@@ -28,7 +28,7 @@ pub async fn renew(env: &Env, server: &Server) {
     let mut warned: Option<Instant> = None;
     loop {
         let now = env.clock.now();
-        // Without the authorities' keys, an administrator provides the certificates.
+        // Without the CA keys, nothing can be renewed here; the administrator provides the certificates.
         if pki.can_issue(holders) {
             let renewed = server
                 .names()
@@ -59,7 +59,7 @@ pub async fn renew(env: &Env, server: &Server) {
     }
 }
 
-/// Certificates with a long validity that expire soon.
+/// Returns the certificates that expire soon. Short-lived certificates are left out.
 fn ending(pki: &Pki, now: Timestamp) -> Vec<(&'static str, Timestamp)> {
     let soon = now + WARNING;
     let mut ends = [pki.ends(), pki.authorities()].concat();

@@ -20,17 +20,17 @@ use trireme_config::saved::agent_of as agent_options;
 use trireme_host::files;
 
 const LOOK: Duration = Duration::from_secs(10);
-/// Servers look at different times, so that usually only one of them sends.
+/// Jitter staggers the servers' checks, so that usually only one server sends an archive.
 const JITTER: f64 = 0.5;
 
-/// The nodes, by uid, that have all of these archives.
+/// A set of archives, and the UIDs of the nodes that have all of them.
 #[derive(Default)]
 struct Complete {
     archives: BTreeMap<String, PathBuf>,
     nodes: BTreeSet<String>,
 }
 
-/// Runs until dropped.
+/// Sends missing archives to nodes periodically, until dropped.
 pub async fn spread(env: &Env, server: &Server) {
     let mut complete = Complete::default();
     loop {
@@ -53,7 +53,7 @@ async fn look(server: &Server, complete: &mut Complete) -> anyhow::Result<()> {
     }
     let access = Access::by_kubeconfig(&admin_conf(keys))?;
     let nodes: Api<Node> = Api::all(access.client.clone());
-    // Full nodes are large, and most of them are complete.
+    // List only metadata: Node objects are large, and most nodes already have all archives.
     for node in bounded(nodes.list_metadata(&ListParams::default())).await?.items {
         let uid = node.metadata.uid.unwrap_or_default();
         if complete.nodes.contains(&uid) {
@@ -79,7 +79,7 @@ async fn look(server: &Server, complete: &mut Complete) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The loaded archives on this machine, by name. The name is the archive's digest.
+/// Lists the loaded archives on this machine by file name, which is the archive's digest.
 fn archives(server: &Server) -> anyhow::Result<BTreeMap<String, PathBuf>> {
     let mut folders = vec![kept(&server.data)];
     let agent = config(&server.keys.pki, Part::Agent);
@@ -90,7 +90,7 @@ fn archives(server: &Server) -> anyhow::Result<BTreeMap<String, PathBuf>> {
         .iter()
         .flat_map(|folder| std::fs::read_dir(folder).into_iter().flatten().flatten());
     let named = entries.map(|entry| (entry.file_name().to_string_lossy().into_owned(), entry.path()));
-    // Archives with other names were placed there for this node only.
+    // Skip archives that aren't named by digest: they were placed there for this node only.
     let is_loaded = |name: &str| {
         name.strip_suffix(".tar")
             .is_some_and(|digest| digest.len() == 64 && digest.bytes().all(|byte| byte.is_ascii_hexdigit()))
@@ -98,7 +98,7 @@ fn archives(server: &Server) -> anyhow::Result<BTreeMap<String, PathBuf>> {
     Ok(named.filter(|(name, _)| is_loaded(name)).collect())
 }
 
-/// Sends the archives that the node lacks; gives their number.
+/// Sends the archives that the node lacks; returns their number.
 async fn complete_node(
     access: &Access,
     node: &Node,

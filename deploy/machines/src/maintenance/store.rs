@@ -1,9 +1,9 @@
 //! Keeps the list of store members up to date: in a file for this machine, and published for joining machines.
 //!
-//! This also moves a store to separate machines. As soon as it has as many members there as on servers, the members on
-//! servers leave one after the other, and the API servers use the remaining ones. This server's API server must know them
-//! before its own member leaves. The file [`moving`] records that the member was removed for this reason, and not because
-//! the server was removed from the cluster.
+//! This module also migrates the store to dedicated machines. Once those have as many members as the servers do, the
+//! servers' members leave one at a time, and the API servers use the dedicated ones. This server's API server must know
+//! them before its own member leaves. The [`moving`] file records that the member was removed for the migration, and
+//! not because the server was removed from the cluster.
 
 use crate::{overview, rights};
 use proto::etcdserverpb::Member;
@@ -22,7 +22,7 @@ use trireme_host::files;
 const LOOK: Duration = Duration::from_secs(5);
 const FIRST: Duration = Duration::from_secs(1);
 
-/// Runs until dropped. Without `client`, nothing is published.
+/// Updates the member list periodically, until dropped. Without `client`, the list is saved but not published.
 pub async fn follow(env: &Env, server: &Server, client: Option<&kube::Client>) {
     if !server.external.is_ours() {
         return std::future::pending().await;
@@ -56,12 +56,12 @@ async fn once(env: &Env, server: &Server, client: Option<&kube::Client>) -> anyh
     Ok(())
 }
 
-/// Client addresses of the members, without those that were never started.
+/// Returns the members' client addresses, skipping members that have never started.
 fn clients(known: &[KnownMember]) -> Vec<String> {
     known.iter().filter_map(KnownMember::endpoint).collect()
 }
 
-/// The id of this server's member, if it is the next to leave.
+/// Returns the id of this server's member if it is the next to leave.
 fn leaves_next(server: &Server, members: &[Member]) -> Option<u64> {
     let (dedicated, of_servers): (Vec<&Member>, Vec<&Member>) = members
         .iter()
@@ -77,7 +77,7 @@ async fn all_are_healthy(store: &Members) -> bool {
     members.iter().all(|member| member.healthy)
 }
 
-/// Whether the API server also uses the members on separate machines.
+/// Whether the API server's store endpoints include all dedicated members.
 async fn api_server_uses(client: &kube::Client, known: &[KnownMember]) -> anyhow::Result<bool> {
     let request = http::Request::get("/console/api/store").body(Vec::new())?;
     let used: Value = bounded(client.request(request)).await?;
@@ -95,11 +95,12 @@ async fn api_server_uses(client: &kube::Client, known: &[KnownMember]) -> anyhow
     }))
 }
 
-/// After this server's member was removed: whether the store has only moved. The server then starts without a member from
-/// now on. The member's folder stays as a precaution; its files can't be moved, because the database may still be closing.
+/// Checks whether this server's member was removed because the store has migrated. If so, configures the server to
+/// start without a member. The data directory is kept as a precaution; its files can't be moved, because the database
+/// may still be closing.
 ///
 /// # Errors
-/// When a file can't be read or written.
+/// Fails if a file can't be read or written.
 pub fn moved(server: &Server) -> anyhow::Result<bool> {
     let pki = &server.keys.pki;
     let marker = moving(pki);

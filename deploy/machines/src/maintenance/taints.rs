@@ -1,4 +1,4 @@
-//! Servers run ordinary pods only while there is no other node.
+//! Taints servers once the cluster has a worker, so that they only take ordinary pods while there is no other node.
 //!
 //! The node of a new server has the annotation [`PENDING`]. Once a node that isn't a server is ready, one write replaces
 //! the annotation with the taint that kubeadm gives its control planes. Running pods stay. This happens once, so an
@@ -12,12 +12,12 @@ use tokio::time::sleep;
 use trireme_config::api::bounded;
 
 const LOOK: Duration = Duration::from_secs(3);
-/// Interval while no server has the annotation.
+/// Polling interval while no server has the annotation.
 const IDLE: Duration = Duration::from_secs(10);
 /// Page size when looking for a ready node.
 const WORKERS: u32 = 20;
 
-/// Runs until dropped.
+/// Checks periodically whether servers need the taint, until dropped.
 pub async fn apply(client: &kube::Client) {
     loop {
         let pause = match once(client).await {
@@ -32,7 +32,7 @@ pub async fn apply(client: &kube::Client) {
     }
 }
 
-/// Gives the number of servers that still have the annotation.
+/// Taints the pending servers if a worker is ready. Returns the number of servers that are still pending.
 async fn once(client: &kube::Client) -> anyhow::Result<usize> {
     let nodes: Api<Node> = Api::all(client.clone());
     let servers = bounded(nodes.list(&ListParams::default().labels(CONTROL_PLANE))).await?;
@@ -48,7 +48,7 @@ async fn once(client: &kube::Client) -> anyhow::Result<usize> {
     }
     for node in waiting {
         let name = node.metadata.name.clone().unwrap_or_default();
-        // Includes the resource version: after a conflict, the next round tries again.
+        // The update carries the resource version. After a conflict, the next round retries.
         bounded(nodes.replace(&name, &PostParams::default(), &tainted(node))).await?;
         tracing::info!(
             node = name,

@@ -1,4 +1,4 @@
-//! Whether the cluster, as it is now, would survive the loss of each of its regions.
+//! Evaluates whether the cluster, in its current state, would survive the loss of each region.
 
 use super::{Overview, Section};
 use apiserver_server::store_health::majority;
@@ -10,27 +10,29 @@ use trireme_config::flags::Location;
 pub struct Region {
     pub name: String,
     pub zones: BTreeSet<String>,
-    /// `None` if that depends on parts whose state or region is unknown.
+    /// Whether the cluster survives the loss of this region. `None` if that depends on components whose state or region
+    /// is unknown.
     pub survives_loss: Option<bool>,
-    /// Healthy voters.
+    /// Healthy voting members outside this region.
     pub members_left: Left,
-    /// Ready API servers.
+    /// Ready API servers outside this region.
     pub servers_left: Left,
-    /// Ready nodes that take pods.
+    /// Ready nodes outside this region that accept pods.
     pub nodes_left: Left,
 }
 
-/// How many working parts of a kind are outside of a region.
+/// The number of healthy components of one kind outside a region.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 pub struct Left {
     pub at_least: usize,
-    /// With those that have no region. `None` if the parts are unknown.
+    /// The count including components without a region, or `None` if the components couldn't be listed.
     pub at_most: Option<usize>,
     pub needed: usize,
 }
 
 impl Left {
-    /// `working` are the places of the parts that work.
+    /// Counts the components outside `region`. `working` has the locations of the healthy ones, or is `None` if they
+    /// are unknown.
     fn outside<'a>(region: &str, working: Option<impl Iterator<Item = &'a Location>>, needed: usize) -> Self {
         let outside: Option<Vec<&Location>> = working.map(|places| {
             places
@@ -56,7 +58,7 @@ impl Left {
     }
 }
 
-/// The regions of all members, API servers and nodes, by name.
+/// Evaluates every region that has a store member, an API server or a node. The result is sorted by name.
 pub(super) fn judge(overview: &Overview) -> Vec<Region> {
     let places = || {
         let parts = overview.servers.iter().chain(&overview.nodes);

@@ -1,4 +1,4 @@
-//! The round trips between the members of the store, from their metrics.
+//! Measures round-trip times between store members from their metrics.
 
 use super::{Overview, StoreMember};
 use crate::access::Access;
@@ -12,7 +12,8 @@ use trireme_config::pki::{Holder, Pki};
 use trireme_host::files;
 
 const METRIC: &str = "etcd_network_peer_round_trip_time_seconds";
-/// The metric is a sum since the member's start, so only the difference between two scrapes tells the present.
+/// Time between two scrapes. The metric is cumulative, so only the difference between scrapes shows the current
+/// latency.
 const WINDOW: Duration = Duration::from_millis(400);
 /// How many windows to wait for a measurement of each pair. Members measure once a second.
 const WINDOWS: usize = 6;
@@ -21,11 +22,11 @@ const WINDOWS: usize = 6;
 pub struct RoundTrip {
     /// The names of two members.
     pub between: [String; 2],
-    /// `None` if it is unknown.
+    /// The round-trip time in milliseconds, or `None` if it is unknown.
     pub ms: Option<f64>,
 }
 
-/// One for each pair of healthy members. None at all without the store's keys.
+/// Returns one measurement for each pair of healthy members. Returns none without direct access to the store.
 pub(super) async fn measure(access: &Access, overview: &Overview) -> Vec<RoundTrip> {
     let members: Vec<&StoreMember> = overview.store.iter().filter(|member| member.healthy).collect();
     if access.stores.is_empty() || members.len() < 2 {
@@ -68,7 +69,7 @@ async fn scrape(client: Option<&kube::Client>) -> Option<String> {
     api::bounded(client?.request_text(request)).await.ok()
 }
 
-/// The mean of the round trips to member `id` between two scrapes. `None` if there was none.
+/// Returns the mean round-trip time to member `id` between two scrapes, or `None` if there was no new sample.
 pub(super) fn mean_ms(first: &str, later: &str, id: &str) -> Option<f64> {
     let growth = |part: &str| {
         let series = format!("{METRIC}_{part}{{To=\"{id}\"}} ");

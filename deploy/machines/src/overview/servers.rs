@@ -1,4 +1,4 @@
-//! The API servers: those that serve, and those that only have a record because they are dead.
+//! Checks the API servers, including those that are down and only known from their machine records.
 
 use super::Part;
 use crate::access::Access;
@@ -8,7 +8,7 @@ use trireme_config::api;
 use trireme_config::flags::Location;
 use trireme_host::output::explain;
 
-/// Asks all of them at once. `listed` are the endpoints of the Service `kubernetes`.
+/// Queries all API servers concurrently. `listed` has the endpoints of the `kubernetes` Service.
 pub(super) async fn ask(access: &Access, listed: &[String], machines: &[Machine]) -> Vec<Part> {
     let recorded = || {
         machines
@@ -35,7 +35,7 @@ pub(super) async fn ask(access: &Access, listed: &[String], machines: &[Machine]
     parts
 }
 
-/// Whether an API server is ready. The error is one line.
+/// Checks that an API server is ready. The error is a one-line reason.
 pub async fn answers(client: &kube::Client) -> Result<(), String> {
     api::healthy(client).await.map_err(
         |error| match error.root_cause().downcast_ref::<std::io::Error>() {
@@ -45,7 +45,7 @@ pub async fn answers(client: &kube::Client) -> Result<(), String> {
     )
 }
 
-/// Shortens an answer of `/readyz`. Any other text stays as it is.
+/// Summarizes the failed checks in a `/readyz` response. Any other text is only joined into one line.
 pub(super) fn failed_checks(answer: &str) -> String {
     let failed = answer
         .lines()

@@ -1,4 +1,4 @@
-//! The members of the store: asked directly if its keys are at hand, otherwise through an API server.
+//! Queries the store members: directly if the store's keys are on this machine, and otherwise through an API server.
 
 use crate::access::Access;
 use anyhow::Context as _;
@@ -8,24 +8,24 @@ use std::time::Duration;
 use trireme_config::flags::Location;
 use trireme_config::members::{self, KnownMember, Members};
 
-/// An API server waits for each silent member in up to three steps.
+/// Timeout for a query through an API server, which may wait up to three times for each unresponsive member.
 const THROUGH_API: Duration = Duration::from_secs(15);
 
 #[derive(Debug, Default, Serialize)]
 pub struct StoreMember {
     pub name: String,
-    /// In hexadecimal.
+    /// The member id, in hexadecimal.
     pub id: String,
     pub endpoint: String,
-    /// Whether it is known to make progress.
+    /// Whether the member is known to make progress.
     pub healthy: bool,
     pub leads: bool,
-    /// A learner doesn't count for the quorum.
+    /// Whether the member is a learner, which doesn't count towards the quorum.
     pub learner: bool,
-    /// The number of log entries that it has yet to apply.
+    /// The number of log entries that the member has yet to apply.
     pub lag: Option<u64>,
     pub bytes: Option<i64>,
-    /// The version of etcd that it speaks.
+    /// The etcd version that the member reports.
     pub version: String,
     /// The version of Trireme.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -34,12 +34,13 @@ pub struct StoreMember {
     pub place: Location,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub message: Option<String>,
-    /// An API server doesn't ask the members of an external store that aren't among its endpoints.
+    /// Whether the member wasn't queried. An API server skips members of an external store that aren't among its
+    /// endpoints.
     #[serde(skip)]
     pub was_skipped: bool,
 }
 
-/// Asks all members of the store. `known` are the members of the last known list.
+/// Queries all store members. `known` is the saved member list.
 pub async fn store(members: &Members, known: Vec<KnownMember>) -> Vec<StoreMember> {
     self::members(&with_names(members.health().await, known))
 }
@@ -56,7 +57,7 @@ pub(super) async fn health(access: &Access) -> anyhow::Result<StoreHealth> {
         .context("the API server runs an earlier release")
 }
 
-/// If no member answers, their names come from the saved list.
+/// Fills in missing member names from the saved list, which is needed if no member responds.
 fn with_names(mut health: StoreHealth, known: Vec<KnownMember>) -> StoreHealth {
     for known in known {
         let is_meant =
@@ -68,7 +69,7 @@ fn with_names(mut health: StoreHealth, known: Vec<KnownMember>) -> StoreHealth {
     health
 }
 
-/// Each member once. Endpoints of former members are left out.
+/// Returns one entry per member, leaving out the endpoints of former members.
 pub(super) fn members(health: &StoreHealth) -> Vec<StoreMember> {
     let has_list = health.members.iter().any(|member| member.peer.is_some());
     let current = health

@@ -4,7 +4,7 @@ use super::{Leader, Overview, Part, Section, StoreMember, regions};
 use apiserver_server::store_health::Quorum;
 use trireme_config::flags::Location;
 
-/// Machine `n` has the address `10.0.0.n`.
+/// Builds an overview in which machine `n` has the address `10.0.0.n`.
 fn cluster(store: &[bool], servers: &[bool]) -> Overview {
     let member = |(number, healthy): (usize, &bool)| StoreMember {
         endpoint: format!("10.0.0.{number}:2379"),
@@ -55,10 +55,10 @@ fn no_machine_is_stopped_while_the_others_need_it() {
     assert!(!spare(&[true, true, false], &[true, true, false]));
     assert!(spare(&[true, true, true, true, false], &[true; 5]));
     assert!(!spare(&[true, true, true, false, false], &[true; 5]));
-    // Waiting wouldn't help.
+    // With one or two members, waiting wouldn't make it safer to stop the machine.
     assert!(spare(&[true], &[true]));
     assert!(spare(&[true, true], &[true]));
-    // An API server without a member of the store.
+    // An API server without a store member.
     assert!(!spare(&[], &[true, false]));
     let mut with_learner = cluster(&[true, true, false, true], &[true; 2]);
     with_learner.store[3].learner = true;
@@ -110,7 +110,7 @@ fn a_cut_off_member_does_not_speak_for_the_majority() {
     assert!(text(2).contains("nothing can be written"));
 }
 
-/// Machines with a member, an API server and a node each, in these regions. `-` is none.
+/// Builds one machine per entry, each with a member, an API server and a node in that region. `-` means no region.
 fn spread(regions: &[&str]) -> Overview {
     let mut overview = cluster(&vec![true; regions.len()], &vec![true; regions.len()]);
     for (number, region) in regions.iter().enumerate() {

@@ -1,4 +1,4 @@
-//! An overview as text.
+//! Formats an overview as text.
 
 use super::regions::{Left, Region};
 use super::{Overview, Part, Section, StoreMember};
@@ -15,7 +15,7 @@ const SILENT_MAJORITY: [&str; 2] = [
 ];
 
 impl Overview {
-    /// As text, one line for each component.
+    /// Formats the overview with one line for each component.
     pub fn lines(&self) -> Vec<String> {
         let section = |section, title: &str, lines: Vec<String>| match self.unknown.get(&section) {
             Some(reason) => vec![format!("{title}: unknown; {reason}")],
@@ -92,7 +92,7 @@ impl Overview {
         [head].into_iter().chain(self.servers.iter().map(line)).collect()
     }
 
-    /// Nodes may be many, so only those with a problem are listed.
+    /// Lists only the nodes with a problem, because there may be many nodes.
     fn node_lines(&self) -> Vec<String> {
         let failing = self.nodes.iter().filter_map(|node| {
             let reason = node.message.as_ref()?;

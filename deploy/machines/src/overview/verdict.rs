@@ -1,12 +1,13 @@
-//! What follows from an overview: whether the cluster is healthy, and whether it can do without a machine.
+//! Evaluates an overview: whether the cluster is healthy, and whether a machine can be stopped safely.
 
 use super::{Overview, Section, StoreMember};
 use apiserver_server::store_health::{host, majority};
 
 impl Overview {
-    /// Whether all parts are known to work.
+    /// Whether all components are known to be healthy.
     ///
-    /// The members of a store that can't be seen from here don't count. The API servers are only ready if it works.
+    /// Store members that can't be queried from here are ignored, because the API servers are only ready if the store
+    /// works.
     pub fn is_healthy(&self) -> bool {
         let mut parts = self.servers.iter().chain(&self.nodes);
         let needed = [Section::Servers, Section::Leaders, Section::Nodes];
@@ -20,10 +21,11 @@ impl Overview {
                 .all(|member| member.healthy || member.was_skipped)
     }
 
-    /// Whether the store and the API can do without the machine with this IP address, if that is possible at all.
+    /// Checks that the store and the API stay available without the machine at this IP address. Also succeeds if the
+    /// cluster is too small to tolerate any failure.
     ///
     /// # Errors
-    /// The reason why they can't.
+    /// Returns the reason why the machine is needed.
     pub fn can_spare(&self, address: &str) -> Result<(), String> {
         if let Some(reason) = self.unknown.get(&Section::Servers) {
             return Err(format!("no API server answers: {reason}"));
@@ -34,7 +36,7 @@ impl Overview {
             .voters()
             .filter(|member| member.healthy && !is_here(member))
             .count();
-        // A store with one or two members can't do without any of them. It pauses for a moment.
+        // A store with one or two members needs all of them, so a short outage is accepted there.
         if self
             .voters()
             .any(|member| is_here(&member) && !member.was_skipped)
@@ -53,10 +55,10 @@ impl Overview {
         Ok(())
     }
 
-    /// Whether the store member and the API server at this IP address are healthy. There must be at least one of them.
+    /// Checks that the store member and the API server at this IP address are healthy. At least one of them must exist.
     ///
     /// # Errors
-    /// The reason why they aren't.
+    /// Returns the reason why the machine isn't healthy.
     pub fn is_well(&self, address: &str) -> Result<(), String> {
         let members = self
             .store
@@ -75,13 +77,13 @@ impl Overview {
         }
     }
 
-    /// Whether the members that didn't answer could have a quorum among themselves.
+    /// Whether the members that didn't respond could form a quorum on their own.
     pub(super) fn has_silent_majority(&self) -> bool {
         let silent = self.voters().filter(|member| member.version.is_empty());
         silent.count() >= majority(self.voters().count())
     }
 
-    /// The members that count for the quorum.
+    /// Returns the members that count towards the quorum.
     pub(super) fn voters(&self) -> impl Iterator<Item = &StoreMember> {
         self.store.iter().filter(|member| !member.learner)
     }

@@ -1,9 +1,9 @@
-//! Replaces the keys and the store of a machine by restored ones, so that every step can be repeated after a crash.
+//! Replaces a machine's keys and store with restored ones. Every step can be repeated after a crash.
 //!
-//! 1. The new files are created in a subfolder of each folder, which may be a disk of its own.
-//! 2. The marker is written. From here on, the server doesn't start.
-//! 3. The former files are collected in `replaced-TIME.partial`, which is then renamed. If `replaced-TIME` exists, whatever is
-//!    beside it goes into a subfolder of it.
+//! 1. The new files are staged in a subdirectory of each target directory, because each may be on its own disk.
+//! 2. The marker file is written. From here on, the server refuses to start.
+//! 3. The former files are moved into `replaced-TIME.partial`, which is then renamed. If `replaced-TIME` already
+//!    exists, they are moved into a subdirectory of it.
 //! 4. The new files are moved into place, and the marker is removed.
 
 use crate::backup::archive::key_names;
@@ -19,30 +19,32 @@ use trireme_host::files;
 
 const STAGE: &str = ".restore";
 const REPLACED: &str = "replaced-";
-/// The mark of `trireme kvstore snapshot restore`, and of this command in earlier releases, on an incomplete store.
+/// Marker file of an incomplete store. `trireme kvstore snapshot restore` writes it, as earlier releases of this
+/// command did.
 const INCOMPLETE: &str = ".restoring";
-/// What else belongs to the former cluster beside its keys. Earlier releases left `store.snapshot` behind.
+/// Files in the PKI directory, other than keys, that belong to the former cluster. Earlier releases left
+/// `store.snapshot` behind.
 const OF_CLUSTER: [&str; 4] = ["admin.conf", "store-members.json", "next", "store.snapshot"];
-/// A node's certificates, and the API servers that it has learned.
+/// Files in the agent's data directory that belong to the former cluster: certificates and the list of API servers.
 const OF_NODE: [&str; 3] = ["pki/kubelet-client.pem", "pki/kubelet-server.pem", "servers"];
 
-/// Whether the folder contains a complete store.
+/// Whether the directory contains a complete store.
 pub fn has_store(data: &Path) -> bool {
     data.join("CURRENT").exists() && !data.join(INCOMPLETE).exists()
 }
 
-/// One attempt. Its subfolders are removed when it is dropped.
+/// One restore attempt. Its staging directories are removed when it is dropped.
 pub struct Exchange {
     folders: Folders,
-    /// Keeps other attempts out.
+    /// A file lock that prevents concurrent restores.
     _lock: File,
 }
 
 impl Exchange {
-    /// Creates empty subfolders for the new files.
+    /// Takes the lock and prepares empty staging directories.
     ///
     /// # Errors
-    /// When another restore is running, or a folder can't be written.
+    /// Fails if another restore is running, or a directory can't be written.
     pub fn begin(folders: &Folders) -> anyhow::Result<Self> {
         files::private_folder(&folders.pki)?;
         let lock = File::open(&folders.pki).with_context(|| format!("opening {}", folders.pki.display()))?;
@@ -63,20 +65,20 @@ impl Exchange {
         self.marker().exists()
     }
 
-    /// The folder for the new keys.
+    /// Returns the staging directory for the new keys.
     pub fn keys(&self) -> PathBuf {
         self.folders.pki.join(STAGE)
     }
 
-    /// The folder for the new store.
+    /// Returns the staging directory for the new store.
     pub fn store(&self) -> PathBuf {
         self.folders.server_data.join(STAGE)
     }
 
-    /// Puts the new files in place. Returns a remark for each folder with former ones.
+    /// Moves the new files into place. Returns a notice for each directory in which former files were set aside.
     ///
     /// # Errors
-    /// When a folder can't be written.
+    /// Fails if a directory can't be written.
     pub fn swap(&self) -> anyhow::Result<Vec<String>> {
         let Folders {
             pki,
@@ -89,7 +91,7 @@ impl Exchange {
             files::write(&self.marker(), name.as_bytes(), files::PUBLIC)?;
         }
         let name = files::read(&self.marker())?;
-        // They stay until they are replaced, because the next attempt reads them.
+        // The configuration files are copied instead of moved, because a repeated attempt reads them.
         let configurations = [Part::Server, Part::Agent].map(|part| self.folders.config(part));
         let keys = set_aside(&pki.join(&name), &self.former_keys(), &configurations);
         let keys = keys.with_context(|| format!("setting aside the keys in {}", pki.display()))?;
@@ -115,10 +117,10 @@ impl Exchange {
         Ok(former.into_iter().filter_map(remark).collect())
     }
 
-    /// Lets the server start.
+    /// Removes the marker file, so that the server can start.
     ///
     /// # Errors
-    /// When a folder can't be written.
+    /// Fails if a directory can't be written.
     pub fn finish(self) -> anyhow::Result<()> {
         let name = files::read(&self.marker())?;
         files::remove(&self.marker())?;
@@ -138,7 +140,7 @@ impl Exchange {
         files::remove_folder(&self.store())
     }
 
-    /// Files of the user, such as a passphrase, aren't among them.
+    /// Lists the former cluster's files in the PKI directory. The user's own files, such as a passphrase, are excluded.
     fn former_keys(&self) -> Vec<PathBuf> {
         let pki = &self.folders.pki;
         let identities = OF_SERVERS.map(|holder| Pki::new(pki).identity_files(holder));
@@ -165,19 +167,21 @@ impl Exchange {
 
 impl Drop for Exchange {
     fn drop(&mut self) {
-        // The next attempt removes what is left.
+        // Ignore errors, because the next attempt removes any leftovers.
         let _left = self.clear();
     }
 }
 
-/// Collects `moved` and copies of `copied` in the folder `aside`. Returns it unless it is empty.
+/// Moves the `moved` paths and copies the `copied` paths into the directory `aside`. Returns that directory unless it
+/// is empty.
 fn set_aside(aside: &Path, moved: &[PathBuf], copied: &[PathBuf]) -> anyhow::Result<Option<PathBuf>> {
     let mut partial = aside.as_os_str().to_owned();
     partial.push(".partial");
     let partial = PathBuf::from(partial);
     let is_done = aside.exists();
     if is_done {
-        // Usually these are the files of the earlier attempt, but the user may have moved the former ones back.
+        // Keep these too. They usually come from the earlier attempt, but the user may have moved the original files
+        // back.
         if !moved.is_empty() {
             let later = aside.join(format!("attempt-{}", entries(aside)?.len()));
             files::private_folder(&later)?;

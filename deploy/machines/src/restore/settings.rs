@@ -1,5 +1,5 @@
-//! The settings of a restored server: all of those in the backup, except what describes the machine. Whatever doesn't return
-//! is named.
+//! Computes a restored server's settings: everything in the backup except machine-specific settings. The user is told
+//! about each setting that isn't restored.
 
 use crate::backup::archive::{Contents, SCHEDULE};
 use crate::backup::schedule::Plan;
@@ -18,7 +18,7 @@ use trireme_config::members::DEDICATED;
 use trireme_config::saved::{agent_of, server_of};
 use trireme_roles::virtual_ip;
 
-/// What this machine was before.
+/// This machine's configuration before the restore.
 #[derive(Default)]
 pub struct Former {
     pub server: Option<Server>,
@@ -26,20 +26,20 @@ pub struct Former {
     schedule: Option<Plan>,
 }
 
-/// What this machine becomes.
+/// This machine's configuration after the restore.
 pub struct Settings {
-    /// How it is started.
+    /// The `init` options with which the machine is started.
     pub init: Init,
     pub server: Server,
     pub agent: Option<Agent>,
     pub schedule: Option<Plan>,
-    /// What the user has to know.
+    /// Notices to print for the user.
     pub remarks: Vec<String>,
 }
 
 impl Former {
     /// # Errors
-    /// When a configuration file is damaged.
+    /// Fails if a configuration file is corrupt.
     pub fn read(folders: &Folders) -> anyhow::Result<Self> {
         let has = |part| folders.config(part).exists();
         let read = || {
@@ -52,7 +52,7 @@ impl Former {
         read().context("this machine's configuration can't be read; correct or remove the file")
     }
 
-    /// The machine of the flags, completed by what it was.
+    /// Returns the machine options in `flags`, completed from the former configuration.
     pub fn machine(&self, flags: &Machine) -> Machine {
         let mut machine = flags.clone();
         if let Some(agent) = &self.agent {
@@ -79,7 +79,7 @@ impl Former {
 
 impl Settings {
     /// # Errors
-    /// When a configuration in the backup can't be read, or the machine has no usable name or address.
+    /// Fails if a configuration in the backup can't be read, or the machine has no usable name or address.
     pub fn new(
         options: &Restore,
         machine: Machine,
@@ -107,7 +107,7 @@ impl Settings {
                 server.endpoints.push(endpoint.clone());
             }
         }
-        // A copy of a cluster that still runs would take the address from the original.
+        // Check that the virtual IP is free, or a copy of a running cluster would take it from the original.
         let had_it = former
             .server
             .as_ref()
@@ -123,7 +123,8 @@ impl Settings {
         }
         let saved_schedule = contents.about.schedule.clone();
         let saved_schedule = saved_schedule.filter(|_| missing.iter().all(|file| file.setting != SCHEDULE));
-        // A copy of a cluster that still runs would delete the backups of the original to make room for its own.
+        // A copy of a running cluster must not share its backup directory, because retention would delete the
+        // original's backups.
         let is_copy = former.server.is_none() && saved_by(contents)? != Some(server.address);
         let (shared, saved_schedule) = match saved_schedule {
             Some(plan) if is_copy && has_files(&plan.folder) => (Some(plan), None),
@@ -159,10 +160,10 @@ impl Settings {
     }
 }
 
-/// The address of the server that saved the backup.
+/// Returns the address of the server that saved the backup.
 ///
 /// # Errors
-/// When its configuration can't be read.
+/// Fails if the server configuration in the backup can't be parsed.
 pub fn saved_by(contents: &Contents) -> anyhow::Result<Option<IpAddr>> {
     Ok(saved(contents)?.map(|server| server.address))
 }
@@ -176,7 +177,7 @@ fn saved(contents: &Contents) -> anyhow::Result<Option<Server>> {
     saved.context("the server's configuration in the backup")
 }
 
-/// What `trireme init` does without any flag.
+/// Returns the default options of `trireme init`.
 fn defaults() -> anyhow::Result<Init> {
     match Cli::try_parse_from(["trireme", "init"])?.command {
         AnyCommand::Bootstrap(Command::Init(init)) => Ok(init),
@@ -184,7 +185,7 @@ fn defaults() -> anyhow::Result<Init> {
     }
 }
 
-/// The `saved` server on the machine of `new`, with the only member of the store.
+/// Merges the `saved` server settings with the machine-specific ones of `new`. The server gets the store's only member.
 fn on_this_machine(saved: Server, new: Server, remarks: &mut Vec<String>) -> Server {
     if !saved.external.urls.is_empty() {
         remarks.push(
@@ -220,7 +221,7 @@ fn on_this_machine(saved: Server, new: Server, remarks: &mut Vec<String>) -> Ser
     }
 }
 
-/// The agent that this machine had, or else that of the server in the backup.
+/// Builds the agent's configuration from this machine's former agent, or else from the agent in the backup.
 fn agent(machine: &Machine, server: &Server, contents: &Contents, former: &Former) -> anyhow::Result<Agent> {
     let new = init::agent(machine, server);
     let saved = contents.agent.as_deref().map(agent_of).transpose();
@@ -244,7 +245,8 @@ fn agent(machine: &Machine, server: &Server, contents: &Contents, former: &Forme
     })
 }
 
-/// Removes the settings whose files are missing, with those that begin with the same word: they depend on each other.
+/// Removes each setting whose file is missing. Settings with the same first word are removed too, because they depend
+/// on each other.
 fn without(server: Server, missing: &[Missing], remarks: &mut Vec<String>) -> anyhow::Result<Server> {
     if missing.is_empty() {
         return Ok(server);
@@ -266,7 +268,7 @@ fn without(server: Server, missing: &[Missing], remarks: &mut Vec<String>) -> an
     server_of(&yaml::to_string(&values)?)
 }
 
-/// Names the settings that change on a machine that was a server.
+/// Returns a notice that lists the changed settings, for a machine that was already a server.
 fn changes(before: &Server, after: &Server) -> anyhow::Result<Option<String>> {
     let (before, after) = (values(before)?, values(after)?);
     let names = before
@@ -279,7 +281,7 @@ fn changes(before: &Server, after: &Server) -> anyhow::Result<Option<String>> {
     Ok((!changed.is_empty()).then(|| format!("these settings of the server change: {}", changed.join(", "))))
 }
 
-/// The settings by the names of their flags.
+/// Returns the server's settings by flag name.
 fn values(server: &Server) -> anyhow::Result<Map<String, Value>> {
     Ok(serde_json::from_value(serde_json::to_value(server)?)?)
 }

@@ -1,4 +1,4 @@
-//! The keys that a rotation replaces, and the files that follow from them in each step.
+//! The keys that a rotation replaces, and the files that machines write in each step.
 
 use crate::bundle;
 use anyhow::Context as _;
@@ -39,7 +39,7 @@ pub struct Key {
 }
 
 impl Key {
-    /// Creates an authority. Its name is unique, so that certificates of the old one can be told apart.
+    /// Generates a CA with a unique name, so that its certificates can be distinguished from those of the old CA.
     fn authority(name: &str, random: &Random, now: Timestamp) -> anyhow::Result<Self> {
         let name = format!("{name}-{}", random.characters(b"0123456789abcdef", 8));
         let authority = CertificateAuthority::generate(&name, now)?;
@@ -68,7 +68,8 @@ pub struct Pair {
 }
 
 impl Pair {
-    /// What machines trust after a step, and the private key in use. Its certificate or public key comes first.
+    /// Returns the trust bundle and the active private key after `step`. The bundle starts with the active key's
+    /// certificate or public key.
     pub fn after(&self, step: Step) -> Key {
         let both = |first: &Key, second: &Key| lines(&first.public, &second.public);
         match step {
@@ -89,7 +90,7 @@ fn lines(first: &str, second: &str) -> String {
     format!("{}\n{second}", first.trim_end())
 }
 
-/// The key for Secrets in the store, and its successor.
+/// The old and the new key for encrypting Secrets in the store.
 #[derive(Clone, Serialize, Deserialize)]
 struct Encryption {
     old: String,
@@ -97,7 +98,7 @@ struct Encryption {
 }
 
 impl Encryption {
-    /// The keys that a server knows after a step; it encrypts with the first one.
+    /// Returns the keys that a server has after `step`. It encrypts with the first one.
     fn after(&self, step: Step) -> String {
         match step {
             Step::Trust => lines(&self.old, &self.new),
@@ -107,28 +108,28 @@ impl Encryption {
     }
 }
 
-/// All keys that are replaced.
+/// All keys that a rotation replaces.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Keys {
-    /// Of the Kubernetes API.
+    /// The CA of the Kubernetes API.
     pub api: Pair,
-    /// The new API authority, signed by the old one.
+    /// The new API CA certificate, cross-signed by the old CA.
     vouched: String,
     pub store: Pair,
-    /// Signs tokens of service accounts.
+    /// The key that signs service account tokens.
     accounts: Pair,
-    /// Signs the certificate with which API servers call aggregated ones, if there are any.
+    /// The front-proxy CA, if the cluster has one. It signs the client certificate for calls to aggregated API servers.
     pub front_proxy: Option<Pair>,
-    /// A rotation that an earlier release has begun keeps the key.
+    /// `None` if an earlier release began the rotation; the encryption key then isn't rotated.
     #[serde(default)]
     encryption: Option<Encryption>,
 }
 
 impl Keys {
-    /// Generates a successor for each key in a server's folder.
+    /// Generates a replacement for each key in a server's PKI directory.
     ///
     /// # Errors
-    /// When a key is missing or damaged.
+    /// Fails if a key is missing or corrupt.
     pub fn make(
         folder: &Path,
         front_proxy: Option<Key>,
@@ -170,15 +171,15 @@ impl Keys {
         })
     }
 
-    /// Whether the key for Secrets in the store is replaced, too.
+    /// Whether this rotation also replaces the encryption key for Secrets.
     pub fn replace_encryption(&self) -> bool {
         self.encryption.is_some()
     }
 
-    /// The `kid` of tokens that are signed with the new key.
+    /// Returns the `kid` of tokens that are signed with the new key.
     ///
     /// # Errors
-    /// When the key is damaged.
+    /// Fails if the key is corrupt.
     pub fn account_key_id(&self) -> anyhow::Result<String> {
         let block = pem::parse(&self.accounts.new.public)?;
         let (_, key) = SubjectPublicKeyInfo::from_der(block.contents())?;
@@ -186,20 +187,23 @@ impl Keys {
     }
 }
 
-/// The keys as they are kept in the store during the rotation: encrypted with keys that only the machines have.
+/// The rotation's keys as they are kept in the store, encrypted with keys that only the machines have.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Sealed {
     servers: Vec<u8>,
-    /// The same, encrypted with the new key for Secrets: in the end, servers have no other.
+    /// The same content as `servers`, encrypted with the new encryption key, which is the only one that servers keep in
+    /// the end.
     #[serde(default)]
     servers_anew: Vec<u8>,
-    /// The part for store members on machines of their own, encrypted with the old and with the new key of their authority.
+    /// The store CA pair for dedicated store members, encrypted once with the old and once with the new store CA key.
     stores: [Vec<u8>; 2],
 }
 
 impl Sealed {
+    /// Encrypts `keys` for servers and for dedicated store members.
+    ///
     /// # Errors
-    /// When the folder has no encryption key.
+    /// Fails if the directory has no encryption key.
     pub fn new(keys: &Keys, id: &str, folder: &Path, random: &Random) -> anyhow::Result<Self> {
         let for_stores = serde_json::to_vec(&keys.store)?;
         let sealed = |key: &Key| bundle::seal(&for_stores, key.private.trim(), id, random);
@@ -213,8 +217,10 @@ impl Sealed {
         })
     }
 
+    /// Decrypts the rotation's keys with a server's encryption keys.
+    ///
     /// # Errors
-    /// When the folder isn't that of a server of this cluster.
+    /// Fails if `folder` isn't the PKI directory of one of this cluster's servers.
     pub fn keys(&self, id: &str, folder: &Path) -> anyhow::Result<Keys> {
         for own in Pki::new(folder).encryption_keys()? {
             for sealed in [&self.servers, &self.servers_anew] {
@@ -228,10 +234,10 @@ impl Sealed {
         anyhow::bail!("{ENCRYPTION_KEY} isn't the cluster's")
     }
 
-    /// Contents of a machine's files after a step.
+    /// Returns the contents of a machine's key files after `step`.
     ///
     /// # Errors
-    /// When the folder has none of the keys that decrypt them.
+    /// Fails if none of the keys in `folder` decrypts the rotation's keys.
     pub fn files(&self, id: &str, step: Step, folder: &Path, store_only: bool) -> anyhow::Result<Files> {
         let mut files = Files::new();
         let mut add = |public: &'static str, private: &'static str, key: Key| {
@@ -312,7 +318,7 @@ mod tests {
             1
         );
         assert_eq!(pki.encryption_keys().expect("a key"), known[1..]);
-        // Who has finished can still read the record.
+        // A server that has finished the rotation can still decrypt the record.
         assert!(sealed.keys("id", folder.path()).is_ok());
     }
 

@@ -7,7 +7,7 @@ use support::Env;
 use trireme_config::flags::Server;
 use trireme_config::store::Notes;
 
-/// The current rotation. The keys below it hold the progress of each machine, by its address.
+/// Store key of the current rotation. The keys below it hold each machine's progress, by address.
 const RECORD: &str = "/registry/trireme/rotation";
 const DONE: &str = "/registry/trireme/rotation/";
 
@@ -26,7 +26,7 @@ pub struct Record {
 pub struct Done {
     pub id: String,
     pub step: Step,
-    /// Whether the machine also knows the keys for Secrets in the store, which earlier releases don't replace.
+    /// Whether the machine also rotates the encryption key for Secrets. Earlier releases don't.
     #[serde(default)]
     pub encryption: bool,
 }
@@ -35,49 +35,51 @@ pub struct Board(Notes);
 
 impl Board {
     /// # Errors
-    /// When the keys can't be read.
+    /// Fails if the keys can't be read.
     pub fn new(env: &Env, server: &Server) -> anyhow::Result<Self> {
         Notes::new(env, server).map(Self)
     }
 
-    /// The current rotation, if there is one.
+    /// Returns the current rotation, if there is one.
     ///
     /// # Errors
-    /// When no member of the store answers.
+    /// Fails if no store member responds.
     pub async fn record(&self) -> anyhow::Result<Option<Record>> {
         Ok(self.0.read(RECORD).await?.map(|note| note.content))
     }
 
     /// # Errors
-    /// When no member of the store accepts it.
+    /// Fails if no store member accepts the write.
     pub async fn write(&self, record: &Record) -> anyhow::Result<()> {
         self.0.write(RECORD, record).await
     }
 
-    /// The progress of the machines, by their addresses.
+    /// Returns each machine's progress, by address.
     ///
     /// # Errors
-    /// When no member of the store answers.
+    /// Fails if no store member responds.
     pub async fn done(&self) -> anyhow::Result<BTreeMap<String, Done>> {
         let notes = self.0.below(DONE).await?;
         Ok(notes.into_iter().map(|note| (note.key, note.content)).collect())
     }
 
+    /// Records the progress of the machine at `address`.
+    ///
     /// # Errors
-    /// When no member of the store accepts it.
+    /// Fails if no store member accepts the write.
     pub async fn tell(&self, address: &str, done: &Done) -> anyhow::Result<()> {
         self.0.write(&format!("{DONE}{address}"), done).await
     }
 
-    /// The store itself.
+    /// Returns the underlying store client.
     pub fn store(&self) -> &Notes {
         &self.0
     }
 
-    /// Ends the rotation.
+    /// Ends the rotation by deleting its records.
     ///
     /// # Errors
-    /// When no member of the store accepts it.
+    /// Fails if no store member accepts the write.
     pub async fn clear(&self) -> anyhow::Result<()> {
         self.0.remove(RECORD, true).await
     }

@@ -1,7 +1,7 @@
 //! `trireme keys rotate`: takes a cluster through the steps of a rotation and reports what it waits for.
 //!
-//! The command itself changes what is in the store: the authority for calls to aggregated API servers, the authorities that these
-//! trust, and service account tokens in Secrets.
+//! The command itself updates the data in the store: the front-proxy CA, the CAs that aggregated API servers trust, and
+//! service account tokens in Secrets.
 
 use super::authorities::{Keys, Sealed, Step};
 use super::board::{Board, Record};
@@ -32,29 +32,30 @@ use trireme_host::runtime::single_threaded;
 use trireme_host::steps::{Steps, Waiting};
 use trireme_host::{files, sudo};
 
-/// How long a machine may take or be unreachable. After that the command fails; it continues when it is run again.
+/// How long to wait for a slow or unreachable machine. After that, the command fails; running it again resumes the
+/// rotation.
 const PATIENCE: Duration = Duration::from_secs(1800);
-/// An API server that has not been listed for this long is gone.
+/// An API server that isn't listed this long after its turn began counts as gone.
 const RETURN: Duration = Duration::from_secs(90);
 const SYSTEM: &str = "kube-system";
-/// The ConfigMap that tells aggregated API servers which authorities to trust.
+/// The ConfigMap that tells aggregated API servers which CAs to trust.
 const AUTHENTICATION: &str = "extension-apiserver-authentication";
 const ACCOUNT_TOKEN: &str = "kubernetes.io/service-account-token";
-/// How many agents restart in a second.
+/// How many agents restart per second, on average.
 const AGENTS: usize = 50;
 
 /// Whether a rotation is in progress. No machine can join during one.
 ///
 /// # Errors
-/// When the store doesn't answer.
+/// Fails if the store doesn't respond.
 pub async fn is_under_way(env: &Env, server: &Server) -> anyhow::Result<bool> {
     Ok(Board::new(env, server)?.record().await?.is_some())
 }
 
-/// Replaces the cluster's authorities and keys, or continues an interrupted rotation.
+/// Replaces the cluster's CAs and keys, or continues an interrupted rotation.
 ///
 /// # Errors
-/// When a step fails; the same command continues from there.
+/// Fails if a step fails. Running the command again resumes at that step.
 pub fn rotate(options: &Rotate) -> anyhow::Result<()> {
     sudo::require_root()?;
     let file = config(&options.pki, Part::Server);
@@ -112,7 +113,7 @@ async fn begin(env: &Env, board: &Board, pki: &std::path::Path) -> anyhow::Resul
     })
 }
 
-/// Opened for each use, because the administrator's certificate changes during the rotation.
+/// Opens a new client for each use, because the administrator's certificate changes during the rotation.
 fn access(pki: &std::path::Path) -> anyhow::Result<Access> {
     Access::by_kubeconfig(&admin_conf(pki))
 }
@@ -175,7 +176,7 @@ impl Rotation {
         self.board.clear().await
     }
 
-    /// The addresses of servers and store members, and whether each runs an API server.
+    /// Returns the addresses of servers and store members, and whether each runs an API server.
     async fn machines(&self) -> anyhow::Result<BTreeMap<String, bool>> {
         let mut machines = BTreeMap::new();
         if self.server.external.is_ours() {
@@ -186,7 +187,8 @@ impl Rotation {
         for server in access(&self.pki)?.api_servers().await? {
             machines.insert(host(&server).to_owned(), true);
         }
-        // A server that is down isn't listed. It would return with keys that nobody accepts.
+        // Include servers that are down and therefore not listed. If skipped, they would come back with keys that
+        // nobody trusts.
         for machine in records::all(self.board.store()).await? {
             if machine.api.is_some() && (!machine.member || machines.contains_key(&machine.address)) {
                 machines.insert(machine.address, true);
@@ -195,8 +197,8 @@ impl Rotation {
         Ok(machines)
     }
 
-    /// Succeeds once the machine has finished its step and is ready again; otherwise starts what can be started and fails with
-    /// what it waits for. `began` is when the machine's turn came.
+    /// Succeeds once the machine has finished the current step and is ready again. Otherwise gives it the turn if that
+    /// is safe, and fails with the reason to keep waiting. `began` is when the wait for this machine started.
     async fn advance(&self, address: &str, has_api: bool, began: Instant) -> anyhow::Result<()> {
         let mut record = self.record.lock().await;
         if !self.machines().await?.contains_key(address) {
@@ -229,7 +231,7 @@ impl Rotation {
         anyhow::bail!("it hasn't restarted; if it is lost, `trireme server remove` removes it")
     }
 
-    /// The bundle that belongs to a server's join token contains the old keys.
+    /// Revokes all join tokens, because the bundles of server tokens contain the old keys.
     async fn revoke_tokens(&self) -> anyhow::Result<()> {
         let client = access(&self.pki)?.client;
         for token in tokens::list(&client).await? {
@@ -238,7 +240,7 @@ impl Rotation {
         Ok(())
     }
 
-    /// Publishes the authorities that aggregated API servers should trust.
+    /// Publishes the CAs that aggregated API servers should trust.
     async fn tell_aggregated(&self, step: Step) -> anyhow::Result<()> {
         let client = access(&self.pki)?.client;
         let maps: Api<ConfigMap> = Api::namespaced(client, SYSTEM);
@@ -269,7 +271,7 @@ impl Rotation {
         Ok(())
     }
 
-    /// Publishes the authorities that nodes should trust, and whether the rotation is still in progress.
+    /// Publishes the CAs that nodes should trust, and whether the rotation is still in progress.
     async fn publish(&self, step: Step, waits: bool) -> anyhow::Result<()> {
         let client = access(&self.pki)?.client;
         let mut data = json!({BUNDLE: self.keys.api.after(step).public});
@@ -289,7 +291,7 @@ impl Rotation {
         rights::let_read(&client, AUTHORITIES, &Value::Null, &rules, &nodes).await
     }
 
-    /// All API servers encrypt with the new key by now.
+    /// Re-encrypts the stored Secrets. All API servers must already encrypt with the new key.
     async fn encrypt_anew(&self, steps: &Steps) -> anyhow::Result<()> {
         let encrypting = until(|| secrets::encrypt_anew(self.board.store(), &self.pki, &self.env.random));
         let unreadable = steps
@@ -304,7 +306,7 @@ impl Rotation {
         Ok(())
     }
 
-    /// Removes tokens that the old key has signed from Secrets: the API servers then add new ones.
+    /// Removes tokens signed with the old key from Secrets, so that the API servers issue new ones.
     async fn renew_tokens(&self) -> anyhow::Result<()> {
         let secrets: Api<Secret> = Api::all(access(&self.pki)?.client);
         let tokens = ListParams::default().fields(&format!("type={ACCOUNT_TOKEN}"));
@@ -331,14 +333,14 @@ where
     patched.map(drop).with_context(|| format!("changing {name}"))
 }
 
-/// The key id in a token's header.
+/// Returns the `kid` from a JWT's header.
 fn signer_of(token: &[u8]) -> Option<String> {
     let header = token.split(|byte| *byte == b'.').next()?;
     let header: Value = serde_json::from_slice(&URL_SAFE_NO_PAD.decode(header).ok()?).ok()?;
     header["kid"].as_str().map(str::to_owned)
 }
 
-/// Repeats `attempt` until it succeeds: servers restart meanwhile, so any request may fail.
+/// Retries `attempt` until it succeeds or times out. Any request may fail, because servers restart during the rotation.
 async fn until<T, F>(mut attempt: impl FnMut() -> F) -> anyhow::Result<T>
 where
     F: Future<Output = anyhow::Result<T>>,

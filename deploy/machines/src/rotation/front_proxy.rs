@@ -1,4 +1,5 @@
-//! The CA for calls to aggregated API servers. It is in the store, where the API servers follow and publish it.
+//! The front-proxy CA, for calls to aggregated API servers. It is kept in the store, from which the API servers reload
+//! and publish it.
 
 use super::authorities::Key;
 use anyhow::ensure;
@@ -8,10 +9,11 @@ use support::Env;
 use trireme_config::pki::Pki;
 use trireme_config::store::Notes;
 
-/// The CA in use, if there is one. A new one stands in for one that can't be decrypted, so that a rotation repairs it.
+/// Reads the current front-proxy CA, if there is one. If it can't be decrypted, returns a new one, so that a rotation
+/// repairs it.
 ///
 /// # Errors
-/// When the store doesn't answer.
+/// Fails if the store doesn't respond.
 pub async fn read(env: &Env, store: &Notes, pki: &Path) -> anyhow::Result<Option<Key>> {
     let Some(stored) = store.bytes(FrontProxyCa::KEY).await? else {
         return Ok(None);
@@ -26,8 +28,10 @@ pub async fn read(env: &Env, store: &Notes, pki: &Path) -> anyhow::Result<Option
     }))
 }
 
+/// Replaces the front-proxy CA in the store.
+///
 /// # Errors
-/// When the store doesn't answer, or the CA was changed at the same time.
+/// Fails if the store doesn't respond, or the CA was changed concurrently.
 pub async fn write(env: &Env, store: &Notes, pki: &Path, key: Key) -> anyhow::Result<()> {
     let ca = FrontProxyCa {
         cert_pem: key.public,

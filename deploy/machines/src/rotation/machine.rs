@@ -1,7 +1,8 @@
-//! How servers and store members follow a rotation: when it is a machine's turn, it writes its files and restarts.
+//! Performs a rotation on a server or store member: when it is the machine's turn, it writes its new files and
+//! restarts.
 //!
-//! All new files are written to a folder of their own before the first old one is replaced. If the process ends in between, its
-//! next start finishes the replacement before it reads any of them.
+//! All new files are written to a staging directory before the first old one is replaced. If the process exits in
+//! between, the next start finishes the replacement before it reads any key.
 
 use super::authorities::{Files, Step};
 use super::board::{Board, Done};
@@ -17,14 +18,14 @@ use trireme_config::machine::admin_conf;
 use trireme_config::pki::{ENCRYPTION_KEY, OF_SERVERS, OF_STORES, Pki};
 use trireme_host::files;
 
-/// How often the store is asked: a read of one key at the machine's own member.
+/// Polling interval for the rotation record. Each poll reads one key, normally from the local member.
 const LOOK: Duration = Duration::from_secs(2);
-/// Subfolder for the new files.
+/// Staging subdirectory for the new files.
 const NEXT: &str = "next";
-/// File in it that is written last: everything else is there.
+/// Marker file that is written last, once the staging directory is complete.
 const COMPLETE: &str = "complete";
 
-/// Follows rotations until this machine has new files and must restart.
+/// Polls for rotations, and returns once this machine has new files and must restart.
 pub async fn follow(env: &Env, server: &Server) -> Restart {
     let (mut board, mut confirmed) = (None, None);
     loop {
@@ -32,7 +33,7 @@ pub async fn follow(env: &Env, server: &Server) -> Restart {
             Ok(true) => return Restart,
             Ok(false) => {}
             Err(error) => {
-                // The store's members may have changed.
+                // Rebuild the client, because the store members may have changed.
                 board = None;
                 tracing::debug!(
                     error = format!("{error:#}"),
@@ -44,7 +45,7 @@ pub async fn follow(env: &Env, server: &Server) -> Restart {
     }
 }
 
-/// Performs this machine's next step, if there is one; says whether files were replaced.
+/// Performs this machine's next step, if there is one. Returns whether files were replaced.
 async fn look(
     env: &Env,
     server: &Server,
@@ -73,7 +74,7 @@ async fn look(
         step: record.step,
         encryption: files.contains_key(ENCRYPTION_KEY),
     };
-    // The process restarts right after its files are replaced, so it already uses them.
+    // If the files are in place, this process already uses them, because it restarts right after replacing them.
     if are_in(pki, &files) {
         board.tell(&address, &done).await?;
         *confirmed = Some(done);
@@ -95,7 +96,7 @@ fn are_in(pki: &Path, files: &Files) -> bool {
     files.iter().all(is_there)
 }
 
-/// Writes all files that change with the step to the subfolder.
+/// Writes all files that change in this step to the staging directory.
 fn prepare(env: &Env, server: &Server, shared: &Files, step: Step) -> anyhow::Result<()> {
     let pki = &server.keys.pki;
     let next = pki.join(NEXT);
@@ -111,7 +112,7 @@ fn prepare(env: &Env, server: &Server, shared: &Files, step: Step) -> anyhow::Re
             &OF_SERVERS[..]
         };
         for holder in holders {
-            // The new certificates keep the names of the old ones.
+            // Copy the old certificates first, so that the reissued ones keep their names.
             let (from, to) = (
                 Pki::new(pki).identity_files(*holder),
                 Pki::new(&next).identity_files(*holder),
@@ -138,10 +139,10 @@ fn mode(name: &str) -> u32 {
     }
 }
 
-/// Replaces the machine's files if the subfolder holds a complete set.
+/// Replaces the machine's files if the staging directory holds a complete set.
 ///
 /// # Errors
-/// When the folder can't be written.
+/// Fails if the directory can't be written.
 pub fn finish(server: &Server) -> anyhow::Result<()> {
     let pki = &server.keys.pki;
     let next = pki.join(NEXT);
@@ -191,7 +192,7 @@ mod tests {
         assert_eq!(pki.ca().expect("an authority"), before);
 
         prepare(&env, &server, &files, Step::Use).expect("prepared");
-        // As if the process had ended after the first file.
+        // Simulate a crash after the first file was replaced.
         std::fs::rename(path.join(NEXT).join("ca.key"), path.join("ca.key")).expect("replaced");
         finish(&server).expect("finished");
         assert!(are_in(path, &files) && !path.join(NEXT).exists());

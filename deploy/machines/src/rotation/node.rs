@@ -1,8 +1,8 @@
-//! How nodes follow a rotation: through a ConfigMap that only nodes may read.
+//! Performs a rotation on a node, by polling a ConfigMap that nodes may read.
 //!
-//! An agent that finds other authorities there writes them to its file and restarts, which also gives its pods new tokens. It
-//! then requests certificates from the authority that issues now, and confirms this with an annotation on its node. On a
-//! server, the file is the server's: the agent only restarts.
+//! An agent that finds different CAs there writes them to its CA file and restarts, which also gives its pods new
+//! tokens. It then requests certificates from the current CA, and confirms that with an annotation on its Node. On a
+//! server, the server writes the CA file, and the agent only restarts.
 
 use crate::restart::Restart;
 use crate::setup::as_node;
@@ -21,36 +21,36 @@ use trireme_config::machine::{Part, config};
 use trireme_config::pki::is_issued_by;
 use trireme_host::files;
 
-/// The ConfigMap in `kube-system`, and its key for the authorities' certificates.
+/// Name of the ConfigMap in `kube-system`. `BUNDLE` is its key for the CA certificates.
 pub const AUTHORITIES: &str = "trireme-authorities";
 pub const BUNDLE: &str = "ca.crt";
-/// Key that is present during a rotation: agents restart at random times within so many seconds.
+/// ConfigMap key that is only present during a rotation. Agents restart at a random time within this many seconds.
 pub const SPREAD: &str = "spread-seconds";
-/// Annotation of a node: identifies the authorities that it trusts and uses.
+/// Node annotation with the fingerprint of the CAs that the node trusts and uses.
 pub const TRUSTS: &str = "trireme.io/trusts";
-/// How often the ConfigMap is read during a rotation, after an error, and otherwise.
+/// Polling intervals for the ConfigMap: during a rotation, after an error, and otherwise.
 const BUSY: Duration = Duration::from_secs(2);
 const RETRY: Duration = Duration::from_secs(5);
 const QUIET: Duration = Duration::from_secs(30);
 
-/// The value of [`TRUSTS`] for these authorities.
+/// Returns the value of [`TRUSTS`] for these CAs.
 pub fn fingerprint(bundle: &str) -> String {
     let mut text = hex::encode(Sha256::digest(bundle.trim()));
     text.truncate(16);
     text
 }
 
-/// What the ConfigMap asks of an agent.
+/// The result of polling the ConfigMap.
 enum Found {
     /// No rotation is in progress.
     Quiet,
     /// A rotation is in progress, and there is nothing to do yet.
     Busy,
-    /// The agent's file holds other authorities than the process uses.
+    /// The agent's CA file has changed, so the agent must restart.
     New,
 }
 
-/// Follows the cluster's authorities until the agent must restart to use other ones.
+/// Polls the cluster's CAs, and returns once the agent must restart to use new ones.
 pub async fn follow(env: &Env, agent: &Agent) -> Restart {
     let Ok(used) = files::read(&agent.ca) else {
         return std::future::pending().await;
@@ -115,7 +115,7 @@ fn is_of_server(ca: &Path) -> bool {
         .is_some_and(|folder| config(folder, Part::Server).exists())
 }
 
-/// Whether the first of the authorities has issued the node's certificates.
+/// Whether the first CA in `authorities` issued both of the node's certificates.
 fn has_certificates_of(data: &Path, authorities: &str) -> anyhow::Result<bool> {
     for name in ["kubelet-client.pem", "kubelet-server.pem"] {
         let file = data.join("pki").join(name);

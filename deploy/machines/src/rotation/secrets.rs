@@ -6,12 +6,12 @@ use support::Random;
 use trireme_config::pki::Pki;
 use trireme_config::store::Notes;
 
-/// Leaves no value behind that needs another key than the first one in the folder, not even in the store's history. Can be
-/// interrupted and run again at any time. Gives the names of values that no key decrypts; nobody could read them before
-/// either.
+/// Re-encrypts all stored values with the first encryption key, then compacts the store so that its history needs no
+/// old key either. It is safe to interrupt and run again. Returns the store keys of values that no key decrypts; these
+/// were already unreadable.
 ///
 /// # Errors
-/// When the store doesn't answer.
+/// Fails if the store doesn't respond.
 pub async fn encrypt_anew(store: &Notes, pki: &Path, random: &Random) -> anyhow::Result<Vec<String>> {
     let mut unreadable = Vec::new();
     let keys = Pki::new(pki).encryption_keys()?;
@@ -26,7 +26,7 @@ pub async fn encrypt_anew(store: &Notes, pki: &Path, random: &Random) -> anyhow:
                         break;
                     }
                 };
-                // An API server may have written it meanwhile.
+                // If an API server has written the value in the meantime, read it again.
                 if store.replace_bytes(&key, found.revision, &anew).await? {
                     break;
                 }

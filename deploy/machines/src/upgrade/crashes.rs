@@ -1,20 +1,20 @@
-//! Tells a program that doesn't start from one that starts slowly: by its processes, not by a deadline.
+//! Distinguishes a crash loop from a slow start by watching processes instead of using a deadline.
 
 use anyhow::{Context as _, ensure};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use trireme_host::process::Identity;
 
-/// A part that has ended is started again after 2 s. If none is seen for this long, they end too quickly to be seen, or
-/// nothing starts them.
+/// A part restarts 2 s after it exits. If no process is seen for this long, it exits too quickly to be seen, or nothing
+/// restarts it.
 const ABSENT: Duration = Duration::from_secs(15);
-/// One end may have a passing cause.
+/// Number of exits that count as a crash loop. A single exit may have a transient cause.
 const ENDS: u32 = 2;
-/// A process that has worked for this long has started.
+/// A process that runs for this long counts as stable.
 pub const STEADY: Duration = Duration::from_secs(10);
 const LOOK: Duration = Duration::from_millis(200);
 
-/// Completes only if the process that `find` finds keeps ending, or doesn't appear.
+/// Returns only if the process that `find` looks up keeps exiting, or never appears.
 pub async fn noticed(find: impl Fn() -> Option<Identity>) -> anyhow::Error {
     let (mut ended, mut seen) = (0, Instant::now());
     loop {
@@ -34,10 +34,10 @@ pub async fn noticed(find: impl Fn() -> Option<Identity>) -> anyhow::Error {
     }
 }
 
-/// Watches a process that works now. A release may end as soon as its first loops have something to do.
+/// Checks that a running process stays alive. A broken release may only crash once its control loops have work to do.
 ///
 /// # Errors
-/// When it ends within [`STEADY`].
+/// Fails if the process isn't running, or exits within [`STEADY`].
 pub async fn outlasts(process: Option<Identity>) -> anyhow::Result<()> {
     let process = process.context("it isn't running")?;
     sleep(STEADY).await;

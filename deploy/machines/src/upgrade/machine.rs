@@ -1,11 +1,12 @@
-//! `trireme upgrade` on a machine made by `init` or `join`.
+//! `trireme upgrade` on a machine that was set up by `init` or `join`.
 //!
-//! The program is replaced on disk and each part is stopped gracefully; systemd, or the command in the foreground, starts it
-//! again with the new program.
+//! The binary is replaced on disk and each part is stopped gracefully. Then systemd or the foreground command restarts
+//! it with the new binary.
 //!
-//! - A machine waits for its turn ([`super::turns`]), and a server until the others can do without it. A machine that is down
-//!   waits for nothing, because the upgrade may be its repair.
-//! - If a part doesn't start, the whole machine returns to the previous program, and the other machines stop.
+//! - A machine waits for its turn ([`super::turns`]). A server also waits until the cluster can tolerate its loss. A
+//!   machine that is down doesn't wait, because the upgrade may be what repairs it.
+//! - If a part doesn't start, the whole machine rolls back to the previous binary, and the other machines abort their
+//!   upgrades.
 
 use super::release::{Installed, Release};
 use super::service::{Config, Goal, Service};
@@ -27,12 +28,12 @@ use trireme_config::store::Notes;
 use trireme_host::output::explain;
 use trireme_host::steps::{Steps, Waiting};
 
-/// How long to try to tell the other machines. After that, the turn expires by itself.
+/// How long to retry reporting the outcome to the other machines. If that fails, the turn expires by itself.
 const TELLING: Duration = Duration::from_secs(30);
 
 struct Machine {
     env: Env,
-    /// The server comes first. Never empty.
+    /// The machine's parts, with the server first. This is never empty.
     services: Vec<Service>,
     attempt: Attempt,
     steps: Steps,
@@ -41,7 +42,7 @@ struct Machine {
 /// Installs the release on this machine and restarts everything with it.
 ///
 /// # Errors
-/// When the machine isn't set up, the release has failed elsewhere, or a part doesn't get ready.
+/// Fails if the machine isn't set up, the release has failed on another machine, or a part doesn't become ready.
 pub async fn upgrade(pki: &Path, release: &Release, force: bool) -> anyhow::Result<()> {
     let env = Env::production();
     let mut services = Vec::new();
@@ -82,7 +83,7 @@ pub async fn upgrade(pki: &Path, release: &Release, force: bool) -> anyhow::Resu
 }
 
 impl Machine {
-    /// Whether its first part runs. One that keeps ending doesn't count.
+    /// Whether the machine's first part is running and listening. A crash-looping part doesn't count.
     async fn is_up(&self) -> bool {
         self.services[0].running().is_some() && self.services[0].serves().await
     }
@@ -152,7 +153,8 @@ impl Machine {
         Ok(installed)
     }
 
-    /// Returns what the machine runs now.
+    /// Restores the previous binary and restarts the `restarted` parts. Returns a message that says what the machine
+    /// runs now.
     async fn roll_back(
         &self,
         installed: &[Installed],
@@ -171,7 +173,7 @@ impl Machine {
         Ok("this machine runs the previous release again".to_owned())
     }
 
-    /// Waits until it is this machine's turn and the others can do without it.
+    /// Waits until it is this machine's turn and the cluster can tolerate its loss.
     async fn wait(&self) -> anyhow::Result<()> {
         let mut waiting = Waiting::new(TURN);
         loop {
@@ -202,7 +204,7 @@ impl Machine {
         Ok(permission)
     }
 
-    /// The record in which this machine takes its turn, then any other that it can reach.
+    /// Returns the upgrade records that this machine can access. It takes its turn in the first one.
     fn boards(&self) -> anyhow::Result<Vec<Board>> {
         Ok(match &self.services[0].config {
             Config::Agent(agent) => {
@@ -219,9 +221,9 @@ impl Machine {
         })
     }
 
-    /// Ends the turn. The first attempt is made however short `patience` is.
+    /// Reports the outcome and ends the turn. It tries at least once, even if `patience` is zero.
     async fn tell(&self, outcome: Outcome, patience: Duration) {
-        // That a release works on a server without an agent says nothing about nodes.
+        // Success on a server without an agent proves nothing for nodes, so it isn't reported to them.
         let has_agent = self.services.iter().any(|service| service.part == Part::Agent);
         let concerned = if outcome == Outcome::Failed || has_agent {
             2
@@ -243,7 +245,7 @@ impl Machine {
     }
 }
 
-/// The state of the cluster, as far as this machine may see it: a store member sees only the other members.
+/// Returns the cluster state that this machine can see. A dedicated store member sees only the store.
 async fn overview(env: &Env, server: &Server) -> anyhow::Result<Overview> {
     let pki = &server.keys.pki;
     if !server.store_only {

@@ -1,4 +1,4 @@
-//! The program's file: the new release, and the previous one beside it for the way back.
+//! Installs a new binary, and keeps the previous one next to it for a rollback.
 
 use anyhow::{Context as _, ensure};
 use sha2::{Digest as _, Sha256};
@@ -7,23 +7,23 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use trireme_host::{command, files};
 
-/// The program to install.
+/// The binary to install.
 pub struct Release {
     pub path: PathBuf,
-    /// Tells machines whether they install the same file.
+    /// The file's SHA-256 digest, by which machines recognise that they install the same release.
     pub digest: String,
 }
 
-/// A release that has been put in place.
+/// A release that has been installed.
 pub struct Installed {
     path: PathBuf,
-    /// The program that it has replaced, unless that was the same.
+    /// The path of the replaced binary, or `None` if it was identical to this release.
     pub previous: Option<PathBuf>,
 }
 
 impl Release {
     /// # Errors
-    /// When the file isn't Trireme for this machine.
+    /// Fails if the file isn't a Trireme binary that runs on this machine.
     pub fn at(path: PathBuf) -> anyhow::Result<Self> {
         let version = command::run(&path.to_string_lossy(), &["--version"])
             .with_context(|| format!("{} isn't running here", path.display()))?;
@@ -36,18 +36,18 @@ impl Release {
         Ok(Self { path, digest })
     }
 
-    /// Replaces the file at `path` by renaming, so that running processes keep the old one. `working` is the program of such a
-    /// process; it differs from the file after a package manager has replaced that.
+    /// Replaces the file at `path` by renaming, so that running processes keep the old binary. `working` is the binary
+    /// of a running process; it differs from `path` if a package manager has already replaced that file.
     ///
     /// # Errors
-    /// When the folder can't be written. The file is unchanged then.
+    /// Fails if the directory can't be written. The file at `path` is then unchanged.
     pub fn install(&self, path: &Path, working: Option<&Path>) -> anyhow::Result<Installed> {
         let (fresh, kept) = (beside(path, "new"), beside(path, "previous"));
         let installing = || {
             let is_there = self.is(path);
             let previous = working.filter(|working| !self.is(working));
             let previous = previous.or((!is_there && path.exists()).then_some(path));
-            // First, because the release may be the file that is about to be replaced by the previous one.
+            // Copy the release first, because it may be the `.previous` file that is about to be overwritten.
             if !is_there {
                 copy(&self.path, &fresh)?;
             }
@@ -69,7 +69,7 @@ impl Release {
         };
         let installed = installing().with_context(|| format!("installing {}", path.display()));
         if installed.is_err() {
-            // The first error is reported.
+            // Ignore a cleanup failure, so that the original error is reported.
             let _left = files::remove(&fresh);
         }
         installed
@@ -83,10 +83,10 @@ impl Release {
 }
 
 impl Installed {
-    /// Puts the previous program back, if there is one.
+    /// Restores the previous binary, if there is one.
     ///
     /// # Errors
-    /// When the folder can't be written.
+    /// Fails if the directory can't be written.
     pub fn undo(&self) -> anyhow::Result<()> {
         let Some(previous) = &self.previous else {
             return Ok(());
@@ -95,16 +95,17 @@ impl Installed {
     }
 }
 
-/// Whether both paths lead to one file.
+/// Whether both paths refer to the same inode.
 pub fn is_same_file(one: &Path, other: &Path) -> bool {
     let inode = |path: &Path| path.metadata().map(|file| (file.dev(), file.ino())).ok();
     inode(one).is_some() && inode(one) == inode(other)
 }
 
-/// Replaces `to` atomically by the file `from`. A link is preferred, because it also works on a full disk.
+/// Atomically replaces `to` with the file `from`. Prefers a hard link to a copy, because that also works on a full
+/// disk.
 ///
 /// # Errors
-/// When the folder can't be written.
+/// Fails if the directory can't be written.
 pub fn duplicate(from: &Path, to: &Path) -> anyhow::Result<()> {
     if is_same_file(from, to) {
         return Ok(());
@@ -117,7 +118,7 @@ pub fn duplicate(from: &Path, to: &Path) -> anyhow::Result<()> {
     Ok(files::rename(&partial, to)?)
 }
 
-/// The copy is synced: otherwise a power cut after the rename could leave an empty program.
+/// Copies a file and syncs it. Without the sync, a power loss after the rename could leave an empty binary.
 fn copy(from: &Path, to: &Path) -> anyhow::Result<()> {
     files::remove(to)?;
     std::fs::copy(from, to)?;

@@ -1,4 +1,4 @@
-//! The server or the agent of this machine, with whatever starts it.
+//! Restarts this machine's server or agent through its supervisor, and checks that it comes back.
 
 use super::crashes::{self, STEADY};
 use super::{PATIENCE, until};
@@ -19,7 +19,7 @@ use trireme_config::pki::Pki;
 use trireme_config::saved::{agent_of, server_of};
 use trireme_host::{files, process};
 
-/// Port of an agent's endpoints.
+/// The node agent's HTTPS port.
 const AGENT_PORT: u16 = 10250;
 
 pub enum Config {
@@ -29,26 +29,26 @@ pub enum Config {
 
 enum Starter {
     Systemd,
-    /// `init`, `join` or `restore` in the foreground.
+    /// An `init`, `join` or `restore` command that runs in the foreground.
     Foreground(Running),
-    /// Another service manager, or nobody.
+    /// Another service manager, or none.
     Unknown,
 }
 
-/// What a restarted part has to reach.
+/// The state that a restarted part must reach.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Goal {
     Ready,
-    /// It also stays so. This is for a release that has worked nowhere yet.
+    /// The part is ready and keeps running. This is required for a release that hasn't run on any machine yet.
     Steady,
-    /// It keeps running and listens. Without a working cluster, it can't do more.
+    /// The part listens and keeps running. It can't become ready without a working cluster.
     Started,
 }
 
 pub struct Service {
     pub part: Part,
     pub config: Config,
-    /// The file from which it is started.
+    /// The path of the part's binary.
     pub program: PathBuf,
     pki: PathBuf,
     starter: Starter,
@@ -56,10 +56,10 @@ pub struct Service {
 }
 
 impl Service {
-    /// `None` if the part isn't set up on this machine.
+    /// Looks up a part and its supervisor. Returns `None` if the part isn't set up on this machine.
     ///
     /// # Errors
-    /// When its configuration can't be read.
+    /// Fails if the part's configuration can't be read.
     pub fn find(env: &Env, pki: &Path, part: Part) -> anyhow::Result<Option<Self>> {
         let file = config(pki, part);
         if !file.exists() {
@@ -90,12 +90,12 @@ impl Service {
         processes::of_part(&self.pki, self.part)
     }
 
-    /// Whether something would start it from the new program.
+    /// Whether the part is running or has a known supervisor, so that something is expected to start the new binary.
     pub fn is_restarted(&self) -> bool {
         !matches!(self.starter, Starter::Unknown) || self.running().is_some()
     }
 
-    /// Whether it has got as far as to listen, as its API server, member or agent does even without a quorum.
+    /// Whether the part accepts connections. An API server, store member or agent does so even without a quorum.
     pub async fn serves(&self) -> bool {
         let member = match &self.config {
             Config::Server(server) if server.external.urls.is_empty() => Some(server.address),
@@ -108,10 +108,10 @@ impl Service {
         }
     }
 
-    /// Stops it, and waits until its next process has reached the goal.
+    /// Restarts the part, and waits until the new process has reached `goal`.
     ///
     /// # Errors
-    /// When it keeps ending, or doesn't get there in time.
+    /// Fails if the part keeps exiting, or doesn't reach the goal in time.
     pub async fn restart(&self, goal: Goal) -> anyhow::Result<()> {
         let old = self.running().map(|running| running.identity);
         let since = self.env.clock.now();
@@ -148,7 +148,7 @@ impl Service {
         }
     }
 
-    /// The end of its log, for an error message.
+    /// Returns the last lines of the part's log, formatted for an error message.
     pub fn last_words(&self) -> String {
         let words = match &self.starter {
             Starter::Systemd => systemd::last_words(self.part),
@@ -163,7 +163,7 @@ impl Service {
 
     async fn listens(&self) -> anyhow::Result<()> {
         let address = match &self.config {
-            // Served once the agent has found its pods again.
+            // The agent opens this port once it has found its running pods again.
             Config::Agent(agent) => SocketAddr::new(agent.address, AGENT_PORT).to_string(),
             Config::Server(server) if server.store_only => {
                 SocketAddr::new(server.address, CLIENT_PORT).to_string()
@@ -180,7 +180,7 @@ impl Service {
             .with_context(|| format!("nothing listens on {address}"))
     }
 
-    /// A Node's condition counts only if it was reported after `since`.
+    /// Checks that the part is ready. A Node's condition only counts if it was reported after `since`.
     async fn is_ready(&self, since: Timestamp) -> anyhow::Result<()> {
         self.listens().await?;
         let server = match &self.config {
@@ -196,7 +196,7 @@ impl Service {
         if !server.external.urls.is_empty() {
             return Ok(());
         }
-        // An API server is also ready while it uses the other members.
+        // Check the local member too, because the API server can be ready using only the other members.
         let known = members::known(&self.pki)?;
         let members = Members::new(&self.env, &Pki::new(&self.pki), server.store_endpoints(&known))?;
         let own = SocketAddr::new(server.address, CLIENT_PORT).to_string();

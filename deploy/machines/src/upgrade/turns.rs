@@ -1,8 +1,8 @@
-//! How machines that are upgraded at the same time take turns, and learn that a release has failed.
+//! Coordinates concurrent upgrades: machines take turns, and learn whether a release has failed elsewhere.
 //!
 //! - Servers and store members share a record in the store, and are upgraded one at a time.
 //! - Nodes have no access to the store; they share a ConfigMap. One node tries a release, and then all others follow at once.
-//! - A server that fails tells both. Servers never depend on what a node has written.
+//! - A server reports a failure in both records. Servers never depend on what a node has written.
 
 use crate::rights::{self, SYSTEM};
 use anyhow::{Context as _, ensure};
@@ -14,14 +14,15 @@ use serde_json::{Value, json};
 use trireme_config::api::{bounded, is_status};
 use trireme_config::store::Notes;
 
-/// Key of the servers' record.
+/// Store key of the servers' record.
 const KEY: &str = "/registry/trireme/upgrade";
-/// The nodes' ConfigMap, its role and its binding.
+/// Name of the nodes' ConfigMap, and of its Role and RoleBinding.
 const NAME: &str = "trireme-upgrade";
 const RECORD: &str = "record";
-/// A turn that isn't renewed for this long was interrupted. It covers the restart of both parts, and the way back.
+/// A turn expires if it isn't renewed for this long. That is enough to restart both parts and to roll back.
 const TURN_SECONDS: i64 = 900;
-/// Earlier releases know nothing of failures, but wait half an hour for their turn. A failure looks like a longer turn to them.
+/// A failure extends the turn by this long. Earlier releases don't know about failures, but give up after waiting half
+/// an hour.
 const FAILURE_SECONDS: i64 = 3600;
 
 /// A machine, and the digest of the release that it installs.
@@ -34,13 +35,13 @@ pub struct Attempt {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 struct Record {
-    /// The machine that is being upgraded, and the end of its turn in seconds since 1970.
+    /// The machine that is being upgraded. Its turn expires at `until`, in seconds since the Unix epoch.
     holder: String,
     until: i64,
-    /// Whether that turn has ended early.
+    /// Whether the holder has finished its turn.
     over: bool,
     failed: Option<Attempt>,
-    /// The last release that has worked on a machine.
+    /// The digest of the last release that was installed successfully on a machine.
     proven: Option<String>,
 }
 
@@ -48,16 +49,17 @@ struct Record {
 #[derive(Debug, PartialEq, Eq)]
 pub enum Permission {
     Go,
-    /// It is the turn of the machine with this name.
+    /// The named machine has the turn.
     Wait(String),
-    /// The release has failed on the machine with this name.
+    /// The release has failed on the named machine.
     Stop(String),
 }
 
 impl Record {
-    /// The record to write in order to take the turn, or the answer without one.
+    /// Returns the record to write in order to take the turn. If no write is needed or allowed, the error holds the
+    /// decision.
     fn take(&self, attempt: &Attempt, is_node: bool, now: i64) -> Result<Self, Permission> {
-        // The machine on which it has failed may try again.
+        // A failed release is blocked everywhere except on the machine where it failed, which may retry.
         let failed = self.failed.as_ref();
         let failed = failed.filter(|failed| failed.release == attempt.release);
         if let Some(failed) = failed.filter(|failed| failed.machine != attempt.machine) {
@@ -77,7 +79,7 @@ impl Record {
         })
     }
 
-    /// The record after an attempt. The turn of another machine goes on.
+    /// Returns the record with the outcome of an attempt. Another machine's turn isn't affected.
     fn finish(mut self, attempt: &Attempt, outcome: Outcome, now: i64) -> Self {
         if self.holder == attempt.machine {
             self.over = true;
@@ -106,16 +108,16 @@ pub enum Outcome {
     NotTried,
 }
 
-/// Where a record is.
+/// The location of an upgrade record: the store for servers, or a ConfigMap for nodes.
 pub enum Board {
     Servers(Notes),
     Nodes(kube::Client),
 }
 
-/// Creates the nodes' record unless it exists, with their right to change it.
+/// Creates the nodes' ConfigMap unless it exists, and allows nodes to read and patch it.
 ///
 /// # Errors
-/// When the API server refuses.
+/// Fails if the API server rejects the request.
 pub async fn offer_to_nodes(admin: &kube::Client) -> anyhow::Result<()> {
     let rules = json!([{"apiGroups": [""], "resources": ["configmaps"], "resourceNames": [NAME], "verbs": ["get", "patch"]}]);
     let nodes = json!([{"apiGroup": "rbac.authorization.k8s.io", "kind": "Group", "name": "system:nodes"}]);
@@ -128,9 +130,9 @@ impl Board {
     /// Takes or renews the machine's turn.
     ///
     /// # Errors
-    /// When the record can't be read or written, or another machine was quicker.
+    /// Fails if the record can't be read or written, or another machine changed it first.
     pub async fn take(&self, attempt: &Attempt) -> anyhow::Result<Permission> {
-        // Servers of earlier releases offer no record to nodes.
+        // Proceed if there is no ConfigMap: servers of earlier releases don't create one.
         let Some((record, version)) = self.read().await? else {
             return Ok(Permission::Go);
         };
@@ -141,10 +143,10 @@ impl Board {
         }
     }
 
-    /// Ends the machine's turn, and tells the others how it went.
+    /// Ends the machine's turn and records the outcome for the other machines.
     ///
     /// # Errors
-    /// As [`Board::take`].
+    /// Fails in the same cases as [`Board::take`].
     pub async fn finish(&self, attempt: &Attempt, outcome: Outcome) -> anyhow::Result<()> {
         let Some((record, version)) = self.read().await? else {
             return Ok(());
@@ -164,7 +166,7 @@ impl Board {
         record.is_some_and(|(record, _)| record.proven.as_ref() == Some(&attempt.release))
     }
 
-    /// The record as a quorum knows it, and its version.
+    /// Reads the current record, and its version for a later compare-and-swap.
     async fn read(&self) -> anyhow::Result<Option<(Record, String)>> {
         let (text, version) = match self {
             Self::Servers(notes) => match notes.bytes(KEY).await? {

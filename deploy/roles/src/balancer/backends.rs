@@ -7,29 +7,30 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-/// A server that stops has finished its requests after this time, and the store has elected a leader.
+/// How long an unready server keeps its connections. This is enough for a graceful shutdown or a store election.
 const UNREADY_FOR: Duration = Duration::from_secs(15);
-/// How often the connections of an unready server look for a ready one.
+/// How often a connection to an unready server checks whether another server is ready.
 const LOOK: Duration = Duration::from_secs(1);
-/// Slower answers don't extend the time limits further.
+/// Upper limit for the response time that is used to extend timeouts.
 const SLOWEST: Duration = Duration::from_secs(1);
 
 /// The state of a server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Health {
     Ready,
-    /// It runs, but doesn't tell whether it is ready, because the balancer has no credentials for it.
+    /// The server is up, but its readiness is unknown, because the balancer has no credentials for it.
     Unknown,
-    /// It accepts no new clients. Existing connections stay for a while, because it may be shutting down in an orderly way.
+    /// The server isn't ready for new clients. Existing connections stay for a while, because it may be shutting down
+    /// gracefully.
     Unready,
-    /// It doesn't answer, even if it accepts connections.
+    /// The server doesn't respond, though it may still accept connections.
     Gone,
 }
 
-/// All servers; they come and go.
+/// The current set of API servers.
 pub struct Backends {
     servers: RwLock<Vec<Arc<Backend>>>,
-    /// Rises with every connection, so that they are spread.
+    /// Round-robin counter, incremented for every connection.
     turn: AtomicUsize,
 }
 
@@ -39,15 +40,15 @@ pub struct Backend {
     health: watch::Sender<Health>,
     /// How long the last successful probe took.
     answer_time: RwLock<Duration>,
-    /// It was removed from the cluster.
+    /// Cancelled when the server is removed from the cluster.
     dismissed: CancellationToken,
 }
 
-/// Waits until a server stops answering.
+/// Waits until a server stops responding.
 pub struct Silence(watch::Receiver<Health>);
 
 impl Backends {
-    /// Servers count as ready until a probe says otherwise.
+    /// Creates the backends. Servers count as ready until a probe says otherwise.
     pub fn new(addresses: &[String]) -> Self {
         let backends = Self {
             servers: RwLock::default(),
@@ -57,7 +58,7 @@ impl Backends {
         backends
     }
 
-    /// Replaces the list of servers and gives the new ones. The state of the others is kept.
+    /// Replaces the list of servers and returns the added ones. Existing servers keep their state.
     pub fn replace(&self, addresses: &[String]) -> Vec<Arc<Backend>> {
         let mut servers = self.servers.write().unwrap_or_else(PoisonError::into_inner);
         let mut new = Vec::new();
@@ -80,7 +81,8 @@ impl Backends {
         new
     }
 
-    /// Every server once: the ready ones first, in rotation, and the silent ones last, because there may be no others.
+    /// Returns all servers in the order to try them: ready ones first, round-robin, and unresponsive ones as a last
+    /// resort.
     pub fn order(&self) -> Vec<Arc<Backend>> {
         let turn = self.turn.fetch_add(1, Ordering::Relaxed);
         let mut order = self.all();
@@ -96,7 +98,7 @@ impl Backends {
     pub async fn superseded(&self, server: &Backend) {
         let mut health = server.health.subscribe();
         loop {
-            // The sender is a field of `server`.
+            // This can't fail, because `server` owns the sender.
             let _ = health.wait_for(|health| *health == Health::Unready).await;
             let recovers = timeout(UNREADY_FOR, health.wait_for(|health| *health != Health::Unready));
             if recovers.await.is_ok() {
@@ -133,12 +135,12 @@ impl Backend {
         }
     }
 
-    /// `host:port`.
+    /// Returns the server's address as `host:port`.
     pub fn address(&self) -> &str {
         &self.address
     }
 
-    /// The time limit for something that a near server does within `base`.
+    /// Returns the timeout `base`, extended by twice this server's measured response time.
     pub fn patience(&self, base: Duration) -> Duration {
         base + *self.answer_time.read().unwrap_or_else(PoisonError::into_inner) * 2
     }
@@ -147,23 +149,23 @@ impl Backend {
         *self.answer_time.write().unwrap_or_else(PoisonError::into_inner) = time.min(SLOWEST);
     }
 
-    /// It has answered a probe.
+    /// Records the result of a probe that got a response.
     pub fn answered(&self, ready: bool) {
         self.set(if ready { Health::Ready } else { Health::Unready });
     }
 
-    /// It has refused a probe for lack of credentials.
+    /// Records that the server rejected a probe for lack of credentials.
     pub fn unauthorized(&self) {
         self.set(Health::Unknown);
     }
 
-    /// It refused a client. A silent server stays silent until it answers a probe.
+    /// Records a failed connection. An unresponsive server stays marked as such until it responds to a probe.
     pub fn refused(&self) {
         let before = *self.health.borrow();
         self.set(before.max(Health::Unready));
     }
 
-    /// It hasn't answered for too long.
+    /// Records that the server hasn't responded in time.
     pub fn silent(&self) {
         self.set(Health::Gone);
     }
@@ -172,7 +174,7 @@ impl Backend {
         Silence(self.health.subscribe())
     }
 
-    /// Waits until it is removed from the cluster.
+    /// Waits until the server is removed from the cluster.
     pub async fn dismissed(&self) {
         self.dismissed.cancelled().await;
     }
@@ -191,7 +193,7 @@ impl Backend {
 
 impl Silence {
     pub async fn begins(&mut self) {
-        // The sender lives as long as the relay that waits.
+        // The channel stays open, because the waiting relay keeps the sender alive.
         while self.0.changed().await.is_ok() {
             if *self.0.borrow_and_update() == Health::Gone {
                 return;

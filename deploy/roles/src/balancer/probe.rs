@@ -1,6 +1,6 @@
-//! Asks an API server regularly whether it is ready.
+//! Probes an API server's readiness periodically.
 //!
-//! Probes are anonymous until a server refuses that. Then they use the credentials of the kubeconfig, if there is one.
+//! Probes are anonymous until a server rejects them. Then they use the kubeconfig's credentials, if there is one.
 
 use super::backends::Backend;
 use http::Request;
@@ -15,14 +15,15 @@ use tokio::time::{Instant, sleep, timeout};
 use trireme_config::{api, kubeconfig};
 use trireme_host::output::explain;
 
-/// Pause between an answer and the next probe.
+/// Delay between the end of one probe and the next.
 const INTERVAL: Duration = Duration::from_millis(500);
-/// An API server needs up to two seconds to notice that its store is silent. Clients give up a connection after four.
+/// Probe timeout. An API server needs up to two seconds to notice an unresponsive store, and clients drop a connection
+/// after four.
 const PATIENCE: Duration = Duration::from_secs(5);
 /// How long a running server may take for a TLS handshake.
 const HELLO: Duration = Duration::from_secs(2);
-/// After so long without an answer, a server may be cut off. In that case its machine accepts no connections at all,
-/// which even a busy machine does.
+/// After this long without a response, check whether the server is partitioned. Its machine then completes no TCP
+/// handshake, which even a busy machine would.
 const SUSPICION: Duration = Duration::from_secs(1);
 
 /// Probes one server.
@@ -37,7 +38,7 @@ pub struct Prober {
 
 impl Prober {
     /// # Errors
-    /// When the authority's certificate can't be used.
+    /// Fails if the CA's certificate can't be used.
     pub fn new(
         env: &Env,
         ca_pem: &str,
@@ -91,10 +92,10 @@ impl Prober {
                         tracing::debug!(error = explain(&error), "failed to load the kubeconfig");
                     }
                 }
-                // Any answer counts.
+                // Any HTTP error response shows that the server is up, but not ready.
                 Some(Ok(Err(kube::Error::Api(_)))) => self.server.answered(false),
                 Some(_) => {
-                    // The handshake may have failed because the certificate has expired.
+                    // Go back to anonymous probes, because an expired client certificate may have failed the handshake.
                     let _always_valid = self.handle.replace(&Credentials::Anonymous);
                     let is_silent = tokio::select! {
                         biased;
@@ -112,7 +113,7 @@ impl Prober {
         }
     }
 
-    /// Reads the kubeconfig each time, because its certificate is renewed.
+    /// Switches to the kubeconfig's credentials. The file is read each time, because its certificate gets renewed.
     fn identify(&self) -> anyhow::Result<()> {
         if let Some(file) = &self.kubeconfig {
             self.handle.replace(&kubeconfig::read(file)?.credentials)?;
@@ -120,7 +121,7 @@ impl Prober {
         Ok(())
     }
 
-    /// Returns once the server's machine accepts no connections.
+    /// Returns once a TCP connection attempt to the server times out.
     async fn is_cut_off(&self) {
         loop {
             sleep(SUSPICION).await;
@@ -138,7 +139,7 @@ impl Prober {
         self.client.request_text(request).await.map(drop)
     }
 
-    /// Whether nothing answers. A refused connection is an answer.
+    /// Whether connecting and the TLS handshake time out. A refused connection counts as a response.
     async fn is_silent(&self) -> bool {
         let address = self.server.address();
         let hello = async {
@@ -160,7 +161,7 @@ mod tests {
     use support::{BlackholeNetwork, Env};
     use tokio::time::{Instant, timeout};
 
-    /// Until then, requests in progress there hang.
+    /// Requests in flight to that machine hang until the balancer gives up on it.
     #[tokio::test(start_paused = true)]
     async fn a_machine_that_is_cut_off_is_given_up_after_three_seconds() {
         let backends = Backends::new(&["server:6443".to_owned()]);

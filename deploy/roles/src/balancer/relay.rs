@@ -1,4 +1,4 @@
-//! The connection of one client: finds a server for it, then forwards bytes in both directions.
+//! Handles one client connection: picks a server, then forwards bytes in both directions.
 
 use super::backends::{Backend, Backends};
 use std::io;
@@ -7,21 +7,21 @@ use support::{BoxedIo, Env};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, copy_bidirectional};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-/// How long a connection to a server may take.
+/// Timeout for connecting to a server.
 const CONNECT: Duration = Duration::from_secs(1);
-/// How long a server may take to answer the client's first bytes.
+/// How long a server may take to respond to the client's first bytes.
 const FIRST_WORD: Duration = Duration::from_secs(2);
 /// How long a client waits for any server: long enough for a restart of the only one, and less than the ten seconds that
 /// Go's clients wait for a TLS handshake.
 const PATIENCE: Duration = Duration::from_secs(8);
 const PAUSE: Duration = Duration::from_millis(200);
-/// How many of the client's first bytes are kept. A TLS ClientHello is one record of at most this size.
+/// How many of the client's first bytes are buffered for retries. A TLS ClientHello is one record of at most this size.
 const GREETING: usize = 16 << 10;
 
 /// Relays until one side closes the connection or the server is gone.
 ///
 /// # Errors
-/// When no server answers, or a connection breaks.
+/// Fails if no server responds, or a connection breaks.
 pub async fn relay(mut client: BoxedIo, env: &Env, backends: &Backends) -> io::Result<()> {
     let mut greeting = Vec::with_capacity(1024);
     if client.read_buf(&mut greeting).await? == 0 {
@@ -38,7 +38,7 @@ pub async fn relay(mut client: BoxedIo, env: &Env, backends: &Backends) -> io::R
     }
 }
 
-/// Tries every server once. After the first answer, the connection stays with that server.
+/// Tries every server once. After the first response, the connection stays with that server.
 async fn relay_once(
     client: &mut BoxedIo,
     greeting: &mut Vec<u8>,
@@ -71,14 +71,14 @@ async fn relay_once(
 
 /// Why a client wasn't connected to a server.
 enum Missed {
-    /// Another server can be tried.
+    /// The server failed, so another one can be tried.
     Server(io::Error),
-    /// The client or its connection has ended.
+    /// The client disconnected, or the established connection ended.
     Client(io::Error),
 }
 
-/// Sends a server what the client has sent so far, and what follows. The connection belongs to the client once the
-/// server's first bytes arrive; they are forwarded.
+/// Connects to a server and sends it the client's buffered and newly arriving bytes. Once the server's first bytes
+/// arrive, forwards them to the client and returns the connection.
 async fn greet(
     client: &mut BoxedIo,
     greeting: &mut Vec<u8>,
@@ -107,7 +107,7 @@ async fn greet(
                     Err(error) => Err(Missed::Server(error)),
                 };
             }
-            // More than a ClientHello waits until a server answers.
+            // Stop reading from the client once the buffer is full, until a server responds.
             read = client.read_buf(greeting), if said < GREETING => {
                 if read.map_err(Missed::Client)? == 0 {
                     return Err(Missed::Client(io::ErrorKind::UnexpectedEof.into()));
@@ -129,12 +129,12 @@ mod tests {
     use support::{BoxedIo, Env, Listener, Network};
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream, duplex};
 
-    /// Servers that accept one connection, by name. All others refuse.
+    /// A fake network whose named servers each accept one connection. All other connections are refused.
     #[derive(Clone, Default)]
     struct Servers(Arc<Mutex<BTreeMap<String, DuplexStream>>>);
 
     impl Servers {
-        /// The far end of the connection to a server of this name.
+        /// Adds a server, and returns its end of the connection.
         fn add(&self, name: &str) -> DuplexStream {
             let (near, far) = duplex(1 << 16);
             self.0.lock().expect("not poisoned").insert(name.to_owned(), near);
@@ -155,7 +155,7 @@ mod tests {
         }
     }
 
-    /// A client that is relayed to the first of these servers that accepts it.
+    /// Starts a relay to the named servers, and returns the client's end of the connection.
     fn client(servers: &Servers, names: &[&str]) -> (DuplexStream, Arc<Backends>) {
         let names: Vec<String> = names.iter().map(|name| (*name).to_owned()).collect();
         let backends = Arc::new(Backends::new(&names));
@@ -214,12 +214,12 @@ mod tests {
         drop(first);
         let mut rest = Vec::new();
         assert_eq!(client.read_to_end(&mut rest).await.expect("an end"), 0);
-        // No connection was made: the near end is still there.
+        // The second server got no connection, so its stream is still open and the read times out.
         let said = tokio::time::timeout(std::time::Duration::from_secs(60), second.read_u8()).await;
         assert!(said.is_err(), "{said:?}");
     }
 
-    /// It may be the only server, and back before the prober notices.
+    /// The server may be the only one, and may be back before the prober notices.
     #[tokio::test(start_paused = true)]
     async fn a_server_that_was_gone_and_answers_keeps_its_client() {
         let servers = Servers::default();

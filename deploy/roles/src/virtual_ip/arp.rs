@@ -4,21 +4,21 @@ use std::net::Ipv4Addr;
 
 pub type Mac = [u8; 6];
 
-/// The Ethernet type, then the kinds and lengths of both addresses.
+/// The EtherType for ARP, followed by the hardware and protocol types and their address lengths.
 const ARP: [u8; 8] = [8, 6, 0, 1, 8, 0, 6, 4];
 const REQUEST: [u8; 2] = [0, 1];
 
-/// Makes all neighbours send packets for `address` to `mac`.
+/// Builds a gratuitous ARP frame, which makes neighbours send packets for `address` to `mac`.
 pub fn announcement(mac: Mac, address: Ipv4Addr) -> Vec<u8> {
     request(mac, address, address)
 }
 
-/// Asks who has `address`, and changes nobody's table.
+/// Builds an ARP probe, which asks who has `address` without changing any ARP cache.
 pub fn probe(mac: Mac, address: Ipv4Addr) -> Vec<u8> {
     request(mac, Ipv4Addr::UNSPECIFIED, address)
 }
 
-/// The machine that a frame shows to have `address`.
+/// Returns the sender's MAC address if `frame` is an ARP frame from `address`.
 pub fn owner(frame: &[u8], address: Ipv4Addr) -> Option<Mac> {
     let is_owner = frame.get(12..20)? == ARP && frame.get(28..32)? == address.octets();
     frame.get(22..28).filter(|_| is_owner)?.try_into().ok()

@@ -1,4 +1,4 @@
-//! The virtual IP on a real machine.
+//! Assigns and announces the virtual IP on a real network interface.
 
 use super::{Address, arp};
 use anyhow::{Context as _, bail, ensure};
@@ -28,7 +28,7 @@ impl Address for Machine {
     }
 
     async fn hold(&self) -> io::Result<()> {
-        // With /32, it never becomes the source of the machine's own connections.
+        // The /32 prefix keeps the kernel from choosing it as the source address for outgoing connections.
         let words = format!(
             "address replace {}/32 dev {} valid_lft {LIFETIME_SECONDS} preferred_lft {LIFETIME_SECONDS}",
             self.address,
@@ -56,7 +56,7 @@ impl Address for Machine {
 }
 
 impl Machine {
-    /// The device on whose subnet the address is.
+    /// Finds the interface whose subnet contains the address.
     fn link(self) -> io::Result<(NetworkInterface, arp::Mac)> {
         let address = IpAddr::V4(self.address);
         let has_it = |subnet: (IpAddr, u8)| {
@@ -72,7 +72,7 @@ impl Machine {
                 "no Ethernet link of this machine is up in the subnet of {address}"
             ))
         })?;
-        // A machine must not lose its own address by mistake.
+        // Reject the machine's own address, which it would otherwise lose on release.
         if subnets(&link).any(|(own, length)| own == address && length < 32) {
             return Err(io::Error::other(format!(
                 "{address} is this machine's own address"
@@ -82,7 +82,7 @@ impl Machine {
     }
 }
 
-/// Fails unless `address` is a free one in a subnet of this machine.
+/// Checks that `address` is unused and in one of this machine's subnets.
 pub fn check(address: Ipv4Addr) -> anyhow::Result<()> {
     let check = || {
         let (link, mac) = Machine { address }.link()?;
@@ -107,13 +107,13 @@ pub fn check(address: Ipv4Addr) -> anyhow::Result<()> {
     check().with_context(|| format!("--virtual-ip {address} can't be used"))
 }
 
-/// The addresses of a link with the lengths of their prefixes.
+/// Returns an interface's addresses with their prefix lengths.
 fn subnets(link: &NetworkInterface) -> impl Iterator<Item = (IpAddr, u8)> {
     link.ips.iter().map(|subnet| (subnet.ip(), subnet.prefix()))
 }
 
 fn open(link: &NetworkInterface) -> io::Result<(Box<dyn DataLinkSender>, Box<dyn DataLinkReceiver>)> {
-    // The library takes it over. Child processes would inherit one of its own.
+    // Pass the library a close-on-exec socket, because child processes would inherit one that it opens itself.
     let socket = net::socket_with(AddressFamily::PACKET, SocketType::RAW, SocketFlags::CLOEXEC, None)?;
     let config = Config {
         socket_fd: Some(socket.into_raw_fd()),

@@ -10,7 +10,7 @@ struct Server {
     is_held: AtomicBool,
     is_announced: AtomicBool,
     is_unplugged: AtomicBool,
-    /// Its API server doesn't respond.
+    /// Whether this server's API server is unresponsive.
     is_cut_off: AtomicBool,
     stop: CancellationToken,
 }
@@ -82,7 +82,7 @@ fn the_address_leaves_a_server_that_is_cut_off_unplugged_or_stopped() {
                     false => Err("no healthy server has the address".to_owned()),
                 };
                 world.settles(taken_over).await;
-                // The former holder must let go when the others take over.
+                // The former holder must have released the address once another server takes over.
                 assert_eq!(holders(), 1, "seed {seed}");
                 let holder = healthy.iter().position(has_it).expect("a holder");
                 fault(&healthy.remove(holder));
