@@ -46,7 +46,7 @@ pub enum Command {
 }
 
 impl Cli {
-    /// Parses the arguments and the configuration file that they name. Ends the process with a message when they are
+    /// Parses the arguments and the configuration file that they name. Exits with a message if the arguments are
     /// invalid.
     ///
     /// # Errors

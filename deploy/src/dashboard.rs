@@ -1,7 +1,7 @@
 //! `trireme dashboard`: the web console in the user's browser, signed in as the user of the kubeconfig.
 //!
-//! The token is in the address's fragment, which browsers keep to themselves. Other users of this machine can read the
-//! arguments of a process, so the browser is given an address of this process instead, which answers once.
+//! The token is in the URL fragment, which browsers don't send to servers. Other users of this machine can read a
+//! process's arguments, so the browser is started with a one-time URL of this process, which redirects to the console.
 
 use anyhow::{Context as _, bail};
 use clap::Args;
@@ -19,9 +19,9 @@ use trireme_config::{api, kubeconfig};
 use trireme_local::cluster::Cluster;
 use trireme_machines::cli::{Cluster as Which, Target};
 
-/// A browser that has to start first needs a few seconds.
+/// How long to wait for the browser's request. A browser that has to start first needs a few seconds.
 const BROWSER: Duration = Duration::from_secs(20);
-/// Browsers send less than this to ask for a page.
+/// The maximum size of the browser's request, in bytes.
 const MOST_REQUEST: u64 = 32 << 10;
 const TOKEN_PATH: &str = "/console/api/token";
 
@@ -37,7 +37,7 @@ pub struct Dashboard {
 /// Opens the console, or prints its address.
 ///
 /// # Errors
-/// When the API server doesn't answer, or has no console.
+/// When the API server doesn't respond, or has no console.
 pub async fn open(options: &Dashboard) -> anyhow::Result<()> {
     let access = access(&options.target)?;
     let token = token(&access).await?;
@@ -62,7 +62,7 @@ pub async fn open(options: &Dashboard) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// What the user asked for; else what `kubectl` would use; else what this machine has.
+/// Selects the cluster that the flags name, else kubectl's current context, else this machine's cluster.
 fn access(target: &Target) -> anyhow::Result<kubeconfig::Access> {
     if target.kubeconfig.is_none()
         && target.profile.is_none()
@@ -86,7 +86,7 @@ fn access(target: &Target) -> anyhow::Result<kubeconfig::Access> {
     }
 }
 
-/// The user's own token, or one for the owner of the certificate.
+/// Returns the user's bearer token. For a user with a client certificate, requests one from the API server.
 async fn token(access: &kubeconfig::Access) -> anyhow::Result<String> {
     if let Credentials::Token(token) = &access.credentials {
         return Ok(token.clone());
@@ -111,7 +111,7 @@ async fn token(access: &kubeconfig::Access) -> anyhow::Result<String> {
     }
 }
 
-/// Has the browser fetch the address from this process.
+/// Opens `url` in a browser, through a one-time redirect that this process serves.
 async fn show(url: &str) -> anyhow::Result<()> {
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let secret = hex::encode(rand::random::<[u8; 16]>());
@@ -141,7 +141,8 @@ async fn show(url: &str) -> anyhow::Result<()> {
     }
 }
 
-/// Answers until somebody has asked for `/SECRET`. Browsers open connections that they may never use.
+/// Serves requests until one asks for `/SECRET`. Connections are handled concurrently, because browsers open some that
+/// they never use.
 async fn serve(listener: &TcpListener, secret: &str, url: &str) -> std::io::Result<()> {
     let mut connections = FuturesUnordered::new();
     loop {
@@ -152,7 +153,7 @@ async fn serve(listener: &TcpListener, secret: &str, url: &str) -> std::io::Resu
     }
 }
 
-/// Redirects a request for `/SECRET` to `url`; `false` for any other.
+/// Redirects a request for `/SECRET` to `url`, and returns `true`. Any other request gets a 404.
 async fn hand_over(connection: TcpStream, secret: &str, url: &str) -> std::io::Result<bool> {
     let mut connection = BufReader::new(connection.take(MOST_REQUEST));
     let (mut first, mut line) = (String::new(), String::new());

@@ -25,10 +25,10 @@ pub struct Bundle {
     pub target: Target,
 }
 
-/// Does what the command says.
+/// Runs a `trireme debug` subcommand.
 ///
 /// # Errors
-/// The command's own.
+/// When the command fails.
 pub fn run(command: &Command) -> anyhow::Result<()> {
     match command {
         Command::Bundle(options) => single_threaded()?.block_on(bundle::write(options)),

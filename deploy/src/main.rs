@@ -20,7 +20,8 @@ use trireme_local::{commands, minikube};
 use trireme_machines::{bootstrap, daemon, doctor, foreground};
 use trireme_roles::member;
 
-/// If the binary is started by this name, for example through a link, it is a store member and takes etcd's place.
+/// When the binary is invoked under this name, for example through a link, it runs a store member as a replacement for
+/// etcd.
 const ETCD: &str = "etcd";
 
 #[global_allocator]

@@ -1,4 +1,4 @@
-//! Completion scripts and manual pages, generated from the definition of the command line, and systemd units for packages.
+//! Generates completion scripts and manual pages from the command-line definition, and systemd units for packages.
 
 #[cfg(test)]
 mod documentation;
@@ -37,7 +37,7 @@ pub enum Command {
     },
 }
 
-/// Does what the command says. `cli` defines the whole command line.
+/// Runs the command. `cli` is the definition of the whole command line.
 ///
 /// # Errors
 /// When the output can't be written.
@@ -83,7 +83,7 @@ mod tests {
         let folder = tempfile::tempdir().expect("a folder");
         let script = folder.path().join("trireme");
         std::fs::write(&script, completion(Shell::Bash, Cli::command())).expect("written");
-        // Bash gives the command, the word to complete, and the one before it.
+        // Bash passes the command, the word to complete, and the previous word.
         let complete = |words: &[&str]| {
             let (last, before) = (words.len() - 1, words.len() - 2);
             let program = format!(

@@ -5,10 +5,10 @@ use trireme_local::{access, upgrade};
 use trireme_machines::cli::operations::{Backup, Command};
 use trireme_machines::{backup, keys, restore};
 
-/// Does what the command says.
+/// Runs a maintenance command: `keys`, `backup`, `restore` or `upgrade`.
 ///
 /// # Errors
-/// The command's own.
+/// When the command fails.
 pub fn run(command: Command) -> anyhow::Result<()> {
     match command {
         Command::Keys(options) => keys::run(&options),

@@ -1,4 +1,4 @@
-//! Begins and ends the faults of a plan.
+//! Injects the faults of a plan, and ends each one at its time.
 
 use crate::fault::Effect;
 use crate::journal::{Incident, Journal};
@@ -11,14 +11,15 @@ use std::panic::{AssertUnwindSafe, resume_unwind};
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// How often leaders and health are looked at.
+/// The interval at which leaders and health are polled.
 const POLL: Duration = Duration::from_millis(100);
-/// A cluster that has recovered has leaders, so they are known soon. An overlapping fault doesn't wait for them.
+/// How long a fault waits for its target's leader to be known. A recovered cluster has leaders, so the wait is short.
+/// An overlapping fault doesn't wait.
 const LEADER_PATIENCE: Duration = Duration::from_secs(10);
-/// After this time without a fault, the next one counts as coming alone.
+/// A fault counts as isolated if no other fault was active for this long before it.
 const QUIET: Duration = Duration::from_secs(2);
 
-/// The machines of a cluster, as far as faults are concerned.
+/// The interface through which faults are injected into a cluster's machines.
 pub trait Machines {
     type Error;
 
@@ -32,10 +33,10 @@ pub trait Machines {
     /// Ends every effect, also those of a [`Machines::change`] that failed or was dropped.
     fn heal(&self) -> impl Future<Output = Result<(), Self::Error>>;
 
-    /// The leaders as they were last seen.
+    /// Returns the most recently observed leaders.
     fn leaders(&self) -> Leaders;
 
-    /// Whether every part of the cluster works, or what doesn't.
+    /// Checks that every part of the cluster works. The error says what doesn't.
     fn health(&self) -> impl Future<Output = Result<(), String>>;
 }
 
@@ -43,17 +44,18 @@ pub trait Machines {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Ending {
     Finished,
-    /// The cluster didn't recover from a fault, so the remaining ones were left out.
+    /// The cluster didn't recover from a fault, so the remaining faults were skipped.
     Unrecovered,
     Interrupted,
 }
 
-/// Plays the plan until it is over or `interrupt` ends. The cluster has `patience` to recover from each fault.
+/// Executes the plan until it is over or `interrupt` completes. `patience` is how long the cluster may take to recover
+/// from each fault.
 ///
 /// The machines are healed before this returns, also after an error or a panic.
 ///
 /// # Errors
-/// When the machines can't be healed, or else when a fault can't be begun or ended.
+/// When a fault can't be injected or ended, or the machines can't be healed. A failure to heal takes precedence.
 pub async fn conduct<M: Machines>(
     plan: &Plan,
     (layout, machines): (&Layout, &M),
@@ -88,7 +90,7 @@ pub async fn conduct<M: Machines>(
     healed.and(played.unwrap_or_else(|panic| resume_unwind(panic)))
 }
 
-/// Notes each change of leaders. Never ends.
+/// Records each leader change in the journal. Never returns.
 async fn follow_leaders<T>(layout: &Layout, machines: &impl Machines, journal: &Journal) -> T {
     let mut known = Leaders::new();
     loop {
@@ -118,7 +120,7 @@ struct Conductor<'a, M> {
 }
 
 struct Active {
-    /// Its place among the incidents.
+    /// The fault's index in `Record::incidents`.
     index: usize,
     effects: BTreeSet<Effect>,
     due: Duration,
@@ -225,7 +227,7 @@ impl<M: Machines> Conductor<'_, M> {
         Ok(())
     }
 
-    /// Ends the faults that are due by then, each at its time.
+    /// Ends the faults that are due by `limit`, each at its scheduled time.
     async fn end_faults_until(&mut self, limit: Duration) -> Result<(), M::Error> {
         while let Some(due) = self
             .active
@@ -248,7 +250,7 @@ impl<M: Machines> Conductor<'_, M> {
         Ok(())
     }
 
-    /// Lets all faults end and waits for the cluster. Returns whether it has recovered.
+    /// Waits for all faults to end and for the cluster to become healthy. Returns whether it recovered in time.
     async fn settle(&mut self) -> Result<bool, M::Error> {
         self.end_faults_until(Duration::MAX).await?;
         let is_waiting = |incident: &Incident| incident.recovered.is_none();

@@ -8,51 +8,51 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::time::Duration;
 
-/// A fault with its strength.
+/// A fault with its parameters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fault {
     Kill,
     Restart,
     Pause,
     Wipe,
-    /// The victims reach only each other. Clients don't reach them.
+    /// Isolates the target machines: they reach only each other, and clients can't reach them.
     Cut,
-    /// Groups of machines don't reach each other. Clients reach all of them.
+    /// Splits the machines into groups that can't reach each other. Clients still reach all of them.
     Partition,
-    /// What the victims send to other machines is dropped.
+    /// Drops the packets that the target machines send to other machines.
     OneWay,
-    /// The victims reach only one other member of the store, which reaches everybody.
+    /// Cuts the target machines off from all other store members but one, which still reaches every machine.
     Bridge,
-    /// Added in each direction between the victims and everybody else.
+    /// Adds this latency in each direction between the target machines and everything else, including clients.
     Delay(Duration),
-    /// The percentage of packets that are dropped in each direction.
+    /// Drops this percentage of packets in each direction.
     Loss(u8),
-    /// Write operations per second.
+    /// Limits the disk to this many write operations per second.
     SlowDisk(u32),
     FullDisk,
 }
 
-/// What [`Machines`](crate::Machines) can do. Faults are made of these.
+/// A basic operation that [`Machines`](crate::Machines) implements. Each fault consists of a set of effects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Effect {
-    /// All processes of the machine are killed. They start again at the end.
+    /// All processes of the machine are killed. They are restarted when the effect ends.
     Kill(usize),
-    /// The machine's own processes are asked to stop. They start again at the end.
+    /// The machine's own processes are stopped gracefully. They are restarted when the effect ends.
     Stop(usize),
     /// All processes of the machine are suspended.
     Pause(usize),
     /// Like [`Effect::Kill`], and the store's data is removed.
     Wipe(usize),
     FullDisk(usize),
-    /// With the write operations per second.
+    /// The machine's disk is limited to this many write operations per second.
     SlowDisk(usize, u32),
     Drop(Link),
     Delay(Link, Duration),
-    /// With the percentage of dropped packets.
+    /// This percentage of the link's packets is dropped.
     Loss(Link, u8),
 }
 
-/// One direction between two ends.
+/// One direction of the network path between two endpoints.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Link {
     pub from: End,
@@ -84,10 +84,10 @@ impl Fault {
         }
     }
 
-    /// What the fault does to these groups of machines. Only a partition has more than one group.
+    /// Returns the effects of this fault on the given groups of machines. Only a partition has more than one group.
     ///
     /// # Errors
-    /// The reason, when it would do nothing.
+    /// When the fault would have no effect; the error says why.
     pub(crate) fn effects(
         self,
         groups: &[Vec<usize>],
@@ -165,7 +165,7 @@ fn between(groups: &[Vec<usize>]) -> impl Iterator<Item = Link> {
 }
 
 impl Effect {
-    /// The machine that may stop working under this effect.
+    /// Returns the machine that this effect may take down, if any.
     pub fn downs(self) -> Option<usize> {
         match self {
             Self::Kill(machine)
@@ -195,7 +195,7 @@ mod tests {
     use super::{Effect, End, Fault};
     use crate::layout::Layout;
 
-    /// The dropped links of three servers and a node, as `from>to`; `c` stands for the clients.
+    /// Lists the links that the fault drops among three servers and a node, as `from>to`; `c` stands for the clients.
     fn dropped(fault: Fault, groups: &[Vec<usize>]) -> String {
         let mut layout = Layout::stacked(3);
         layout.machines.truncate(4);

@@ -1,4 +1,4 @@
-//! Everything that happens in a run.
+//! Records everything that happens in a chaos run.
 
 use crate::fault::{Effect, Fault};
 use crate::layout::{Duty, Leaders};
@@ -10,20 +10,20 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// A fault that has happened.
+/// A fault that was injected.
 #[derive(Debug, Clone)]
 pub struct Incident {
-    /// The number of its step, from 1.
+    /// The number of the fault's step in the plan, starting at 1.
     pub number: usize,
     pub fault: Fault,
-    /// As the plan has it.
+    /// The target as it is written in the plan.
     pub target: String,
-    /// The names of the machines that it hit, by group.
+    /// The names of the affected machines, by group.
     pub victims: Vec<Vec<String>>,
-    /// What they led when it began.
+    /// The duties that the affected machines were leading when the fault began.
     pub duties: Vec<Duty>,
     pub effects: BTreeSet<Effect>,
-    /// Whether nothing else was wrong when it began.
+    /// Whether the fault began in isolation: no other fault was active or had just ended.
     pub alone: bool,
     pub at: Duration,
     pub until: Option<Duration>,
@@ -34,21 +34,21 @@ pub struct Incident {
 #[derive(Debug, Clone, Default)]
 pub struct Record {
     pub incidents: Vec<Incident>,
-    /// Steps that were left out, by number, each with the reason.
+    /// The number of each skipped step, with the reason.
     pub skipped: Vec<(usize, String)>,
     /// The leaders after each change.
     pub leaders: Vec<(Duration, Leaders)>,
     pub series: Vec<Series>,
-    /// What was still wrong when the time for recovery was over.
+    /// What was still unhealthy when the recovery timeout expired.
     pub unrecovered: Option<String>,
-    /// When this record was taken.
+    /// The time at which this copy of the record was taken.
     pub end: Duration,
 }
 
 #[derive(Debug, Clone, Copy)]
 pub struct SeriesId(usize);
 
-/// Collects the [`Record`], and tells the user what happens. Cheap to clone.
+/// Collects the [`Record`], and reports events to the user. Cheap to clone.
 #[derive(Clone)]
 pub struct Journal {
     origin: Instant,
@@ -57,7 +57,7 @@ pub struct Journal {
 }
 
 impl Journal {
-    /// Moments count from `origin`. `listener` gets a line for each event.
+    /// Creates a journal whose times are relative to `origin`. `listener` gets a line for each event.
     pub fn new(origin: Instant, listener: impl Fn(&str) + Send + Sync + 'static) -> Self {
         Self {
             origin,
@@ -85,13 +85,13 @@ impl Journal {
         })
     }
 
-    /// Notes an attempt that began at `from` and has just ended.
+    /// Records an attempt that began at `from` and has just ended.
     pub fn note(&self, series: SeriesId, from: Duration, error: Option<String>) {
         let period = Period { from, to: self.now() };
         self.with(|record| record.series[series.0].samples.push(Sample { period, error }));
     }
 
-    /// How the attempts fared that ended after `since`, in one line.
+    /// Returns one line with the successful and total attempts of each series that ended after `since`.
     pub fn summary(&self, since: Duration) -> String {
         let part = |series: &Series| {
             let recent = series
@@ -115,7 +115,7 @@ impl Journal {
     }
 
     pub(crate) fn with<T>(&self, access: impl FnOnce(&mut Record) -> T) -> T {
-        // After a panic, the faults still have to be ended.
+        // Ignore poisoning: the faults must still be ended after a panic.
         access(&mut self.record.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }
@@ -125,7 +125,7 @@ impl Incident {
         self.at <= at && self.until.is_none_or(|until| at < until)
     }
 
-    /// The fault and what it hit: `kill of blue-server-1 (leader:store)`.
+    /// Describes the fault and its target, such as `kill of blue-server-1 (leader:store)`.
     pub(crate) fn title(&self) -> String {
         let groups: Vec<String> = self.victims.iter().map(|group| group.join(", ")).collect();
         format!("{} of {} ({})", self.fault, groups.join(" | "), self.target)

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-/// What a seed may draw: a kind of fault, or a pattern of them.
+/// A kind of fault, or a pattern of faults, that a seeded plan can contain.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
     Kill,
@@ -74,7 +74,7 @@ impl FromStr for Kind {
     fn from_str(text: &str) -> Result<Self, String> {
         let found = Self::ALL.into_iter().find(|kind| kind.name() == text);
         found.ok_or_else(|| {
-            // Only our own tests of the store can wipe a disk.
+            // Don't suggest `wipe`: only our own tests of the store can wipe a disk.
             let offered = Self::ALL.into_iter().filter(|kind| *kind != Self::Wipe);
             let names = Vec::from_iter(offered.map(Self::name)).join(", ");
             format!("unknown fault `{text}`; faults: {names}")

@@ -1,4 +1,4 @@
-//! The machines of a cluster and their roles. Elsewhere, a machine is its index in the layout.
+//! The machines of a cluster and their roles. Other modules identify a machine by its index in the layout.
 
 use crate::kind::Kind;
 use serde::Serialize;
@@ -10,24 +10,24 @@ pub struct Machine {
     pub name: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub region: Option<String>,
-    /// It has a member of the store.
+    /// Whether the machine runs a store member.
     pub store: bool,
-    /// It has an API server.
+    /// Whether the machine runs an API server.
     pub api: bool,
-    /// It only runs pods.
+    /// Whether the machine is a worker node, which only runs pods.
     pub node: bool,
 }
 
 #[derive(Debug, Clone, Default)]
 pub struct Layout {
     pub machines: Vec<Machine>,
-    /// Users may omit this beginning of the machines' names.
+    /// The common prefix of the machines' names, which users may omit.
     pub prefix: String,
-    /// The faults that these machines can't have, each with the reason.
+    /// The kinds of faults that can't be injected into these machines, each with the reason.
     pub impossible: BTreeMap<Kind, String>,
 }
 
-/// A task that one machine has for the whole cluster.
+/// A component that elects one leader for the whole cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Duty {
@@ -36,7 +36,7 @@ pub enum Duty {
     Controllers,
 }
 
-/// The machine that leads each duty, as far as it is known.
+/// The index of the leading machine for each duty. A duty is absent if its leader is unknown.
 pub type Leaders = BTreeMap<Duty, usize>;
 
 impl Layout {
@@ -90,14 +90,14 @@ impl fmt::Display for Duty {
 
 #[cfg(test)]
 impl Layout {
-    /// Servers with members of the store, and three nodes, in three regions.
+    /// Creates a layout of servers that each run a store member, and three nodes, spread over three regions.
     pub(crate) fn stacked(servers: usize) -> Self {
         Self::default()
             .with("server", servers, [true, true, false])
             .with("node", 3, [false, false, true])
     }
 
-    /// Like [`Layout::stacked`], with the store on machines of its own.
+    /// Like [`Layout::stacked`], but the store runs on dedicated machines.
     pub(crate) fn external(servers: usize) -> Self {
         Self::default()
             .with("server", servers, [false, true, false])

@@ -1,13 +1,15 @@
 //! The engine of `trireme chaos run` and of our own tests with real processes.
 //!
-//! A seed or a scenario gives a [`Plan`]. [`conduct`] resolves each step's [`Target`] in a [`Layout`], has [`Machines`]
-//! cause the [`Effect`]s, and notes everything in a [`Journal`]. A [`Report`] judges the journal's [`Record`].
+//! A [`Plan`] comes from a seed or a scenario. [`conduct`] resolves each step's [`Target`] in a [`Layout`], applies the
+//! [`Effect`]s through [`Machines`], and records everything in a [`Journal`]. A [`Report`] evaluates the journal's
+//! [`Record`].
 //!
 //! Invariants:
-//! - A plan names roles, not machines. Clusters with the same abilities get the same plan from a seed.
+//! - A plan names roles, not machines. A seed gives the same plan for all clusters that support the same faults and
+//!   targets.
 //! - A plan is checked against the layout before its first fault.
-//! - However [`conduct`] ends, it heals the machines first.
-//! - What wasn't checked doesn't pass.
+//! - [`conduct`] always heals the machines before it returns.
+//! - A run doesn't pass if any of its checks was skipped.
 //!
 //! This crate starts no process and opens no socket.
 

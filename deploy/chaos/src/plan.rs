@@ -1,4 +1,4 @@
-//! What goes wrong in a run, in which order and for how long.
+//! The fault schedule of a run: which faults are injected, in which order and for how long.
 
 mod scenario;
 mod seed;
@@ -26,9 +26,9 @@ pub struct Plan {
 pub struct Step {
     pub start: Start,
     pub fault: Fault,
-    /// Only a partition has more than one group.
+    /// The groups of targets. Only a partition has more than one group.
     pub groups: Vec<Vec<Target>>,
-    /// Decides where a target leaves a choice.
+    /// The round-robin position that selects a machine when a target has several candidates.
     pub turn: usize,
     pub lasts: Duration,
 }
@@ -67,7 +67,7 @@ pub(crate) struct Hit {
 }
 
 impl Plan {
-    /// One line for each fault, with the time at which it begins if the cluster recovers at once.
+    /// Returns one line for each fault, with the time at which it would begin if the cluster always recovered at once.
     pub fn lines(&self) -> Vec<String> {
         let mut pace = Pace::default();
         let line = |step: &Step| format!("{} {step}", clock(pace.add(step)));
@@ -92,7 +92,7 @@ impl Step {
         Ok(Hit { groups, effects })
     }
 
-    /// Whether the step is possible in this cluster, with some leaders.
+    /// Checks that the step is possible in this cluster, assuming arbitrary leaders.
     fn check(&self, layout: &Layout) -> Result<(), String> {
         let kind = self.fault.kind();
         if let Some(reason) = layout.impossible.get(&kind) {
@@ -106,7 +106,7 @@ impl Step {
         self.resolve(layout, &leaders).map(drop)
     }
 
-    /// The targets as users write them.
+    /// Formats the targets as users write them.
     pub(crate) fn target(&self) -> String {
         let group = |targets: &Vec<Target>| {
             let names: Vec<String> = targets.iter().map(Target::to_string).collect();
@@ -122,7 +122,7 @@ impl fmt::Display for Step {
     }
 }
 
-/// Follows the times of steps, for a cluster that recovers at once.
+/// Computes the start and end times of steps, assuming that the cluster recovers at once.
 #[derive(Debug, Clone, Copy, Default)]
 struct Pace {
     last_begin: Duration,
@@ -130,7 +130,7 @@ struct Pace {
 }
 
 impl Pace {
-    /// Returns when the step begins.
+    /// Appends a step and returns its start time.
     fn add(&mut self, step: &Step) -> Duration {
         self.last_begin = match step.start {
             Start::Rest(rest) => self.last_end + rest,

@@ -1,5 +1,5 @@
-//! When a cluster must accept writes: while a majority of the store and an API server are up and reach each other in both
-//! directions, and clients reach that server. Slow machines and links count as working.
+//! Determines when a cluster must accept writes: while a majority of the store members and an API server are up and
+//! reach each other in both directions, and clients reach that server. Slow machines and links count as working.
 
 use crate::fault::{Effect, End, Link};
 use crate::journal::Incident;
@@ -9,10 +9,10 @@ use crate::time::Period;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// A link that loses more packets counts as cut, because TCP hardly gets anything through.
+/// A link with more packet loss than this counts as cut, because TCP hardly gets anything through.
 const BEARABLE_LOSS_PERCENT: u8 = 20;
 
-/// The longest part of `whole` without an acknowledged write in which the cluster should have accepted one.
+/// Returns the longest period within `whole` in which the cluster should have accepted writes but acknowledged none.
 pub fn longest_stall(
     layout: &Layout,
     incidents: &[Incident],
@@ -74,7 +74,7 @@ fn is_writable(layout: &Layout, effects: impl Iterator<Item = Effect>) -> bool {
                 .iter()
                 .any(|entrance| is_up(entrance) && reaches(End::Clients, &[*entrance]))
     };
-    // A store has nine members at most, so all their subsets can be tried.
+    // A store has at most nine members, so trying every subset is cheap.
     (0..1_u32 << stores.len())
         .filter(|subset| subset.count_ones() as usize == stores.len() / 2 + 1)
         .any(|subset| {

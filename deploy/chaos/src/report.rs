@@ -1,4 +1,4 @@
-//! The verdict on a run, and its figures. Serialized, this is the JSON report; times in it are seconds.
+//! The verdict and the measurements of a run. A serialized `Report` is the JSON report, with times in seconds.
 
 mod html;
 mod junit;
@@ -16,21 +16,21 @@ use promises::{Outcome, Promise};
 use serde::Serialize;
 use std::time::Duration;
 
-/// How much trouble is acceptable.
+/// The limits that a run must stay within to pass.
 #[derive(Debug, Clone, Copy, Serialize)]
 pub struct Rules {
-    /// For each probe and check.
+    /// The longest allowed outage of each probe and check.
     #[serde(serialize_with = "as_seconds")]
     pub max_outage: Duration,
-    /// For writes, while a majority is connected.
+    /// The longest allowed time without an acknowledged write while a majority is connected.
     #[serde(serialize_with = "as_seconds")]
     pub max_stall: Duration,
-    /// From the end of a fault until the whole cluster is healthy.
+    /// The longest allowed time from the end of a fault until the whole cluster is healthy.
     #[serde(serialize_with = "as_seconds")]
     pub max_recovery: Duration,
 }
 
-/// What a reader needs to repeat the run.
+/// The parameters that are needed to repeat the run.
 #[derive(Debug, Clone, Serialize)]
 pub struct Setting {
     pub cluster: String,
@@ -41,14 +41,14 @@ pub struct Setting {
     pub rules: Rules,
 }
 
-/// What became of the acknowledged writes.
+/// The result of checking that all acknowledged writes are still stored.
 #[derive(Debug, Clone)]
 pub enum Durability {
     Checked {
         acknowledged: usize,
         lost: Vec<LostWrite>,
     },
-    /// With the reason.
+    /// The check couldn't be done, for this reason.
     Unchecked(String),
 }
 
@@ -63,7 +63,7 @@ pub struct LostWrite {
 pub enum Verdict {
     Passed,
     Failed,
-    /// No promise was broken, but not everything was done or checked.
+    /// No promise was broken, but some faults or checks were skipped.
     Incomplete,
 }
 
@@ -83,7 +83,7 @@ pub struct Report {
     record: Record,
 }
 
-/// What one fault did, from its beginning until the next one.
+/// The measured impact of one fault, from its start until the next fault begins.
 #[derive(Debug, Serialize)]
 struct FaultFigures {
     number: usize,
@@ -95,16 +95,17 @@ struct FaultFigures {
     /// The longest time without an acknowledged write, with or without a majority.
     #[serde(serialize_with = "as_seconds")]
     write_gap: Duration,
-    /// The longest outage of a probe or check that this fault is blamed for; none without them.
+    /// The longest outage of a probe or check that is attributed to this fault. `None` if the run has no probes or
+    /// checks.
     #[serde(serialize_with = "as_optional_seconds")]
     outage: Option<Duration>,
     #[serde(serialize_with = "as_optional_seconds")]
     recovery: Option<Duration>,
-    /// Whether it caused a broken promise.
+    /// Whether a broken promise is attributed to this fault.
     blamed: bool,
 }
 
-/// The time in which one machine led.
+/// A period in which one machine was the leader.
 #[derive(Debug, Serialize)]
 struct Term {
     duty: Duty,
@@ -127,7 +128,7 @@ struct Observer {
 }
 
 impl Report {
-    /// Judges a run. `cut_short` is the reason if it ended early, by an interruption or an error.
+    /// Evaluates a run. If an interruption or an error ended it early, `cut_short` is the reason.
     pub fn new(
         setting: Setting,
         layout: &Layout,
@@ -160,7 +161,7 @@ impl Report {
         }
     }
 
-    /// The report for programs.
+    /// Renders the report as JSON.
     pub fn json(&self) -> String {
         serde_json::to_string_pretty(self).expect("a report has only texts, numbers and lists") + "\n"
     }
@@ -182,7 +183,7 @@ fn observer(series: &Series, end: Duration) -> Observer {
 }
 
 fn fault_figures(record: &Record, promises: &[Promise]) -> Vec<FaultFigures> {
-    // The first series of writes has all of them.
+    // The first write series contains the attempts of all writers.
     let writes = record
         .series
         .iter()
@@ -268,7 +269,7 @@ fn terms(layout: &Layout, record: &Record) -> Vec<Term> {
     terms
 }
 
-/// Text as it must be written in XML and HTML, also in attributes.
+/// Escapes text for XML and HTML, including attribute values.
 fn escaped(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
     for character in text.chars() {
@@ -279,7 +280,7 @@ fn escaped(text: &str) -> String {
             '"' => escaped.push_str("&quot;"),
             '\'' => escaped.push_str("&#39;"),
             '\n' => escaped.push_str("&#10;"),
-            // XML 1.0 has no way to write these.
+            // XML 1.0 forbids most of these characters, even as references.
             '\0'..='\u{8}' | '\u{b}'..='\u{1f}' | '\u{fffe}' | '\u{ffff}' => escaped.push('\u{fffd}'),
             other => escaped.push(other),
         }

@@ -1,4 +1,4 @@
-//! The attempts of one observer, and the outages among them.
+//! The time series of one observer (a writer, probe or check), and the outages in it.
 
 use crate::time::Period;
 use serde::Serialize;
@@ -13,7 +13,7 @@ pub enum Source {
     Application,
 }
 
-/// One attempt.
+/// The result of one write, probe or check.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Sample {
     pub period: Period,
@@ -24,14 +24,14 @@ pub struct Sample {
 pub struct Series {
     pub name: String,
     pub source: Source,
-    /// In the order in which they ended.
+    /// The attempts, ordered by their end time.
     pub samples: Vec<Sample>,
 }
 
-/// Writes are attempted several times a second, so a longer silence is an outage even if nothing failed.
+/// Writes are attempted several times a second, so a gap of this length is an outage even if no attempt failed.
 const SILENCE: Duration = Duration::from_secs(1);
 
-/// How long an attempt counts as under way at least.
+/// When an outage is attributed to a fault, its first attempt counts as in flight for at least this long.
 pub(crate) const UNDER_WAY: Duration = Duration::from_secs(1);
 
 impl Series {
@@ -59,7 +59,7 @@ impl Series {
         )
     }
 
-    /// From the first of consecutive failed attempts until the next answer.
+    /// Returns the periods from the first of consecutive failed attempts until the next success.
     fn failures(&self, end: Duration) -> Vec<Period> {
         let mut samples: Vec<&Sample> = self.samples.iter().collect();
         samples.sort_by_key(|sample| sample.period.from);
@@ -80,8 +80,8 @@ impl Series {
         outages
     }
 
-    /// The time in which the cause of an outage came up. An attempt that is under way when a fault begins may be the first
-    /// to fail, and a check can take long.
+    /// Returns the period in which the cause of an outage must have appeared. It covers the whole first failed attempt,
+    /// which may have been in flight when the fault began; a check can take a long time.
     pub(crate) fn onset(&self, outage: Period) -> Period {
         let is_first = |sample: &&Sample| sample.error.is_some() && sample.period.from == outage.from;
         let failed_at = self.samples.iter().find(is_first).map(|sample| sample.period.to);
@@ -105,7 +105,7 @@ impl Series {
     }
 }
 
-/// The parts into which these moments cut the whole.
+/// Splits `whole` into periods at the given moments.
 pub(crate) fn gaps(moments: impl Iterator<Item = Duration>, whole: Period) -> Vec<Period> {
     let inside = moments.filter(|moment| (whole.from..=whole.to).contains(moment));
     let mut moments: Vec<Duration> = inside.chain([whole.from, whole.to]).collect();
@@ -120,7 +120,7 @@ pub(crate) fn gaps(moments: impl Iterator<Item = Duration>, whole: Period) -> Ve
 
 #[cfg(test)]
 impl Series {
-    /// One attempt each second, which takes 10 ms: `.` succeeds, `x` fails.
+    /// Builds a series with one 10 ms attempt per second: `.` succeeds, `x` fails.
     pub(crate) fn sketch(source: Source, attempts: &str) -> Self {
         let sample = |(second, outcome)| Sample {
             period: Period {

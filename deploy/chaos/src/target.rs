@@ -7,19 +7,20 @@ use std::str::FromStr;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Target {
     Leader(Duty),
-    /// A member of the store that doesn't lead.
+    /// A store member that isn't the leader.
     Follower,
-    /// The largest minority of the store's members, with the leader, and as many API servers.
+    /// The largest minority of the store members, including the leader. If the API servers run on separate machines,
+    /// also the largest minority of those.
     Minority,
-    /// The smallest majority of the store's members, with the leader.
+    /// The smallest majority of the store members, including the leader.
     Majority,
-    /// All machines but the nodes.
+    /// All machines except the worker nodes.
     ControlPlane,
     /// One machine with an API server.
     Server,
     /// One machine that only runs pods.
     Node,
-    /// All machines of this region, or of any one.
+    /// All machines of the named region. Without a name, the step's turn selects the region.
     Region(Option<String>),
     Machine(String),
 }
@@ -28,11 +29,11 @@ const FORMS: &str = "leader, leader:store, leader:scheduler, leader:controllers,
                      control-plane, server, node, region, region:NAME, machine:NAME";
 
 impl Target {
-    /// The machines that are meant now. `turn` decides where there is a choice: consecutive turns take the candidates one
-    /// after the other.
+    /// Returns the machines that the target currently refers to. Where there are several candidates, `turn` selects
+    /// among them round-robin.
     ///
     /// # Errors
-    /// The reason, when the cluster has no such machine or the leader is unknown.
+    /// When the cluster has no such machine, or the leader is unknown.
     pub(crate) fn resolve(
         &self,
         layout: &Layout,
@@ -81,7 +82,7 @@ impl Target {
     }
 }
 
-/// All candidates, beginning with the one whose turn it is.
+/// Iterates over all candidates, starting at index `turn` and wrapping around.
 pub(crate) fn in_turn<T: Copy>(candidates: &[T], turn: usize) -> impl Iterator<Item = T> {
     let count = candidates.len();
     (0..count).map(move |step| candidates[(turn % count + step) % count])
@@ -155,7 +156,7 @@ mod tests {
     use super::Target;
     use crate::layout::{Duty, Layout, Leaders};
 
-    /// The last member leads the store.
+    /// Resolves a target to machine names, with the last store member as the leader.
     fn names(layout: &Layout, target: &str, turn: usize) -> Result<String, String> {
         let leaders = Leaders::from([(Duty::Store, *layout.stores().last().unwrap())]);
         let machines = target.parse::<Target>()?.resolve(layout, &leaders, turn)?;

@@ -1,9 +1,9 @@
-//! Times of a run. A moment is the time since the run began.
+//! Times and durations of a run. A moment is the time elapsed since the run began.
 
 use serde::{Serialize, Serializer};
 use std::time::Duration;
 
-/// A run keeps every attempt in memory.
+/// The maximum length of a run. It is limited because a run keeps every attempt in memory.
 pub(crate) const LONGEST: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// The time between two moments.
@@ -20,7 +20,7 @@ impl Period {
         self.to.saturating_sub(self.from)
     }
 
-    /// The part that lies in both periods.
+    /// Returns the intersection of two periods, or `None` if it is empty.
     pub(crate) fn within(self, other: Self) -> Option<Self> {
         let (from, to) = (self.from.max(other.from), self.to.min(other.to));
         (from < to).then_some(Self { from, to })
@@ -30,7 +30,7 @@ impl Period {
 /// Parses `500ms`, `20s` or `1m30s`.
 ///
 /// # Errors
-/// When the text is no duration, or one that is negative or longer than a day.
+/// When the text isn't a duration, or the duration is negative or longer than a day.
 pub fn parse_duration(text: &str) -> Result<Duration, String> {
     let parsed: jiff::SignedDuration = text
         .parse()
@@ -41,13 +41,13 @@ pub fn parse_duration(text: &str) -> Result<Duration, String> {
         .ok_or_else(|| format!("`{text}` isn't between 0s and 24h"))
 }
 
-/// A moment as minutes and seconds: `01:07.3`.
+/// Formats a moment as minutes and seconds: `01:07.3`.
 pub fn clock(at: Duration) -> String {
     let tenths = at.as_millis() / 100;
     format!("{:02}:{:02}.{}", tenths / 600, tenths / 10 % 60, tenths % 10)
 }
 
-/// A duration for people: `80 ms`, `12.5 s`.
+/// Formats a duration for display: `80 ms`, `12.5 s`.
 pub(crate) fn shown(duration: Duration) -> String {
     match duration.as_millis() {
         short @ 0..1000 => format!("{short} ms"),

@@ -1,4 +1,4 @@
-//! Access to the cluster that the flags of a command select.
+//! Connects to the cluster that a command's flags select.
 
 use crate::cluster::Cluster;
 use crate::visitor::Visitor;

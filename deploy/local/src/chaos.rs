@@ -1,9 +1,9 @@
 //! `trireme chaos run`: a chaos test of a local cluster and of the application in it.
 //!
-//! - Everything that can be refused is refused before the first fault: the plan, the folder for the reports, a cluster that
-//!   isn't healthy, a probe that doesn't answer.
+//! - All preconditions are checked before the first fault: the plan is valid, the report directory is writable, the
+//!   cluster is healthy, and the probes succeed.
 //! - The run holds the cluster's lock, so no other command changes the cluster meanwhile.
-//! - Output may fail, as when the terminal is gone. That doesn't end the run.
+//! - Errors in printing are ignored, so that the run continues when the terminal is gone.
 
 mod check;
 mod machines;
@@ -37,14 +37,14 @@ use trireme_host::{files, sudo};
 use writes::Writes;
 
 const FAILED: u8 = 1;
-/// The run wasn't possible, or ended early. Also the code for invalid flags.
+/// The exit code when the run couldn't start or ended early. Invalid flags give the same code.
 const NO_VERDICT: u8 = 2;
 const DURATION: Duration = Duration::from_secs(10 * 60);
-/// For an application that has just been deployed.
+/// How long to wait for the cluster and the application before the first fault. They may have just been deployed.
 const START_PATIENCE: Duration = Duration::from_secs(15);
-/// After an interruption, the writes are checked only if the cluster answers this soon.
+/// After a run that ended early, the writes are checked only if the cluster responds within this time.
 const LAST_PATIENCE: Duration = Duration::from_secs(15);
-/// The interval of the lines that show how the observers fare.
+/// The interval between progress lines, which show each observer's successful attempts.
 const PROGRESS: Duration = Duration::from_secs(10);
 const REPORTS: [(&str, Render); 3] = [
     ("report.html", Report::html),
@@ -54,16 +54,16 @@ const REPORTS: [(&str, Render); 3] = [
 
 type Render = fn(&Report) -> String;
 
-/// Does what the command says, and prints its errors.
+/// Runs `trireme chaos run`, prints any error, and returns the exit code.
 pub fn run(Command::Run(options): Command) -> ExitCode {
-    // Observers have threads of their own, because causing a fault blocks.
+    // Observers run on worker threads, because injecting a fault blocks.
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
         .enable_all()
         .build();
     let verdict = runtime.context("starting the runtime").and_then(|runtime| {
         let verdict = runtime.block_on(test(&options));
-        // A probe may be waiting for a name server.
+        // Don't wait long: a probe may be blocked in a DNS lookup.
         runtime.shutdown_timeout(Duration::from_secs(1));
         verdict
     });
@@ -82,7 +82,7 @@ fn say(line: &str) {
     let _closed_output = writeln!(std::io::stdout(), "{line}");
 }
 
-/// A dry run has no verdict.
+/// Runs the chaos test. Returns `None` for a dry run, which has no verdict.
 async fn test(options: &Run) -> anyhow::Result<Option<Verdict>> {
     sudo::require_root()?;
     let name = &options.selected.profile;
@@ -164,7 +164,7 @@ async fn test(options: &Run) -> anyhow::Result<Option<Verdict>> {
     Ok(Some(report.verdict))
 }
 
-/// The plan, and in a few words where it comes from.
+/// Returns the plan and a short description of its source: the scenario file or the seed.
 fn plan(options: &Run, layout: &Layout) -> anyhow::Result<(Plan, String)> {
     if let Some(file) = &options.scenario {
         let plan = Plan::of_scenario(files::read(file)?.as_bytes(), options.duration, layout);
@@ -173,7 +173,8 @@ fn plan(options: &Run, layout: &Layout) -> anyhow::Result<(Plan, String)> {
     }
     let mut kinds = options.faults.clone();
     if kinds.is_empty() {
-        // These stop the whole control plane, lose data, or depend on the number of machines.
+        // Not drawn by default: these kinds stop the whole control plane, lose data, or depend on the number of
+        // machines.
         let usual = Kind::ALL
             .into_iter()
             .filter(|kind| !matches!(kind, Kind::KillAll | Kind::Wipe | Kind::Roll));
@@ -222,7 +223,8 @@ fn setting(cluster: &Cluster, options: &Run, plan: String) -> Setting {
     }
 }
 
-/// Nobody must take the reports of an earlier run for those of this one. Also finds out whether they can be written.
+/// Removes the reports of an earlier run, so that they can't be mistaken for this run's. Also checks that the files can
+/// be written.
 fn remove_reports(folder: &Path) -> anyhow::Result<()> {
     std::fs::create_dir_all(folder).with_context(|| format!("creating {}", folder.display()))?;
     for (file, _) in REPORTS {
@@ -257,7 +259,7 @@ struct Application {
 }
 
 impl Application {
-    /// Waits until each of them has succeeded once.
+    /// Creates the probes and checks, and waits until each has succeeded once.
     async fn find(cluster: &Cluster, options: &Run) -> anyhow::Result<Self> {
         let failing = |what: &dyn std::fmt::Display| format!("{what} fails before any fault");
         let (mut probes, mut checks) = (Vec::new(), Vec::new());
@@ -290,7 +292,7 @@ impl Application {
     }
 }
 
-/// The signals that would end this process with faults in place.
+/// Catches the signals that would otherwise terminate this process while faults are active.
 struct Interrupts(Vec<Signal>);
 
 impl Interrupts {
@@ -300,7 +302,7 @@ impl Interrupts {
             SignalKind::terminate(),
             SignalKind::quit(),
         ];
-        // Under `nohup`, the run goes on without its terminal.
+        // Under `nohup`, keep ignoring SIGHUP, so that the run continues without its terminal.
         kinds.extend((!ignores_hangup()).then(SignalKind::hangup));
         let signals: std::io::Result<Vec<Signal>> = kinds.into_iter().map(signal).collect();
         signals.map(Self).context("catching signals")
@@ -311,7 +313,7 @@ impl Interrupts {
     }
 }
 
-/// SIGHUP is the lowest bit of the mask (proc_pid_status(5)).
+/// Whether this process ignores SIGHUP, which is the lowest bit of the `SigIgn` mask (proc_pid_status(5)).
 fn ignores_hangup() -> bool {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));

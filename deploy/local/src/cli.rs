@@ -273,7 +273,7 @@ pub enum Profile {
     List,
 }
 
-/// Parses `512Mi` or `2Gi`. Returns mebibytes.
+/// Parses a size such as `512Mi` or `2Gi` into mebibytes.
 ///
 /// # Errors
 /// When the text has another form, or the size is out of bounds.

@@ -1,8 +1,9 @@
-//! The life of a local cluster: up, start, stop, delete, growing and shrinking.
+//! The lifecycle of a local cluster: up, start, stop, delete, and adding and removing nodes.
 //!
 //! - Every command is idempotent and holds the profile's lock.
-//! - Nothing is rolled back after a failure, so that the cause can be examined. The same command continues from there.
-//! - If a process ends while a command waits for it, the command fails and prints its last log lines.
+//! - Nothing is rolled back after a failure, so that the cause can be examined. Running the command again resumes the
+//!   work.
+//! - If a process exits while a command waits for it, the command fails and prints the process's last log lines.
 
 mod bootstrapped;
 pub mod disk;
@@ -39,22 +40,22 @@ use trireme_host::steps::Steps;
 use trireme_host::{command, files, leftovers, sudo};
 use trireme_machines::access::Access;
 
-/// Name of the process that is the whole control plane.
+/// The name of the process that runs the whole control plane in a cluster without a topology.
 pub const CONTROL_PLANE: &str = "control-plane";
-/// A first start on a slow, busy machine.
+/// The startup timeout. It allows for a first start on a slow, busy machine.
 const START_PATIENCE: Duration = Duration::from_secs(90);
-/// The images of a network plugin may have to be pulled.
+/// The timeout for nodes with a CNI plugin, whose images may have to be pulled first.
 const PLUGIN_PATIENCE: Duration = Duration::from_secs(300);
-/// Time to hand over leases, finish requests and sync.
+/// How long a stopping process gets to release leases, finish requests and sync its data.
 const STOP_PATIENCE: Duration = Duration::from_secs(10);
-/// Time that containers get to end when their cluster stops.
+/// How long containers get to exit when their cluster stops.
 const CONTAINER_PATIENCE: Duration = Duration::from_secs(5);
 
-/// A profile with what is needed to work on it.
+/// A handle to a local cluster: its profile and its processes.
 pub struct Cluster {
     pub profile: Profile,
     pub processes: Processes,
-    /// What its processes are started from.
+    /// The binary from which the cluster's processes are started.
     program: PathBuf,
     /// The backup that a new cluster is restored from.
     source: Option<Source>,
@@ -68,7 +69,7 @@ impl Cluster {
         Self {
             processes: Processes::new(&profile.run_folder(), &profile.logs()),
             profile,
-            // Without `/proc` nothing here works.
+            // This fails only without `/proc`, and then nothing here works anyway.
             program: std::env::current_exe().unwrap_or_else(|_| "trireme".into()),
             source: None,
             network_plugin: None,
@@ -84,7 +85,7 @@ impl Cluster {
         Ok(Self::new(profile))
     }
 
-    /// Starts its processes from another program.
+    /// Sets the binary from which the cluster's processes are started.
     pub fn with_program(self, program: PathBuf) -> Self {
         Self { program, ..self }
     }
@@ -93,8 +94,8 @@ impl Cluster {
         &self.program
     }
 
-    /// Must be called before connecting to the cluster: while it is stopped, the host would send packets to its addresses to
-    /// the default route.
+    /// Checks that the cluster is started. Call this before connecting: while the cluster is stopped, packets for its
+    /// addresses would leave by the host's default route.
     ///
     /// # Errors
     /// When the cluster is stopped.
@@ -107,7 +108,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// Must be called before asking the API server, which wouldn't answer.
+    /// Checks that the cluster is neither stopped nor paused. Call this before sending API requests, which would get no
+    /// response.
     ///
     /// # Errors
     /// When the cluster is stopped or paused.
@@ -121,7 +123,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// A client with the administrator's rights.
+    /// Returns an API client with the administrator's credentials.
     ///
     /// # Errors
     /// When the cluster is stopped or paused, or its keys can't be read.
@@ -132,7 +134,7 @@ impl Cluster {
         api::client(&self.env, &[self.profile.api_address()], &pki.ca()?, credentials)
     }
 
-    /// Access with the administrator's keys, also to the store.
+    /// Returns access to the API and the store with the administrator's keys.
     ///
     /// # Errors
     /// When the cluster is stopped or paused, or its keys can't be read.
@@ -163,10 +165,10 @@ impl Cluster {
         self.profile.run_folder_of(node).join("containerd.sock")
     }
 
-    /// Starts what isn't running, and waits until all of it is ready.
+    /// Starts the components that aren't running, and waits until all are ready.
     ///
     /// # Errors
-    /// What failed, with the component's last log lines.
+    /// When a component fails; the error includes its last log lines.
     pub async fn launch(&self) -> anyhow::Result<()> {
         pause::resume(self);
         let steps = Steps::begin(&format!("cluster `{}`:", self.profile.name));
@@ -189,7 +191,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Starts a machine's process unless it runs, by the command that always starts it.
+    /// Starts a machine's process with its usual command, unless it is already running.
     ///
     /// # Errors
     /// When it can't be started.
@@ -230,15 +232,16 @@ impl Cluster {
             .try_for_each(|path| kubeconfig::add(path, &entry))
     }
 
-    /// A token with which nodes can join.
+    /// Creates a bootstrap token with which nodes can join.
     ///
     /// # Errors
-    /// When the API server refuses.
+    /// When the API server rejects the request.
     pub async fn token(&self, client: &kube::Client, hours: u32) -> anyhow::Result<String> {
         join::create_token(client, &self.env.random, Timestamp::now(), hours).await
     }
 
-    /// Waits until the agents of all nodes run pods; or have joined, if the user is yet to install a network plugin.
+    /// Installs the CNI plugin, if one was given, and waits until all nodes are ready. A node without a pod network
+    /// only has to join.
     async fn wait_for_nodes(&self, steps: &Steps, client: &kube::Client) -> anyhow::Result<()> {
         if let Some(manifest) = &self.network_plugin {
             steps
@@ -266,7 +269,7 @@ impl Cluster {
 
     fn install(&self, manifest: &Path) -> anyhow::Result<()> {
         let (context, manifest) = (self.profile.context(), manifest.to_string_lossy());
-        // On the server's side: the definitions of some plugins are too long for an annotation.
+        // Use server-side apply: the CRDs of some plugins are too large for the last-applied annotation.
         let apply = [
             "--context",
             &context,
@@ -289,7 +292,7 @@ impl Cluster {
             } else {
                 api::node_joined(client, &node.name).await
             };
-            // If the server doesn't answer for a moment, wait as well.
+            // Keep waiting if the API server is briefly unavailable.
             Ok(state.unwrap_or_else(|error| Err(explain(&error))))
         })
         .await
@@ -306,14 +309,15 @@ impl Cluster {
     async fn halt(&self) -> anyhow::Result<()> {
         pause::resume(self);
         let steps = Steps::begin(&format!("stopping cluster `{}`:", self.profile.name));
-        // A disk with a fault would keep its member from stopping in good order.
+        // A full or slow disk would keep its store member from shutting down cleanly.
         let mut machines = self.profile.machines();
         machines.try_for_each(|machine| fault::heal_disk(&self.profile, &machine.name))?;
-        // Nodes first, because they report to the control plane when they stop.
+        // Stop the nodes first, because they report to the control plane while they shut down.
         let machines = [&self.profile.nodes, &self.profile.servers, &self.profile.stores];
         for machine in machines.into_iter().flatten() {
             if machine.role != Role::Node {
-                // All at once: the last ones would wait for a majority in vain.
+                // Signal all servers and store members at once. Otherwise the last ones would wait for a quorum that is
+                // gone.
                 for other in self.profile.servers.iter().chain(&self.profile.stores) {
                     self.processes.ask_to_stop(&other.name);
                 }
@@ -358,7 +362,7 @@ impl Cluster {
         for process in process::inhabitants(&namespace) {
             process.signal(Signal::CONT);
         }
-        // The agent first: it would restart its containers otherwise.
+        // Stop the agent first, or it would restart its containers.
         self.processes.stop(&machine.name, STOP_PATIENCE).await?;
         process::end(&process::inhabitants(&namespace), CONTAINER_PATIENCE).await?;
         machine::remove(&self.profile, machine)
@@ -379,10 +383,10 @@ impl Cluster {
     }
 }
 
-/// Creates the cluster if it doesn't exist, adds missing nodes, and starts what isn't running.
+/// Creates the cluster if it doesn't exist, adds missing nodes, and starts the components that aren't running.
 ///
 /// # Errors
-/// What failed, with the component's last log lines.
+/// When a step fails. If a component failed, the error includes its last log lines.
 pub async fn up(options: &Up) -> anyhow::Result<()> {
     preflight::check()?;
     options.limits.tell();
@@ -402,7 +406,7 @@ pub async fn up(options: &Up) -> anyhow::Result<()> {
     planned?.launch().await
 }
 
-/// Changes the profile as the user asks.
+/// Applies the flags of `up` to the profile, and saves it.
 fn plan(mut profile: Profile, options: &Up) -> anyhow::Result<Cluster> {
     if options.dual_stack && !profile.dual_stack {
         ensure!(
@@ -417,7 +421,7 @@ fn plan(mut profile: Profile, options: &Up) -> anyhow::Result<Cluster> {
     plan_places(&mut profile, options)?;
     plan_machines(&mut profile, options)?;
     if !options.registry_mirrors.is_empty() {
-        // Agents read it when they start; running ones keep what they have.
+        // Agents read the mirrors at startup, so running agents keep their old ones.
         profile.registry_mirrors.clone_from(&options.registry_mirrors);
     }
     let source = source(options, &profile)?;
@@ -429,7 +433,8 @@ fn plan(mut profile: Profile, options: &Up) -> anyhow::Result<Cluster> {
     })
 }
 
-/// Gives a new cluster the pod network that was asked for. Returns the manifest of the plugin to install.
+/// Applies `--cni`, which can't change the pod network of an existing cluster. Returns the manifest of the plugin to
+/// install.
 fn plan_network(profile: &mut Profile, asked: Option<&Network>) -> anyhow::Result<Option<PathBuf>> {
     let (cni, manifest) = match asked {
         None => return Ok(None),
@@ -454,7 +459,7 @@ fn plan_network(profile: &mut Profile, asked: Option<&Network>) -> anyhow::Resul
     Ok(manifest)
 }
 
-/// Gives a new cluster its regions and disks. The distance between regions may change later.
+/// Sets the regions and store disks of a new cluster. Only the round-trip time between regions can be changed later.
 fn plan_places(profile: &mut Profile, options: &Up) -> anyhow::Result<()> {
     let known_regions = profile.regions.as_ref().map(|regions| &regions.names);
     let new_regions = options
@@ -491,7 +496,7 @@ fn plan_places(profile: &mut Profile, options: &Up) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The backup that a new cluster begins with.
+/// Returns the backup to restore a new cluster from, if `--restore` is given.
 fn source(options: &Up, profile: &Profile) -> anyhow::Result<Option<Source>> {
     let (Some(backup), Some(key_file)) = (&options.restore, &options.key_file) else {
         return Ok(None);
@@ -506,7 +511,7 @@ fn source(options: &Up, profile: &Profile) -> anyhow::Result<Option<Source>> {
     }))
 }
 
-/// Adds the machines that were asked for, and those that a new cluster of its topology begins with.
+/// Adds the requested machines to the profile. A new cluster gets the default machines of its topology.
 fn plan_machines(profile: &mut Profile, options: &Up) -> anyhow::Result<()> {
     if let Some(asked) = options.topology
         && profile.topology != Some(asked)
@@ -556,20 +561,20 @@ fn plan_machines(profile: &mut Profile, options: &Up) -> anyhow::Result<()> {
     profile.grow(Role::Node, options.nodes.unwrap_or(nodes))
 }
 
-/// Starts what isn't running of an existing cluster.
+/// Starts the components of an existing cluster that aren't running.
 ///
 /// # Errors
-/// As [`up`]; or when there is no such cluster.
+/// When there is no such cluster; otherwise as for [`up`].
 pub async fn start(name: &str) -> anyhow::Result<()> {
     preflight::check()?;
     let _guard = profile::lock(name)?;
     Cluster::open(name)?.launch().await
 }
 
-/// Ends every process of the cluster and removes its network.
+/// Stops every process of the cluster and removes its network.
 ///
 /// # Errors
-/// When there is no such cluster, or a process can't be ended.
+/// When there is no such cluster, or a process can't be stopped.
 pub async fn stop(name: &str) -> anyhow::Result<()> {
     sudo::require_root()?;
     let _guard = profile::lock(name)?;
@@ -619,7 +624,7 @@ pub async fn add_node(name: &str) -> anyhow::Result<()> {
 /// Takes a node out of the cluster and removes its state.
 ///
 /// # Errors
-/// When there is no such node or the API server refuses.
+/// When there is no such node, or the API server rejects the request.
 pub async fn remove_node(profile_name: &str, node_name: &str) -> anyhow::Result<()> {
     sudo::require_root()?;
     let _guard = profile::lock(profile_name)?;

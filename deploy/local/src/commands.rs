@@ -10,10 +10,10 @@ use std::path::Path;
 use std::process::ExitCode;
 use trireme_host::runtime::single_threaded;
 
-/// Does what the command says.
+/// Runs a command for local clusters, and returns its exit code.
 ///
 /// # Errors
-/// The command's own.
+/// When the command fails.
 pub fn run(command: Command) -> anyhow::Result<ExitCode> {
     let done = match command {
         Command::Up(options) => single_threaded()?.block_on(cluster::up(&options)),
@@ -99,7 +99,7 @@ fn read_archive(path: &Path) -> anyhow::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// Whether this may be a tar archive, as it is or compressed by gzip or zstd.
+/// Whether the bytes look like a tar archive, either uncompressed or compressed with gzip or zstd.
 fn is_archive(bytes: &[u8]) -> bool {
     const TAR: (usize, &[u8]) = (257, b"ustar");
     const GZIP: (usize, &[u8]) = (0, &[0x1f, 0x8b]);

@@ -1,28 +1,28 @@
-//! A firewall of the host that refuses whatever the host would forward, as Docker sets it up: the packets of a local
-//! cluster are let through, by rules that carry the cluster's name.
+//! Lets a local cluster's packets through a host firewall that drops forwarded traffic by default, as Docker configures
+//! it. Each rule has a comment that identifies its cluster.
 
 use trireme_host::command::run;
 
-/// Docker leaves this chain to others, and asks it first.
+/// The chain that Docker reserves for users' rules, and evaluates before its own.
 const DOCKER: &str = "DOCKER-USER";
 
-/// Lets a cluster's machines reach what the host reaches.
+/// Allows forwarding from and to the cluster's subnet.
 ///
 /// # Errors
-/// When `iptables` refuses a rule.
+/// When `iptables` rejects a rule.
 pub fn open(subnet: &str, tag: &str) -> anyhow::Result<()> {
     change(&missing(&listing(), subnet, tag))
 }
 
-/// Takes back what [`open`] did.
+/// Removes the rules that [`open`] added.
 ///
 /// # Errors
-/// When `iptables` refuses to.
+/// When `iptables` fails to delete a rule.
 pub fn close(tag: &str) -> anyhow::Result<()> {
     change(&present(&listing(), tag))
 }
 
-/// As `iptables -S` has it. Without that program there is no such firewall.
+/// Returns the output of `iptables -S`. If that fails, the host is assumed to have no such firewall.
 fn listing() -> String {
     run("iptables", &["-w", "-S"]).unwrap_or_default()
 }
@@ -35,7 +35,7 @@ fn change(commands: &[String]) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Commands for the rules that have to be made.
+/// Returns the `iptables` arguments that add the missing rules.
 fn missing(listing: &str, subnet: &str, tag: &str) -> Vec<String> {
     let has = |line: &str| listing.lines().any(|found| found == line);
     if !has("-P FORWARD DROP") || !present(listing, tag).is_empty() {
@@ -50,7 +50,7 @@ fn missing(listing: &str, subnet: &str, tag: &str) -> Vec<String> {
     ["-s", "-d"].map(rule).to_vec()
 }
 
-/// Commands that delete the rules that were made.
+/// Returns the `iptables` arguments that delete the existing rules with this tag.
 fn present(listing: &str, tag: &str) -> Vec<String> {
     let own = format!(" --comment {tag} ");
     let lines = listing.lines().filter(|line| line.contains(&own));

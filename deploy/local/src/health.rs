@@ -45,7 +45,7 @@ struct Report<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     context: Option<String>,
     components: Vec<Component>,
-    /// What `trireme fault` has done.
+    /// The injected faults that are currently active.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     faults: Vec<String>,
     /// What the cluster reports while it is running.
@@ -60,12 +60,12 @@ struct Component {
     #[serde(skip_serializing_if = "Option::is_none")]
     pid: Option<i32>,
     healthy: bool,
-    /// Why it isn't healthy.
+    /// Why the component is unhealthy.
     #[serde(skip_serializing_if = "Option::is_none")]
     message: Option<String>,
 }
 
-/// Prints the state and gives the exit code that stands for it.
+/// Prints the cluster's state and returns the matching exit code.
 ///
 /// # Errors
 /// When the profile can't be read.
@@ -95,7 +95,7 @@ pub async fn status(options: &Status) -> anyhow::Result<ExitCode> {
     Ok(report.state.into())
 }
 
-/// What a user without root can see: no processes and no faults.
+/// Builds the report for a non-root user, who can't see processes or faults.
 async fn visit<'a>(name: &'a str, visitor: &Visitor) -> anyhow::Result<Report<'a>> {
     let overview = if visitor.is_stopped() {
         None
@@ -117,7 +117,7 @@ async fn visit<'a>(name: &'a str, visitor: &Visitor) -> anyhow::Result<Report<'a
     })
 }
 
-/// The same for a cluster that isn't a local one.
+/// Prints the state of a cluster that isn't a local one, and returns the matching exit code.
 async fn elsewhere(options: &Status) -> anyhow::Result<ExitCode> {
     let overview = Overview::for_status(&access::open(&options.target)?, &[]).await;
     let state = if overview.is_healthy() {
@@ -132,7 +132,7 @@ async fn elsewhere(options: &Status) -> anyhow::Result<ExitCode> {
     Ok(state.into())
 }
 
-/// In one word, for lists of clusters.
+/// Returns the cluster's state as one word, for `trireme profile list`.
 pub async fn word(cluster: &Cluster) -> &'static str {
     match examine(&cluster.profile.name, cluster).await.state {
         State::Healthy => "healthy",
@@ -153,7 +153,7 @@ async fn overview(cluster: &Cluster) -> Option<Overview> {
     Some(Overview::for_status(&cluster.access().ok()?, &keys).await)
 }
 
-/// Whether a machine's store member, API server and node are healthy.
+/// Checks that a machine's store member, API server and node are healthy.
 fn is_well(machine: &Machine, address: &str, overview: Option<&Overview>) -> Result<(), String> {
     let overview = overview.ok_or("unknown: the cluster's API isn't running")?;
     if machine.role != Role::Node {

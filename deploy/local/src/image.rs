@@ -1,19 +1,19 @@
-//! Images of a local cluster's nodes: what is there, and loading more.
+//! Lists and imports container images on the nodes of a local cluster.
 
 use std::path::Path;
 use trireme_host::command;
 
-/// containerd's namespace for images and containers of the CRI.
+/// The containerd namespace in which the CRI keeps images and containers.
 const CRI_NAMESPACE: &str = "k8s.io";
 
-/// Imports an archive (an OCI layout or what `docker save` writes) into the runtime behind `socket`; gives the images'
-/// names.
+/// Imports an archive (an OCI layout, or the output of `docker save`) into the runtime at `socket`. Returns the names
+/// of its images.
 ///
 /// # Errors
-/// When the runtime refuses it.
+/// When the runtime rejects the archive.
 pub fn import(socket: &Path, archive: &[u8]) -> anyhow::Result<Vec<String>> {
     let text = ctr(socket, &["images", "import", "-"], archive)?;
-    // unpacking docker.io/library/x:1 (sha256:...)...done
+    // `ctr` prints lines such as `unpacking docker.io/library/x:1 (sha256:...)...done`.
     let unpacked = text.lines().filter_map(|line| line.strip_prefix("unpacking "));
     Ok(unpacked
         .filter_map(|rest| rest.split_whitespace().next())
@@ -21,10 +21,10 @@ pub fn import(socket: &Path, archive: &[u8]) -> anyhow::Result<Vec<String>> {
         .collect())
 }
 
-/// Names of the images in the runtime behind `socket`, without those that are only digests.
+/// Returns the names of the images in the runtime at `socket`, except for bare digests.
 ///
 /// # Errors
-/// When the runtime doesn't answer.
+/// When the runtime doesn't respond.
 pub fn list(socket: &Path) -> anyhow::Result<Vec<String>> {
     let text = ctr(socket, &["images", "ls", "-q"], &[])?;
     Ok(text

@@ -1,4 +1,5 @@
-//! Clusters on this machine: each node a network namespace, each part a process in the background. Also their chaos runs.
+//! Local clusters and their chaos tests. Each node is a network namespace on this machine, and each component is a
+//! background process.
 
 pub mod access;
 mod chaos;

@@ -1,4 +1,4 @@
-//! Showing what a cluster's processes have logged.
+//! `trireme logs`: prints the logs of a local cluster's processes.
 
 use crate::cli::Logs;
 use crate::cluster::Cluster;
@@ -8,11 +8,11 @@ use std::io::{Read as _, Seek as _, SeekFrom};
 use std::path::Path;
 use std::time::Duration;
 
-/// How much of the end of a log is looked at for its last lines.
+/// How many bytes at the end of a log are searched for its last lines.
 const WINDOW_BYTES: u64 = 4 << 20;
 const POLL: Duration = Duration::from_millis(200);
 
-/// Prints the last lines of each log, then, when asked to follow, whatever is added.
+/// Prints the last lines of each log. With `--follow`, keeps printing new lines.
 ///
 /// # Errors
 /// When there is no such component or a log can't be read.
@@ -55,7 +55,7 @@ pub async fn show(options: &Logs) -> anyhow::Result<()> {
     }
 }
 
-/// How far a log has been shown.
+/// The position up to which a log has been printed.
 struct Tail {
     prefix: String,
     position: u64,

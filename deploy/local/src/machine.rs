@@ -1,10 +1,9 @@
-//! Gives each node of a local cluster its own host name, `/etc/resolv.conf`, folders for kubelets and network plugins, and
-//! mounts.
+//! Gives each node of a local cluster its own host name, `/etc/resolv.conf`, kubelet and CNI directories, and mounts.
 //!
-//! - Each node has a mount and a UTS namespace in addition to its network. Files keep them alive, so that a restarted
-//!   agent finds the mounts that its containers use.
-//! - Persistent files are in `root` below the node's folder, at the path at which the node sees them.
-//! - `/` is a shared mount there, as with systemd, because pods may use mount propagation.
+//! - Each node has a mount and a UTS namespace in addition to its network namespace. Bind-mounted files keep them
+//!   alive, so that a restarted agent finds the mounts that its containers use.
+//! - Persistent files are under `root` in the node's directory, at the path at which the node sees them.
+//! - On a node, `/` is a shared mount, as under systemd, because pods may use mount propagation.
 //! - Nodes that were started by an earlier release without these namespaces get them at their next start.
 
 use crate::profile::{Machine, Profile};
@@ -14,7 +13,7 @@ use std::path::{Path, PathBuf};
 use trireme_host::command::run;
 use trireme_host::{files, process};
 
-/// Folders of which each node has its own: those of `trireme`, of kubelets and of network plugins.
+/// The directories that are private to each node: those of `trireme`, the kubelet and CNI plugins.
 const FOLDERS: &[&str] = &[
     "/etc/trireme",
     "/var/lib/trireme-agent",
@@ -28,25 +27,25 @@ const FOLDERS: &[&str] = &[
 ];
 /// Where network plugins write their configuration.
 const NETWORK_CONFIGURATION: &str = "/etc/cni/net.d";
-/// Sockets and other runtime state.
+/// The agent's directory for sockets and other runtime state.
 const RUN: &str = "/run/trireme-agent";
 const RESOLV_CONF: &str = "/etc/resolv.conf";
 /// Where systemd lists the upstream name servers (systemd-resolved(8)).
 const BEHIND_STUB: &str = "/run/systemd/resolve/resolv.conf";
-/// `f_type` of files that keep a namespace (statfs(2), `NSFS_MAGIC`).
+/// The `f_type` of a file that pins a namespace (statfs(2), `NSFS_MAGIC`).
 const NAMESPACE_FILES: rustix::fs::FsWord = 0x6e73_6673;
-/// Runs in the new namespaces. Its arguments are the host name and pairs of source and target. The mounts of other nodes'
-/// network namespaces are removed, because a copy would keep those namespaces alive.
+/// The script that runs in the new namespaces. Its arguments are the host name, then the source and target of each bind
+/// mount. It unmounts `/run/netns`, because copies of those mounts would keep other nodes' network namespaces alive.
 const SET_UP: &str = "\
     echo \"$1\" > /proc/sys/kernel/hostname; shift\n\
     mount --make-rshared /\n\
     umount --lazy --quiet /run/netns || true\n\
     while [ $# -gt 0 ]; do mount --bind \"$1\" \"$2\"; shift 2; done";
 
-/// Makes the node's namespaces unless they are there.
+/// Creates the node's mount and UTS namespaces unless they exist.
 ///
 /// # Errors
-/// When the system refuses.
+/// When a directory, mount or namespace can't be created.
 pub fn make(profile: &Profile, node: &Machine) -> anyhow::Result<()> {
     let files = Files::of(profile, node);
     let in_use = !process::inhabitants(&profile.namespace_of(node)).is_empty();
@@ -102,8 +101,8 @@ pub fn has_network_plugin(profile: &Profile, node: &Machine) -> bool {
     std::fs::read_dir(folder).is_ok_and(|mut files| files.next().is_some())
 }
 
-/// Runs `unshare`, and after a failure again on each processor. A mount namespace can only be kept by a file in an older
-/// namespace. Linux 6.18 compares their ids, which each processor allocates separately.
+/// Runs `unshare`. If that fails, retries it pinned to each CPU in turn. A mount namespace can only be bind-mounted in
+/// an older one. Linux 6.18 decides which is older by their ids, but each CPU allocates ids separately.
 fn unshare(args: &[&str]) -> anyhow::Result<()> {
     let mut done = run("unshare", args).map(drop);
     for processor in 0..std::thread::available_parallelism()?.get() {
@@ -116,15 +115,15 @@ fn unshare(args: &[&str]) -> anyhow::Result<()> {
     done
 }
 
-/// Releases the node's namespaces. They end with its last process.
+/// Unpins the node's namespaces. The kernel destroys them when their last process exits.
 ///
 /// # Errors
-/// When the system refuses.
+/// When the namespace files can't be unmounted or removed.
 pub fn remove(profile: &Profile, node: &Machine) -> anyhow::Result<()> {
     Files::of(profile, node).remove()
 }
 
-/// The arguments with which `nsenter` starts a program on the node.
+/// Returns the `nsenter` arguments that enter the node's namespaces.
 pub fn entrance(profile: &Profile, node: &Machine) -> Vec<String> {
     let mut arguments = vec![format!("--net=/run/netns/{}", profile.namespace_of(node))];
     let files = Files::of(profile, node);
@@ -135,12 +134,12 @@ pub fn entrance(profile: &Profile, node: &Machine) -> Vec<String> {
     arguments
 }
 
-/// Whether this file keeps a namespace alive. After a reboot, it doesn't.
+/// Whether this file pins a namespace. A file that is left over from before a reboot doesn't.
 pub fn is_namespace(path: &Path) -> bool {
     rustix::fs::statfs(path).is_ok_and(|found| found.f_type == NAMESPACE_FILES)
 }
 
-/// The files that keep a node's namespaces.
+/// The files that pin a node's mount and UTS namespaces.
 struct Files {
     folder: PathBuf,
     mounts: PathBuf,
@@ -157,7 +156,8 @@ impl Files {
         }
     }
 
-    /// A mount namespace can only be kept below a mount that no other namespace sees (mount_namespaces(7)).
+    /// Creates the files in a private mount. A mount namespace can only be pinned under a mount that doesn't propagate
+    /// to other namespaces (mount_namespaces(7)).
     fn prepare(&self) -> anyhow::Result<()> {
         self.remove()?;
         files::private_folder(&self.folder)?;
@@ -181,7 +181,8 @@ fn own(folder: &Path, path: &str) -> PathBuf {
     folder.join("root").join(path.trim_start_matches('/'))
 }
 
-/// A resolv.conf(5) that also works on a node.
+/// Returns the resolv.conf(5) for a node. If the host's names a local stub resolver, uses systemd's upstream servers
+/// instead.
 fn name_servers() -> String {
     let read = |path| std::fs::read_to_string(path).unwrap_or_default();
     let own = read(RESOLV_CONF);
@@ -197,7 +198,7 @@ fn name_servers() -> String {
     own
 }
 
-/// Whether a name server listens on this machine's loopback only, which nodes can't reach.
+/// Whether the resolv.conf names a server at a loopback address, which nodes can't reach.
 fn has_local_server(text: &str) -> bool {
     let servers = text
         .lines()

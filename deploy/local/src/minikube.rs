@@ -97,7 +97,8 @@ pub enum Addons {
     Enable { name: String },
 }
 
-/// minikube takes `-p NAME` before the command, too: then this replaces the process by one that has it in its environment.
+/// Supports `-p NAME` before the subcommand, as minikube does. In that case, re-executes this program with the name in
+/// `TRIREME_PROFILE`.
 ///
 /// # Errors
 /// When this program can't be started again.
@@ -112,7 +113,7 @@ pub fn accept_leading_profile() -> anyhow::Result<()> {
     Err(anyhow::anyhow!(again.exec()).context("starting this program again"))
 }
 
-/// The profile that is named before the command, and the arguments from the command on.
+/// Splits off a leading `-p NAME`. Returns the name and the remaining arguments.
 fn leading_profile(arguments: &[OsString]) -> Option<(String, &[OsString])> {
     let (first, rest) = arguments.split_first()?;
     let first = first.to_str()?;
@@ -124,10 +125,10 @@ fn leading_profile(arguments: &[OsString]) -> Option<(String, &[OsString])> {
     Some((name.to_owned(), rest))
 }
 
-/// Does what the command says.
+/// Runs one of the minikube-compatible commands.
 ///
 /// # Errors
-/// The command's own.
+/// When the command fails.
 pub fn run(command: Command) -> anyhow::Result<()> {
     match command {
         Command::Ssh(options) => ssh::enter(&options),

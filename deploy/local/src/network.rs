@@ -1,15 +1,16 @@
-//! The network of a local cluster: one namespace a machine, one for the API's address, a bridge between them.
+//! The network of a local cluster: one namespace for each machine, and a `lan` namespace with the bridge (the "switch")
+//! that connects them and holds the API endpoint's address.
 //!
 //! ```text
-//!   host ── tri<slot>h ═ veth ═ host ─┐
-//!                                     ├─ br0 (10.200.SLOT.1: the control plane) in trireme-<profile>-lan
-//!   node namespace ── eth0 ═ veth ═ nN┘
+//!   host ─ trireme<slot> ═ veth ═ host ┐
+//!                                      ├─ br0 (10.200.SLOT.1: the control plane) in trireme-<profile>-lan
+//!   node namespace ── eth0 ═ veth ═ nN ┘
 //! ```
 //!
 //! - Creating and removing are idempotent: what exists is kept, and what is missing is added.
 //! - The host reaches every address of the subnet; nodes reach the outside through the host, which
 //!   masquerades them in a table of its own.
-//! - To disconnect a node, its `nN` in the lan namespace is set down. Setting `eth0` down would remove its routes.
+//! - To disconnect a node by hand, set its `nN` in the `lan` namespace down. Setting `eth0` down would remove its routes.
 
 use crate::profile::{Machine, Profile, Role};
 use crate::{firewall, machine};
@@ -30,7 +31,8 @@ pub struct Device {
 }
 
 impl Device {
-    /// The interface by which a machine's own traffic leaves it. Other names mean what runs beside the switch.
+    /// Returns the interface through which a machine sends its traffic. A name that isn't a machine's gives the bridge,
+    /// which processes in the switch's namespace use.
     pub fn of_machine(profile: &Profile, name: &str) -> Self {
         match profile.machine(name) {
             Some(machine) => Self {
@@ -55,7 +57,7 @@ impl Device {
         }
     }
 
-    /// The arguments with which `ip` and `tc` find it.
+    /// Returns the `ip` and `tc` arguments that select the interface's namespace.
     pub fn namespace_flag(&self) -> impl Iterator<Item = &str> {
         self.namespace.iter().flat_map(|namespace| ["-n", namespace])
     }
@@ -72,10 +74,10 @@ impl Device {
     }
 }
 
-/// Creates what is missing.
+/// Creates the missing parts of the cluster's network.
 ///
 /// # Errors
-/// When `ip`, `sysctl` or `nft` refuse.
+/// When `ip`, `sysctl` or `nft` fails.
 pub fn make(profile: &Profile) -> anyhow::Result<()> {
     make_lan(profile)?;
     for machine in profile.machines() {
@@ -84,10 +86,10 @@ pub fn make(profile: &Profile) -> anyhow::Result<()> {
     make_way_out(profile)
 }
 
-/// Removes everything that [`make`] made.
+/// Removes everything that [`make`] created.
 ///
 /// # Errors
-/// When `ip` or `nft` refuse.
+/// When `ip` or `nft` fails.
 pub fn remove(profile: &Profile) -> anyhow::Result<()> {
     for machine in profile.machines() {
         remove_node(profile, machine)?;
@@ -104,7 +106,7 @@ pub fn remove(profile: &Profile) -> anyhow::Result<()> {
     firewall::close(&table)
 }
 
-/// Whether the cluster has its network, which it has unless it is stopped.
+/// Whether the cluster's network exists, which it does unless the cluster is stopped.
 pub fn exists(profile: &Profile) -> bool {
     namespace_exists(&profile.lan_namespace())
 }
@@ -112,10 +114,11 @@ pub fn exists(profile: &Profile) -> bool {
 /// Removes one node's namespace with everything in it.
 ///
 /// # Errors
-/// When `ip` refuses.
+/// When `ip` fails.
 pub fn remove_node(profile: &Profile, node: &Machine) -> anyhow::Result<()> {
     remove_namespace(&profile.namespace_of(node))?;
-    // A process that is still in the namespace would keep the interface, and with it the name, for a while.
+    // Delete the port explicitly: a process that is still in the namespace would keep the veth pair, and its name,
+    // alive for a while.
     if namespace_exists(&profile.lan_namespace()) {
         remove_interface(Some(&profile.lan_namespace()), &port(node))?;
     }
@@ -174,7 +177,7 @@ fn make_node(profile: &Profile, node: &Machine) -> anyhow::Result<()> {
         return Ok(());
     }
     if interface_exists(Some(&lan), &port) {
-        // The other end went away with an earlier namespace.
+        // This port is left over from an earlier namespace of the node.
         batch(&lan, &format!("link delete {port}\n"))?;
     }
     batch(
@@ -219,7 +222,7 @@ fn make_node(profile: &Profile, node: &Machine) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Lets nodes reach what the host reaches: image registries, mostly.
+/// Masquerades the nodes' traffic, so that they reach what the host reaches, such as image registries.
 fn make_way_out(profile: &Profile) -> anyhow::Result<()> {
     let (table, subnet, host) = (table(profile), profile.subnet(), host_interface(profile));
     let mut rules = String::new();
@@ -240,7 +243,7 @@ fn make_way_out(profile: &Profile) -> anyhow::Result<()> {
 
 fn make_namespace(name: &str) -> anyhow::Result<()> {
     if !namespace_exists(name) {
-        // Where `/run` is on a disk, a reboot leaves the empty file.
+        // If `/run` isn't a tmpfs, an empty namespace file may be left from before a reboot.
         let _absent = std::fs::remove_file(Path::new("/run/netns").join(name));
         run("ip", &["netns", "add", name])?;
     }
@@ -262,7 +265,8 @@ pub fn interface_exists(namespace: Option<&str>, interface: &str) -> bool {
     link(namespace, &["show", "dev", interface]).is_ok()
 }
 
-/// Removes an interface if it still exists. The kernel removes it by itself some time after the namespace of its peer.
+/// Removes an interface if it still exists. The kernel may remove it concurrently, some time after its peer's namespace
+/// was deleted.
 fn remove_interface(namespace: Option<&str>, interface: &str) -> anyhow::Result<()> {
     if interface_exists(namespace, interface)
         && let Err(error) = link(namespace, &["delete", interface])
@@ -287,12 +291,12 @@ fn batch(namespace: &str, lines: &str) -> anyhow::Result<()> {
     run_with_input("ip", &["-n", namespace, "-batch", "-"], lines.as_bytes()).map(drop)
 }
 
-/// At most 15 bytes, the kernel's limit.
+/// Returns the name of the host's veth interface. The kernel limits such names to 15 bytes.
 fn host_interface(profile: &Profile) -> String {
     format!("trireme{}", profile.slot)
 }
 
-/// A machine's port at the switch.
+/// Returns the name of a machine's port on the switch.
 pub fn port(machine: &Machine) -> String {
     let kind = match machine.role {
         Role::Node => 'n',

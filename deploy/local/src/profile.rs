@@ -1,11 +1,11 @@
-//! The stored description of a local cluster: name, folders, addresses, machines.
+//! The stored description of a local cluster: name, directories, addresses, machines.
 //!
 //! Invariants:
-//! - Everything that survives a reboot is below `/var/lib/trireme/<profile>`, everything that must not is
-//!   below `/run/trireme/<profile>`.
-//! - Two profiles never share a slot, hence never a subnet. Slots are given out under a machine-wide lock.
-//! - One command at a time changes a profile: changing needs the [`Guard`].
-//! - `profile.json` carries a version; a newer one than known is refused, never rewritten.
+//! - State that must survive a reboot is under `/var/lib/trireme/<profile>`. State that must not is under
+//!   `/run/trireme/<profile>`.
+//! - Two profiles never share a slot, and so never a subnet. Slots are assigned under a machine-wide lock.
+//! - Only one command at a time changes a profile, and holds the [`Guard`] while it does.
+//! - `profile.json` has a format version. A file with a newer version is rejected, and never rewritten.
 
 pub mod regions;
 
@@ -23,50 +23,51 @@ use trireme_machines::cli::DEFAULT_PROFILE;
 
 const STATE_ROOT: &str = "/var/lib/trireme";
 const RUN_ROOT: &str = "/run/trireme";
-/// The version of profiles whose control plane runs beside the switch: as the first release wrote them.
+/// The format version of profiles with a single-process control plane, as the first release wrote them.
 const BESIDE_SWITCH: u32 = 1;
-/// The version of profiles with machines for servers and members of the store.
+/// The format version of profiles with a topology, whose servers and store members have their own machines.
 const FOUNDED: u32 = 2;
-/// The version of profiles with regions or disks. An earlier release would start their members without their data.
+/// The format version of profiles with regions or store disks. Earlier releases must reject them, because they would
+/// start the store members without their data.
 const FORMAT: u32 = 3;
-/// Each slot is a /24 of 10.200.0.0/16.
+/// The number of slots. Each slot is a /24 subnet of 10.200.0.0/16.
 const SLOTS: u8 = 255;
-/// Nodes have the addresses .11 to .240 of the subnet, or to .250 where no member of the store has a machine of its own;
-/// .1 is the API's, .254 the host's.
+/// Nodes have the addresses .11 to .250 of the subnet, or only up to .240 if the store has dedicated machines. The API
+/// endpoint has .1, and the host has .254.
 pub const MAX_NODES: u8 = 240;
-/// Servers have the addresses .2 to .10, members of the store .241 to .249.
+/// Servers have the addresses .2 to .10, and dedicated store machines .241 to .249.
 const MAX_SERVERS: u8 = 9;
 
-/// What is known of a profile, as stored in `profile.json`.
+/// The configuration of a local cluster, as stored in `profile.json`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Profile {
     version: u32,
     pub name: String,
     /// Third byte of the subnet 10.200.SLOT.0/24.
     pub slot: u8,
-    /// The topology of the control plane. `None`: one process in the network of the switch.
+    /// The topology of the control plane. `None` means a single process in the switch's network namespace.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub topology: Option<Topology>,
     /// Machines of the control plane.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub servers: Vec<Machine>,
-    /// Machines that only hold a member of the store.
+    /// Machines that only run a store member.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub stores: Vec<Machine>,
     /// Machines that only run pods.
     pub nodes: Vec<Machine>,
-    /// `REGISTRY=URL`, as given to `up`.
+    /// The registry mirrors, each as `REGISTRY=URL`.
     #[serde(default)]
     pub registry_mirrors: Vec<String>,
     /// Pods and Services have IPv6 addresses as well.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub dual_stack: bool,
-    /// What connects its pods.
+    /// The CNI plugin that provides the pod network.
     #[serde(default, skip_serializing_if = "Cni::is_default")]
     pub cni: Cni,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub regions: Option<Regions>,
-    /// The size of each store member's own disk. `None`: they share the host's.
+    /// The size of each store member's dedicated disk. With `None`, the members use the host's disk.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub store_disk_mib: Option<u32>,
 }
@@ -101,7 +102,7 @@ impl Topology {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Machine {
     pub name: String,
-    /// From 1 among those of its role; never given twice while the machine exists.
+    /// The machine's number, starting at 1. It is unique among the existing machines of its role.
     pub number: u8,
     #[serde(default, skip_serializing_if = "Role::is_node")]
     pub role: Role,
@@ -130,7 +131,7 @@ impl Role {
         }
     }
 
-    /// The last byte of the address before the first machine's.
+    /// The last address byte of a machine with this role is this value plus the machine's number.
     fn before_first_address(self) -> u8 {
         match self {
             Self::Server => 1,
@@ -149,7 +150,7 @@ impl Role {
 }
 
 impl Profile {
-    /// The profile of that name; `None` when there is none.
+    /// Loads the profile with this name. Returns `None` if it doesn't exist.
     ///
     /// # Errors
     /// When its file can't be read or was written by a newer release.
@@ -171,7 +172,7 @@ impl Profile {
         struct Version {
             version: u32,
         }
-        // First the version alone: a newer format may have any other shape.
+        // Parse the version first, because a newer format may have a different structure.
         let Version { version } = serde_json::from_str(text)?;
         ensure!(
             (BESIDE_SWITCH..=FORMAT).contains(&version),
@@ -181,16 +182,16 @@ impl Profile {
         Ok(serde_json::from_str(text)?)
     }
 
-    /// Makes a new profile with a free slot, without machines.
+    /// Creates a profile with a free slot and no machines.
     ///
     /// # Errors
-    /// When all slots are taken or the state folder can't be written.
+    /// When all slots are taken or the state directory can't be written.
     pub fn create(name: &str, topology: Option<Topology>) -> anyhow::Result<Self> {
         check_name(name)?;
         files::private_folder(Path::new(STATE_ROOT))?;
         let _slots = lock_file(&Path::new(STATE_ROOT).join("slots.lock"), "assigning a subnet")?;
         let taken: Vec<u8> = list()?.iter().map(|profile| profile.slot).collect();
-        // The default profile prefers 0, so that its addresses are the ones in the documentation.
+        // Take the lowest free slot. The first cluster gets 0, and so the addresses that the documentation shows.
         let slot = (0..SLOTS)
             .find(|slot| !taken.contains(slot))
             .context("all 255 subnets are taken")?;
@@ -224,13 +225,13 @@ impl Profile {
         Ok(())
     }
 
-    /// Adds one machine; gives its name.
+    /// Adds one machine and returns its name.
     ///
     /// # Errors
-    /// When there are as many as there may be.
+    /// When the cluster already has the maximum number of machines of this role.
     pub fn add(&mut self, role: Role) -> anyhow::Result<String> {
         let most = match role {
-            // Their addresses would be those of the store's machines.
+            // The last ten node addresses overlap those of the dedicated store machines.
             Role::Node if self.topology.is_some_and(Topology::has_external_store) => MAX_NODES - 10,
             _ => role.most(),
         };
@@ -259,13 +260,13 @@ impl Profile {
         }
     }
 
-    /// All of them: servers, members of the store, nodes.
+    /// Iterates over all machines: servers, then store machines, then nodes.
     pub fn machines(&self) -> impl Iterator<Item = &Machine> {
         self.servers.iter().chain(&self.stores).chain(&self.nodes)
     }
 
     /// # Errors
-    /// When the folder can't be written.
+    /// When the profile's directory can't be written.
     pub fn save(&self) -> anyhow::Result<()> {
         let mut stored = self.clone();
         if self.regions.is_some() || self.store_disk_mib.is_some() {
@@ -279,7 +280,7 @@ impl Profile {
         )
     }
 
-    /// What the user can do if this cluster isn't the one that was asked for.
+    /// Returns advice for a user who asked for settings that this existing cluster doesn't have.
     pub fn ways_out(&self) -> String {
         format!(
             "`trireme delete -p {}` removes it, `-p NAME` creates another one",
@@ -287,7 +288,7 @@ impl Profile {
         )
     }
 
-    /// The node of that name, which may be given without the profile's: `2`.
+    /// Finds a node by name. The profile's prefix may be omitted, as in `2`.
     ///
     /// # Errors
     /// When there is no such node.
@@ -299,7 +300,7 @@ impl Profile {
         })
     }
 
-    /// The machine of that name, which may be given without the profile's: `server-1`.
+    /// Finds a machine by name. The profile's prefix may be omitted, as in `server-1`.
     pub fn machine(&self, name: &str) -> Option<&Machine> {
         let full = format!("{}-{name}", self.name);
         self.machines()
@@ -310,7 +311,7 @@ impl Profile {
         self.regions.as_ref()?.of(machine)
     }
 
-    /// Whether the machine has a member of the store.
+    /// Whether the machine runs a store member.
     pub fn has_member(&self, machine: &Machine) -> bool {
         match machine.role {
             Role::Store => true,
@@ -319,17 +320,17 @@ impl Profile {
         }
     }
 
-    /// Folder for persistent state.
+    /// The directory for persistent state.
     pub fn folder(&self) -> PathBuf {
         folder(&self.name)
     }
 
-    /// Folder for what a reboot may remove: sockets, process records.
+    /// The directory for state that a reboot may remove: sockets and process records.
     pub fn run_folder(&self) -> PathBuf {
         Path::new(RUN_ROOT).join(&self.name)
     }
 
-    /// The administrator's keys, and the authority's certificate.
+    /// The directory with the administrator's keys and the CA certificate.
     pub fn pki(&self) -> PathBuf {
         let beside_switch = self.folder().join("pki");
         let mut of_servers = self
@@ -349,12 +350,12 @@ impl Profile {
         self.folder().join("store")
     }
 
-    /// A machine's durable state: images, pods, certificates.
+    /// The directory for a machine's persistent state: images, pods and certificates.
     pub fn folder_of(&self, node: &Machine) -> PathBuf {
         self.folder().join("nodes").join(&node.name)
     }
 
-    /// A machine's sockets and runtime state.
+    /// The directory for a machine's sockets and runtime state.
     pub fn run_folder_of(&self, node: &Machine) -> PathBuf {
         self.run_folder().join("nodes").join(&node.name)
     }
@@ -368,17 +369,19 @@ impl Profile {
         }
     }
 
-    /// The machines that run pods: servers are nodes, too, where they have a machine of their own.
+    /// Iterates over the machines that have a container runtime: the servers, which are nodes too, and the worker
+    /// nodes.
     pub fn with_runtime(&self) -> impl Iterator<Item = &Machine> {
         self.servers.iter().chain(&self.nodes)
     }
 
-    /// The one address of the API: the control plane's, or that of a balancer before several.
+    /// The IP address of the API endpoint: the single-process control plane, or the load balancer in front of the
+    /// servers.
     pub fn control_address(&self) -> Ipv4Addr {
         self.address(1)
     }
 
-    /// The host's end of the cluster's network.
+    /// The host's address in the cluster's subnet.
     pub fn host_address(&self) -> Ipv4Addr {
         self.address(254)
     }
@@ -387,7 +390,7 @@ impl Profile {
         self.address(node.role.before_first_address() + node.number)
     }
 
-    /// The flags of every server and node for the cluster's addresses, if they aren't the defaults.
+    /// Returns the Service and pod CIDR flags for servers and nodes. They are empty unless the cluster is dual-stack.
     pub fn network_flags(&self) -> Vec<String> {
         const FLAGS: [&str; 4] = [
             "--service-cidr",
@@ -399,7 +402,8 @@ impl Profile {
         flags.map(|flag| (*flag).to_owned()).collect()
     }
 
-    /// The same for its pod network, which machines with a control plane alone have no part in.
+    /// Returns the `--cni` flag unless the pod network is the default one. A single-process control plane doesn't need
+    /// it.
     pub fn cni_flags(&self) -> Vec<String> {
         if self.cni.is_default() {
             return Vec::new();
@@ -407,7 +411,7 @@ impl Profile {
         vec!["--cni".to_owned(), self.cni.name()]
     }
 
-    /// The IPv6 counterpart of an address in the cluster's subnet, with its prefix.
+    /// Returns the IPv6 counterpart of an address in the cluster's subnet, with its prefix length.
     pub fn counterpart(&self, address: Ipv4Addr) -> String {
         let [.., last] = address.octets();
         format!("fd00:200:{:x}::{last:x}/64", self.slot)
@@ -441,11 +445,13 @@ impl Profile {
     }
 }
 
-/// The right to change a profile; ends when dropped.
+/// The exclusive lock on a profile. Dropping it releases the lock.
 pub struct Guard(#[expect(dead_code, reason = "holds the lock while open")] File);
 
+/// Locks the profile, and waits if another command holds the lock.
+///
 /// # Errors
-/// When another command holds the profile.
+/// When the name is invalid, or the lock file can't be created or locked.
 pub fn lock(name: &str) -> anyhow::Result<Guard> {
     check_name(name)?;
     files::private_folder(Path::new(RUN_ROOT))?;
@@ -464,7 +470,7 @@ fn lock_file(path: &Path, purpose: &str) -> anyhow::Result<Guard> {
     Ok(Guard(file))
 }
 
-/// All profiles of this machine, by name.
+/// Returns all profiles on this machine, sorted by name.
 ///
 /// # Errors
 /// When one can't be read.
@@ -503,13 +509,13 @@ pub fn lan_namespace(name: &str) -> String {
     format!("trireme-{name}-lan")
 }
 
-/// Whether this user may not read the files of a profile.
+/// Whether the current user lacks permission to read the profile's files.
 pub fn is_hidden(name: &str) -> bool {
     let found = folder(name).join("profile.json").try_exists();
     found.is_err_and(|error| error.kind() == std::io::ErrorKind::PermissionDenied)
 }
 
-/// What to type for a cluster that doesn't exist.
+/// Returns advice for a user who named a cluster that doesn't exist.
 pub fn how_to_create(name: &str) -> String {
     let option = match name {
         DEFAULT_PROFILE => String::new(),
@@ -532,7 +538,7 @@ fn folder(name: &str) -> PathBuf {
     Path::new(STATE_ROOT).join(name)
 }
 
-/// Names become host names of nodes, folders and namespaces.
+/// Validates a profile name, which becomes part of host names, directory names and namespace names.
 fn check_name(name: &str) -> anyhow::Result<()> {
     let good = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-';
     if name.is_empty()

@@ -16,14 +16,14 @@ use trireme_config::{api, kubeconfig};
 use trireme_machines::access::Access;
 use trireme_machines::cli::DEFAULT_PROFILE;
 
-/// A node on this machine answers within milliseconds, unless a fault was injected.
+/// The connect timeout. A node on this machine responds within milliseconds, unless a fault was injected.
 const CONNECT: Duration = Duration::from_secs(1);
 
-/// Waits until a node forwards connections to a ready endpoint, then prints the URL of every port there. On a desktop, opens
-/// the first one in the browser.
+/// Waits until a node forwards connections to a ready endpoint, then prints the URL of each port on that node. On a
+/// desktop, also opens the first URL in the browser.
 ///
 /// # Errors
-/// When the Service doesn't exist, has no node ports, or nothing behind it gets ready.
+/// When the Service doesn't exist, has no node ports, or gets no ready endpoint in time.
 pub async fn show(options: &cli::Service) -> anyhow::Result<()> {
     let client = connect(&options.selected.profile)?;
     let (namespace, name) = (&options.namespace, &options.name);
@@ -86,8 +86,8 @@ fn connect(name: &str) -> anyhow::Result<kube::Client> {
     Cluster::open(name)?.client()
 }
 
-/// The first node that accepts connections to the port. A node learns of an endpoint a little later than the API server, and
-/// with `externalTrafficPolicy: Local` only nodes with a pod answer.
+/// Returns the first node that accepts connections to the port. A node learns of an endpoint a little later than the
+/// API server, and with `externalTrafficPolicy: Local` only nodes that run a pod accept them.
 async fn answering(nodes: &[Ipv4Addr], port: u16) -> Result<Ipv4Addr, String> {
     for node in nodes {
         if let Ok(Ok(_)) = timeout(CONNECT, TcpStream::connect((*node, port))).await {
@@ -103,7 +103,7 @@ fn has_display() -> bool {
         .any(|name| std::env::var_os(name).is_some_and(|value| !value.is_empty()))
 }
 
-/// The URL is on the screen already, so it doesn't matter if there is no browser.
+/// Opens the URL in a browser. Errors are ignored, because the URL has already been printed.
 fn open(url: &str) {
     let mut browser = Command::new("xdg-open");
     browser.arg(url).stdin(Stdio::null());
@@ -111,10 +111,10 @@ fn open(url: &str) {
 }
 
 pub struct NodePort {
-    /// Or its number inside the cluster.
+    /// The port's name, or its Service port number if it has no name.
     name: String,
     pub number: u16,
-    /// Its number inside the cluster.
+    /// The Service port that this node port maps to.
     pub of_service: u16,
     pub is_tcp: bool,
 }

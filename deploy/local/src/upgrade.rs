@@ -1,4 +1,5 @@
-//! `trireme upgrade` of a local cluster: all of its machines, one after the other. On any other machine, only that one.
+//! `trireme upgrade`. For a local cluster, it upgrades all machines one by one; otherwise it upgrades only this
+//! machine.
 
 use crate::cluster::{CONTROL_PLANE, Cluster};
 use crate::profile::{self, Machine, Role};
@@ -22,10 +23,10 @@ use trireme_machines::processes;
 use trireme_machines::upgrade::release::{self, Release};
 use trireme_machines::upgrade::{PATIENCE, TURN, crashes, machine};
 
-/// Does what the command says.
+/// Upgrades a local cluster or this machine.
 ///
 /// # Errors
-/// When a machine doesn't get ready; those after it go on running what they ran.
+/// When a machine doesn't become ready. The remaining machines keep running their previous release.
 pub async fn upgrade(options: &Upgrade) -> anyhow::Result<()> {
     sudo::require_root()?;
     let program = match &options.binary {
@@ -36,7 +37,8 @@ pub async fn upgrade(options: &Upgrade) -> anyhow::Result<()> {
     let target = &options.target;
     let is_set_up = |part| config(&target.pki, part).exists();
     match target.cluster() {
-        // A node has no administrator's kubeconfig that would distinguish it from a machine with local clusters.
+        // A node has no admin kubeconfig, so `cluster()` takes it for a host of local clusters. Check its configuration
+        // files too.
         Which::Local(name)
             if target.profile.is_some() || ![Part::Server, Part::Agent].map(is_set_up).contains(&true) =>
         {
@@ -71,13 +73,14 @@ async fn local(name: &str, program: PathBuf, force: bool) -> anyhow::Result<()> 
         let ready = async || ready(&access, machine, &address).await;
         replace(&cluster, &steps, &machine.name, index == 0, ready).await?;
     }
-    // The balancer of a local cluster isn't restarted: without it, the API's address would refuse clients.
+    // The load balancer of a local cluster isn't restarted, because the API endpoint would refuse connections
+    // meanwhile.
     steps.finish("servers and nodes run the new release");
     Ok(())
 }
 
-/// Restarts a process of a local cluster from the cluster's program, or else from the one that it ran. The first
-/// one of its role is watched for a while if the program is another.
+/// Restarts a process of a local cluster from the new binary, and rolls back to its previous binary if that fails. If
+/// the binary has changed, the first process of each role is watched for crashes for a while.
 async fn replace(
     cluster: &Cluster,
     steps: &Steps,
@@ -89,7 +92,7 @@ async fn replace(
         .processes
         .find(name)
         .map(|process| format!("/proc/{}/exe", process.pid));
-    // Held open, because its path may lead to the new program by now.
+    // Keep the running binary open for a rollback, because its path may already point to the new binary.
     let previous = image.and_then(|image| File::open(image).ok());
     let restarted = steps
         .step(
@@ -133,7 +136,7 @@ async fn restart(
     cluster.restart(name).await?;
     let find = || {
         let process = cluster.processes.find(name)?;
-        // With a topology, that is `init` or `join`, which restarts its parts.
+        // With a topology, this process is `init` or `join`, which restarts its children. Watch the child instead.
         let part = match cluster.profile.topology.and(cluster.profile.machine(name)) {
             None => return Some(process),
             Some(machine) if machine.role == Role::Node => Part::Agent,
@@ -197,7 +200,8 @@ async fn wait(access: &Access, server: &str) -> anyhow::Result<()> {
     .await
 }
 
-/// Waits until the store and the API can do without the machine with this address, if that is possible at all.
+/// Waits until the store and the API can stay available without the machine at this address, if the cluster has the
+/// redundancy for that.
 async fn spare(access: &Access, address: &str) -> anyhow::Result<()> {
     api::wait_for(TURN, || async {
         Ok(Overview::of_control_plane(access).await.0.can_spare(address))

@@ -1,4 +1,4 @@
-//! A local cluster as a user without root sees it: through the context that `sudo trireme up` has added to their kubeconfig.
+//! Access to a local cluster for non-root users, through the context that `sudo trireme up` added to their kubeconfig.
 
 use crate::{network, profile};
 use anyhow::{Context as _, ensure};
@@ -17,7 +17,8 @@ pub struct Visitor {
 }
 
 impl Visitor {
-    /// `None` for a user who may read the cluster's own files.
+    /// Reads the cluster's context from the user's kubeconfig. Returns `None` if the user may read the cluster's own
+    /// files.
     ///
     /// # Errors
     /// When the user's kubeconfig has no context for the cluster.
@@ -64,7 +65,7 @@ impl Visitor {
 /// The addresses of the nodes, workers first.
 ///
 /// # Errors
-/// When the API server doesn't answer.
+/// When the API server doesn't respond.
 pub async fn node_addresses(client: &kube::Client) -> anyhow::Result<Vec<Ipv4Addr>> {
     let nodes = api::bounded(Api::<Node>::all(client.clone()).list(&ListParams::default())).await?;
     let mut nodes = nodes.items;

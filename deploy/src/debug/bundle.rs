@@ -1,7 +1,8 @@
 //! `trireme debug bundle`: an archive for a bug report.
 //!
-//! - Everything passes the [`Mask`] on its way into the archive.
-//! - A part that can't be read is replaced by the error: the command is needed most when the cluster doesn't answer.
+//! - Everything is filtered through the [`Mask`] before it is written to the archive.
+//! - A part that can't be read is replaced by the error, because the command is needed most when the cluster doesn't
+//!   respond.
 
 use super::Bundle;
 use super::mask::Mask;
@@ -27,7 +28,7 @@ use trireme_machines::cli::{Cluster as Which, Target};
 
 /// How much of the end of a log is searched for its last lines.
 const WINDOW_BYTES: u64 = 16 << 20;
-/// Programs whose versions matter, and how they are asked.
+/// The programs whose versions are recorded, with the arguments that print them.
 const PROGRAMS: &[(&str, &[&str])] = &[
     ("containerd", &["--version"]),
     ("runc", &["--version"]),
@@ -35,7 +36,7 @@ const PROGRAMS: &[(&str, &[&str])] = &[
     ("nft", &["--version"]),
     ("ip", &["-V"]),
 ];
-/// Lists without Secrets and ConfigMaps, by the file that they go to.
+/// The file name and API path of each list to include. Secrets and ConfigMaps are deliberately left out.
 const OBJECTS: &[(&str, &str)] = &[
     ("nodes", "/api/v1/nodes"),
     ("namespaces", "/api/v1/namespaces"),
@@ -72,7 +73,7 @@ const OBJECTS: &[(&str, &str)] = &[
         "/apis/admissionregistration.k8s.io/v1/mutatingwebhookconfigurations",
     ),
 ];
-/// Long fields that don't help, and certificates.
+/// The fields that are removed from objects, because they are long and unhelpful or contain certificates.
 const LEFT_OUT: [&str; 4] = [
     "managedFields",
     "caBundle",
@@ -80,7 +81,7 @@ const LEFT_OUT: [&str; 4] = [
     "kubectl.kubernetes.io/last-applied-configuration",
 ];
 
-/// Writes the archive and says where it is.
+/// Writes the archive and prints its path.
 ///
 /// # Errors
 /// When it can't be written.
@@ -104,7 +105,7 @@ pub async fn write(options: &Bundle) -> anyhow::Result<()> {
     )?;
     archive.add("about.json", &pretty(&about(now, secrets.err().as_ref())))?;
     archive.add("status.json", &status(&options.target))?;
-    // Asked once: each list of a cluster that doesn't answer would take until the timeout.
+    // Check once that the API server responds. Otherwise every list request would wait for its timeout.
     let answers = match &access {
         Ok(access) => get(&access.client, "/version").await.map(|_| access),
         Err(error) => Err(anyhow::anyhow!("{error:#}")),
@@ -124,7 +125,7 @@ pub async fn write(options: &Bundle) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Adds the objects, and what each API server says about itself.
+/// Adds the object lists, and the readiness checks and metrics of each API server.
 async fn add_cluster(archive: &mut Archive, access: &Access) -> anyhow::Result<()> {
     for (name, path) in OBJECTS {
         let text = get(&access.client, path).await.map(|text| cleaned(&text));
@@ -180,7 +181,7 @@ impl Archive {
     }
 }
 
-/// All Secrets; their content must not get into the archive.
+/// Lists all Secrets, so that their values can be masked in the archive.
 async fn secrets(access: &Access) -> anyhow::Result<Vec<Secret>> {
     let secrets: Api<Secret> = Api::all(access.client.clone());
     Ok(bounded(secrets.list(&ListParams::default())).await?.items)
@@ -214,7 +215,7 @@ fn about(now: Timestamp, unread: Option<&anyhow::Error>) -> Value {
         "load": read("/proc/loadavg"),
         "processors": std::thread::available_parallelism().map_or(0, std::num::NonZero::get),
         "programs": PROGRAMS.iter().map(version).collect::<serde_json::Map<_, _>>(),
-        // If there is an error, only what looks like a secret was removed.
+        // If the Secrets couldn't be read, only text that looks like a credential was masked.
         "secretsNotRead": unread.map(explain),
     })
 }
@@ -293,11 +294,11 @@ fn tail(path: &Path, lines: usize) -> anyhow::Result<String> {
 }
 
 fn pretty(value: &Value) -> String {
-    // A value that was parsed can be printed.
+    // Serializing a `Value` can't fail.
     serde_json::to_string_pretty(value).unwrap_or_default()
 }
 
-/// A list of objects without fields that must not, or need not, leave the cluster.
+/// Removes sensitive and unhelpful fields from a JSON list of objects.
 fn cleaned(text: &str) -> String {
     match serde_json::from_str::<Value>(text) {
         Ok(mut value) => {

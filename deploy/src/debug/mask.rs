@@ -1,7 +1,7 @@
 //! Removes secrets from text that leaves the machine.
 //!
-//! There are two filters. The content of the cluster's Secrets is replaced by the Secret's name, wherever it appears. What
-//! looks like a key, token or password is removed, whether a Secret contains it or not.
+//! There are two filters. The first replaces the values of the cluster's Secrets with the Secret's name, wherever they
+//! appear. The second removes anything that looks like a key, token or password, whether or not a Secret contains it.
 
 use aho_corasick::{AhoCorasick, MatchKind};
 use anyhow::Context as _;
@@ -11,7 +11,7 @@ use k8s_openapi::api::core::v1::Secret;
 use regex::Regex;
 use std::collections::BTreeMap;
 
-/// Shorter values appear in any text by chance.
+/// Values shorter than this aren't masked, because they would match unrelated text.
 const SHORTEST: usize = 6;
 /// Long values are searched for in pieces, which keeps the automaton small.
 const PIECE: usize = 64;
@@ -31,7 +31,7 @@ const PUBLIC: &[(&str, &[&str])] = &[
         ],
     ),
 ];
-/// Private keys, JSON web tokens, join tokens, HTTP credentials, and flags and headers with a telling name.
+/// Patterns for private keys, JWTs, join tokens, HTTP credentials, and flags and headers whose name suggests a secret.
 const PATTERNS: [&str; 6] = [
     r"(?s)-----BEGIN [A-Z ]*PRIVATE KEY-----.*?(?:-----END [A-Z ]*PRIVATE KEY-----|\z)",
     r"\beyJ[\w-]{8,}\.[\w-]{8,}\.[\w-]*",
@@ -40,7 +40,7 @@ const PATTERNS: [&str; 6] = [
     r#"(?i)-*\b[\w-]*(?:password|passwd|passphrase|pwd|token|secret|credentials?|(?:api|access|secret)[_-]?key)=(?:'[^'"\n]*'|\\"[^"\n]*\\"|[^\s"',;&]+)"#,
     r#"(?i)\b(?:authorization|cookie|api-?key|x-[\w-]*(?:key|token|secret)): *[^"'\\\n]+"#,
 ];
-/// The user and password of a URL, and of a MySQL address in Go's format. A token can stand in the user's place.
+/// Matches the user and password in a URL or in a Go MySQL DSN. The user is masked too, because it may be a token.
 const USER_INFO: &str =
     r#"(?<scheme>://)(?:[^\s"/:@]*:[^\s"]*|[^\s"/]+)@|[\w.-]+:[^\s"]+@(?<network>(?:tcp|unix)\()"#;
 const WITHOUT_USER_INFO: &str = "${scheme}(removed)@${network}";
@@ -48,7 +48,7 @@ const REMOVED: &str = "(removed)";
 
 pub struct Mask {
     values: AhoCorasick,
-    /// The replacement of each value.
+    /// The replacement text for each pattern in `values`.
     names: Vec<String>,
     user_info: Regex,
     patterns: Regex,
@@ -97,20 +97,20 @@ impl Mask {
     }
 }
 
-/// The forms in which a value can appear: line by line, escaped as in JSON, and in base64.
+/// Returns the byte strings to search for: each line of the value, both raw and JSON-escaped, and the value in base64.
 fn forms(value: &[u8]) -> Vec<Vec<u8>> {
     let mut forms = Vec::new();
     if let Ok(text) = std::str::from_utf8(value) {
         for line in text.lines().map(str::trim) {
             let escaped = serde_json::Value::from(line).to_string();
             forms.push(line.as_bytes().to_owned());
-            // Without the quotation marks around it.
+            // Strip the surrounding quotes.
             forms.push(escaped.as_bytes()[1..escaped.len() - 1].to_owned());
         }
     }
     forms.push(STANDARD.encode(value).into_bytes());
     let pieces = forms.iter().flat_map(|form| {
-        // Pieces of about equal length: a short last one wouldn't be searched for.
+        // Split into pieces of about equal length, because a short last piece would be filtered out below.
         let count = form.len().div_ceil(PIECE).max(1);
         form.chunks(form.len().div_ceil(count).max(1))
     });
@@ -134,7 +134,7 @@ mod tests {
             .expect("a secret")
         };
         Mask::new(&[
-            // "hunter2 \"quoted\"" and two lines
+            // The values decode to `hunter2 "quoted"`, two lines of text, and `a`.
             secret(
                 "db",
                 "Opaque",

@@ -5,9 +5,9 @@ use clap::{Command, CommandFactory as _, Parser as _};
 use std::path::{Path, PathBuf};
 use trireme_config::config_file;
 
-/// These pass their arguments on, or take any.
+/// The subcommand whose arguments aren't checked, because it passes them on unparsed.
 const UNCHECKED: &str = "kvstore";
-/// First lines of YAML blocks that are configuration files, and the role that reads them.
+/// The first line that marks a YAML block as a configuration file, and the role that reads that file.
 const CONFIGURATIONS: [(&str, &str); 2] = [
     ("# /etc/trireme/server.yaml", "server"),
     ("# /etc/trireme/agent.yaml", "agent"),
@@ -23,14 +23,14 @@ fn pages() -> Vec<(PathBuf, String)> {
         .collect()
 }
 
-/// Fenced blocks in this language.
+/// Returns the page's fenced code blocks in this language.
 fn blocks<'a>(page: &'a str, language: &str) -> Vec<&'a str> {
     let fence = format!("```{language}\n");
     let rest = page.split(fence.as_str()).skip(1);
     rest.filter_map(|rest| rest.split("```").next()).collect()
 }
 
-/// The commands of our program in a `console` block, as words.
+/// Returns the `trireme` commands in a `console` block, split into words.
 fn commands(block: &str) -> Vec<Vec<String>> {
     let block = block.replace("\\\n", " ");
     block
@@ -45,14 +45,15 @@ fn commands(block: &str) -> Vec<Vec<String>> {
         .collect()
 }
 
-/// Code in the text of a page, outside of blocks.
+/// Returns the inline code spans of a page.
 fn code(page: &str) -> Vec<String> {
     let text: String = page.split("```").step_by(2).collect();
     let spans = text.split('`').skip(1).step_by(2);
     spans.map(|span| span.replace('\n', " ")).collect()
 }
 
-/// Finds words in `trireme ...` that are neither commands nor flags. Placeholders and alternatives are allowed.
+/// Returns the first word in `trireme ...` that is neither a command nor a flag. Placeholders and alternatives are
+/// allowed.
 fn unknown_word(program: &Command, span: &str) -> Option<String> {
     let mut command = program;
     let words = span.split(|c: char| c.is_whitespace() || "[]|\\,".contains(c));
@@ -70,7 +71,7 @@ fn unknown_word(program: &Command, span: &str) -> Option<String> {
             command = found;
             true
         } else {
-            // A value, a placeholder, or nothing that exists.
+            // If subcommands are expected here, only an uppercase placeholder is valid. Otherwise the word is a value.
             command.get_subcommands().next().is_none() || word.chars().all(char::is_uppercase)
         };
         if !is_known {
@@ -86,13 +87,13 @@ fn the_command_line_accepts_every_command_in_a_block() {
     let mut checked = 0;
     for (page, text) in pages() {
         for command in blocks(&text, "console").into_iter().flat_map(commands) {
-            // What is left out can't be checked.
+            // A command that is abbreviated with `...` can't be parsed.
             if command.iter().any(|word| word == "...") {
                 continue;
             }
             let words = command.iter().map(|word| match word.as_str() {
                 "TOKEN" => token.as_str(),
-                // Addresses of servers.
+                // These placeholders stand for server addresses.
                 "A" | "B" | "C" => "10.0.0.1",
                 word => word,
             });

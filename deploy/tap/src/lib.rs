@@ -12,7 +12,7 @@ use std::io;
 
 const TUNSETIFF: Opcode = opcode::write::<c_int>(b'T', 202);
 const IFF_TAP: c_short = 0x0002;
-/// Frames have no header of the driver.
+/// Tells the driver not to prefix frames with a packet information header.
 const IFF_NO_PI: c_short = 0x1000;
 const IFNAMSIZ: usize = 16;
 
@@ -26,8 +26,8 @@ struct InterfaceRequest {
 
 const _: () = assert!(size_of::<InterfaceRequest>() == 40);
 
-/// Attaches to the device of this name in the network namespace of the calling thread. If there is none, it is created,
-/// and disappears with the file.
+/// Attaches to the TAP device with this name in the calling thread's network namespace. If there is none, creates one,
+/// which disappears when the file is closed.
 ///
 /// # Errors
 /// When the name is too long, the kernel has no TAP devices, or another program has attached to this one.

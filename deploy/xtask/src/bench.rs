@@ -14,10 +14,10 @@ const IDLE: Duration = Duration::from_secs(30);
 const PATIENCE: Duration = Duration::from_secs(120);
 const PODS: usize = 5;
 
-/// Builds the binary and prints a table of figures; the profile is cargo's, `debug` or `release`.
+/// Builds the binary with cargo's `debug` or `release` profile, runs the benchmark, and prints a table of results.
 ///
 /// # Errors
-/// When a step fails; the cluster is removed all the same.
+/// When a step fails. The cluster is deleted even then.
 pub fn run(root: &Path, release: bool) -> anyhow::Result<()> {
     rocksdb::ensure(root)?;
     let (folder, flags): (_, &[&str]) = if release {
@@ -100,7 +100,7 @@ impl Bench {
             .iter()
             .map(|(_, pid)| cpu_ticks(*pid))
             .collect::<Result<_, _>>()?;
-        // The measurement itself: nothing is waited for but time.
+        // This sleep is the interval over which idle CPU usage is measured.
         std::thread::sleep(IDLE);
         for ((name, pid), before) in processes.iter().zip(before) {
             // Ticks are hundredths of a second on Linux.

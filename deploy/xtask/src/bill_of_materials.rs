@@ -43,7 +43,7 @@ fn bill(
     for package in packages {
         let text = |field: &str| package[field].as_str().unwrap_or_default().to_owned();
         let (name, version) = (text("name"), text("version"));
-        // Our own crates have no source.
+        // Skip our own crates, whose `source` is null.
         if !inside.contains(&text("id")) || package["source"].is_null() {
             continue;
         }
@@ -68,7 +68,7 @@ fn bill(
     }))
 }
 
-/// Ids of the packages that the program depends on, directly or not, but for its tests.
+/// Returns the ids of the program's package and its transitive dependencies, without dev and build dependencies.
 fn compiled_in(metadata: &Value, program: &str) -> anyhow::Result<BTreeSet<String>> {
     let nodes = metadata["resolve"]["nodes"]
         .as_array()
@@ -86,7 +86,7 @@ fn compiled_in(metadata: &Value, program: &str) -> anyhow::Result<BTreeSet<Strin
         let dependencies = nodes.get(id).and_then(|node| node["deps"].as_array());
         for dependency in dependencies.into_iter().flatten() {
             let kinds = dependency["dep_kinds"].as_array();
-            // `null` is a normal dependency; build scripts and tests leave nothing in the program.
+            // The kind `null` is a normal dependency. Build and dev dependencies aren't linked into the program.
             let normal = kinds.into_iter().flatten().any(|kind| kind["kind"].is_null());
             open.extend(dependency["pkg"].as_str().filter(|_| normal));
         }

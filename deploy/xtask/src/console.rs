@@ -1,5 +1,5 @@
-//! The web console's built files are committed, so that building Trireme needs Rust alone. This checks that they are
-//! what their source makes.
+//! Checks that the web console's committed build output matches its source. The output is committed so that building
+//! Trireme needs only Rust.
 
 use crate::shell;
 use anyhow::{Context as _, bail};
@@ -7,9 +7,9 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::Command;
 
-/// What Vite needs.
+/// The oldest major version of Node.js that Vite supports.
 const OLDEST_NODE: u32 = 20;
-/// The npm package that is used where the machine's Node.js is older, as in Debian 12.
+/// The npm package that provides Node.js if the machine's own is too old, as on Debian 12.
 const NODE_PACKAGE: &str = "node@22";
 
 /// Checks types, runs the unit tests, builds the files again and compares them with the committed ones.
@@ -56,7 +56,7 @@ pub fn check(root: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// A PATH with a recent Node.js, which is installed into the cache directory if the machine has none.
+/// Returns a PATH with a recent Node.js. Installs one into the cache directory if the machine has none.
 fn search_path() -> anyhow::Result<std::ffi::OsString> {
     shell::find("npm").context("the console is checked with npm; `cargo xtask setup` installs it")?;
     let path = std::env::var_os("PATH").unwrap_or_default();

@@ -1,13 +1,13 @@
 //! Checks the layout of the workspace and the direction of dependencies.
 //!
-//! Between the top-level directories, tests included:
+//! These rules apply between the top-level directories, and include dev dependencies:
 //! - `proto` depends on nothing, and `lib` only on `proto`;
 //! - a component depends only on itself, `lib` and `proto`. [`TEST_EXCEPTIONS`] lists the exceptions for tests;
 //! - the crates of [`DEPLOY`] depend only on those before them.
 //!
-//! For what a crate is built with outside its tests:
-//! - every crate may use only the workspace crates that stand in [`ALLOWED`];
-//! - a core crate names none of [`EFFECTS`]: it is plain functions over data;
+//! These rules apply to normal and build dependencies:
+//! - a crate may use only the workspace crates that [`ALLOWED`] lists for it;
+//! - a core crate uses none of [`EFFECTS`], because it consists of pure functions;
 //! - the binary contains no injected bugs and no fakes.
 
 use crate::shell;
@@ -123,7 +123,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
 ];
 /// The test programs, which may use anything.
 const ROOTS: &[&str] = &["chaos-tests", "chaos-store", "chaos-processes", "chaos-fuzz"];
-/// Crates for sockets, clocks, threads, disks and random numbers.
+/// Crates that provide sockets, clocks, threads, disks or random numbers. Core crates must not use them.
 const EFFECTS: &[&str] = &[
     "tokio",
     "tokio-util",
@@ -158,7 +158,7 @@ impl<'a> Member<'a> {
 }
 
 /// # Errors
-/// When an edge goes the wrong way; all of them are listed.
+/// When a dependency breaks a rule; the error lists all violations.
 pub fn check(root: &Path) -> anyhow::Result<()> {
     let text = shell::output(shell::cargo(root).args(["metadata", "--format-version", "1", "--no-deps"]))?;
     let metadata: Value = serde_json::from_str(&text)?;
@@ -213,7 +213,7 @@ pub fn check(root: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The rule of the layout that forbids `user` to depend on `used`, if there is one.
+/// Returns the layout rule that forbids `user` to depend on `used`, if there is one.
 fn broken_rule(user: Member<'_>, used: Member<'_>, is_for_tests: bool) -> Option<&'static str> {
     let is_inside = user.directory == used.directory;
     let is_shared = matches!(used.directory, "proto" | "lib");
@@ -239,7 +239,8 @@ fn broken_rule(user: Member<'_>, used: Member<'_>, is_for_tests: bool) -> Option
     (!is_allowed).then_some(rule)
 }
 
-/// Injected bugs and fakes are behind the feature `simulation`, or in crates whose names begin with `test-`.
+/// Checks that the binary has no injected bugs or fakes. They are behind the feature `simulation`, or in crates whose
+/// names begin with `test-`.
 fn check_release(root: &Path) -> anyhow::Result<()> {
     let mut tree = shell::cargo(root);
     tree.args([
@@ -254,7 +255,7 @@ fn check_release(root: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Names of what a package is built with, build scripts included, tests left out.
+/// Returns the names of a package's normal and build dependencies.
 fn dependencies(package: &Value) -> impl Iterator<Item = &str> {
     package["dependencies"]
         .as_array()
@@ -268,7 +269,7 @@ fn dependencies(package: &Value) -> impl Iterator<Item = &str> {
 mod tests {
     use super::{Member, broken_rule};
 
-    /// Takes `DIRECTORY/CRATE`.
+    /// `user` and `used` have the form `DIRECTORY/CRATE`.
     fn is_allowed(user: &str, used: &str, is_for_tests: bool) -> bool {
         let [user, used] = [user, used].map(|path| {
             let (directory, name) = path.split_once('/').unwrap();

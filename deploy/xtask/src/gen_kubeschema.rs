@@ -1,9 +1,9 @@
-//! Writes the tables that `kubeschema` embeds, from tables of published interface facts.
+//! Generates the tables that `kubeschema` embeds from JSON descriptions of the published Kubernetes API.
 //!
-//! Input: a folder with `discovery-1.36.json`, `schema-extensions-1.36.json`,
+//! Input: a directory with `discovery-1.36.json`, `schema-extensions-1.36.json`,
 //! `kubernetes-protobuf-1.36.json`, `startup-objects-1.36.json`, and the project's own
 //! `lib/kubeschema/data/presence.txt`. Output: `schema.txt`, `discovery.txt` and `startup.json` in
-//! that same folder; the formats are described in `kubeschema`'s `table.rs` and `discovery.rs`.
+//! `lib/kubeschema/data`; the formats are described in `kubeschema`'s `table.rs` and `discovery.rs`.
 
 use anyhow::{Context as _, bail};
 use serde_json::{Map, Value};
@@ -39,7 +39,7 @@ const PACKAGES: [(&str, &str); 24] = [
     ("storage.v1", "storage.k8s.io"),
 ];
 
-/// Fields that are one message on the wire and spread into their parent in JSON.
+/// Fields that are a nested message in protobuf, but are inlined into their parent in JSON.
 const INLINE: [(&str, &str); 17] = [
     (
         "admissionregistration.v1.NamedRuleWithOperations",
@@ -63,7 +63,7 @@ const INLINE: [(&str, &str); 17] = [
     ("resource.v1.DeviceClassConfiguration", "deviceConfiguration"),
 ];
 
-/// Wire names that are spelled differently in JSON. An empty type means "in every message".
+/// Fields whose protobuf and JSON names differ. An empty message name matches every message.
 const RENAMED: [(&str, &str, &str); 15] = [
     ("", "Webhooks", "webhooks"),
     ("admissionregistration.v1.Validation", "Expression", "expression"),
@@ -94,7 +94,7 @@ const RENAMED: [(&str, &str, &str); 15] = [
     ("", "xKubernetesValidations", "x-kubernetes-validations"),
 ];
 
-/// Keys of map lists that have a default, as JSON.
+/// The default values, as JSON, of fields that are list-map keys.
 const DEFAULTS: [(&str, &str, &str); 3] = [
     ("core.v1.ContainerPort", "protocol", "\"TCP\""),
     ("core.v1.ServicePort", "protocol", "\"TCP\""),
@@ -272,7 +272,8 @@ fn definition(name: &str) -> String {
     }
 }
 
-/// Kinds a message stands for: those of the published definitions, and every other top-level message.
+/// Returns the group-version-kinds of a message: the published ones, plus one derived from its name if it is a
+/// top-level type.
 fn gvks(name: &str, fields: &Value, known: Option<&Value>) -> Vec<String> {
     let mut kinds: Vec<String> = known
         .and_then(Value::as_array)
@@ -295,7 +296,7 @@ fn gvks(name: &str, fields: &Value, known: Option<&Value>) -> Vec<String> {
     });
     let nested = ["Template", "TemplateSpec"].iter().any(|s| name.ends_with(s))
         && !["core.v1.PodTemplate", "resource.v1.ResourceClaimTemplate"].contains(&name);
-    // Options of a request, not those of a container.
+    // Request options are kinds too. A container's security options are not.
     let options = (name.ends_with("Options")
         && !["core.v1.SELinuxOptions", "core.v1.WindowsSecurityContextOptions"].contains(&name))
         || name == "admission.v1.AdmissionReview";
@@ -316,7 +317,7 @@ fn gvks(name: &str, fields: &Value, known: Option<&Value>) -> Vec<String> {
     kinds
 }
 
-/// Types with an own form in JSON, as one letter (see `kubeschema::table`).
+/// Returns the one-letter code of a type with a custom JSON encoding (see `kubeschema::table`).
 fn special(name: &str) -> Option<&'static str> {
     Some(match name {
         "meta.v1.Time" | "meta.v1.Timestamp" => "t",

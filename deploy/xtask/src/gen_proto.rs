@@ -1,8 +1,8 @@
-//! Writes the `.proto` files of the wire contracts from tables of published facts.
+//! Generates the `.proto` files for etcd and the CRI from JSON descriptions of their published APIs.
 //!
-//! Input: a folder with `etcd-v3.json` (package → message → `[number, name, type, oneof?]`) and
+//! Input: a directory with `etcd-v3.json` (package → message → `[number, name, type, oneof?]`) and
 //! `cri-v1.json` (`messages`, `enums`, `services`). Output: `proto/etcd/*.proto`, `proto/cri/*.proto`.
-//! Field and message names are the interface itself; nothing else is carried over.
+//! Only the interface itself, such as message and field names, is taken from upstream.
 
 use anyhow::Context as _;
 use serde_json::{Map, Value};
@@ -20,7 +20,7 @@ fn read(path: &Path) -> anyhow::Result<Map<String, Value>> {
     Ok(serde_json::from_str(&text)?)
 }
 
-/// Imports between etcd's packages, by the first segment of a qualified type.
+/// Writes one file for each etcd package. Imports are derived from the first segment of qualified type names.
 fn etcd(source: &Path, out: &Path) -> anyhow::Result<()> {
     std::fs::create_dir_all(out)?;
     let packages = read(source)?;

@@ -46,7 +46,7 @@ tasks:
 
 fn main() -> anyhow::Result<()> {
     let args: Vec<String> = std::env::args().skip(1).collect();
-    // Read at run time, because several checkouts can share a target folder.
+    // Read the variable at run time, because several checkouts can share a target directory.
     let here = std::env::var_os("CARGO_MANIFEST_DIR").context("to be run as `cargo xtask`")?;
     let root = Path::new(&here)
         .ancestors()

@@ -16,11 +16,11 @@ const DESCRIPTION: &str = "highly available Kubernetes in one program
  Control plane, node agent and replicated store of a Kubernetes cluster.
  `trireme up` starts a cluster on this machine, `trireme init` and
  `trireme join` make one of several machines.";
-/// Needed by nodes. Machines that only run a store member don't need them.
+/// The packages that nodes need. Machines that only run a store member don't need them.
 const RECOMMENDS: &str =
     "containerd, runc, containernetworking-plugins, iptables, conntrack, kubernetes-client";
 const DEPENDS: &str = "iproute2, nftables, procps, util-linux";
-/// Scripts of the Debian package, in this folder.
+/// The maintainer scripts of the Debian package. They are in the directory `PACKAGING`.
 const SCRIPTS: [&str; 3] = ["postinst", "prerm", "postrm"];
 const PACKAGING: &str = "deploy/packaging";
 
@@ -31,7 +31,7 @@ struct Release {
     /// Modification time of all files, in seconds since 1970.
     time: String,
     binary: PathBuf,
-    /// Output folder.
+    /// The output directory.
     folder: PathBuf,
 }
 
@@ -82,15 +82,16 @@ pub fn pack(root: &Path, binary: PathBuf, platform: Platform) -> anyhow::Result<
 pub fn build(root: &Path, is_release: bool, platform: Platform) -> anyhow::Result<PathBuf> {
     let library = rocksdb::library(root, platform.cross_compiler())?;
     let target = shell::target_dir(root)?;
-    // Apart from other builds: with other flags, each would rebuild what the other has built.
+    // Use a separate target directory: the flags differ from other builds', so each would invalidate the other's
+    // artifacts.
     let built = target.join("package-build");
     let mut build = shell::cargo(root);
     build.args(["build", "--locked", "-p", "trireme"]);
     build.env("CARGO_TARGET_DIR", &built);
     build.env("CARGO_BUILD_BUILD_DIR", &built);
     build.env("ROCKSDB_LIB_DIR", library);
-    // mimalloc contains the time of its compilation. It is the same for all versions, because cargo doesn't compile mimalloc
-    // again for each.
+    // mimalloc embeds its build time. Use a constant instead of the commit time, because cargo doesn't rebuild mimalloc
+    // for each commit.
     build.env("SOURCE_DATE_EPOCH", "0");
     platform.select(&mut build);
     if is_release {
@@ -98,7 +99,7 @@ pub fn build(root: &Path, is_release: bool, platform: Platform) -> anyhow::Resul
     }
     Paths::of(root, &built)?.remove_from(&mut build);
     shell::step("build", || shell::run(&mut build))?;
-    // Cargo puts what it builds for a named target into a folder of its own.
+    // With `--target`, cargo puts its output into a subdirectory named after the target.
     let of_target = if platform.is_native() {
         built
     } else {
@@ -109,7 +110,8 @@ pub fn build(root: &Path, is_release: bool, platform: Platform) -> anyhow::Resul
         .join("trireme"))
 }
 
-/// Whether to build with all optimizations (`--debug`: faster to build, slower to run), and for which machine.
+/// Parses the options. Returns whether to make a release build (the default, unless `--debug` is given), and the
+/// platform.
 fn parse(options: &[&str]) -> anyhow::Result<(bool, Platform)> {
     let (mut is_release, mut platform) = (true, None);
     let mut options = options.iter();
@@ -141,7 +143,8 @@ impl Release {
         Ok(name)
     }
 
-    /// Writes the program, its documentation and its units to `prefix`. Units refer to the folder `installed`.
+    /// Writes the program, its documentation and its systemd units under `prefix`. `installed` is the prefix on the
+    /// target machine, which the units refer to.
     fn stage(&self, root: &Path, bill: &str, prefix: &Path, installed: &str) -> anyhow::Result<()> {
         let program = prefix.join("bin/trireme");
         fs::create_dir_all(prefix.join("bin"))?;
@@ -233,7 +236,8 @@ impl Release {
         Ok(name)
     }
 
-    /// The script that installs this archive. It contains the checksum and accepts no other file.
+    /// Writes the script that installs this archive. The script contains the archive's checksum and rejects any other
+    /// file.
     fn installer(&self, root: &Path, archive: &str) -> anyhow::Result<String> {
         let sum = shell::output(Command::new("sha256sum").arg(self.folder.join(archive)))?;
         let sum = sum.split_whitespace().next().context("sha256sum prints a sum")?;
@@ -252,7 +256,7 @@ impl Release {
     }
 }
 
-/// Replaces each `@NAME@`.
+/// Replaces each `@NAME@` in the template with its value.
 fn fill(template: &str, values: &[(&str, &str)]) -> String {
     values.iter().fold(template.to_owned(), |text, (name, value)| {
         text.replace(&format!("@{name}@"), value)
@@ -279,12 +283,13 @@ fn copy_folder(from: &Path, to: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Whatever the umask of the builder is.
+/// Makes all files world-readable, regardless of the builder's umask.
 fn readable_by_all(folder: &Path) -> anyhow::Result<()> {
     shell::run(Command::new("chmod").args(["-R", "u=rwX,go=rX"]).arg(folder))
 }
 
-/// Installed size as dpkg counts it, which doesn't depend on the file system: files in whole KiB, and one for each folder.
+/// Returns the installed size as dpkg counts it, independent of the file system: each file is rounded up to whole KiB,
+/// and each directory counts as one.
 fn kibibytes(folder: &Path) -> anyhow::Result<u64> {
     let mut sum = 1;
     for entry in fs::read_dir(folder)? {
@@ -307,7 +312,8 @@ fn version(root: &Path) -> anyhow::Result<String> {
     Ok(version.context("trireme has a version")?.to_owned())
 }
 
-/// Time of the last commit, so that packages don't depend on when they are built.
+/// Returns `SOURCE_DATE_EPOCH`, or else the time of the last commit, so that packages don't depend on when they are
+/// built.
 fn commit_time(root: &Path) -> anyhow::Result<String> {
     if let Ok(time) = std::env::var("SOURCE_DATE_EPOCH") {
         return Ok(time);
@@ -317,7 +323,7 @@ fn commit_time(root: &Path) -> anyhow::Result<String> {
     Ok(shell::output(&mut git)?.trim().to_owned())
 }
 
-/// The oldest version of the C library that the program can run with.
+/// Returns the newest glibc symbol version that the program uses, which is the oldest glibc that it runs with.
 fn newest_symbol(program: &Path) -> anyhow::Result<String> {
     let symbols = shell::output(
         Command::new("readelf")
@@ -389,7 +395,7 @@ mod tests {
         assert_eq!(kibibytes(folder.path()).expect("counted"), 3 + 2 + 2);
     }
 
-    /// An archive with a program that only prints its version, and the real script.
+    /// The real install script, with an archive whose program only prints its version.
     struct Installer(TempDir);
 
     impl Installer {
@@ -434,7 +440,7 @@ mod tests {
             script.output().expect("sh")
         }
 
-        /// Expects that nothing is installed, and an error that contains `reason`.
+        /// Asserts that the script installs nothing, and fails with an error that contains `reason`.
         fn refuses(&self, reason: &str, change: impl FnOnce(&mut Command)) {
             let output = self.run(change);
             let said = String::from_utf8_lossy(&output.stderr);

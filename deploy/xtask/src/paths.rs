@@ -1,18 +1,18 @@
-//! Keeps the paths of this machine out of programs, so that builds in different folders give the same bytes.
+//! Keeps this machine's paths out of binaries, so that builds in different directories are identical.
 
 use anyhow::Context as _;
 use std::env;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// Folders of a build, with the names that they have in its result. Later ones count more.
+/// The directories of a build, each with the path that replaces it in the output. Later entries take precedence.
 pub struct Paths(Vec<(PathBuf, &'static str)>);
 
 impl Paths {
-    /// Of a build of the workspace `root` into `target`.
+    /// Returns the path mappings for building the workspace `root` into `target`.
     ///
     /// # Errors
-    /// When a folder doesn't exist or the user's home isn't known.
+    /// When a directory doesn't exist or the user's home isn't known.
     pub fn of(root: &Path, target: &Path) -> anyhow::Result<Self> {
         std::fs::create_dir_all(target).with_context(|| format!("making {}", target.display()))?;
         Ok(Self(vec![
@@ -22,14 +22,14 @@ impl Paths {
         ]))
     }
 
-    /// Makes a `cargo build` use the neutral names.
+    /// Adds the flags that remap these paths to a `cargo build` command.
     pub fn remove_from(&self, build: &mut Command) {
         let flags = self.0.iter().map(|(folder, name)| {
             let flag = format!("--remap-path-prefix={}={name}", folder.display());
             serde_json::Value::String(flag).to_string()
         });
         let flags: Vec<String> = flags.collect();
-        // Unlike a variable, this adds to the flags in `.cargo/config.toml`.
+        // Unlike `RUSTFLAGS`, `--config` adds to the flags in `.cargo/config.toml` instead of replacing them.
         build.arg("--config");
         build.arg(format!("build.rustflags=[{}]", flags.join(",")));
         for variable in ["CFLAGS", "CXXFLAGS"] {
@@ -38,14 +38,14 @@ impl Paths {
         }
     }
 
-    /// The same for C and C++ compilers.
+    /// Returns the flags that remap the paths for C and C++ compilers.
     fn c_flags(&self) -> Vec<String> {
         let flag = |(folder, name): &(PathBuf, &str)| c_flag(folder, name);
         self.0.iter().map(flag).collect()
     }
 }
 
-/// The flag that gives the sources of libraries a neutral name.
+/// Returns the C compiler flag that remaps cargo's home directory, which holds the sources of dependencies.
 ///
 /// # Errors
 /// When the user's home isn't known.
@@ -73,7 +73,7 @@ mod tests {
 
     const MANIFEST: &str =
         "[package]\nname = \"small\"\nversion = \"1.0.0\"\nedition = \"2024\"\n[workspace]\n";
-    /// Writes its path into the code that it generates, as code generators do through `file!()`.
+    /// A build script whose generated code embeds its own path through `file!()`, as real generated code may.
     const BUILD: &str = r#"fn main() {
         let out = std::env::var("OUT_DIR").unwrap();
         std::fs::write(format!("{out}/made.rs"), "pub fn place() -> &'static str { file!() }").unwrap();

@@ -1,5 +1,5 @@
-//! The machines that packages are built for. Another one than this machine's needs a cross compiler, and QEMU to ask the
-//! built program for its manual pages and completions.
+//! The architectures that packages are built for. A foreign architecture needs a cross compiler, and QEMU to run the
+//! built program, which generates its manual pages and completions.
 
 use crate::shell;
 use anyhow::{Context as _, bail};
@@ -8,9 +8,9 @@ use std::process::Command;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Platform {
-    /// Its name in Rust and in GNU tools.
+    /// The architecture's name in Rust and in GNU tools.
     pub machine: &'static str,
-    /// Its name in Debian.
+    /// The architecture's name in Debian.
     pub debian: &'static str,
 }
 
@@ -26,7 +26,7 @@ const PLATFORMS: [Platform; 2] = [
 ];
 
 impl Platform {
-    /// This machine.
+    /// Returns this machine's platform.
     ///
     /// # Errors
     /// When there are no packages for it.
@@ -45,7 +45,7 @@ impl Platform {
         })
     }
 
-    /// Rust's name of the target.
+    /// Returns Rust's target triple.
     pub fn target(&self) -> String {
         format!("{}-unknown-linux-gnu", self.machine)
     }
@@ -54,7 +54,7 @@ impl Platform {
         self.machine == std::env::consts::ARCH
     }
 
-    /// The C++ compiler, unless it is this machine's own.
+    /// Returns the C++ cross compiler, or `None` for the native platform.
     pub fn cross_compiler(&self) -> Option<String> {
         (!self.is_native()).then(|| self.tool("g++"))
     }
@@ -101,7 +101,7 @@ impl Platform {
         Ok(())
     }
 
-    /// Makes a `cargo build` build for this platform.
+    /// Configures a `cargo build` command to build for this platform.
     pub fn select(&self, build: &mut Command) {
         if !self.is_native() {
             let target = self.target();
@@ -111,7 +111,7 @@ impl Platform {
         }
     }
 
-    /// Runs a program of this platform, emulated if need be.
+    /// Returns a command that runs a program of this platform, under QEMU if the platform isn't native.
     pub fn run(&self, program: &Path) -> Command {
         if self.is_native() {
             return Command::new(program);

@@ -1,13 +1,13 @@
-//! Builds `librocksdb.a` the quick way, once, outside every target folder.
+//! Builds `librocksdb.a` once, as a unity build, outside of any target directory.
 //!
 //! The crate `librocksdb-sys` would compile some 340 C++ files one by one, about 30 CPU minutes, again
-//! for every profile and target folder. The same sources, included from eight generated files (a unity
+//! for every profile and target directory. The same sources, included from eight generated files (a unity
 //! build), take about seven. The crate then links the library through `ROCKSDB_LIB_DIR`, which
 //! `.cargo/config.toml` points at the link `.build/rocksdb` that this module makes.
 //!
-//! - The library is kept under the cache folder by crate version, compiler version and flags: a change of
-//!   any of them builds a new one, and two clones share one.
-//! - It appears in the cache complete or not at all (written beside, then renamed).
+//! - The library is cached by crate version, compiler version and flags. A change of any of them builds a new one, and
+//!   clones share the cache.
+//! - The library appears in the cache atomically: it is built in a temporary directory, which is then renamed.
 //! - `CXX` names another compiler. Packages for another machine are built with a cross compiler.
 //! - Sources and defines follow the crate's own `build.rs` and `rocksdb_lib_sources.txt`.
 
@@ -22,9 +22,9 @@ use std::process::Command;
 use std::sync::Mutex;
 use std::time::Instant;
 
-/// More files use more cores, fewer parse the headers less often.
+/// The number of generated source files. More files can use more cores; fewer files parse the headers less often.
 const PARTS: usize = 8;
-/// One compiler needs up to 1 GiB of memory.
+/// The number of concurrent compiler processes. Each needs up to 1 GiB of memory.
 const PARALLEL: usize = 2;
 
 const FLAGS: &[&str] = &[
@@ -46,7 +46,7 @@ const FLAGS: &[&str] = &[
     "-DROCKSDB_FALLOCATE_PRESENT",
     "-DROCKSDB_RANGESYNC_PRESENT",
 ];
-/// Hardware CRC32C and carry-less multiplication: on every x86-64 server since 2010.
+/// Enables hardware CRC32C and carry-less multiplication, which every x86-64 server has had since 2010.
 const FLAGS_X86_64: &[&str] = &["-msse4.2", "-mpclmul"];
 
 /// Links `.build/rocksdb` to the library for this machine, which is built first when there is none yet.
@@ -57,7 +57,8 @@ pub fn ensure(root: &Path) -> anyhow::Result<()> {
     link(root, &library(root, None)?)
 }
 
-/// The folder that holds `librocksdb.a`, built first when there is none yet. Without `compiler`, `CXX` names it.
+/// Returns the directory that holds `librocksdb.a`, and builds the library if it is missing. `compiler` defaults to
+/// `$CXX`, then to `g++`.
 ///
 /// # Errors
 /// When the sources can't be fetched or the compiler fails.
@@ -93,7 +94,7 @@ struct Sources {
 
 impl Sources {
     fn locate(root: &Path) -> anyhow::Result<Self> {
-        // Filtered, so that cargo fetches nothing for platforms that we don't build for.
+        // Filter by platform, so that cargo fetches nothing for platforms that we don't build for.
         let platform = format!("{}-unknown-linux-gnu", std::env::consts::ARCH);
         let text = shell::output(shell::cargo(root).args([
             "metadata",
@@ -113,13 +114,13 @@ impl Sources {
         })
     }
 
-    /// The C++ files, absolute.
+    /// Returns the absolute paths of the C++ source files.
     fn files(&self) -> anyhow::Result<Vec<PathBuf>> {
         let list = self.crate_folder.join("rocksdb_lib_sources.txt");
         let text = std::fs::read_to_string(&list).with_context(|| format!("reading {}", list.display()))?;
         let mut files: Vec<PathBuf> = text
             .split_whitespace()
-            // The crate brings its own, with the version filled in.
+            // The crate has its own `build_version.cc`, with the version filled in.
             .filter(|file| *file != "util/build_version.cc")
             .map(|file| self.crate_folder.join("rocksdb").join(file))
             .collect();
@@ -141,7 +142,7 @@ impl Sources {
     }
 }
 
-/// Version and folder of a locked package.
+/// Returns the version and the directory of a locked package.
 fn package(metadata: &Value, name: &str) -> anyhow::Result<(String, PathBuf)> {
     let found = metadata["packages"]
         .as_array()
@@ -159,7 +160,7 @@ fn package(metadata: &Value, name: &str) -> anyhow::Result<(String, PathBuf)> {
     Ok((version.to_owned(), folder.to_owned()))
 }
 
-/// For the machine that the compiler names as its target.
+/// Returns the compiler flags for `machine`, which is the output of the compiler's `-dumpmachine`.
 fn flags(machine: &str) -> Vec<&'static str> {
     let mut flags = FLAGS.to_vec();
     if machine.starts_with("x86_64") {
@@ -171,7 +172,7 @@ fn flags(machine: &str) -> Vec<&'static str> {
 fn fingerprint(flags: &[&str]) -> u32 {
     let mut hasher = DefaultHasher::new();
     flags.hash(&mut hasher);
-    // The upper half is as good as the lower; eight digits keep the path readable.
+    // Half of the hash is enough, and eight hex digits keep the path readable.
     (hasher.finish() >> 32) as u32
 }
 
@@ -197,7 +198,7 @@ fn build(sources: &Sources, compiler: &str, flags: &[&str], folder: &Path) -> an
         std::fs::write(&source, text)?;
         jobs.push(source);
     }
-    // Not among `flags`: the folder of libraries makes no difference to the result.
+    // Keep this out of `flags`, which are part of the cache key: the location of the sources doesn't affect the result.
     let neutral = paths::c_flag_of_libraries()?;
     let objects: Vec<PathBuf> = jobs.iter().map(|source| source.with_extension("o")).collect();
     compile(&jobs, |source| {
@@ -235,7 +236,7 @@ fn build(sources: &Sources, compiler: &str, flags: &[&str], folder: &Path) -> an
     Ok(())
 }
 
-/// Compiles all sources, [`PARALLEL`] at a time; stops at the first failure.
+/// Compiles all sources, [`PARALLEL`] at a time. Returns an error if any of them fails to compile.
 fn compile(sources: &[PathBuf], command: impl Fn(&Path) -> Command + Sync) -> anyhow::Result<()> {
     let waiting = Mutex::new(sources.iter().rev().collect::<Vec<_>>());
     let next = || waiting.lock().map(|mut list| list.pop()).unwrap_or_default();

@@ -1,8 +1,8 @@
 //! Installs Debian packages that building, running and testing need.
 //!
 //! - Installed packages are left alone; a second run changes nothing.
-//! - Some packages contain services (a container runtime, a store, a registry). They are kept from starting, now and at
-//!   the next boot, because clusters start their own, privately. A service that ran before keeps running.
+//! - Some packages contain services (a container runtime, a store, a registry). These are kept from starting, now and
+//!   at the next boot, because clusters start private instances. A service that was already running keeps running.
 
 use crate::shell;
 use anyhow::{Context as _, bail};
@@ -12,7 +12,7 @@ use std::process::Command;
 /// A package and its purpose.
 type Package = (&'static str, &'static str);
 
-/// To build Trireme and run clusters.
+/// The packages that are needed to build Trireme and run clusters.
 const NEEDED: &[Package] = &[
     ("g++", "compiles RocksDB"),
     ("libclang-dev", "generates RocksDB's bindings"),
@@ -25,7 +25,7 @@ const NEEDED: &[Package] = &[
     ("conntrack", "forgets connections to removed endpoints"),
     ("procps", "kernel settings"),
 ];
-/// To run the tests.
+/// The additional packages that the tests need.
 const FOR_TESTS: &[Package] = &[
     ("busybox-static", "test images"),
     ("openssl", "tests make certificates as users do"),
@@ -42,7 +42,7 @@ const FOR_TESTS: &[Package] = &[
     ("wireguard-go", "the same where the kernel has no WireGuard"),
     ("systemd", "tests run the units that `trireme init` installs"),
 ];
-/// To run `cargo xtask vm`.
+/// The additional packages that `cargo xtask vm` needs.
 const FOR_VIRTUAL_MACHINES: &[Package] = &[
     ("qemu-system-x86", "runs the machines"),
     ("qemu-utils", "creates their disks"),
@@ -56,7 +56,7 @@ const FOR_VIRTUAL_MACHINES: &[Package] = &[
 ];
 /// Debian's kubectl; installed only if there is no other.
 const KUBECTL_PACKAGE: &str = "kubernetes-client";
-/// Packages with services that they would start.
+/// The packages that would start a service, each with the name of its systemd unit.
 const SERVICES: &[Package] = &[
     ("containerd", "containerd"),
     ("docker-registry", "docker-registry"),
@@ -64,10 +64,10 @@ const SERVICES: &[Package] = &[
     ("postgresql", "postgresql"),
 ];
 
-/// Installs what is missing, with what tests need if they are to run.
+/// Installs the missing packages. With `with_tests`, also installs those that the tests need.
 ///
 /// # Errors
-/// When packages are missing and this isn't Debian, the user has no right to install them, or apt fails.
+/// When packages are missing and this isn't Debian, the user has no permission to install them, or apt fails.
 pub fn run(with_tests: bool) -> anyhow::Result<()> {
     let for_tests = FOR_TESTS.iter().filter(|_| with_tests);
     let mut missing: Vec<Package> = NEEDED
@@ -120,7 +120,7 @@ fn install_missing(missing: &[Package]) -> anyhow::Result<()> {
         )
     })?;
     let quiet = QuietInstall::begin(privilege)?;
-    // A machine whose package lists are old or absent fails the first time.
+    // The first attempt fails if the package lists are outdated or missing.
     if install(privilege, &names).is_err() {
         println!("trying again with fresh package lists");
         shell::run(privilege.command("apt-get").arg("update"))?;
@@ -162,7 +162,7 @@ fn install(privilege: Privilege, names: &[&str]) -> anyhow::Result<()> {
     )
 }
 
-/// How commands get the administrator's rights.
+/// How commands get root privileges.
 #[derive(Clone, Copy)]
 enum Privilege {
     Root,
@@ -194,8 +194,8 @@ impl Privilege {
     }
 }
 
-/// While this lives, installing a package starts no service (Debian policy, `invoke-rc.d`). An
-/// administrator's own policy is left in place.
+/// A guard that keeps newly installed packages from starting their services (`policy-rc.d`, see `invoke-rc.d`). An
+/// administrator's existing policy is left in place.
 struct QuietInstall {
     privilege: Privilege,
     policy: Option<PathBuf>,

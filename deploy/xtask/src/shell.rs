@@ -1,11 +1,11 @@
-//! Running other programs: every command is shown, every failure is an error that names it.
+//! Runs other programs, and turns their failures into errors.
 
 use anyhow::{Context as _, bail};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-/// Where cargo puts what it builds.
+/// Returns cargo's target directory.
 pub fn target_dir(root: &Path) -> anyhow::Result<PathBuf> {
     let text = output(cargo(root).args(["metadata", "--format-version", "1", "--no-deps"]))?;
     let metadata: serde_json::Value = serde_json::from_str(&text)?;
@@ -15,10 +15,10 @@ pub fn target_dir(root: &Path) -> anyhow::Result<PathBuf> {
         .into())
 }
 
-/// Runs `command` with its output on ours.
+/// Prints `command` and runs it with inherited standard output and standard error.
 ///
 /// # Errors
-/// When it can't be started or ends with another code than 0.
+/// When the command can't be started or exits with a non-zero status.
 pub fn run(command: &mut Command) -> anyhow::Result<()> {
     let shown = shown(command);
     println!("+ {shown}");
@@ -29,10 +29,10 @@ pub fn run(command: &mut Command) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// What `command` writes to its standard output.
+/// Runs `command` and returns its standard output.
 ///
 /// # Errors
-/// When it can't be started or ends with another code than 0.
+/// When the command can't be started or exits with a non-zero status.
 pub fn output(command: &mut Command) -> anyhow::Result<String> {
     let shown = shown(command);
     let output = command
@@ -63,7 +63,7 @@ pub fn quiet_output(command: &mut Command) -> anyhow::Result<String> {
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
-/// Where `program` is on the PATH (or where Debian puts administrators' tools).
+/// Looks for `program` on the PATH, then in `/usr/sbin` and `/sbin`.
 pub fn find(program: &str) -> Option<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     std::env::split_paths(&path)
@@ -72,13 +72,13 @@ pub fn find(program: &str) -> Option<PathBuf> {
         .find(|file| file.is_file())
 }
 
-/// Runs `cargo` in the workspace.
+/// Returns a `cargo` command that runs in the workspace.
 pub fn cargo(root: &Path) -> Command {
     in_workspace(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()), root)
 }
 
-/// Runs a build tool in `root`. The variables that cargo sets for this program's own package are removed: build
-/// scripts that read them (ring's does) would see a change between two builds, and half of the workspace would be
+/// Returns a command that runs a build tool in `root`, without the variables that cargo sets for xtask's own package.
+/// Build scripts that read them (ring's does) would see a change between two builds, and half of the workspace would be
 /// rebuilt.
 pub fn in_workspace(program: impl AsRef<std::ffi::OsStr>, root: &Path) -> Command {
     let mut command = Command::new(program);
@@ -92,10 +92,10 @@ pub fn in_workspace(program: impl AsRef<std::ffi::OsStr>, root: &Path) -> Comman
     command
 }
 
-/// The folder for what is kept between builds: `$TRIREME_CACHE`, else `~/.cache/trireme`.
+/// Returns the cache directory that builds share: `$TRIREME_CACHE`, or else `~/.cache/trireme`.
 ///
 /// # Errors
-/// When neither it nor a home folder is known.
+/// When neither `TRIREME_CACHE` nor `HOME` is set.
 pub fn cache() -> anyhow::Result<PathBuf> {
     if let Some(folder) = std::env::var_os("TRIREME_CACHE") {
         return Ok(folder.into());
@@ -104,10 +104,10 @@ pub fn cache() -> anyhow::Result<PathBuf> {
     Ok(PathBuf::from(home).join(".cache/trireme"))
 }
 
-/// Runs one named step and says how long it took.
+/// Runs one named step and prints how long it took.
 ///
 /// # Errors
-/// The step's own.
+/// When the step fails.
 pub fn step<T>(name: &str, body: impl FnOnce() -> anyhow::Result<T>) -> anyhow::Result<T> {
     println!("== {name}");
     let start = Instant::now();

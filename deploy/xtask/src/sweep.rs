@@ -1,4 +1,5 @@
-//! `cargo xtask sweep`: the whole sweep of boundary values (`deploy/tests/e2e/boundaries.rs`) on the binary that we ship.
+//! `cargo xtask sweep`: runs the full boundary-value test (`deploy/tests/e2e/boundaries.rs`) against the release
+//! binary.
 
 use crate::platform::Platform;
 use crate::{package, rocksdb, setup, shell};
@@ -6,7 +7,8 @@ use anyhow::Context as _;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// For the server, the agent, the container runtime and the test together. Containers have cgroups of their own.
+/// The combined memory limit of the server, the agent, the container runtime and the test. Containers have their own
+/// cgroups.
 const MEMORY_BYTES: u64 = 2 << 30;
 
 /// # Errors
@@ -32,7 +34,7 @@ pub fn run(root: &Path, seed: &str) -> anyhow::Result<()> {
     )
 }
 
-/// While it lives, this process and its children are in a cgroup with [`MEMORY_BYTES`].
+/// A guard that keeps this process and its children in a cgroup that is limited to [`MEMORY_BYTES`].
 struct MemoryLimit(PathBuf);
 
 impl MemoryLimit {
@@ -43,7 +45,7 @@ impl MemoryLimit {
         );
         let (parent, setting) = match own.lines().find_map(|line| line.split_once(":memory:/")) {
             Some((_, own)) => (mount.join("memory").join(own), "memory.limit_in_bytes"),
-            // In cgroup v2, only the root can have both processes and children with limits.
+            // In cgroup v2, only the root cgroup can contain both processes and child cgroups with limits.
             None => (mount.to_owned(), "memory.max"),
         };
         let cgroup = parent.join(format!("trireme-sweep-{}", std::process::id()));

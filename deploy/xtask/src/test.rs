@@ -3,7 +3,7 @@
 use crate::{rocksdb, setup, shell, tools};
 use std::path::Path;
 
-/// All tests, those in the documentation too. They need root.
+/// Runs all tests, including doctests. They need root.
 ///
 /// # Errors
 /// When a test fails.
@@ -15,14 +15,14 @@ pub fn all(root: &Path) -> anyhow::Result<()> {
 /// `cargo xtask test`: installs what the tests need, and runs them.
 ///
 /// # Errors
-/// When that fails.
+/// When the setup or a test fails.
 pub fn run(root: &Path) -> anyhow::Result<()> {
     setup::run(true)?;
     rocksdb::ensure(root)?;
     all(root)
 }
 
-/// The tests that need no root and start no cluster, and take seconds at most.
+/// Runs the quick tests, which need no root, start no cluster, and take seconds at most.
 ///
 /// # Errors
 /// When a test fails.
@@ -31,7 +31,7 @@ pub fn quick(root: &Path) -> anyhow::Result<()> {
     nextest(root, "quick")
 }
 
-/// nextest runs each test in its own process. Only then can a test be ended at its time limit.
+/// Runs the tests with nextest. It gives each test its own process, so it can kill a test at its time limit.
 fn nextest(root: &Path, profile: &str) -> anyhow::Result<()> {
     let mut nextest = shell::in_workspace(tools::NEXTEST.find()?, root);
     shell::run(nextest.args([
@@ -48,7 +48,7 @@ fn nextest(root: &Path, profile: &str) -> anyhow::Result<()> {
 /// Injects every known bug into the simulations, which must find it.
 ///
 /// # Errors
-/// When a bug stays hidden.
+/// When a simulation doesn't detect its bug.
 pub fn prove(root: &Path) -> anyhow::Result<()> {
     rocksdb::ensure(root)?;
     for (package, program) in [

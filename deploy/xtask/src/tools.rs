@@ -19,7 +19,7 @@ pub const NEXTEST: Tool = Tool {
 };
 
 impl Tool {
-    /// Where the program is. If it isn't on the PATH, the first call builds it, which takes some minutes.
+    /// Returns the program's path. If it isn't on the PATH, the first call builds it, which takes some minutes.
     ///
     /// # Errors
     /// When it can't be built.
@@ -27,8 +27,8 @@ impl Tool {
         let tools = shell::cache()?.join("tools");
         let program = shell::find(self.name).unwrap_or_else(|| tools.join("bin").join(self.name));
         if !program.is_file() {
-            // Outside of the workspace, whose configuration and lock file don't apply to it. They do little work, so they
-            // aren't optimised.
+            // Build outside the workspace, so that its configuration and lock file don't apply. These tools do little
+            // work, so a debug build is enough.
             let mut install = shell::cargo(Path::new("/"));
             install.args([
                 "install",

@@ -1,4 +1,4 @@
-//! From a clone to a running cluster: installs packages, builds the binary that we ship, runs `trireme up`.
+//! `cargo xtask up`: installs packages, builds and installs the release binary, and runs `trireme up`.
 
 use crate::platform::Platform;
 use crate::{package, rocksdb, setup, shell};
@@ -6,13 +6,13 @@ use anyhow::Context as _;
 use std::path::Path;
 use std::process::Command;
 
-/// Where the binary is installed, so that `trireme` is a command afterwards.
+/// Where the binary is installed, so that `trireme` is on the PATH afterwards.
 const INSTALLED: &str = "/usr/local/bin/trireme";
 
-/// `args` go to `trireme up`.
+/// Runs all steps, and passes `args` to `trireme up`.
 ///
 /// # Errors
-/// Whatever step fails; it is named.
+/// When a step fails; the error names the step.
 pub fn run(root: &Path, args: &[&str]) -> anyhow::Result<()> {
     shell::step("packages", || setup::run(false))?;
     shell::step("RocksDB", || rocksdb::ensure(root))?;
@@ -21,7 +21,7 @@ pub fn run(root: &Path, args: &[&str]) -> anyhow::Result<()> {
     shell::run(Command::new(INSTALLED).arg("up").args(args))
 }
 
-/// Copies the file beside the old one and renames it, so that running processes keep their program.
+/// Installs the binary by copying it next to the old one and renaming it, so that running processes keep their binary.
 fn install(built: &Path) -> anyhow::Result<()> {
     let fresh = format!("{INSTALLED}.new");
     std::fs::copy(built, &fresh)

@@ -24,7 +24,7 @@ const STEPS: &[Step] = &[
 /// Runs all steps, or only those named in `only`.
 ///
 /// # Errors
-/// The first failing step's, or an unknown name.
+/// When a name is unknown, or a step fails. Later steps don't run then.
 pub fn run(root: &Path, only: &[&str]) -> anyhow::Result<()> {
     if let Some(unknown) = only
         .iter()
@@ -76,7 +76,7 @@ fn docs(root: &Path) -> anyhow::Result<()> {
     shell::run(
         shell::cargo(root)
             .args(["doc", "--locked", "--workspace", "--no-deps"])
-            // Readers of these docs read the code too: links to private items are welcome.
+            // Allow links to private items, because readers of these docs also read the code.
             .env(
                 "RUSTDOCFLAGS",
                 "--cfg tokio_unstable --deny warnings --allow rustdoc::private_intra_doc_links",
@@ -84,8 +84,8 @@ fn docs(root: &Path) -> anyhow::Result<()> {
     )
 }
 
-/// Licences, sources and banned crates. Advisories aren't checked: they need a database from the network, and they change
-/// without a change here.
+/// Checks licences, sources and banned crates. Advisories aren't checked, because they need a database from the network
+/// and can change without a commit here.
 fn deny(root: &Path) -> anyhow::Result<()> {
     shell::run(
         Command::new(tools::DENY.find()?)

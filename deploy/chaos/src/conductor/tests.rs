@@ -15,12 +15,12 @@ faults:
 - {fault: kill, target: node, for: 1s}
 ";
 
-/// Three servers. The next one leads after a kill.
+/// A fake cluster of three servers. After each kill, the next machine becomes the leader.
 struct Fake {
     journal: Journal,
     calls: RefCell<Vec<String>>,
     leader: Cell<usize>,
-    /// The cluster is unhealthy until then.
+    /// The cluster is unhealthy until this time.
     recovers_at: Duration,
     on_pause: fn() -> Result<(), &'static str>,
 }

@@ -9,10 +9,10 @@ use crate::time::{LONGEST, parse_duration};
 use serde::Deserialize;
 use std::time::Duration;
 
-/// The quiet time before each fault and after the last one, unless the scenario has its own.
+/// The default pause before each fault and after the last one.
 const REST: Duration = Duration::from_secs(10);
 const DELAY: Duration = Duration::from_millis(100);
-/// Packets wait in memory.
+/// The delay is limited because delayed packets are buffered in memory.
 const LONGEST_DELAY: Duration = Duration::from_secs(10);
 const LOSS_PERCENT: u8 = 10;
 const IOPS: u32 = 20;
@@ -40,7 +40,7 @@ struct Entry {
 }
 
 impl Plan {
-    /// Reads a scenario. With `repeat_for`, it is repeated as often as it fits into that time.
+    /// Parses a scenario. With `repeat_for`, the scenario is repeated as often as it fits into that duration.
     ///
     /// # Errors
     /// When the text isn't a scenario, or a fault isn't possible in this cluster.
@@ -82,7 +82,7 @@ impl Plan {
     }
 }
 
-/// Steps with the same targets get consecutive turns: `node` three times means three nodes.
+/// Assigns consecutive turns to steps with the same targets, so that three faults on `node` hit three different nodes.
 fn in_turns(steps: impl Iterator<Item = Step>) -> Vec<Step> {
     let mut turns = std::collections::BTreeMap::new();
     let with_turn = |step: Step| {
@@ -149,7 +149,7 @@ impl Entry {
                 _ => refuse("`percent` must be between 1 and 99; `cut` drops everything"),
             },
             Kind::SlowDisk => match self.iops.unwrap_or(IOPS) {
-                // Linux refuses a limit of 1.
+                // Linux rejects a limit of 1.
                 iops @ 2..=1_000_000 => Ok(Fault::SlowDisk(iops)),
                 _ => refuse("`iops` must be between 2 and 1000000"),
             },

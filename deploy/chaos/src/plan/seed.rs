@@ -1,6 +1,7 @@
-//! Plans that a seed draws.
+//! Generates random plans from a seed.
 //!
-//! Kinds and targets are dealt like cards: none comes twice before all have come once. So even a short run is varied.
+//! Kinds and targets are drawn without replacement, like cards: none repeats before all have been used. So even a short
+//! run is varied.
 
 use super::{Pace, Plan, PlanError, Start, Step};
 use crate::fault::Fault;
@@ -17,10 +18,10 @@ const NODE_EVERY: usize = 3;
 const DELAY_MS: Range<u64> = 50..201;
 const LOSS_PERCENT: Range<u64> = 2..16;
 const IOPS: Range<u64> = 10..41;
-/// The quiet time around a fault that must come alone, where others overlap.
+/// The pause before a fault that must not overlap others, even if the plan allows overlaps.
 const ALONE: Duration = Duration::from_secs(2);
 
-/// What a plan is drawn from.
+/// The parameters from which a random plan is generated.
 #[derive(Debug, Clone)]
 pub struct Draw {
     pub seed: u64,
@@ -33,13 +34,13 @@ pub struct Draw {
 pub struct Tempo {
     /// How long a fault lasts.
     pub lasts: Range<Duration>,
-    /// The time between the end of a fault and the next one, or between their beginnings if they may overlap.
+    /// The time from the end of a fault to the start of the next one, or from start to start if faults may overlap.
     pub between: Range<Duration>,
     pub overlap: bool,
 }
 
 impl Tempo {
-    /// One fault at a time. Some end before a node's pods are replaced, some after.
+    /// Injects one fault at a time. Some faults end before a node's pods are replaced, and some after.
     pub const ONE_BY_ONE: Self = Self {
         lasts: Duration::from_secs(10)..Duration::from_secs(35),
         between: Duration::from_secs(5)..Duration::from_secs(10),
@@ -48,10 +49,10 @@ impl Tempo {
 }
 
 impl Kind {
-    /// Whether a seed can draw this kind for the cluster.
+    /// Checks that a seeded plan for this cluster can contain this kind of fault.
     ///
     /// # Errors
-    /// With the reason if it can't.
+    /// When it can't; the error says why.
     pub fn check(self, layout: &Layout) -> Result<(), PlanError> {
         let reason = match (layout.impossible.get(&self), self) {
             (Some(reason), _) => reason,
@@ -69,7 +70,7 @@ impl Kind {
 }
 
 impl Plan {
-    /// The plan of a seed. A longer run begins with the faults of a shorter one.
+    /// Generates the plan for a seed. With the same seed, a longer run begins with the faults of a shorter one.
     ///
     /// # Errors
     /// When a kind isn't possible in this cluster, or not even one fault fits into the time.
@@ -127,8 +128,8 @@ struct Dealer<'a> {
     kinds_for_nodes: Deck<Kind>,
     targets: Deck<Target>,
     targets_with_disks: Deck<Target>,
-    /// The next turn of each target. Faults that take all pods of a machine away count for themselves, so that they reach
-    /// every node soon.
+    /// The round-robin position of each target. Faults that take down all pods of a machine have a separate counter, so
+    /// that they soon reach every node.
     turns: BTreeMap<(String, bool), usize>,
 }
 
@@ -167,7 +168,7 @@ impl<'a> Dealer<'a> {
         }
     }
 
-    /// The steps that follow the `dealt` ones. `None` when no kind is left.
+    /// Draws the next steps; `dealt` is the number of steps so far. Returns `None` when no kind is left.
     fn next(&mut self, dealt: usize) -> Option<Vec<Step>> {
         if dealt % NODE_EVERY == 1
             && let Some(kind) = self.kinds_for_nodes.deal(&self.random)
@@ -184,7 +185,7 @@ impl<'a> Dealer<'a> {
         };
         let mut step = self.step(kind, target);
         if kind == Kind::Wipe {
-            // Once, and alone: no store survives the loss of most of its disks.
+            // Wipe only once, and with no other fault active: no store survives the loss of most of its disks.
             self.kinds.all.retain(|kind| *kind != Kind::Wipe);
             step.start = Start::Rest(ALONE.max(self.tempo.between.start));
         }
@@ -239,7 +240,7 @@ impl<'a> Dealer<'a> {
     }
 }
 
-/// A duration in the range, in tenths of a second and not zero.
+/// Returns a random duration in the range. It is a multiple of 100 ms, and never zero.
 fn within(random: &Random, range: &Range<Duration>) -> Duration {
     let tenths = |duration: Duration| (duration.as_millis() / 100) as u64;
     Duration::from_millis(100 * random.below(tenths(range.start)..tenths(range.end)).max(1))

@@ -1,4 +1,4 @@
-//! The report for people: one page without scripts and without references to anything else.
+//! The HTML report: a self-contained page without scripts.
 
 use super::text::COLUMNS;
 use super::{Report, escaped, timeline};

@@ -1,4 +1,4 @@
-//! The promises that a run checks, and the faults that are to blame for broken ones.
+//! The guarantees ("promises") that a run checks, and the attribution of violations to faults.
 
 use super::{Durability, Rules};
 use crate::journal::{Incident, Record};
@@ -13,7 +13,7 @@ use std::time::Duration;
 pub struct Promise {
     pub name: String,
     pub outcome: Outcome,
-    /// The figure that was judged, or why nothing was.
+    /// The measurement that was evaluated, or why the promise wasn't checked.
     pub detail: String,
     pub violations: Vec<Violation>,
 }
@@ -30,7 +30,7 @@ pub enum Outcome {
 pub struct Violation {
     /// Says what happened, and names the faults.
     pub message: String,
-    /// The numbers of the faults that are to blame.
+    /// The numbers of the faults that the violation is attributed to.
     pub faults: Vec<usize>,
 }
 
@@ -88,7 +88,8 @@ impl Violation {
     }
 }
 
-/// The faults that were active when some trouble began, or else the one that ended last.
+/// Returns the faults that were active during `onset`, or else the one that ended last before it. The string introduces
+/// them in a message.
 pub fn causes(onset: Period, incidents: &[Incident]) -> (&'static str, Vec<&Incident>) {
     let begun = || incidents.iter().filter(|incident| incident.at <= onset.to);
     let is_active = |incident: &&Incident| incident.until.is_none_or(|until| onset.from < until);
@@ -187,7 +188,7 @@ fn recovers(rules: &Rules, record: &Record) -> Promise {
     if let Some(incident) = open.first() {
         return Promise::unchecked(NAME, &format!("the run ended during fault {}", incident.number));
     }
-    // Overlapping faults recover together, counted from the end of the last one.
+    // Overlapping faults share one recovery time, which starts when the last of them ends.
     let took = |incident: &Incident| {
         let together = record
             .incidents

@@ -9,7 +9,7 @@ const KEPT: Durability = Durability::Checked {
     lost: Vec::new(),
 };
 
-/// Thirty seconds. A server is dead from second 2 to 10, and a node from 15 to 25.
+/// Builds the record of a 30-second run. A server is down from second 2 to 10, and a node from 15 to 25.
 fn record(writes: &str, probes: &str) -> Record {
     let layout = Layout::stacked(3);
     Record {

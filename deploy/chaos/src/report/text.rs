@@ -18,7 +18,7 @@ pub const COLUMNS: [&str; 9] = [
 ];
 
 impl FaultFigures {
-    /// Its line in a table with [`COLUMNS`].
+    /// Returns the fault's row for a table with [`COLUMNS`].
     pub(super) fn cells(&self) -> [String; 9] {
         let optional = |figure: Option<_>| figure.map_or_else(|| "-".to_owned(), shown);
         [

@@ -6,14 +6,14 @@ use crate::series::Series;
 use crate::time::{Period, clock, shown};
 use std::time::Duration;
 
-/// The width of the labels, and of the plot beside them.
+/// The width of the labels to the left of the plot.
 const LEFT: f64 = 130.0;
 const PLOT: f64 = 1080.0;
 const LANE: f64 = 22.0;
 const CHART: f64 = 76.0;
 /// Attempts are merged into this many columns, so that the page stays small.
 const COLUMNS: usize = 540;
-/// The width of a character, roughly.
+/// The approximate width of a character.
 const CHARACTER: f64 = 7.0;
 /// The page has this many colors for leaders.
 const COLORS: usize = 6;
@@ -45,7 +45,7 @@ pub fn svg(report: &Report) -> String {
 struct Canvas {
     /// The length of the time axis.
     seconds: f64,
-    /// Where the next lane begins.
+    /// The y coordinate of the next lane.
     top: f64,
     shapes: Vec<String>,
 }
@@ -70,7 +70,7 @@ impl Canvas {
         }
     }
 
-    /// Overlapping faults get lanes of their own.
+    /// Draws the faults. Overlapping faults get separate lanes.
     fn faults(&mut self, report: &Report) {
         self.text("", (0.0, self.top + 14.0), "faults");
         let mut lanes: Vec<Duration> = Vec::new();
@@ -147,7 +147,7 @@ impl Canvas {
         }
         for outage in &observer.outages {
             let (x, width) = self.extent(*outage);
-            // Single failures have their ticks.
+            // Skip short outages: the failure ticks already show them.
             if width >= 2.0 && outage.length() >= Duration::from_secs(1) {
                 let title = format!("outage of {} from {}", shown(outage.length()), clock(outage.from));
                 self.rectangle("outage", (x, top), (width, CHART), &title);
@@ -156,7 +156,7 @@ impl Canvas {
         self.top = bottom + 10.0;
     }
 
-    /// A bar with the first label that fits into it.
+    /// Draws a bar with the first label that fits into it.
     fn bar(&mut self, class: &str, (period, y): (Period, f64), labels: &[String], title: &str) {
         let (x, width) = self.extent(period);
         self.rectangle(class, (x, y), (width, LANE - 3.0), title);
@@ -196,7 +196,7 @@ impl Canvas {
     }
 }
 
-/// On a logarithmic scale from 1 ms to 10 s.
+/// Maps a latency to a bar height, on a logarithmic scale from 1 ms to 10 s.
 fn height(latency: Duration) -> f64 {
     CHART * ((latency.as_secs_f64() * 1e3).max(1.0).log10() / 4.0).min(1.0)
 }

@@ -1,4 +1,4 @@
-//! `--check`: a command of the user that tells whether the application works. Its runs never overlap.
+//! `--check`: repeatedly runs a user's command that tests the application. Its runs never overlap.
 
 use crate::profile::Profile;
 use anyhow::bail;
@@ -11,9 +11,9 @@ use tokio::io::AsyncReadExt as _;
 use tokio::process::{Child, ChildStderr, Command};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-/// From the beginning of one run to the next.
+/// The minimum time from the start of one run to the start of the next.
 const INTERVAL: Duration = Duration::from_secs(1);
-/// So much of the end of standard error is kept.
+/// How many trailing bytes of standard error are kept.
 const LAST_BYTES: usize = 300;
 
 pub struct Check {
@@ -23,7 +23,7 @@ pub struct Check {
 }
 
 impl Check {
-    /// A run that takes longer than the longest outage is killed.
+    /// Creates a check. A run that takes longer than `max_outage` (at least one second) is killed.
     pub fn new(profile: &Profile, command: &str, max_outage: Duration) -> Self {
         Self {
             command: command.to_owned(),
@@ -33,7 +33,7 @@ impl Check {
     }
 
     /// # Errors
-    /// The last failure, when no run succeeds in time.
+    /// When no run succeeds in time; the error is that of the last run.
     pub async fn await_success(&self, patience: Duration) -> anyhow::Result<()> {
         let deadline = Instant::now() + patience;
         while let Err(failure) = self.attempt().await {
@@ -45,7 +45,7 @@ impl Check {
         Ok(())
     }
 
-    /// Runs until it is dropped.
+    /// Repeats the check and records each result, until the future is dropped.
     pub async fn repeat(self, journal: Journal, series: SeriesId) {
         loop {
             let (from, next) = (journal.now(), Instant::now() + INTERVAL);
@@ -69,7 +69,7 @@ impl Check {
                 .map_err(|error| format!("failed to start sh: {error}"))?,
         );
         let (errors, mut said) = (group.0.stderr.take(), Vec::new());
-        // What the command leaves in the background may keep the pipe open.
+        // Don't wait for the end of the pipe: the command's background processes may keep it open.
         let ended = tokio::select! {
             biased;
             never = keep_end(errors, &mut said) => never,
@@ -96,7 +96,7 @@ impl fmt::Display for Check {
     }
 }
 
-/// Reads everything, and keeps the end. Never returns.
+/// Drains the pipe and keeps its last bytes in `end`. Never returns.
 async fn keep_end<T>(pipe: Option<ChildStderr>, end: &mut Vec<u8>) -> T {
     if let Some(mut pipe) = pipe {
         let mut buffer = [0; 4096];
@@ -113,7 +113,7 @@ struct Group(Child);
 
 impl Drop for Group {
     fn drop(&mut self) {
-        // It has an id until it was waited for, so the id can't be another's.
+        // `id` is `None` once the child has been reaped, so this pid can't have been reused.
         if let Some(leader) = self.0.id().and_then(|id| Pid::from_raw(i32::try_from(id).ok()?)) {
             let _gone = kill_process_group(leader, Signal::KILL);
         }
@@ -137,7 +137,7 @@ mod tests {
     async fn a_check_succeeds_fails_or_is_killed() {
         let long = Duration::from_secs(30);
         assert_eq!(attempt("test $TRIREME_PROFILE = blue", long).await, Ok(()));
-        // More than a pipe holds.
+        // The command writes more than a pipe can buffer.
         let failure = attempt("seq 100000 >&2; exit 3", long).await.unwrap_err();
         assert!(failure.starts_with("exit status: 3: "), "{failure}");
         let failure = attempt("sleep 600", Duration::from_millis(50)).await;

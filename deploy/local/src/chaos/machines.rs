@@ -1,4 +1,4 @@
-//! A local cluster as the engine sees it.
+//! Implements the chaos engine's `Machines` trait for a local cluster.
 
 use crate::cluster::disk::Throttle;
 use crate::cluster::fault::{self, Delay, HOST, Link, Links};
@@ -24,7 +24,7 @@ use trireme_host::output::explain;
 use trireme_machines::access::Access;
 use trireme_machines::overview::Overview;
 
-/// The pause between two questions to a member or a server about its leaders.
+/// The interval at which each store member and API server is polled for the current leaders.
 const LOOK: Duration = Duration::from_millis(250);
 const ANSWER: Duration = Duration::from_secs(2);
 const LEASES: [(Duty, &str); 2] = [
@@ -70,7 +70,7 @@ pub struct Machines<'a> {
     layout: &'a Layout,
     access: Access,
     sightings: Sightings,
-    /// The machines that were asked to stop and haven't yet.
+    /// The machines whose graceful shutdown has begun but not finished.
     stopping: RefCell<BTreeSet<usize>>,
     /// When each machine was last started or resumed.
     revived: RefCell<BTreeMap<String, Timestamp>>,
@@ -88,7 +88,7 @@ impl<'a> Machines<'a> {
         })
     }
 
-    /// A task that asks every member and every server who leads, until it is dropped.
+    /// Returns a future that polls every store member and API server for the current leaders until it is dropped.
     pub fn watch_leaders(&self) -> anyhow::Result<impl Future<Output = ()> + use<>> {
         let members = Arc::new(self.access.members()?.context("the store is ours")?);
         let names: Vec<String> = self
@@ -130,11 +130,11 @@ impl<'a> Machines<'a> {
         &self.layout.machines[machine].name
     }
 
-    /// Of two delays or losses on one link, the greater one counts.
+    /// Converts effects to link faults. If a link has two delays or two loss rates, the greater one applies.
     fn links(&self, effects: &BTreeSet<Effect>) -> Links {
         let ends = |end: End| match end {
             End::Machine(machine) => vec![self.name(machine)],
-            // The balancer.
+            // With a topology, `CONTROL_PLANE` is the load balancer, which counts as a client.
             End::Clients if self.cluster.profile.topology.is_some() => vec![HOST, CONTROL_PLANE],
             End::Clients => vec![HOST],
         };
@@ -210,7 +210,8 @@ impl<'a> Machines<'a> {
 
     async fn heal_once(&self) -> anyhow::Result<()> {
         let mut healed = fault::end_all(self.cluster).await;
-        // A machine that is still stopping would seem to need no start.
+        // Finish interrupted shutdowns first. A machine that is still stopping looks as if it were running, and
+        // wouldn't be restarted.
         for machine in self.stopping.take() {
             healed = healed.and(self.cluster.stop_machine(self.name(machine)).await);
         }
@@ -220,7 +221,7 @@ impl<'a> Machines<'a> {
         healed
     }
 
-    /// The first part that doesn't work.
+    /// Checks the cluster's health. The error describes the first part that doesn't work.
     async fn examine(&self) -> anyhow::Result<()> {
         for machine in &self.layout.machines {
             let name = &machine.name;
@@ -237,7 +238,7 @@ impl<'a> Machines<'a> {
                     .with_context(|| format!("{name} isn't ready"))?;
             }
         }
-        // After a short fault, a node is still marked as ready although its agent isn't back yet.
+        // After a short fault, a node is still Ready although its agent isn't back yet, so check its lease.
         for node in self.cluster.profile.with_runtime() {
             let Some(revived) = self.revived.borrow().get(&node.name).copied() else {
                 continue;
@@ -268,7 +269,8 @@ impl chaos_engine::Machines for Machines<'_> {
         before
             .difference(after)
             .try_for_each(|effect| self.end(*effect))?;
-        // Of two limits for one disk, the lower one counts, also after the other one has ended.
+        // Reapply all disk limits, the lowest last. So the lower of two limits applies, and one stays in force when the
+        // other ends.
         let is_slow_disk = |effect: &&Effect| matches!(effect, Effect::SlowDisk(..));
         let due = after
             .iter()
@@ -280,7 +282,7 @@ impl chaos_engine::Machines for Machines<'_> {
     }
 
     async fn heal(&self) -> anyhow::Result<()> {
-        // A second Ctrl+C also reaches the tools that heal.
+        // Try twice: a second Ctrl+C also interrupts the child processes that do the healing.
         if self.heal_once().await.is_ok() {
             return Ok(());
         }
@@ -298,20 +300,20 @@ impl chaos_engine::Machines for Machines<'_> {
     }
 }
 
-/// What each member and server said last. Cheap to clone.
+/// The leaders that each store member and API server last reported. Cheap to clone.
 #[derive(Clone, Default)]
 struct Sightings(Arc<Mutex<Vec<Sighting>>>);
 
 struct Sighting {
     duty: Duty,
     witness: usize,
-    /// The term of the store, or the version of the lease. The highest one is right.
+    /// The Raft term, or the lease's resource version. The report with the highest value wins.
     recency: u64,
     leader: Option<usize>,
 }
 
 impl Sightings {
-    /// Replaces what the witness said before; `None` if it doesn't answer.
+    /// Replaces the previous report of the machine `witness`. If `said` is `None`, the report is only removed.
     fn note(&self, duty: Duty, witness: usize, said: Option<(u64, Option<usize>)>) {
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         all.retain(|sighting| (sighting.duty, sighting.witness) != (duty, witness));
@@ -359,7 +361,8 @@ async fn watch_leases(client: kube::Client, (index, names): (usize, Vec<String>)
             let lease = timeout(ANSWER, leases.get(name)).await.ok().and_then(Result::ok);
             let said = lease.and_then(|lease| {
                 let holder = lease.spec?.holder_identity.filter(|holder| !holder.is_empty());
-                // A holder is a host name and a suffix. A control plane beside the switch has the host's name.
+                // A holder identity is a host name with a suffix. A single-process control plane has the host's name,
+                // so it matches any holder.
                 let leader = holder.and_then(|holder| {
                     let host = holder.rsplit_once('_').map_or(&*holder, |(host, _)| host);
                     names

@@ -1,7 +1,7 @@
 //! `--probe`: requests to the user's application.
 //!
-//! As with the probes of a kubelet, each request has its own connection, a status from 200 to 399 is a success, and
-//! certificates aren't verified. Requests don't wait for each other, so one that hangs doesn't hide the answers to others.
+//! As with kubelet probes, each request has its own connection, a status from 200 to 399 is a success, and certificates
+//! aren't verified. Requests run concurrently, so one that hangs doesn't delay the others.
 
 use crate::cli::url::Url;
 use crate::cluster::Cluster;
@@ -26,12 +26,12 @@ use trireme_config::api;
 use trireme_host::output::explain;
 
 const INTERVAL: Duration = Duration::from_millis(200);
-/// A request fails after `--max-outage`, within these bounds.
+/// The lower and upper bound of the request timeout, which is otherwise `--max-outage`.
 const PATIENCE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(3));
 
 pub struct Probe {
     url: Uri,
-    /// `host:port`. They take turns, as behind a load balancer without health checks.
+    /// The `host:port` addresses. They are used round-robin, as by a load balancer without health checks.
     addresses: Vec<String>,
     turn: AtomicUsize,
     tls: Option<ClientTls>,
@@ -58,7 +58,7 @@ impl Probe {
         })
     }
 
-    /// Runs until it is dropped.
+    /// Sends requests and records each result, until the future is dropped.
     pub async fn repeat(self: Arc<Self>, journal: Journal, series: SeriesId) {
         let (mut ticks, mut attempts) = (interval(INTERVAL), FuturesUnordered::new());
         ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
@@ -73,7 +73,7 @@ impl Probe {
         }
     }
 
-    /// One request, or why it failed.
+    /// Sends one request. The error says why it failed.
     pub async fn attempt(&self) -> Result<(), String> {
         let address = &self.addresses[self.turn.fetch_add(1, Ordering::Relaxed) % self.addresses.len()];
         match timeout(self.patience, self.get(address)).await {
@@ -102,7 +102,7 @@ impl Probe {
             Ok(())
         };
         let driven = async {
-            // Its errors reach the exchange.
+            // Connection errors also make `exchange` fail, so they are ignored here.
             let _reported = connection.await;
             std::future::pending().await
         };
@@ -119,7 +119,7 @@ impl fmt::Display for Probe {
     }
 }
 
-/// The node port of a Service's port, at every node.
+/// Returns the `address:nodePort` of a Service's port for every node.
 async fn on_nodes(
     cluster: &Cluster,
     (namespace, name): (&str, &str),

@@ -19,24 +19,24 @@ use trireme_config::configuration::API_PORT;
 use trireme_host::output::explain;
 use trireme_machines::access::Access;
 
-/// The label of our namespaces.
+/// The label that marks the namespaces of chaos runs.
 const LABEL: &str = "trireme.io/chaos-test";
 /// The pause of each writer between two writes.
 const PAUSE: Duration = Duration::from_millis(200);
 const KEYS_PER_MAP: u64 = 100;
 const MAPS_PER_PAGE: u32 = 200;
 
-/// A ConfigMap and a key in it.
+/// The name of a ConfigMap, and a key in it.
 type Key = (String, String);
 
-/// Cheap to clone.
+/// The state that all writers share. Cheap to clone.
 #[derive(Clone)]
 pub struct Writes {
     access: Arc<Access>,
     namespace: String,
-    /// One for each writer: the API's address, and then each server if there are several.
+    /// One address for each writer: the cluster's API endpoint, then each server if there are several.
     addresses: Vec<String>,
-    /// With the time of the answer.
+    /// The acknowledged writes, each with the time of its response.
     acknowledged: Arc<Mutex<BTreeMap<Key, Duration>>>,
 }
 
@@ -71,7 +71,8 @@ impl Writes {
         })
     }
 
-    /// Starts the writers. Those of the API's address are also judged alone, because `kubectl` knows no other.
+    /// Starts the writers. Writes to the cluster's API endpoint are also evaluated separately, because `kubectl` uses
+    /// only that address.
     pub fn start(&self, journal: &Journal, observers: &mut JoinSet<()>) {
         let all = journal.add_series("writes", Source::Writes);
         for writer in 0..self.addresses.len() {
@@ -112,7 +113,8 @@ impl Writes {
         }
     }
 
-    /// Looks for every acknowledged write at the API's address, and at each server if `everywhere`.
+    /// Checks that every acknowledged write can be read at the API endpoint, and from each server if `everywhere` is
+    /// set.
     pub async fn verify(&self, everywhere: bool, patience: Duration) -> Durability {
         let acknowledged = self
             .acknowledged
@@ -140,7 +142,7 @@ impl Writes {
         }
     }
 
-    /// Deletes the namespace, unless it may be evidence.
+    /// Deletes the namespace. If writes were lost or not checked, keeps it for inspection and returns an error.
     pub async fn clean_up(&self, durability: &Durability) -> anyhow::Result<()> {
         let namespace = &self.namespace;
         if !matches!(durability, Durability::Checked { lost, .. } if lost.is_empty()) {

@@ -64,7 +64,7 @@ impl Run {
     }
 }
 
-/// Shorter limits would be broken by the pauses between attempts.
+/// Parses a limit of at least one second. The pauses between attempts alone could exceed a shorter one.
 fn limit(text: &str) -> Result<Duration, String> {
     let limit = Some(parse_duration(text)?).filter(|limit| limit.as_secs() > 0);
     limit.ok_or_else(|| "must be at least 1s".to_owned())

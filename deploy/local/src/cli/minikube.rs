@@ -19,7 +19,7 @@ pub struct Limits {
 }
 
 impl Limits {
-    /// Tells the user which of the given limits don't apply.
+    /// Warns about each limit that was given, because none has an effect.
     pub fn tell(&self) {
         let given = [
             ("--cpus", &self.cpus),
@@ -47,7 +47,8 @@ pub struct Build {
     pub folder: PathBuf,
 }
 
-/// minikube's drivers decide where nodes run; here they are namespaces of this machine, which is its driver `none`.
+/// Parses minikube's `--driver`, which selects where nodes run. Here they always run in namespaces of this machine,
+/// which corresponds to the driver `none`.
 ///
 /// # Errors
 /// For any other driver.
@@ -65,13 +66,13 @@ pub fn driver(text: &str) -> Result<String, String> {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Network {
     BuiltIn,
-    /// Left to the user.
+    /// No pod network is set up; the user installs a CNI plugin.
     None,
-    /// By the plugin that this manifest installs.
+    /// The CNI plugin that this manifest installs provides the pod network.
     Plugin(PathBuf),
 }
 
-/// Takes minikube's values, but for the names of plugins.
+/// Parses `--cni`. Accepts minikube's values, except for plugin names such as `calico`.
 ///
 /// # Errors
 /// For anything else.
@@ -89,7 +90,7 @@ pub fn cni(text: &str) -> Result<Network, String> {
     }
 }
 
-/// Accepts the implemented version in its usual spellings.
+/// Parses `--kubernetes-version`. Accepts only the implemented version, in its usual spellings.
 ///
 /// # Errors
 /// For any other version.

@@ -28,7 +28,7 @@ impl FromStr for Url {
 }
 
 impl Url {
-    /// The name and the namespace, if the host is that of a Service.
+    /// Returns the Service's name and namespace if the host is the DNS name of a Service.
     pub(crate) fn service(&self) -> Option<(&str, &str)> {
         let host = self.0.host()?;
         let host = host.strip_suffix(".cluster.local").unwrap_or(host);

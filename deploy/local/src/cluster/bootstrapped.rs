@@ -1,9 +1,10 @@
-//! Clusters whose machines are made by `trireme init` and `trireme join`, as real machines are.
+//! Local clusters whose machines are set up with `trireme init` and `trireme join`, like real machines.
 //!
 //! - Each machine runs its command in the foreground. The same command restarts a machine that was killed or stopped.
-//! - Existing machines are started together, because a store needs a majority. New ones join afterwards, one kind at a
+//! - Existing machines are started together, because the store needs a quorum. New ones join afterwards, one role at a
 //!   time.
-//! - The API's address belongs to a balancer beside the switch, and is in every server's certificate.
+//! - The API endpoint is a load balancer in the switch's network namespace. Its address is in every server's
+//!   certificate.
 
 use super::{Cluster, START_PATIENCE};
 use crate::machine;
@@ -25,13 +26,13 @@ use trireme_host::steps::Steps;
 use trireme_machines::cli::NO_TOKENS;
 use trireme_machines::setup::PENDING;
 
-/// Name of the process at the API's address.
+/// The name of the load balancer process that listens on the API endpoint.
 pub const BALANCER: &str = "balancer";
 const CONTROL_PLANE_LABEL: &str = "node-role.kubernetes.io/control-plane";
-/// Includes the timeouts of the machine's server and agent.
+/// How long a machine gets to shut down. It covers the shutdown timeouts of its server and its agent.
 const MACHINE_PATIENCE: Duration = Duration::from_secs(60);
 
-/// Where a new cluster's first server gets its state from.
+/// The backup from which a new cluster's first server is restored.
 #[derive(Debug, Clone)]
 pub struct Source {
     pub backup: PathBuf,
@@ -57,7 +58,7 @@ impl Cluster {
                 .step(&format!("founding the cluster on {}", first.name), founding)
                 .await?;
             if self.source.is_some() {
-                // What the restore left out, and where it goes on writing.
+                // Show what the restore skipped, its warnings, and where scheduled backups will be written.
                 let said = std::fs::read_to_string(self.processes.log(&first.name)).unwrap_or_default();
                 let remarks = ["  NOT RESTORED", "  WARNING", "  scheduled backups"];
                 let is_remark = |line: &&str| remarks.iter().any(|remark| line.starts_with(remark));
@@ -81,13 +82,14 @@ impl Cluster {
             new.filter(|machine| machine.role == role && Some(*machine) != founder)
                 .collect()
         };
-        // Servers that join after the store has moved get no member.
+        // Move the store first, so that servers that join later don't get a store member.
         if let Some((&one, others)) = joining(Role::Store).split_first() {
             let moving = async {
-                // The server's own member leaves as soon as there is another one, which the others join.
+                // Join one store machine first. The server's own member then leaves, and the other machines join the
+                // new member.
                 self.join(&[one])?;
                 self.wait_for_store(&[one], 1).await?;
-                // Its API doesn't answer while it switches to the new members.
+                // The server's API is unavailable while it switches to the new members.
                 self.wait_for_server(first).await?;
                 self.join(others)?;
                 self.wait_for_store(others, self.profile.stores.len()).await
@@ -111,7 +113,7 @@ impl Cluster {
         }
         self.join(&joining(Role::Node))?;
         self.wait_for_nodes(steps, &client).await?;
-        // Until then, the user's first pods could be scheduled to servers.
+        // Wait for the taints, or the user's first pods could be scheduled to servers.
         if !new.is_empty() && self.profile.nodes.iter().any(|node| self.has_network(node)) {
             let tainting = self.wait_for_taints(&client, &new);
             steps
@@ -121,7 +123,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// Waits until each server has had its taint. An administrator may have removed it since, and the label too.
+    /// Waits until the control-plane taint has been applied to each server. An administrator may have removed the taint
+    /// and the label since.
     async fn wait_for_taints(&self, client: &kube::Client, new: &[&Machine]) -> anyhow::Result<()> {
         let nodes: kube::Api<Node> = kube::Api::all(client.clone());
         for server in &self.profile.servers {
@@ -141,7 +144,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Starts new machines of one kind, with a token as an administrator makes it.
+    /// Starts new machines of one role, with a join token from `trireme token create`.
     fn join(&self, machines: &[&Machine]) -> anyhow::Result<()> {
         let Some(first) = machines.first() else {
             return Ok(());
@@ -153,7 +156,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Starts a machine's process unless it runs; `token` is what a new one joins with.
+    /// Starts a machine's process unless it is already running. A new machine joins with `token`.
     pub(super) fn start_machine(&self, machine: &Machine, token: Option<&str>) -> anyhow::Result<()> {
         self.give_images(machine)?;
         let profile = &self.profile;
@@ -169,7 +172,8 @@ impl Cluster {
             }
             _ if founds => {
                 add(&["init", "--endpoint", &endpoint]);
-                // A restored cluster has the network of its backup.
+                // Pass network flags only on the first start: a restored cluster keeps the network settings of its
+                // backup.
                 let flags = profile.network_flags().into_iter().chain(profile.cni_flags());
                 for flag in flags.filter(|_| !self.is_made(machine)) {
                     add(&[&flag]);
@@ -187,7 +191,7 @@ impl Cluster {
         add(&["--name", &machine.name, "--foreground"]);
         add(&["--address", &profile.address_of(machine).to_string()]);
         if let Some(region) = profile.region_of(machine) {
-            // A region is one zone, so that the scheduler spreads pods over regions by default.
+            // Each region is also a zone, so that the scheduler spreads pods over regions by default.
             add(&["--region", region, "--zone", region]);
         }
         for mirror in profile
@@ -201,11 +205,11 @@ impl Cluster {
             name: &machine.name,
             entrance: machine::entrance(profile, machine),
             program: &self.program,
-            // Not among the arguments, which everybody can read.
+            // Pass the token in the environment, because any user can read a process's arguments.
             environment: token
                 .map(|token| ("TRIREME_TOKEN", token.to_owned()))
                 .into_iter()
-                // The output is a log.
+                // The output goes to a log, so it must not contain tokens.
                 .chain([(NO_TOKENS, "true".to_owned())])
                 .collect(),
             args,
@@ -237,19 +241,20 @@ impl Cluster {
         Ok(())
     }
 
-    /// Ends a machine's process in good order, and starts it from the present program. Its pods go on.
+    /// Stops a machine's process gracefully, and starts it again from the cluster's current binary. Its pods keep
+    /// running.
     ///
     /// # Errors
-    /// When it doesn't end or start.
+    /// When the process can't be stopped or started.
     pub async fn restart(&self, name: &str) -> anyhow::Result<()> {
         self.stop_machine(name).await?;
         self.start_again(name)
     }
 
-    /// Ends a machine's process in good order. Its pods go on.
+    /// Stops a machine's process gracefully. Its pods keep running.
     ///
     /// # Errors
-    /// When it doesn't end.
+    /// When the process doesn't exit.
     pub async fn stop_machine(&self, name: &str) -> anyhow::Result<()> {
         self.processes.stop(name, MACHINE_PATIENCE).await
     }
@@ -280,7 +285,8 @@ impl Cluster {
         .with_context(|| format!("{}{}", server.name, self.processes.last_words(&server.name)))
     }
 
-    /// Waits until the store has so many members, all on machines of their own; these have just joined.
+    /// Waits until the store has at least `wanted` members, all on dedicated machines, and the server uses them.
+    /// `machines` are those that have just joined.
     async fn wait_for_store(&self, machines: &[&Machine], wanted: usize) -> anyhow::Result<()> {
         api::wait_for(START_PATIENCE * 2, || async {
             for machine in machines {
@@ -306,7 +312,7 @@ impl Cluster {
         })
     }
 
-    /// Whether the machine is part of the cluster: its configuration is written last.
+    /// Whether the machine has been set up. Its configuration file shows this, because it is written last.
     fn is_made(&self, machine: &Machine) -> bool {
         let file = match machine.role {
             Role::Node => "agent.yaml",
@@ -316,7 +322,7 @@ impl Cluster {
         folder.join(file).exists()
     }
 
-    /// What an administrator types on a server to let another machine join.
+    /// Creates a join token by running `trireme token create` on the first server, as an administrator would.
     fn join_token(&self, role: Role) -> anyhow::Result<String> {
         let server = self.profile.servers.first().context("a cluster has a server")?;
         let mut command = Command::new("nsenter");

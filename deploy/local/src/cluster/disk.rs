@@ -1,8 +1,8 @@
-//! Disks of their own for the members of the store. They can be full or slow without harm to the host.
+//! Dedicated disks for store members, which can be filled or slowed down without affecting the host.
 //!
 //! - A disk is an ext4 file system in a sparse file. It stays mounted until its machine is deleted.
-//! - A filler takes the free blocks without writing to them, so it needs no room on the host.
-//! - A control group limits the writes of a machine's own processes to its disk. Pods aren't affected.
+//! - A filler file allocates the free blocks without writing to them, so it takes no space on the host.
+//! - A cgroup limits the writes of a machine's own processes to its disk. Pods aren't affected.
 
 use crate::cluster::Cluster;
 use crate::profile::{Machine, Profile};
@@ -16,9 +16,9 @@ use trireme_host::command::run;
 use trireme_host::files;
 use trireme_host::process::{self, Identity};
 
-/// What a machine sees of its disk.
+/// Where the store's part of the disk is mounted, relative to the machine's directory.
 const DATA: &str = "root/var/lib/trireme-server";
-/// No file system has smaller blocks.
+/// The smallest block size of ext4.
 const BLOCK_BYTES: u64 = 1024;
 
 /// The disk of one machine.
@@ -29,7 +29,7 @@ pub struct Disk<'a> {
 }
 
 impl<'a> Disk<'a> {
-    /// `None` if the machine uses the host's disk.
+    /// Returns the machine's dedicated disk, or `None` if it uses the host's disk.
     pub fn of(profile: &Profile, machine: &'a Machine) -> Option<Self> {
         Some(Self {
             machine,
@@ -38,7 +38,7 @@ impl<'a> Disk<'a> {
         })
     }
 
-    /// Creates and mounts the disk, as far as that isn't done.
+    /// Creates and mounts the disk, skipping the steps that are already done.
     ///
     /// # Errors
     /// When the system has no loop devices or no `mkfs.ext4`.
@@ -49,7 +49,7 @@ impl<'a> Disk<'a> {
         if !image.exists() {
             let blank = image.with_extension("new");
             files::create_secret(&blank)?.set_len(u64::from(self.mebibytes) << 20)?;
-            // Without blocks that are reserved for root, who runs the store.
+            // `-m 0` reserves no blocks for root. The store runs as root and could use them.
             run("mkfs.ext4", &["-q", "-m", "0", &blank.to_string_lossy()])
                 .context("creating a disk; the package e2fsprogs has mkfs.ext4")?;
             fs::rename(&blank, &image)?;
@@ -59,11 +59,11 @@ impl<'a> Disk<'a> {
                 "mount",
                 &["-o", "loop", &image.to_string_lossy(), &top.to_string_lossy()],
             )?;
-            // A reboot ends this fault like all others.
+            // Remove any filler file, so that a reboot ends a full-disk fault as it ends all other faults.
             self.clear()?;
         }
         if !is_mount_point(&data) {
-            // The store doesn't see the filler and `lost+found`.
+            // Bind-mount a subdirectory, so that the store doesn't see the filler file or `lost+found`.
             let inner = top.join("data");
             files::private_folder(&inner)?;
             run(
@@ -74,7 +74,7 @@ impl<'a> Disk<'a> {
         Ok(())
     }
 
-    /// Takes all free space.
+    /// Allocates all free space on the disk.
     ///
     /// # Errors
     /// When the disk isn't mounted, or fails for another reason than being full.
@@ -95,7 +95,7 @@ impl<'a> Disk<'a> {
     /// Limits the write operations per second.
     ///
     /// # Errors
-    /// When the kernel can't do that.
+    /// When the disk isn't mounted, or the kernel can't throttle it.
     pub fn slow(&self, cluster: &Cluster, iops: u32) -> anyhow::Result<()> {
         self.ensure_mounted()?;
         let throttle = Throttle::find().context(Throttle::MISSING)?;
@@ -110,10 +110,10 @@ impl<'a> Disk<'a> {
         Ok(())
     }
 
-    /// Ends [`Disk::slow`].
+    /// Removes the limit that [`Disk::slow`] set.
     ///
     /// # Errors
-    /// When the kernel refuses.
+    /// When the kernel rejects the change.
     pub fn speed_up(&self) -> anyhow::Result<()> {
         match self.throttled() {
             Some((throttle, group)) => throttle.limit(&group, &self.device()?, None),
@@ -121,10 +121,10 @@ impl<'a> Disk<'a> {
         }
     }
 
-    /// Ends [`Disk::fill`].
+    /// Frees the space that [`Disk::fill`] allocated.
     ///
     /// # Errors
-    /// When the disk fails.
+    /// When the filler file can't be removed.
     pub fn clear(&self) -> anyhow::Result<()> {
         if self.is_full() {
             fs::remove_file(self.filler()).context("removing the filler")?;
@@ -140,7 +140,7 @@ impl<'a> Disk<'a> {
         self.throttled().is_some()
     }
 
-    /// The control group, if it has a limit.
+    /// Returns the I/O controller and the machine's cgroup, if the disk is currently throttled.
     fn throttled(&self) -> Option<(Throttle, PathBuf)> {
         let throttle = Throttle::find()?;
         let group = throttle.root().join(control_group(self.machine));
@@ -148,7 +148,7 @@ impl<'a> Disk<'a> {
         (!limits.trim().is_empty() && is_mount_point(&self.top())).then_some((throttle, group))
     }
 
-    /// The machine's processes that run our program.
+    /// Returns the machine's processes that run the Trireme binary.
     fn users(&self, cluster: &Cluster) -> Vec<Identity> {
         let program = |process: &Identity| fs::read_link(format!("/proc/{}/exe", process.pid)).ok();
         let own = cluster
@@ -161,7 +161,7 @@ impl<'a> Disk<'a> {
         processes
     }
 
-    /// Without this, a fault would hit the host's disk.
+    /// Checks that the disk is mounted. Otherwise a fault would hit the host's disk.
     fn ensure_mounted(&self) -> anyhow::Result<()> {
         ensure!(
             is_mount_point(&self.top()),
@@ -171,7 +171,7 @@ impl<'a> Disk<'a> {
         Ok(())
     }
 
-    /// `MAJOR:MINOR`.
+    /// Returns the disk's device number as `MAJOR:MINOR`.
     fn device(&self) -> anyhow::Result<String> {
         let device = fs::metadata(self.top())?.dev();
         Ok(format!("{}:{}", major(device), minor(device)))
@@ -186,7 +186,8 @@ impl<'a> Disk<'a> {
     }
 }
 
-/// The name of the control group that slows a machine's disk. No machine can have this name.
+/// Returns the name of the cgroup that throttles a machine's disk. It can't collide with a machine's cgroup, because
+/// machine names contain no `_`.
 pub fn control_group(machine: &Machine) -> String {
     format!("trireme-{}_disk", machine.name)
 }
@@ -201,7 +202,7 @@ fn is_mount_point(folder: &Path) -> bool {
     })
 }
 
-/// The kernel's controller for block devices, in either version of control groups.
+/// The kernel's block I/O controller: `blkio` in cgroup v1, `io` in cgroup v2.
 #[derive(Clone, Copy)]
 pub enum Throttle {
     V1,
@@ -284,7 +285,7 @@ mod tests {
         let disk = Disk {
             machine: &machine,
             folder: folder.path().to_owned(),
-            // Even without the check, nothing would be allocated.
+            // With size 0, nothing is allocated even if the mount check is broken.
             mebibytes: 0,
         };
         std::fs::create_dir(disk.top()).unwrap();

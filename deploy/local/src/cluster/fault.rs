@@ -1,10 +1,10 @@
-//! The faults of a local cluster. `trireme fault` and `trireme chaos` both cause them through this module.
+//! Injects faults into a local cluster, for both `trireme fault` and `trireme chaos`.
 //!
 //! - Network faults are kept in a list. After each change, the kernel's rules are generated again from the whole list.
 //!   Frames are dropped and delayed at the switch and at the machines' interfaces, so pods are affected too.
 //! - The delay between regions isn't a fault. It stays when everything is healed.
-//! - All other faults are read from the processes and the disks, not stored. So healing needs no record of them.
-//! - The host counts as a machine: one that is disconnected from all others doesn't answer the host either.
+//! - All other faults are detected from the state of processes and disks, so healing needs no record of them.
+//! - The host counts as a machine: a machine that is cut off from all others can't be reached from the host either.
 //! - Nothing here prints, because healing must also work when the terminal is gone.
 
 pub mod command;
@@ -27,10 +27,10 @@ use trireme_host::process::{self, Identity};
 pub const NO_DISKS: &str = "the store shares the host's disk; \
                             `trireme up --topology TOPOLOGY --store-disk 2Gi` gives each member of a new cluster its own";
 
-/// Kills all processes of a machine. What they have written stays, also if it wasn't synced.
+/// Kills all processes of a machine. Unlike in a power failure, unsynced writes survive.
 ///
 /// # Errors
-/// When they don't end.
+/// When the processes don't exit.
 pub async fn kill(profile: &Profile, machine: &str) -> anyhow::Result<()> {
     process::kill(&inhabitants(profile, machine)).await?;
     set_forwarding(profile, machine, false);
@@ -45,17 +45,18 @@ pub fn pause(profile: &Profile, machine: &str) {
     set_forwarding(profile, machine, false);
 }
 
-/// The kernel outlives a machine's processes, and would keep serving its node ports from other nodes' pods.
+/// Turns IP forwarding on or off for a node. If it stayed on, the kernel would keep forwarding the node ports of a
+/// killed or paused node to pods on other nodes.
 fn set_forwarding(profile: &Profile, machine: &str, is_on: bool) {
     if let Some(node) = profile.with_runtime().find(|node| node.name == machine) {
         let namespace = format!("--net=/run/netns/{}", profile.namespace_of(node));
         let setting = format!("net.ipv4.ip_forward={}", u8::from(is_on));
-        // A machine without a namespace forwards nothing.
+        // Ignore errors: a machine without a namespace forwards nothing.
         let _ = trireme_host::command::run("nsenter", &[&namespace, "sysctl", "-qw", &setting]);
     }
 }
 
-/// Resumes a machine's processes, and starts it if it doesn't run.
+/// Resumes a machine's processes, and starts the machine if it isn't running.
 ///
 /// # Errors
 /// When it can't be started.
@@ -85,12 +86,12 @@ fn own_disk<'a>(profile: &'a Profile, machine: &str) -> Option<Disk<'a>> {
 /// Ends the faults of a machine's disk.
 ///
 /// # Errors
-/// When the system refuses.
+/// When the I/O limit or the filler file can't be removed.
 pub fn heal_disk(profile: &Profile, machine: &str) -> anyhow::Result<()> {
     own_disk(profile, machine).map_or(Ok(()), |disk| disk.speed_up().and(disk.clear()))
 }
 
-/// Ends all faults, except that killed machines aren't started. One failure doesn't keep the rest from being healed.
+/// Ends all faults, but doesn't restart killed machines. If one fault can't be healed, the others still are.
 ///
 /// # Errors
 /// The first failure.
@@ -103,7 +104,7 @@ pub async fn end_all(cluster: &Cluster) -> anyhow::Result<()> {
     healed
 }
 
-/// The current faults for `status`, one on each line.
+/// Describes the current faults for `trireme status`, one per line.
 ///
 /// # Errors
 /// When the list can't be read.
@@ -130,7 +131,7 @@ pub fn list(profile: &Profile) -> anyhow::Result<Vec<String>> {
     Ok(lines)
 }
 
-/// All machines that can have faults.
+/// Returns the names of all machines that faults can be injected into.
 pub fn names(profile: &Profile) -> Vec<String> {
     let beside_switch = profile.topology.is_none().then(|| CONTROL_PLANE.to_owned());
     let machines = profile.machines().map(|machine| machine.name.clone());
@@ -144,7 +145,7 @@ fn inhabitants(profile: &Profile, name: &str) -> Vec<Identity> {
     })
 }
 
-/// Cleared with the network: by `trireme stop`, and by a reboot.
+/// The file that lists the network faults. Like the network, it is removed by `trireme stop` and by a reboot.
 fn file(profile: &Profile) -> PathBuf {
     profile.run_folder().join("faults.json")
 }
@@ -158,7 +159,7 @@ fn load(profile: &Profile) -> anyhow::Result<Links> {
     }
 }
 
-/// Forgets all network faults, because the network is created again.
+/// Deletes the records of network faults and delays, so that the next network starts without them.
 ///
 /// # Errors
 /// When the list can't be removed.
@@ -172,10 +173,10 @@ pub fn forget(profile: &Profile) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Sets up the delays of regions and faults for a network that is new, or has new machines.
+/// Applies the delays of regions and faults after the network was created or machines were added.
 ///
 /// # Errors
-/// When the system refuses.
+/// When the delays or the network rules can't be applied.
 pub async fn restore_delays(cluster: &Cluster) -> anyhow::Result<()> {
     let profile = &cluster.profile;
     if profile.regions.is_none() && !forwarder::file(profile).exists() {
@@ -186,10 +187,10 @@ pub async fn restore_delays(cluster: &Cluster) -> anyhow::Result<()> {
     set_links(cluster, &links).await
 }
 
-/// Replaces the dropped, lossy and delayed links.
+/// Replaces the set of cut, lossy and delayed links.
 ///
 /// # Errors
-/// When the cluster is stopped, or the system refuses.
+/// When the cluster is stopped, or the network rules can't be applied.
 pub async fn set_links(cluster: &Cluster, links: &Links) -> anyhow::Result<()> {
     cluster.ensure_started()?;
     let profile = &cluster.profile;
@@ -198,7 +199,7 @@ pub async fn set_links(cluster: &Cluster, links: &Links) -> anyhow::Result<()> {
     files::write(&file(profile), &serde_json::to_vec(links)?, files::PUBLIC)
 }
 
-/// Like [`set_links`], and also the limits of bandwidth, which take much longer to set.
+/// Like [`set_links`], but also applies bandwidth limits, which take much longer to set.
 async fn set_links_and_rates(cluster: &Cluster, links: &Links) -> anyhow::Result<()> {
     cluster.ensure_started()?;
     queues::apply(&cluster.profile, links)?;

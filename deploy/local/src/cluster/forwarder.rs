@@ -5,8 +5,8 @@
 //!   port of the receiver <── br0 <────────── TAP device `delay` <──┘
 //! ```
 //!
-//! - Only frames that have a delay come here. A file says how long each pair of hardware addresses has to wait.
-//! - The process is outside of the cluster's namespaces, so no fault of a machine hits it.
+//! - Only frames that must be delayed are sent here. A file lists the delay for each pair of MAC addresses.
+//! - The process runs outside the cluster's namespaces, so faults of machines don't affect it.
 //! - Frames of one link keep their order as long as its delay stays the same.
 
 use crate::cluster::Cluster;
@@ -30,15 +30,16 @@ use trireme_host::process::Launch;
 
 /// The name of the process.
 pub const FORWARDER: &str = "forwarder";
-/// The name of its port at the switch.
+/// The name of the forwarder's TAP device, which is a port of the switch.
 pub const PORT: &str = "delay";
 const START_PATIENCE: Duration = Duration::from_secs(30);
-/// With frames of 1500 bytes, this is 75 MB. Further frames are dropped, as a router does when its queue is full.
+/// The maximum number of queued frames: 75 MB at 1500 bytes each. Further frames are dropped, as by a router with a
+/// full queue.
 const MOST_FRAMES: usize = 50_000;
-/// How often the file is checked for changes.
+/// How often the delay file is checked for changes.
 const RELOAD: Duration = Duration::from_millis(10);
 
-/// The delay for each pair of hardware addresses, sender first.
+/// The delay for each pair of MAC addresses, sender first.
 pub type Delays = Vec<(String, String, Duration)>;
 
 /// Makes the cluster's forwarder use these delays. Starts it if necessary.
@@ -69,7 +70,8 @@ pub async fn configure(cluster: &Cluster, delays: &Delays) -> anyhow::Result<()>
     })
     .await
     .context("starting the process that delays packets")?;
-    // A bridge takes the lowest address of its ports. It must not learn that the senders are behind this one.
+    // Give the port a high MAC address, because a bridge adopts the lowest one among its ports. Turn learning off, or
+    // the bridge would conclude that the senders are behind this port.
     let commands = format!(
         "link set dev {PORT} address fe:ff:ff:ff:ff:ff txqueuelen 10000\n\
          link set dev {PORT} master br0\n\
@@ -79,12 +81,12 @@ pub async fn configure(cluster: &Cluster, delays: &Delays) -> anyhow::Result<()>
     run_with_input("ip", &["-n", &lan, "-batch", "-"], commands.as_bytes()).map(drop)
 }
 
-/// It exists from the first delay until the cluster stops.
+/// Returns the path of the delay file, which exists from the first delay until the cluster stops.
 pub fn file(profile: &Profile) -> PathBuf {
     profile.run_folder().join("delays.json")
 }
 
-/// The process itself.
+/// Runs the forwarder process. Returns only on an error.
 ///
 /// # Errors
 /// When the device can't be opened or is removed, or the file can't be read.
@@ -103,7 +105,7 @@ pub fn serve(namespace: &str, delays: &Path) -> anyhow::Result<Infallible> {
     receive(device, Table::new(delays), &sender)
 }
 
-/// A frame, and when it may go on.
+/// A delayed frame with its release time.
 type Held = (Instant, Vec<u8>);
 
 fn receive(mut device: File, mut table: Table, held: &SyncSender<Held>) -> anyhow::Result<Infallible> {
@@ -121,14 +123,14 @@ fn receive(mut device: File, mut table: Table, held: &SyncSender<Held>) -> anyho
 }
 
 fn release(held: &Receiver<Held>, mut device: File) {
-    // The number keeps frames with the same time in order.
+    // The sequence number keeps frames with the same release time in order.
     let mut waiting = BTreeMap::<(Instant, u64), Vec<u8>>::new();
     for number in 0.. {
         while let Some(first) = waiting
             .first_entry()
             .filter(|first| first.key().0 <= Instant::now())
         {
-            // A frame that the kernel refuses is lost, as on a wire.
+            // A frame that the kernel rejects is lost, as on a real network.
             let _lost = device.write(&first.remove());
         }
         let next = match waiting.keys().next() {
@@ -143,10 +145,10 @@ fn release(held: &Receiver<Held>, mut device: File) {
     }
 }
 
-/// The content of the file, by the first bytes of a frame: its destination and its source.
+/// The delays from the file, keyed by the first 12 bytes of a frame: its destination and source MAC addresses.
 struct Table {
     file: PathBuf,
-    /// The inode and the time of the file that was read.
+    /// The inode and modification time of the file when it was last read.
     version: Option<(u64, SystemTime)>,
     next_check: Instant,
     delays: BTreeMap<Vec<u8>, Duration>,
@@ -181,10 +183,11 @@ impl Table {
         Ok(())
     }
 
-    /// `None` for broadcasts: the bridge has sent them to all other ports already.
+    /// Returns the frame's delay, or `None` for broadcast and multicast frames: the bridge has already sent those to
+    /// all other ports.
     fn delay_of(&self, frame: &[u8]) -> Option<Duration> {
         let addresses = frame.get(..12).filter(|addresses| addresses[0] & 1 == 0)?;
-        // The kernel's rules change a moment after the file.
+        // An unknown pair gets no delay. It can occur because the nftables rules are updated shortly after the file.
         Some(self.delays.get(addresses).copied().unwrap_or_default())
     }
 }

@@ -1,6 +1,6 @@
-//! Images that every node of a cluster has, those that are added later too.
+//! Loads images into every node of a cluster, including nodes that are added later.
 //!
-//! Archives that users load are kept beside the profile. A node that has one holds a link to it, among its own data.
+//! Loaded archives are kept in the profile's directory. Each node's data directory has a hard link to them.
 
 use super::Cluster;
 use crate::image;
@@ -12,14 +12,14 @@ use std::path::PathBuf;
 use trireme_host::files;
 
 impl Cluster {
-    /// Imports an image archive into every node, and keeps it for those to come; gives the images' names.
+    /// Imports an image archive into every node, and keeps it for future nodes. Returns the names of its images.
     ///
     /// # Errors
-    /// When a runtime refuses it.
+    /// When a container runtime rejects the archive.
     pub fn load_image(&self, archive: &[u8]) -> anyhow::Result<Vec<String>> {
         let mut names = Vec::new();
         let file = format!("{}.tar", hex::encode(Sha256::digest(archive)));
-        // A runtime that refuses the archive does so before it is kept.
+        // Import first, so that an archive that a runtime rejects isn't kept.
         for machine in self.profile.with_runtime() {
             names = image::import(&self.runtime_socket(machine), archive)
                 .with_context(|| format!("node {}", machine.name))?;
@@ -32,7 +32,7 @@ impl Cluster {
         Ok(names)
     }
 
-    /// Gives a node all archives that were loaded; its agent imports them when it starts.
+    /// Links all loaded archives into a node's data directory. Its agent imports them at startup.
     pub(super) fn give_images(&self, machine: &Machine) -> anyhow::Result<()> {
         for file in self.kept_files()? {
             self.note_image(machine, &file)?;
@@ -56,7 +56,7 @@ impl Cluster {
         };
         let names = entries.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned()));
         let mut names = names.collect::<std::io::Result<Vec<String>>>()?;
-        // What a crash left half written isn't one.
+        // Skip partial files that a crash left behind.
         names.retain(|name| name.ends_with(".tar"));
         names.sort();
         Ok(names)
@@ -68,7 +68,7 @@ impl Cluster {
         let (kept, own) = (self.kept().join(file), folder.join(file));
         let noted = match std::fs::hard_link(&kept, &own) {
             Err(error) if error.kind() == ErrorKind::AlreadyExists => Ok(()),
-            // The node's folder is on another disk.
+            // The node's directory is on another file system, so copy the archive instead.
             Err(error) if error.kind() == ErrorKind::CrossesDevices => {
                 let partial = own.with_extension("partial");
                 std::fs::copy(&kept, &partial)

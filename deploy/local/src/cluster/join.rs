@@ -5,10 +5,10 @@ use support::Random;
 use trireme_machines::token::Token;
 use trireme_machines::tokens::{self, Right};
 
-/// Makes a bootstrap token with which nodes can join until `hours` from now.
+/// Creates a bootstrap token for nodes that is valid for `hours`.
 ///
 /// # Errors
-/// When the API server refuses.
+/// When the API server rejects the request.
 pub async fn create_token(
     client: &kube::Client,
     random: &Random,

@@ -43,11 +43,11 @@ pub fn is_paused(profile: &Profile) -> bool {
     marker(profile).exists()
 }
 
-/// Lets the processes of a paused cluster continue; does nothing to others.
+/// Resumes the processes of a paused cluster. Does nothing if the cluster isn't paused.
 pub fn resume(cluster: &Cluster) {
     if is_paused(&cluster.profile) {
         signal(cluster, Signal::CONT);
-        // If the file stays, the next command resumes running processes, which has no effect.
+        // A leftover marker is harmless: the next command sends SIGCONT to processes that are already running.
         let _left = std::fs::remove_file(marker(&cluster.profile));
     }
 }
@@ -56,7 +56,7 @@ fn marker(profile: &Profile) -> PathBuf {
     profile.run_folder().join("paused")
 }
 
-/// Signals every process of our program in the cluster's namespaces.
+/// Signals every process in the cluster's namespaces that runs the Trireme binary.
 fn signal(cluster: &Cluster, signal: Signal) {
     let program = |process: Identity| std::fs::read_link(format!("/proc/{}/exe", process.pid)).ok();
     for (name, _) in cluster.components() {

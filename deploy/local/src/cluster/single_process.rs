@@ -1,5 +1,5 @@
-//! Clusters of `trireme up` without `--topology`: the control plane is a single process in the network of the switch, at
-//! the API's address, and each node runs an agent.
+//! Clusters of `trireme up` without `--topology`. The control plane is a single process in the switch's network
+//! namespace, and listens on the API endpoint. Each node runs an agent.
 
 use super::{CONTROL_PLANE, Cluster, START_PATIENCE};
 use crate::machine;
@@ -15,7 +15,7 @@ use trireme_host::process::Launch;
 use trireme_host::steps::Steps;
 use trireme_machines::rights;
 
-/// Validity of the tokens for the nodes of this cluster.
+/// How long the bootstrap tokens of the cluster's nodes are valid.
 const LOCAL_TOKEN_HOURS: u32 = 1;
 
 impl Cluster {

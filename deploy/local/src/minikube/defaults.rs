@@ -1,4 +1,4 @@
-//! Defaults for the flags of `trireme up`, kept in the user's configuration folder.
+//! Defaults for the flags of `trireme up`, kept in the user's configuration directory.
 //!
 //! They apply only to new clusters; an existing one keeps its settings.
 
@@ -16,7 +16,7 @@ use trireme_host::{files, yaml_edit};
 
 const UP: &str = "up";
 
-/// Does what the command says.
+/// Runs a `trireme config` subcommand.
 ///
 /// # Errors
 /// When the flag doesn't exist or doesn't accept the value, or the file can't be read or written.
@@ -48,7 +48,7 @@ pub fn run(command: &Config) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Adds the user's defaults to `arguments` if they create a cluster.
+/// Appends the user's defaults to `arguments` if the command is an `up` that creates a new cluster.
 ///
 /// # Errors
 /// When the file with the defaults can't be used.

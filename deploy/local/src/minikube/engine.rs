@@ -1,12 +1,12 @@
-//! Building images with the Docker engine, or with Podman, of this machine. The nodes run containerd, so images are loaded
-//! into them afterwards.
+//! Builds images with this machine's Docker or Podman. The nodes run containerd, so the images are loaded into them
+//! afterwards.
 
 use crate::cli::minikube::Build;
 use crate::load;
 use anyhow::{Context as _, bail, ensure};
 use std::process::{Command, Stdio};
 
-/// Programs with Docker's command line, most wanted first.
+/// Container engines with a Docker-compatible command line, in order of preference.
 const ENGINES: [&str; 2] = ["docker", "podman"];
 const NO_ENGINE: &str = "building images needs Docker or Podman on this machine, and neither answers. Images that were built \
                          elsewhere are loaded with `trireme image load FILE`";
@@ -14,7 +14,7 @@ const NO_ENGINE: &str = "building images needs Docker or Podman on this machine,
 /// Builds an image and loads it into all nodes.
 ///
 /// # Errors
-/// When there is no engine, the build fails, or a node refuses the image.
+/// When there is no engine, the build fails, or a node rejects the image.
 pub fn build(options: &Build) -> anyhow::Result<()> {
     let engine = running_engine().context(NO_ENGINE)?;
     let mut build = Command::new(engine);
@@ -34,8 +34,8 @@ pub fn build(options: &Build) -> anyhow::Result<()> {
     load::load_archive(&options.target, &saved.stdout)
 }
 
-/// minikube's command points Docker's client at an engine inside the cluster. There is none here, so scripts that evaluate
-/// the output must stop, not build an image that no pod finds.
+/// Rejects `docker-env`, which in minikube points the Docker client at an engine inside the cluster. There is none
+/// here, so a script that evaluates the output must fail instead of building an image that no pod can use.
 ///
 /// # Errors
 /// Always.

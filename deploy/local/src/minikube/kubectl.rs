@@ -1,4 +1,4 @@
-//! kubectl with the context of a local cluster.
+//! Runs kubectl with the context of a local cluster.
 
 use super::Kubectl;
 use crate::cluster::Cluster;

@@ -1,4 +1,4 @@
-//! A shell on a machine of a local cluster: in its network, mount and UTS namespaces.
+//! Opens a shell in the network, mount and UTS namespaces of a local cluster's machine.
 
 use super::Ssh;
 use crate::cluster::Cluster;
@@ -31,7 +31,7 @@ pub fn enter(options: &Ssh) -> anyhow::Result<()> {
     } else {
         command.args(&options.command);
     }
-    // `ctr` shows the node's containers with these.
+    // These variables point `ctr` at the node's containers.
     command.env("CONTAINERD_ADDRESS", cluster.runtime_socket(machine));
     command.env("CONTAINERD_NAMESPACE", "k8s.io");
     Err(anyhow!(command.exec()).context("starting nsenter"))

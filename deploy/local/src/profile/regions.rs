@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use std::time::Duration;
 use trireme_config::flags::location::label_value;
 
-/// As between the coasts of North America.
+/// The default round-trip time, about that between the coasts of North America.
 pub const ROUND_TRIP: Duration = Duration::from_millis(80);
 const LONGEST_ROUND_TRIP: Duration = Duration::from_secs(2);
 const MOST: usize = 9;
@@ -21,7 +21,7 @@ pub struct Regions {
 pub struct Names(Vec<String>);
 
 impl Regions {
-    /// The machines of each role are dealt out in turn.
+    /// Returns a machine's region. The machines of each role are assigned to regions round-robin.
     pub fn of(&self, machine: &Machine) -> Option<&str> {
         let names = &self.names.0;
         let index = usize::from(machine.number.saturating_sub(1)).checked_rem(names.len())?;
@@ -38,7 +38,7 @@ impl Regions {
 }
 
 impl Names {
-    /// Parses a number of regions, or their names with commas between them.
+    /// Parses a number of regions, or a comma-separated list of their names.
     ///
     /// # Errors
     /// When there are too few or too many, or a name is invalid or repeated.
@@ -64,7 +64,7 @@ impl Names {
 }
 
 /// # Errors
-/// When the text isn't a duration, or a longer one than any round trip on earth.
+/// When the text isn't a duration of at most two seconds.
 pub fn round_trip(text: &str) -> Result<Duration, String> {
     let round_trip = chaos_engine::parse_duration(text).ok();
     round_trip

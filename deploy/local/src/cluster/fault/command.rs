@@ -1,4 +1,4 @@
-//! `trireme fault`: one fault at a time, until the user heals it.
+//! `trireme fault`: injects a single fault, which lasts until the user heals it.
 
 use super::{Delay, Link, Links, disk, load, names, set_links_and_rates};
 use crate::cli::{self, Fault};
@@ -7,10 +7,10 @@ use crate::profile;
 use anyhow::{Context as _, ensure};
 use trireme_host::sudo;
 
-/// Does what the command says.
+/// Runs a `trireme fault` subcommand.
 ///
 /// # Errors
-/// When there is no such machine, or the system refuses.
+/// When there is no such machine, or the fault can't be injected or healed.
 pub async fn run(command: Fault) -> anyhow::Result<()> {
     sudo::require_root()?;
     let selected = match &command {
@@ -84,7 +84,7 @@ pub async fn run(command: Fault) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Gives these links a fault, beside those that there are.
+/// Adds a fault to the selected links, and keeps the existing faults.
 async fn add(cluster: &Cluster, which: &cli::Links, spoil: impl Fn(&mut Links, Link)) -> anyhow::Result<()> {
     let (mut all, mut new) = (load(&cluster.profile)?, Links::default());
     for link in between(cluster, which)? {
@@ -116,7 +116,7 @@ fn between(cluster: &Cluster, which: &cli::Links) -> anyhow::Result<Vec<Link>> {
     })
 }
 
-/// Completes names without the profile's prefix.
+/// Resolves machine names, which may omit the profile's prefix, to full names.
 fn resolve(cluster: &Cluster, machines: &[String]) -> anyhow::Result<Vec<String>> {
     let known = names(&cluster.profile);
     let find = |name: &String| {

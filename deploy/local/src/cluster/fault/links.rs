@@ -7,7 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::Duration;
 
-/// The end of a link that is the host. What runs beside the switch, also the balancer, is the end [`CONTROL_PLANE`].
+/// The name of the host as a link endpoint. Everything in the switch's namespace, including the load balancer, is the
+/// endpoint [`CONTROL_PLANE`].
 pub const HOST: &str = "host";
 
 /// One direction between two machines; `None` stands for all machines.
@@ -30,12 +31,12 @@ impl fmt::Display for Link {
     }
 }
 
-/// How slow a link is.
+/// The bandwidth limit and latency of a slow link.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Delay {
-    /// In the notation of tc(8): `1mbit`.
+    /// The bandwidth limit in the notation of tc(8), such as `1mbit`.
     pub rate: Option<String>,
-    /// Added to each packet.
+    /// The latency that is added to each packet.
     pub milliseconds: Option<u32>,
 }
 
@@ -52,7 +53,7 @@ impl fmt::Display for Delay {
 pub struct Links {
     pub(super) cut: BTreeSet<Link>,
     pub(super) slow: Vec<(Link, Delay)>,
-    /// With the percentage of packets that are dropped.
+    /// The lossy links, each with the percentage of packets that it drops.
     #[serde(default)]
     pub(super) lossy: Vec<(Link, u8)>,
 }
@@ -62,13 +63,13 @@ impl Links {
         self.cut.insert(link);
     }
 
-    /// Replaces the link's previous delay.
+    /// Slows the link down, replacing its previous delay.
     pub fn slow(&mut self, link: Link, delay: Delay) {
         self.slow.retain(|(known, _)| *known != link);
         self.slow.push((link, delay));
     }
 
-    /// Replaces the link's previous loss.
+    /// Sets the link's packet loss, replacing the previous percentage.
     pub fn lose(&mut self, link: Link, percent: u8) {
         self.lossy.retain(|(known, _)| *known != link);
         self.lossy.push((link, percent));
@@ -79,7 +80,7 @@ impl Links {
         self.retain(|link| !link.ends().any(|end| machines.contains(end)));
     }
 
-    /// Removes the faults of machines that are gone.
+    /// Removes the faults of machines that no longer exist; `machines` lists those that do.
     pub fn keep_only(&mut self, machines: &[String]) {
         let exists = |end: &String| machines.contains(end) || [HOST, CONTROL_PLANE].contains(&end.as_str());
         self.retain(|link| link.ends().all(exists));
@@ -104,7 +105,7 @@ impl Links {
         cut.chain(slow).chain(lossy).collect()
     }
 
-    /// The delay from sender to receiver, for the pairs that have one. Regions and faults add up.
+    /// Returns the delay of each sender and receiver pair that has one. Delays from regions and from faults add up.
     pub(super) fn delays<'a>(&'a self, profile: &'a Profile) -> BTreeMap<(&'a str, &'a str), Duration> {
         let mut delays = BTreeMap::new();
         let mut add = |from: &'a str, to: &'a str, delay: Duration| {
@@ -145,7 +146,7 @@ pub(super) mod tests {
     use super::{Delay, Link, Links};
     use crate::profile::{Profile, Role};
 
-    /// Three nodes; the first and the third are in one region.
+    /// Returns a profile with three nodes; the first and the third are in the same region.
     pub fn profile() -> Profile {
         let text = r#"{"version": 3, "name": "blue", "slot": 0, "nodes": [],
                        "regions": {"names": ["eu", "us"], "round_trip_ms": 80}}"#;

@@ -1,4 +1,4 @@
-//! Limits the bandwidth of links with the kernel's queues.
+//! Limits the bandwidth of links with the kernel's queueing disciplines (tc).
 
 use super::links::{Link, Links};
 use super::switch::port;
@@ -8,13 +8,13 @@ use crate::profile::Profile;
 use std::collections::BTreeMap;
 use trireme_host::command::run;
 
-/// The class of traffic without a fault.
+/// The HTB class for traffic without a bandwidth limit.
 const WELL: u32 = 1;
 
-/// Replaces all queues.
+/// Replaces all qdiscs with those that `links` needs.
 pub fn apply(profile: &Profile, links: &Links) -> anyhow::Result<()> {
     for device in devices(profile) {
-        // Most interfaces have none.
+        // Ignore errors: most interfaces have no qdisc to delete.
         let _none = tc(&device, &format!("qdisc del dev {} root", device.name));
     }
     let mut by_device: BTreeMap<Device, Vec<(Option<String>, &str)>> = BTreeMap::new();
@@ -59,20 +59,21 @@ fn tc(device: &Device, line: &str) -> anyhow::Result<()> {
     .map(drop)
 }
 
-/// The interface at which the link's traffic can be queued, and the destination unless all of its traffic is meant.
+/// Returns the interface on which to shape the link's traffic, and the destination MAC address to match. `None` matches
+/// all traffic.
 fn way_out(profile: &Profile, link: &Link) -> anyhow::Result<(Device, Option<String>)> {
     let own = |machine: &str| Device::of_machine(profile, machine);
     Ok(match (&link.from, &link.to) {
         (Some(from), None) => (own(from), None),
         (Some(from), Some(to)) => (own(from), Some(own(to).hardware_address()?)),
-        // All that goes to a machine leaves the switch by its port.
+        // All traffic to a machine leaves the switch through that machine's port.
         (None, Some(to)) if to != CONTROL_PLANE => (Device::of_switch(profile, port(profile, to)?), None),
-        // Packets to the switch itself leave by no port, so the answers are queued instead.
+        // Packets to the switch itself pass no outgoing port, so the replies are shaped instead.
         _ => (own(CONTROL_PLANE), None),
     })
 }
 
-/// Every interface that may have a queue.
+/// Returns every interface that may have a qdisc.
 fn devices(profile: &Profile) -> Vec<Device> {
     let mut devices = vec![Device::of_machine(profile, CONTROL_PLANE)];
     for machine in profile.machines() {

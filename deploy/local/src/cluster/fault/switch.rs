@@ -10,10 +10,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use trireme_host::command::run_with_input;
 
-/// The name of both tables.
+/// The name of our nftables tables in the `bridge` and `netdev` families.
 const TABLE: &str = "trireme_faults";
 
-/// The hardware addresses of the ends whose frames pass the forwarder.
+/// The MAC address of each endpoint whose frames pass through the forwarder.
 type Addresses<'a> = BTreeMap<&'a str, String>;
 
 /// Replaces all rules in one transaction.
@@ -72,8 +72,9 @@ fn drop_rules(profile: &Profile, links: &Links, addresses: &Addresses<'_>) -> an
     Ok(rules)
 }
 
-/// The rules, without their verdict, that match what travels the link. What the switch's own namespace sends and gets
-/// passes other hooks than what it forwards. A delayed frame comes from the forwarder's port instead of its sender's.
+/// Returns the nftables rules, without a verdict, that match the link's traffic. Traffic from and to the switch's own
+/// namespace passes the `output` and `input` hooks instead of `forward`. A delayed frame arrives from the forwarder's
+/// port instead of its sender's.
 fn matches(profile: &Profile, link: &Link, addresses: &Addresses<'_>) -> anyhow::Result<Vec<String>> {
     let mut rules = Vec::new();
     let mut senders = Vec::new();
@@ -104,7 +105,7 @@ fn matches(profile: &Profile, link: &Link, addresses: &Addresses<'_>) -> anyhow:
     Ok(rules)
 }
 
-/// Hands frames to the forwarder before the bridge sees them.
+/// Returns the rules that redirect frames to the forwarder before the bridge sees them.
 fn delay_rules<'a>(
     profile: &Profile,
     pairs: impl Iterator<Item = (&'a str, &'a str)>,
