@@ -516,12 +516,14 @@ impl Pki {
         if self.path("sa.pub").exists() {
             return Ok(());
         }
-        let key = rcgen::KeyPair::generate()?;
-        files::write(
-            &self.path("sa.key"),
-            key.serialize_pem().as_bytes(),
-            files::SECRET,
-        )?;
+        let file = self.path("sa.key");
+        // A new key would invalidate all service account tokens.
+        if !file.exists() {
+            let key = rcgen::KeyPair::generate()?;
+            files::write(&file, key.serialize_pem().as_bytes(), files::SECRET)?;
+        }
+        let key = rcgen::KeyPair::from_pem(&files::read(&file)?)
+            .with_context(|| format!("failed to derive the missing sa.pub from {}", file.display()))?;
         files::write(
             &self.path("sa.pub"),
             key.public_key_pem().as_bytes(),
@@ -641,6 +643,20 @@ mod tests {
     fn names(pki: &Pki, holder: Holder) -> Vec<String> {
         let text = pki.identity(holder).expect("an identity").cert_pem;
         super::Certificate::parse(&text).expect("a certificate").names
+    }
+
+    #[test]
+    fn a_lost_public_key_of_service_accounts_is_derived_again() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let (pki, file) = (Pki::new(directory.path()), directory.path().join("sa.pub"));
+        let ensure = || {
+            pki.ensure(&[], &Random::from_os(), Timestamp::now())
+                .expect("created");
+            std::fs::read(&file).expect("a public key")
+        };
+        let first = ensure();
+        std::fs::remove_file(&file).expect("removed");
+        assert_eq!(ensure(), first);
     }
 
     #[test]
