@@ -56,9 +56,15 @@ pub struct Inputs {
 impl Inputs {
     /// Boots stock machines.
     fn boot<'a>(&self, network: &'a Network, names: &[&'static str]) -> anyhow::Result<Vec<Machine<'a>>> {
-        let create = |(name, host): (&&'static str, u8)| Machine::create(network, &self.image, name, host);
-        let machines: Vec<_> = names.iter().zip(11..).map(create).collect::<Result<_, _>>()?;
-        machines.iter().try_for_each(Machine::wait_for_boot)?;
+        let mut machines = Vec::new();
+        let hosts: Vec<(&'static str, u8)> = names.iter().copied().zip(11..).collect();
+        // An emulated machine that gets much less than a core gives up waiting for its disk.
+        for group in hosts.chunks(std::thread::available_parallelism()?.get()) {
+            for &(name, host) in group {
+                machines.push(Machine::create(network, &self.image, name, host)?);
+            }
+            machines.iter().try_for_each(Machine::wait_for_boot)?;
+        }
         Ok(machines)
     }
 
