@@ -1,6 +1,7 @@
 //! A cluster with a virtual IP and an encrypted pod network.
 
 use crate::founding::{first_answer, init, lan, tell};
+use serde_json::json;
 use std::time::Instant;
 use test_machines::{Machine, wait};
 
@@ -94,7 +95,10 @@ fn the_virtual_ip_stays_on_a_working_server_and_pods_are_reached_through_wiregua
 }
 
 fn a_host_port_survives_lost_rules_and_routes(server: &Machine, node: &Machine) {
-    server.kubectl("run front --image=trireme/hello:1 --port=80 --hostport=8080");
+    let ports = [json!({"containerPort": 80, "hostPort": 8080})];
+    let pod =
+        json!({"spec": {"containers": [{"name": "front", "image": "trireme/hello:1", "ports": ports}]}});
+    server.kubectl(&format!("run front --image=trireme/hello:1 --overrides={pod}"));
     let url = format!("http://{}:8080/", node.address);
     let responds = || {
         wait("the host port", || {
