@@ -224,5 +224,5 @@ impl Candidates {
 
 fn leads(log: &Path) -> bool {
     let text = std::fs::read_to_string(log).unwrap_or_default();
-    text.matches(" leading ").count() > text.matches("leadership lost").count()
+    text.matches("became the leader").count() > text.matches("leadership lost").count()
 }
