@@ -49,6 +49,16 @@ pub(super) async fn discard_damaged(runtime: &CriRuntime, dir: &Path) -> io::Res
     for name in builtin_names() {
         runtime.remove_image(name).await.map_err(io::Error::other)?;
     }
+    // An interrupted `ctr` leaves its lease for a day. That keeps the damaged files, and the next import would reuse them.
+    let leases = ctr(runtime.socket(), &["leases", "list", "--quiet"], Vec::new()).await?;
+    for lease in leases.lines() {
+        ctr(
+            runtime.socket(),
+            &["leases", "delete", "--sync", lease],
+            Vec::new(),
+        )
+        .await?;
+    }
     Ok(())
 }
 

@@ -182,6 +182,22 @@ async fn a_runtime_class_selects_its_program_and_the_pause_image_is_repaired() {
     })
     .await;
 
+    // This leaves a lease on the image's files, as an interrupted import does.
+    let leased = directory.path().to_string_lossy().into_owned() + "/leased";
+    std::fs::create_dir(&leased).expect("a directory");
+    ctr(
+        &socket,
+        &["images", "mount", "docker.io/trireme/hello:1", &leased],
+    );
+    assert!(
+        Command::new("umount")
+            .arg(&leased)
+            .status()
+            .expect("umount")
+            .success()
+    );
+    assert!(ctr(&socket, &["leases", "list", "--quiet"]).contains(&leased));
+
     // A power loss: all processes end, and the unpacked program has no content.
     world.cancel.cancel();
     agent.await.expect("a task").expect("a clean end");
