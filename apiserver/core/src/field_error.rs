@@ -15,7 +15,8 @@ impl FieldPath {
         Self(path.to_owned())
     }
 
-    pub fn child(&self, field: &str) -> Self {
+    pub fn child(&self, field: impl AsRef<str>) -> Self {
+        let field = field.as_ref();
         if self.0.is_empty() {
             Self(field.to_owned())
         } else {

@@ -39,6 +39,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("proto", &[]),
     ("support", &["proto"]),
     ("kubeschema", &[]),
+    ("kubeview", &["kubeschema"]),
     ("quantity", &[]),
     ("cron", &[]),
     ("yaml", &[]),
@@ -79,7 +80,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("apiserver-cel", &["quantity"]),
     (
         "apiserver-core",
-        &["kubeschema", "quantity", "yaml", "apiserver-cel"],
+        &["kubeschema", "kubeview", "quantity", "yaml", "apiserver-cel"],
     ),
     (
         "apiserver-server",
@@ -87,6 +88,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "proto",
             "support",
             "kubeschema",
+            "kubeview",
             "quantity",
             "yaml",
             "kubeconfig",

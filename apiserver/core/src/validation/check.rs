@@ -1,10 +1,31 @@
 //! Validation of single fields that all kinds share, with upstream's messages.
 
+use kubeview::{Field, View};
 use quantity::Quantity;
 use serde_json::Value;
 
 use crate::field_error::{ErrorList, FieldError, FieldPath};
 use crate::{names, tree};
+
+pub(super) trait Name: Copy + AsRef<str> {}
+impl<F: Copy + AsRef<str>> Name for F {}
+
+/// A struct whose fields are named by `F`.
+pub(super) trait Holder<'a, F>: Copy {
+    fn tree(self, field: F) -> Option<&'a Value>;
+}
+
+impl<'a> Holder<'a, &str> for &'a Value {
+    fn tree(self, field: &str) -> Option<&'a Value> {
+        tree::at(self, &[field])
+    }
+}
+
+impl<'a, V: View<'a>> Holder<'a, Field<V>> for V {
+    fn tree(self, field: Field<V>) -> Option<&'a Value> {
+        self.get(field)
+    }
+}
 
 pub(super) const IMMUTABLE: &str = "field is immutable";
 pub(super) const NEGATIVE: &str = "must be greater than or equal to 0";
@@ -59,14 +80,18 @@ pub(super) fn port(value: Option<&Value>, path: &FieldPath) -> ErrorList {
     }
 }
 
-pub(super) fn protocol(holder: &Value, path: &FieldPath) -> Option<FieldError> {
-    one_of(holder, "protocol", path, &["SCTP", "TCP", "UDP"])
+pub(super) fn protocol<'a, F: Name>(
+    holder: impl Holder<'a, F>,
+    field: F,
+    path: &FieldPath,
+) -> Option<FieldError> {
+    one_of(holder, field, path, &["SCTP", "TCP", "UDP"])
 }
 
 /// Checks that `field` is set to one of the `supported` values.
-pub(super) fn one_of(
-    holder: &Value,
-    field: &str,
+pub(super) fn one_of<'a, F: Name>(
+    holder: impl Holder<'a, F>,
+    field: F,
     path: &FieldPath,
     supported: &[&str],
 ) -> Option<FieldError> {
@@ -74,40 +99,56 @@ pub(super) fn one_of(
 }
 
 /// Checks that `field` is unset or one of the `supported` values.
-pub(super) fn optional_one_of(
-    holder: &Value,
-    field: &str,
+pub(super) fn optional_one_of<'a, F: Name>(
+    holder: impl Holder<'a, F>,
+    field: F,
     path: &FieldPath,
     supported: &[&str],
 ) -> Option<FieldError> {
-    let text = tree::at(holder, &[field])?.as_str().unwrap_or("");
+    let text = holder.tree(field)?.as_str().unwrap_or("");
     (!supported.contains(&text)).then(|| FieldError::not_supported(&path.child(field), text, supported))
 }
 
 /// Checks that `field` is a non-empty string.
-pub(super) fn required(holder: &Value, field: &str, path: &FieldPath) -> Option<FieldError> {
-    tree::text(holder, &[field])
+pub(super) fn required<'a, F: Name>(
+    holder: impl Holder<'a, F>,
+    field: F,
+    path: &FieldPath,
+) -> Option<FieldError> {
+    holder
+        .tree(field)
+        .and_then(Value::as_str)
+        .unwrap_or("")
         .is_empty()
         .then(|| FieldError::required(&path.child(field), ""))
 }
 
 /// Checks that none of `fields` is a negative number.
-pub(super) fn not_negative(holder: &Value, fields: &[&str], path: &FieldPath) -> ErrorList {
-    let negative = |field: &&str| {
-        let number = tree::int(holder, &[field]).filter(|number| *number < 0)?;
+pub(super) fn not_negative<'a, F: Name>(
+    holder: impl Holder<'a, F>,
+    fields: &[F],
+    path: &FieldPath,
+) -> ErrorList {
+    let negative = |&field: &F| {
+        let number = holder.tree(field)?.as_i64().filter(|number| *number < 0)?;
         Some(FieldError::invalid(&path.child(field), number, NEGATIVE))
     };
     fields.iter().filter_map(negative).collect()
 }
 
 /// Checks that none of `fields` has changed.
-pub(super) fn immutable(new: &Value, old: &Value, fields: &[&str], path: &FieldPath) -> ErrorList {
+pub(super) fn immutable<'a, F: Name, H: Holder<'a, F>>(
+    new: H,
+    old: H,
+    fields: &[F],
+    path: &FieldPath,
+) -> ErrorList {
     let changed = fields
         .iter()
-        .filter(|field| !tree::same(tree::at(new, &[field]), tree::at(old, &[field])));
+        .filter(|&&field| !tree::same(new.tree(field), old.tree(field)));
     changed
         .map(|field| {
-            let now = new.get(field).cloned().unwrap_or(Value::Null);
+            let now = new.tree(*field).cloned().unwrap_or(Value::Null);
             FieldError::invalid(&path.child(field), now, IMMUTABLE)
         })
         .collect()
@@ -119,8 +160,12 @@ pub(super) fn quantity(value: &Value, path: &FieldPath) -> Result<Quantity, Fiel
 }
 
 /// Validates a user or group ID.
-pub(super) fn user_id(holder: &Value, field: &str, path: &FieldPath) -> Option<FieldError> {
-    let id = tree::int(holder, &[field])?;
+pub(super) fn user_id<'a, F: Name>(
+    holder: impl Holder<'a, F>,
+    field: F,
+    path: &FieldPath,
+) -> Option<FieldError> {
+    let id = holder.tree(field)?.as_i64()?;
     id_in_range(id, &path.child(field))
 }
 
@@ -130,8 +175,12 @@ pub(super) fn id_in_range(id: i64, path: &FieldPath) -> Option<FieldError> {
 }
 
 /// Validates a file mode, which must be between 0 and 0777.
-pub(super) fn file_mode(holder: &Value, field: &str, path: &FieldPath) -> Option<FieldError> {
-    let mode = tree::int(holder, &[field])?;
+pub(super) fn file_mode<'a, F: Name>(
+    holder: impl Holder<'a, F>,
+    field: F,
+    path: &FieldPath,
+) -> Option<FieldError> {
+    let mode = holder.tree(field)?.as_i64()?;
     let why = "must be a number between 0 and 0777 (octal), both inclusive";
     (!(0..=0o777).contains(&mode)).then(|| FieldError::invalid(&path.child(field), mode, why))
 }
@@ -161,8 +210,12 @@ pub(super) fn unreserved_path(file: &str, path: &FieldPath) -> ErrorList {
 }
 
 /// Checks that `field` is a non-negative integer or a percentage.
-pub(super) fn int_or_percent(holder: &Value, field: &str, path: &FieldPath) -> ErrorList {
-    let Some(value) = tree::at(holder, &[field]) else {
+pub(super) fn int_or_percent<'a, F: Name>(
+    holder: impl Holder<'a, F>,
+    field: F,
+    path: &FieldPath,
+) -> ErrorList {
+    let Some(value) = holder.tree(field) else {
         return ErrorList::new();
     };
     let path = path.child(field);
@@ -180,8 +233,12 @@ pub(super) fn int_or_percent(holder: &Value, field: &str, path: &FieldPath) -> E
 }
 
 /// Checks that `field`, if it is a percentage, is at most 100%.
-pub(super) fn at_most_100_percent(holder: &Value, field: &str, path: &FieldPath) -> Option<FieldError> {
-    let value = tree::at(holder, &[field])?;
+pub(super) fn at_most_100_percent<'a, F: Name>(
+    holder: impl Holder<'a, F>,
+    field: F,
+    path: &FieldPath,
+) -> Option<FieldError> {
+    let value = holder.tree(field)?;
     let text = value.as_str().filter(|text| is_percent(text))?;
     let over = text.trim_end_matches('%').parse::<u64>().is_ok_and(|n| n <= 100);
     (!over).then(|| FieldError::invalid(&path.child(field), text, "must not be greater than 100%"))
@@ -193,8 +250,8 @@ fn is_percent(text: &str) -> bool {
 }
 
 /// Whether `field` is absent, 0 or 0%.
-pub(super) fn is_zero(holder: &Value, field: &str) -> bool {
-    match tree::at(holder, &[field]) {
+pub(super) fn is_zero<'a, F: Name>(holder: impl Holder<'a, F>, field: F) -> bool {
+    match holder.tree(field) {
         Some(Value::String(text)) => text.trim_end_matches('%').parse().unwrap_or(0) == 0,
         Some(value) => value.as_i64().unwrap_or(0) == 0,
         None => true,

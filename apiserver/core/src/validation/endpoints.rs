@@ -78,7 +78,7 @@ pub(super) fn endpoints(object: &Value) -> ErrorList {
 }
 
 fn port_protocols(port: &Value, path: &FieldPath) -> ErrorList {
-    let mut errors: ErrorList = check::protocol(port, path).into_iter().collect();
+    let mut errors: ErrorList = check::protocol(port, "protocol", path).into_iter().collect();
     if let Some(protocol) = tree::at(port, &["appProtocol"]).and_then(Value::as_str) {
         errors.extend(check::qualified_name(protocol, &path.child("appProtocol")));
     }

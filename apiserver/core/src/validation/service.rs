@@ -108,7 +108,7 @@ fn ports(service: &Value, path: &FieldPath) -> ErrorList {
         }
         let number = tree::int(port, &["port"]).unwrap_or(0);
         errors.extend(check::port_number(number, &path.child("port")));
-        errors.extend(check::protocol(port, &path));
+        errors.extend(check::protocol(port, "protocol", &path));
         errors.extend(check::port(
             tree::at(port, &["targetPort"]),
             &path.child("targetPort"),

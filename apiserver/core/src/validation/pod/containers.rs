@@ -209,7 +209,7 @@ fn ports(container: &Value, path: &FieldPath) -> ErrorList {
         if let Some(number) = host_port(port) {
             errors.extend(check::port_number(number, &path.child("hostPort")));
         }
-        errors.extend(check::protocol(port, &path));
+        errors.extend(check::protocol(port, "protocol", &path));
     }
     errors
 }

@@ -1,0 +1,144 @@
+//! Changes a tree through typed fields.
+
+use crate::view::child;
+use crate::{Field, Read, View};
+use serde_json::{Map, Value};
+use std::marker::PhantomData;
+
+/// The editor of a struct whose view is `V`. It has a method for each field that holds a struct or a list of structs.
+///
+/// Going to an absent struct changes nothing. Setting one of its fields creates it with its parents, so use
+/// [`Edit::present`] where an absent struct must stay absent.
+#[derive(Debug)]
+pub struct Edit<'a, V> {
+    /// The nearest struct that existed when the editor was created.
+    base: &'a mut Value,
+    /// The fields that lead from `base` to this struct.
+    path: Vec<&'static str>,
+    view: PhantomData<V>,
+}
+
+/// The editors of a list's items.
+pub type Items<'a, V> = std::iter::Map<std::slice::IterMut<'a, Value>, fn(&'a mut Value) -> Edit<'a, V>>;
+
+impl<'a, V: View<'static>> Edit<'a, V> {
+    pub(crate) fn new(base: &'a mut Value) -> Self {
+        Self::at(base, Vec::new())
+    }
+
+    /// Returns a view for reading.
+    pub fn view(&self) -> V::With<'_> {
+        Read::read(self.path.iter().copied().fold(Some(&*self.base), child))
+    }
+
+    /// Returns the editor if the struct is present.
+    pub fn present(self) -> Option<Self> {
+        let is_set = self.view().is_set();
+        is_set.then_some(self)
+    }
+
+    /// Returns a second editor of the same struct, to pass to a function.
+    pub fn reborrow(&mut self) -> Edit<'_, V> {
+        Edit::at(self.base, self.path.clone())
+    }
+
+    /// Edits the same tree as a struct that this one embeds, or that has the same fields.
+    pub fn cast<U: View<'static>>(self) -> Edit<'a, U> {
+        Edit::at(self.base, self.path)
+    }
+
+    /// Creates the struct if it is absent, and returns its fields.
+    pub fn ensure(&mut self) -> &mut Map<String, Value> {
+        let path = self.path.iter();
+        path.fold(object(self.base), |parent, name| object(entry(parent, name)))
+    }
+
+    pub fn set(&mut self, field: Field<V>, value: impl Into<Value>) {
+        *entry(self.ensure(), field.name()) = value.into();
+    }
+
+    /// Sets a field if it is absent. This is Go's `if x == nil`.
+    pub fn set_default(&mut self, field: Field<V>, value: impl Into<Value>) {
+        if self.raw_mut(field).is_none() {
+            self.set(field, value);
+        }
+    }
+
+    /// Sets a field if it is absent, `""` or 0. This is Go's `if x == ""` or `if x == 0`.
+    pub fn set_if_zero(&mut self, field: Field<V>, value: impl Into<Value>) {
+        if self.raw_mut(field).is_none_or(|old| *old == "" || *old == 0) {
+            self.set(field, value);
+        }
+    }
+
+    /// Removes a field and returns its value.
+    pub fn remove(&mut self, field: Field<V>) -> Option<Value> {
+        self.existing()?.as_object_mut()?.remove(field.name())
+    }
+
+    /// Gives a field the value that it has in `source`, or removes it if it is absent there.
+    pub fn copy_from(&mut self, source: V::With<'_>, field: Field<V>) {
+        match child(source.raw(), field.name()) {
+            Some(value) => self.set(field, value.clone()),
+            None => drop(self.remove(field)),
+        }
+    }
+
+    /// Returns the tree of a field, if it is present.
+    pub fn raw_mut(&mut self, field: Field<V>) -> Option<&mut Value> {
+        child_mut(self.existing(), field.name())
+    }
+
+    /// Returns the entries of a map, which is created if it is absent.
+    pub fn map_mut(&mut self, field: Field<V>) -> &mut Map<String, Value> {
+        object(entry(self.ensure(), field.name()))
+    }
+
+    /// Returns the items of a list, which is created if it is absent.
+    pub fn list_mut(&mut self, field: Field<V>) -> &mut Vec<Value> {
+        let list = entry(self.ensure(), field.name());
+        if !list.is_array() {
+            *list = Value::Array(Vec::new());
+        }
+        list.as_array_mut().expect("the value is a list by now")
+    }
+
+    pub(crate) fn child<U: View<'static>>(&mut self, name: &'static str) -> Edit<'_, U> {
+        if child(self.view().raw(), name).is_some() {
+            return Edit::new(child_mut(self.existing(), name).expect("the field was just read"));
+        }
+        Edit::at(self.base, [&self.path[..], &[name]].concat())
+    }
+
+    pub(crate) fn children<U: View<'static>>(&mut self, name: &str) -> Items<'_, U> {
+        let items = child_mut(self.existing(), name).and_then(Value::as_array_mut);
+        items
+            .map(|items| items.iter_mut())
+            .unwrap_or_default()
+            .map(Edit::new)
+    }
+
+    fn at(base: &'a mut Value, path: Vec<&'static str>) -> Self {
+        let view = PhantomData;
+        Self { base, path, view }
+    }
+
+    fn existing(&mut self) -> Option<&mut Value> {
+        self.path.iter().copied().fold(Some(&mut *self.base), child_mut)
+    }
+}
+
+fn child_mut<'a>(parent: Option<&'a mut Value>, name: &str) -> Option<&'a mut Value> {
+    parent?.get_mut(name).filter(|value| !value.is_null())
+}
+
+fn entry<'a>(parent: &'a mut Map<String, Value>, name: &str) -> &'a mut Value {
+    parent.entry(name).or_insert(Value::Null)
+}
+
+fn object(value: &mut Value) -> &mut Map<String, Value> {
+    if !value.is_object() {
+        *value = Value::Object(Map::new());
+    }
+    value.as_object_mut().expect("the value is an object by now")
+}

@@ -1,0 +1,22 @@
+//! Methods of pods that aren't fields.
+
+use crate::View;
+use crate::core_v1::{Container, PodSpec};
+
+impl<'a> PodSpec<'a> {
+    /// Returns the init, regular and ephemeral containers, in this order.
+    pub fn all_containers(self) -> impl Iterator<Item = Container<'a>> {
+        let ephemeral = self.ephemeral_containers().iter().map(View::cast);
+        self.init_containers()
+            .iter()
+            .chain(self.containers())
+            .chain(ephemeral)
+    }
+}
+
+impl Container<'_> {
+    /// Whether this init container keeps running beside the regular containers.
+    pub fn is_sidecar(self) -> bool {
+        self.restart_policy() == Some("Always")
+    }
+}

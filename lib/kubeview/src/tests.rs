@@ -1,0 +1,77 @@
+use crate::core_v1::{Container, Node, Pod, PodSecurityContext, PodSpec, Probe, Volume};
+use crate::{Field, Object, View};
+use serde_json::json;
+
+#[test]
+fn absent_differs_from_empty_only_where_go_has_a_pointer() {
+    let (absent, empty) = (
+        json!({"dnsConfig": null}),
+        json!({"dnsConfig": {}, "nodeName": "", "runtimeClassName": "", "priority": 0, "volumes": []}),
+    );
+    let (absent, empty) = (PodSpec::new(&absent), PodSpec::new(&empty));
+    assert_eq!((absent.node_name(), empty.node_name()), ("", ""));
+    assert_eq!((absent.volumes().len(), empty.volumes().len()), (0, 0));
+    assert_eq!(
+        (absent.runtime_class_name(), empty.runtime_class_name()),
+        (None, Some(""))
+    );
+    assert_eq!((absent.priority(), empty.priority()), (None, Some(0)));
+    assert_eq!(
+        (absent.dns_config().is_set(), empty.dns_config().is_set()),
+        (false, true)
+    );
+}
+
+#[test]
+fn embedded_structs_and_acronyms_have_their_json_names() {
+    let volume = json!({"name": "v", "hostPath": {"path": "/x"}});
+    assert_eq!(Volume::new(&volume).host_path().path(), "/x");
+    let node =
+        json!({"metadata": {"labels": {"a": "b"}}, "spec": {"podCIDRs": ["10.0.0.0/24"], "providerID": "p"}});
+    assert!(Node::new(&node).spec().pod_cidrs().contains("10.0.0.0/24"));
+    assert_eq!(Node::new(&node).spec().provider_id(), "p");
+    assert_eq!(Object::new(&node).metadata().labels().get("a"), Some("b"));
+}
+
+#[test]
+fn a_constant_list_of_fields_reads_any_view() {
+    const PROBES: [Field<Container>; 2] = [Container::LIVENESS_PROBE, Container::STARTUP_PROBE];
+    let container = json!({"startupProbe": {"periodSeconds": 3}});
+    let periods = PROBES.map(|field| Container::new(&container).get_as::<Probe>(field).period_seconds());
+    assert_eq!(periods, [0, 3]);
+}
+
+#[test]
+fn only_writes_create_absent_structs() {
+    let mut tree = json!({});
+    let mut pod = Pod::edit(&mut tree);
+    assert!(pod.spec().security_context().present().is_none());
+    assert_eq!(pod.spec().containers().count(), 0);
+    assert_eq!(pod.spec().remove(PodSpec::NODE_NAME), None);
+    assert_eq!(pod.view().raw(), Some(&json!({})));
+
+    let mut spec = pod.spec();
+    spec.security_context().set(PodSecurityContext::RUN_AS_USER, 0);
+    assert_eq!(spec.view().security_context().run_as_user(), Some(0));
+    spec.list_mut(PodSpec::CONTAINERS).push(json!({}));
+    spec.map_mut(PodSpec::NODE_SELECTOR)
+        .insert("a".into(), "b".into());
+    let spec = json!({"securityContext": {"runAsUser": 0}, "containers": [{}], "nodeSelector": {"a": "b"}});
+    assert_eq!(tree, json!({"spec": spec}));
+}
+
+#[test]
+fn a_default_replaces_a_zero_only_on_request() {
+    let mut tree = json!({"priority": 0, "dnsPolicy": "", "hostname": "kept", "nodeName": "n"});
+    let old = json!({"subdomain": "s"});
+    let mut spec = PodSpec::edit(&mut tree);
+    spec.set_default(PodSpec::PRIORITY, 7);
+    spec.set_if_zero(PodSpec::DNS_POLICY, "ClusterFirst");
+    spec.set_if_zero(PodSpec::HOSTNAME, "other");
+    spec.copy_from(PodSpec::new(&old), PodSpec::SUBDOMAIN);
+    spec.copy_from(PodSpec::new(&old), PodSpec::NODE_NAME);
+    assert_eq!(
+        tree,
+        json!({"priority": 0, "dnsPolicy": "ClusterFirst", "hostname": "kept", "subdomain": "s"})
+    );
+}
