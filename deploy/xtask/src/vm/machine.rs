@@ -21,6 +21,7 @@ pub struct Machine<'a> {
     pub address: Ipv4Addr,
     pub network: &'a Network,
     mac: String,
+    cores: usize,
     image: Image,
     qemu: Option<Daemon>,
 }
@@ -30,12 +31,19 @@ impl<'a> Machine<'a> {
     ///
     /// # Errors
     /// When the disk or the network device can't be created.
-    pub fn create(network: &'a Network, image: &Image, name: &'static str, host: u8) -> anyhow::Result<Self> {
+    pub fn create(
+        network: &'a Network,
+        image: &Image,
+        name: &'static str,
+        host: u8,
+        cores: usize,
+    ) -> anyhow::Result<Self> {
         let mut machine = Self {
             name,
             address: network::address(host),
             network,
             mac: format!("02:00:00:00:01:{host:02x}"),
+            cores,
             image: image.clone(),
             qemu: None,
         };
@@ -76,6 +84,7 @@ impl<'a> Machine<'a> {
             "-display",
             "none",
         ]);
+        qemu.args(["-smp", &self.cores.to_string()]);
         qemu.args(["-serial", "stdio", "-device", "virtio-rng-pci"]);
         qemu.args(["-rtc", &format!("base={clock}")]);
         qemu.args(["-drive", &format!("file={},if=virtio", self.disk())]);

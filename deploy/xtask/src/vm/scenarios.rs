@@ -58,10 +58,12 @@ impl Inputs {
     fn boot<'a>(&self, network: &'a Network, names: &[&'static str]) -> anyhow::Result<Vec<Machine<'a>>> {
         let mut machines = Vec::new();
         let hosts: Vec<(&'static str, u8)> = names.iter().copied().zip(11..).collect();
+        let cores = std::thread::available_parallelism()?.get();
+        let cores_each = (cores / names.len()).clamp(1, 4);
         // An emulated machine that gets much less than a core gives up waiting for its disk.
-        for group in hosts.chunks(std::thread::available_parallelism()?.get()) {
+        for group in hosts.chunks(cores) {
             for &(name, host) in group {
-                machines.push(Machine::create(network, &self.image, name, host)?);
+                machines.push(Machine::create(network, &self.image, name, host, cores_each)?);
             }
             machines.iter().try_for_each(Machine::wait_for_boot)?;
         }
