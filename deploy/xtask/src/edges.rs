@@ -9,6 +9,10 @@
 //! - a crate may use only the workspace crates that [`ALLOWED`] lists for it;
 //! - a core crate uses none of [`EFFECTS`], because it consists of pure functions;
 //! - the binary contains no injected bugs and no fakes.
+//!
+//! Within a crate, there is no cycle between the top-level modules.
+
+mod cycles;
 
 use crate::shell;
 use anyhow::{Context as _, bail};
@@ -186,6 +190,16 @@ pub fn check(root: &Path) -> anyhow::Result<()> {
                 wrong.push(format!("{name} must not depend on {}: {rule}", used.name));
             }
         }
+        let manifest = package["manifest_path"]
+            .as_str()
+            .context("a package has a manifest")?;
+        let cycles = cycles::find(&Path::new(manifest).with_file_name("src"))
+            .with_context(|| format!("failed to read the sources of {name}"))?;
+        wrong.extend(
+            cycles
+                .iter()
+                .map(|cycle| format!("{name} has a cycle of modules: {cycle}")),
+        );
         if ROOTS.contains(&name) || DEPLOY.contains(&name) {
             continue;
         }
