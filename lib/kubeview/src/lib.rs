@@ -30,16 +30,14 @@
 //! ```
 
 mod collections;
-mod edit;
 mod pods;
 #[cfg(test)]
 mod tests;
 mod view;
 
 pub use collections::{Iter, List, Map};
-pub use edit::{Edit, Items};
 pub use generated::*;
-pub use view::{Field, Read, View};
+pub use view::{Edit, Field, Items, Read, View};
 
 use serde_json::Value;
 use view::{child, view};

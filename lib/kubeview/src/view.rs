@@ -1,6 +1,9 @@
 //! What all views have in common.
 
-use crate::Edit;
+mod edit;
+
+pub use edit::{Edit, Items};
+
 use serde_json::Value;
 use std::fmt;
 use std::marker::PhantomData;

@@ -1,7 +1,6 @@
 //! Changes a tree through typed fields.
 
-use crate::view::child;
-use crate::{Field, Read, View};
+use super::{Field, Read, View, child};
 use serde_json::{Map, Value};
 use std::marker::PhantomData;
 
