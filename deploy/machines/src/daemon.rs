@@ -242,7 +242,12 @@ pub async fn agent(options: Agent, cancel: CancellationToken) -> anyhow::Result<
         let found = cancel.run_until_cancelled(address::follow(&options)).await;
         return found.map_or(Ok(()), |anew| Err(anew.into()));
     }
-    let config = configuration::agent(&options)?;
+    let mut config = configuration::agent(&options)?;
+    if server_label::is_on_server(&options) {
+        config
+            .labels
+            .insert(server_label::SERVER_LABEL.to_owned(), String::new());
+    }
     let (env, stop) = (Env::production(), cancel.child_token());
     let (agent, since) = (options.clone(), env.clock.now());
     tokio::spawn(supervise("readiness check", move || {

@@ -17,8 +17,17 @@ use trireme_config::configuration::api_servers;
 use trireme_config::flags::Agent;
 use trireme_config::pki::{Holder, Pki};
 
+/// The label with which a server's node registers. Any node may set it, so it grants nothing. It only keeps a new
+/// server from being taken for a worker before it has its other labels.
+pub const SERVER_LABEL: &str = "trireme.io/server";
+
 const FIRST_RETRY: Duration = Duration::from_millis(250);
 const LONGEST_RETRY: Duration = Duration::from_secs(5);
+
+/// Whether the agent runs on an API server's machine.
+pub fn is_on_server(agent: &Agent) -> bool {
+    keys_of_server(agent).is_some()
+}
 
 /// Sets the label as soon as the node is registered. Never returns.
 pub async fn apply(env: &Env, agent: &Agent) -> Infallible {

@@ -28,6 +28,8 @@ fn five_commands_make_a_cluster_that_survives_its_machines() {
         3,
         "{nodes}"
     );
+    let servers = "get nodes -l trireme.io/server -o name";
+    machines[1].kubectl_until(servers, |names| names.lines().count() == 3);
     let tainted = "get nodes -o jsonpath={.items[*].spec.taints[*].key}";
     machines[1].kubectl_until(tainted, |keys| keys.matches("control-plane").count() == 3);
     let servers = machines[2].trireme("server list");

@@ -10,6 +10,7 @@ use kube::api::{Api, ListParams, PostParams};
 use std::time::Duration;
 use tokio::time::sleep;
 use trireme_config::api::bounded;
+use trireme_roles::server_label::SERVER_LABEL;
 
 const LOOK: Duration = Duration::from_secs(3);
 /// Polling interval while no server has the annotation.
@@ -24,7 +25,7 @@ pub async fn apply(client: &kube::Client) {
             Ok(0) => IDLE,
             Ok(_) => LOOK,
             Err(error) => {
-                tracing::debug!(error = format!("{error:#}"), "looking at the servers' taints");
+                tracing::debug!(error = format!("{error:#}"), "failed to taint the servers");
                 LOOK
             }
         };
@@ -40,10 +41,7 @@ async fn once(client: &kube::Client) -> anyhow::Result<usize> {
     if waiting.is_empty() {
         return Ok(0);
     }
-    let workers = ListParams::default()
-        .labels(&format!("!{CONTROL_PLANE}"))
-        .limit(WORKERS);
-    if !bounded(nodes.list(&workers)).await?.items.iter().any(is_ready) {
+    if !has_ready_worker(&nodes).await? {
         return Ok(waiting.len());
     }
     for node in waiting {
@@ -56,6 +54,20 @@ async fn once(client: &kube::Client) -> anyhow::Result<usize> {
         );
     }
     Ok(0)
+}
+
+async fn has_ready_worker(nodes: &Api<Node>) -> anyhow::Result<bool> {
+    let mut page = ListParams::default()
+        .labels(&format!("!{CONTROL_PLANE},!{SERVER_LABEL}"))
+        .limit(WORKERS);
+    loop {
+        let workers = bounded(nodes.list(&page)).await?;
+        let is_found = workers.items.iter().any(is_ready);
+        page.continue_token = workers.metadata.continue_.filter(|token| !token.is_empty());
+        if is_found || page.continue_token.is_none() {
+            return Ok(is_found);
+        }
+    }
 }
 
 fn is_pending(node: &Node) -> bool {
