@@ -16,7 +16,12 @@ use tokio::time::Instant;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// The API server's own timeout for a request.
 const SERVER_TIMEOUT: Duration = Duration::from_secs(60);
-const POLL: Duration = Duration::from_millis(50);
+/// How often a command repeats a request that the server has failed, and the pause before each attempt.
+const RETRIES: usize = 5;
+const RETRY_PAUSE: Duration = Duration::from_millis(500);
+/// The limits of the pause between two polls. It grows with the wait, so that polling doesn't slow a busy machine.
+const MIN_POLL: Duration = Duration::from_millis(50);
+const MAX_POLL: Duration = Duration::from_secs(2);
 
 /// The readiness path without the `stored-objects` check. One unreadable stored value fails that check on all servers,
 /// and must not keep the cluster from starting.
@@ -185,14 +190,14 @@ pub async fn wait_for<T, F>(patience: Duration, mut attempt: impl FnMut() -> F) 
 where
     F: Future<Output = anyhow::Result<Result<T, String>>>,
 {
-    let deadline = Instant::now() + patience;
+    let start = Instant::now();
     loop {
         match attempt().await? {
             Ok(value) => return Ok(value),
-            Err(reason) if Instant::now() >= deadline => {
+            Err(reason) if start.elapsed() >= patience => {
                 bail!("timed out after {} s: {reason}", patience.as_secs())
             }
-            Err(_) => tokio::time::sleep(POLL).await,
+            Err(_) => tokio::time::sleep((start.elapsed() / 20).clamp(MIN_POLL, MAX_POLL)).await,
         }
     }
 }
@@ -202,15 +207,55 @@ pub async fn bounded<T>(request: impl Future<Output = kube::Result<T>>) -> anyho
     within(REQUEST_TIMEOUT, request).await
 }
 
-/// Sends a request with the API server's own timeout, because a busy machine is slow. Use it if a failure ends the
-/// command.
-pub async fn patiently<T>(request: impl Future<Output = kube::Result<T>>) -> anyhow::Result<T> {
-    within(SERVER_TIMEOUT, request).await
+/// Sends an idempotent request whose failure would end the command. It waits as long as the API server does, because
+/// a busy machine is slow. It retries after 429 and 5xx, which a server returns while the store changes its leader.
+pub async fn patiently<T, F>(request: impl Fn() -> F) -> anyhow::Result<T>
+where
+    F: Future<Output = kube::Result<T>>,
+{
+    for _ in 0..RETRIES {
+        match within(SERVER_TIMEOUT, request()).await {
+            Err(error) if [429, 500, 503, 504].iter().any(|code| is_status(&error, *code)) => {}
+            result => return result,
+        }
+        tokio::time::sleep(RETRY_PAUSE).await;
+    }
+    within(SERVER_TIMEOUT, request()).await
 }
 
 async fn within<T>(limit: Duration, request: impl Future<Output = kube::Result<T>>) -> anyhow::Result<T> {
     match tokio::time::timeout(limit, request).await {
         Ok(response) => Ok(response?),
         Err(_) => bail!("the API server did not answer within {} s", limit.as_secs()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{is_status, patiently};
+    use kube::core::Status;
+    use std::cell::Cell;
+    use std::time::Duration;
+
+    /// Sends a request that takes 10 s and fails with `codes` first. Returns the result and the number of attempts.
+    async fn send(codes: &[u16]) -> (anyhow::Result<()>, usize) {
+        let attempts = Cell::new(0);
+        let request = || async {
+            tokio::time::sleep(Duration::from_secs(10)).await;
+            match codes.get(attempts.replace(attempts.get() + 1)) {
+                Some(&code) => Err(kube::Error::Api(
+                    Status::failure("failed", "").with_code(code).boxed(),
+                )),
+                None => Ok(()),
+            }
+        };
+        (patiently(request).await, attempts.get())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_command_outlasts_a_slow_server_and_a_change_of_leader() {
+        assert!(matches!(send(&[500, 429, 503]).await, (Ok(()), 4)));
+        assert!(matches!(send(&[403]).await, (Err(error), 1) if is_status(&error, 403)));
+        assert!(matches!(send(&[500; 9]).await, (Err(error), 6) if is_status(&error, 500)));
     }
 }

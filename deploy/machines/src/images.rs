@@ -25,7 +25,9 @@ const PATIENCE: Duration = Duration::from_secs(1800);
 /// are tried first.
 pub async fn load(access: &Access, archive: &[u8]) -> anyhow::Result<Vec<String>> {
     let nodes: Api<Node> = Api::all(access.client.clone());
-    let nodes = api::patiently(nodes.list(&ListParams::default())).await?.items;
+    let nodes = api::patiently(|| async { nodes.list(&ListParams::default()).await })
+        .await?
+        .items;
     let kept = access
         .keys
         .as_deref()

@@ -90,7 +90,7 @@ pub async fn publish(
 pub async fn publish_store(client: &kube::Client, endpoints: &[String]) -> anyhow::Result<()> {
     let maps: Api<ConfigMap> = Api::namespaced(client.clone(), SYSTEM);
     let text = endpoints.join(",");
-    let Some(map) = patiently(maps.get_opt(SETTINGS)).await? else {
+    let Some(map) = patiently(|| maps.get_opt(SETTINGS)).await? else {
         // `trireme init` or `trireme token create` will create the ConfigMap.
         return Ok(());
     };
@@ -98,7 +98,7 @@ pub async fn publish_store(client: &kube::Client, endpoints: &[String]) -> anyho
         return Ok(());
     }
     let patch = Patch::Merge(json!({"data": {STORE: text}}));
-    patiently(maps.patch(SETTINGS, &PatchParams::default(), &patch))
+    patiently(|| async { maps.patch(SETTINGS, &PatchParams::default(), &patch).await })
         .await
         .map(drop)
 }
@@ -109,7 +109,7 @@ pub async fn publish_store(client: &kube::Client, endpoints: &[String]) -> anyho
 /// Fails if the API server rejects the request or doesn't respond.
 pub async fn settings(client: &kube::Client) -> anyhow::Result<Settings> {
     let maps: Api<ConfigMap> = Api::namespaced(client.clone(), SYSTEM);
-    let map = match patiently(maps.get(SETTINGS)).await {
+    let map = match patiently(|| maps.get(SETTINGS)).await {
         Ok(map) => map,
         Err(error) if is_status(&error, 401) => {
             bail!("the token has expired or was revoked; `trireme token create` creates another one")
@@ -179,7 +179,7 @@ where
 {
     let name = object["metadata"]["name"].as_str().unwrap_or_default().to_owned();
     let object = serde_json::from_value::<K>(object).with_context(|| format!("making {name}"))?;
-    match patiently(api.create(&PostParams::default(), &object)).await {
+    match patiently(|| async { api.create(&PostParams::default(), &object).await }).await {
         Err(error) if !is_status(&error, 409) => Err(error).with_context(|| format!("creating {name}")),
         _ => Ok(()),
     }

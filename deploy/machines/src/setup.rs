@@ -272,7 +272,7 @@ pub fn as_node(env: &Env, agent: &Agent) -> anyhow::Result<Option<kube::Client>>
 /// Fails if the API server rejects the request.
 pub async fn mark_server(client: &kube::Client, node: &str) -> anyhow::Result<()> {
     let nodes: Api<Node> = Api::all(client.clone());
-    let present = api::patiently(nodes.get(node))
+    let present = api::patiently(|| nodes.get(node))
         .await?
         .metadata
         .labels
@@ -281,7 +281,11 @@ pub async fn mark_server(client: &kube::Client, node: &str) -> anyhow::Result<()
         return Ok(());
     }
     let patch = json!({"metadata": {"labels": {CONTROL_PLANE: ""}, "annotations": {PENDING: "true"}}});
-    api::patiently(nodes.patch(node, &PatchParams::default(), &Patch::Merge(patch)))
-        .await
-        .map(drop)
+    api::patiently(|| async {
+        nodes
+            .patch(node, &PatchParams::default(), &Patch::Merge(&patch))
+            .await
+    })
+    .await
+    .map(drop)
 }

@@ -108,7 +108,7 @@ pub async fn put(
     let (Some(key), Some(source)) = (&token.key, source) else {
         return Ok(());
     };
-    let owner = patiently(secrets.get(&name)).await?.metadata.uid;
+    let owner = patiently(|| secrets.get(&name)).await?.metadata.uid;
     let owners = json!([{"apiVersion": "v1", "kind": "Secret", "name": name, "uid": owner}]);
     let bundle = bundle(right, source)?.seal(key, &token.id, random)?;
     let shared = format!("{SHARED_SECRETS}{}", token.id);
@@ -155,13 +155,14 @@ pub async fn fetch(client: &kube::Client, token: &Token, right: Right) -> anyhow
         bail!("this token is for nodes; create one with `trireme token create --{word}`");
     };
     let secrets: Api<Secret> = Api::namespaced(client.clone(), SYSTEM);
-    let secret = match patiently(secrets.get(&format!("{SHARED_SECRETS}{}", token.id))).await {
-        Ok(secret) => secret,
-        Err(error) if is_status(&error, 401) => {
-            bail!("the token has expired or was revoked; create one with `trireme token create --{word}`")
-        }
-        Err(error) => return Err(error.context("asking for the servers' shared keys")),
-    };
+    let secret =
+        match patiently(|| async { secrets.get(&format!("{SHARED_SECRETS}{}", token.id)).await }).await {
+            Ok(secret) => secret,
+            Err(error) if is_status(&error, 401) => {
+                bail!("the token has expired or was revoked; create one with `trireme token create --{word}`")
+            }
+            Err(error) => return Err(error.context("asking for the servers' shared keys")),
+        };
     let data = secret.data.unwrap_or_default();
     let sealed = data.get(BUNDLE).context("the servers' shared keys are missing")?;
     let bundle = Bundle::open(&sealed.0, key, &token.id)?;
@@ -190,7 +191,7 @@ pub struct Listed {
 pub async fn list(client: &kube::Client) -> anyhow::Result<Vec<Listed>> {
     let secrets: Api<Secret> = Api::namespaced(client.clone(), SYSTEM);
     let tokens = ListParams::default().fields("type=bootstrap.kubernetes.io/token");
-    let found = patiently(secrets.list(&tokens)).await?;
+    let found = patiently(|| secrets.list(&tokens)).await?;
     let listed = found.items.into_iter().map(|secret| {
         let data = secret.data.unwrap_or_default();
         let text = |key: &str| {
@@ -221,7 +222,13 @@ pub async fn delete(client: &kube::Client, id: &str) -> anyhow::Result<()> {
     // Accept a complete token as well as an id.
     let id = id.split('.').next().unwrap_or(id);
     let secrets: Api<Secret> = Api::namespaced(client.clone(), SYSTEM);
-    match patiently(secrets.delete(&format!("{SECRETS}{id}"), &DeleteParams::default())).await {
+    match patiently(|| async {
+        secrets
+            .delete(&format!("{SECRETS}{id}"), &DeleteParams::default())
+            .await
+    })
+    .await
+    {
         Err(error) if is_status(&error, 404) => {
             bail!("there is no token {id}; `trireme token list` lists them")
         }

@@ -253,7 +253,9 @@ impl Rotation {
 
     async fn nodes_follow(&self, step: Step) -> anyhow::Result<()> {
         let nodes: Api<Node> = Api::all(access(&self.pki)?.client);
-        let nodes = patiently(nodes.list(&ListParams::default())).await?.items;
+        let nodes = patiently(|| async { nodes.list(&ListParams::default()).await })
+            .await?
+            .items;
         let wanted = fingerprint(&self.keys.api.after(step).public);
         let lacks = |node: &&Node| {
             let annotations = node.metadata.annotations.as_ref();
@@ -277,14 +279,17 @@ impl Rotation {
         let mut data = json!({BUNDLE: self.keys.api.after(step).public});
         if waits {
             let nodes: Api<Node> = Api::all(client.clone());
-            let count = patiently(nodes.list(&ListParams::default())).await?.items.len();
+            let count = patiently(|| async { nodes.list(&ListParams::default()).await })
+                .await?
+                .items
+                .len();
             data[SPREAD] = (count / AGENTS).to_string().into();
         }
         let map =
             json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": AUTHORITIES}, "data": data});
         let maps: Api<ConfigMap> = Api::namespaced(client.clone(), SYSTEM);
         let params = PatchParams::apply("trireme").force();
-        patiently(maps.patch(AUTHORITIES, &params, &Patch::Apply(map))).await?;
+        patiently(|| async { maps.patch(AUTHORITIES, &params, &Patch::Apply(&map)).await }).await?;
         let rules = json!([{"apiGroups": [""], "resources": ["configmaps"], "resourceNames": [AUTHORITIES], "verbs": ["get"]}]);
         let nodes =
             json!([{"apiGroup": "rbac.authorization.k8s.io", "kind": "Group", "name": "system:nodes"}]);
@@ -311,7 +316,7 @@ impl Rotation {
         let secrets: Api<Secret> = Api::all(access(&self.pki)?.client);
         let tokens = ListParams::default().fields(&format!("type={ACCOUNT_TOKEN}"));
         let signer = self.keys.account_key_id()?;
-        for secret in patiently(secrets.list(&tokens)).await?.items {
+        for secret in patiently(|| secrets.list(&tokens)).await?.items {
             let (Some(namespace), Some(name)) = (secret.metadata.namespace, secret.metadata.name) else {
                 continue;
             };
@@ -329,7 +334,11 @@ async fn merge<K>(api: &Api<K>, name: &str, patch: &Value) -> anyhow::Result<()>
 where
     K: Clone + std::fmt::Debug + serde::de::DeserializeOwned,
 {
-    let patched = patiently(api.patch(name, &PatchParams::default(), &Patch::Merge(patch))).await;
+    let patched = patiently(|| async {
+        api.patch(name, &PatchParams::default(), &Patch::Merge(patch))
+            .await
+    })
+    .await;
     patched.map(drop).with_context(|| format!("changing {name}"))
 }
 
