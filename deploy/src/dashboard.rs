@@ -107,7 +107,7 @@ async fn token(access: &kubeconfig::Access) -> anyhow::Result<String> {
                 access.server
             )
         }
-        answer => answer.with_context(|| format!("signing in at {}", access.server)),
+        answer => answer.with_context(|| format!("failed to sign in at {}", access.server)),
     }
 }
 
@@ -127,7 +127,7 @@ async fn show(url: &str) -> anyhow::Result<()> {
         .stdout(Stdio::null())
         .stderr(Stdio::null())
         .spawn()
-        .with_context(|| format!("starting {opener}"))?;
+        .with_context(|| format!("failed to start {opener}"))?;
     let failed = async {
         match browser.wait().await {
             Ok(status) if status.success() => std::future::pending().await,
@@ -137,7 +137,7 @@ async fn show(url: &str) -> anyhow::Result<()> {
     tokio::select! {
         done = serve(&listener, &secret, url) => done.map_err(Into::into),
         failed = failed => failed,
-        () = tokio::time::sleep(BROWSER) => bail!("it didn't ask for the page"),
+        () = tokio::time::sleep(BROWSER) => bail!("the browser didn't request the page"),
     }
 }
 

@@ -59,7 +59,7 @@ pub fn run(command: &Command, cli: clap::Command) -> anyhow::Result<()> {
         Command::Man { folder } => {
             let written =
                 std::fs::create_dir_all(folder).and_then(|()| clap_mangen::generate_to(cli, folder));
-            written.with_context(|| format!("writing manual pages to {}", folder.display()))
+            written.with_context(|| format!("failed to write manual pages to {}", folder.display()))
         }
     }
 }

@@ -176,7 +176,7 @@ impl<M: Machines> Conductor<'_, M> {
         hit.effects
             .retain(|effect| effect.downs().is_none_or(|machine| !down.contains(&machine)));
         if hit.effects.is_empty() {
-            return Err("its target is down already".to_owned());
+            return Err("the fault's target is already down".to_owned());
         }
         Ok((hit, leaders))
     }

@@ -58,7 +58,7 @@ impl ClusterNetwork {
             .v4
             .hosts()
             .next()
-            .context("--service-cidr has no address")
+            .context("--service-cidr contains no usable address")
     }
 
     /// Returns the DNS server's cluster IP: the tenth address of the Service CIDR, as in kubeadm.
@@ -224,12 +224,12 @@ impl Server {
             let (name, address) = member
                 .split_once('=')
                 .filter(|(_, address)| !address.is_empty())
-                .with_context(|| format!("--member {member}: not NAME=ADDRESS"))?;
+                .with_context(|| format!("--member {member}: expected NAME=ADDRESS"))?;
             members.push((name.to_owned(), address.to_owned()));
         }
         let Some((_, address)) = members.iter().find(|(name, _)| *name == self.name) else {
             bail!(
-                "no --member is called {}, as --name says: this server must be among them",
+                "--name is {}, but no --member has that name; this server must be one of the members",
                 self.name
             );
         };
@@ -581,7 +581,7 @@ mod tests {
             "--member b:10.0.0.2: not NAME=ADDRESS"
         );
         let alone = refusal("--member a=10.0.0.1");
-        assert!(alone.contains("no --member is called b"), "{alone}");
+        assert!(alone.contains("--name is b, but no --member"), "{alone}");
         let elsewhere = refusal("--member b=10.0.0.3");
         assert!(elsewhere.contains("--address says 10.0.0.2"), "{elsewhere}");
     }

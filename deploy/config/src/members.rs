@@ -67,7 +67,10 @@ impl Members {
             let request = MemberListRequest { linearizable: true };
             ClusterClient::new(channel).member_list(request).await
         });
-        Ok(answer.await.context("asking for the store's members")?.members)
+        Ok(answer
+            .await
+            .context("failed to list the store's members")?
+            .members)
     }
 
     /// Checks the health of all members. This also works without a quorum.
@@ -123,7 +126,10 @@ impl Members {
                 ClusterClient::new(channel).member_update(request).await
             }
         });
-        answer.await.map(drop).context("changing the member's address")
+        answer
+            .await
+            .map(drop)
+            .context("failed to change the member's address")
     }
 
     /// Adds a member with this peer URL unless one exists. Returns all members.
@@ -150,7 +156,7 @@ impl Members {
             Ok(answer.await?.members)
         })
         .await
-        .context("adding a member to the store")
+        .context("failed to add a member to the store")
     }
 
     /// Removes a member. Succeeds if it is already gone.
@@ -170,7 +176,7 @@ impl Members {
             answer.await.map(drop)
         })
         .await
-        .context("removing a member from the store")
+        .context("failed to remove a member from the store")
     }
 
     /// Retries a membership change until the store accepts it. The store rejects changes while they are unsafe.

@@ -263,7 +263,7 @@ impl Pki {
     fn lock(&self) -> anyhow::Result<std::fs::File> {
         let lock = files::open_secret(&self.path("renewal.lock"))?;
         lock.lock()
-            .context("waiting for another process that renews certificates")?;
+            .context("failed to wait for another process that renews certificates")?;
         Ok(lock)
     }
 
@@ -453,7 +453,7 @@ impl Pki {
             .filter(|holder| holder.is_of_store() == of_store);
         if let Some(holder) = signed.find(|holder| self.path(&format!("{}.crt", holder.file())).exists()) {
             bail!(
-                "{} is missing, but {}.crt, which it has signed, is there: put it back, or take an empty folder for \
+                "{} is missing, but {}.crt, which it has signed, is there: restore it, or use an empty directory for \
                  a new cluster",
                 cert.display(),
                 holder.file()
@@ -575,12 +575,12 @@ pub fn is_issued_by(certificate_pem: &str, authority_pem: &str) -> anyhow::Resul
 impl Certificate {
     /// Parses the first certificate in a PEM text.
     fn parse(pem: &str) -> anyhow::Result<Self> {
-        let block = pem::parse(pem).context("a certificate in PEM")?;
-        let (_, certificate) =
-            x509_parser::parse_x509_certificate(block.contents()).context("a certificate in DER")?;
+        let block = pem::parse(pem).context("failed to parse the certificate as PEM")?;
+        let (_, certificate) = x509_parser::parse_x509_certificate(block.contents())
+            .context("failed to parse the certificate as DER")?;
         let validity = certificate.validity();
         let (from, until) = (validity.not_before.timestamp(), validity.not_after.timestamp());
-        ensure!(until > from, "a certificate that ends before it begins");
+        ensure!(until > from, "the certificate expires before it becomes valid");
         let names = certificate.subject_alternative_name()?;
         let names = names.iter().flat_map(|names| &names.value.general_names);
         Ok(Self {

@@ -107,7 +107,9 @@ pub fn agent_of(text: &str) -> anyhow::Result<Agent> {
 
 fn role_of(role: &str, text: &str) -> anyhow::Result<Command> {
     let program = Cli::command();
-    let command = program.find_subcommand(role).context("a role has a command")?;
+    let command = program
+        .find_subcommand(role)
+        .context("the role has no subcommand")?;
     let flags = config_file::flags(command, text, |_| false)?;
     let words = ["trireme", role].map(str::to_owned).into_iter().chain(flags);
     Ok(Cli::try_parse_from(words)?.command)

@@ -227,7 +227,7 @@ impl Notes {
         let revision = newest
             .await?
             .header
-            .context("an answer without a header")?
+            .context("the store's response has no header")?
             .revision;
         let compacted = self.ask(|mut client| async move {
             let request = CompactionRequest {

@@ -24,19 +24,22 @@ pub fn run_with_input(program: &str, args: &[&str], input: &[u8]) -> anyhow::Res
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
         .spawn()
-        .with_context(|| format!("starting {}", shown()))?;
-    let mut stdin = child.stdin.take().context("standard input is a pipe")?;
+        .with_context(|| format!("failed to start {}", shown()))?;
+    let mut stdin = child
+        .stdin
+        .take()
+        .context("the child process has no standard input")?;
     // This can't deadlock: the programs run here read all their input before they fill an output pipe.
     let written = stdin.write_all(input);
     drop(stdin);
     let output = child
         .wait_with_output()
-        .with_context(|| format!("running {}", shown()))?;
+        .with_context(|| format!("failed to run {}", shown()))?;
     if !output.status.success() {
         let said = String::from_utf8_lossy(&output.stderr);
         bail!("{} failed ({}): {}", shown(), output.status, said.trim());
     }
     // Checked last, so that the program's own failure is reported instead of a broken pipe.
-    written.with_context(|| format!("writing to {}", shown()))?;
+    written.with_context(|| format!("failed to write to {}", shown()))?;
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }

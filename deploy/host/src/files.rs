@@ -41,7 +41,7 @@ pub fn write(path: &Path, content: &[u8], mode: u32) -> anyhow::Result<()> {
         file.sync_all()?;
         rename(beside, path)
     };
-    attempt().with_context(|| format!("writing {}", path.display()))
+    attempt().with_context(|| format!("failed to write {}", path.display()))
 }
 
 /// Renames a file or directory, and syncs both parent directories.
@@ -66,7 +66,7 @@ pub fn remove(path: &Path) -> anyhow::Result<()> {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
         removed => removed
             .and_then(|()| sync_parent(path))
-            .with_context(|| format!("removing {}", path.display())),
+            .with_context(|| format!("failed to remove {}", path.display())),
     }
 }
 
@@ -94,7 +94,7 @@ pub fn nameless(path: &Path) -> anyhow::Result<File> {
         .create_new(true)
         .mode(SECRET)
         .open(path);
-    let file = file.with_context(|| format!("writing {}", path.display()))?;
+    let file = file.with_context(|| format!("failed to write {}", path.display()))?;
     remove(path)?;
     Ok(file)
 }
@@ -111,7 +111,7 @@ pub fn open_secret(path: &Path) -> anyhow::Result<File> {
         .write(true)
         .mode(SECRET)
         .open(path);
-    file.with_context(|| format!("opening {}", path.display()))
+    file.with_context(|| format!("failed to open {}", path.display()))
 }
 
 /// Reads a text file in UTF-8, or in UTF-16 as PowerShell writes it.
@@ -120,7 +120,7 @@ pub fn open_secret(path: &Path) -> anyhow::Result<File> {
 /// Fails if the file can't be read or decoded.
 pub fn read(path: &Path) -> anyhow::Result<String> {
     let attempt = || anyhow::Ok(yaml::decode(&std::fs::read(path)?)?.into_owned());
-    attempt().with_context(|| format!("reading {}", path.display()))
+    attempt().with_context(|| format!("failed to read {}", path.display()))
 }
 
 /// Creates an empty file that only the owner may read. An existing file is replaced, because it would keep its mode.
@@ -139,7 +139,7 @@ pub fn create_secret(path: &Path) -> anyhow::Result<File> {
             .mode(SECRET)
             .open(path)
     };
-    attempt().with_context(|| format!("writing {}", path.display()))
+    attempt().with_context(|| format!("failed to write {}", path.display()))
 }
 
 /// Creates a directory that only the owner may read, with its parents. An existing one is made private too, unless it
@@ -164,7 +164,7 @@ pub fn private_folder(path: &Path) -> anyhow::Result<()> {
             outcome => outcome,
         }
     };
-    attempt().with_context(|| format!("making {}", path.display()))
+    attempt().with_context(|| format!("failed to create {}", path.display()))
 }
 
 /// Removes a directory recursively. Succeeds if it doesn't exist.
@@ -174,7 +174,7 @@ pub fn private_folder(path: &Path) -> anyhow::Result<()> {
 pub fn remove_folder(path: &Path) -> anyhow::Result<()> {
     match std::fs::remove_dir_all(path) {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-            Err(error).with_context(|| format!("removing {}", path.display()))
+            Err(error).with_context(|| format!("failed to remove {}", path.display()))
         }
         _ => Ok(()),
     }

@@ -54,7 +54,7 @@ fn detach(point: &Path) -> anyhow::Result<()> {
     match unmount(point, UnmountFlags::DETACH | UnmountFlags::NOFOLLOW) {
         // A mount below a shared mount is listed twice, and the first unmount removes both entries.
         Ok(()) | Err(Errno::INVAL | Errno::NOENT) => Ok(()),
-        Err(error) => Err(error).with_context(|| format!("unmounting {}", point.display())),
+        Err(error) => Err(error).with_context(|| format!("failed to unmount {}", point.display())),
     }
 }
 
@@ -65,7 +65,7 @@ fn resolved(path: &Path) -> PathBuf {
 }
 
 fn table() -> anyhow::Result<Vec<u8>> {
-    std::fs::read("/proc/self/mountinfo").context("reading the table of mounts")
+    std::fs::read("/proc/self/mountinfo").context("failed to read the table of mounts")
 }
 
 /// Parses the mount table as bytes: pods choose some of the paths, so it may not be UTF-8.

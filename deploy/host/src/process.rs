@@ -159,10 +159,14 @@ impl Processes {
             .stdout(log.try_clone()?)
             .stderr(log)
             .spawn()
-            .with_context(|| format!("starting {}", launch.name))?;
-        let pid = i32::try_from(child.id()).context("a pid is small")?;
+            .with_context(|| format!("failed to start {}", launch.name))?;
+        let pid = i32::try_from(child.id()).context("the process id is out of range")?;
         let Some(identity) = Identity::of(pid) else {
-            bail!("{} ended at once{}", launch.name, self.last_words(launch.name));
+            bail!(
+                "{} exited right after its start{}",
+                launch.name,
+                self.last_words(launch.name)
+            );
         };
         let record = serde_json::to_vec(&identity)?;
         files::write(&self.record(launch.name), &record, files::PUBLIC)?;
@@ -184,11 +188,11 @@ impl Processes {
         if let Some(identity) = self.find(name) {
             end(&[identity], patience)
                 .await
-                .with_context(|| format!("ending {name}"))?;
+                .with_context(|| format!("failed to stop {name}"))?;
         }
         match std::fs::remove_file(self.record(name)) {
             Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-                Err(error).with_context(|| format!("forgetting {name}"))
+                Err(error).with_context(|| format!("failed to remove the pid file of {name}"))
             }
             _ => Ok(()),
         }
@@ -225,7 +229,7 @@ impl Processes {
             .append(true)
             .mode(files::SECRET)
             .open(&path)
-            .with_context(|| format!("opening {}", path.display()))
+            .with_context(|| format!("failed to open {}", path.display()))
     }
 
     fn record(&self, name: &str) -> PathBuf {
@@ -257,7 +261,7 @@ pub async fn kill(processes: &[Identity]) -> anyhow::Result<()> {
     }
     if !gone(processes, Duration::from_secs(5)).await {
         let left: Vec<i32> = processes.iter().filter(|p| p.is_alive()).map(|p| p.pid).collect();
-        bail!("processes {left:?} don't exit");
+        bail!("processes {left:?} didn't exit");
     }
     Ok(())
 }

@@ -11,7 +11,7 @@ pub fn single_threaded() -> anyhow::Result<Runtime> {
     Builder::new_current_thread()
         .enable_all()
         .build()
-        .context("starting the runtime")
+        .context("failed to start the runtime")
 }
 
 /// Builds a multi-threaded runtime, for commands that may bootstrap and run a store.
@@ -20,5 +20,5 @@ pub fn single_threaded() -> anyhow::Result<Runtime> {
 /// Fails if its threads can't be started.
 pub fn multi_threaded() -> anyhow::Result<Runtime> {
     let runtime = Builder::new_multi_thread().enable_all().build();
-    runtime.context("starting the runtime")
+    runtime.context("failed to start the runtime")
 }

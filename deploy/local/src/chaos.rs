@@ -61,12 +61,14 @@ pub fn run(Command::Run(options): Command) -> ExitCode {
         .worker_threads(2)
         .enable_all()
         .build();
-    let verdict = runtime.context("starting the runtime").and_then(|runtime| {
-        let verdict = runtime.block_on(test(&options));
-        // Don't wait long: a probe may be blocked in a DNS lookup.
-        runtime.shutdown_timeout(Duration::from_secs(1));
-        verdict
-    });
+    let verdict = runtime
+        .context("failed to start the runtime")
+        .and_then(|runtime| {
+            let verdict = runtime.block_on(test(&options));
+            // Don't wait long: a probe may be blocked in a DNS lookup.
+            runtime.shutdown_timeout(Duration::from_secs(1));
+            verdict
+        });
     match verdict {
         Ok(None | Some(Verdict::Passed)) => ExitCode::SUCCESS,
         Ok(Some(Verdict::Failed)) => ExitCode::from(FAILED),
@@ -226,7 +228,7 @@ fn setting(cluster: &Cluster, options: &Run, plan: String) -> Setting {
 /// Removes the reports of an earlier run, so that they can't be mistaken for this run's. Also checks that the files can
 /// be written.
 fn remove_reports(folder: &Path) -> anyhow::Result<()> {
-    std::fs::create_dir_all(folder).with_context(|| format!("creating {}", folder.display()))?;
+    std::fs::create_dir_all(folder).with_context(|| format!("failed to create {}", folder.display()))?;
     for (file, _) in REPORTS {
         files::write(&folder.join(file), b"", files::PUBLIC)?;
         std::fs::remove_file(folder.join(file))?;
@@ -305,7 +307,7 @@ impl Interrupts {
         // Under `nohup`, keep ignoring SIGHUP, so that the run continues without its terminal.
         kinds.extend((!ignores_hangup()).then(SignalKind::hangup));
         let signals: std::io::Result<Vec<Signal>> = kinds.into_iter().map(signal).collect();
-        signals.map(Self).context("catching signals")
+        signals.map(Self).context("failed to catch signals")
     }
 
     async fn next(&mut self) {

@@ -87,9 +87,10 @@ async fn list_profiles() -> anyhow::Result<()> {
 fn read_archive(path: &Path) -> anyhow::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     if path == Path::new("-") {
-        std::io::Read::read_to_end(&mut std::io::stdin(), &mut bytes).context("reading standard input")?;
+        std::io::Read::read_to_end(&mut std::io::stdin(), &mut bytes)
+            .context("failed to read standard input")?;
     } else {
-        bytes = std::fs::read(path).with_context(|| format!("reading {}", path.display()))?;
+        bytes = std::fs::read(path).with_context(|| format!("failed to read {}", path.display()))?;
     }
     ensure!(
         is_archive(&bytes),

@@ -82,7 +82,7 @@ impl Tail {
     }
 
     fn read(&mut self, log: &Path) -> anyhow::Result<String> {
-        let mut file = File::open(log).with_context(|| format!("opening {}", log.display()))?;
+        let mut file = File::open(log).with_context(|| format!("failed to open {}", log.display()))?;
         file.seek(SeekFrom::Start(self.position))?;
         let mut bytes = Vec::new();
         file.read_to_end(&mut bytes)?;

@@ -61,11 +61,12 @@ pub fn make(profile: &Profile, node: &Machine) -> anyhow::Result<()> {
     binds.push((profile.run_folder_of(node), RUN.into()));
     for (source, target) in &binds {
         for folder in [source, target] {
-            std::fs::create_dir_all(folder).with_context(|| format!("making {}", folder.display()))?;
+            std::fs::create_dir_all(folder)
+                .with_context(|| format!("failed to create {}", folder.display()))?;
         }
     }
     let names = own(&folder, RESOLV_CONF);
-    std::fs::create_dir_all(names.parent().context("a file in a folder")?)?;
+    std::fs::create_dir_all(names.parent().context("the path has no parent directory")?)?;
     files::write(&names, name_servers().as_bytes(), files::PUBLIC)?;
     if Path::new(RESOLV_CONF).exists() {
         binds.push((names, RESOLV_CONF.into()));
@@ -92,7 +93,7 @@ pub fn make(profile: &Profile, node: &Machine) -> anyhow::Result<()> {
     args.extend(binds.iter().map(String::as_str));
     unshare(&args)
         .or_else(|error| files.remove().and(Err(error)))
-        .with_context(|| format!("namespaces of {}", node.name))
+        .with_context(|| format!("failed to open the namespaces of {}", node.name))
 }
 
 /// Whether a network plugin has been installed on the node.
@@ -165,7 +166,7 @@ impl Files {
         run("mount", &["--bind", &folder, &folder])?;
         run("mount", &["--make-private", &folder])?;
         for file in [&self.mounts, &self.host_name] {
-            File::create(file).with_context(|| format!("making {}", file.display()))?;
+            File::create(file).with_context(|| format!("failed to create {}", file.display()))?;
         }
         Ok(())
     }

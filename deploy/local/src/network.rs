@@ -70,7 +70,7 @@ impl Device {
             .chain(["-json", "link", "show", "dev", &self.name]);
         let shown: serde_json::Value = serde_json::from_str(&run("ip", &args.collect::<Vec<_>>())?)?;
         let address = shown[0]["address"].as_str();
-        Ok(address.context("an interface has an address")?.to_owned())
+        Ok(address.context("the interface has no address")?.to_owned())
     }
 }
 

@@ -163,7 +163,7 @@ impl Profile {
             Err(error) => return Err(unreadable(error, &path)),
         };
         Self::parse(&text)
-            .with_context(|| format!("reading {}", path.display()))
+            .with_context(|| format!("failed to read {}", path.display()))
             .map(Some)
     }
 
@@ -237,7 +237,7 @@ impl Profile {
         };
         let number = (1..=most)
             .find(|number| !self.of_role(role).iter().any(|machine| machine.number == *number))
-            .with_context(|| format!("at most {most} machines of this kind"))?;
+            .with_context(|| format!("a cluster can have at most {most} machines of this kind"))?;
         let name = role.name(&self.name, number);
         let machines = match role {
             Role::Node => &mut self.nodes,
@@ -462,10 +462,11 @@ pub fn lock(name: &str) -> anyhow::Result<Guard> {
 }
 
 fn lock_file(path: &Path, purpose: &str) -> anyhow::Result<Guard> {
-    let file = File::create(path).with_context(|| format!("opening {}", path.display()))?;
+    let file = File::create(path).with_context(|| format!("failed to open {}", path.display()))?;
     if flock(&file, FlockOperation::NonBlockingLockExclusive).is_err() {
         eprintln!("waiting for another trireme command: {purpose}");
-        flock(&file, FlockOperation::LockExclusive).with_context(|| format!("locking {}", path.display()))?;
+        flock(&file, FlockOperation::LockExclusive)
+            .with_context(|| format!("failed to lock {}", path.display()))?;
     }
     Ok(Guard(file))
 }

@@ -31,7 +31,7 @@ pub async fn upgrade(options: &Upgrade) -> anyhow::Result<()> {
     sudo::require_root()?;
     let program = match &options.binary {
         Some(program) => std::path::absolute(program)?,
-        None => std::env::current_exe().context("finding this program")?,
+        None => std::env::current_exe().context("failed to find this program")?,
     };
     let release = Release::at(program)?;
     let target = &options.target;
@@ -65,7 +65,7 @@ async fn local(name: &str, program: PathBuf, force: bool) -> anyhow::Result<()> 
         if machine.role != Role::Node && !force {
             steps
                 .step(
-                    &format!("waiting until the others can do without {}", machine.name),
+                    &format!("waiting until the cluster can lose {}", machine.name),
                     spare(&access, &address),
                 )
                 .await?;
@@ -162,7 +162,9 @@ async fn restart(
 async fn ready(access: &Access, machine: &Machine, address: &str) -> anyhow::Result<()> {
     match machine.role {
         Role::Store => {
-            let members = access.members()?.context("the store's keys are at hand")?;
+            let members = access
+                .members()?
+                .context("the store's client certificate is missing")?;
             let endpoint = format!("{address}:{CLIENT_PORT}");
             api::wait_for(PATIENCE, || async {
                 Ok(match members.status(&endpoint).await {

@@ -111,7 +111,7 @@ pub async fn write(
 ) -> anyhow::Result<Written> {
     let Some(keys) = &access.keys else {
         bail!(
-            "a backup contains the keys of the servers: run this on a server, or name the folder with its keys with --pki"
+            "a backup contains the keys of the servers: run this on a server, or name the directory with its keys with --pki"
         );
     };
     if access.stores.is_empty() {
@@ -145,7 +145,7 @@ pub async fn write(
         files::rename(&fresh, file)?;
         Ok(out.metadata()?.len())
     };
-    let bytes = packing().with_context(|| format!("writing {}", file.display()));
+    let bytes = packing().with_context(|| format!("failed to write {}", file.display()));
     if bytes.is_err() {
         // Ignore a cleanup failure, so that the original error is reported.
         let _left = files::remove(&fresh);
@@ -176,7 +176,9 @@ async fn current(access: &Access, keys: &Path) -> anyhow::Result<Option<String>>
 
 /// Returns the endpoint of the reachable member with the highest applied index.
 async fn newest(access: &Access) -> anyhow::Result<String> {
-    let members = access.members()?.context("the store's keys are at hand")?;
+    let members = access
+        .members()?
+        .context("the store's client certificate is missing")?;
     let asked = access.stores.iter().map(|endpoint| async {
         let status = members.status(endpoint).await.ok()?;
         Some((status.raft_applied_index, endpoint.clone()))

@@ -60,7 +60,7 @@ pub fn seal(text: &[u8], key: &str, about: &str, random: &Random) -> anyhow::Res
     };
     let sealed = cipher(key)?
         .encrypt(Nonce::from_slice(&nonce), payload)
-        .map_err(|_| anyhow::anyhow!("sealing failed"))?;
+        .map_err(|_| anyhow::anyhow!("failed to encrypt the servers' shared keys"))?;
     Ok([&[VERSION][..], &nonce, &sealed].concat())
 }
 

@@ -95,7 +95,7 @@ where
     let runtime = Builder::new_multi_thread()
         .enable_all()
         .build()
-        .context("starting the runtime")?;
+        .context("failed to start the runtime")?;
     let _inside = runtime.enter();
     // This must be dropped before the runtime, which sends the last spans to the collector.
     let _traces = traces?
@@ -259,15 +259,15 @@ pub async fn agent(options: Agent, cancel: CancellationToken) -> anyhow::Result<
     ));
     let restart = async {
         tokio::select! {
-            anew = supervise("upkeep task", || rotation::node::follow(&env, &options)) => anew,
-            anew = supervise("upkeep task", || address::follow(&options)) => anew,
+            anew = supervise("background task", || rotation::node::follow(&env, &options)) => anew,
+            anew = supervise("background task", || address::follow(&options)) => anew,
         }
     };
     let mut running = nodeagent_server::run_on_linux(config, env.clone(), stop.clone());
     tokio::select! {
         biased;
         ended = &mut running => ended,
-        never = supervise("upkeep task", || server_label::apply(&env, &options)) => match never {},
+        never = supervise("background task", || server_label::apply(&env, &options)) => match never {},
         anew = restart => {
             stop.cancel();
             running.await?;

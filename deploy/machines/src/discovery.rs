@@ -68,7 +68,7 @@ impl Stranger {
         let stream = timeout(PATIENCE, greet)
             .await
             .with_context(|| format!("{address} does not answer within {} s", PATIENCE.as_secs()))?
-            .with_context(|| format!("connecting to {address}"))?;
+            .with_context(|| format!("failed to connect to {address}"))?;
         let (stream, session) = stream.get_ref();
         let chain = session.peer_certificates().filter(|chain| !chain.is_empty());
         Ok(Self {
@@ -97,12 +97,12 @@ impl Stranger {
                 pem::EncodeConfig::new().set_line_ending(pem::LineEnding::LF),
             )),
             (None, [_, .., last]) => bail!(
-                "{address} belongs to another cluster: its authority is {}..., the token's {}...",
+                "{address} belongs to another cluster: its CA has the hash {}..., but the token expects {}...",
                 short(&hash_of(last)?),
                 short(hash)
             ),
             (None, _) => bail!(
-                "{address} does not show its authority: restart it with this release, or make its certificate anew with \
+                "{address} doesn't present its CA certificate: restart it with this release, or issue a new certificate with \
                  `trireme keys`"
             ),
         }
@@ -126,7 +126,7 @@ impl Stranger {
             anyhow::Ok(())
         };
         is_valid_for(OF_API_SERVERS)
-            .with_context(|| format!("checking the certificate of {}", self.called))?;
+            .with_context(|| format!("failed to check the certificate of {}", self.called))?;
         if is_valid_for(host(&self.called)).is_ok() {
             return Ok(self.called.clone());
         }

@@ -31,7 +31,7 @@ impl Children {
     /// # Errors
     /// Fails if this program can't be found.
     pub fn start(folders: &Folders, parts: &[Part]) -> anyhow::Result<Self> {
-        let program = std::env::current_exe().context("finding this program")?;
+        let program = std::env::current_exe().context("failed to find this program")?;
         let supervise = |part: &Part| {
             let running = Running {
                 stop: CancellationToken::new(),
@@ -117,7 +117,7 @@ pub fn follow_parent() -> anyhow::Result<()> {
     let Some(parent) = std::env::var(PARENT).ok().and_then(|pid| pid.parse::<i32>().ok()) else {
         return Ok(());
     };
-    set_parent_process_death_signal(Some(Signal::TERM)).context("following the parent process")?;
+    set_parent_process_death_signal(Some(Signal::TERM)).context("failed to follow the parent process")?;
     anyhow::ensure!(
         getppid()
             .map(Pid::as_raw_nonzero)

@@ -67,7 +67,7 @@ fn renew(folder: &Path) -> anyhow::Result<()> {
         &OF_SERVERS[..]
     };
     if !pki.can_issue(holders) {
-        bail!("the authorities' keys aren't in {}", folder.display());
+        bail!("the keys of the CAs aren't in {}", folder.display());
     }
     let issued = pki.issue_anew(holders, &server.names()?, Timestamp::now())?;
     if !server.store_only {

@@ -291,7 +291,7 @@ impl Leaving {
         if self.agent.is_some() || folders.config(Part::Agent).exists() {
             traces::remove_node_files(folders, keep_volumes)?;
         }
-        // Delete the store before its keys, because the keys show that the store is ours.
+        // Delete the store before its keys, because the keys show that the cluster has an external store.
         if folders.config(Part::Server).exists() || folders.pki.join("store-ca.key").exists() {
             traces::empty(&folders.server_data, &[])?;
         }

@@ -16,7 +16,7 @@ use trireme_config::flags::Server;
 pub use store::moved;
 
 /// The name under which these tasks are supervised. After a panic, only the task that panicked is restarted.
-const UNIT: &str = "upkeep task";
+const UNIT: &str = "background task";
 
 /// Runs the background tasks until cancelled.
 ///

@@ -147,7 +147,7 @@ fn settings(server: &Server) -> anyhow::Result<Vec<(String, PathBuf)>> {
     let program = Cli::command();
     let command = program
         .find_subcommand("server")
-        .context("a role has a command")?;
+        .context("the role has no subcommand")?;
     let flags = command.get_arguments();
     let flags = flags.filter(|flag| flag.get_value_names().is_some_and(|names| names == ["FILE"]));
     let mut settings = Vec::new();

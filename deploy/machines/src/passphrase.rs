@@ -21,7 +21,9 @@ impl Passphrase {
     /// Fails if the passphrase is empty or missing, the two entries differ, or the file can't be read.
     pub fn read(&self, new: bool) -> anyhow::Result<Vec<u8>> {
         let mut passphrase = match &self.key_file {
-            Some(file) => std::fs::read(file).with_context(|| format!("reading {}", file.display()))?,
+            Some(file) => {
+                std::fs::read(file).with_context(|| format!("failed to read {}", file.display()))?
+            }
             None => {
                 let typed = ask("passphrase of the backup: ")?;
                 ensure!(!new || ask("once more: ")? == typed, "the passphrases differ");
@@ -52,12 +54,12 @@ fn ask(question: &str) -> anyhow::Result<String> {
         stty.arg(state).stdin(Stdio::inherit()).status()
     };
     if hidden {
-        echo("-echo").context("hiding the passphrase")?;
+        echo("-echo").context("failed to hide the passphrase")?;
     }
     let mut line = String::new();
     let read = stdin.lock().read_line(&mut line);
     if hidden {
-        echo("echo").context("restoring the terminal")?;
+        echo("echo").context("failed to restore the terminal")?;
         eprintln!();
     }
     ensure!(

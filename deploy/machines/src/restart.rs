@@ -25,5 +25,5 @@ pub fn restart() -> anyhow::Error {
     let name = arguments.next().unwrap_or_else(|| OsString::from("trireme"));
     // Use `/proc/self/exe`, because an upgrade may have replaced the file at the program's path.
     let failed = Command::new("/proc/self/exe").arg0(name).args(arguments).exec();
-    anyhow::Error::new(failed).context("running this program again")
+    anyhow::Error::new(failed).context("failed to run this program again")
 }

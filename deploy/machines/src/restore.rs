@@ -202,7 +202,9 @@ async fn install(
     let mut remarks = contents.named.put_back(server)?;
     remarks.extend(exchange.swap()?);
     setup::write_kubeconfig(&folders.pki, server)?;
-    bootstrap_store(server).await.context("starting the store")?;
+    bootstrap_store(server)
+        .await
+        .context("failed to start the store")?;
     if let Some(plan) = &settings.schedule {
         plan.install(&folders.pki)?;
     }

@@ -121,7 +121,7 @@ pub async fn settings(client: &kube::Client) -> anyhow::Result<Settings> {
                 store: Vec::new(),
             });
         }
-        Err(error) => return Err(error.context("asking for the cluster's settings")),
+        Err(error) => return Err(error.context("failed to get the cluster's settings")),
     };
     let data = map.data.unwrap_or_default();
     let text = |key: &str| {
@@ -178,9 +178,11 @@ where
     K: kube::Resource + Clone + std::fmt::Debug + serde::Serialize + DeserializeOwned,
 {
     let name = object["metadata"]["name"].as_str().unwrap_or_default().to_owned();
-    let object = serde_json::from_value::<K>(object).with_context(|| format!("making {name}"))?;
+    let object = serde_json::from_value::<K>(object).with_context(|| format!("failed to create {name}"))?;
     match patiently(|| async { api.create(&PostParams::default(), &object).await }).await {
-        Err(error) if !is_status(&error, 409) => Err(error).with_context(|| format!("creating {name}")),
+        Err(error) if !is_status(&error, 409) => {
+            Err(error).with_context(|| format!("failed to create {name}"))
+        }
         _ => Ok(()),
     }
 }

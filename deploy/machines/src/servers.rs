@@ -196,7 +196,7 @@ async fn remove(name: &str, folders: &Folders) -> anyhow::Result<()> {
         let client = client_of(&env, &folders.admin())?;
         api::forget_node(&client, name)
             .await
-            .context("removing its node")?;
+            .context("failed to remove its node")?;
         println!("node {name} is removed");
     }
     println!(

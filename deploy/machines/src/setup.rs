@@ -169,7 +169,7 @@ pub async fn wait_for_member(env: &Env, steps: &Steps, server: &Server) -> anyho
         Ok(attempt().await.map_err(|error| explain(&error)))
     });
     steps
-        .step("waiting for the store member to take part", waiting)
+        .step("waiting for the store member to become a voter", waiting)
         .await
 }
 

@@ -24,7 +24,7 @@ pub fn is_running() -> bool {
 /// # Errors
 /// Fails if a unit can't be written, or systemd rejects it.
 pub fn start(folders: &Folders, parts: &[Part]) -> anyhow::Result<()> {
-    let program = std::env::current_exe().context("finding this program")?;
+    let program = std::env::current_exe().context("failed to find this program")?;
     for part in parts {
         let text = unit(*part, &program, &folders.config(*part));
         trireme_host::files::write(&file(*part), text.as_bytes(), trireme_host::files::PUBLIC)?;
@@ -140,7 +140,7 @@ pub fn remove(part: Part) -> anyhow::Result<()> {
     command::run("systemctl", &["disable", "--now", &part.unit()])?;
     // Otherwise a unit that has failed stays in systemd's list.
     let _not_loaded = command::run("systemctl", &["reset-failed", &part.unit()]);
-    std::fs::remove_file(&file).with_context(|| format!("removing {}", file.display()))?;
+    std::fs::remove_file(&file).with_context(|| format!("failed to remove {}", file.display()))?;
     command::run("systemctl", &["daemon-reload"]).map(drop)
 }
 

@@ -77,7 +77,7 @@ impl FromStr for Token {
         };
         let (authority, key) = match rest {
             [] => bail!(
-                "this token doesn't name the cluster's authority; create one with `trireme token create` on a server"
+                "this token doesn't contain the hash of the cluster's CA; create one with `trireme token create` on a server"
             ),
             [authority] if plain(authority, AUTHORITY) => (authority, None),
             [authority, key] if plain(authority, AUTHORITY) && plain(key, KEY) => (authority, Some(key)),
@@ -115,7 +115,7 @@ impl TypedValueParser for TokenParser {
 /// # Errors
 /// Fails if the text isn't a certificate.
 pub fn authority_hash(ca_pem: &str) -> anyhow::Result<String> {
-    let block = pem::parse(ca_pem).context("the authority's certificate")?;
+    let block = pem::parse(ca_pem).context("failed to parse the CA certificate")?;
     hash_of(block.contents())
 }
 
@@ -124,7 +124,8 @@ pub fn authority_hash(ca_pem: &str) -> anyhow::Result<String> {
 /// # Errors
 /// Fails if the bytes aren't a certificate.
 pub fn hash_of(der: &[u8]) -> anyhow::Result<String> {
-    let (_, certificate) = x509_parser::parse_x509_certificate(der).context("a certificate in DER")?;
+    let (_, certificate) =
+        x509_parser::parse_x509_certificate(der).context("failed to parse the certificate as DER")?;
     Ok(hex::encode(Sha256::digest(certificate.public_key().raw)))
 }
 
@@ -167,7 +168,7 @@ mod tests {
         let token = Token::new(&Random::seeded(1), "a".repeat(64), true).text();
         for (text, reason) in [
             ("hello", "this isn't a token"),
-            (&token[..23], "doesn't name the cluster's authority"),
+            (&token[..23], "doesn't contain the hash of the cluster's CA"),
             (&token[..token.len() - 1], "incomplete"),
             (&token[..40], "incomplete"),
         ] {

@@ -161,7 +161,7 @@ pub async fn fetch(client: &kube::Client, token: &Token, right: Right) -> anyhow
             Err(error) if is_status(&error, 401) => {
                 bail!("the token has expired or was revoked; create one with `trireme token create --{word}`")
             }
-            Err(error) => return Err(error.context("asking for the servers' shared keys")),
+            Err(error) => return Err(error.context("failed to get the servers' shared keys")),
         };
     let data = secret.data.unwrap_or_default();
     let sealed = data.get(BUNDLE).context("the servers' shared keys are missing")?;

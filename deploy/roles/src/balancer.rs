@@ -64,7 +64,7 @@ pub async fn run(options: flags::Balancer, cancel: CancellationToken) -> anyhow:
         .net
         .listen(&options.listen)
         .await
-        .with_context(|| format!("listening on {}", options.listen))?;
+        .with_context(|| format!("failed to listen on {}", options.listen))?;
     let backends = Arc::new(Backends::new(&servers));
     let probing = Probing {
         env: env.clone(),
@@ -94,7 +94,7 @@ pub async fn run(options: flags::Balancer, cancel: CancellationToken) -> anyhow:
                     });
                 }
                 Err(error) => {
-                    tracing::warn!(%error, "accepting connections");
+                    tracing::warn!(%error, "failed to accept connections");
                     tokio::time::sleep(PAUSE).await;
                 }
             }
@@ -143,17 +143,17 @@ async fn follow(
     let slices: Informer<EndpointSlice> = Informer::all(Api::namespaced(client, "default"), env);
     let learned = |servers: &[String]| {
         if let Err(error) = probing.begin(backends.replace(servers)) {
-            tracing::warn!(%error, "checking new servers");
+            tracing::warn!(%error, "failed to check new servers");
         }
         if let Some(file) = &options.keep
             && let Err(error) = files::write(file, servers.join("\n").as_bytes(), files::PUBLIC)
         {
-            tracing::warn!(error = format!("{error:#}"), "keeping the list of servers");
+            tracing::warn!(error = format!("{error:#}"), "failed to save the list of servers");
         }
     };
     tokio::join!(
-        panics::supervise("upkeep task", || handle.servers().follow(&slices, learned)),
-        panics::supervise("upkeep task", || renew(options, &handle))
+        panics::supervise("background task", || handle.servers().follow(&slices, learned)),
+        panics::supervise("background task", || renew(options, &handle))
     );
     Ok(())
 }

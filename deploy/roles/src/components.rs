@@ -41,9 +41,7 @@ pub async fn apiserver(
     }
     let accounts = Pki::new(&options.keys.pki).account_public_keys()?;
     let server = options.protection.apply(server.with_account_keys(&accounts)?)?;
-    let tls = server
-        .tls()
-        .context("an API server of this program has a certificate")?;
+    let tls = server.tls().context("the API server has no certificate")?;
     // The API server needs routes to pods, such as webhooks, even on machines without an agent.
     let stop = cancel.child_token();
     let routes = pod_routes(&options, stop.clone())?;
@@ -51,7 +49,7 @@ pub async fn apiserver(
         async {
             let result = tokio::select! {
                 ended = server.run(cancel) => ended,
-                never = supervise("upkeep task", || certificate::follow(tls.clone(), files.clone())) => never,
+                never = supervise("background task", || certificate::follow(tls.clone(), files.clone())) => never,
             };
             stop.cancel();
             result
@@ -79,7 +77,7 @@ fn pod_routes(options: &ApiServer, cancel: CancellationToken) -> anyhow::Result<
     };
     Ok(async move {
         if let Some((client, config)) = settings {
-            supervise("upkeep task", || {
+            supervise("background task", || {
                 nodeagent_server::keep_pod_routes(client.clone(), env.clone(), config.clone(), cancel.clone())
             })
             .await;

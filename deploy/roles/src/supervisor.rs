@@ -59,7 +59,7 @@ impl Supervisor {
                 .await
                 .is_err()
             {
-                tracing::warn!(role = role.name, "does not stop in time");
+                tracing::warn!(role = role.name, "the role didn't stop in time");
             }
         }
         outcome

@@ -172,12 +172,12 @@ impl Archive {
         let path = format!("{}/{name}", self.folder);
         self.tar
             .append_data(&mut header, path, text.as_bytes())
-            .with_context(|| format!("adding {name}"))
+            .with_context(|| format!("failed to add {name}"))
     }
 
     fn finish(self) -> anyhow::Result<()> {
         let file = self.tar.into_inner()?.finish()?;
-        file.sync_all().context("writing the archive")
+        file.sync_all().context("failed to write the archive")
     }
 }
 
@@ -283,7 +283,7 @@ fn logs(options: &Bundle) -> Vec<(String, String)> {
 
 /// The last lines of a file.
 fn tail(path: &Path, lines: usize) -> anyhow::Result<String> {
-    let mut file = File::open(path).with_context(|| format!("opening {}", path.display()))?;
+    let mut file = File::open(path).with_context(|| format!("failed to open {}", path.display()))?;
     let length = file.metadata()?.len();
     file.seek(SeekFrom::Start(length.saturating_sub(WINDOW_BYTES)))?;
     let mut bytes = Vec::new();

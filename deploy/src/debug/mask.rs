@@ -80,7 +80,7 @@ impl Mask {
         let values = AhoCorasick::builder()
             .match_kind(MatchKind::LeftmostLongest)
             .build(values)
-            .context("preparing the search for the content of Secrets")?;
+            .context("failed to prepare the search for the content of Secrets")?;
         Ok(Self {
             values,
             names,

@@ -101,7 +101,10 @@ async fn faults_follow_the_leader_and_wait_for_recovery() {
                  40 begin Kill(3), 41 end Kill(3), 41 heal";
     assert_eq!(fake.calls.borrow().join(", "), calls);
     let record = fake.journal.record();
-    assert_eq!(record.skipped, [(3, "its target is down already".to_owned())]);
+    assert_eq!(
+        record.skipped,
+        [(3, "the fault's target is already down".to_owned())]
+    );
     let alone: Vec<bool> = record.incidents.iter().map(|incident| incident.alone).collect();
     assert_eq!((alone, record.leaders.len()), (vec![true, false, true], 3));
 }

@@ -55,7 +55,9 @@ impl Plan {
         let (mut round, mut pace) = (Vec::<Step>::new(), Pace::default());
         for (number, entry) in (1..).zip(&scenario.faults) {
             let step = entry.step(rest).and_then(|step| match step.start {
-                Start::Overlap(_) if number == 1 => Err("the first fault has nothing to overlap".to_owned()),
+                Start::Overlap(_) if number == 1 => {
+                    Err("the first fault can't have `overlap`, because no fault comes before it".to_owned())
+                }
                 _ => step.check(layout).map(|()| step),
             });
             let step = step.map_err(|reason| PlanError::Step { number, reason })?;

@@ -85,7 +85,7 @@ impl Protection {
         if let (Some(policy), Some(log)) = (&self.audit_policy_file, &self.audit_log_path) {
             let audit = AuditLog::open(&read(policy)?, log);
             server = server.with_audit(
-                audit.with_context(|| format!("applying the audit policy {}", policy.display()))?,
+                audit.with_context(|| format!("failed to apply the audit policy {}", policy.display()))?,
             );
         }
         server = self.reviewers.apply(server)?;

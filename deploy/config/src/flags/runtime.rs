@@ -189,7 +189,7 @@ impl AgentRuntime {
         for mirror in &self.registry_mirrors {
             let parts = mirror.split_once('=');
             let (registry, url) =
-                parts.with_context(|| format!("--registry-mirror {mirror}: not REGISTRY=URL"))?;
+                parts.with_context(|| format!("--registry-mirror {mirror}: expected REGISTRY=URL"))?;
             sources.mirrors.insert(registry.to_owned(), url.to_owned());
         }
         if let Some(file) = self.private_registry.as_ref().filter(|file| !file.exists()) {

@@ -42,7 +42,7 @@ pub fn write_theirs(path: &Path, content: &[u8]) -> anyhow::Result<()> {
             Err(error) => Err(error),
         }
     };
-    attempt().with_context(|| format!("writing {}", path.display()))
+    attempt().with_context(|| format!("failed to write {}", path.display()))
 }
 
 /// Resolves symlinks in the last path component, even if the target doesn't exist yet.

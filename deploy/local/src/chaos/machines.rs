@@ -50,7 +50,7 @@ pub fn layout(profile: &Profile) -> Layout {
     let no_throttle = Throttle::find().is_none().then_some(Throttle::MISSING);
     let no_tap = (!Path::new("/dev/net/tun").exists()).then_some("this machine has no /dev/net/tun");
     let impossible = [
-        (Kind::Wipe, Some("local clusters keep their data")),
+        (Kind::Wipe, Some("local clusters don't support wiping a disk")),
         (Kind::FullDisk, no_disks),
         (Kind::SlowDisk, no_disks.or(no_throttle)),
         (Kind::Delay, no_tap),
@@ -90,7 +90,11 @@ impl<'a> Machines<'a> {
 
     /// Returns a future that polls every store member and API server for the current leaders until it is dropped.
     pub fn watch_leaders(&self) -> anyhow::Result<impl Future<Output = ()> + use<>> {
-        let members = Arc::new(self.access.members()?.context("the store is ours")?);
+        let members = Arc::new(
+            self.access
+                .members()?
+                .context("the cluster has an external store")?,
+        );
         let names: Vec<String> = self
             .layout
             .machines
@@ -183,7 +187,7 @@ impl<'a> Machines<'a> {
             Effect::SlowDisk(machine, iops) => {
                 fault::disk(profile, self.name(machine))?.slow(cluster, iops)?
             }
-            Effect::Wipe(_) => bail!("local clusters keep their data"),
+            Effect::Wipe(_) => bail!("local clusters don't support wiping a disk"),
             Effect::Drop(_) | Effect::Delay(..) | Effect::Loss(..) => {}
         }
         Ok(())

@@ -83,7 +83,7 @@ impl Probe {
     }
 
     async fn get(&self, address: &str) -> anyhow::Result<()> {
-        let authority = self.url.authority().context("a probe has a host")?;
+        let authority = self.url.authority().context("the probe's URL has no host")?;
         let mut stream = TokioNetwork.connect(address).await?;
         if let Some(tls) = &self.tls {
             stream = tls.connect(&format!("{}:443", authority.host()), stream).await?;

@@ -64,7 +64,9 @@ impl Writes {
         let servers = profile.servers.iter().filter(|_| profile.servers.len() > 1);
         let servers = servers.map(|server| format!("{}:{API_PORT}", profile.address_of(server)));
         Ok(Self {
-            namespace: created.context("creating a namespace for the writes")?.name_any(),
+            namespace: created
+                .context("failed to create a namespace for the writes")?
+                .name_any(),
             addresses: [profile.api_address()].into_iter().chain(servers).collect(),
             access: Arc::new(access),
             acknowledged: Arc::default(),
@@ -146,7 +148,7 @@ impl Writes {
     pub async fn clean_up(&self, durability: &Durability) -> anyhow::Result<()> {
         let namespace = &self.namespace;
         if !matches!(durability, Durability::Checked { lost, .. } if lost.is_empty()) {
-            bail!("the writes stay in namespace {namespace} until the next run");
+            bail!("failed to delete the test namespace {namespace}; the next run deletes it");
         }
         let namespaces: Api<Namespace> = Api::all(self.access.client_of(&self.addresses[0])?);
         let deleted = api::bounded(namespaces.delete(namespace, &DeleteParams::default())).await;

@@ -16,7 +16,7 @@ impl FromStr for Url {
             return Err("expected http://HOST[:PORT]/PATH or https://HOST[:PORT]/PATH".to_owned());
         };
         if authority.as_str().contains('@') {
-            return Err("a probe sends no password; use --check".to_owned());
+            return Err("a probe's URL can't contain a password; use --check".to_owned());
         }
         if authority.host().is_empty()
             || (authority.port().is_none() && authority.as_str() != authority.host())

@@ -48,14 +48,18 @@ impl Cluster {
         for machine in &there {
             self.start_machine(machine, None)?;
         }
-        let first = self.profile.servers.first().context("a cluster has a server")?;
+        let first = self
+            .profile
+            .servers
+            .first()
+            .context("the cluster has no server")?;
         if there.is_empty() {
             let founding = async {
                 self.start_machine(first, None)?;
                 self.wait_for_server(first).await
             };
             steps
-                .step(&format!("founding the cluster on {}", first.name), founding)
+                .step(&format!("bootstrapping the cluster on {}", first.name), founding)
                 .await?;
             if self.source.is_some() {
                 // Show what the restore skipped, its warnings, and where scheduled backups will be written.
@@ -276,7 +280,7 @@ impl Cluster {
         api::wait_for(START_PATIENCE, || async {
             self.must_run(&server.name)?;
             if !self.is_made(server) {
-                return Ok(Err("it is being made".to_owned()));
+                return Ok(Err("the token is still being created".to_owned()));
             }
             let client = self.access()?.client_of(&self.api_of(server))?;
             Ok(api::ready(&client).await.map_err(|error| explain(&error)))
@@ -293,7 +297,7 @@ impl Cluster {
                 self.must_run(&machine.name)?;
             }
             let members = self.access()?.members()?;
-            let members = members.context("the store is ours")?;
+            let members = members.context("the cluster has an external store")?;
             if let Err(reason) = moved(&members, wanted).await {
                 return Ok(Err(reason));
             }
@@ -324,7 +328,11 @@ impl Cluster {
 
     /// Creates a join token by running `trireme token create` on the first server, as an administrator would.
     fn join_token(&self, role: Role) -> anyhow::Result<String> {
-        let server = self.profile.servers.first().context("a cluster has a server")?;
+        let server = self
+            .profile
+            .servers
+            .first()
+            .context("the cluster has no server")?;
         let mut command = Command::new("nsenter");
         command.args(machine::entrance(&self.profile, server)).arg("--");
         command.arg(&self.program).args(["token", "create"]);
@@ -336,7 +344,7 @@ impl Cluster {
         let output = command
             .env_remove("TRIREME_PROFILE")
             .output()
-            .context("making a token")?;
+            .context("creating a token")?;
         if !output.status.success() {
             bail!(
                 "creating a token: {}",

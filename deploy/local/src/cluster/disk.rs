@@ -51,7 +51,7 @@ impl<'a> Disk<'a> {
             files::create_secret(&blank)?.set_len(u64::from(self.mebibytes) << 20)?;
             // `-m 0` reserves no blocks for root. The store runs as root and could use them.
             run("mkfs.ext4", &["-q", "-m", "0", &blank.to_string_lossy()])
-                .context("creating a disk; the package e2fsprogs has mkfs.ext4")?;
+                .context("failed to create a disk; the package e2fsprogs has mkfs.ext4")?;
             fs::rename(&blank, &image)?;
         }
         if !is_mount_point(&top) {
@@ -86,7 +86,7 @@ impl<'a> Disk<'a> {
             match fallocate(&filler, FallocateFlags::empty(), filler.metadata()?.len(), piece) {
                 Ok(()) => {}
                 Err(Errno::NOSPC) => piece /= 2,
-                Err(error) => return Err(error).context("filling the disk"),
+                Err(error) => return Err(error).context("failed to fill the disk"),
             }
         }
         Ok(())
@@ -127,7 +127,7 @@ impl<'a> Disk<'a> {
     /// When the filler file can't be removed.
     pub fn clear(&self) -> anyhow::Result<()> {
         if self.is_full() {
-            fs::remove_file(self.filler()).context("removing the filler")?;
+            fs::remove_file(self.filler()).context("failed to remove the filler")?;
         }
         Ok(())
     }
@@ -228,7 +228,7 @@ impl Throttle {
             set(&self.root().join("cgroup.subtree_control"), "+io")?;
         }
         let group = self.root().join(name);
-        fs::create_dir_all(&group).with_context(|| format!("creating {}", group.display()))?;
+        fs::create_dir_all(&group).with_context(|| format!("failed to create {}", group.display()))?;
         Ok(group)
     }
 
@@ -257,7 +257,7 @@ impl Throttle {
 }
 
 fn set(file: &Path, value: &str) -> anyhow::Result<()> {
-    fs::write(file, value).with_context(|| format!("writing `{value}` to {}", file.display()))
+    fs::write(file, value).with_context(|| format!("failed to write `{value}` to {}", file.display()))
 }
 
 #[cfg(test)]

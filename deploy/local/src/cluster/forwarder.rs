@@ -69,7 +69,7 @@ pub async fn configure(cluster: &Cluster, delays: &Delays) -> anyhow::Result<()>
         Ok(exists.then_some(()).ok_or_else(|| "it has no device".to_owned()))
     })
     .await
-    .context("starting the process that delays packets")?;
+    .context("failed to start the process that delays packets")?;
     // Give the port a high MAC address, because a bridge adopts the lowest one among its ports. Turn learning off, or
     // the bridge would conclude that the senders are behind this port.
     let commands = format!(
@@ -91,14 +91,15 @@ pub fn file(profile: &Profile) -> PathBuf {
 /// # Errors
 /// When the device can't be opened or is removed, or the file can't be read.
 pub fn serve(namespace: &str, delays: &Path) -> anyhow::Result<Infallible> {
-    let namespace = File::open(Path::new("/run/netns").join(namespace)).context("opening the namespace")?;
+    let namespace =
+        File::open(Path::new("/run/netns").join(namespace)).context("failed to open the namespace")?;
     // Only this short-lived thread enters the namespace.
     let opening = std::thread::spawn(move || {
         move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network))?;
         tap::open(PORT)
     });
     let opened = opening.join().map_err(|_| anyhow!("a thread panicked"))?;
-    let device = opened.context("creating a TAP device with /dev/net/tun")?;
+    let device = opened.context("failed to create a TAP device with /dev/net/tun")?;
     let (sender, receiver) = mpsc::sync_channel(MOST_FRAMES);
     let output = device.try_clone()?;
     std::thread::spawn(move || release(&receiver, output));
@@ -111,7 +112,7 @@ type Held = (Instant, Vec<u8>);
 fn receive(mut device: File, mut table: Table, held: &SyncSender<Held>) -> anyhow::Result<Infallible> {
     let mut buffer = vec![0; 1 << 16];
     loop {
-        let length = device.read(&mut buffer).context("reading a frame")?;
+        let length = device.read(&mut buffer).context("failed to read a frame")?;
         let (now, frame) = (Instant::now(), &buffer[..length]);
         table.reload(now)?;
         if let Some(delay) = table.delay_of(frame)
@@ -172,7 +173,7 @@ impl Table {
         let metadata = self
             .file
             .metadata()
-            .with_context(|| format!("reading {}", self.file.display()))?;
+            .with_context(|| format!("failed to read {}", self.file.display()))?;
         let version = Some((metadata.ino(), metadata.modified()?));
         if version != self.version {
             let delays: Delays = serde_json::from_str(&files::read(&self.file)?)?;

@@ -77,6 +77,6 @@ impl Cluster {
             }
             result => result,
         };
-        noted.with_context(|| format!("putting {file} into {}", folder.display()))
+        noted.with_context(|| format!("failed to put {file} into {}", folder.display()))
     }
 }

@@ -23,13 +23,13 @@ pub fn build(options: &Build) -> anyhow::Result<()> {
         build.arg("--file").arg(file);
     }
     let built = build.arg(&options.folder).status();
-    let built = built.with_context(|| format!("starting {engine}"))?;
+    let built = built.with_context(|| format!("failed to start {engine}"))?;
     ensure!(built.success(), "{engine} build failed ({built})");
     let saved = Command::new(engine)
         .args(["save", &options.tag])
         .stderr(Stdio::inherit())
         .output()
-        .with_context(|| format!("starting {engine}"))?;
+        .with_context(|| format!("failed to start {engine}"))?;
     ensure!(saved.status.success(), "{engine} save failed ({})", saved.status);
     load::load_archive(&options.target, &saved.stdout)
 }

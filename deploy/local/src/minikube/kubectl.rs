@@ -21,5 +21,5 @@ pub fn run(options: &Kubectl) -> anyhow::Result<()> {
     let mut kubectl = Command::new("kubectl");
     kubectl.arg("--context").arg(profile::context(name));
     kubectl.args(&options.arguments);
-    Err(anyhow!(kubectl.exec()).context("starting kubectl"))
+    Err(anyhow!(kubectl.exec()).context("failed to start kubectl"))
 }

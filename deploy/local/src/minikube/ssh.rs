@@ -34,5 +34,5 @@ pub fn enter(options: &Ssh) -> anyhow::Result<()> {
     // These variables point `ctr` at the node's containers.
     command.env("CONTAINERD_ADDRESS", cluster.runtime_socket(machine));
     command.env("CONTAINERD_NAMESPACE", "k8s.io");
-    Err(anyhow!(command.exec()).context("starting nsenter"))
+    Err(anyhow!(command.exec()).context("failed to start nsenter"))
 }

@@ -149,7 +149,7 @@ impl Contents {
     /// Fails if the backup is corrupt, comes from a newer release, or was encrypted with another passphrase.
     pub fn unpack(file: &Path, passphrase: &[u8], mut snapshot: &File) -> anyhow::Result<Self> {
         let opening = || Opener::new(BufReader::new(File::open(file)?), passphrase);
-        let opener = opening().with_context(|| format!("opening {}", file.display()))?;
+        let opener = opening().with_context(|| format!("failed to open {}", file.display()))?;
         let mut archive = tar::Archive::new(GzDecoder::new(opener));
         let (mut contents, mut has_store) = (Self::default(), false);
         for entry in archive.entries()? {
@@ -162,7 +162,7 @@ impl Contents {
                 contents.take(&name, std::io::read_to_string(entry)?)?;
             }
         }
-        ensure!(contents.about.format > 0, "it doesn't describe itself");
+        ensure!(contents.about.format > 0, "the backup has no manifest");
         ensure!(has_store, "it holds no store");
         Ok(contents)
     }

@@ -176,10 +176,10 @@ async fn look(keys: &Path) -> anyhow::Result<()> {
         .await?
         .bytes;
     publish(Some(&plan), Some(now));
-    tracing::info!(file = %path.display(), bytes, "the cluster is saved");
+    tracing::info!(file = %path.display(), bytes, "saved a backup of the cluster");
     saved.push((now, path.clone()));
     for (_, old) in saved.iter().rev().skip(plan.keep.max(1)) {
-        std::fs::remove_file(old).with_context(|| format!("removing {}", old.display()))?;
+        std::fs::remove_file(old).with_context(|| format!("failed to remove {}", old.display()))?;
     }
     remember(&access.client, &path).await
 }
@@ -187,7 +187,7 @@ async fn look(keys: &Path) -> anyhow::Result<()> {
 /// Lists the scheduled backups in `folder` that are dated up to `now`, oldest first.
 fn saved(folder: &Path, now: Timestamp) -> anyhow::Result<Vec<(Timestamp, PathBuf)>> {
     let mut found = Vec::new();
-    for entry in std::fs::read_dir(folder).with_context(|| format!("reading {}", folder.display()))? {
+    for entry in std::fs::read_dir(folder).with_context(|| format!("failed to read {}", folder.display()))? {
         let entry = entry?;
         if let Ok(time) = time_of(&entry.file_name().to_string_lossy())
             && time <= now

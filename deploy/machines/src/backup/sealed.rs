@@ -98,7 +98,7 @@ impl<W: Write> Sealer<W> {
             &prefix,
         ];
         let header = <[u8; HEADER]>::try_from(parts.concat())
-            .map_err(|_| anyhow::anyhow!("a header of another length"))?;
+            .map_err(|_| anyhow::anyhow!("the backup's header has the wrong length"))?;
         out.write_all(&header)?;
         Ok(Self {
             seal: Seal::new(passphrase, header)?,
@@ -114,8 +114,9 @@ impl<W: Write> Sealer<W> {
             aad: &self.seal.header,
         };
         let sealed = self.seal.cipher.encrypt(Nonce::from_slice(&nonce), payload);
-        self.out
-            .write_all(&sealed.map_err(|_| io::Error::other("sealing failed"))?)?;
+        self.out.write_all(
+            &sealed.map_err(|_| io::Error::other("failed to encrypt the servers' shared keys"))?,
+        )?;
         self.chunk.clear();
         Ok(())
     }

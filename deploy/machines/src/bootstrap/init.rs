@@ -161,7 +161,7 @@ async fn found(env: &Env, steps: &Steps, options: &Init, server: &Server) -> any
     let pki = Pki::new(&folders.pki).with_validity(server.certificate_validity);
     if server.data.join("CURRENT").exists() && pki.ca().is_err() {
         bail!(
-            "{} contains a store, but {} has no keys for it: restore them, or choose another folder with --server-data",
+            "{} contains a store, but {} has no keys for it: restore them, or choose another directory with --server-data",
             server.data.display(),
             folders.pki.display()
         );
@@ -174,7 +174,9 @@ async fn found(env: &Env, steps: &Steps, options: &Init, server: &Server) -> any
     };
     steps.step("creating keys and certificates", keys).await?;
     if server.external.urls.is_empty() {
-        steps.step("founding the store", bootstrap_store(&server)).await?;
+        steps
+            .step("bootstrapping the store", bootstrap_store(&server))
+            .await?;
     } else {
         steps
             .step("looking at the store", must_be_empty(env, &server))
@@ -191,7 +193,7 @@ async fn found(env: &Env, steps: &Steps, options: &Init, server: &Server) -> any
 async fn must_be_empty(env: &Env, server: &Server) -> anyhow::Result<()> {
     let options = server.apiserver(&[])?;
     let tls = store_tls(&options)?;
-    let mut last = anyhow::anyhow!("no store is named");
+    let mut last = anyhow::anyhow!("no store endpoint is given");
     for endpoint in &options.stores {
         let mut client = KvClient::new(support::grpc_channel(env, endpoint, tls.clone()));
         let request = RangeRequest {
@@ -205,7 +207,7 @@ async fn must_be_empty(env: &Env, server: &Server) -> anyhow::Result<()> {
                 0 => return Ok(()),
                 count => bail!(
                     "the store at {endpoint} holds a cluster already ({count} objects): join one of its servers, or \
-                     take another store"
+                     use another store"
                 ),
             },
             Ok(Err(status)) => last = anyhow::anyhow!("{endpoint}: {}", status.message()),
@@ -326,12 +328,12 @@ async fn get_ready(
         setup::wait_for_node(env, steps, &agent, since).await?;
         setup::mark_server(&client, &agent.name)
             .await
-            .context("marking the node")?;
+            .context("failed to label the node")?;
     }
     steps.finish("ready");
     println!("\nkubectl --kubeconfig {} get nodes\n", folders.admin().display());
     let Some((for_servers, for_nodes)) = tokens else {
-        println!("machines join with a token that `trireme token create` makes");
+        println!("machines join with a token from `trireme token create`");
         return Ok(());
     };
     let address = server
@@ -342,7 +344,7 @@ async fn get_ready(
     println!(
         "nodes join within {NODE_HOURS} hours by\n  trireme join {address} --token {}\n\
          servers within {SERVER_HOURS} hour by\n  trireme join {address} --server --token {}\n\
-         and later with a token that `trireme token create` makes",
+         and later with a token from `trireme token create`",
         for_nodes.text(),
         for_servers.text()
     );

@@ -58,7 +58,7 @@ pub async fn join(options: &Join, cancel: CancellationToken) -> anyhow::Result<(
         ));
         tokio::select! {
             biased;
-            () = cancel.cancelled() => bail!("asked to stop"),
+            () = cancel.cancelled() => bail!("stopped by a signal"),
             result = joining.prepare(&steps) => result?,
         }
     } else {
@@ -229,7 +229,7 @@ impl<'a> Joining<'a> {
             let ca_pem = stranger.authority(&self.token.authority)?;
             Ok((stranger.verify(&ca_pem)?, ca_pem))
         };
-        let (address, ca_pem) = steps.step("checking the cluster's authority", finding).await?;
+        let (address, ca_pem) = steps.step("checking the cluster's CA", finding).await?;
         let credentials = Credentials::Token(self.token.bootstrap());
         let client = api::client(self.env, std::slice::from_ref(&address), &ca_pem, credentials)?;
         let asking = rights::settings(&client);
@@ -311,7 +311,8 @@ impl<'a> Joining<'a> {
         let pki = Pki::new(&folders.pki);
         let getting = async {
             let bundle = tokens::fetch(client, self.token, Right::Server).await?;
-            let first = saved::server_of(&bundle.server).context("the configuration of the first server")?;
+            let first = saved::server_of(&bundle.server)
+                .context("failed to read the first server's configuration")?;
             let server = self.server(&first);
             files::private_folder(&folders.pki)?;
             for (name, text) in &bundle.files {
@@ -356,7 +357,8 @@ impl<'a> Joining<'a> {
         let pki = Pki::new(&folders.pki);
         let getting = async {
             let bundle = tokens::fetch(client, self.token, Right::Store).await?;
-            let first = saved::server_of(&bundle.server).context("the configuration of the first server")?;
+            let first = saved::server_of(&bundle.server)
+                .context("failed to read the first server's configuration")?;
             let mut server = self.server(&first);
             server.name = format!("{DEDICATED}{}", self.name);
             server.store_only = true;
@@ -474,7 +476,7 @@ async fn get_ready(env: &Env, steps: &Steps, machine: &Machine, since: Timestamp
         if let Some(client) = &admin {
             setup::mark_server(client, &agent.name)
                 .await
-                .context("marking the node")?;
+                .context("failed to label the node")?;
         }
     }
     steps.finish("ready");

@@ -79,7 +79,10 @@ pub fn refresh_unit(part: Part, file: &ConfigFile) {
         return;
     };
     match systemd::refresh(pki, part) {
-        Ok(true) => tracing::info!(unit = part.unit(), "the unit is replaced by that of this release"),
+        Ok(true) => tracing::info!(
+            unit = part.unit(),
+            "replaced the systemd unit with this release's version"
+        ),
         Ok(false) => {}
         Err(error) => tracing::warn!(error = explain(&error), "failed to update the unit"),
     }

@@ -57,7 +57,7 @@ pub async fn own_node(agent: &Agent) -> Finding {
         };
         api::node_ready(&client, &agent.name)
             .await
-            .context("asking for this node")
+            .context("failed to get this node")
     };
     match asking.await {
         Ok(Ok(())) => NODES.ok(format!("{} is ready", agent.name)),

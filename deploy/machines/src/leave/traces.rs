@@ -107,7 +107,7 @@ fn entries(folder: &Path) -> anyhow::Result<Vec<PathBuf>> {
         std::fs::read_dir(folder).and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect());
     let mut paths: Vec<PathBuf> = match listed {
         Err(error) if error.kind() == NotFound => Vec::new(),
-        listed => listed.with_context(|| format!("reading {}", folder.display()))?,
+        listed => listed.with_context(|| format!("failed to read {}", folder.display()))?,
     };
     paths.sort();
     Ok(paths)

@@ -36,17 +36,17 @@ pub async fn renew(env: &Env, server: &Server) {
             match renewed {
                 Ok(issued) if issued.is_empty() => {}
                 Ok(issued) => {
-                    tracing::info!(?issued, "certificates are renewed");
+                    tracing::info!(?issued, "renewed the certificates");
                     if admin_conf(&server.keys.pki).exists()
                         && let Err(error) = write_kubeconfig(&server.keys.pki, server)
                     {
                         tracing::warn!(
                             error = format!("{error:#}"),
-                            "renewing the administrator's kubeconfig"
+                            "failed to renew the administrator's kubeconfig"
                         );
                     }
                 }
-                Err(error) => tracing::warn!(error = format!("{error:#}"), "renewing certificates"),
+                Err(error) => tracing::warn!(error = format!("{error:#}"), "failed to renew certificates"),
             }
         }
         if warned.is_none_or(|at| at.elapsed() >= REPEAT) {

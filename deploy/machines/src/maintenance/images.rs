@@ -36,7 +36,7 @@ pub async fn spread(env: &Env, server: &Server) {
     loop {
         sleep(env.random.jitter(LOOK, JITTER)).await;
         if let Err(error) = look(server, &mut complete).await {
-            tracing::debug!(error = format!("{error:#}"), "sending images to new nodes");
+            tracing::debug!(error = format!("{error:#}"), "failed to send images to new nodes");
         }
     }
 }
@@ -71,7 +71,7 @@ async fn look(server: &Server, complete: &mut Complete) -> anyhow::Result<()> {
                 tracing::debug!(
                     node = name,
                     error = format!("{error:#}"),
-                    "sending images to this node"
+                    "failed to send images to this node"
                 );
             }
         }
@@ -109,7 +109,7 @@ async fn complete_node(
     let present: Vec<String> = serde_json::from_str(&bounded(agent.request_text(request)).await?)?;
     let mut sent = 0;
     for (name, path) in archives.iter().filter(|(name, _)| !present.contains(name)) {
-        let archive = std::fs::read(path).with_context(|| format!("reading {}", path.display()))?;
+        let archive = std::fs::read(path).with_context(|| format!("failed to read {}", path.display()))?;
         send(&agent, &archive).await.with_context(|| name.clone())?;
         sent += 1;
     }

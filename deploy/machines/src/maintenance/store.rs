@@ -31,7 +31,7 @@ pub async fn follow(env: &Env, server: &Server, client: Option<&kube::Client>) {
     loop {
         match once(env, server, client).await {
             Ok(()) => pause = LOOK,
-            Err(error) => tracing::debug!(error = format!("{error:#}"), "asking for the store's members"),
+            Err(error) => tracing::debug!(error = format!("{error:#}"), "failed to list the store's members"),
         }
         sleep(pause).await;
     }

@@ -47,7 +47,8 @@ impl Exchange {
     /// Fails if another restore is running, or a directory can't be written.
     pub fn begin(folders: &Folders) -> anyhow::Result<Self> {
         files::private_folder(&folders.pki)?;
-        let lock = File::open(&folders.pki).with_context(|| format!("opening {}", folders.pki.display()))?;
+        let lock =
+            File::open(&folders.pki).with_context(|| format!("failed to open {}", folders.pki.display()))?;
         lock.try_lock()
             .context("another `trireme restore` is running on this machine")?;
         files::private_folder(&folders.server_data)?;
@@ -94,15 +95,16 @@ impl Exchange {
         // The configuration files are copied instead of moved, because a repeated attempt reads them.
         let configurations = [Part::Server, Part::Agent].map(|part| self.folders.config(part));
         let keys = set_aside(&pki.join(&name), &self.former_keys(), &configurations);
-        let keys = keys.with_context(|| format!("setting aside the keys in {}", pki.display()))?;
+        let keys = keys.with_context(|| format!("failed to set aside the keys in {}", pki.display()))?;
         let store = self
             .former_store()
             .and_then(|store| set_aside(&server_data.join(&name), &store, &[]));
-        let store = store.with_context(|| format!("setting aside the store in {}", server_data.display()))?;
+        let store =
+            store.with_context(|| format!("failed to set aside the store in {}", server_data.display()))?;
         for (stage, folder) in [(self.keys(), pki), (self.store(), server_data)] {
             let moved =
                 entries(&stage).and_then(|new| new.iter().try_for_each(|path| move_into(path, folder)));
-            moved.with_context(|| format!("writing {}", folder.display()))?;
+            moved.with_context(|| format!("failed to write {}", folder.display()))?;
         }
         OF_NODE
             .iter()
@@ -201,7 +203,7 @@ fn set_aside(aside: &Path, moved: &[PathBuf], copied: &[PathBuf]) -> anyhow::Res
 
 fn move_into(path: &Path, folder: &Path) -> anyhow::Result<()> {
     let moved = files::rename(path, &folder.join(path.file_name().unwrap_or_default()));
-    moved.with_context(|| format!("moving {}", path.display()))
+    moved.with_context(|| format!("failed to move {}", path.display()))
 }
 
 fn entries(folder: &Path) -> anyhow::Result<Vec<PathBuf>> {

@@ -174,14 +174,14 @@ fn has_files(folder: &Path) -> bool {
 
 fn saved(contents: &Contents) -> anyhow::Result<Option<Server>> {
     let saved = contents.server.as_deref().map(server_of).transpose();
-    saved.context("the server's configuration in the backup")
+    saved.context("failed to read the server's configuration in the backup")
 }
 
 /// Returns the default options of `trireme init`.
 fn defaults() -> anyhow::Result<Init> {
     match Cli::try_parse_from(["trireme", "init"])?.command {
         AnyCommand::Bootstrap(Command::Init(init)) => Ok(init),
-        other => bail!("{other:?} is another command"),
+        other => bail!("{other:?} is the configuration of another role"),
     }
 }
 
@@ -225,7 +225,7 @@ fn on_this_machine(saved: Server, new: Server, remarks: &mut Vec<String>) -> Ser
 fn agent(machine: &Machine, server: &Server, contents: &Contents, former: &Former) -> anyhow::Result<Agent> {
     let new = init::agent(machine, server);
     let saved = contents.agent.as_deref().map(agent_of).transpose();
-    let saved = saved.context("the agent's configuration in the backup")?;
+    let saved = saved.context("failed to read the agent's configuration in the backup")?;
     let Some(mut kept) = former.agent.clone().or(saved) else {
         return Ok(new);
     };

@@ -137,7 +137,7 @@ impl Keys {
         now: Timestamp,
     ) -> anyhow::Result<Self> {
         let api = Pair {
-            old: Key::read(folder, "ca.crt", "ca.key").context("the authority's key is needed")?,
+            old: Key::read(folder, "ca.crt", "ca.key").context("the CA's key is missing")?,
             new: Key::authority("kubernetes", random, now)?,
         };
         let pair = rcgen::KeyPair::generate()?;

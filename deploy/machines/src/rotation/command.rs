@@ -339,7 +339,9 @@ where
             .await
     })
     .await;
-    patched.map(drop).with_context(|| format!("changing {name}"))
+    patched
+        .map(drop)
+        .with_context(|| format!("failed to change {name}"))
 }
 
 /// Returns the `kid` from a JWT's header.

@@ -37,7 +37,7 @@ pub async fn follow(env: &Env, server: &Server) -> Restart {
                 board = None;
                 tracing::debug!(
                     error = format!("{error:#}"),
-                    "checking whether keys must be replaced"
+                    "failed to check whether keys must be replaced"
                 );
             }
         }
@@ -149,14 +149,14 @@ pub fn finish(server: &Server) -> anyhow::Result<()> {
     if !next.join(COMPLETE).exists() {
         return Ok(());
     }
-    for entry in std::fs::read_dir(&next).with_context(|| format!("reading {}", next.display()))? {
+    for entry in std::fs::read_dir(&next).with_context(|| format!("failed to read {}", next.display()))? {
         let (path, name) = entry.map(|entry| (entry.path(), entry.file_name()))?;
         let is_key = [".crt", ".pub", ".key"]
             .iter()
             .any(|ending| name.to_string_lossy().ends_with(ending));
         if is_key {
             files::rename(&path, &pki.join(&name))
-                .with_context(|| format!("replacing {}", pki.join(&name).display()))?;
+                .with_context(|| format!("failed to replace {}", pki.join(&name).display()))?;
         }
     }
     if admin_conf(pki).exists() && !server.store_only {

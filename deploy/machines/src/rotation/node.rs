@@ -62,7 +62,7 @@ pub async fn follow(env: &Env, agent: &Agent) -> Restart {
             Ok(Found::Busy) => BUSY,
             Ok(Found::Quiet) => env.random.jitter(QUIET, 0.5),
             Err(error) => {
-                tracing::debug!(error = format!("{error:#}"), "reading the cluster's authorities");
+                tracing::debug!(error = format!("{error:#}"), "failed to read the cluster's CAs");
                 RETRY
             }
         };
@@ -83,7 +83,9 @@ async fn look(env: &Env, agent: &Agent, used: &str, confirmed: &mut bool) -> any
         Err(error) => return Err(error),
     };
     let data = map.data.unwrap_or_default();
-    let published = data.get(BUNDLE).context("the ConfigMap has no authorities")?;
+    let published = data
+        .get(BUNDLE)
+        .context("the ConfigMap contains no CA certificates")?;
     let spread = data.get(SPREAD).and_then(|text| text.parse::<u64>().ok());
     let unchanged = if spread.is_some() {
         Found::Busy

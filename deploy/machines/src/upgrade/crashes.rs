@@ -28,7 +28,7 @@ pub async fn noticed(find: impl Fn() -> Option<Identity>) -> anyhow::Error {
             return anyhow::anyhow!("it has ended {ENDS} times");
         }
         if seen.elapsed() >= ABSENT {
-            return anyhow::anyhow!("it ends at once, or nothing starts it again");
+            return anyhow::anyhow!("it exits right after its start, or nothing restarts it");
         }
         sleep(LOOK).await;
     }
@@ -55,7 +55,12 @@ mod tests {
     async fn only_a_process_that_ends_or_is_absent_counts() {
         let own = Identity::of(std::process::id() as i32);
         assert!(timeout(ABSENT * 20, noticed(|| own)).await.is_err());
-        assert!(noticed(|| None).await.to_string().contains("at once"));
+        assert!(
+            noticed(|| None)
+                .await
+                .to_string()
+                .contains("right after its start")
+        );
 
         let mut child = std::process::Command::new("sleep")
             .arg("60")

@@ -32,7 +32,7 @@ impl Release {
             "{} is another program",
             path.display()
         );
-        let digest = digest(&path).with_context(|| format!("reading {}", path.display()))?;
+        let digest = digest(&path).with_context(|| format!("failed to read {}", path.display()))?;
         Ok(Self { path, digest })
     }
 
@@ -67,7 +67,7 @@ impl Release {
                 previous: previous.map(|_| kept.clone()),
             })
         };
-        let installed = installing().with_context(|| format!("installing {}", path.display()));
+        let installed = installing().with_context(|| format!("failed to install {}", path.display()));
         if installed.is_err() {
             // Ignore a cleanup failure, so that the original error is reported.
             let _left = files::remove(&fresh);
@@ -91,7 +91,7 @@ impl Installed {
         let Some(previous) = &self.previous else {
             return Ok(());
         };
-        duplicate(previous, &self.path).with_context(|| format!("putting {} back", previous.display()))
+        duplicate(previous, &self.path).with_context(|| format!("failed to put {} back", previous.display()))
     }
 }
 
