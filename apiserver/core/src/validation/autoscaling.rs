@@ -1,18 +1,25 @@
 //! Validates HorizontalPodAutoscalers (`pkg/apis/autoscaling/validation/validation.go`).
 
+use kubeview::autoscaling_v2::{
+    ContainerResourceMetricSource, CrossVersionObjectReference, HPAScalingRules, HorizontalPodAutoscaler,
+    HorizontalPodAutoscalerBehavior as Behavior, MetricIdentifier, MetricSpec, MetricTarget,
+    ObjectMetricSource,
+};
+use kubeview::{Field, View};
 use quantity::Quantity;
 use serde_json::Value;
 
 use super::check;
+use super::pod::fields::{indexed, label_selector, required_name, supported};
 use crate::field_error::{ErrorList, FieldError, FieldPath};
-use crate::{label_selector, names, tree};
+use crate::names;
 
 pub(super) fn autoscaler(object: &Value) -> ErrorList {
     let path = FieldPath::new("spec");
-    let spec = object.get("spec").unwrap_or(&Value::Null);
+    let spec = HorizontalPodAutoscaler::new(object).spec();
     let mut errors = ErrorList::new();
-    let max = tree::int(spec, &["maxReplicas"]).unwrap_or(0);
-    if let Some(min) = tree::int(spec, &["minReplicas"]) {
+    let max = spec.max_replicas();
+    if let Some(min) = spec.min_replicas() {
         if min < 1 {
             let why = "must be greater than or equal to 1";
             errors.push(FieldError::invalid(&path.child("minReplicas"), min, why));
@@ -26,169 +33,148 @@ pub(super) fn autoscaler(object: &Value) -> ErrorList {
         let why = "must be greater than 0";
         errors.push(FieldError::invalid(&path.child("maxReplicas"), max, why));
     }
-    let target = spec.get("scaleTargetRef").unwrap_or(&Value::Null);
-    errors.extend(reference(target, &path.child("scaleTargetRef")));
-    for (i, metric) in tree::list(spec, &["metrics"]).iter().enumerate() {
-        errors.extend(metric_spec(metric, &path.child("metrics").index(i)));
+    errors.extend(reference(spec.scale_target_ref(), &path.child("scaleTargetRef")));
+    for (metric, path) in indexed(spec.metrics(), &path.child("metrics")) {
+        errors.extend(metric_spec(metric, &path));
     }
-    for direction in ["scaleUp", "scaleDown"] {
-        if let Some(rules) = tree::at(spec, &["behavior", direction]) {
+    for direction in [Behavior::SCALE_UP, Behavior::SCALE_DOWN] {
+        if let Some(rules) = spec.behavior().get_as(direction) {
             errors.extend(scaling_rules(rules, &path.child("behavior").child(direction)));
         }
     }
     errors
 }
 
-fn reference(target: &Value, path: &FieldPath) -> ErrorList {
-    let mut errors = ErrorList::new();
-    for field in ["kind", "name"] {
-        let text = tree::text(target, &[field]);
-        if text.is_empty() {
-            errors.push(FieldError::required(&path.child(field), ""));
-        } else {
-            errors.extend(check::invalid(
-                &path.child(field),
-                text,
-                names::path_segment(text, false),
-            ));
-        }
-    }
+fn reference(target: CrossVersionObjectReference<'_>, path: &FieldPath) -> ErrorList {
+    let problems = |name: &str| names::path_segment(name, false);
+    let mut errors = required_name(target.kind(), &path.child("kind"), problems);
+    errors.extend(required_name(target.name(), &path.child("name"), problems));
     errors
 }
 
-/// Each HPA metric type with the name of its source field.
-const METRICS: [(&str, &str); 5] = [
-    ("ContainerResource", "containerResource"),
-    ("External", "external"),
-    ("Object", "object"),
-    ("Pods", "pods"),
-    ("Resource", "resource"),
+/// Each HPA metric type with its source field.
+const METRICS: [(&str, Field<MetricSpec>); 5] = [
+    ("ContainerResource", MetricSpec::CONTAINER_RESOURCE),
+    ("External", MetricSpec::EXTERNAL),
+    ("Object", MetricSpec::OBJECT),
+    ("Pods", MetricSpec::PODS),
+    ("Resource", MetricSpec::RESOURCE),
 ];
 
-fn metric_spec(metric: &Value, path: &FieldPath) -> ErrorList {
-    let mut errors = ErrorList::new();
-    let kind = tree::text(metric, &["type"]);
-    let known: Vec<&str> = METRICS.iter().map(|(kind, _)| *kind).collect();
-    if kind.is_empty() {
+fn metric_spec(metric: MetricSpec<'_>, path: &FieldPath) -> ErrorList {
+    if metric.type_().is_empty() {
         let why = "must specify a metric source type";
         return vec![FieldError::required(&path.child("type"), why)];
     }
-    let Some((_, wanted)) = METRICS.iter().find(|(known, _)| *known == kind) else {
-        return vec![FieldError::not_supported(&path.child("type"), kind, &known)];
-    };
-    for (_, field) in METRICS {
+    if let Some(error) = supported(
+        metric.type_(),
+        &path.child("type"),
+        &METRICS.map(|(kind, _)| kind),
+    ) {
+        return vec![error];
+    }
+    let mut errors = ErrorList::new();
+    for (kind, field) in METRICS {
         let path = path.child(field);
-        match tree::at(metric, &[field]) {
-            Some(_) if field != *wanted => {
+        match (metric.get(field), kind == metric.type_()) {
+            (Some(source), true) => errors.extend(metric_source(source, kind, &path)),
+            (Some(_), false) => {
                 let why = "must not be set, because it does not match the metric source type";
                 errors.push(FieldError::forbidden(&path, why));
             }
-            Some(source) => errors.extend(metric_source(source, field, &path)),
-            None if field == *wanted => {
+            (None, true) => {
                 let why = "must populate information for the given metric source";
                 errors.push(FieldError::required(&path, why));
             }
-            None => {}
+            (None, false) => {}
         }
     }
     errors
 }
 
+/// Validates the source of a metric of the type `kind`.
 fn metric_source(source: &Value, kind: &str, path: &FieldPath) -> ErrorList {
+    use ContainerResourceMetricSource as Resource;
+    // The other three sources have a subset of the fields of one of these two.
+    let (object, resource) = (ObjectMetricSource::new(source), Resource::new(source));
     let mut errors = ErrorList::new();
-    if kind == "object" {
-        let object = source.get("describedObject").unwrap_or(&Value::Null);
-        errors.extend(reference(object, &path.child("describedObject")));
+    if kind == "Object" {
+        let path = path.child("describedObject");
+        errors.extend(reference(object.described_object(), &path));
     }
-    if matches!(kind, "resource" | "containerResource") {
-        if tree::text(source, &["name"]).is_empty() {
-            let why = "must specify a resource name";
-            errors.push(FieldError::required(&path.child("name"), why));
-        }
-    } else {
-        let metric = source.get("metric").unwrap_or(&Value::Null);
-        let path = path.child("metric");
-        let name = tree::text(metric, &["name"]);
-        if name.is_empty() {
-            let why = "must specify a metric name";
-            errors.push(FieldError::required(&path.child("name"), why));
-        } else {
-            errors.extend(check::invalid(
-                &path.child("name"),
-                name,
-                names::path_segment(name, false),
-            ));
-        }
-        if let Some(selector) = tree::at(metric, &["selector"]) {
-            errors.extend(label_selector::validate(selector, &path.child("selector")));
-        }
+    if !matches!(kind, "Resource" | "ContainerResource") {
+        errors.extend(metric_identifier(object.metric(), &path.child("metric")));
+    } else if resource.name().is_empty() {
+        let why = "must specify a resource name";
+        errors.push(FieldError::required(&path.child("name"), why));
     }
-    if kind == "containerResource" {
-        errors.extend(check::required(source, "container", path));
+    if kind == "ContainerResource" {
+        errors.extend(check::required(resource, Resource::CONTAINER, path));
     }
-    let target = source.get("target").unwrap_or(&Value::Null);
-    errors.extend(metric_target(target, kind, &path.child("target")));
+    errors.extend(metric_target(object.target(), kind, &path.child("target")));
     errors
 }
 
-fn metric_target(target: &Value, kind: &str, path: &FieldPath) -> ErrorList {
+fn metric_identifier(metric: MetricIdentifier<'_>, path: &FieldPath) -> ErrorList {
+    let at = path.child("name");
+    let mut errors = match metric.name() {
+        "" => vec![FieldError::required(&at, "must specify a metric name")],
+        name => check::invalid(&at, name, names::path_segment(name, false)),
+    };
+    errors.extend(label_selector(metric.selector(), &path.child("selector")));
+    errors
+}
+
+fn metric_target(target: MetricTarget<'_>, kind: &str, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
-    let kinds = ["Utilization", "Value", "AverageValue"];
-    let given = tree::text(target, &["type"]);
-    if given.is_empty() {
-        let why = "must specify a metric target type";
-        errors.push(FieldError::required(&path.child("type"), why));
-    } else if !kinds.contains(&given) {
-        let why = "must be either Utilization, Value, or AverageValue";
-        errors.push(FieldError::invalid(&path.child("type"), given, why));
-    }
-    for field in ["value", "averageValue"] {
-        if let Some(value) = tree::at(target, &[field]) {
-            match check::quantity(value, &path.child(field)) {
-                Ok(amount) if amount <= Quantity::default() => {
-                    let why = "must be positive";
-                    errors.push(FieldError::invalid(&path.child(field), amount.to_string(), why));
-                }
-                Ok(_) => {}
-                Err(error) => errors.push(error),
-            }
+    match target.type_() {
+        "Utilization" | "Value" | "AverageValue" => {}
+        "" => {
+            let why = "must specify a metric target type";
+            errors.push(FieldError::required(&path.child("type"), why));
+        }
+        other => {
+            let why = "must be either Utilization, Value, or AverageValue";
+            errors.push(FieldError::invalid(&path.child("type"), other, why));
         }
     }
-    let percent = tree::int(target, &["averageUtilization"]);
-    if let Some(percent) = percent.filter(|percent| *percent < 1) {
-        let why = "must be greater than 0";
-        errors.push(FieldError::invalid(
-            &path.child("averageUtilization"),
-            percent,
-            why,
-        ));
+    for field in [MetricTarget::VALUE, MetricTarget::AVERAGE_VALUE] {
+        let path = path.child(field);
+        match target.get(field).map(|value| check::quantity(value, &path)) {
+            Some(Ok(amount)) if amount <= Quantity::default() => {
+                errors.push(FieldError::invalid(&path, amount.to_string(), "must be positive"));
+            }
+            Some(Err(error)) => errors.push(error),
+            _ => {}
+        }
     }
-    let has = |field| tree::at(target, &[field]).is_some();
-    let missing = match kind {
-        "resource" | "containerResource" => (!has("averageUtilization") && !has("averageValue")).then_some((
+    if let Some(percent @ ..1) = target.average_utilization() {
+        let path = path.child("averageUtilization");
+        errors.push(FieldError::invalid(&path, percent, "must be greater than 0"));
+    }
+    let (field, why) = match kind {
+        _ if target.average_value().is_some() => return errors,
+        "Resource" | "ContainerResource" if target.average_utilization().is_none() => (
             "averageUtilization",
             "must set either a target raw value or a target utilization",
-        )),
-        "pods" => {
-            (!has("averageValue")).then_some(("averageValue", "must specify a positive target averageValue"))
-        }
-        _ => (!has("value") && !has("averageValue")).then_some((
+        ),
+        "Pods" => ("averageValue", "must specify a positive target averageValue"),
+        "Object" | "External" if target.value().is_none() => (
             "averageValue",
             "must set either a target value for metric or a per-pod target",
-        )),
+        ),
+        _ => return errors,
     };
-    if let Some((field, why)) = missing {
-        errors.push(FieldError::required(&path.child(field), why));
-    }
+    errors.push(FieldError::required(&path.child(field), why));
     errors
 }
 
 const MAX_PERIOD_SECONDS: i64 = 1800;
 const MAX_WINDOW_SECONDS: i64 = 3600;
 
-fn scaling_rules(rules: &Value, path: &FieldPath) -> ErrorList {
+fn scaling_rules(rules: HPAScalingRules<'_>, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
-    if let Some(seconds) = tree::int(rules, &["stabilizationWindowSeconds"]) {
+    if let Some(seconds) = rules.stabilization_window_seconds() {
         let at = path.child("stabilizationWindowSeconds");
         if seconds < 0 {
             let why = "must be greater than or equal to zero";
@@ -198,22 +184,20 @@ fn scaling_rules(rules: &Value, path: &FieldPath) -> ErrorList {
             errors.push(FieldError::invalid(&at, seconds, why));
         }
     }
-    let choices = ["Disabled", "Max", "Min"];
-    errors.extend(check::optional_one_of(rules, "selectPolicy", path, &choices));
-    let policies = tree::list(rules, &["policies"]);
+    let (field, choices) = (HPAScalingRules::SELECT_POLICY, ["Disabled", "Max", "Min"]);
+    errors.extend(check::optional_one_of(rules, field, path, &choices));
+    let policies = rules.policies();
     let path = path.child("policies");
     if policies.is_empty() {
         errors.push(FieldError::required(&path, "must specify at least one Policy"));
     }
-    for (i, policy) in policies.iter().enumerate() {
-        let path = path.index(i);
-        let kind = tree::text(policy, &["type"]);
+    for (policy, path) in indexed(policies, &path) {
         let kinds = ["Percent", "Pods"];
-        if !kinds.contains(&kind) {
-            errors.push(FieldError::not_supported(&path.child("type"), kind, &kinds));
-        }
-        for field in ["value", "periodSeconds"] {
-            let number = tree::int(policy, &[field]).unwrap_or(0);
+        errors.extend(supported(policy.type_(), &path.child("type"), &kinds));
+        for (field, number) in [
+            ("value", policy.value()),
+            ("periodSeconds", policy.period_seconds()),
+        ] {
             if number <= 0 {
                 let why = "must be greater than zero";
                 errors.push(FieldError::invalid(&path.child(field), number, why));

@@ -5,12 +5,17 @@ mod schedule;
 
 use std::collections::BTreeSet;
 
+use kubeview::batch_v1::{CronJob, CronJobSpec, Job, JobSpec, JobStatus, UncountedTerminatedPods};
+use kubeview::core_v1::{Affinity, Container, PodSpec, PodTemplateSpec};
+use kubeview::meta_v1::ObjectMeta;
+use kubeview::{Items, List, View};
 use serde_json::Value;
 
 use self::failure_policy::{failure_policy, success_policy};
-use super::{check, pod};
+use super::pod::fields::{indexed, label_selector, supported, tree_of};
+use super::{check, pod, workload};
 use crate::field_error::{ErrorList, FieldError, FieldPath};
-use crate::label_selector::{self, LabelSelector};
+use crate::label_selector::LabelSelector;
 use crate::{names, tree};
 
 const INDEXED: &str = "Indexed";
@@ -20,155 +25,129 @@ const MAX_COMPLETIONS_SOFT: i64 = 100_000;
 const MAX_PARALLELISM_MANY: i64 = 10_000;
 
 pub(super) fn job(job: &Value) -> ErrorList {
-    let path = FieldPath::new("spec");
-    let spec = job.get("spec").unwrap_or(&Value::Null);
+    let job = Job::new(job);
+    let (name, spec) = (job.metadata().name(), job.spec());
     let mut errors = generated_selector(job);
-    errors.extend(job_with_selector(spec, &path));
-    let completions = tree::int(spec, &["completions"]).unwrap_or(0);
-    if tree::text(spec, &["completionMode"]) == INDEXED && completions > 0 {
-        let host = format!("{}-{}", tree::name(job), completions - 1);
+    errors.extend(job_with_selector(spec, &FieldPath::new("spec")));
+    if let Some(completions @ 1..) = spec.completions().filter(|_| is_indexed(spec)) {
+        let host = format!("{name}-{}", completions - 1);
         if !names::dns1123_label(&host, false).is_empty() {
             let why = format!("will not able to create pod with invalid DNS label: {host}");
-            let path = FieldPath::new("metadata.name");
-            errors.push(FieldError::invalid(&path, tree::name(job), why));
+            errors.push(FieldError::invalid(&FieldPath::new("metadata.name"), name, why));
         }
     }
     errors
+}
+
+fn is_indexed(spec: JobSpec<'_>) -> bool {
+    spec.completion_mode() == Some(INDEXED)
 }
 
 /// A generated selector must match the pods of this job only.
-fn generated_selector(job: &Value) -> ErrorList {
+fn generated_selector(job: Job<'_>) -> ErrorList {
     let mut errors = ErrorList::new();
-    if tree::flag(job, &["spec", "manualSelector"]) {
+    let (meta, selector) = (job.metadata(), job.spec().selector());
+    if job.spec().manual_selector() == Some(true) || !selector.is_set() {
         return errors;
     }
-    let Some(selector) = tree::at(job, &["spec", "selector"]) else {
-        return errors;
-    };
     let path = FieldPath::new("spec.template.metadata.labels");
-    let labels = tree::at(job, &["spec", "template", "metadata", "labels"]);
+    let labels = job.spec().template().metadata().labels();
     let expected = [
-        ("batch.kubernetes.io/controller-uid", tree::uid(job)),
-        ("batch.kubernetes.io/job-name", tree::name(job)),
-        ("controller-uid", tree::uid(job)),
-        ("job-name", tree::name(job)),
+        ("batch.kubernetes.io/controller-uid", meta.uid()),
+        ("batch.kubernetes.io/job-name", meta.name()),
+        ("controller-uid", meta.uid()),
+        ("job-name", meta.name()),
     ];
     for (key, value) in expected {
         let why = format!("must be '{value}'");
-        match labels.and_then(|labels| labels.get(key)).and_then(Value::as_str) {
+        match labels.get(key) {
             Some(found) if found == value => {}
-            Some(_) => {
-                let shown = labels.cloned().unwrap_or_default();
-                errors.push(FieldError::invalid(&path.key(key), shown, why));
-            }
+            Some(_) => errors.push(FieldError::invalid(&path.key(key), labels.raw().cloned(), why)),
             None => errors.push(FieldError::required(&path.key(key), why)),
         }
     }
-    let matches = LabelSelector::from_object(Some(selector)).matches_labels(|key| {
-        expected
-            .iter()
-            .find(|(known, _)| *known == key)
-            .map(|(_, value)| *value)
-    });
-    if !matches {
-        let path = FieldPath::new("spec.selector");
-        errors.push(FieldError::invalid(
-            &path,
-            selector.clone(),
-            "`selector` not auto-generated",
-        ));
+    let label = |key: &str| Some(expected.iter().find(|(known, _)| *known == key)?.1);
+    if !LabelSelector::from_object(selector.raw()).matches_labels(label) {
+        let (path, why) = (FieldPath::new("spec.selector"), "`selector` not auto-generated");
+        errors.push(FieldError::invalid(&path, selector.raw().cloned(), why));
     }
     errors
 }
 
-fn job_with_selector(spec: &Value, path: &FieldPath) -> ErrorList {
+fn job_with_selector(spec: JobSpec<'_>, path: &FieldPath) -> ErrorList {
     let mut errors = job_spec(spec, path);
-    let Some(selector) = tree::at(spec, &["selector"]) else {
+    if spec.selector().is_set() {
+        errors.extend(label_selector(spec.selector(), &path.child("selector")));
+        let selector = LabelSelector::from_object(spec.selector().raw());
+        errors.extend(workload::template_matches(&selector, spec.template(), path));
+    } else {
         errors.push(FieldError::required(&path.child("selector"), ""));
-        return errors;
-    };
-    errors.extend(label_selector::validate(selector, &path.child("selector")));
-    let labels = tree::at(spec, &["template", "metadata", "labels"]);
-    if !LabelSelector::from_object(Some(selector)).matches_map(labels) {
-        let shown = labels.cloned().unwrap_or_else(|| serde_json::json!({}));
-        let why = "`selector` does not match template `labels`";
-        let path = path.child("template").child("metadata").child("labels");
-        errors.push(FieldError::invalid(&path, shown, why));
     }
     errors
 }
 
-fn job_spec(spec: &Value, path: &FieldPath) -> ErrorList {
+fn job_spec(spec: JobSpec<'_>, path: &FieldPath) -> ErrorList {
     let numbers = [
-        "parallelism",
-        "completions",
-        "activeDeadlineSeconds",
-        "backoffLimit",
-        "ttlSecondsAfterFinished",
-        "backoffLimitPerIndex",
-        "maxFailedIndexes",
+        JobSpec::PARALLELISM,
+        JobSpec::COMPLETIONS,
+        JobSpec::ACTIVE_DEADLINE_SECONDS,
+        JobSpec::BACKOFF_LIMIT,
+        JobSpec::TTL_SECONDS_AFTER_FINISHED,
+        JobSpec::BACKOFF_LIMIT_PER_INDEX,
+        JobSpec::MAX_FAILED_INDEXES,
     ];
     let mut errors = check::not_negative(spec, &numbers, path);
-    let modes = ["NonIndexed", INDEXED];
-    errors.extend(check::optional_one_of(spec, "completionMode", path, &modes));
-    let indexed = tree::text(spec, &["completionMode"]) == INDEXED;
-    if indexed {
+    let (field, modes) = (JobSpec::COMPLETION_MODE, ["NonIndexed", INDEXED]);
+    errors.extend(check::optional_one_of(spec, field, path, &modes));
+    if is_indexed(spec) {
         errors.extend(indexed_numbers(spec, path));
-    }
-    for field in ["backoffLimitPerIndex", "maxFailedIndexes"] {
-        if !indexed && tree::at(spec, &[field]).is_some() {
-            let number = spec[field].clone();
-            let why = "requires indexed completion mode";
-            errors.push(FieldError::invalid(&path.child(field), number, why));
+    } else {
+        for field in [JobSpec::BACKOFF_LIMIT_PER_INDEX, JobSpec::MAX_FAILED_INDEXES] {
+            if let Some(number) = spec.get(field) {
+                let why = "requires indexed completion mode";
+                errors.push(FieldError::invalid(&path.child(field), number.clone(), why));
+            }
         }
     }
-    if tree::at(spec, &["backoffLimitPerIndex"]).is_none() && tree::at(spec, &["maxFailedIndexes"]).is_some()
-    {
+    if spec.backoff_limit_per_index().is_none() && spec.max_failed_indexes().is_some() {
         let why = "when maxFailedIndexes is specified";
         errors.push(FieldError::required(&path.child("backoffLimitPerIndex"), why));
     }
-    errors.extend(managed_by(spec, path));
-    let replacements = ["Failed", "TerminatingOrFailed"];
-    if tree::at(spec, &["podFailurePolicy"]).is_some() {
-        let policy = tree::text(spec, &["podReplacementPolicy"]);
-        if !matches!(policy, "" | "Failed") {
-            let path = path.child("podReplacementPolicy");
-            errors.push(FieldError::not_supported(&path, policy, &["Failed"]));
-        }
-        errors.extend(failure_policy(spec, &path.child("podFailurePolicy")));
-    } else {
-        errors.extend(check::optional_one_of(
-            spec,
-            "podReplacementPolicy",
-            path,
-            &replacements,
-        ));
+    if let Some(name) = spec.managed_by() {
+        errors.extend(managed_by(name, &path.child("managedBy")));
     }
-    errors.extend(success_policy(spec, indexed, &path.child("successPolicy")));
-    let template = spec.get("template").unwrap_or(&Value::Null);
-    errors.extend(pod::template(template, &path.child("template")));
-    let policy = tree::text(spec, &["template", "spec", "restartPolicy"]);
-    let path = path.child("template").child("spec").child("restartPolicy");
+    if let Some(policy) = spec.pod_replacement_policy() {
+        let path = path.child("podReplacementPolicy");
+        if !spec.pod_failure_policy().is_set() {
+            errors.extend(supported(policy, &path, &["Failed", "TerminatingOrFailed"]));
+        } else if !policy.is_empty() {
+            errors.extend(supported(policy, &path, &["Failed"]));
+        }
+    }
+    errors.extend(failure_policy(spec, &path.child("podFailurePolicy")));
+    errors.extend(success_policy(spec, &path.child("successPolicy")));
+    errors.extend(pod::template(tree_of(spec.template()), &path.child("template")));
+    let policy = spec.template().spec().restart_policy();
+    let path = path.child("template.spec.restartPolicy");
     match policy {
-        "OnFailure" if tree::at(spec, &["podFailurePolicy"]).is_some() => {
+        "OnFailure" if spec.pod_failure_policy().is_set() => {
             let why = "only \"Never\" is supported when podFailurePolicy is specified";
             errors.push(FieldError::invalid(&path, policy, why));
         }
-        "OnFailure" | "Never" => {}
         // An unset policy defaults to `Always`, so report it as missing and list the valid values.
         "" | "Always" => errors.push(FieldError::required(
             &path,
             "valid values: \"OnFailure\", \"Never\"",
         )),
-        _ => errors.push(FieldError::not_supported(&path, policy, &["OnFailure", "Never"])),
+        _ => errors.extend(supported(policy, &path, &["OnFailure", "Never"])),
     }
     errors
 }
 
-fn indexed_numbers(spec: &Value, path: &FieldPath) -> ErrorList {
+fn indexed_numbers(spec: JobSpec<'_>, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
-    let parallelism = tree::int(spec, &["parallelism"]).unwrap_or(0);
-    let Some(completions) = tree::int(spec, &["completions"]) else {
+    let parallelism = spec.parallelism().unwrap_or(0);
+    let Some(completions) = spec.completions() else {
         let why = "when completion mode is Indexed";
         return vec![FieldError::required(&path.child("completions"), why)];
     };
@@ -178,10 +157,10 @@ fn indexed_numbers(spec: &Value, path: &FieldPath) -> ErrorList {
         );
         errors.push(FieldError::invalid(&path.child("parallelism"), parallelism, why));
     }
-    if tree::at(spec, &["backoffLimitPerIndex"]).is_none() {
+    if spec.backoff_limit_per_index().is_none() {
         return errors;
     }
-    let most = tree::int(spec, &["maxFailedIndexes"]);
+    let most = spec.max_failed_indexes();
     if let Some(most) = most.filter(|most| *most > completions) {
         let why = "must be less than or equal to completions";
         errors.push(FieldError::invalid(&path.child("maxFailedIndexes"), most, why));
@@ -210,114 +189,102 @@ fn indexed_numbers(spec: &Value, path: &FieldPath) -> ErrorList {
     errors
 }
 
-fn managed_by(spec: &Value, path: &FieldPath) -> ErrorList {
-    let name = tree::text(spec, &["managedBy"]);
-    if tree::at(spec, &["managedBy"]).is_none() {
-        return ErrorList::new();
-    }
-    let path = path.child("managedBy");
+fn managed_by(name: &str, path: &FieldPath) -> ErrorList {
+    let why = "must be a domain-prefixed path (such as \"acme.io/foo\")";
     match name.split_once('/') {
-        Some((domain, rest)) if !domain.is_empty() && !rest.is_empty() => check::subdomain(domain, &path),
-        _ => vec![FieldError::invalid(
-            &path,
-            name,
-            "must be a domain-prefixed path (such as \"acme.io/foo\")",
-        )],
+        Some((domain, rest)) if !domain.is_empty() && !rest.is_empty() => check::subdomain(domain, path),
+        _ => vec![FieldError::invalid(path, name, why)],
     }
 }
 
 /// Validates an update of a Job. The scheduling constraints and resources of a suspended Job may still change.
 pub(super) fn job_update(new: &Value, old: &Value) -> ErrorList {
-    let path = FieldPath::new("spec");
-    let null = Value::Null;
-    let (now, before) = (new.get("spec").unwrap_or(&null), old.get("spec").unwrap_or(&null));
+    let (old, path) = (Job::new(old), FieldPath::new("spec"));
+    let (now, before) = (Job::new(new).spec(), old.spec());
     let mut errors = job_with_selector(now, &path);
-    let grows_with_parallelism = tree::text(now, &["completionMode"]) == INDEXED
-        && tree::int(now, &["completions"]) == tree::int(now, &["parallelism"])
-        && tree::int(now, &["completions"]).is_some();
-    if !grows_with_parallelism {
-        errors.extend(check::immutable(now, before, &["completions"], &path));
+    let is_elastic = is_indexed(now) && now.completions().is_some() && now.completions() == now.parallelism();
+    if !is_elastic {
+        errors.extend(check::immutable(now, before, &[JobSpec::COMPLETIONS], &path));
     }
-    let fixed = ["selector", "completionMode", "podFailurePolicy"];
+    let fixed = [
+        JobSpec::SELECTOR,
+        JobSpec::COMPLETION_MODE,
+        JobSpec::POD_FAILURE_POLICY,
+        JobSpec::MANAGED_BY,
+        JobSpec::BACKOFF_LIMIT_PER_INDEX,
+        JobSpec::SUCCESS_POLICY,
+    ];
     errors.extend(check::immutable(now, before, &fixed, &path));
-    errors.extend(check::immutable(now, before, &["managedBy"], &path));
-    errors.extend(check::immutable(
-        now,
-        before,
-        &["backoffLimitPerIndex", "successPolicy"],
-        &path,
-    ));
-    let mut template = before.get("template").cloned().unwrap_or_default();
+    let mut allowed = tree_of(before.template()).clone();
     if is_idle(old) {
-        let now = now.get("template").unwrap_or(&null);
-        for list in ["containers", "initContainers"] {
-            let asked = tree::list(now, &["spec", list]);
-            for (container, asked) in tree::list_mut(&mut template, &["spec", list])
-                .iter_mut()
-                .zip(asked)
-            {
-                if tree::text(container, &["name"]) == tree::text(asked, &["name"]) {
-                    tree::restore(container, asked, &["resources"]);
-                }
-            }
-        }
-        for at in [
-            &["spec", "affinity", "nodeAffinity"][..],
-            &["spec", "nodeSelector"],
-            &["spec", "tolerations"],
-            &["spec", "schedulingGates"],
-            &["metadata", "annotations"],
-            &["metadata", "labels"],
-        ] {
-            tree::restore(&mut template, now, at);
-        }
+        copy_mutable_fields(now.template(), &mut allowed);
     }
-    let now_template = tree::at(now, &["template"]);
-    if !tree::same(now_template, Some(&template)) {
-        let shown = now_template.cloned().unwrap_or_default();
-        errors.push(FieldError::invalid(
-            &path.child("template"),
-            shown,
-            check::IMMUTABLE,
-        ));
+    if !tree::same(now.template().raw(), Some(&allowed)) {
+        let (path, shown) = (path.child("template"), now.template().raw().cloned());
+        errors.push(FieldError::invalid(&path, shown, check::IMMUTABLE));
     }
     errors
 }
 
+/// Copies the fields of a pod template that may change while its Job is idle.
+fn copy_mutable_fields<'a>(from: PodTemplateSpec<'a>, to: &mut Value) {
+    let mut to = PodTemplateSpec::edit(to);
+    to.metadata().copy_from(from.metadata(), ObjectMeta::ANNOTATIONS);
+    to.metadata().copy_from(from.metadata(), ObjectMeta::LABELS);
+    let copy_resources = |from: List<'a, Container<'a>>, to: Items<'_, Container<'static>>| {
+        for (mut to, from) in to.zip(from) {
+            if to.view().name() == from.name() {
+                to.copy_from(from, Container::RESOURCES);
+            }
+        }
+    };
+    let (from, mut to) = (from.spec(), to.spec());
+    copy_resources(from.containers(), to.containers());
+    copy_resources(from.init_containers(), to.init_containers());
+    to.affinity().copy_from(from.affinity(), Affinity::NODE_AFFINITY);
+    to.copy_from(from, PodSpec::NODE_SELECTOR);
+    to.copy_from(from, PodSpec::TOLERATIONS);
+    to.copy_from(from, PodSpec::SCHEDULING_GATES);
+}
+
 /// Whether the job is suspended and has no running pods. Then queueing systems may still change its resources and node
 /// selection (`shouldAllowMutablePodTemplate`).
-fn is_idle(job: &Value) -> bool {
-    let suspended = tree::list(job, &["status", "conditions"])
-        .iter()
-        .any(|condition| {
-            tree::text(condition, &["type"]) == "Suspended" && tree::text(condition, &["status"]) == "True"
-        });
-    tree::flag(job, &["spec", "suspend"])
-        && (suspended || tree::at(job, &["status", "startTime"]).is_none())
-        && tree::int(job, &["status", "active"]).unwrap_or(0) == 0
+fn is_idle(job: Job<'_>) -> bool {
+    let status = job.status();
+    job.spec().suspend() == Some(true)
+        && (is_true(status, "Suspended") || status.start_time().is_none())
+        && status.active() == 0
+}
+
+/// Whether the condition of this type is true.
+fn is_true(status: JobStatus<'_>, kind: &str) -> bool {
+    let mut conditions = status.conditions().iter();
+    conditions.any(|condition| condition.type_() == kind && condition.status() == "True")
 }
 
 /// Validates the counters and conditions in a Job's status.
 pub(super) fn job_status(new: &Value) -> ErrorList {
-    let path = FieldPath::new("status");
-    let status = new.get("status").unwrap_or(&Value::Null);
-    let numbers = ["active", "succeeded", "failed", "ready", "terminating"];
+    let (status, path) = (Job::new(new).status(), FieldPath::new("status"));
+    let numbers = [
+        JobStatus::ACTIVE,
+        JobStatus::SUCCEEDED,
+        JobStatus::FAILED,
+        JobStatus::READY,
+        JobStatus::TERMINATING,
+    ];
     let mut errors = check::not_negative(status, &numbers, &path);
-    let holds = |kind: &str| {
-        tree::list(status, &["conditions"]).iter().any(|condition| {
-            tree::text(condition, &["type"]) == kind && tree::text(condition, &["status"]) == "True"
-        })
-    };
-    if holds("Complete") && holds("Failed") {
-        let shown = tree::at(status, &["conditions"]).cloned().unwrap_or_default();
+    if is_true(status, "Complete") && is_true(status, "Failed") {
+        let shown = status.conditions().as_slice();
         let why = "cannot set Complete=True and Failed=true conditions";
         errors.push(FieldError::invalid(&path.child("conditions"), shown, why));
     }
     let mut seen = BTreeSet::new();
-    for list in ["succeeded", "failed"] {
-        let uids = tree::list(status, &["uncountedTerminatedPods", list]).iter();
-        for (i, uid) in uids.filter_map(Value::as_str).enumerate() {
-            let path = path.child("uncountedTerminatedPods").child(list).index(i);
+    for list in [
+        UncountedTerminatedPods::SUCCEEDED,
+        UncountedTerminatedPods::FAILED,
+    ] {
+        let uids: List<&str> = status.uncounted_terminated_pods().get_as(list);
+        for (uid, path) in indexed(uids, &path.child("uncountedTerminatedPods").child(list)) {
             if uid.is_empty() {
                 errors.push(FieldError::invalid(&path, uid, "must not be empty"));
             } else if !seen.insert(uid) {
@@ -332,9 +299,12 @@ pub(super) fn job_status(new: &Value) -> ErrorList {
 const MAX_CRON_JOB_NAME: usize = names::LABEL_MAX - 11;
 
 pub(super) fn cron_job_create(object: &Value) -> ErrorList {
-    let mut errors = cron_job(object);
-    errors.extend(time_zone(object));
-    let name = tree::name(object);
+    let (name, spec) = (
+        CronJob::new(object).metadata().name(),
+        CronJob::new(object).spec(),
+    );
+    let mut errors = cron_job(spec);
+    errors.extend(time_zone(spec));
     if name.len() > MAX_CRON_JOB_NAME {
         let why = format!("must be no more than {MAX_CRON_JOB_NAME} characters");
         errors.push(FieldError::invalid(&FieldPath::new("metadata.name"), name, why));
@@ -343,19 +313,18 @@ pub(super) fn cron_job_create(object: &Value) -> ErrorList {
 }
 
 pub(super) fn cron_job_update(new: &Value, old: &Value) -> ErrorList {
+    let (new, old) = (CronJob::new(new).spec(), CronJob::new(old).spec());
     let mut errors = cron_job(new);
-    let zone = ["spec", "timeZone"];
-    if tree::text(new, &zone) != tree::text(old, &zone) {
+    if new.time_zone().unwrap_or("") != old.time_zone().unwrap_or("") {
         errors.extend(time_zone(new));
     }
     errors
 }
 
-fn cron_job(object: &Value) -> ErrorList {
+fn cron_job(spec: CronJobSpec<'_>) -> ErrorList {
     let path = FieldPath::new("spec");
-    let spec = object.get("spec").unwrap_or(&Value::Null);
     let mut errors = ErrorList::new();
-    let text = tree::text(spec, &["schedule"]);
+    let text = spec.schedule();
     let schedule_path = path.child("schedule");
     if text.is_empty() {
         errors.push(FieldError::required(&schedule_path, ""));
@@ -364,7 +333,7 @@ fn cron_job(object: &Value) -> ErrorList {
             errors.push(FieldError::invalid(&schedule_path, text, why));
         }
         if text.contains("TZ") {
-            let why = if tree::at(spec, &["timeZone"]).is_some() {
+            let why = if spec.time_zone().is_some() {
                 "cannot use both timeZone field and TZ or CRON_TZ in schedule"
             } else {
                 "cannot use TZ or CRON_TZ in schedule, use timeZone field instead"
@@ -373,25 +342,21 @@ fn cron_job(object: &Value) -> ErrorList {
         }
     }
     let numbers = [
-        "startingDeadlineSeconds",
-        "successfulJobsHistoryLimit",
-        "failedJobsHistoryLimit",
+        CronJobSpec::STARTING_DEADLINE_SECONDS,
+        CronJobSpec::SUCCESSFUL_JOBS_HISTORY_LIMIT,
+        CronJobSpec::FAILED_JOBS_HISTORY_LIMIT,
     ];
     errors.extend(check::not_negative(spec, &numbers, &path));
-    let policies = ["Allow", "Forbid", "Replace"];
-    errors.extend(check::one_of(spec, "concurrencyPolicy", &path, &policies));
-    let job = tree::at(spec, &["jobTemplate", "spec"]).unwrap_or(&Value::Null);
-    let path = path.child("jobTemplate").child("spec");
+    let (field, policies) = (CronJobSpec::CONCURRENCY_POLICY, ["Allow", "Forbid", "Replace"]);
+    errors.extend(check::one_of(spec, field, &path, &policies));
+    let (job, path) = (spec.job_template().spec(), path.child("jobTemplate.spec"));
     errors.extend(job_spec(job, &path));
-    if let Some(selector) = tree::at(job, &["selector"]) {
+    if let Some(selector) = job.selector().raw() {
+        let path = path.child("selector");
         let why = "`selector` will be auto-generated";
-        errors.push(FieldError::invalid(
-            &path.child("selector"),
-            selector.clone(),
-            why,
-        ));
+        errors.push(FieldError::invalid(&path, selector.clone(), why));
     }
-    if tree::flag(job, &["manualSelector"]) {
+    if job.manual_selector() == Some(true) {
         let path = path.child("manualSelector");
         errors.push(FieldError::not_supported(&path, true, &["nil", "false"]));
     }
@@ -399,8 +364,8 @@ fn cron_job(object: &Value) -> ErrorList {
 }
 
 /// Validates only the syntax of `timeZone`. The CronJob controller checks whether the zone exists.
-fn time_zone(object: &Value) -> Option<FieldError> {
-    let zone = tree::at(object, &["spec", "timeZone"])?.as_str()?;
+fn time_zone(spec: CronJobSpec<'_>) -> Option<FieldError> {
+    let zone = spec.time_zone()?;
     let path = FieldPath::new("spec.timeZone");
     let part = |part: &str| {
         !part.is_empty()

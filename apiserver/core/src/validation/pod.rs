@@ -6,6 +6,7 @@
 mod affinity;
 mod containers;
 mod environment;
+pub(super) mod fields;
 mod handlers;
 mod mounts;
 mod platform;
@@ -18,57 +19,58 @@ mod volumes;
 
 use std::collections::BTreeSet;
 
+use kubeview::core_v1::{Pod, PodResourceClaim, PodSpec, PodTemplateSpec};
+use kubeview::meta_v1::ObjectMeta;
+use kubeview::{Read, View};
 use serde_json::Value;
 
 use self::containers::{PodContext, image_padding};
+use self::fields::{indexed, required_label, supported, tree_of};
 use super::check;
 use crate::field_error::{ErrorList, FieldError, FieldPath};
 use crate::pod::MIRROR;
-use crate::{metadata, tree};
+use crate::{metadata, names};
 
 pub(super) use affinity::{node_selector, taint_effect};
-pub(super) use platform::platform;
+pub(super) use platform::{APP_ARMOR, platform};
 pub(super) use resources::{allows_overcommit, container_name, quantities, resource_name};
 pub(super) use update::{ephemeral_containers, resize, status, update};
 pub(super) use volumes::plain_source;
 
 /// Validates a new pod.
 pub(super) fn create(pod: &Value) -> ErrorList {
+    let pod = Pod::new(pod);
+    let (spec, path) = (pod.spec(), FieldPath::new("spec"));
     let mut errors = any(pod);
-    let spec = FieldPath::new("spec");
-    if !tree::list(pod, &["spec", "ephemeralContainers"]).is_empty() {
-        let path = spec.child("ephemeralContainers");
+    if !spec.ephemeral_containers().is_empty() {
+        let path = path.child("ephemeralContainers");
         errors.push(FieldError::forbidden(&path, "cannot be set on create"));
     }
-    let gates = tree::list(pod, &["spec", "schedulingGates"]);
-    if !gates.is_empty() && !tree::text(pod, &["spec", "nodeName"]).is_empty() {
+    if !spec.scheduling_gates().is_empty() && !spec.node_name().is_empty() {
         let why = "cannot be set until all schedulingGates have been cleared";
-        errors.push(FieldError::forbidden(&spec.child("nodeName"), why));
+        errors.push(FieldError::forbidden(&path.child("nodeName"), why));
     }
     errors
 }
 
 /// Runs the validation that applies to both new and updated pods.
-fn any(pod: &Value) -> ErrorList {
-    let path = FieldPath::new("spec");
-    let spec = pod.get("spec").unwrap_or(&Value::Null);
-    let mut errors = annotations(pod, spec, &FieldPath::new("metadata.annotations"));
-    errors.extend(pod_spec(spec, Some(tree::name(pod)), &path));
-    if tree::text(spec, &["serviceAccountName"]).is_empty() {
-        for (i, volume) in tree::list(spec, &["volumes"]).iter().enumerate() {
-            let path = path.child("volumes").index(i).child("projected").child("sources");
-            for (j, source) in tree::list(volume, &["projected", "sources"]).iter().enumerate() {
-                if tree::at(source, &["serviceAccountToken"]).is_some() {
-                    let path = path.index(j).child("serviceAccountToken");
+fn any(pod: Pod<'_>) -> ErrorList {
+    let (spec, path) = (pod.spec(), FieldPath::new("spec"));
+    let mut errors = annotations(pod.cast(), &FieldPath::new("metadata.annotations"));
+    errors.extend(pod_spec(spec, Some(pod.metadata().name()), &path));
+    if spec.service_account_name().is_empty() {
+        for (volume, path) in indexed(spec.volumes(), &path.child("volumes")) {
+            for (source, path) in indexed(volume.projected().sources(), &path.child("projected.sources")) {
+                if source.service_account_token().is_set() {
                     let why = "must not be specified when serviceAccountName is not set";
-                    errors.push(FieldError::forbidden(&path, why));
+                    errors.push(FieldError::forbidden(&path.child("serviceAccountToken"), why));
                 }
             }
         }
     }
-    for list in ["containers", "initContainers"] {
-        for (i, container) in tree::list(spec, &[list]).iter().enumerate() {
-            errors.extend(image_padding(container, &path.child(list).index(i)));
+    for list in [PodSpec::CONTAINERS, PodSpec::INIT_CONTAINERS] {
+        for (container, path) in indexed(spec.get_as(list), &path.child(list)) {
+            errors.extend(image_padding(container, &path));
         }
     }
     errors
@@ -76,12 +78,12 @@ fn any(pod: &Value) -> ErrorList {
 
 /// Validates a workload's pod template, which is at `path`.
 pub(super) fn template(template: &Value, path: &FieldPath) -> ErrorList {
-    let spec = template.get("spec").unwrap_or(&Value::Null);
-    let mut errors = template_metadata(template, path);
-    errors.extend(annotations(template, spec, &path.child("annotations")));
-    errors.extend(pod_spec(spec, None, &path.child("spec")));
-    if !tree::list(spec, &["ephemeralContainers"]).is_empty() {
-        let path = path.child("spec").child("ephemeralContainers");
+    let template = PodTemplateSpec::new(template);
+    let mut errors = template_metadata(template.metadata(), path);
+    errors.extend(annotations(template, &path.child("annotations")));
+    errors.extend(pod_spec(template.spec(), None, &path.child("spec")));
+    if !template.spec().ephemeral_containers().is_empty() {
+        let path = path.child("spec.ephemeralContainers");
         let why = "ephemeral containers not allowed in pod template";
         errors.push(FieldError::forbidden(&path, why));
     }
@@ -89,25 +91,25 @@ pub(super) fn template(template: &Value, path: &FieldPath) -> ErrorList {
 }
 
 /// Validates a template's labels and annotations. As in upstream, error paths omit `metadata`.
-fn template_metadata(template: &Value, path: &FieldPath) -> ErrorList {
-    let (labels, annotations) = (["metadata", "labels"], ["metadata", "annotations"]);
-    let mut errors = metadata::validate_labels(template, &labels, &path.child("labels"));
-    let annotations = metadata::validate_annotations(template, &annotations, &path.child("annotations"));
-    errors.extend(annotations);
+fn template_metadata(meta: ObjectMeta<'_>, path: &FieldPath) -> ErrorList {
+    let mut errors = fields::labels(meta.labels(), &path.child("labels"));
+    let (annotations, path) = (Read::read(meta.annotations().raw()), path.child("annotations"));
+    errors.extend(metadata::validate_annotations(annotations, &[], &path));
     errors
 }
 
 const DELETION_COST: &str = "controller.kubernetes.io/pod-deletion-cost";
 
-fn annotations(holder: &Value, spec: &Value, path: &FieldPath) -> ErrorList {
+fn annotations(pod: PodTemplateSpec<'_>, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
-    if let Some(value) = tree::annotation(holder, MIRROR)
-        && tree::text(spec, &["nodeName"]).is_empty()
+    let annotations = pod.metadata().annotations();
+    if let Some(value) = annotations.get(MIRROR)
+        && pod.spec().node_name().is_empty()
     {
         let why = "must set spec.nodeName if mirror pod annotation is set";
         errors.push(FieldError::invalid(&path.key(MIRROR), value, why));
     }
-    if let Some(cost) = tree::annotation(holder, DELETION_COST) {
+    if let Some(cost) = annotations.get(DELETION_COST) {
         let digits = cost.strip_prefix('-').unwrap_or(cost);
         let canonical = cost == "0" || !digits.starts_with(['0', '+']);
         if !canonical || cost.parse::<i32>().is_err() {
@@ -119,21 +121,16 @@ fn annotations(holder: &Value, spec: &Value, path: &FieldPath) -> ErrorList {
 }
 
 /// Validates a pod spec. `pod` is the pod's name, or `None` for a template.
-fn pod_spec(spec: &Value, pod: Option<&str>, path: &FieldPath) -> ErrorList {
+fn pod_spec(spec: PodSpec<'_>, pod: Option<&str>, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
-    if tree::int(spec, &["terminationGracePeriodSeconds"]).is_none() {
-        errors.push(FieldError::required(
-            &path.child("terminationGracePeriodSeconds"),
-            "",
-        ));
+    if spec.termination_grace_period_seconds().is_none() {
+        let path = path.child("terminationGracePeriodSeconds");
+        errors.push(FieldError::required(&path, ""));
     }
-    let (volumes, problems) = volumes::all(spec, pod, path);
+    let (volumes, problems) = volumes::all(spec, pod, &path.child("volumes"));
     errors.extend(problems);
-    let claims: BTreeSet<&str> = tree::list(spec, &["resourceClaims"])
-        .iter()
-        .map(|claim| tree::text(claim, &["name"]))
-        .filter(|name| !name.is_empty())
-        .collect();
+    let claims = spec.resource_claims().iter().map(PodResourceClaim::name);
+    let claims = claims.filter(|name| !name.is_empty()).collect();
     errors.extend(resource_claims(spec, path));
     let context = PodContext {
         spec,
@@ -141,128 +138,116 @@ fn pod_spec(spec: &Value, pod: Option<&str>, path: &FieldPath) -> ErrorList {
         claims,
     };
     errors.extend(containers::all(&context, path));
-    errors.extend(resources::pod(spec, path));
+    errors.extend(resources::pod(tree_of(spec), path));
     errors.extend(host_network_ports(spec, pod.is_some(), path));
     let policies = ["Always", "OnFailure", "Never"];
-    errors.extend(check::one_of(spec, "restartPolicy", path, &policies));
+    errors.extend(check::one_of(spec, PodSpec::RESTART_POLICY, path, &policies));
     let policies = ["ClusterFirstWithHostNet", "ClusterFirst", "Default", "None"];
-    errors.extend(check::one_of(spec, "dnsPolicy", path, &policies));
-    errors.extend(metadata::validate_labels(
-        spec,
-        &["nodeSelector"],
-        &path.child("nodeSelector"),
-    ));
+    errors.extend(check::one_of(spec, PodSpec::DNS_POLICY, path, &policies));
+    errors.extend(fields::labels(spec.node_selector(), &path.child("nodeSelector")));
     errors.extend(security::pod(spec, path));
-    errors.extend(affinity::affinity(spec, path));
+    if let Some(affinity) = spec.affinity().present() {
+        errors.extend(affinity::affinity(affinity, &path.child("affinity")));
+    }
     errors.extend(dns_config(spec, &path.child("dnsConfig")));
-    for (i, gate) in tree::list(spec, &["readinessGates"]).iter().enumerate() {
-        let path = path.child("readinessGates").index(i).child("conditionType");
-        errors.extend(check::qualified_name(tree::text(gate, &["conditionType"]), &path));
+    for (gate, path) in indexed(spec.readiness_gates(), &path.child("readinessGates")) {
+        let path = path.child("conditionType");
+        errors.extend(check::qualified_name(gate.condition_type(), &path));
     }
     errors.extend(scheduling_gates(spec, path));
-    errors.extend(affinity::spread(spec, path));
+    errors.extend(affinity::spread(spec, &path.child("topologySpreadConstraints")));
     errors.extend(single_fields(spec, path));
     errors.extend(affinity::tolerations(spec, path));
-    errors.extend(host_aliases(spec, path));
-    if let Some(amounts) = tree::at(spec, &["overhead"]) {
+    for (alias, path) in indexed(spec.host_aliases(), &path.child("hostAliases")) {
+        errors.extend(check::ip(alias.ip(), &path.child("ip")));
+        for (name, path) in indexed(alias.hostnames(), &path.child("hostnames")) {
+            errors.extend(check::subdomain(name, &path));
+        }
+    }
+    if let Some(amounts) = spec.overhead().raw() {
         errors.extend(resources::overhead(amounts, &path.child("overhead")));
     }
     errors
 }
 
 /// Validates the fields of a pod spec that don't depend on other fields.
-fn single_fields(spec: &Value, path: &FieldPath) -> ErrorList {
+fn single_fields(spec: PodSpec<'_>, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
     type Check = fn(&str, &FieldPath) -> ErrorList;
-    let names: [(&str, Check); 7] = [
-        ("serviceAccountName", check::subdomain),
-        ("nodeName", check::subdomain),
-        ("hostname", check::label),
-        ("hostnameOverride", check::subdomain),
-        ("subdomain", check::label),
-        ("priorityClassName", check::subdomain),
-        ("runtimeClassName", check::subdomain),
+    let names: [(_, Check); 7] = [
+        (PodSpec::SERVICE_ACCOUNT_NAME, check::subdomain),
+        (PodSpec::NODE_NAME, check::subdomain),
+        (PodSpec::HOSTNAME, check::label),
+        (PodSpec::HOSTNAME_OVERRIDE, check::subdomain),
+        (PodSpec::SUBDOMAIN, check::label),
+        (PodSpec::PRIORITY_CLASS_NAME, check::subdomain),
+        (PodSpec::RUNTIME_CLASS_NAME, check::subdomain),
     ];
     for (field, check) in names {
-        let name = tree::text(spec, &[field]);
+        let name: &str = spec.get_as(field);
         if !name.is_empty() {
             errors.extend(check(name, &path.child(field)));
         }
     }
-    if let Some(seconds) = tree::int(spec, &["activeDeadlineSeconds"])
+    if let Some(seconds) = spec.active_deadline_seconds()
         && !(1..=i64::from(i32::MAX)).contains(&seconds)
     {
+        let path = path.child("activeDeadlineSeconds");
         let why = "must be between 1 and 2147483647, inclusive";
-        errors.push(FieldError::invalid(
-            &path.child("activeDeadlineSeconds"),
-            seconds,
-            why,
-        ));
+        errors.push(FieldError::invalid(&path, seconds, why));
     }
-    let policies = ["PreemptLowerPriority", "Never"];
-    errors.extend(check::optional_one_of(spec, "preemptionPolicy", path, &policies));
-    if let Some(os) = tree::at(spec, &["os"]) {
-        match tree::text(os, &["name"]) {
-            "" => errors.push(FieldError::required(
-                &path.child("os").child("name"),
-                "cannot be empty",
-            )),
-            "linux" | "windows" => {}
-            name => errors.push(FieldError::not_supported(
-                &path.child("os"),
-                name,
-                &["linux", "windows"],
-            )),
+    let (field, policies) = (PodSpec::PREEMPTION_POLICY, ["PreemptLowerPriority", "Never"]);
+    errors.extend(check::optional_one_of(spec, field, path, &policies));
+    if let Some(os) = spec.os().present() {
+        match os.name() {
+            "" => errors.push(FieldError::required(&path.child("os.name"), "cannot be empty")),
+            name => errors.extend(supported(name, &path.child("os"), &["linux", "windows"])),
         }
     }
     errors
 }
 
-fn resource_claims(spec: &Value, path: &FieldPath) -> ErrorList {
+fn resource_claims(spec: PodSpec<'_>, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
     let mut names = BTreeSet::new();
-    for (i, claim) in tree::list(spec, &["resourceClaims"]).iter().enumerate() {
-        let path = path.child("resourceClaims").index(i);
-        let name = tree::text(claim, &["name"]);
-        if name.is_empty() {
-            errors.push(FieldError::required(&path.child("name"), ""));
-        } else if names.insert(name) {
-            errors.extend(check::label(name, &path.child("name")));
+    for (claim, path) in indexed(spec.resource_claims(), &path.child("resourceClaims")) {
+        let name = claim.name();
+        if name.is_empty() || names.insert(name) {
+            errors.extend(required_label(name, &path.child("name")));
         } else {
             errors.push(FieldError::duplicate(&path.child("name"), name));
         }
-        let sources = ["resourceClaimName", "resourceClaimTemplateName"];
-        let set: Vec<&str> = sources
-            .into_iter()
-            .filter(|field| tree::at(claim, &[field]).is_some())
-            .collect();
-        let why = match set.len() {
-            0 => Some("must specify one of: `resourceClaimName`, `resourceClaimTemplateName`"),
-            1 => None,
-            _ => Some("at most one of `resourceClaimName` or `resourceClaimTemplateName` may be specified"),
-        };
-        errors.extend(why.map(|why| FieldError::invalid(&path, claim.clone(), why)));
-        for field in set {
-            errors.extend(check::subdomain(tree::text(claim, &[field]), &path.child(field)));
+        let (direct, template) = (claim.resource_claim_name(), claim.resource_claim_template_name());
+        if direct.is_some() == template.is_some() {
+            let why = if direct.is_some() {
+                "at most one of `resourceClaimName` or `resourceClaimTemplateName` may be specified"
+            } else {
+                "must specify one of: `resourceClaimName`, `resourceClaimTemplateName`"
+            };
+            errors.push(FieldError::invalid(&path, claim.raw().cloned(), why));
+        }
+        if let Some(name) = direct {
+            errors.extend(check::subdomain(name, &path.child("resourceClaimName")));
+        }
+        if let Some(name) = template {
+            errors.extend(check::subdomain(name, &path.child("resourceClaimTemplateName")));
         }
     }
     errors
 }
 
 /// With `hostNetwork`, `hostPort` must equal `containerPort`. Templates may omit it, because pods get it by defaulting.
-fn host_network_ports(spec: &Value, is_pod: bool, path: &FieldPath) -> ErrorList {
+fn host_network_ports(spec: PodSpec<'_>, is_pod: bool, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
-    if !tree::flag(spec, &["hostNetwork"]) {
+    if !spec.host_network() {
         return errors;
     }
-    for (i, container) in tree::list(spec, &["containers"]).iter().enumerate() {
-        let path = path.child("containers").index(i).child("ports");
-        for (j, port) in tree::list(container, &["ports"]).iter().enumerate() {
-            let host = tree::int(port, &["hostPort"]).unwrap_or(0);
-            let differs = host != tree::int(port, &["containerPort"]).unwrap_or(0);
-            if differs && (is_pod || host != 0) {
+    for (container, path) in indexed(spec.containers(), &path.child("containers")) {
+        for (port, path) in indexed(container.ports(), &path.child("ports")) {
+            let host = port.host_port();
+            if host != port.container_port() && (is_pod || host != 0) {
                 let why = "must match `containerPort` when `hostNetwork` is true";
-                errors.push(FieldError::invalid(&path.index(j).child("hostPort"), host, why));
+                errors.push(FieldError::invalid(&path.child("hostPort"), host, why));
             }
         }
     }
@@ -274,78 +259,59 @@ const MAX_NAMESERVERS: usize = 3;
 const MAX_SEARCHES: usize = 32;
 const MAX_SEARCH_CHARS: usize = 2048;
 
-fn dns_config(spec: &Value, path: &FieldPath) -> ErrorList {
+fn dns_config(spec: PodSpec<'_>, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
-    let config = tree::at(spec, &["dnsConfig"]);
-    let servers = tree::list(spec, &["dnsConfig", "nameservers"]);
-    if tree::text(spec, &["dnsPolicy"]) == "None" {
-        if config.is_none() {
+    let config = spec.dns_config();
+    let (servers, server_path) = (config.nameservers(), path.child("nameservers"));
+    if spec.dns_policy() == "None" {
+        if !config.is_set() {
             let why = "must provide `dnsConfig` when `dnsPolicy` is None";
             return vec![FieldError::required(path, why)];
         }
         if servers.is_empty() {
             let why = "must provide at least one DNS nameserver when `dnsPolicy` is None";
-            return vec![FieldError::required(&path.child("nameservers"), why)];
+            return vec![FieldError::required(&server_path, why)];
         }
     }
-    let server_path = path.child("nameservers");
     if servers.len() > MAX_NAMESERVERS {
         let why = format!("must not have more than {MAX_NAMESERVERS} nameservers");
-        errors.push(FieldError::invalid(&server_path, servers.to_vec(), why));
+        errors.push(FieldError::invalid(&server_path, servers.as_slice(), why));
     }
-    for (i, server) in servers.iter().filter_map(Value::as_str).enumerate() {
-        errors.extend(check::ip(server, &server_path.index(i)));
+    for (server, path) in indexed(servers, &server_path) {
+        errors.extend(check::ip(server, &path));
     }
-    let searches = tree::list(spec, &["dnsConfig", "searches"]);
-    let search_path = path.child("searches");
+    let (searches, search_path) = (config.searches(), path.child("searches"));
     if searches.len() > MAX_SEARCHES {
         let why = format!("must not have more than {MAX_SEARCHES} search paths");
-        errors.push(FieldError::invalid(&search_path, searches.to_vec(), why));
+        errors.push(FieldError::invalid(&search_path, searches.as_slice(), why));
     }
-    let texts: Vec<&str> = searches.iter().filter_map(Value::as_str).collect();
-    if texts.join(" ").len() > MAX_SEARCH_CHARS {
+    if searches.to_vec().join(" ").len() > MAX_SEARCH_CHARS {
         let why = format!(
             "must not have more than {MAX_SEARCH_CHARS} characters (including spaces) in the search list"
         );
-        errors.push(FieldError::invalid(&search_path, searches.to_vec(), why));
+        errors.push(FieldError::invalid(&search_path, searches.as_slice(), why));
     }
-    for (i, search) in texts.iter().enumerate().filter(|(_, search)| **search != ".") {
+    for (search, path) in indexed(searches, &search_path).filter(|(search, _)| *search != ".") {
         // Unlike other DNS names, search domains may contain underscores.
         let search = search.strip_suffix('.').unwrap_or(search);
-        let reasons = crate::names::dns1123_subdomain(&search.replace('_', "a"), false);
-        errors.extend(check::invalid(&search_path.index(i), search, reasons));
+        let reasons = names::dns1123_subdomain(&search.replace('_', "a"), false);
+        errors.extend(check::invalid(&path, search, reasons));
     }
-    for (i, option) in tree::list(spec, &["dnsConfig", "options"]).iter().enumerate() {
-        if tree::text(option, &["name"]).is_empty() {
-            let path = path.child("options").index(i);
+    for (option, path) in indexed(config.options(), &path.child("options")) {
+        if option.name().is_empty() {
             errors.push(FieldError::required(&path, "must not be empty"));
         }
     }
     errors
 }
 
-fn scheduling_gates(spec: &Value, path: &FieldPath) -> ErrorList {
+fn scheduling_gates(spec: PodSpec<'_>, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
     let mut seen = BTreeSet::new();
-    for (i, gate) in tree::list(spec, &["schedulingGates"]).iter().enumerate() {
-        let path = path.child("schedulingGates").index(i);
-        let name = tree::text(gate, &["name"]);
-        errors.extend(check::qualified_name(name, &path));
-        if !seen.insert(name) {
-            errors.push(FieldError::duplicate(&path, name));
-        }
-    }
-    errors
-}
-
-fn host_aliases(spec: &Value, path: &FieldPath) -> ErrorList {
-    let mut errors = ErrorList::new();
-    for (i, alias) in tree::list(spec, &["hostAliases"]).iter().enumerate() {
-        let path = path.child("hostAliases").index(i);
-        errors.extend(check::ip(tree::text(alias, &["ip"]), &path.child("ip")));
-        let names = tree::list(alias, &["hostnames"]).iter();
-        for (j, name) in names.filter_map(Value::as_str).enumerate() {
-            errors.extend(check::subdomain(name, &path.child("hostnames").index(j)));
+    for (gate, path) in indexed(spec.scheduling_gates(), &path.child("schedulingGates")) {
+        errors.extend(check::qualified_name(gate.name(), &path));
+        if !seen.insert(gate.name()) {
+            errors.push(FieldError::duplicate(&path, gate.name()));
         }
     }
     errors

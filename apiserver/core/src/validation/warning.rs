@@ -3,42 +3,33 @@
 
 mod pod;
 
+use kubeview::core_v1::{
+    NodeSelectorTerm, PersistentVolume, PersistentVolumeClaim, PersistentVolumeClaimSpec, PodTemplateSpec,
+    Service,
+};
+use kubeview::networking_v1::Ingress;
+use kubeview::{Map, Object, View};
 use quantity::Quantity;
 use serde_json::Value;
 
+use super::pod::fields::indexed;
 use crate::field_error::FieldPath;
+use crate::pod::template_path;
 use crate::{names, tree};
 
 /// Returns the warnings for a created or updated object. As in upstream, workloads get warnings on update only if their
 /// template changes, and pods never do.
 pub(super) fn for_object(group: &str, plural: &str, new: &Value, old: Option<&Value>) -> Vec<String> {
-    let mut warnings = Vec::new();
-    if old.is_none() {
-        warnings.extend(name(group, plural, new));
-    }
-    let template: &[&str] = match (group, plural) {
-        ("", "pods") => {
-            if old.is_none() {
-                warnings.extend(pod::for_pod(new, &FieldPath::default()));
-            }
-            return warnings;
-        }
-        ("", "podtemplates") => &["template"],
-        ("batch", "cronjobs") => &["spec", "jobTemplate", "spec", "template"],
-        ("apps", "deployments" | "replicasets" | "daemonsets" | "statefulsets")
-        | ("", "replicationcontrollers")
-        | ("batch", "jobs") => &["spec", "template"],
-        _ => {
-            warnings.extend(other(group, plural, new, old.is_some()));
-            return warnings;
-        }
+    let mut warnings = Vec::from_iter(name(group, plural, new).filter(|_| old.is_none()));
+    let Some(at) = template_path(group, plural) else {
+        warnings.extend(other(group, plural, new, old.is_some()));
+        return warnings;
     };
-    let new_template = tree::at(new, template);
-    if !old.is_some_and(|old| tree::same(new_template, tree::at(old, template)))
-        && let Some(template_of_pods) = new_template
+    if let Some(template) = tree::at(new, at)
+        && !old.is_some_and(|old| tree::same(Some(template), tree::at(old, at)))
     {
-        let path = FieldPath::new(&template.join("."));
-        warnings.extend(pod::for_pod(template_of_pods, &path));
+        let path = FieldPath::new(&at.join("."));
+        warnings.extend(pod::for_pod(PodTemplateSpec::new(template), &path));
     }
     warnings
 }
@@ -64,28 +55,30 @@ fn name(group: &str, plural: &str, object: &Value) -> Option<String> {
 
 fn other(group: &str, plural: &str, new: &Value, is_update: bool) -> Vec<String> {
     match (group, plural) {
-        ("", "services") => service(new),
-        ("", "persistentvolumeclaims") => claim(new),
-        ("", "persistentvolumes") => volume(new),
+        ("", "pods") if !is_update => pod::for_pod(PodTemplateSpec::new(new), &FieldPath::default()),
+        ("", "services") => service(Service::new(new)),
+        ("", "persistentvolumeclaims") => claim(PersistentVolumeClaim::new(new)),
+        ("", "persistentvolumes") => volume(PersistentVolume::new(new)),
         ("", "serviceaccounts") => {
             let key = "kubernetes.io/enforce-mountable-secrets";
-            let path = FieldPath::new("metadata.annotations").key(key);
             let why = "deprecated in v1.32+; prefer separate namespaces to isolate access to mounted secrets";
-            let has = tree::annotation(new, key).is_some();
-            has.then(|| format!("{path}: {why}")).into_iter().collect()
+            Vec::from_iter(annotation(Object::new(new), key, why))
         }
-        ("networking.k8s.io", "ingresses") => {
-            let old = tree::annotation(new, "kubernetes.io/ingress.class").is_some();
-            let named = tree::at(new, &["spec", "ingressClassName"]).is_some();
-            let text = "annotation \"kubernetes.io/ingress.class\" is deprecated, please use 'spec.ingressClassName' \
-                        instead";
-            (old && !named && !is_update)
-                .then(|| text.to_owned())
-                .into_iter()
-                .collect()
-        }
+        ("networking.k8s.io", "ingresses") if !is_update => Vec::from_iter(ingress(Ingress::new(new))),
         _ => Vec::new(),
     }
+}
+
+/// Warns if the object has the annotation `key`.
+fn annotation(object: Object<'_>, key: &str, why: &str) -> Option<String> {
+    let has = object.metadata().annotations().contains_key(key);
+    has.then(|| format!("metadata.annotations[{key}]: {why}"))
+}
+
+fn ingress(ingress: Ingress<'_>) -> Option<String> {
+    let key = "kubernetes.io/ingress.class";
+    (ingress.metadata().annotations().contains_key(key) && ingress.spec().ingress_class_name().is_none())
+        .then(|| format!("annotation {key:?} is deprecated, please use 'spec.ingressClassName' instead"))
 }
 
 /// Returns the deprecation message for a node label, if it is deprecated.
@@ -112,103 +105,74 @@ fn deprecated_label(key: &str) -> Option<&'static str> {
 }
 
 /// Warns about deprecated labels in a node selector term.
-fn deprecated_labels_in_term(term: &Value, path: &FieldPath) -> Vec<String> {
-    let expressions = tree::list(term, &["matchExpressions"]).iter().enumerate();
-    expressions
-        .filter_map(|(i, expression)| {
-            let key = tree::text(expression, &["key"]);
-            let path = path.child("matchExpressions").index(i).child("key");
-            Some(format!("{path}: {key} is {}", deprecated_label(key)?))
+fn deprecated_labels_in_term(term: NodeSelectorTerm<'_>, path: &FieldPath) -> Vec<String> {
+    indexed(term.match_expressions(), &path.child("matchExpressions"))
+        .filter_map(|(expression, path)| {
+            let key = expression.key();
+            Some(format!("{path}.key: {key} is {}", deprecated_label(key)?))
         })
         .collect()
 }
 
 /// Warns about fractional byte values, such as `128m`, which means 0.128 bytes where `128Mi` was meant.
-fn fractional(holder: &Value, at: &[&str], name: &str, path: &FieldPath) -> Option<String> {
-    let amounts = tree::map(holder, at)?;
+fn fractional<'a>(amounts: Map<'a, &'a Value>, name: &str, path: &FieldPath) -> Option<String> {
     let amount = Quantity::from_value(amounts.get(name)?).ok()?;
-    let path = at
-        .iter()
-        .fold(path.clone(), |path, field| path.child(field))
-        .key(name);
     (!amount.is_integer())
-        .then(|| format!("{path}: fractional byte value \"{amount}\" is invalid, must be an integer"))
+        .then(|| format!("{path}[{name}]: fractional byte value \"{amount}\" is invalid, must be an integer"))
 }
 
-fn claim(claim: &Value) -> Vec<String> {
-    let mut warnings = Vec::new();
-    let key = "volume.beta.kubernetes.io/storage-class";
-    if tree::annotation(claim, key).is_some() {
-        let path = FieldPath::new("metadata.annotations").key(key);
-        warnings.push(format!(
-            "{path}: deprecated since v1.8; use \"storageClassName\" attribute instead"
-        ));
-    }
-    let spec = claim.get("spec").unwrap_or(&Value::Null);
-    for side in ["requests", "limits"] {
-        let path = FieldPath::new("spec");
-        warnings.extend(fractional(spec, &["resources", side], "storage", &path));
-    }
+fn fractional_storage(spec: PersistentVolumeClaimSpec<'_>, path: &FieldPath) -> Vec<String> {
+    let (resources, path) = (spec.resources(), path.child("resources"));
+    let requests = fractional(resources.requests(), "storage", &path.child("requests"));
+    let limits = fractional(resources.limits(), "storage", &path.child("limits"));
+    requests.into_iter().chain(limits).collect()
+}
+
+fn storage_class_annotation(object: Object<'_>) -> Option<String> {
+    let why = "deprecated since v1.8; use \"storageClassName\" attribute instead";
+    annotation(object, "volume.beta.kubernetes.io/storage-class", why)
+}
+
+fn claim(claim: PersistentVolumeClaim<'_>) -> Vec<String> {
+    let mut warnings = Vec::from_iter(storage_class_annotation(claim.cast()));
+    warnings.extend(fractional_storage(claim.spec(), &FieldPath::new("spec")));
     warnings
 }
 
-fn volume(volume: &Value) -> Vec<String> {
-    let mut warnings = Vec::new();
-    for (key, why) in [
-        (
-            "volume.beta.kubernetes.io/storage-class",
-            "deprecated since v1.8; use \"storageClassName\" attribute instead",
-        ),
-        (
-            "volume.beta.kubernetes.io/mount-options",
-            "deprecated since v1.31; use \"mountOptions\" attribute instead",
-        ),
-    ] {
-        if tree::annotation(volume, key).is_some() {
-            warnings.push(format!(
-                "{}: {why}",
-                FieldPath::new("metadata.annotations").key(key)
-            ));
-        }
-    }
-    let spec = FieldPath::new("spec");
-    if tree::text(volume, &["spec", "persistentVolumeReclaimPolicy"]) == "Recycle" {
-        let path = spec.child("persistentVolumeReclaimPolicy");
+fn volume(volume: PersistentVolume<'_>) -> Vec<String> {
+    let mut warnings = Vec::from_iter(storage_class_annotation(volume.cast()));
+    let key = "volume.beta.kubernetes.io/mount-options";
+    let why = "deprecated since v1.31; use \"mountOptions\" attribute instead";
+    warnings.extend(annotation(volume.cast(), key, why));
+    let (spec, path) = (volume.spec(), FieldPath::new("spec"));
+    if spec.persistent_volume_reclaim_policy() == "Recycle" {
         warnings.push(format!(
-            "{path}: The Recycle reclaim policy is deprecated. Instead, the recommended approach is to use dynamic \
-             provisioning."
+            "{path}.persistentVolumeReclaimPolicy: The Recycle reclaim policy is deprecated. Instead, the recommended \
+             approach is to use dynamic provisioning."
         ));
     }
-    let terms = ["spec", "nodeAffinity", "required", "nodeSelectorTerms"];
-    let path = FieldPath::new(&terms.join("."));
-    for (i, term) in tree::list(volume, &terms).iter().enumerate() {
-        warnings.extend(deprecated_labels_in_term(term, &path.index(i)));
+    let terms = spec.node_affinity().required().node_selector_terms();
+    for (term, path) in indexed(terms, &path.child("nodeAffinity.required.nodeSelectorTerms")) {
+        warnings.extend(deprecated_labels_in_term(term, &path));
     }
-    for (kind, since, until) in pod::DEPRECATED_VOLUMES {
-        if tree::at(volume, &["spec", kind]).is_some() {
-            let path = spec.child(kind);
-            warnings.push(format!(
-                "{path}: deprecated in {since}, non-functional in {until}+"
-            ));
-        }
-    }
+    warnings.extend(pod::deprecated_sources(spec.cast(), &path));
     warnings
 }
 
-fn service(service: &Value) -> Vec<String> {
-    let spec = service.get("spec").unwrap_or(&Value::Null);
-    let external_name = tree::text(spec, &["type"]) == "ExternalName";
-    let headless = !external_name && tree::text(spec, &["clusterIP"]) == "None";
-    let addresses = !tree::list(spec, &["externalIPs"]).is_empty();
+fn service(service: Service<'_>) -> Vec<String> {
+    let spec = service.spec();
+    let external_name = spec.type_() == "ExternalName";
+    let headless = !external_name && spec.cluster_ip() == "None";
+    let addresses = !spec.external_ips().is_empty();
     let hints = "service.kubernetes.io/topology-aware-hints";
     [
         (
-            tree::annotation(service, hints).is_some(),
+            service.metadata().annotations().contains_key(hints),
             "annotation service.kubernetes.io/topology-aware-hints is deprecated, please use \
              service.kubernetes.io/topology-mode instead",
         ),
         (
-            headless && !tree::text(spec, &["loadBalancerIP"]).is_empty(),
+            headless && !spec.load_balancer_ip().is_empty(),
             "spec.loadBalancerIP is ignored for headless services",
         ),
         (
@@ -216,7 +180,7 @@ fn service(service: &Value) -> Vec<String> {
             "spec.externalIPs is ignored for headless services",
         ),
         (
-            headless && tree::text(spec, &["sessionAffinity"]) == "ClientIP",
+            headless && spec.session_affinity() == "ClientIP",
             "spec.SessionAffinity is ignored for headless services",
         ),
         (
@@ -228,11 +192,11 @@ fn service(service: &Value) -> Vec<String> {
             "spec.externalIPs is ignored when spec.type is \"ExternalName\"",
         ),
         (
-            !external_name && !tree::text(spec, &["externalName"]).is_empty(),
+            !external_name && !spec.external_name().is_empty(),
             "spec.externalName is ignored when spec.type is not \"ExternalName\"",
         ),
         (
-            tree::text(spec, &["trafficDistribution"]) == "PreferClose",
+            spec.traffic_distribution() == Some("PreferClose"),
             "spec.trafficDistribution: \"PreferClose\" is deprecated; use \"PreferSameZone\"",
         ),
     ]

@@ -1,88 +1,86 @@
 //! Validates long-running workloads (`pkg/apis/apps/validation/validation.go`, and ReplicationControllers in
 //! `pkg/apis/core/validation`).
 
+use kubeview::View;
+use kubeview::apps_v1::{
+    ControllerRevision, DaemonSet, DaemonSetSpec, Deployment, DeploymentSpec, DeploymentStrategy, ReplicaSet,
+    ReplicaSetSpec, ReplicaSetStatus, RollingUpdateDaemonSet, RollingUpdateDeployment,
+    RollingUpdateStatefulSetStrategy, StatefulSet, StatefulSetSpec, StatefulSetUpdateStrategy,
+};
+use kubeview::core_v1::{PodSpec, PodTemplateSpec, ReplicationController, ReplicationControllerSpec, Volume};
 use serde_json::{Value, json};
 
+use super::pod::fields::{self, indexed, label_selector, supported, tree_of};
 use super::{check, pod, storage};
 use crate::field_error::{ErrorList, FieldError, FieldPath};
-use crate::label_selector::{self, LabelSelector};
-use crate::{metadata, tree};
+use crate::label_selector::LabelSelector;
+use crate::tree;
 
-const MISMATCH: &str = "`selector` does not match template `labels`";
-
-/// Checks that a workload's selector is present, valid, not empty, and matches the labels of its pod template.
-fn selector(spec: &Value, kind: &str, path: &FieldPath) -> ErrorList {
-    let at = path.child("selector");
-    let Some(selector) = tree::at(spec, &["selector"]) else {
+/// Checks that a workload's selector is present, valid, not empty, and matches the labels of its pod template. The
+/// specs of all workloads in the group `apps` have these two fields of a ReplicaSet's.
+fn selector(spec: ReplicaSetSpec<'_>, kind: &str, path: &FieldPath) -> ErrorList {
+    let (selector, at) = (spec.selector(), path.child("selector"));
+    if !selector.is_set() {
         return vec![FieldError::required(&at, "")];
-    };
-    let mut errors = label_selector::validate(selector, &at);
-    let valid = errors.is_empty();
-    if ["matchLabels", "matchExpressions"]
-        .iter()
-        .all(|field| tree::at(selector, &[field]).is_none_or(tree::is_empty))
-    {
+    }
+    let mut errors = label_selector(selector, &at);
+    if selector.match_labels().is_empty() && selector.match_expressions().is_empty() {
         let why = format!("empty selector is invalid for {kind}");
-        errors.push(FieldError::invalid(&at, selector.clone(), why));
-    } else if valid {
-        errors.extend(template_matches(
-            &LabelSelector::from_object(Some(selector)),
-            spec,
-            path,
-        ));
+        errors.push(FieldError::invalid(&at, selector.raw().cloned(), why));
+    } else if errors.is_empty() {
+        let selector = LabelSelector::from_object(selector.raw());
+        errors.extend(template_matches(&selector, spec.template(), path));
     }
     errors
 }
 
-fn template_matches(selector: &LabelSelector, spec: &Value, path: &FieldPath) -> Option<FieldError> {
-    let labels = tree::at(spec, &["template", "metadata", "labels"]);
-    let at = path.child("template").child("metadata").child("labels");
-    let shown = labels.cloned().unwrap_or_else(|| json!({}));
-    (!selector.matches_map(labels)).then(|| FieldError::invalid(&at, shown, MISMATCH))
+/// Checks that `selector` matches the pod template of the spec at `path`.
+pub(super) fn template_matches(
+    selector: &LabelSelector,
+    template: PodTemplateSpec<'_>,
+    path: &FieldPath,
+) -> Option<FieldError> {
+    let labels = template.metadata().labels().raw();
+    (!selector.matches_map(labels)).then(|| {
+        let shown = labels.cloned().unwrap_or_else(|| json!({}));
+        let why = "`selector` does not match template `labels`";
+        FieldError::invalid(&path.child("template.metadata.labels"), shown, why)
+    })
 }
 
-/// Checks that the pod template has `restartPolicy: Always` and no `activeDeadlineSeconds`.
-fn runs_forever(spec: &Value, kind: &str, path: &FieldPath) -> ErrorList {
-    let mut errors = ErrorList::new();
-    let path = path.child("template").child("spec");
-    let policy = tree::text(spec, &["template", "spec", "restartPolicy"]);
-    if policy != "Always" {
-        let path = path.child("restartPolicy");
-        errors.push(FieldError::not_supported(&path, policy, &["Always"]));
-    }
-    if tree::at(spec, &["template", "spec", "activeDeadlineSeconds"]).is_some() {
+/// Validates the pod template of the spec at `path`. It must have `restartPolicy: Always` and no
+/// `activeDeadlineSeconds`.
+fn template(template: PodTemplateSpec<'_>, kind: &str, path: &FieldPath) -> ErrorList {
+    let path = path.child("template");
+    let mut errors = match template.raw() {
+        Some(template) => pod::template(template, &path),
+        None => vec![FieldError::required(&path, "")],
+    };
+    let (spec, path) = (template.spec(), path.child("spec"));
+    let policy = spec.restart_policy();
+    errors.extend(supported(policy, &path.child("restartPolicy"), &["Always"]));
+    if spec.active_deadline_seconds().is_some() {
         let why = format!("activeDeadlineSeconds in {kind} is not Supported");
         errors.push(FieldError::forbidden(&path.child("activeDeadlineSeconds"), why));
     }
     errors
 }
 
-fn template(spec: &Value, path: &FieldPath) -> ErrorList {
-    match tree::at(spec, &["template"]) {
-        Some(template) => pod::template(template, &path.child("template")),
-        None => vec![FieldError::required(&path.child("template"), "")],
-    }
-}
-
-fn spec_of(object: &Value) -> (&Value, FieldPath) {
-    (object.get("spec").unwrap_or(&Value::Null), FieldPath::new("spec"))
-}
-
 pub(super) fn deployment(object: &Value) -> ErrorList {
-    let (spec, path) = spec_of(object);
+    let (spec, path) = (Deployment::new(object).spec(), FieldPath::new("spec"));
     let numbers = [
-        "replicas",
-        "minReadySeconds",
-        "revisionHistoryLimit",
-        "progressDeadlineSeconds",
+        DeploymentSpec::REPLICAS,
+        DeploymentSpec::MIN_READY_SECONDS,
+        DeploymentSpec::REVISION_HISTORY_LIMIT,
+        DeploymentSpec::PROGRESS_DEADLINE_SECONDS,
     ];
     let mut errors = check::not_negative(spec, &numbers, &path);
-    errors.extend(selector(spec, "deployment", &path));
-    errors.extend(template(spec, &path));
-    errors.extend(runs_forever(spec, "ReplicaSet", &path));
-    errors.extend(deployment_strategy(spec, &path.child("strategy")));
-    let ready = tree::int(spec, &["minReadySeconds"]).unwrap_or(0);
-    if let Some(deadline) = tree::int(spec, &["progressDeadlineSeconds"]).filter(|n| *n <= ready) {
+    errors.extend(selector(spec.cast(), "deployment", &path));
+    errors.extend(template(spec.template(), "ReplicaSet", &path));
+    errors.extend(deployment_strategy(spec.strategy(), &path.child("strategy")));
+    if let Some(deadline) = spec.progress_deadline_seconds()
+        && deadline <= spec.min_ready_seconds()
+    {
         let why = "must be greater than minReadySeconds";
         let path = path.child("progressDeadlineSeconds");
         errors.push(FieldError::invalid(&path, deadline, why));
@@ -90,110 +88,96 @@ pub(super) fn deployment(object: &Value) -> ErrorList {
     errors
 }
 
-fn deployment_strategy(spec: &Value, path: &FieldPath) -> ErrorList {
-    let rolling = tree::at(spec, &["strategy", "rollingUpdate"]);
-    let rolling_path = path.child("rollingUpdate");
-    match (tree::text(spec, &["strategy", "type"]), rolling) {
+fn deployment_strategy(strategy: DeploymentStrategy<'_>, path: &FieldPath) -> ErrorList {
+    use RollingUpdateDeployment as Rolling;
+    let at = path.child("rollingUpdate");
+    match (strategy.type_(), strategy.rolling_update().present()) {
         ("Recreate", Some(_)) => {
             let why = "may not be specified when strategy `type` is 'Recreate'";
-            vec![FieldError::forbidden(&rolling_path, why)]
+            vec![FieldError::forbidden(&at, why)]
         }
         ("Recreate", None) => ErrorList::new(),
         ("RollingUpdate", None) => {
             let why = "this should be defaulted and never be nil";
-            vec![FieldError::required(&rolling_path, why)]
+            vec![FieldError::required(&at, why)]
         }
         ("RollingUpdate", Some(rolling)) => {
-            let mut errors = check::int_or_percent(rolling, "maxUnavailable", &rolling_path);
-            errors.extend(check::int_or_percent(rolling, "maxSurge", &rolling_path));
-            if check::is_zero(rolling, "maxUnavailable") && check::is_zero(rolling, "maxSurge") {
-                let shown = rolling.get("maxUnavailable").cloned().unwrap_or(json!(0));
+            let (unavailable, surge) = (Rolling::MAX_UNAVAILABLE, Rolling::MAX_SURGE);
+            let mut errors = check::int_or_percent(rolling, unavailable, &at);
+            errors.extend(check::int_or_percent(rolling, surge, &at));
+            if check::is_zero(rolling, unavailable) && check::is_zero(rolling, surge) {
+                let shown = rolling.max_unavailable().cloned().unwrap_or(json!(0));
                 let why = "may not be 0 when `maxSurge` is 0";
-                let path = rolling_path.child("maxUnavailable");
-                errors.push(FieldError::invalid(&path, shown, why));
+                errors.push(FieldError::invalid(&at.child(unavailable), shown, why));
             }
-            errors.extend(check::at_most_100_percent(
-                rolling,
-                "maxUnavailable",
-                &rolling_path,
-            ));
+            errors.extend(check::at_most_100_percent(rolling, unavailable, &at));
             errors
         }
         _ => {
-            let shown = tree::at(spec, &["strategy"]).cloned().unwrap_or_default();
-            let supported = ["Recreate", "RollingUpdate"];
-            vec![FieldError::not_supported(path, shown, &supported)]
+            let types = ["Recreate", "RollingUpdate"];
+            vec![FieldError::not_supported(path, strategy.raw().cloned(), &types)]
         }
     }
 }
 
 pub(super) fn replica_set(object: &Value) -> ErrorList {
-    let (spec, path) = spec_of(object);
-    let mut errors = check::not_negative(spec, &["replicas", "minReadySeconds"], &path);
+    let (spec, path) = (ReplicaSet::new(object).spec(), FieldPath::new("spec"));
+    let numbers = [ReplicaSetSpec::REPLICAS, ReplicaSetSpec::MIN_READY_SECONDS];
+    let mut errors = check::not_negative(spec, &numbers, &path);
     errors.extend(selector(spec, "deployment", &path));
-    errors.extend(template(spec, &path));
-    errors.extend(runs_forever(spec, "ReplicaSet", &path));
+    errors.extend(template(spec.template(), "ReplicaSet", &path));
     errors
 }
 
 pub(super) fn replication_controller(object: &Value) -> ErrorList {
-    let (spec, path) = spec_of(object);
-    let mut errors = check::not_negative(spec, &["minReadySeconds", "replicas"], &path);
-    match tree::at(spec, &["selector"]).filter(|selector| !tree::is_empty(selector)) {
-        None => errors.push(FieldError::required(&path.child("selector"), "")),
-        Some(labels) => errors.extend(template_matches(&LabelSelector::from_map(labels), spec, &path)),
+    use ReplicationControllerSpec as Spec;
+    let (spec, path) = (ReplicationController::new(object).spec(), FieldPath::new("spec"));
+    let mut errors = check::not_negative(spec, &[Spec::MIN_READY_SECONDS, Spec::REPLICAS], &path);
+    if let Some(labels) = spec.selector().raw().filter(|labels| !tree::is_empty(labels)) {
+        let selector = LabelSelector::from_map(labels);
+        errors.extend(template_matches(&selector, spec.template(), &path));
+    } else {
+        errors.push(FieldError::required(&path.child("selector"), ""));
     }
-    errors.extend(template(spec, &path));
-    errors.extend(runs_forever(spec, "ReplicationController", &path));
+    errors.extend(template(spec.template(), "ReplicationController", &path));
     errors
 }
 
 pub(super) fn daemon_set(object: &Value) -> ErrorList {
-    let (spec, path) = spec_of(object);
-    let mut errors = selector(spec, "daemonset", &path);
-    errors.extend(template(spec, &path));
-    errors.extend(runs_forever(spec, "DaemonSet", &path));
-    let numbers = ["minReadySeconds", "revisionHistoryLimit"];
+    use DaemonSetSpec as Spec;
+    let (spec, path) = (DaemonSet::new(object).spec(), FieldPath::new("spec"));
+    let mut errors = selector(spec.cast(), "daemonset", &path);
+    errors.extend(template(spec.template(), "DaemonSet", &path));
+    let numbers = [Spec::MIN_READY_SECONDS, Spec::REVISION_HISTORY_LIMIT];
     errors.extend(check::not_negative(spec, &numbers, &path));
-    let path = path.child("updateStrategy");
-    let strategy = tree::at(spec, &["updateStrategy"]);
-    match tree::text(spec, &["updateStrategy", "type"]) {
-        "OnDelete" => {}
-        "RollingUpdate" => match strategy.and_then(|strategy| tree::at(strategy, &["rollingUpdate"])) {
-            Some(rolling) => errors.extend(daemon_rolling(rolling, &path.child("rollingUpdate"))),
-            None => errors.push(FieldError::required(&path.child("rollingUpdate"), "")),
-        },
+    let (strategy, path) = (spec.update_strategy(), path.child("updateStrategy"));
+    match (strategy.type_(), strategy.rolling_update().present()) {
+        ("OnDelete", _) => {}
+        ("RollingUpdate", Some(rolling)) => errors.extend(daemon_rolling(rolling, &path)),
+        ("RollingUpdate", None) => errors.push(FieldError::required(&path.child("rollingUpdate"), "")),
         _ => {
-            let shown = strategy.cloned().unwrap_or_default();
-            errors.push(FieldError::not_supported(
-                &path,
-                shown,
-                &["RollingUpdate", "OnDelete"],
-            ));
+            let types = ["RollingUpdate", "OnDelete"];
+            errors.push(FieldError::not_supported(&path, strategy.raw().cloned(), &types));
         }
     }
     errors
 }
 
-fn daemon_rolling(rolling: &Value, path: &FieldPath) -> ErrorList {
-    let mut errors = ErrorList::new();
-    for field in ["maxUnavailable", "maxSurge"] {
-        errors.extend(check::int_or_percent(rolling, field, path));
-        errors.extend(check::at_most_100_percent(rolling, field, path));
+fn daemon_rolling(rolling: RollingUpdateDaemonSet<'_>, path: &FieldPath) -> ErrorList {
+    use RollingUpdateDaemonSet as Rolling;
+    let (mut errors, path) = (ErrorList::new(), path.child("rollingUpdate"));
+    let fields = [Rolling::MAX_UNAVAILABLE, Rolling::MAX_SURGE];
+    for field in fields {
+        errors.extend(check::int_or_percent(rolling, field, &path));
+        errors.extend(check::at_most_100_percent(rolling, field, &path));
     }
-    match (
-        check::is_zero(rolling, "maxUnavailable"),
-        check::is_zero(rolling, "maxSurge"),
-    ) {
-        (false, false) => {
+    match fields.map(|field| check::is_zero(rolling, field)) {
+        [false, false] => {
+            let shown = rolling.max_surge().cloned();
             let why = "may not be set when maxUnavailable is non-zero";
-            errors.push(FieldError::invalid(
-                &path.child("maxSurge"),
-                rolling["maxSurge"].clone(),
-                why,
-            ));
+            errors.push(FieldError::invalid(&path.child("maxSurge"), shown, why));
         }
-        (true, true) => {
+        [true, true] => {
             let why = "cannot be 0 when maxSurge is 0";
             errors.push(FieldError::required(&path.child("maxUnavailable"), why));
         }
@@ -203,128 +187,114 @@ fn daemon_rolling(rolling: &Value, path: &FieldPath) -> ErrorList {
 }
 
 pub(super) fn stateful_set(object: &Value) -> ErrorList {
-    let (spec, path) = spec_of(object);
+    use StatefulSetSpec as Spec;
+    let (spec, path) = (StatefulSet::new(object).spec(), FieldPath::new("spec"));
     let mut errors = stateful_settings(spec, &path);
-    let numbers = ["replicas", "minReadySeconds", "revisionHistoryLimit"];
+    let numbers = [
+        Spec::REPLICAS,
+        Spec::MIN_READY_SECONDS,
+        Spec::REVISION_HISTORY_LIMIT,
+    ];
     errors.extend(check::not_negative(spec, &numbers, &path));
-    if let Some(start) = tree::int(spec, &["ordinals", "start"]).filter(|start| *start < 0) {
+    if let start @ ..0 = spec.ordinals().start() {
         let path = path.child("ordinals.start");
         errors.push(FieldError::invalid(&path, start, check::NEGATIVE));
     }
-    errors.extend(selector(spec, "statefulset", &path));
-    match tree::at(spec, &["template"]) {
-        Some(template) => errors.extend(pod::template(
-            &with_claimed_volumes(template, spec),
-            &path.child("template"),
-        )),
-        None => errors.push(FieldError::required(&path.child("template"), "")),
-    }
-    errors.extend(runs_forever(spec, "StatefulSet", &path));
-    for (i, claim) in tree::list(spec, &["volumeClaimTemplates"]).iter().enumerate() {
-        let path = path.child("volumeClaimTemplates").index(i);
-        errors.extend(metadata::validate_labels(
-            claim,
-            &["metadata", "labels"],
-            &path.child("metadata").child("labels"),
-        ));
-        let spec = claim.get("spec").unwrap_or(&Value::Null);
-        errors.extend(storage::claim_spec(spec, &path.child("spec")));
+    errors.extend(selector(spec.cast(), "statefulset", &path));
+    let claimed = with_claimed_volumes(spec);
+    let pod = claimed.as_ref().map_or(spec.template(), PodTemplateSpec::new);
+    errors.extend(template(pod, "StatefulSet", &path));
+    for (claim, path) in indexed(spec.volume_claim_templates(), &path.child("volumeClaimTemplates")) {
+        let labels = claim.metadata().labels();
+        errors.extend(fields::labels(labels, &path.child("metadata.labels")));
+        errors.extend(storage::claim_spec(tree_of(claim.spec()), &path.child("spec")));
     }
     errors
 }
 
 /// Returns the pod template with one volume for each claim template, replacing any volume of the same name.
-fn with_claimed_volumes(template: &Value, spec: &Value) -> Value {
-    let names: Vec<&str> = tree::list(spec, &["volumeClaimTemplates"])
-        .iter()
-        .map(tree::name)
-        .collect();
-    let mut template = template.clone();
-    if names.is_empty() {
-        return template;
-    }
-    let mut volumes = tree::list(&template, &["spec", "volumes"]).to_vec();
-    volumes.retain(|volume| !names.contains(&tree::text(volume, &["name"])));
-    let claimed = names
-        .iter()
-        .map(|name| json!({"name": name, "persistentVolumeClaim": {"claimName": name}}));
-    volumes.extend(claimed);
-    tree::set(&mut template, &["spec", "volumes"], volumes);
-    template
+fn with_claimed_volumes(spec: StatefulSetSpec<'_>) -> Option<Value> {
+    let claims = spec.volume_claim_templates().iter();
+    let names: Vec<&str> = claims.map(|claim| claim.metadata().name()).collect();
+    let mut template = spec.template().raw().filter(|_| !names.is_empty())?.clone();
+    let mut volumes = spec.template().spec().volumes().as_slice().to_vec();
+    volumes.retain(|volume| !names.contains(&Volume::new(volume).name()));
+    let claimed = |name| json!({"name": name, "persistentVolumeClaim": {"claimName": name}});
+    volumes.extend(names.iter().map(claimed));
+    PodTemplateSpec::edit(&mut template)
+        .spec()
+        .set(PodSpec::VOLUMES, volumes);
+    Some(template)
 }
 
-fn stateful_settings(spec: &Value, path: &FieldPath) -> ErrorList {
+fn stateful_settings(spec: StatefulSetSpec<'_>, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
-    let policy = tree::text(spec, &["podManagementPolicy"]);
     let policy_path = path.child("podManagementPolicy");
-    match policy {
+    match spec.pod_management_policy() {
         "OrderedReady" | "Parallel" => {}
         "" => errors.push(FieldError::required(&policy_path, "")),
-        _ => {
+        policy => {
             let why = "must be 'OrderedReady' or 'Parallel'";
             errors.push(FieldError::invalid(&policy_path, policy, why));
         }
     }
-    let strategy_path = path.child("updateStrategy");
-    let strategy = spec.get("updateStrategy").unwrap_or(&Value::Null);
-    let rolling = tree::at(strategy, &["rollingUpdate"]);
-    let rolling_path = strategy_path.child("rollingUpdate");
-    match (tree::text(strategy, &["type"]), rolling) {
-        ("", _) => errors.push(FieldError::required(&strategy_path, "")),
-        ("OnDelete", Some(rolling)) => {
-            let why = "only allowed for updateStrategy 'RollingUpdate'";
-            errors.push(FieldError::invalid(&rolling_path, rolling.clone(), why));
-        }
-        ("RollingUpdate", Some(rolling)) => {
-            errors.extend(check::not_negative(rolling, &["partition"], &rolling_path));
-            errors.extend(check::int_or_percent(rolling, "maxUnavailable", &rolling_path));
-            if let Some(most) = tree::at(rolling, &["maxUnavailable"])
-                && check::is_zero(rolling, "maxUnavailable")
-            {
-                let path = rolling_path.child("maxUnavailable");
-                errors.push(FieldError::invalid(&path, most.clone(), "cannot be 0"));
-            }
-            errors.extend(check::at_most_100_percent(
-                rolling,
-                "maxUnavailable",
-                &rolling_path,
-            ));
-        }
-        ("OnDelete" | "RollingUpdate", None) => {}
-        _ => {
-            let why = "must be 'RollingUpdate' or 'OnDelete'";
-            errors.push(FieldError::invalid(&strategy_path, strategy.clone(), why));
-        }
-    }
-    if let Some(policy) = tree::at(spec, &["persistentVolumeClaimRetentionPolicy"]) {
+    let strategy = spec.update_strategy();
+    errors.extend(stateful_strategy(strategy, &path.child("updateStrategy")));
+    if let Some(policy) = spec.persistent_volume_claim_retention_policy().present() {
         let path = path.child("persistentVolumeClaimRetentionPolicy");
-        for field in ["whenDeleted", "whenScaled"] {
-            let text = tree::text(policy, &[field]);
-            let supported = ["Retain", "Delete"];
-            if !supported.contains(&text) {
-                errors.push(FieldError::not_supported(&path.child(field), text, &supported));
-            }
+        for (field, action) in [
+            ("whenDeleted", policy.when_deleted()),
+            ("whenScaled", policy.when_scaled()),
+        ] {
+            errors.extend(supported(action, &path.child(field), &["Retain", "Delete"]));
         }
     }
     errors
 }
 
+fn stateful_strategy(strategy: StatefulSetUpdateStrategy<'_>, path: &FieldPath) -> ErrorList {
+    use RollingUpdateStatefulSetStrategy as Rolling;
+    let at = path.child("rollingUpdate");
+    match (strategy.type_(), strategy.rolling_update().present()) {
+        ("", _) => vec![FieldError::required(path, "")],
+        ("OnDelete", Some(rolling)) => {
+            let why = "only allowed for updateStrategy 'RollingUpdate'";
+            vec![FieldError::invalid(&at, rolling.raw().cloned(), why)]
+        }
+        ("RollingUpdate", Some(rolling)) => {
+            let mut errors = check::not_negative(rolling, &[Rolling::PARTITION], &at);
+            let field = Rolling::MAX_UNAVAILABLE;
+            errors.extend(check::int_or_percent(rolling, field, &at));
+            if let Some(most) = rolling.get(field).filter(|_| check::is_zero(rolling, field)) {
+                errors.push(FieldError::invalid(&at.child(field), most.clone(), "cannot be 0"));
+            }
+            errors.extend(check::at_most_100_percent(rolling, field, &at));
+            errors
+        }
+        ("OnDelete" | "RollingUpdate", None) => ErrorList::new(),
+        _ => {
+            let why = "must be 'RollingUpdate' or 'OnDelete'";
+            vec![FieldError::invalid(path, strategy.raw().cloned(), why)]
+        }
+    }
+}
+
 /// Checks what an update of a StatefulSet may change.
 pub(super) fn stateful_set_update(new: &Value, old: &Value) -> ErrorList {
-    let mut munged = new.get("spec").cloned().unwrap_or_default();
-    let before = old.get("spec").unwrap_or(&Value::Null);
+    let mut rest = tree_of(StatefulSet::new(new).spec()).clone();
+    let before = StatefulSet::new(old).spec();
     for field in [
-        "replicas",
-        "ordinals",
-        "template",
-        "updateStrategy",
-        "revisionHistoryLimit",
-        "persistentVolumeClaimRetentionPolicy",
-        "minReadySeconds",
+        StatefulSetSpec::REPLICAS,
+        StatefulSetSpec::ORDINALS,
+        StatefulSetSpec::TEMPLATE,
+        StatefulSetSpec::UPDATE_STRATEGY,
+        StatefulSetSpec::REVISION_HISTORY_LIMIT,
+        StatefulSetSpec::PERSISTENT_VOLUME_CLAIM_RETENTION_POLICY,
+        StatefulSetSpec::MIN_READY_SECONDS,
     ] {
-        tree::restore(&mut munged, before, &[field]);
+        StatefulSetSpec::edit(&mut rest).copy_from(before, field);
     }
-    if tree::same(Some(&munged), Some(before)) {
+    if tree::same(Some(&rest), before.raw()) {
         return ErrorList::new();
     }
     let why = "updates to statefulset spec for fields other than 'replicas', 'ordinals', 'template', \
@@ -334,54 +304,52 @@ pub(super) fn stateful_set_update(new: &Value, old: &Value) -> ErrorList {
 }
 
 pub(super) fn controller_revision(object: &Value) -> ErrorList {
-    let path = FieldPath::default();
+    let (revision, path) = (ControllerRevision::new(object), FieldPath::default());
     let mut errors = ErrorList::new();
-    if tree::at(object, &["data"]).is_none() {
+    if revision.data().is_none() {
         errors.push(FieldError::required(&path.child("data"), "data is mandatory"));
     }
-    errors.extend(check::not_negative(object, &["revision"], &path));
+    let numbers = [ControllerRevision::REVISION];
+    errors.extend(check::not_negative(revision, &numbers, &path));
     errors
 }
 
 /// Validates a workload's status: no counter is negative or greater than `status.replicas`.
 pub(super) fn status(new: &Value, old: &Value) -> ErrorList {
-    let path = FieldPath::new("status");
-    let Some(status) = tree::map(new, &["status"]) else {
-        return ErrorList::new();
-    };
+    // A StatefulSet has all but one of the counters that are compared. Those that another kind lacks read as 0.
+    let (status, path) = (StatefulSet::new(new).status(), FieldPath::new("status"));
     let mut errors = ErrorList::new();
-    let count = |field: &str| tree::int(new, &["status", field]).unwrap_or(0);
-    for (field, value) in status {
-        if let Some(number) = value.as_i64().filter(|number| *number < 0) {
+    let Some(fields) = tree_of(status).as_object() else {
+        return errors;
+    };
+    for (field, value) in fields {
+        if let Some(number @ ..0) = value.as_i64() {
             errors.push(FieldError::invalid(&path.child(field), number, check::NEGATIVE));
         }
     }
-    let parts = [
-        "fullyLabeledReplicas",
-        "updatedReplicas",
-        "readyReplicas",
-        "currentReplicas",
-        "availableReplicas",
-    ];
-    for field in parts {
-        if count(field) > count("replicas") {
+    let labeled = status.cast::<ReplicaSetStatus>().fully_labeled_replicas();
+    let available = status.available_replicas();
+    for (field, count) in [
+        ("fullyLabeledReplicas", labeled),
+        ("updatedReplicas", status.updated_replicas()),
+        ("readyReplicas", status.ready_replicas()),
+        ("currentReplicas", status.current_replicas()),
+        ("availableReplicas", available),
+    ] {
+        if count > status.replicas() {
             let why = "cannot be greater than status.replicas";
-            errors.push(FieldError::invalid(&path.child(field), count(field), why));
+            errors.push(FieldError::invalid(&path.child(field), count, why));
         }
     }
-    if count("availableReplicas") > count("readyReplicas") {
-        let why = "cannot be greater than readyReplicas";
+    if available > status.ready_replicas() {
         let path = path.child("availableReplicas");
-        errors.push(FieldError::invalid(&path, count("availableReplicas"), why));
+        let why = "cannot be greater than readyReplicas";
+        errors.push(FieldError::invalid(&path, available, why));
     }
-    let collisions = ["status", "collisionCount"];
-    if tree::int(old, &collisions).is_some_and(|before| before > count("collisionCount")) {
+    let collisions = status.collision_count().unwrap_or(0);
+    if StatefulSet::new(old).status().collision_count() > Some(collisions) {
         let path = path.child("collisionCount");
-        errors.push(FieldError::invalid(
-            &path,
-            count("collisionCount"),
-            "cannot be decremented",
-        ));
+        errors.push(FieldError::invalid(&path, collisions, "cannot be decremented"));
     }
     errors
 }

@@ -1,96 +1,72 @@
 //! Validates a Job's `podFailurePolicy` and `successPolicy` (`validatePodFailurePolicy`,
 //! `validateSuccessPolicy`).
 
-use serde_json::Value;
+use kubeview::View;
+use kubeview::batch_v1::{
+    JobSpec, PodFailurePolicyOnExitCodesRequirement as ExitCodes,
+    PodFailurePolicyOnPodConditionsPattern as Pattern, PodFailurePolicyRule as Rule, SuccessPolicyRule,
+};
 
 use super::super::check;
+use super::super::pod::fields::{at_most, indexed};
 use crate::field_error::{ErrorList, FieldError, FieldPath};
-use crate::tree;
 
 const MAX_RULES: usize = 20;
 const MAX_EXIT_CODES: usize = 255;
 const MAX_PATTERNS: usize = 20;
 const MAX_INDEXES: usize = 64 * 1024;
 
-/// Returns an error if `list` has more than `max` items.
-fn limited(list: &[Value], max: usize, path: &FieldPath) -> Option<FieldError> {
-    (list.len() > max).then(|| FieldError::too_many(path, list.len(), max))
-}
-
-pub(super) fn failure_policy(spec: &Value, path: &FieldPath) -> ErrorList {
-    let path = path.child("rules");
-    let rules = tree::list(spec, &["podFailurePolicy", "rules"]);
-    let mut errors: ErrorList = limited(rules, MAX_RULES, &path).into_iter().collect();
-    for (i, rule) in rules.iter().enumerate() {
-        let path = path.index(i);
-        errors.extend(action(rule, spec, &path));
-        let codes = tree::at(rule, &["onExitCodes"]);
-        let patterns = tree::list(rule, &["onPodConditions"]);
-        if codes.is_some() && !patterns.is_empty() {
-            let why = "specifying both OnExitCodes and OnPodConditions is not supported";
-            errors.push(FieldError::invalid(&path, rule.clone(), why));
-        } else if codes.is_none() && patterns.is_empty() {
-            let why = "specifying one of OnExitCodes and OnPodConditions is required";
-            errors.push(FieldError::invalid(&path, rule.clone(), why));
+pub(super) fn failure_policy(spec: JobSpec<'_>, path: &FieldPath) -> ErrorList {
+    let (rules, path) = (spec.pod_failure_policy().rules(), path.child("rules"));
+    let mut errors = Vec::from_iter(at_most(rules.len(), MAX_RULES, &path));
+    for (rule, path) in indexed(rules, &path) {
+        let actions = ["Count", "FailIndex", "FailJob", "Ignore"];
+        errors.extend(check::one_of(rule, Rule::ACTION, &path, &actions));
+        if rule.action() == "FailIndex" && spec.backoff_limit_per_index().is_none() {
+            let why = "requires the backoffLimitPerIndex to be set";
+            errors.push(FieldError::invalid(&path.child("action"), "FailIndex", why));
         }
-        if let Some(codes) = codes {
+        let (codes, patterns) = (rule.on_exit_codes(), rule.on_pod_conditions());
+        if codes.is_set() && !patterns.is_empty() {
+            let why = "specifying both OnExitCodes and OnPodConditions is not supported";
+            errors.push(FieldError::invalid(&path, rule.raw().cloned(), why));
+        } else if !codes.is_set() && patterns.is_empty() {
+            let why = "specifying one of OnExitCodes and OnPodConditions is required";
+            errors.push(FieldError::invalid(&path, rule.raw().cloned(), why));
+        }
+        if codes.is_set() {
             errors.extend(exit_codes(codes, spec, &path.child("onExitCodes")));
         }
-        let patterns_path = path.child("onPodConditions");
-        errors.extend(limited(patterns, MAX_PATTERNS, &patterns_path));
-        for (j, pattern) in patterns.iter().enumerate() {
-            let path = patterns_path.index(j);
-            errors.extend(check::qualified_name(
-                tree::text(pattern, &["type"]),
-                &path.child("type"),
-            ));
+        let path = path.child("onPodConditions");
+        errors.extend(at_most(patterns.len(), MAX_PATTERNS, &path));
+        for (pattern, path) in indexed(patterns, &path) {
+            errors.extend(check::qualified_name(pattern.type_(), &path.child("type")));
             let states = ["False", "True", "Unknown"];
-            errors.extend(check::one_of(pattern, "status", &path, &states));
+            errors.extend(check::one_of(pattern, Pattern::STATUS, &path, &states));
         }
     }
     errors
 }
 
-fn action(rule: &Value, spec: &Value, path: &FieldPath) -> ErrorList {
-    let actions = ["Count", "FailIndex", "FailJob", "Ignore"];
-    let mut errors: ErrorList = check::one_of(rule, "action", path, &actions)
-        .into_iter()
-        .collect();
-    let by_index = tree::at(spec, &["backoffLimitPerIndex"]).is_some();
-    if tree::text(rule, &["action"]) == "FailIndex" && !by_index {
-        let why = "requires the backoffLimitPerIndex to be set";
-        errors.push(FieldError::invalid(&path.child("action"), "FailIndex", why));
+fn exit_codes(codes: ExitCodes<'_>, spec: JobSpec<'_>, path: &FieldPath) -> ErrorList {
+    let mut errors = Vec::from_iter(check::one_of(codes, ExitCodes::OPERATOR, path, &["In", "NotIn"]));
+    let pod = spec.template().spec();
+    let mut containers = pod.containers().iter().chain(pod.init_containers());
+    if let Some(name) = codes.container_name()
+        && !containers.any(|container| container.name() == name)
+    {
+        let why = "must be one of the container or initContainer names in the pod template";
+        errors.push(FieldError::invalid(&path.child("containerName"), name, why));
     }
-    errors
-}
-
-fn exit_codes(codes: &Value, spec: &Value, path: &FieldPath) -> ErrorList {
-    let operators = ["In", "NotIn"];
-    let operator = tree::text(codes, &["operator"]);
-    let mut errors: ErrorList = check::one_of(codes, "operator", path, &operators)
-        .into_iter()
-        .collect();
-    if let Some(name) = tree::at(codes, &["containerName"]).and_then(Value::as_str) {
-        let known = ["containers", "initContainers"]
-            .iter()
-            .flat_map(|list| tree::list(spec, &["template", "spec", list]))
-            .any(|container| tree::text(container, &["name"]) == name);
-        if !known {
-            let why = "must be one of the container or initContainer names in the pod template";
-            errors.push(FieldError::invalid(&path.child("containerName"), name, why));
-        }
-    }
-    let path = path.child("values");
-    let values = tree::list(codes, &["values"]);
+    let (values, path) = (codes.values(), path.child("values"));
     if values.is_empty() {
         let why = "at least one value is required";
         errors.push(FieldError::invalid(&path, values.to_vec(), why));
     }
-    errors.extend(limited(values, MAX_EXIT_CODES, &path));
+    errors.extend(at_most(values.len(), MAX_EXIT_CODES, &path));
     let mut previous: Option<i64> = None;
-    for (i, value) in values.iter().filter_map(Value::as_i64).enumerate() {
-        let path = path.index(i);
-        if operator == "In" && value == 0 {
+    for (value, path) in indexed(values, &path) {
+        if codes.operator() == "In" && value == 0 {
             let why = "must not be 0 for the In operator";
             errors.push(FieldError::invalid(&path, value, why));
         }
@@ -106,36 +82,36 @@ fn exit_codes(codes: &Value, spec: &Value, path: &FieldPath) -> ErrorList {
     errors
 }
 
-pub(super) fn success_policy(spec: &Value, indexed: bool, path: &FieldPath) -> ErrorList {
-    let Some(policy) = tree::at(spec, &["successPolicy"]) else {
+pub(super) fn success_policy(spec: JobSpec<'_>, path: &FieldPath) -> ErrorList {
+    let Some(policy) = spec.success_policy().present() else {
         return ErrorList::new();
     };
-    if !indexed {
+    if !super::is_indexed(spec) {
         let why = "requires indexed completion mode";
-        return vec![FieldError::invalid(path, policy.clone(), why)];
+        return vec![FieldError::invalid(path, policy.raw().cloned(), why)];
     }
     let path = path.child("rules");
-    let rules = tree::list(policy, &["rules"]);
-    let mut errors: ErrorList = limited(rules, MAX_RULES, &path).into_iter().collect();
+    let rules = policy.rules();
+    let mut errors = Vec::from_iter(at_most(rules.len(), MAX_RULES, &path));
     if rules.is_empty() {
         let why = "at least one rules must be specified when the successPolicy is specified";
         errors.push(FieldError::required(&path, why));
     }
-    let completions = tree::int(spec, &["completions"]).unwrap_or(0);
-    for (i, rule) in rules.iter().enumerate() {
-        errors.extend(success_rule(rule, completions, &path.index(i)));
+    let completions = spec.completions().unwrap_or(0);
+    for (rule, path) in indexed(rules, &path) {
+        errors.extend(success_rule(rule, completions, &path));
     }
     errors
 }
 
-fn success_rule(rule: &Value, completions: i64, path: &FieldPath) -> ErrorList {
-    let count = tree::int(rule, &["succeededCount"]);
-    let indexes = tree::at(rule, &["succeededIndexes"]).and_then(Value::as_str);
+fn success_rule(rule: SuccessPolicyRule<'_>, completions: i64, path: &FieldPath) -> ErrorList {
+    let count = rule.succeeded_count();
+    let indexes = rule.succeeded_indexes();
     if count.is_none() && indexes.is_none() {
         let why = "at least one of succeededCount or succeededIndexes must be specified";
         return vec![FieldError::required(path, why)];
     }
-    let mut errors = check::not_negative(rule, &["succeededCount"], path);
+    let mut errors = check::not_negative(rule, &[SuccessPolicyRule::SUCCEEDED_COUNT], path);
     let mut total = completions;
     let what = if indexes.is_some() {
         "the number of indexes in the specified succeededIndexes field"
@@ -150,11 +126,8 @@ fn success_rule(rule: &Value, completions: i64, path: &FieldPath) -> ErrorList {
         match count_indexes(text, completions) {
             Ok(number) => total = number,
             Err(why) => {
-                errors.push(FieldError::invalid(
-                    &path,
-                    text,
-                    format!("error parsing succeededIndexes: {why}"),
-                ));
+                let why = format!("error parsing succeededIndexes: {why}");
+                errors.push(FieldError::invalid(&path, text, why));
                 return errors;
             }
         }
@@ -166,34 +139,37 @@ fn success_rule(rule: &Value, completions: i64, path: &FieldPath) -> ErrorList {
     errors
 }
 
+#[derive(Debug, thiserror::Error)]
+enum IndexError<'a> {
+    #[error("cannot convert string to integer for index: \"{0}\"")]
+    NotANumber(&'a str),
+    #[error("too large index: \"{0}\"")]
+    TooLarge(&'a str),
+    #[error(
+        "the fragment \"{0}\" violates the requirement that an index interval can have at most two parts separated \
+         by '-'"
+    )]
+    TooManyParts(&'a str),
+    #[error("non-increasing order, previous: {0}, current: {1}")]
+    Unordered(i64, i64),
+}
+
 /// Counts the indexes in a list such as `1,3-5`. They must be ascending and below `completions`.
-fn count_indexes(text: &str, completions: i64) -> Result<i64, String> {
-    let number = |part: &str| {
-        let value = part
-            .parse::<i64>()
-            .map_err(|_| format!("cannot convert string to integer for index: \"{part}\""))?;
-        if value < completions {
-            Ok(value)
-        } else {
-            Err(format!("too large index: \"{part}\""))
-        }
+fn count_indexes<'a>(text: &'a str, completions: i64) -> Result<i64, IndexError<'a>> {
+    let number = |part: &'a str| match part.parse::<i64>() {
+        Ok(value) if value < completions => Ok(value),
+        Ok(_) => Err(IndexError::TooLarge(part)),
+        Err(_) => Err(IndexError::NotANumber(part)),
     };
     let (mut total, mut last) = (0, -1);
     for interval in text.split(',').filter(|_| !text.is_empty()) {
-        let (first, end) = match interval.split_once('-') {
-            Some((_, end)) if end.contains('-') => {
-                return Err(format!(
-                    "the fragment \"{interval}\" violates the requirement that an index interval can have at most two \
-                     parts separated by '-'"
-                ));
-            }
-            Some((first, end)) => (number(first)?, number(end)?),
-            None => (number(interval)?, number(interval)?),
-        };
+        let (first, end) = interval.split_once('-').unwrap_or((interval, interval));
+        if end.contains('-') {
+            return Err(IndexError::TooManyParts(interval));
+        }
+        let (first, end) = (number(first)?, number(end)?);
         if first <= last || end < first {
-            return Err(format!(
-                "non-increasing order, previous: {last}, current: {first}"
-            ));
+            return Err(IndexError::Unordered(last, first));
         }
         total += end - first + 1;
         last = end;

@@ -3,52 +3,50 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use kubeview::core_v1::{
+    Affinity, NodeAffinity, NodeSelector, NodeSelectorRequirement, NodeSelectorTerm, PodAffinity,
+    PodAffinityTerm, PodSpec, Taint, TopologySpreadConstraint as Constraint,
+};
+use kubeview::{Field, List, View};
 use serde_json::Value;
 
 use super::super::check;
+use super::fields::{indexed, label_selector, supported, tree_of};
 use crate::field_error::{ErrorList, FieldError, FieldPath};
-use crate::{label_selector, names, tree};
+use crate::{names, tree};
 
 const REQUIRED: &str = "requiredDuringSchedulingIgnoredDuringExecution";
 const PREFERRED: &str = "preferredDuringSchedulingIgnoredDuringExecution";
+const NO_SELECTOR: &str = "must not be specified when labelSelector is not set";
 
-pub(super) fn affinity(spec: &Value, path: &FieldPath) -> ErrorList {
+pub(super) fn affinity(affinity: Affinity<'_>, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
-    let path = path.child("affinity");
-    if let Some(node) = tree::at(spec, &["affinity", "nodeAffinity"]) {
-        let path = path.child("nodeAffinity");
-        if let Some(selector) = tree::at(node, &[REQUIRED]) {
-            errors.extend(node_selector(selector, &path.child(REQUIRED)));
-        }
-        for (i, term) in tree::list(node, &[PREFERRED]).iter().enumerate() {
-            let path = path.child(PREFERRED).index(i);
-            errors.extend(weight(term, &path));
-            if let Some(preference) = tree::at(term, &["preference"]) {
-                // Invalid label values are allowed in preferred terms; they just never match.
-                errors.extend(node_term(preference, false, &path.child("preference")));
-            }
-        }
+    let (node, node_path) = (affinity.node_affinity(), path.child("nodeAffinity"));
+    if let Some(selector) = node.required_during_scheduling_ignored_during_execution().raw() {
+        errors.extend(node_selector(selector, &node_path.child(REQUIRED)));
     }
-    for kind in ["podAffinity", "podAntiAffinity"] {
-        let Some(affinity) = tree::at(spec, &["affinity", kind]) else {
-            continue;
-        };
-        let path = path.child(kind);
-        for (i, term) in tree::list(affinity, &[REQUIRED]).iter().enumerate() {
-            errors.extend(pod_term(term, &path.child(REQUIRED).index(i)));
+    let preferred = node.preferred_during_scheduling_ignored_during_execution();
+    for (term, path) in indexed(preferred, &node_path.child(PREFERRED)) {
+        errors.extend(weight(term.weight(), &path));
+        // Invalid label values are allowed in preferred terms; they just never match.
+        errors.extend(node_term(term.preference(), false, &path.child("preference")));
+    }
+    for kind in [Affinity::POD_AFFINITY, Affinity::POD_ANTI_AFFINITY] {
+        let (affinity, path) = (affinity.get_as::<PodAffinity>(kind), path.child(kind));
+        let required = affinity.required_during_scheduling_ignored_during_execution();
+        for (term, path) in indexed(required, &path.child(REQUIRED)) {
+            errors.extend(pod_term(term, &path));
         }
-        for (i, weighted) in tree::list(affinity, &[PREFERRED]).iter().enumerate() {
-            let path = path.child(PREFERRED).index(i);
-            errors.extend(weight(weighted, &path));
-            let term = weighted.get("podAffinityTerm").unwrap_or(&Value::Null);
-            errors.extend(pod_term(term, &path.child("podAffinityTerm")));
+        let preferred = affinity.preferred_during_scheduling_ignored_during_execution();
+        for (term, path) in indexed(preferred, &path.child(PREFERRED)) {
+            errors.extend(weight(term.weight(), &path));
+            errors.extend(pod_term(term.pod_affinity_term(), &path.child("podAffinityTerm")));
         }
     }
     errors
 }
 
-fn weight(term: &Value, path: &FieldPath) -> Option<FieldError> {
-    let weight = tree::int(term, &["weight"]).unwrap_or(0);
+fn weight(weight: i64, path: &FieldPath) -> Option<FieldError> {
     let why = "must be in the range 1-100";
     (!(1..=100).contains(&weight)).then(|| FieldError::invalid(&path.child("weight"), weight, why))
 }
@@ -56,54 +54,49 @@ fn weight(term: &Value, path: &FieldPath) -> Option<FieldError> {
 /// Validates a `NodeSelector`, as used by pods, volumes and devices.
 pub(in super::super) fn node_selector(selector: &Value, path: &FieldPath) -> ErrorList {
     let path = path.child("nodeSelectorTerms");
-    let terms = tree::list(selector, &["nodeSelectorTerms"]);
+    let terms = NodeSelector::new(selector).node_selector_terms();
     if terms.is_empty() {
         let why = "must have at least one node selector term";
         return vec![FieldError::required(&path, why)];
     }
-    let validate_term = |(i, term)| node_term(term, true, &path.index(i));
-    terms.iter().enumerate().flat_map(validate_term).collect()
+    let validate_term = |(term, path)| node_term(term, true, &path);
+    indexed(terms, &path).flat_map(validate_term).collect()
 }
 
-fn node_term(term: &Value, check_values: bool, path: &FieldPath) -> ErrorList {
+fn node_term(term: NodeSelectorTerm<'_>, check_values: bool, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
-    for (i, requirement) in tree::list(term, &["matchExpressions"]).iter().enumerate() {
-        let path = path.child("matchExpressions").index(i);
+    for (requirement, path) in indexed(term.match_expressions(), &path.child("matchExpressions")) {
         errors.extend(node_requirement(requirement, check_values, &path));
     }
-    for (i, requirement) in tree::list(term, &["matchFields"]).iter().enumerate() {
-        let path = path.child("matchFields").index(i);
-        let values = tree::list(requirement, &["values"]);
-        match tree::text(requirement, &["operator"]) {
-            "In" | "NotIn" if values.len() != 1 => {
+    for (requirement, path) in indexed(term.match_fields(), &path.child("matchFields")) {
+        match requirement.operator() {
+            "In" | "NotIn" if requirement.values().len() != 1 => {
                 let why = "must be only one value when `operator` is 'In' or 'NotIn' for node field selector";
                 errors.push(FieldError::required(&path.child("values"), why));
             }
             "In" | "NotIn" => {}
-            other => errors.push(FieldError::invalid(
-                &path.child("operator"),
-                other,
-                "not a valid selector operator",
-            )),
+            other => errors.push(unknown_operator(other, &path)),
         }
-        let key = tree::text(requirement, &["key"]);
-        if key == "metadata.name" {
-            for (j, name) in values.iter().filter_map(Value::as_str).enumerate() {
-                errors.extend(check::subdomain(name, &path.child("values").index(j)));
+        if requirement.key() == "metadata.name" {
+            for (name, path) in indexed(requirement.values(), &path.child("values")) {
+                errors.extend(check::subdomain(name, &path));
             }
         } else {
             let why = "not a valid field selector key";
-            errors.push(FieldError::invalid(&path.child("key"), key, why));
+            errors.push(FieldError::invalid(&path.child("key"), requirement.key(), why));
         }
     }
     errors
 }
 
-fn node_requirement(requirement: &Value, check_values: bool, path: &FieldPath) -> ErrorList {
+fn unknown_operator(operator: &str, path: &FieldPath) -> FieldError {
+    FieldError::invalid(&path.child("operator"), operator, "not a valid selector operator")
+}
+
+fn node_requirement(requirement: NodeSelectorRequirement, check_values: bool, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
-    let values = tree::list(requirement, &["values"]);
-    let values_path = path.child("values");
-    match tree::text(requirement, &["operator"]) {
+    let (values, values_path) = (requirement.values(), path.child("values"));
+    match requirement.operator() {
         "In" | "NotIn" if values.is_empty() => {
             let why = "must be specified when `operator` is 'In' or 'NotIn'";
             errors.push(FieldError::required(&values_path, why));
@@ -117,85 +110,61 @@ fn node_requirement(requirement: &Value, check_values: bool, path: &FieldPath) -
             errors.push(FieldError::required(&values_path, why));
         }
         "In" | "NotIn" | "Exists" | "DoesNotExist" | "Gt" | "Lt" => {}
-        other => errors.push(FieldError::invalid(
-            &path.child("operator"),
-            other,
-            "not a valid selector operator",
-        )),
+        other => errors.push(unknown_operator(other, path)),
     }
-    errors.extend(check::qualified_name(
-        tree::text(requirement, &["key"]),
-        &path.child("key"),
-    ));
+    errors.extend(check::qualified_name(requirement.key(), &path.child("key")));
     if check_values {
-        for (i, value) in values.iter().filter_map(Value::as_str).enumerate() {
-            errors.extend(check::invalid(
-                &values_path.index(i),
-                value,
-                names::label_value(value),
-            ));
+        for (value, path) in indexed(values, &values_path) {
+            errors.extend(check::invalid(&path, value, names::label_value(value)));
         }
     }
     errors
 }
 
-fn pod_term(term: &Value, path: &FieldPath) -> ErrorList {
+fn pod_term(term: PodAffinityTerm<'_>, path: &FieldPath) -> ErrorList {
+    use PodAffinityTerm as Term;
     let mut errors = ErrorList::new();
-    for field in ["labelSelector", "namespaceSelector"] {
-        if let Some(selector) = tree::at(term, &[field]) {
-            errors.extend(label_selector::validate(selector, &path.child(field)));
-        }
+    for field in [Term::LABEL_SELECTOR, Term::NAMESPACE_SELECTOR] {
+        errors.extend(label_selector(term.get_as(field), &path.child(field)));
     }
-    for namespace in tree::list(term, &["namespaces"]).iter().filter_map(Value::as_str) {
+    for namespace in term.namespaces() {
         errors.extend(check::label(namespace, &path.child("namespace")));
     }
-    let selector = tree::at(term, &["labelSelector"]);
-    let mismatched = tree::list(term, &["mismatchLabelKeys"]);
-    for field in ["matchLabelKeys", "mismatchLabelKeys"] {
-        let keys = tree::list(term, &[field]);
-        let path = path.child(field);
-        if !keys.is_empty() && selector.is_none() {
-            let why = "must not be specified when labelSelector is not set";
-            errors.push(FieldError::forbidden(&path, why));
+    for field in [Term::MATCH_LABEL_KEYS, Term::MISMATCH_LABEL_KEYS] {
+        let (keys, path) = (term.get_as::<List<&str>>(field), path.child(field));
+        if !keys.is_empty() && !term.label_selector().is_set() {
+            errors.push(FieldError::forbidden(&path, NO_SELECTOR));
             continue;
         }
-        for (i, key) in keys.iter().filter_map(Value::as_str).enumerate() {
-            errors.extend(check::qualified_name(key, &path.index(i)));
-            if field == "matchLabelKeys" && mismatched.iter().any(|other| other == key) {
+        for (key, path) in indexed(keys, &path) {
+            errors.extend(check::qualified_name(key, &path));
+            if field == Term::MATCH_LABEL_KEYS && term.mismatch_label_keys().contains(key) {
                 let why = "exists in both matchLabelKeys and mismatchLabelKeys";
-                errors.push(FieldError::invalid(&path.index(i), key, why));
+                errors.push(FieldError::invalid(&path, key, why));
             }
         }
     }
-    let key = tree::text(term, &["topologyKey"]);
-    if key.is_empty() {
-        errors.push(FieldError::required(
-            &path.child("topologyKey"),
-            "can not be empty",
-        ));
+    let path = path.child("topologyKey");
+    if term.topology_key().is_empty() {
+        errors.push(FieldError::required(&path, "can not be empty"));
     }
-    errors.extend(check::qualified_name(key, &path.child("topologyKey")));
+    errors.extend(check::qualified_name(term.topology_key(), &path));
     errors
 }
 
-pub(super) fn tolerations(spec: &Value, path: &FieldPath) -> ErrorList {
+pub(super) fn tolerations(spec: PodSpec<'_>, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
-    for (i, toleration) in tree::list(spec, &["tolerations"]).iter().enumerate() {
-        let path = path.child("tolerations").index(i);
-        let key = tree::text(toleration, &["key"]);
-        let operator = tree::text(toleration, &["operator"]);
-        let value = tree::text(toleration, &["value"]);
-        let effect = tree::text(toleration, &["effect"]);
+    for (toleration, path) in indexed(spec.tolerations(), &path.child("tolerations")) {
+        let (operator, operator_path) = (toleration.operator(), path.child("operator"));
+        let (key, value, effect) = (toleration.key(), toleration.value(), toleration.effect());
         if !key.is_empty() {
             errors.extend(check::qualified_name(key, &path.child("key")));
-        }
-        let operator_path = path.child("operator");
-        if key.is_empty() && operator != "Exists" {
+        } else if operator != "Exists" {
             let why =
                 "operator must be Exists when `key` is empty, which means \"match all values and all keys\"";
             errors.push(FieldError::invalid(&operator_path, operator, why));
         }
-        if tree::at(toleration, &["tolerationSeconds"]).is_some() && effect != "NoExecute" {
+        if toleration.toleration_seconds().is_some() && effect != "NoExecute" {
             let why = "effect must be 'NoExecute' when `tolerationSeconds` is set";
             errors.push(FieldError::invalid(&path.child("effect"), effect, why));
         }
@@ -210,14 +179,10 @@ pub(super) fn tolerations(spec: &Value, path: &FieldPath) -> ErrorList {
                 let why = "value must be empty when `operator` is 'Exists'";
                 errors.push(FieldError::invalid(&operator_path, value, why));
             }
-            "Exists" => {}
-            other => {
-                let supported = ["Equal", "Exists"];
-                errors.push(FieldError::not_supported(&operator_path, other, &supported));
-            }
+            _ => errors.extend(supported(operator, &operator_path, &["Equal", "Exists"])),
         }
         if !effect.is_empty() {
-            errors.extend(taint_effect(toleration, &path));
+            errors.extend(taint_effect(tree_of(toleration), &path));
         }
     }
     errors
@@ -226,94 +191,67 @@ pub(super) fn tolerations(spec: &Value, path: &FieldPath) -> ErrorList {
 /// Validates the effect of a taint or toleration.
 pub(in super::super) fn taint_effect(holder: &Value, path: &FieldPath) -> Option<FieldError> {
     let effects = ["NoSchedule", "PreferNoSchedule", "NoExecute"];
-    check::one_of(holder, "effect", path, &effects)
+    check::one_of(Taint::new(holder), Taint::EFFECT, path, &effects)
 }
 
-pub(super) fn spread(spec: &Value, path: &FieldPath) -> ErrorList {
+pub(super) fn spread<'a>(spec: PodSpec<'a>, path: &FieldPath) -> ErrorList {
+    const POSITIVE: &str = "must be greater than zero";
     let mut errors = ErrorList::new();
-    let constraints = tree::list(spec, &["topologySpreadConstraints"]);
-    let kind = |constraint: &Value| {
-        let text = |field| tree::text(constraint, &[field]).to_owned();
-        (text("topologyKey"), text("whenUnsatisfiable"))
-    };
+    let constraints = spec.topology_spread_constraints();
+    let kind = |constraint: Constraint<'a>| (constraint.topology_key(), constraint.when_unsatisfiable());
     let last: BTreeMap<_, usize> = constraints.iter().map(kind).zip(0..).collect();
-    for (i, constraint) in constraints.iter().enumerate() {
-        let path = path.child("topologySpreadConstraints").index(i);
-        let skew = tree::int(constraint, &["maxSkew"]).unwrap_or(0);
+    for (i, (constraint, path)) in indexed(constraints, path).enumerate() {
+        let skew = constraint.max_skew();
         if skew <= 0 {
-            let why = "must be greater than zero";
-            errors.push(FieldError::invalid(&path.child("maxSkew"), skew, why));
+            errors.push(FieldError::invalid(&path.child("maxSkew"), skew, POSITIVE));
         }
         let (key, action) = kind(constraint);
         if key.is_empty() {
-            errors.push(FieldError::required(
-                &path.child("topologyKey"),
-                "can not be empty",
-            ));
+            let path = path.child("topologyKey");
+            errors.push(FieldError::required(&path, "can not be empty"));
         }
         let actions = ["DoNotSchedule", "ScheduleAnyway"];
-        if !actions.contains(&action.as_str()) {
-            let path = path.child("whenUnsatisfiable");
-            errors.push(FieldError::not_supported(&path, action.as_str(), &actions));
-        }
-        if last.get(&kind(constraint)) != Some(&i) {
+        errors.extend(supported(action, &path.child("whenUnsatisfiable"), &actions));
+        if last.get(&(key, action)) != Some(&i) {
             let path = path.child("{topologyKey, whenUnsatisfiable}");
             errors.push(FieldError::duplicate(&path, format!("{{{key}, {action}}}")));
         }
-        if let Some(domains) = tree::int(constraint, &["minDomains"]) {
+        if let Some(domains) = constraint.min_domains() {
             let path = path.child("minDomains");
             if domains <= 0 {
-                let why = "must be greater than zero";
-                errors.push(FieldError::invalid(&path, domains, why));
+                errors.push(FieldError::invalid(&path, domains, POSITIVE));
             }
             if action != "DoNotSchedule" {
                 let why = format!("can only use minDomains if whenUnsatisfiable=DoNotSchedule, not {action}");
                 errors.push(FieldError::invalid(&path, domains, why));
             }
         }
-        for field in ["nodeAffinityPolicy", "nodeTaintsPolicy"] {
-            errors.extend(check::optional_one_of(
-                constraint,
-                field,
-                &path,
-                &["Honor", "Ignore"],
-            ));
+        for field in [Constraint::NODE_AFFINITY_POLICY, Constraint::NODE_TAINTS_POLICY] {
+            let policies = ["Honor", "Ignore"];
+            errors.extend(check::optional_one_of(constraint, field, &path, &policies));
         }
-        errors.extend(spread_keys(constraint, &path));
-        if let Some(selector) = tree::at(constraint, &["labelSelector"]) {
-            errors.extend(label_selector::validate(selector, &path.child("labelSelector")));
-        }
+        errors.extend(spread_keys(constraint, &path.child("matchLabelKeys")));
+        let path = path.child("labelSelector");
+        errors.extend(label_selector(constraint.label_selector(), &path));
     }
     errors
 }
 
-fn spread_keys(constraint: &Value, path: &FieldPath) -> ErrorList {
-    let mut errors = ErrorList::new();
-    let keys = tree::list(constraint, &["matchLabelKeys"]);
-    let path = path.child("matchLabelKeys");
-    if keys.is_empty() {
-        return errors;
+fn spread_keys(constraint: Constraint<'_>, path: &FieldPath) -> ErrorList {
+    let (keys, selector) = (constraint.match_label_keys(), constraint.label_selector());
+    if !keys.is_empty() && !selector.is_set() {
+        return vec![FieldError::forbidden(path, NO_SELECTOR)];
     }
-    let Some(selector) = tree::at(constraint, &["labelSelector"]) else {
-        let why = "must not be specified when labelSelector is not set";
-        return vec![FieldError::forbidden(&path, why)];
-    };
     // The create hook has added each key to the selector once, so a second occurrence comes from the user.
-    let mut selected: BTreeSet<&str> = tree::strings(selector, &["matchLabels"])
-        .map(|(key, _)| key)
-        .collect();
-    let mut repeated = BTreeSet::new();
-    for expression in tree::list(selector, &["matchExpressions"]) {
-        let key = tree::text(expression, &["key"]);
-        if !selected.insert(key) {
-            repeated.insert(key);
-        }
-    }
-    for (i, key) in keys.iter().filter_map(Value::as_str).enumerate() {
-        errors.extend(check::qualified_name(key, &path.index(i)));
+    let mut selected: BTreeSet<&str> = selector.match_labels().keys().collect();
+    let expressions = selector.match_expressions().iter().map(|item| item.key());
+    let repeated: BTreeSet<&str> = expressions.filter(|key| !selected.insert(key)).collect();
+    let mut errors = ErrorList::new();
+    for (key, path) in indexed(keys, path) {
+        errors.extend(check::qualified_name(key, &path));
         if repeated.contains(key) {
             let why = "exists in both matchLabelKeys and labelSelector";
-            errors.push(FieldError::invalid(&path.index(i), key, why));
+            errors.push(FieldError::invalid(&path, key, why));
         }
     }
     errors
@@ -321,28 +259,26 @@ fn spread_keys(constraint: &Value, path: &FieldPath) -> ErrorList {
 
 /// Checks that an update of a gated pod only adds requirements to its required node affinity
 /// (`validateNodeAffinityMutation`).
-pub(super) fn narrowed(new: Option<&Value>, old: Option<&Value>, path: &FieldPath) -> ErrorList {
-    let terms = |affinity: Option<&Value>| {
-        let affinity = affinity.unwrap_or(&Value::Null);
-        tree::list(affinity, &[REQUIRED, "nodeSelectorTerms"]).to_vec()
-    };
-    let (now, before) = (terms(new), terms(old));
+pub(super) fn narrowed<'a>(new: NodeAffinity<'a>, old: NodeAffinity<'a>, path: &FieldPath) -> ErrorList {
+    let [now, before] = [new, old]
+        .map(NodeAffinity::required_during_scheduling_ignored_during_execution)
+        .map(NodeSelector::node_selector_terms);
     let path = path.child(REQUIRED).child("nodeSelectorTerms");
     if !before.is_empty() && before.len() != now.len() {
         let why = "no additions/deletions to non-empty NodeSelectorTerms list are allowed";
-        return vec![FieldError::invalid(&path, now, why)];
+        return vec![FieldError::invalid(&path, now.as_slice(), why)];
     }
     let mut errors = ErrorList::new();
-    for (i, (before, now)) in before.iter().zip(&now).enumerate() {
-        let kept = |field| {
-            let (before, now) = (tree::list(before, &[field]), tree::list(now, &[field]));
+    for ((now, path), before) in indexed(now, &path).zip(before) {
+        let kept = |field: Field<NodeSelectorTerm<'a>>| {
+            let [now, before] = [now, before].map(|term| term.get_as::<List<&Value>>(field).as_slice());
             now.starts_with(before)
         };
         // An empty term matches no node, so adding requirements to it would widen the selection.
-        let widened = tree::is_empty(before) && !tree::is_empty(now);
-        if widened || !kept("matchExpressions") || !kept("matchFields") {
+        let widened = tree::is_empty(tree_of(before)) && !tree::is_empty(tree_of(now));
+        if widened || !kept(NodeSelectorTerm::MATCH_EXPRESSIONS) || !kept(NodeSelectorTerm::MATCH_FIELDS) {
             let why = "only additions are allowed (no mutations or deletions)";
-            errors.push(FieldError::invalid(&path.index(i), now.clone(), why));
+            errors.push(FieldError::invalid(&path, now.raw().cloned(), why));
         }
     }
     errors

@@ -3,26 +3,24 @@
 
 use std::collections::BTreeSet;
 
-use serde_json::Value;
+use kubeview::core_v1::{Container, ContainerPort, PodSpec, VolumeMount};
+use kubeview::{Field, View};
 
 use super::super::check;
+use super::fields::{at_most, indexed, required_label, supported};
 use super::mounts::Volumes;
 use super::{environment, handlers, mounts, resources, security};
 use crate::field_error::{ErrorList, FieldError, FieldPath};
-use crate::tree;
+use crate::{names, tree};
+
+pub(super) const PULL_POLICIES: [&str; 3] = ["Always", "IfNotPresent", "Never"];
 
 /// The parts of a pod to which its containers refer.
 pub(super) struct PodContext<'a> {
-    pub spec: &'a Value,
+    pub spec: PodSpec<'a>,
     pub volumes: Volumes<'a>,
     /// The names of the pod's `resourceClaims`.
     pub claims: BTreeSet<&'a str>,
-}
-
-impl PodContext<'_> {
-    fn grace(&self) -> Option<i64> {
-        tree::int(self.spec, &["terminationGracePeriodSeconds"])
-    }
 }
 
 pub(super) fn all(context: &PodContext<'_>, path: &FieldPath) -> ErrorList {
@@ -32,29 +30,18 @@ pub(super) fn all(context: &PodContext<'_>, path: &FieldPath) -> ErrorList {
     errors
 }
 
-fn names<'a>(spec: &'a Value, list: &str) -> BTreeSet<&'a str> {
-    tree::list(spec, &[list])
-        .iter()
-        .map(|container| tree::text(container, &["name"]))
-        .collect()
-}
-
 fn regular(context: &PodContext<'_>, path: &FieldPath) -> ErrorList {
-    let containers = tree::list(context.spec, &["containers"]);
-    if containers.is_empty() {
+    if context.spec.containers().is_empty() {
         return vec![FieldError::required(path, "")];
     }
-    let mut errors = ErrorList::new();
+    let (mut errors, mut conflicts) = (ErrorList::new(), ErrorList::new());
     let (mut names, mut ports) = (BTreeSet::new(), BTreeSet::new());
-    let mut conflicts = ErrorList::new();
-    for (i, container) in containers.iter().enumerate() {
-        let path = path.index(i);
+    for (container, path) in indexed(context.spec.containers(), path) {
         errors.extend(common(container, context, &path));
-        let name = tree::text(container, &["name"]);
-        if !names.insert(name) {
-            errors.push(FieldError::duplicate(&path.child("name"), name));
+        if !names.insert(container.name()) {
+            errors.push(FieldError::duplicate(&path.child("name"), container.name()));
         }
-        errors.extend(handlers::all(container, context.grace(), &path));
+        errors.extend(handlers::all(container, context.spec, &path));
         errors.extend(restart_policy(container, &path));
         conflicts.extend(host_ports(container, &mut ports, &path));
     }
@@ -62,77 +49,78 @@ fn regular(context: &PodContext<'_>, path: &FieldPath) -> ErrorList {
     errors
 }
 
+/// Fields that only the init containers that are sidecars can have.
+const ONLY_SIDECARS: [Field<Container>; 4] = [
+    Container::LIFECYCLE,
+    Container::LIVENESS_PROBE,
+    Container::READINESS_PROBE,
+    Container::STARTUP_PROBE,
+];
+
 fn init(context: &PodContext<'_>, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
-    let mut names = names(context.spec, "containers");
-    for (i, container) in tree::list(context.spec, &["initContainers"]).iter().enumerate() {
-        let path = path.index(i);
+    let mut names: BTreeSet<_> = context.spec.containers().iter().map(Container::name).collect();
+    for (container, path) in indexed(context.spec.init_containers(), path) {
         errors.extend(common(container, context, &path));
         errors.extend(restart_policy(container, &path));
-        let name = tree::text(container, &["name"]);
+        let name = container.name();
         if !name.is_empty() && !names.insert(name) {
             errors.push(FieldError::duplicate(&path.child("name"), name));
         }
         // Init containers run one at a time, so they may use the same host ports.
         errors.extend(host_ports(container, &mut BTreeSet::new(), &path));
-        if tree::text(container, &["restartPolicy"]) == "Always" {
-            errors.extend(handlers::all(container, context.grace(), &path));
+        if container.is_sidecar() {
+            errors.extend(handlers::all(container, context.spec, &path));
             continue;
         }
-        for field in ["lifecycle", "livenessProbe", "readinessProbe", "startupProbe"] {
-            if tree::at(container, &[field]).is_some() {
-                let why = "may not be set for init containers without restartPolicy=Always";
-                errors.push(FieldError::forbidden(&path.child(field), why));
-            }
+        for field in ONLY_SIDECARS.into_iter().filter(|&field| container.has(field)) {
+            let why = "may not be set for init containers without restartPolicy=Always";
+            errors.push(FieldError::forbidden(&path.child(field), why));
         }
     }
     errors
 }
 
 /// Fields that ephemeral containers can't have, because nothing in a pod may depend on them.
-const NOT_EPHEMERAL: [&str; 9] = [
-    "ports",
-    "resources",
-    "resizePolicy",
-    "restartPolicy",
-    "restartPolicyRules",
-    "livenessProbe",
-    "readinessProbe",
-    "startupProbe",
-    "lifecycle",
+const NOT_EPHEMERAL: [Field<Container>; 9] = [
+    Container::PORTS,
+    Container::RESOURCES,
+    Container::RESIZE_POLICY,
+    Container::RESTART_POLICY,
+    Container::RESTART_POLICY_RULES,
+    Container::LIVENESS_PROBE,
+    Container::READINESS_PROBE,
+    Container::STARTUP_PROBE,
+    Container::LIFECYCLE,
 ];
 
 fn ephemeral(context: &PodContext<'_>, path: &FieldPath) -> ErrorList {
     const WHY: &str = "cannot be set for an Ephemeral Container";
     let mut errors = ErrorList::new();
-    let mut targets = names(context.spec, "containers");
-    targets.extend(names(context.spec, "initContainers"));
+    let spec = context.spec;
+    let targets = spec.containers().iter().chain(spec.init_containers());
+    let targets: BTreeSet<_> = targets.map(Container::name).collect();
     let mut names = targets.clone();
-    for (i, container) in tree::list(context.spec, &["ephemeralContainers"])
-        .iter()
-        .enumerate()
-    {
-        let path = path.index(i);
+    for (container, path) in indexed(spec.ephemeral_containers(), path) {
+        let target = container.target_container_name();
+        let container: Container = container.cast();
         errors.extend(common(container, context, &path));
         errors.extend(image_padding(container, &path));
-        let name = tree::text(container, &["name"]);
-        if !names.insert(name) {
-            errors.push(FieldError::duplicate(&path.child("name"), name));
+        if !names.insert(container.name()) {
+            errors.push(FieldError::duplicate(&path.child("name"), container.name()));
         }
-        let target = tree::text(container, &["targetContainerName"]);
         if !target.is_empty() && !targets.contains(target) {
             errors.push(FieldError::not_found(&path.child("targetContainerName"), target));
         }
         for field in NOT_EPHEMERAL {
-            if tree::at(container, &[field]).is_some_and(|value| !tree::is_empty(value)) {
+            if container.get(field).is_some_and(|value| !tree::is_empty(value)) {
                 errors.push(FieldError::forbidden(&path.child(field), WHY));
             }
         }
-        for (j, mount) in tree::list(container, &["volumeMounts"]).iter().enumerate() {
-            for field in ["subPath", "subPathExpr"] {
-                if !tree::text(mount, &[field]).is_empty() {
-                    let path = path.child("volumeMounts").index(j).child(field);
-                    errors.push(FieldError::forbidden(&path, WHY));
+        for (mount, path) in indexed(container.volume_mounts(), &path.child("volumeMounts")) {
+            for field in [VolumeMount::SUB_PATH, VolumeMount::SUB_PATH_EXPR] {
+                if !mount.get_as::<&str>(field).is_empty() {
+                    errors.push(FieldError::forbidden(&path.child(field), WHY));
                 }
             }
         }
@@ -141,122 +129,90 @@ fn ephemeral(context: &PodContext<'_>, path: &FieldPath) -> ErrorList {
 }
 
 /// Rejects whitespace around a pod's image. Templates aren't checked, because they may use `" "` as a placeholder.
-pub(super) fn image_padding(container: &Value, path: &FieldPath) -> Option<FieldError> {
-    let image = tree::text(container, &["image"]);
+pub(super) fn image_padding(container: Container<'_>, path: &FieldPath) -> Option<FieldError> {
+    let image = container.image();
     let why = "must not have leading or trailing whitespace";
     (image.trim() != image).then(|| FieldError::invalid(&path.child("image"), image, why))
 }
 
-fn common(container: &Value, context: &PodContext<'_>, path: &FieldPath) -> ErrorList {
-    let mut errors = ErrorList::new();
-    let name = tree::text(container, &["name"]);
-    if name.is_empty() {
-        errors.push(FieldError::required(&path.child("name"), ""));
-    } else {
-        errors.extend(check::label(name, &path.child("name")));
-    }
-    errors.extend(check::required(container, "image", path));
+fn common(container: Container<'_>, context: &PodContext<'_>, path: &FieldPath) -> ErrorList {
+    let mut errors = required_label(container.name(), &path.child("name"));
+    errors.extend(check::required(container, Container::IMAGE, path));
+    let one_of = |field, values: &[&str]| check::one_of(container, field, path, values);
     let policies = ["File", "FallbackToLogsOnError"];
-    errors.extend(check::one_of(
-        container,
-        "terminationMessagePolicy",
-        path,
-        &policies,
-    ));
+    errors.extend(one_of(Container::TERMINATION_MESSAGE_POLICY, &policies));
     errors.extend(ports(container, path));
     errors.extend(environment::variables(container, path));
     errors.extend(environment::bulk_sources(container, path));
     errors.extend(mounts::mounts(container, &context.volumes, path));
     errors.extend(mounts::devices(container, &context.volumes, path));
-    errors.extend(pull_policy(container, "imagePullPolicy", path));
-    if let Some(amounts) = tree::at(container, &["resources"]) {
-        errors.extend(resources::container(
-            amounts,
-            &context.claims,
-            &path.child("resources"),
-        ));
+    errors.extend(one_of(Container::IMAGE_PULL_POLICY, &PULL_POLICIES));
+    if let Some(amounts) = container.resources().raw() {
+        let path = path.child("resources");
+        errors.extend(resources::container(amounts, &context.claims, &path));
     }
-    errors.extend(resize_policy(
-        container,
-        context.spec,
-        &path.child("resizePolicy"),
-    ));
+    errors.extend(resize_policy(container, context.spec, path));
     errors.extend(security::container(container, context.spec, path));
     errors
 }
 
-pub(super) fn pull_policy(holder: &Value, field: &str, path: &FieldPath) -> Option<FieldError> {
-    check::one_of(holder, field, path, &["Always", "IfNotPresent", "Never"])
-}
-
-fn ports(container: &Value, path: &FieldPath) -> ErrorList {
+fn ports(container: Container<'_>, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
-    let mut names = BTreeSet::new();
-    for (i, port) in tree::list(container, &["ports"]).iter().enumerate() {
-        let path = path.child("ports").index(i);
-        let name = tree::text(port, &["name"]);
+    let mut seen = BTreeSet::new();
+    for (port, path) in indexed(container.ports(), &path.child("ports")) {
+        let name = port.name();
         if !name.is_empty() {
-            let problems = check::invalid(&path.child("name"), name, crate::names::port_name(name));
-            if problems.is_empty() && !names.insert(name) {
+            let problems = check::invalid(&path.child("name"), name, names::port_name(name));
+            if problems.is_empty() && !seen.insert(name) {
                 errors.push(FieldError::duplicate(&path.child("name"), name));
             }
             errors.extend(problems);
         }
-        match tree::int(port, &["containerPort"]).unwrap_or(0) {
+        match port.container_port() {
             0 => errors.push(FieldError::required(&path.child("containerPort"), "")),
             number => errors.extend(check::port_number(number, &path.child("containerPort"))),
         }
-        if let Some(number) = host_port(port) {
-            errors.extend(check::port_number(number, &path.child("hostPort")));
+        if port.host_port() != 0 {
+            errors.extend(check::port_number(port.host_port(), &path.child("hostPort")));
         }
-        errors.extend(check::protocol(port, "protocol", &path));
+        errors.extend(check::protocol(port, ContainerPort::PROTOCOL, &path));
     }
     errors
-}
-
-fn host_port(port: &Value) -> Option<i64> {
-    tree::int(port, &["hostPort"]).filter(|number| *number != 0)
 }
 
 /// Reports host ports that are already in `taken`, and adds the container's to it.
-fn host_ports(container: &Value, taken: &mut BTreeSet<String>, path: &FieldPath) -> ErrorList {
+fn host_ports(container: Container<'_>, taken: &mut BTreeSet<String>, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
-    for (i, port) in tree::list(container, &["ports"]).iter().enumerate() {
-        let Some(number) = host_port(port) else { continue };
-        let (protocol, address) = (tree::text(port, &["protocol"]), tree::text(port, &["hostIP"]));
-        let key = format!("{protocol}/{address}/{number}");
-        if !taken.insert(key.clone()) {
-            let path = path.child("ports").index(i).child("hostPort");
-            errors.push(FieldError::duplicate(&path, key));
+    for (port, path) in indexed(container.ports(), &path.child("ports")) {
+        let key = format!("{}/{}/{}", port.protocol(), port.host_ip(), port.host_port());
+        if port.host_port() != 0 && !taken.insert(key.clone()) {
+            errors.push(FieldError::duplicate(&path.child("hostPort"), key));
         }
     }
     errors
 }
 
-fn resize_policy(container: &Value, spec: &Value, path: &FieldPath) -> ErrorList {
+fn resize_policy(container: Container<'_>, spec: PodSpec<'_>, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
     let mut seen = BTreeSet::new();
-    for (i, policy) in tree::list(container, &["resizePolicy"]).iter().enumerate() {
-        let (resource, restart) = (
-            tree::text(policy, &["resourceName"]),
-            tree::text(policy, &["restartPolicy"]),
-        );
+    let list_path = path.child("resizePolicy");
+    for (policy, path) in indexed(container.resize_policy(), &list_path) {
+        let (resource, restart) = (policy.resource_name(), policy.restart_policy());
         if !seen.insert(resource) {
-            errors.push(FieldError::duplicate(&path.index(i), resource));
+            errors.push(FieldError::duplicate(&path, resource));
         }
-        for (text, supported) in [
+        for (text, values) in [
             (resource, ["cpu", "memory"]),
             (restart, ["NotRequired", "RestartContainer"]),
         ] {
-            if text.is_empty() {
-                errors.push(FieldError::required(path, ""));
-            } else if !supported.contains(&text) {
-                errors.push(FieldError::not_supported(path, text, &supported));
+            match text {
+                "" => errors.push(FieldError::required(&list_path, "")),
+                _ => errors.extend(supported(text, &list_path, &values)),
             }
         }
-        if tree::text(spec, &["restartPolicy"]) == "Never" && restart != "NotRequired" {
+        if spec.restart_policy() == "Never" && restart != "NotRequired" {
             let why = "must be 'NotRequired' when `restartPolicy` is 'Never'";
-            errors.push(FieldError::invalid(path, restart, why));
+            errors.push(FieldError::invalid(&list_path, restart, why));
         }
     }
     errors
@@ -268,55 +224,29 @@ const MAX_RESTART_RULES: usize = 20;
 const MAX_EXIT_CODES: usize = 255;
 
 /// Validates a container's `restartPolicy` and `restartPolicyRules` (`ContainerRestartRules`).
-fn restart_policy(container: &Value, path: &FieldPath) -> ErrorList {
+fn restart_policy(container: Container<'_>, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
-    let policies = ["Always", "Never", "OnFailure"];
-    errors.extend(check::optional_one_of(
-        container,
-        "restartPolicy",
-        path,
-        &policies,
-    ));
-    let rules = tree::list(container, &["restartPolicyRules"]);
-    if rules.is_empty() {
-        return errors;
-    }
-    if tree::at(container, &["restartPolicy"]).is_none() {
+    let (rules, policy_path) = (container.restart_policy_rules(), path.child("restartPolicy"));
+    if let Some(policy) = container.restart_policy() {
+        errors.extend(supported(policy, &policy_path, &["Always", "Never", "OnFailure"]));
+    } else if !rules.is_empty() {
         let why = "must specify restartPolicy when restart rules are used";
-        errors.push(FieldError::required(&path.child("restartPolicy"), why));
+        errors.push(FieldError::required(&policy_path, why));
     }
     let path = path.child("restartPolicyRules");
-    if rules.len() > MAX_RESTART_RULES {
-        errors.push(FieldError::too_many(&path, rules.len(), MAX_RESTART_RULES));
-    }
-    for (i, rule) in rules.iter().enumerate() {
-        let path = path.index(i);
-        let action = tree::text(rule, &["action"]);
+    errors.extend(at_most(rules.len(), MAX_RESTART_RULES, &path));
+    for (rule, path) in indexed(rules, &path) {
         let actions = ["Restart", "RestartAllContainers"];
-        if !actions.contains(&action) {
-            errors.push(FieldError::not_supported(&path.child("action"), action, &actions));
-        }
-        let Some(codes) = tree::at(rule, &["exitCodes"]) else {
-            errors.push(FieldError::required(
-                &path.child("exitCodes"),
-                "must be specified",
-            ));
+        errors.extend(supported(rule.action(), &path.child("action"), &actions));
+        let (codes, path) = (rule.exit_codes(), path.child("exitCodes"));
+        if !codes.is_set() {
+            errors.push(FieldError::required(&path, "must be specified"));
             continue;
-        };
-        let path = path.child("exitCodes");
-        let operator = tree::text(codes, &["operator"]);
+        }
         let operators = ["In", "NotIn"];
-        if !operators.contains(&operator) {
-            errors.push(FieldError::not_supported(
-                &path.child("operator"),
-                operator,
-                &operators,
-            ));
-        }
-        let count = tree::list(codes, &["values"]).len();
-        if count > MAX_EXIT_CODES {
-            errors.push(FieldError::too_many(&path.child("values"), count, MAX_EXIT_CODES));
-        }
+        errors.extend(supported(codes.operator(), &path.child("operator"), &operators));
+        let count = codes.values().len();
+        errors.extend(at_most(count, MAX_EXIT_CODES, &path.child("values")));
     }
     errors
 }

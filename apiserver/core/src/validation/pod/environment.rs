@@ -1,29 +1,24 @@
 //! Validates environment variables and their sources (`ValidateEnv`, `ValidateEnvFrom`).
 
+use kubeview::View;
+use kubeview::core_v1::{
+    ConfigMapKeySelector, Container, EnvFromSource, EnvVar, FileKeySelector, LocalObjectReference,
+    ObjectFieldSelector, ResourceFieldSelector,
+};
 use quantity::Quantity;
-use serde_json::Value;
 
 use super::super::check;
+use super::fields::{indexed, required_name, supported};
 use crate::field_error::{ErrorList, FieldError, FieldPath};
-use crate::{names, tree};
+use crate::names;
 
-pub(super) fn variables(container: &Value, path: &FieldPath) -> ErrorList {
+pub(super) fn variables(container: Container<'_>, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
-    for (i, variable) in tree::list(container, &["env"]).iter().enumerate() {
-        let path = path.child("env").index(i);
-        let name = tree::text(variable, &["name"]);
-        if name.is_empty() {
-            errors.push(FieldError::required(&path.child("name"), ""));
-        } else {
-            errors.extend(check::invalid(
-                &path.child("name"),
-                name,
-                names::env_var_name(name),
-            ));
-        }
-        if let Some(source) = tree::at(variable, &["valueFrom"]) {
-            let has_value = !tree::text(variable, &["value"]).is_empty();
-            errors.extend(value_source(source, has_value, &path.child("valueFrom")));
+    for (variable, path) in indexed(container.env(), &path.child("env")) {
+        let name = variable.name();
+        errors.extend(required_name(name, &path.child("name"), names::env_var_name));
+        if variable.value_from().is_set() {
+            errors.extend(value_source(variable, &path.child("valueFrom")));
         }
     }
     errors
@@ -42,25 +37,27 @@ const FIELDS: [&str; 9] = [
     "status.podIPs",
 ];
 
-fn value_source(source: &Value, has_value: bool, path: &FieldPath) -> ErrorList {
-    let mut errors = ErrorList::new();
-    let mut sources = 0;
-    let mut visit = |field: &str, check: &dyn Fn(&Value, &FieldPath) -> ErrorList| {
-        if let Some(reference) = tree::at(source, &[field]) {
-            sources += 1;
-            errors.extend(check(reference, &path.child(field)));
-        }
-    };
-    visit("fieldRef", &|reference, path| {
-        field_reference(reference, &FIELDS, path)
-    });
-    visit("resourceFieldRef", &|reference, path| {
-        resource_reference(reference, false, path)
-    });
-    visit("configMapKeyRef", &key_reference);
-    visit("secretKeyRef", &key_reference);
-    visit("fileKeyRef", &file_reference);
-    let why = match (sources, has_value) {
+fn value_source(variable: EnvVar<'_>, path: &FieldPath) -> ErrorList {
+    let source = variable.value_from();
+    let (field, resource) = (
+        source.field_ref().present(),
+        source.resource_field_ref().present(),
+    );
+    let (config_map, secret) = (
+        source.config_map_key_ref().present(),
+        source.secret_key_ref().present(),
+    );
+    let file = source.file_key_ref().present();
+    let sources = [
+        field.map(|field| field_reference(field, &FIELDS, &path.child("fieldRef"))),
+        resource.map(|resource| resource_reference(resource, false, &path.child("resourceFieldRef"))),
+        config_map.map(|key| key_reference(key, &path.child("configMapKeyRef"))),
+        secret.map(|key| key_reference(key.cast(), &path.child("secretKeyRef"))),
+        file.map(|file| file_reference(file, &path.child("fileKeyRef"))),
+    ];
+    let count = sources.iter().flatten().count();
+    let mut errors: ErrorList = sources.into_iter().flatten().flatten().collect();
+    let why = match (count, !variable.value().is_empty()) {
         (0, _) => {
             "must specify one of: `fieldRef`, `resourceFieldRef`, `configMapKeyRef`, `secretKeyRef` or `fileKeyRef`"
         }
@@ -72,55 +69,39 @@ fn value_source(source: &Value, has_value: bool, path: &FieldPath) -> ErrorList 
     errors
 }
 
-fn key_reference(reference: &Value, path: &FieldPath) -> ErrorList {
-    let (name, key) = (tree::text(reference, &["name"]), tree::text(reference, &["key"]));
-    let mut errors = check::subdomain(name, &path.child("name"));
-    if key.is_empty() {
-        errors.push(FieldError::required(&path.child("key"), ""));
-    } else {
-        errors.extend(check::invalid(
-            &path.child("key"),
-            key,
-            names::config_map_key(key),
-        ));
+fn key_reference(reference: ConfigMapKeySelector<'_>, path: &FieldPath) -> ErrorList {
+    let mut errors = check::subdomain(reference.name(), &path.child("name"));
+    let key = reference.key();
+    errors.extend(required_name(key, &path.child("key"), names::config_map_key));
+    errors
+}
+
+fn file_reference(reference: FileKeySelector<'_>, path: &FieldPath) -> ErrorList {
+    use FileKeySelector as Selector;
+    let mut errors = ErrorList::new();
+    for field in [Selector::VOLUME_NAME, Selector::PATH, Selector::KEY] {
+        errors.extend(check::required(reference, field, path));
     }
+    errors.extend(check::unreserved_path(reference.path(), &path.child("path")));
     errors
 }
 
-fn file_reference(reference: &Value, path: &FieldPath) -> ErrorList {
-    let mut errors: ErrorList = ["volumeName", "path", "key"]
-        .iter()
-        .filter_map(|field| check::required(reference, field, path))
-        .collect();
-    let file = tree::text(reference, &["path"]);
-    errors.extend(check::unreserved_path(file, &path.child("path")));
-    errors
-}
-
-pub(super) fn bulk_sources(container: &Value, path: &FieldPath) -> ErrorList {
+pub(super) fn bulk_sources(container: Container<'_>, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
     let list_path = path.child("envFrom");
-    for (i, source) in tree::list(container, &["envFrom"]).iter().enumerate() {
-        let path = list_path.index(i);
-        let prefix = tree::text(source, &["prefix"]);
+    for (source, path) in indexed(container.env_from(), &list_path) {
+        let prefix = source.prefix();
         if !prefix.is_empty() {
-            errors.extend(check::invalid(
-                &path.child("prefix"),
-                prefix,
-                names::env_var_name(prefix),
-            ));
+            let reasons = names::env_var_name(prefix);
+            errors.extend(check::invalid(&path.child("prefix"), prefix, reasons));
         }
         let mut sources = 0;
-        for field in ["configMapRef", "secretRef"] {
-            let Some(reference) = tree::at(source, &[field]) else {
-                continue;
-            };
-            sources += 1;
-            let (name, path) = (tree::text(reference, &["name"]), path.child(field).child("name"));
-            if name.is_empty() {
-                errors.push(FieldError::required(&path, ""));
-            } else {
-                errors.extend(check::invalid(&path, name, names::dns1123_subdomain(name, true)));
+        for field in [EnvFromSource::CONFIG_MAP_REF, EnvFromSource::SECRET_REF] {
+            if let Some(reference) = source.get_as::<LocalObjectReference>(field).present() {
+                sources += 1;
+                let problems = |name: &str| names::dns1123_subdomain(name, true);
+                let path = path.child(field).child("name");
+                errors.extend(required_name(reference.name(), &path, problems));
             }
         }
         let why = match sources {
@@ -135,15 +116,19 @@ pub(super) fn bulk_sources(container: &Value, path: &FieldPath) -> ErrorList {
 }
 
 /// Validates a `fieldRef`. `allowed` lists the supported paths without a subscript (`validateObjectFieldSelector`).
-pub(super) fn field_reference(reference: &Value, allowed: &[&str], path: &FieldPath) -> ErrorList {
-    for field in ["apiVersion", "fieldPath"] {
+pub(super) fn field_reference(
+    reference: ObjectFieldSelector<'_>,
+    allowed: &[&str],
+    path: &FieldPath,
+) -> ErrorList {
+    for field in [ObjectFieldSelector::API_VERSION, ObjectFieldSelector::FIELD_PATH] {
         if let Some(error) = check::required(reference, field, path) {
             return vec![error];
         }
     }
-    let field = tree::text(reference, &["fieldPath"]);
+    let field = reference.field_path();
     let at = path.child("fieldPath");
-    let version = tree::text(reference, &["apiVersion"]);
+    let version = reference.api_version();
     if version != "v1" {
         let why = format!("error converting fieldPath: unsupported pod version: {version}");
         return vec![FieldError::invalid(&at, field, why)];
@@ -170,11 +155,7 @@ pub(super) fn field_reference(reference: &Value, allowed: &[&str], path: &FieldP
         let why = format!("error converting fieldPath: field label not supported: {field}");
         return vec![FieldError::invalid(&at, field, why)];
     }
-    if allowed.contains(&field) {
-        ErrorList::new()
-    } else {
-        vec![FieldError::not_supported(&at, field, allowed)]
-    }
+    Vec::from_iter(supported(field, &at, allowed))
 }
 
 const RESOURCES: [&str; 6] = [
@@ -187,30 +168,31 @@ const RESOURCES: [&str; 6] = [
 ];
 
 /// Checks a reference to a request or limit of a container. In volumes, the container must be named.
-pub(super) fn resource_reference(reference: &Value, of_volume: bool, path: &FieldPath) -> ErrorList {
+pub(super) fn resource_reference(
+    reference: ResourceFieldSelector<'_>,
+    of_volume: bool,
+    path: &FieldPath,
+) -> ErrorList {
     let mut errors = ErrorList::new();
-    let name = tree::text(reference, &["resource"]);
+    let name = reference.resource();
     let huge_pages = name.starts_with("requests.hugepages-") || name.starts_with("limits.hugepages-");
-    if of_volume && tree::text(reference, &["containerName"]).is_empty() {
+    if of_volume && reference.container_name().is_empty() {
         errors.push(FieldError::required(&path.child("containerName"), ""));
     } else if name.is_empty() {
         errors.push(FieldError::required(&path.child("resource"), ""));
-    } else if !RESOURCES.contains(&name) && !huge_pages {
-        errors.push(FieldError::not_supported(
-            &path.child("resource"),
-            name,
-            &RESOURCES,
-        ));
+    } else if !huge_pages {
+        errors.extend(supported(name, &path.child("resource"), &RESOURCES));
     }
-    errors.extend(divisor(reference, name, path));
+    errors.extend(divisor(reference, path));
     errors
 }
 
-fn divisor(reference: &Value, name: &str, path: &FieldPath) -> Option<FieldError> {
+fn divisor(reference: ResourceFieldSelector<'_>, path: &FieldPath) -> Option<FieldError> {
     const UNITS: [&str; 13] = [
         "1", "1k", "1M", "1G", "1T", "1P", "1E", "1Ki", "1Mi", "1Gi", "1Ti", "1Pi", "1Ei",
     ];
-    let divisor = Quantity::from_value(tree::at(reference, &["divisor"])?).ok()?;
+    let name = reference.resource();
+    let divisor = Quantity::from_value(reference.divisor()?).ok()?;
     let (kind, units): (&str, &[&str]) = match name.split_once('.')?.1 {
         "cpu" => ("cpu", &["1m", "1"]),
         "memory" => ("memory", &UNITS),

@@ -1,110 +1,105 @@
 //! Validates probes and lifecycle hooks (`validateProbe`, `validateHandler`).
 
-use serde_json::Value;
+use kubeview::core_v1::{Container, HTTPGetAction, Lifecycle, LifecycleHandler, PodSpec, Probe};
+use kubeview::{Field, View};
 
 use super::super::check;
+use super::fields::supported;
 use crate::field_error::{ErrorList, FieldError, FieldPath};
-use crate::tree;
 
-/// Validates a container's probes and lifecycle hooks. `grace` is the pod's termination grace period in seconds.
-pub(super) fn all(container: &Value, grace: Option<i64>, path: &FieldPath) -> ErrorList {
+const PROBES: [Field<Container>; 3] = [
+    Container::LIVENESS_PROBE,
+    Container::READINESS_PROBE,
+    Container::STARTUP_PROBE,
+];
+
+/// Validates a container's probes and lifecycle hooks.
+pub(super) fn all(container: Container<'_>, spec: PodSpec<'_>, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
-    for hook in ["postStart", "preStop"] {
-        if let Some(value) = tree::at(container, &["lifecycle", hook]) {
-            let path = path.child("lifecycle").child(hook);
-            errors.extend(handler(
-                value,
-                &["exec", "httpGet", "tcpSocket", "sleep"],
-                grace,
-                &path,
-            ));
+    for hook in [Lifecycle::POST_START, Lifecycle::PRE_STOP] {
+        if let Some(value) = container.lifecycle().get_as(hook) {
+            errors.extend(handler(value, spec, &path.child("lifecycle").child(hook)));
         }
     }
-    for name in ["livenessProbe", "readinessProbe", "startupProbe"] {
-        if let Some(value) = tree::at(container, &[name]) {
-            errors.extend(probe(value, name, grace, &path.child(name)));
+    for field in PROBES {
+        if let Some(value) = container.get_as(field) {
+            let is_readiness = field == Container::READINESS_PROBE;
+            errors.extend(probe(value, is_readiness, spec, &path.child(field)));
         }
     }
     errors
 }
 
-fn probe(probe: &Value, name: &str, grace: Option<i64>, path: &FieldPath) -> ErrorList {
-    let mut errors = handler(probe, &["exec", "httpGet", "tcpSocket", "grpc"], grace, path);
+fn probe(probe: Probe<'_>, is_readiness: bool, spec: PodSpec<'_>, path: &FieldPath) -> ErrorList {
+    let mut errors = handler(probe.cast(), spec, path);
     let numbers = [
-        "initialDelaySeconds",
-        "timeoutSeconds",
-        "periodSeconds",
-        "successThreshold",
-        "failureThreshold",
+        Probe::INITIAL_DELAY_SECONDS,
+        Probe::TIMEOUT_SECONDS,
+        Probe::PERIOD_SECONDS,
+        Probe::SUCCESS_THRESHOLD,
+        Probe::FAILURE_THRESHOLD,
     ];
     errors.extend(check::not_negative(probe, &numbers, path));
-    let stop = path.child("terminationGracePeriodSeconds");
-    let own_grace = tree::int(probe, &["terminationGracePeriodSeconds"]);
-    if let Some(seconds) = own_grace.filter(|seconds| *seconds <= 0) {
-        errors.push(FieldError::invalid(&stop, seconds, "must be greater than 0"));
-    }
-    if name == "readinessProbe" {
-        if let Some(seconds) = own_grace {
-            let why = "must not be set for readinessProbes";
-            errors.push(FieldError::invalid(&stop, seconds, why));
+    if let Some(seconds) = probe.termination_grace_period_seconds() {
+        let path = path.child("terminationGracePeriodSeconds");
+        if seconds <= 0 {
+            errors.push(FieldError::invalid(&path, seconds, "must be greater than 0"));
         }
-    } else if tree::int(probe, &["successThreshold"]).unwrap_or(0) != 1 {
-        let number = tree::int(probe, &["successThreshold"]).unwrap_or(0);
-        errors.push(FieldError::invalid(
-            &path.child("successThreshold"),
-            number,
-            "must be 1",
-        ));
+        if is_readiness {
+            let why = "must not be set for readinessProbes";
+            errors.push(FieldError::invalid(&path, seconds, why));
+        }
+    }
+    if !is_readiness && probe.success_threshold() != 1 {
+        let path = path.child("successThreshold");
+        errors.push(FieldError::invalid(&path, probe.success_threshold(), "must be 1"));
     }
     errors
 }
 
-fn handler(handler: &Value, kinds: &[&str], grace: Option<i64>, path: &FieldPath) -> ErrorList {
+/// Validates the handler of a hook or probe. They have the same fields, except that only hooks have `sleep` and only
+/// probes have `grpc`.
+fn handler(handler: LifecycleHandler<'_>, spec: PodSpec<'_>, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
     let mut found = false;
-    for kind in kinds {
-        let Some(action) = tree::at(handler, &[kind]) else {
-            continue;
-        };
-        let path = path.child(kind);
-        if found {
+    let mut visit = |name: &str, is_set: bool, validate: &dyn Fn(&FieldPath) -> ErrorList| {
+        if is_set && found {
             let why = "may not specify more than 1 handler type";
-            errors.push(FieldError::forbidden(&path, why));
-            continue;
+            errors.push(FieldError::forbidden(&path.child(name), why));
+        } else if is_set {
+            found = true;
+            errors.extend(validate(&path.child(name)));
         }
-        found = true;
-        match *kind {
-            "exec" if tree::list(action, &["command"]).is_empty() => {
-                errors.push(FieldError::required(&path.child("command"), ""));
-            }
-            "httpGet" => errors.extend(http_get(action, &path)),
-            "tcpSocket" | "grpc" => {
-                errors.extend(check::port(tree::at(action, &["port"]), &path.child("port")));
-            }
-            "sleep" => errors.extend(sleep(action, grace, &path)),
-            _ => {}
-        }
-    }
+    };
+    let (exec, http, tcp) = (handler.exec(), handler.http_get(), handler.tcp_socket());
+    let (grpc, sleep) = (handler.cast::<Probe>().grpc(), handler.sleep());
+    visit("exec", exec.is_set(), &|path| {
+        let missing = || FieldError::required(&path.child("command"), "");
+        Vec::from_iter(exec.command().is_empty().then(missing))
+    });
+    visit("httpGet", http.is_set(), &|path| http_get(http, path));
+    visit("tcpSocket", tcp.is_set(), &|path| {
+        check::port(tcp.port(), &path.child("port"))
+    });
+    visit("grpc", grpc.is_set(), &|path| {
+        check::port_number(grpc.port(), &path.child("port"))
+    });
+    visit("sleep", sleep.is_set(), &|path| {
+        Vec::from_iter(sleep_seconds(sleep.seconds(), spec, path))
+    });
     if !found {
         errors.push(FieldError::required(path, "must specify a handler type"));
     }
     errors
 }
 
-fn http_get(action: &Value, path: &FieldPath) -> ErrorList {
-    let mut errors: ErrorList = check::required(action, "path", path).into_iter().collect();
-    errors.extend(check::port(tree::at(action, &["port"]), &path.child("port")));
-    let scheme = tree::text(action, &["scheme"]);
-    if !matches!(scheme, "HTTP" | "HTTPS") {
-        let supported = ["HTTP", "HTTPS"];
-        errors.push(FieldError::not_supported(
-            &path.child("scheme"),
-            scheme,
-            &supported,
-        ));
-    }
-    for header in tree::list(action, &["httpHeaders"]) {
-        let name = tree::text(header, &["name"]);
+fn http_get(action: HTTPGetAction<'_>, path: &FieldPath) -> ErrorList {
+    let mut errors = Vec::from_iter(check::required(action, HTTPGetAction::PATH, path));
+    errors.extend(check::port(action.port(), &path.child("port")));
+    let schemes = ["HTTP", "HTTPS"];
+    errors.extend(supported(action.scheme(), &path.child("scheme"), &schemes));
+    for header in action.http_headers() {
+        let name = header.name();
         if name.is_empty() || !name.bytes().all(|c| c.is_ascii_alphanumeric() || c == b'-') {
             let why = "a valid HTTP header must consist of alphanumeric characters or '-' (e.g. 'X-Header-Name', regex \
                        used for validation is '[-A-Za-z0-9]+')";
@@ -114,9 +109,8 @@ fn http_get(action: &Value, path: &FieldPath) -> ErrorList {
     errors
 }
 
-fn sleep(action: &Value, grace: Option<i64>, path: &FieldPath) -> Option<FieldError> {
-    let seconds = tree::int(action, &["seconds"]).unwrap_or(0);
-    let grace = grace.filter(|grace| seconds < 0 || seconds > *grace)?;
+fn sleep_seconds(seconds: i64, spec: PodSpec<'_>, path: &FieldPath) -> Option<FieldError> {
+    let grace = spec.termination_grace_period_seconds()?;
     let why = format!("must be non-negative and less than terminationGracePeriodSeconds ({grace})");
-    Some(FieldError::invalid(path, seconds, why))
+    (!(0..=grace).contains(&seconds)).then(|| FieldError::invalid(path, seconds, why))
 }

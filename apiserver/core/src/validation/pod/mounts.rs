@@ -2,46 +2,41 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde_json::Value;
+use kubeview::View;
+use kubeview::core_v1::{Container, Volume, VolumeDevice, VolumeMount};
 
 use super::super::check;
+use super::fields::{indexed, supported};
 use crate::field_error::{ErrorList, FieldError, FieldPath};
-use crate::tree;
 
 /// The volumes of a pod that are valid, by name.
-pub(super) type Volumes<'a> = BTreeMap<&'a str, &'a Value>;
+pub(super) type Volumes<'a> = BTreeMap<&'a str, Volume<'a>>;
 
-pub(super) fn mounts(container: &Value, volumes: &Volumes<'_>, path: &FieldPath) -> ErrorList {
+pub(super) fn mounts(container: Container<'_>, volumes: &Volumes<'_>, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
     let list_path = path.child("volumeMounts");
-    let devices = tree::list(container, &["volumeDevices"]);
+    let devices = container.volume_devices();
     let mut mount_points = BTreeSet::new();
-    for (i, mount) in tree::list(container, &["volumeMounts"]).iter().enumerate() {
-        let path = list_path.index(i);
-        let (name, point) = (tree::text(mount, &["name"]), tree::text(mount, &["mountPath"]));
+    for (mount, path) in indexed(container.volume_mounts(), &list_path) {
+        let (name, point) = (mount.name(), mount.mount_path());
         let (name_path, point_path) = (path.child("name"), path.child("mountPath"));
-        errors.extend(check::required(mount, "name", &path));
+        errors.extend(check::required(mount, VolumeMount::NAME, &path));
         if !volumes.contains_key(name) {
             errors.push(FieldError::not_found(&name_path, name));
         }
-        errors.extend(check::required(mount, "mountPath", &path));
+        errors.extend(check::required(mount, VolumeMount::MOUNT_PATH, &path));
         if !mount_points.insert(point) {
             errors.push(FieldError::invalid(&point_path, point, "must be unique"));
         }
-        if devices.iter().any(|device| tree::text(device, &["name"]) == name) {
+        if devices.iter().any(|device| device.name() == name) {
             let why = "must not already exist in volumeDevices";
             errors.push(FieldError::invalid(&name_path, name, why));
         }
-        if devices
-            .iter()
-            .any(|device| tree::text(device, &["devicePath"]) == point)
-        {
+        if devices.iter().any(|device| device.device_path() == point) {
             let why = "must not already exist as a path in volumeDevices";
             errors.push(FieldError::invalid(&point_path, point, why));
         }
-        let of_image = volumes
-            .get(name)
-            .is_some_and(|volume| tree::at(volume, &["image"]).is_some());
+        let of_image = volumes.get(name).is_some_and(|volume| volume.image().is_set());
         errors.extend(sub_path(mount, of_image, &path, &list_path));
         errors.extend(propagation(mount, container, &list_path));
         errors.extend(recursive_read_only(mount, &list_path));
@@ -50,12 +45,9 @@ pub(super) fn mounts(container: &Value, volumes: &Volumes<'_>, path: &FieldPath)
 }
 
 /// Validates `subPath` and `subPathExpr`. As in upstream, some errors have the path of the list, `list_path`.
-fn sub_path(mount: &Value, of_image: bool, path: &FieldPath, list_path: &FieldPath) -> ErrorList {
+fn sub_path(mount: VolumeMount<'_>, of_image: bool, path: &FieldPath, list_path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
-    let (plain, expanded) = (
-        tree::text(mount, &["subPath"]),
-        tree::text(mount, &["subPathExpr"]),
-    );
+    let (plain, expanded) = (mount.sub_path(), mount.sub_path_expr());
     if !expanded.is_empty() && !plain.is_empty() {
         let why = "subPathExpr and subPath are mutually exclusive";
         errors.push(FieldError::invalid(&path.child("subPathExpr"), expanded, why));
@@ -71,33 +63,27 @@ fn sub_path(mount: &Value, of_image: bool, path: &FieldPath, list_path: &FieldPa
     errors
 }
 
-fn propagation(mount: &Value, container: &Value, path: &FieldPath) -> ErrorList {
-    let supported = ["Bidirectional", "HostToContainer", "None"];
-    let mut errors: ErrorList = check::optional_one_of(mount, "mountPropagation", path, &supported)
-        .into_iter()
-        .collect();
-    let privileged = tree::flag(container, &["securityContext", "privileged"]);
-    if tree::text(mount, &["mountPropagation"]) == "Bidirectional" && !privileged {
+fn propagation(mount: VolumeMount<'_>, container: Container<'_>, path: &FieldPath) -> Option<FieldError> {
+    let (mode, path) = (mount.mount_propagation()?, path.child("mountPropagation"));
+    if mode == "Bidirectional" && container.security_context().privileged() != Some(true) {
         let why = "Bidirectional mount propagation is available only to privileged containers";
-        errors.push(FieldError::forbidden(&path.child("mountPropagation"), why));
+        return Some(FieldError::forbidden(&path, why));
     }
-    errors
+    supported(mode, &path, &["Bidirectional", "HostToContainer", "None"])
 }
 
-fn recursive_read_only(mount: &Value, path: &FieldPath) -> ErrorList {
-    let field = "recursiveReadOnly";
-    let supported = ["Disabled", "Enabled", "IfPossible"];
-    if let Some(error) = check::optional_one_of(mount, field, path, &supported) {
-        return vec![error];
-    }
-    let mut errors = ErrorList::new();
-    if matches!(tree::text(mount, &[field]), "Enabled" | "IfPossible") {
-        let path = path.child(field);
-        if !tree::flag(mount, &["readOnly"]) {
+fn recursive_read_only(mount: VolumeMount<'_>, path: &FieldPath) -> ErrorList {
+    let Some(mode) = mount.recursive_read_only() else {
+        return ErrorList::new();
+    };
+    let path = path.child("recursiveReadOnly");
+    let mut errors = Vec::from_iter(supported(mode, &path, &["Disabled", "Enabled", "IfPossible"]));
+    if matches!(mode, "Enabled" | "IfPossible") {
+        if !mount.read_only() {
             let why = "may only be specified when readOnly is true";
             errors.push(FieldError::forbidden(&path, why));
         }
-        if !matches!(tree::text(mount, &["mountPropagation"]), "" | "None") {
+        if !matches!(mount.mount_propagation(), None | Some("" | "None")) {
             let why = "may only be specified when mountPropagation is None or not specified";
             errors.push(FieldError::forbidden(&path, why));
         }
@@ -105,29 +91,27 @@ fn recursive_read_only(mount: &Value, path: &FieldPath) -> ErrorList {
     errors
 }
 
-pub(super) fn devices(container: &Value, volumes: &Volumes<'_>, path: &FieldPath) -> ErrorList {
+pub(super) fn devices(container: Container<'_>, volumes: &Volumes<'_>, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
-    let mounts = tree::list(container, &["volumeMounts"]);
+    let mounts = container.volume_mounts();
     let (mut names, mut paths) = (BTreeSet::new(), BTreeSet::new());
-    for (i, device) in tree::list(container, &["volumeDevices"]).iter().enumerate() {
-        let path = path.child("volumeDevices").index(i);
-        let (name, file) = (tree::text(device, &["name"]), tree::text(device, &["devicePath"]));
+    for (device, path) in indexed(container.volume_devices(), &path.child("volumeDevices")) {
+        let (name, file) = (device.name(), device.device_path());
         let (name_path, file_path) = (path.child("name"), path.child("devicePath"));
-        errors.extend(check::required(device, "name", &path));
+        errors.extend(check::required(device, VolumeDevice::NAME, &path));
         if !names.insert(name) {
             errors.push(FieldError::invalid(&name_path, name, "must be unique"));
         }
         match volumes.get(name) {
             None => errors.push(FieldError::not_found(&name_path, name)),
-            Some(volume) => {
-                let claimed = ["persistentVolumeClaim", "ephemeral"];
-                if !claimed.iter().any(|field| tree::at(volume, &[field]).is_some()) {
-                    let why = "can only use volume source type of PersistentVolumeClaim or Ephemeral for block mode";
-                    errors.push(FieldError::invalid(&name_path, name, why));
-                }
+            Some(volume) if volume.persistent_volume_claim().is_set() || volume.ephemeral().is_set() => {}
+            Some(_) => {
+                let why =
+                    "can only use volume source type of PersistentVolumeClaim or Ephemeral for block mode";
+                errors.push(FieldError::invalid(&name_path, name, why));
             }
         }
-        errors.extend(check::required(device, "devicePath", &path));
+        errors.extend(check::required(device, VolumeDevice::DEVICE_PATH, &path));
         if !paths.insert(file) {
             errors.push(FieldError::invalid(&file_path, file, "must be unique"));
         }
@@ -135,14 +119,11 @@ pub(super) fn devices(container: &Value, volumes: &Volumes<'_>, path: &FieldPath
             let why = "can not contain backsteps ('..')";
             errors.push(FieldError::invalid(&file_path, file, why));
         }
-        if mounts.iter().any(|mount| tree::text(mount, &["name"]) == name) {
+        if mounts.iter().any(|mount| mount.name() == name) {
             let why = "must not already exist in volumeMounts";
             errors.push(FieldError::invalid(&name_path, name, why));
         }
-        if mounts
-            .iter()
-            .any(|mount| tree::text(mount, &["mountPath"]) == file)
-        {
+        if mounts.iter().any(|mount| mount.mount_path() == file) {
             let why = "must not already exist as a path in volumeMounts";
             errors.push(FieldError::invalid(&file_path, file, why));
         }

@@ -3,60 +3,65 @@
 //! PodSecurity skips checks of Linux settings in Windows pods. That is safe only because they can't have any.
 //! Stored objects may violate these rules, so an update is rejected only for the errors that it adds.
 
-use crate::field_error::{ErrorList, FieldError, FieldPath};
-use crate::pod::{CONTAINER_LISTS, template_path};
-use crate::tree;
-use serde_json::Value;
 use std::collections::BTreeSet;
 
+use kubeview::core_v1::{Container, PodSecurityContext, PodSpec, PodTemplateSpec, SecurityContext};
+use kubeview::{Field, Read, View};
+use serde_json::Value;
+
+use super::fields::all_containers;
+use crate::field_error::{ErrorList, FieldError, FieldPath};
+use crate::pod::template_path;
+use crate::tree;
+
 /// The prefix of the annotation that sets a container's AppArmor profile.
-pub(super) const APP_ARMOR: &str = "container.apparmor.security.beta.kubernetes.io/";
+pub(in super::super) const APP_ARMOR: &str = "container.apparmor.security.beta.kubernetes.io/";
 
 /// The fields that pods of one operating system may not set.
 struct ForbiddenFields {
     /// The boolean fields of the pod spec that may not be true.
-    switches: &'static [&'static str],
-    spec: &'static [&'static str],
-    pod_context: &'static [&'static str],
-    container_context: &'static [&'static str],
+    switches: &'static [Field<PodSpec<'static>>],
+    spec: &'static [Field<PodSpec<'static>>],
+    pod_context: &'static [Field<PodSecurityContext<'static>>],
+    container_context: &'static [Field<SecurityContext<'static>>],
     why: &'static str,
 }
 
 const ON_LINUX: ForbiddenFields = ForbiddenFields {
     switches: &[],
     spec: &[],
-    pod_context: &["windowsOptions"],
-    container_context: &["windowsOptions"],
+    pod_context: &[PodSecurityContext::WINDOWS_OPTIONS],
+    container_context: &[SecurityContext::WINDOWS_OPTIONS],
     why: "windows options cannot be set for a linux pod",
 };
 
 const ON_WINDOWS: ForbiddenFields = ForbiddenFields {
-    switches: &["hostPID", "hostIPC"],
-    spec: &["hostUsers", "shareProcessNamespace"],
+    switches: &[PodSpec::HOST_PID, PodSpec::HOST_IPC],
+    spec: &[PodSpec::HOST_USERS, PodSpec::SHARE_PROCESS_NAMESPACE],
     pod_context: &[
-        "appArmorProfile",
-        "seLinuxOptions",
-        "seccompProfile",
-        "fsGroup",
-        "fsGroupChangePolicy",
-        "sysctls",
-        "runAsUser",
-        "runAsGroup",
-        "supplementalGroups",
-        "supplementalGroupsPolicy",
-        "seLinuxChangePolicy",
+        PodSecurityContext::APP_ARMOR_PROFILE,
+        PodSecurityContext::SE_LINUX_OPTIONS,
+        PodSecurityContext::SECCOMP_PROFILE,
+        PodSecurityContext::FS_GROUP,
+        PodSecurityContext::FS_GROUP_CHANGE_POLICY,
+        PodSecurityContext::SYSCTLS,
+        PodSecurityContext::RUN_AS_USER,
+        PodSecurityContext::RUN_AS_GROUP,
+        PodSecurityContext::SUPPLEMENTAL_GROUPS,
+        PodSecurityContext::SUPPLEMENTAL_GROUPS_POLICY,
+        PodSecurityContext::SE_LINUX_CHANGE_POLICY,
     ],
     container_context: &[
-        "appArmorProfile",
-        "seLinuxOptions",
-        "seccompProfile",
-        "capabilities",
-        "readOnlyRootFilesystem",
-        "privileged",
-        "allowPrivilegeEscalation",
-        "procMount",
-        "runAsUser",
-        "runAsGroup",
+        SecurityContext::APP_ARMOR_PROFILE,
+        SecurityContext::SE_LINUX_OPTIONS,
+        SecurityContext::SECCOMP_PROFILE,
+        SecurityContext::CAPABILITIES,
+        SecurityContext::READ_ONLY_ROOT_FILESYSTEM,
+        SecurityContext::PRIVILEGED,
+        SecurityContext::ALLOW_PRIVILEGE_ESCALATION,
+        SecurityContext::PROC_MOUNT,
+        SecurityContext::RUN_AS_USER,
+        SecurityContext::RUN_AS_GROUP,
     ],
     why: "cannot be set for a windows pod",
 };
@@ -76,9 +81,9 @@ pub(in super::super) fn platform(group: &str, plural: &str, new: &Value, old: Op
         None => return ErrorList::new(),
     };
     let check = |object: &Value| {
-        let pod = tree::at(object, at).unwrap_or(&Value::Null);
+        let pod = PodTemplateSpec::read(tree::at(object, at));
         let mut errors = app_armor(pod, &annotations);
-        errors.extend(forbidden_settings(&pod["spec"], &spec));
+        errors.extend(forbidden_settings(pod.spec(), &spec));
         errors
     };
     let mut errors = check(new);
@@ -89,55 +94,44 @@ pub(in super::super) fn platform(group: &str, plural: &str, new: &Value, old: Op
     errors
 }
 
-fn forbidden_settings(spec: &Value, path: &FieldPath) -> ErrorList {
-    const CONTEXT: &str = "securityContext";
-    let forbidden = match tree::text(spec, &["os", "name"]) {
+fn forbidden_settings(spec: PodSpec<'_>, path: &FieldPath) -> ErrorList {
+    let forbidden = match spec.os().name() {
         "linux" => ON_LINUX,
         "windows" => ON_WINDOWS,
         _ => return ErrorList::new(),
     };
-    let switched_on = forbidden
-        .switches
-        .iter()
-        .filter(|field| tree::flag(spec, &[field]));
+    let switched_on = forbidden.switches.iter().filter(|&&field| spec.get_as(field));
     let mut found: Vec<FieldPath> = switched_on.map(|field| path.child(field)).collect();
-    let mut look = |holder: &Value, fields: &[&str], path: &FieldPath| {
-        let is_set = |value: &Value| !value.is_null() && !value.as_array().is_some_and(Vec::is_empty);
-        let set = fields.iter().filter(|field| is_set(&holder[**field]));
-        found.extend(set.map(|field| path.child(field)));
-    };
-    look(spec, forbidden.spec, path);
-    look(&spec[CONTEXT], forbidden.pod_context, &path.child(CONTEXT));
-    for list in CONTAINER_LISTS {
-        for (i, container) in tree::list(spec, &[list]).iter().enumerate() {
-            let path = path.child(list).index(i).child(CONTEXT);
-            look(&container[CONTEXT], forbidden.container_context, &path);
-        }
+    found.extend(set_fields(spec, forbidden.spec, path));
+    let (context, at) = (spec.security_context(), path.child("securityContext"));
+    found.extend(set_fields(context, forbidden.pod_context, &at));
+    for (container, path) in all_containers(spec, path) {
+        let (context, at) = (container.security_context(), path.child("securityContext"));
+        found.extend(set_fields(context, forbidden.container_context, &at));
     }
-    found
-        .iter()
-        .map(|path| FieldError::forbidden(path, forbidden.why))
-        .collect()
+    let forbid = |path| FieldError::forbidden(path, forbidden.why);
+    found.iter().map(forbid).collect()
 }
 
-fn app_armor(pod: &Value, path: &FieldPath) -> ErrorList {
-    let containers = CONTAINER_LISTS
-        .into_iter()
-        .flat_map(|list| tree::list(pod, &["spec", list]));
-    let names: BTreeSet<&str> = containers
-        .map(|container| tree::text(container, &["name"]))
-        .collect();
+/// Returns the paths of the `fields` that are set. An empty list counts as unset.
+fn set_fields<'a, V: View<'a>>(holder: V, fields: &[Field<V>], path: &FieldPath) -> Vec<FieldPath> {
+    let is_set = |value: &Value| !value.as_array().is_some_and(Vec::is_empty);
+    let set = fields
+        .iter()
+        .filter(|&&field| holder.get(field).is_some_and(is_set));
+    set.map(|field| path.child(field)).collect()
+}
+
+fn app_armor(pod: PodTemplateSpec<'_>, path: &FieldPath) -> ErrorList {
+    let names: BTreeSet<&str> = pod.spec().all_containers().map(Container::name).collect();
     let mut errors = ErrorList::new();
-    for (key, profile) in tree::strings(pod, &["metadata", "annotations"]) {
+    for (key, profile) in pod.metadata().annotations().iter() {
         let Some(container) = key.strip_prefix(APP_ARMOR) else {
             continue;
         };
         if !names.contains(container) {
-            errors.push(FieldError::invalid(
-                &path.key(key),
-                container,
-                "container not found",
-            ));
+            let why = "container not found";
+            errors.push(FieldError::invalid(&path.key(key), container, why));
         }
         if !matches!(profile, "" | "runtime/default" | "unconfined") && !profile.starts_with("localhost/") {
             let why = format!("invalid AppArmor profile name: {profile:?}");

@@ -3,70 +3,61 @@
 
 use std::collections::BTreeSet;
 
-use serde_json::Value;
+use kubeview::View;
+use kubeview::core_v1::{Container, PodSecurityContext, PodSpec, SeccompProfile, SecurityContext};
 
 use super::super::check;
+use super::fields::{indexed, supported};
 use crate::field_error::{ErrorList, FieldError, FieldPath};
-use crate::tree;
 
-/// Whether the pod uses the host's user namespace, which is the default.
-fn host_users(spec: &Value) -> bool {
-    tree::at(spec, &["hostUsers"]).and_then(Value::as_bool) != Some(false)
-}
-
-pub(super) fn pod(spec: &Value, path: &FieldPath) -> ErrorList {
-    let mut errors = ErrorList::new();
-    if let Some(context) = tree::at(spec, &["securityContext"]) {
-        errors.extend(pod_context(context, spec, &path.child("securityContext")));
-    }
-    if tree::flag(spec, &["shareProcessNamespace"]) && tree::flag(spec, &["hostPID"]) {
+pub(super) fn pod(spec: PodSpec<'_>, path: &FieldPath) -> ErrorList {
+    let mut errors = pod_context(spec, &path.child("securityContext"));
+    if spec.share_process_namespace() == Some(true) && spec.host_pid() {
         let why = "ShareProcessNamespace and HostPID cannot both be enabled";
-        let path = path.child("securityContext").child("shareProcessNamespace");
+        let path = path.child("securityContext.shareProcessNamespace");
         errors.push(FieldError::invalid(&path, true, why));
     }
-    if !host_users(spec) {
-        for (field, shown) in [
-            ("hostNetwork", "hostNetwork"),
-            ("hostPID", "HostPID"),
-            ("hostIPC", "HostIPC"),
-        ] {
-            if tree::flag(spec, &[field]) {
-                let why = "when `pod.Spec.HostUsers` is false";
-                errors.push(FieldError::forbidden(&path.child(shown), why));
-            }
+    for (is_shared, shown) in [
+        (spec.host_network(), "hostNetwork"),
+        (spec.host_pid(), "HostPID"),
+        (spec.host_ipc(), "HostIPC"),
+    ] {
+        if is_shared && spec.host_users() == Some(false) {
+            let why = "when `pod.Spec.HostUsers` is false";
+            errors.push(FieldError::forbidden(&path.child(shown), why));
         }
     }
     errors
 }
 
-fn pod_context(context: &Value, spec: &Value, path: &FieldPath) -> ErrorList {
-    let mut errors: ErrorList = ["fsGroup", "runAsUser", "runAsGroup"]
-        .iter()
-        .filter_map(|field| check::user_id(context, field, path))
-        .collect();
-    for (i, group) in tree::list(context, &["supplementalGroups"]).iter().enumerate() {
-        let path = path.child("supplementalGroups").index(i);
-        errors.extend(group.as_i64().and_then(|group| check::id_in_range(group, &path)));
+fn pod_context(spec: PodSpec<'_>, path: &FieldPath) -> ErrorList {
+    use PodSecurityContext as Context;
+    let (context, mut errors) = (spec.security_context(), ErrorList::new());
+    for field in [Context::FS_GROUP, Context::RUN_AS_USER, Context::RUN_AS_GROUP] {
+        errors.extend(check::user_id(context, field, path));
     }
-    errors.extend(sysctls(context, spec, &path.child("sysctls")));
+    for (group, path) in indexed(context.supplemental_groups(), &path.child("supplementalGroups")) {
+        errors.extend(check::id_in_range(group, &path));
+    }
+    errors.extend(sysctls(spec, &path.child("sysctls")));
     for (field, supported) in [
-        ("fsGroupChangePolicy", ["Always", "OnRootMismatch"]),
-        ("supplementalGroupsPolicy", ["Merge", "Strict"]),
-        ("seLinuxChangePolicy", ["MountOption", "Recursive"]),
+        (Context::FS_GROUP_CHANGE_POLICY, ["Always", "OnRootMismatch"]),
+        (Context::SUPPLEMENTAL_GROUPS_POLICY, ["Merge", "Strict"]),
+        (Context::SE_LINUX_CHANGE_POLICY, ["MountOption", "Recursive"]),
     ] {
         errors.extend(check::optional_one_of(context, field, path, &supported));
     }
-    errors.extend(profiles(context, path));
+    errors.extend(profiles(context.cast(), path));
     errors
 }
 
-fn sysctls(context: &Value, spec: &Value, path: &FieldPath) -> ErrorList {
+fn sysctls(spec: PodSpec<'_>, path: &FieldPath) -> ErrorList {
     const MAX: usize = 253;
     let mut errors = ErrorList::new();
     let mut seen = BTreeSet::new();
-    for (i, sysctl) in tree::list(context, &["sysctls"]).iter().enumerate() {
-        let path = path.index(i).child("name");
-        let name = tree::text(sysctl, &["name"]);
+    for (sysctl, path) in indexed(spec.security_context().sysctls(), path) {
+        let path = path.child("name");
+        let name = sysctl.name();
         if name.is_empty() {
             errors.push(FieldError::required(&path, ""));
         } else if name.len() > MAX || !name.split(['.', '/']).all(is_sysctl_segment) {
@@ -83,10 +74,10 @@ fn sysctls(context: &Value, spec: &Value, path: &FieldPath) -> ErrorList {
             .iter()
             .any(|prefix| dotted.starts_with(prefix))
             || dotted == "kernel.sem";
-        if tree::flag(spec, &["hostNetwork"]) && dotted.starts_with("net.") {
+        if spec.host_network() && dotted.starts_with("net.") {
             let why = "may not be specified when 'hostNetwork' is true";
             errors.push(FieldError::invalid(&path, name, why));
-        } else if tree::flag(spec, &["hostIPC"]) && of_ipc {
+        } else if spec.host_ipc() && of_ipc {
             let why = "may not be specified when 'hostIPC' is true";
             errors.push(FieldError::invalid(&path, name, why));
         }
@@ -102,34 +93,28 @@ fn is_sysctl_segment(segment: &str) -> bool {
         && bytes.iter().all(|c| plain(*c) || matches!(c, b'-' | b'_'))
 }
 
-pub(super) fn container(container: &Value, spec: &Value, path: &FieldPath) -> ErrorList {
-    let Some(context) = tree::at(container, &["securityContext"]) else {
-        return ErrorList::new();
-    };
-    let path = path.child("securityContext");
-    let mut errors: ErrorList = ["runAsUser", "runAsGroup"]
-        .iter()
-        .filter_map(|field| check::user_id(context, field, &path))
-        .collect();
-    errors.extend(check::optional_one_of(
-        context,
-        "procMount",
-        &path,
-        &["Default", "Unmasked"],
-    ));
-    if host_users(spec) && tree::text(context, &["procMount"]) == "Unmasked" {
-        let why = "`hostUsers` must be false to use `Unmasked`";
-        errors.push(FieldError::invalid(&path.child("procMount"), "Unmasked", why));
+pub(super) fn container(container: Container<'_>, spec: PodSpec<'_>, path: &FieldPath) -> ErrorList {
+    let (context, path) = (container.security_context(), path.child("securityContext"));
+    let mut errors = ErrorList::new();
+    for field in [SecurityContext::RUN_AS_USER, SecurityContext::RUN_AS_GROUP] {
+        errors.extend(check::user_id(context, field, &path));
     }
-    if tree::at(context, &["allowPrivilegeEscalation"]).and_then(Value::as_bool) == Some(false) {
-        if tree::flag(context, &["privileged"]) {
-            let why = "cannot set `allowPrivilegeEscalation` to false and `privileged` to true";
-            errors.push(FieldError::invalid(&path, context.clone(), why));
+    if let Some(mount) = context.proc_mount() {
+        let path = path.child("procMount");
+        errors.extend(supported(mount, &path, &["Default", "Unmasked"]));
+        if mount == "Unmasked" && spec.host_users() != Some(false) {
+            let why = "`hostUsers` must be false to use `Unmasked`";
+            errors.push(FieldError::invalid(&path, mount, why));
         }
-        let added = tree::list(context, &["capabilities", "add"]);
-        if added.iter().any(|name| name == "CAP_SYS_ADMIN") {
+    }
+    if context.allow_privilege_escalation() == Some(false) {
+        if context.privileged() == Some(true) {
+            let why = "cannot set `allowPrivilegeEscalation` to false and `privileged` to true";
+            errors.push(FieldError::invalid(&path, context.raw().cloned(), why));
+        }
+        if context.capabilities().add().contains("CAP_SYS_ADMIN") {
             let why = "cannot set `allowPrivilegeEscalation` to false and `capabilities.Add` CAP_SYS_ADMIN";
-            errors.push(FieldError::invalid(&path, context.clone(), why));
+            errors.push(FieldError::invalid(&path, context.raw().cloned(), why));
         }
     }
     errors.extend(profiles(context, &path));
@@ -137,17 +122,20 @@ pub(super) fn container(container: &Value, spec: &Value, path: &FieldPath) -> Er
 }
 
 /// Validates the seccomp and AppArmor profiles of a security context.
-fn profiles(context: &Value, path: &FieldPath) -> ErrorList {
+fn profiles(context: SecurityContext<'_>, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
-    for (field, kind) in [("seccompProfile", "seccomp"), ("appArmorProfile", "AppArmor")] {
-        let Some(profile) = tree::at(context, &[field]) else {
+    for (field, kind) in [
+        (SecurityContext::SECCOMP_PROFILE, "seccomp"),
+        (SecurityContext::APP_ARMOR_PROFILE, "AppArmor"),
+    ] {
+        let Some(profile) = context.get_as::<SeccompProfile>(field).present() else {
             continue;
         };
         let path = path.child(field);
         let (kind_path, local_path) = (path.child("type"), path.child("localhostProfile"));
-        let local = tree::at(profile, &["localhostProfile"]).and_then(Value::as_str);
-        let supported = ["Localhost", "RuntimeDefault", "Unconfined"];
-        match tree::text(profile, &["type"]) {
+        let local = profile.localhost_profile();
+        let kinds = ["Localhost", "RuntimeDefault", "Unconfined"];
+        match profile.type_() {
             "" => {
                 let why = format!("type is required when {field} is set");
                 errors.push(FieldError::required(&kind_path, why));
@@ -167,10 +155,7 @@ fn profiles(context: &Value, path: &FieldPath) -> ErrorList {
                 }
                 continue;
             }
-            kind if !supported.contains(&kind) => {
-                errors.push(FieldError::not_supported(&kind_path, kind, &supported));
-            }
-            _ => {}
+            other => errors.extend(supported(other, &kind_path, &kinds)),
         }
         if let Some(local) = local {
             let why = format!("can only be set when {kind} type is Localhost");

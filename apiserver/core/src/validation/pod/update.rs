@@ -3,11 +3,15 @@
 
 use std::collections::BTreeSet;
 
+use kubeview::core_v1::{
+    Affinity, Container, ContainerStatus, Pod, PodSpec, PodStatus, ResourceRequirements, Toleration,
+};
+use kubeview::{Edit, Field, List, Map, View};
 use serde_json::{Value, json};
 
 use super::super::check;
-use super::platform::APP_ARMOR;
-use super::{MIRROR, affinity, any};
+use super::fields::{indexed, tree_of};
+use super::{APP_ARMOR, MIRROR, affinity, any};
 use crate::field_error::{ErrorList, FieldError, FieldPath};
 use crate::pod::qos_class;
 use crate::tree;
@@ -19,68 +23,59 @@ const MAY_CHANGE: &str = "pod updates may not change fields other than `spec.con
 
 /// Validates an update of the main pod resource.
 pub(in super::super) fn update(new: &Value, old: &Value) -> ErrorList {
-    let path = FieldPath::new("spec");
+    let (new, old, path) = (Pod::new(new), Pod::new(old), FieldPath::new("spec"));
     let mut errors = any(new);
     errors.extend(fixed_annotations(new, old));
-    let null = Value::Null;
-    let (new_spec, old_spec) = (new.get("spec").unwrap_or(&null), old.get("spec").unwrap_or(&null));
-    for list in ["containers", "initContainers"] {
-        if tree::list(new_spec, &[list]).len() != tree::list(old_spec, &[list]).len() {
+    let (new, old) = (new.spec(), old.spec());
+    for list in [PodSpec::CONTAINERS, PodSpec::INIT_CONTAINERS] {
+        if new.get_as::<List<Container>>(list).len() != old.get_as::<List<Container>>(list).len() {
             let why = "pod updates may not add or remove containers";
             errors.push(FieldError::forbidden(&path.child(list), why));
             return errors;
         }
     }
-    match deadline(new_spec, old_spec, &path) {
-        Some((error, true)) => {
-            errors.push(error);
+    if let Some(error) = deadline(new, old, &path) {
+        errors.push(error);
+        // As in upstream, a rejected value ends the validation, but a removed one doesn't.
+        if new.active_deadline_seconds().is_some() {
             return errors;
         }
-        other => errors.extend(other.map(|(error, _)| error)),
     }
-    errors.extend(only_added_tolerations(
-        new_spec,
-        old_spec,
-        &path.child("tolerations"),
-    ));
-    errors.extend(only_removed_gates(
-        new_spec,
-        old_spec,
-        &path.child("schedulingGates"),
-    ));
-    let mut munged = new_spec.clone();
-    for list in ["containers", "initContainers"] {
-        let before = tree::list(old_spec, &[list]);
-        for (container, before) in tree::list_mut(&mut munged, &[list]).iter_mut().zip(before) {
-            tree::restore(container, before, &["image"]);
-        }
+    errors.extend(only_added_tolerations(new, old, &path.child("tolerations")));
+    errors.extend(only_removed_gates(new, old, &path.child("schedulingGates")));
+    // Revert the allowed changes in a copy. Whatever still differs is forbidden.
+    let mut rest = tree_of(new).clone();
+    let mut spec = PodSpec::edit(&mut rest);
+    for (mut container, before) in spec.containers().zip(old.containers()) {
+        container.copy_from(before, Container::IMAGE);
     }
-    for field in ["activeDeadlineSeconds", "schedulingGates", "tolerations"] {
-        tree::restore(&mut munged, old_spec, &[field]);
+    for (mut container, before) in spec.init_containers().zip(old.init_containers()) {
+        container.copy_from(before, Container::IMAGE);
     }
-    let grace = ["terminationGracePeriodSeconds"];
-    if tree::int(old_spec, &grace).is_some_and(|n| n < 0) && tree::int(&munged, &grace) == Some(1) {
-        tree::restore(&mut munged, old_spec, &grace);
+    spec.copy_from(old, PodSpec::ACTIVE_DEADLINE_SECONDS);
+    spec.copy_from(old, PodSpec::SCHEDULING_GATES);
+    spec.copy_from(old, PodSpec::TOLERATIONS);
+    let was_negative = old.termination_grace_period_seconds().is_some_and(|n| n < 0);
+    if was_negative && new.termination_grace_period_seconds() == Some(1) {
+        spec.copy_from(old, PodSpec::TERMINATION_GRACE_PERIOD_SECONDS);
     }
-    if !tree::list(old_spec, &["schedulingGates"]).is_empty() {
-        errors.extend(gated_changes(&mut munged, old_spec, &path));
+    if !old.scheduling_gates().is_empty() {
+        errors.extend(gated_changes(spec, old, &path));
     }
-    if !tree::same(Some(&munged), Some(old_spec)) {
-        let changes = check::differences(old_spec, &munged, &path);
+    if !tree::same(Some(&rest), old.raw()) {
+        let changes = check::differences(tree_of(old), &rest, &path);
         errors.push(FieldError::forbidden(&path, format!("{MAY_CHANGE}\n{changes}")));
     }
     errors
 }
 
 /// Rejects changes to the mirror pod and AppArmor annotations, which admission checks only when the pod is created.
-fn fixed_annotations(new: &Value, old: &Value) -> ErrorList {
-    let at = ["metadata", "annotations"];
-    let changed = tree::strings(old, &at)
-        .filter(|&(key, value)| tree::annotation(new, key) != Some(value))
-        .map(|(key, _)| (key, "remove or update"));
-    let added = tree::strings(new, &at)
-        .filter(|(key, _)| tree::annotation(old, key).is_none())
-        .map(|(key, _)| (key, "add"));
+fn fixed_annotations(new: Pod<'_>, old: Pod<'_>) -> ErrorList {
+    let (new, old) = (new.metadata().annotations(), old.metadata().annotations());
+    let changed = old.iter().filter(|&(key, value)| new.get(key) != Some(value));
+    let changed = changed.map(|(key, _)| (key, "remove or update"));
+    let added = new.keys().filter(|key| !old.contains_key(key));
+    let added = added.map(|key| (key, "add"));
     let rejection = |(key, action): (&str, &str)| {
         let what = match key {
             MIRROR => "mirror pod annotation",
@@ -93,170 +88,133 @@ fn fixed_annotations(new: &Value, old: &Value) -> ErrorList {
     changed.chain(added).filter_map(rejection).collect()
 }
 
-/// Checks that `activeDeadlineSeconds` is only set or reduced. The returned flag is true if validation should stop
-/// there.
-fn deadline(new: &Value, old: &Value, path: &FieldPath) -> Option<(FieldError, bool)> {
-    let field = ["activeDeadlineSeconds"];
-    let path = path.child(field[0]);
-    match (tree::int(new, &field), tree::int(old, &field)) {
-        (None, Some(_)) => {
-            let why = "must not update from a positive integer to nil value";
-            Some((FieldError::invalid(&path, Value::Null, why), false))
-        }
+/// Checks that `activeDeadlineSeconds` is only set or reduced.
+fn deadline(new: PodSpec<'_>, old: PodSpec<'_>, path: &FieldPath) -> Option<FieldError> {
+    let seconds = new.active_deadline_seconds();
+    let why = match (seconds, old.active_deadline_seconds()) {
+        (None, Some(_)) => "must not update from a positive integer to nil value",
         (Some(now), _) if !(0..=i64::from(i32::MAX)).contains(&now) => {
-            let why = "must be between 0 and 2147483647, inclusive";
-            Some((FieldError::invalid(&path, now, why), true))
+            "must be between 0 and 2147483647, inclusive"
         }
-        (Some(now), Some(before)) if before < now => {
-            let why = "must be less than or equal to previous value";
-            Some((FieldError::invalid(&path, now, why), true))
-        }
-        _ => None,
-    }
+        (Some(now), Some(before)) if before < now => "must be less than or equal to previous value",
+        _ => return None,
+    };
+    let path = path.child("activeDeadlineSeconds");
+    Some(FieldError::invalid(&path, seconds, why))
 }
 
-fn only_added_tolerations(new: &Value, old: &Value, path: &FieldPath) -> Option<FieldError> {
-    let without_seconds = |toleration: &Value| {
-        let mut toleration = toleration.clone();
-        tree::remove(&mut toleration, &["tolerationSeconds"]);
-        toleration
-    };
-    let now: Vec<Value> = tree::list(new, &["tolerations"])
-        .iter()
-        .map(without_seconds)
-        .collect();
-    let kept = |before: &Value| {
-        let before = without_seconds(before);
-        now.iter().any(|now| tree::same(Some(now), Some(&before)))
-    };
+fn only_added_tolerations<'a>(new: PodSpec<'a>, old: PodSpec<'a>, path: &FieldPath) -> Option<FieldError> {
+    let identity = |it: Toleration<'a>| (it.key(), it.operator(), it.value(), it.effect());
+    let now: BTreeSet<_> = new.tolerations().iter().map(identity).collect();
+    let kept = |before| now.contains(&identity(before));
     let why = "existing toleration can not be modified except its tolerationSeconds";
-    (!tree::list(old, &["tolerations"]).iter().all(kept)).then(|| FieldError::forbidden(path, why))
+    (!old.tolerations().iter().all(kept)).then(|| FieldError::forbidden(path, why))
 }
 
-fn only_removed_gates(new: &Value, old: &Value, path: &FieldPath) -> ErrorList {
-    let name = |gate: &Value| tree::text(gate, &["name"]).to_owned();
-    let before: Vec<String> = tree::list(old, &["schedulingGates"]).iter().map(name).collect();
-    let gates = tree::list(new, &["schedulingGates"]).iter().enumerate();
-    gates
-        .map(|(i, gate)| (i, name(gate)))
-        .filter(|(_, name)| !before.contains(name))
-        .map(|(i, name)| {
-            let why = format!("only deletion is allowed, but found new scheduling gate '{name}'");
-            FieldError::forbidden(&path.index(i).child("name"), why)
-        })
-        .collect()
-}
-
-/// While a pod has scheduling gates, its node selection may be narrowed. Allowed changes are reverted in `munged`.
-fn gated_changes(munged: &mut Value, old: &Value, path: &FieldPath) -> ErrorList {
+fn only_removed_gates(new: PodSpec<'_>, old: PodSpec<'_>, path: &FieldPath) -> ErrorList {
+    let before: BTreeSet<&str> = old.scheduling_gates().iter().map(|gate| gate.name()).collect();
     let mut errors = ErrorList::new();
-    let selector = ["nodeSelector"];
-    let narrowed =
-        tree::strings(old, &selector).all(|(key, value)| tree::text(munged, &["nodeSelector", key]) == value);
-    if !narrowed {
-        let why = "only additions to spec.nodeSelector are allowed (no mutations or deletions)";
-        let now = tree::at(munged, &selector).cloned().unwrap_or_default();
-        errors.push(FieldError::invalid(&path.child("nodeSelector"), now, why));
+    for (gate, path) in indexed(new.scheduling_gates(), path) {
+        let name = gate.name();
+        if !before.contains(name) {
+            let why = format!("only deletion is allowed, but found new scheduling gate '{name}'");
+            errors.push(FieldError::forbidden(&path.child("name"), why));
+        }
     }
-    tree::restore(munged, old, &selector);
-    let affinity = ["affinity", "nodeAffinity"];
-    if tree::same(tree::at(munged, &affinity), tree::at(old, &affinity)) {
+    errors
+}
+
+/// While a pod has scheduling gates, its node selection may be narrowed. Reverts these fields in `spec`.
+fn gated_changes(mut spec: Edit<'_, PodSpec<'static>>, old: PodSpec<'_>, path: &FieldPath) -> ErrorList {
+    let mut errors = ErrorList::new();
+    let selector = spec.view().node_selector();
+    let kept = |(key, value)| selector.get(key).unwrap_or("") == value;
+    if !old.node_selector().iter().all(kept) {
+        let why = "only additions to spec.nodeSelector are allowed (no mutations or deletions)";
+        let path = path.child("nodeSelector");
+        errors.push(FieldError::invalid(&path, selector.raw().cloned(), why));
+    }
+    spec.copy_from(old, PodSpec::NODE_SELECTOR);
+    let (now, before) = (
+        spec.view().affinity().node_affinity(),
+        old.affinity().node_affinity(),
+    );
+    if tree::same(now.raw(), before.raw()) {
         return errors;
     }
-    errors.extend(affinity::narrowed(
-        tree::at(munged, &affinity),
-        tree::at(old, &affinity),
-        &path.child("affinity").child("nodeAffinity"),
-    ));
-    tree::restore(munged, old, &affinity);
-    if tree::at(munged, &["affinity"]).is_some_and(tree::is_empty) {
-        tree::remove(munged, &["affinity"]);
+    let path = path.child("affinity.nodeAffinity");
+    errors.extend(affinity::narrowed(now, before, &path));
+    spec.affinity().copy_from(old.affinity(), Affinity::NODE_AFFINITY);
+    if spec.view().affinity().raw().is_some_and(tree::is_empty) {
+        spec.remove(PodSpec::AFFINITY);
     }
     errors
 }
 
 /// Validates an update of a pod's `status` subresource.
 pub(in super::super) fn status(new: &Value, old: &Value) -> ErrorList {
+    let (new, old, path) = (Pod::new(new), Pod::new(old), FieldPath::new("status"));
     let mut errors = fixed_annotations(new, old);
-    let path = FieldPath::new("status");
-    for (i, condition) in tree::list(new, &["status", "conditions"]).iter().enumerate() {
-        let path = FieldPath::new("metadata.conditions").index(i).child("Type");
-        errors.extend(check::qualified_name(tree::text(condition, &["type"]), &path));
+    let status = new.status();
+    for (condition, path) in indexed(status.conditions(), &FieldPath::new("metadata.conditions")) {
+        errors.extend(check::qualified_name(condition.type_(), &path.child("Type")));
     }
-    let nominated = tree::text(new, &["status", "nominatedNodeName"]);
-    if !nominated.is_empty() && nominated != tree::text(old, &["status", "nominatedNodeName"]) {
+    let nominated = status.nominated_node_name();
+    if !nominated.is_empty() && nominated != old.status().nominated_node_name() {
         errors.extend(check::subdomain(nominated, &path.child("nominatedNodeName")));
     }
     for list in [
-        "containerStatuses",
-        "initContainerStatuses",
-        "ephemeralContainerStatuses",
+        PodStatus::CONTAINER_STATUSES,
+        PodStatus::INIT_CONTAINER_STATUSES,
+        PodStatus::EPHEMERAL_CONTAINER_STATUSES,
     ] {
-        errors.extend(state_transitions(new, old, list, &path.child(list)));
+        errors.extend(state_transitions(status, old, list, &path.child(list)));
     }
-    for (list, single) in [("podIPs", "podIP"), ("hostIPs", "hostIP")] {
-        errors.extend(addresses(new, list, single, &path.child(list)));
+    let pod_ips: Vec<&str> = status.pod_ips().iter().map(|item| item.ip()).collect();
+    errors.extend(addresses(&pod_ips, &path.child("podIPs")));
+    let host_ips: Vec<&str> = status.host_ips().iter().map(|item| item.ip()).collect();
+    if let Some(&first) = host_ips.first().filter(|first| **first != status.host_ip()) {
+        let path = path.child("hostIPs[0].ip");
+        errors.push(FieldError::invalid(&path, first, "must be equal to `hostIP`"));
     }
+    errors.extend(addresses(&host_ips, &path.child("hostIPs")));
     errors
 }
 
 /// Checks that a terminated container stays terminated unless its restart policy allows a restart.
-fn state_transitions(new: &Value, old: &Value, list: &str, path: &FieldPath) -> ErrorList {
+fn state_transitions(new: PodStatus, old: Pod, list: Field<PodStatus>, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
-    let now = tree::list(new, &["status", list]);
-    let ended = |status: &Value| tree::at(status, &["state", "terminated"]).is_some();
-    for (i, before) in tree::list(old, &["status", list]).iter().enumerate() {
-        let name = tree::text(before, &["name"]);
-        let code = tree::int(before, &["state", "terminated", "exitCode"]).unwrap_or(0);
-        if !ended(before) || may_restart(old, list, name, code) {
-            continue;
-        }
-        if now
-            .iter()
-            .any(|status| tree::text(status, &["name"]) == name && !ended(status))
+    let now: List<ContainerStatus> = new.get_as(list);
+    let ended = |status: ContainerStatus| status.state().terminated().is_set();
+    let is_ephemeral = list == PodStatus::EPHEMERAL_CONTAINER_STATUSES;
+    for (before, path) in indexed(old.status().get_as(list), path) {
+        if ended(before)
+            && (is_ephemeral || !may_restart(old.spec(), before))
+            && now.iter().any(|now| now.name() == before.name() && !ended(now))
         {
             let why = "may not be transitioned to non-terminated state";
-            errors.push(FieldError::forbidden(&path.index(i).child("state"), why));
+            errors.push(FieldError::forbidden(&path.child("state"), why));
         }
     }
     errors
 }
 
-fn may_restart(pod: &Value, list: &str, name: &str, code: i64) -> bool {
-    let policy = match list {
-        "ephemeralContainerStatuses" => return false,
-        _ => tree::text(pod, &["spec", "restartPolicy"]),
-    };
-    let all = ["containers", "initContainers"]
-        .iter()
-        .flat_map(|list| tree::list(pod, &["spec", list]));
+fn may_restart(spec: PodSpec<'_>, status: ContainerStatus<'_>) -> bool {
+    let all = || spec.containers().iter().chain(spec.init_containers());
     // A `RestartAllContainers` rule of any container can restart this one too.
-    let restarts_all = all.clone().any(|container| {
-        tree::list(container, &["restartPolicyRules"])
-            .iter()
-            .any(|rule| tree::text(rule, &["action"]) == "RestartAllContainers")
-    });
-    let own = all
-        .into_iter()
-        .find(|container| tree::text(container, &["name"]) == name);
-    let own_policy = own.map_or("", |container| tree::text(container, &["restartPolicy"]));
-    let has_rules = own.is_some_and(|container| !tree::list(container, &["restartPolicyRules"]).is_empty());
-    let policy = if own_policy.is_empty() { policy } else { own_policy };
-    restarts_all || has_rules || policy == "Always" || (policy == "OnFailure" && code != 0)
+    let mut rules = all().flat_map(Container::restart_policy_rules);
+    let restarts_all = rules.any(|rule| rule.action() == "RestartAllContainers");
+    let own = all().find(|container| container.name() == status.name());
+    let own = own.unwrap_or_default();
+    let policy = own.restart_policy().unwrap_or(spec.restart_policy());
+    restarts_all
+        || !own.restart_policy_rules().is_empty()
+        || policy == "Always"
+        || (policy == "OnFailure" && status.state().terminated().exit_code() != 0)
 }
 
-fn addresses(pod: &Value, list: &str, single: &str, path: &FieldPath) -> ErrorList {
+fn addresses(addresses: &[&str], path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
-    let addresses: Vec<&str> = tree::list(pod, &["status", list])
-        .iter()
-        .map(|address| tree::text(address, &["ip"]))
-        .collect();
-    if let Some(first) = addresses.first().filter(|_| list == "hostIPs")
-        && *first != tree::text(pod, &["status", single])
-    {
-        let path = path.index(0).child("ip");
-        errors.push(FieldError::invalid(&path, *first, "must be equal to `hostIP`"));
-    }
     let mut seen = BTreeSet::new();
     for (i, address) in addresses.iter().enumerate() {
         errors.extend(check::ip(address, &path.index(i)));
@@ -264,32 +222,30 @@ fn addresses(pod: &Value, list: &str, single: &str, path: &FieldPath) -> ErrorLi
             errors.push(FieldError::duplicate(&path.index(i), json!({"ip": address})));
         }
     }
-    let sixes = addresses.iter().filter(|address| address.contains(':')).count();
-    if addresses.len() > 2 || (addresses.len() == 2 && sixes != 1) {
+    let ipv6 = addresses.iter().filter(|address| address.contains(':')).count();
+    if addresses.len() > 2 || (addresses.len() == 2 && ipv6 != 1) {
         let why = "may specify no more than one IP for each IP family";
-        errors.push(FieldError::invalid(path, json!(addresses), why));
+        errors.push(FieldError::invalid(path, addresses, why));
     }
     errors
 }
 
 /// Validates an update of the `ephemeralcontainers` subresource, which may only add containers.
 pub(in super::super) fn ephemeral_containers(new: &Value, old: &Value) -> ErrorList {
-    if tree::annotation(old, MIRROR).is_some() {
+    let (new, old) = (Pod::new(new), Pod::new(old));
+    if old.metadata().annotations().contains_key(MIRROR) {
         let why = "static pods do not support ephemeral containers";
         return vec![FieldError::forbidden(&FieldPath::default(), why)];
     }
     let mut errors = any(new);
     let path = FieldPath::new("spec.ephemeralContainers");
-    let now = tree::list(new, &["spec", "ephemeralContainers"]);
-    for before in tree::list(old, &["spec", "ephemeralContainers"]) {
-        let name = tree::text(before, &["name"]);
-        let why = match now
-            .iter()
-            .find(|container| tree::text(container, &["name"]) == name)
-        {
+    let now = new.spec().ephemeral_containers();
+    for before in old.spec().ephemeral_containers() {
+        let name = before.name();
+        let why = match now.iter().find(|container| container.name() == name) {
             None => format!("existing ephemeral containers \"{name}\" may not be removed\n"),
-            Some(now) if !tree::same(Some(now), Some(before)) => {
-                let changes = check::differences(before, now, &FieldPath::new(name));
+            Some(now) if !tree::same(now.raw(), before.raw()) => {
+                let changes = check::differences(tree_of(before), tree_of(now), &FieldPath::new(name));
                 format!("existing ephemeral containers \"{name}\" may not be changed\n{changes}")
             }
             Some(_) => continue,
@@ -301,102 +257,82 @@ pub(in super::super) fn ephemeral_containers(new: &Value, old: &Value) -> ErrorL
 
 /// Validates an update of the `resize` subresource, which may only change CPU and memory.
 pub(in super::super) fn resize(new: &Value, old: &Value) -> ErrorList {
-    let path = FieldPath::new("spec");
-    let rejection = if tree::annotation(old, MIRROR).is_some() {
-        Some("static pods cannot be resized")
-    } else if tree::text(old, &["spec", "os", "name"]) == "windows" {
-        Some("windows pods cannot be resized")
-    } else {
-        None
-    };
-    if let Some(why) = rejection {
-        return vec![FieldError::forbidden(&FieldPath::default(), why)];
+    let changes_class = qos_class(new) != qos_class(old);
+    let (new, old, path) = (Pod::new(new), Pod::new(old), FieldPath::new("spec"));
+    let rejection = |why| vec![FieldError::forbidden(&FieldPath::default(), why)];
+    if old.metadata().annotations().contains_key(MIRROR) {
+        return rejection("static pods cannot be resized");
+    }
+    if old.spec().os().name() == "windows" {
+        return rejection("windows pods cannot be resized");
     }
     let mut errors = any(new);
-    if qos_class(new) != qos_class(old) {
-        let class = tree::text(new, &["status", "qosClass"]);
+    if changes_class {
         let why = "Pod QOS Class may not change as a result of resizing";
-        errors.push(FieldError::invalid(&path, class, why));
+        errors.push(FieldError::invalid(&path, new.status().qos_class(), why));
     }
-    let null = Value::Null;
-    let (whole, whole_before) = (new.get("spec").unwrap_or(&null), old.get("spec").unwrap_or(&null));
-    if whole_before.get("resources").is_some() && whole.get("resources").is_none() {
+    let (new, old) = (new.spec(), old.spec());
+    if old.resources().is_set() && !new.resources().is_set() {
         let why = "pod-level resources cannot be removed";
         errors.push(FieldError::forbidden(&path.child("resources"), why));
         return errors;
     }
-    errors.extend(removed(
-        whole,
-        whole_before,
-        &path.child("resources"),
-        "pod-level resource",
-    ));
-    if changes_others(whole, whole_before) {
+    let what = "pod-level resource";
+    errors.extend(removed(new.resources(), old.resources(), &path, what));
+    if changes_others(new.resources(), old.resources()) {
         let why = "only cpu and memory resources are mutable at pod-level";
         errors.push(FieldError::forbidden(&path, why));
     }
-    for list in ["initContainers", "containers"] {
-        let containers = tree::list(new, &["spec", list])
-            .iter()
-            .zip(tree::list(old, &["spec", list]));
-        for (i, (now, before)) in containers.enumerate() {
-            let at = path.child(list).index(i);
-            errors.extend(removed(now, before, &at.child("resources"), "resource"));
-            if changes_others(now, before) {
-                errors.push(if list == "containers" {
-                    FieldError::forbidden(&path, "only cpu and memory resources are mutable")
-                } else {
-                    let why = "only cpu and memory resources for init or sidecar containers are mutable";
-                    FieldError::forbidden(&at, why)
-                });
-            }
-            let restarts = |policy: &Value| tree::text(policy, &["restartPolicy"]) == "RestartContainer";
-            if list == "initContainers"
-                && tree::text(before, &["restartPolicy"]) != "Always"
-                && !tree::same(Some(now), Some(before))
-                && tree::list(now, &["resizePolicy"]).iter().any(restarts)
-            {
-                let why =
-                    "non-sidecar init containers with a resize policy of RestartContainer cannot be resized";
-                errors.push(FieldError::forbidden(&at, why));
-            }
+    let init_path = path.child("initContainers");
+    for ((now, path), before) in indexed(new.init_containers(), &init_path).zip(old.init_containers()) {
+        errors.extend(removed(now.resources(), before.resources(), &path, "resource"));
+        if changes_others(now.resources(), before.resources()) {
+            let why = "only cpu and memory resources for init or sidecar containers are mutable";
+            errors.push(FieldError::forbidden(&path, why));
+        }
+        let mut policies = now.resize_policy().iter();
+        let restarts = policies.any(|policy| policy.restart_policy() == "RestartContainer");
+        if restarts && !before.is_sidecar() && !tree::same(now.raw(), before.raw()) {
+            let why =
+                "non-sidecar init containers with a resize policy of RestartContainer cannot be resized";
+            errors.push(FieldError::forbidden(&path, why));
+        }
+    }
+    for ((now, at), before) in indexed(new.containers(), &path.child("containers")).zip(old.containers()) {
+        errors.extend(removed(now.resources(), before.resources(), &at, "resource"));
+        if changes_others(now.resources(), before.resources()) {
+            let why = "only cpu and memory resources are mutable";
+            errors.push(FieldError::forbidden(&path, why));
         }
     }
     errors
 }
 
-/// Reports requests and limits that a resize removed. `what` names their owner in the message.
-fn removed(now: &Value, before: &Value, path: &FieldPath, what: &str) -> ErrorList {
+/// Reports requests and limits that a resize removed from the pod or container at `path`. `what` starts the message.
+fn removed(
+    now: ResourceRequirements,
+    before: ResourceRequirements,
+    path: &FieldPath,
+    what: &str,
+) -> ErrorList {
     let mut errors = ErrorList::new();
-    for side in ["requests", "limits"] {
-        let mut names = tree::map(before, &["resources", side])
-            .into_iter()
-            .flat_map(|map| map.keys());
-        if names.any(|name| tree::at(now, &["resources", side, name]).is_none()) {
+    for (side, now, before) in [
+        ("requests", now.requests(), before.requests()),
+        ("limits", now.limits(), before.limits()),
+    ] {
+        if before.keys().any(|name| now.get(name).is_none_or(Value::is_null)) {
             let why = format!("{what} {side} cannot be removed");
-            errors.push(FieldError::forbidden(&path.child(side), why));
+            errors.push(FieldError::forbidden(&path.child("resources").child(side), why));
         }
     }
     errors
 }
 
-/// Whether resources other than cpu and memory differ.
-fn changes_others(now: &Value, before: &Value) -> bool {
-    let others = |holder: &Value| {
-        let mut resources = holder.get("resources").cloned().unwrap_or_default();
-        for side in ["requests", "limits"] {
-            for name in ["cpu", "memory"] {
-                tree::remove(&mut resources, &[side, name]);
-            }
-            if tree::at(&resources, &[side]).is_some_and(tree::is_empty) {
-                tree::remove(&mut resources, &[side]);
-            }
-        }
-        if tree::is_empty(&resources) {
-            Value::Null
-        } else {
-            resources
-        }
-    };
-    others(now) != others(before)
+/// Whether claims, or resources other than CPU and memory, differ.
+fn changes_others<'a>(now: ResourceRequirements<'a>, before: ResourceRequirements<'a>) -> bool {
+    let is_other = |&(name, _): &(&str, &Value)| !matches!(name, "cpu" | "memory");
+    let others = |amounts: Map<'a, &'a Value>| amounts.iter().filter(is_other);
+    others(now.requests()).ne(others(before.requests()))
+        || others(now.limits()).ne(others(before.limits()))
+        || now.claims().as_slice() != before.claims().as_slice()
 }

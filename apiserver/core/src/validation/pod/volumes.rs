@@ -2,64 +2,84 @@
 
 use std::collections::BTreeSet;
 
+use kubeview::core_v1::{
+    self as v1, ClusterTrustBundleProjection as Bundle, DownwardAPIVolumeFile, KeyToPath, PodSpec,
+    ServiceAccountTokenProjection as Token, Volume, VolumeProjection,
+};
+use kubeview::meta_v1::ObjectMeta;
+use kubeview::{Field, List, View};
 use quantity::Quantity;
 use serde_json::Value;
 
 use super::super::{check, storage};
-use super::containers::pull_policy;
+use super::containers::PULL_POLICIES;
 use super::environment::{field_reference, resource_reference};
+use super::fields::{indexed, label_selector, required_label, tree_of};
 use super::mounts::Volumes;
 use crate::field_error::{ErrorList, FieldError, FieldPath};
-use crate::{label_selector, names, tree};
+use crate::{names, tree};
+
+/// Validates the volume source at a path.
+type Check = fn(&Value, &FieldPath) -> ErrorList;
 
 /// The volume sources, in the order in which upstream checks them.
-const SOURCES: [&str; 30] = [
-    "emptyDir",
-    "hostPath",
-    "gitRepo",
-    "gcePersistentDisk",
-    "awsElasticBlockStore",
-    "secret",
-    "nfs",
-    "iscsi",
-    "glusterfs",
-    "flocker",
-    "persistentVolumeClaim",
-    "rbd",
-    "cinder",
-    "cephfs",
-    "quobyte",
-    "downwardAPI",
-    "fc",
-    "flexVolume",
-    "configMap",
-    "azureFile",
-    "vsphereVolume",
-    "photonPersistentDisk",
-    "portworxVolume",
-    "azureDisk",
-    "storageos",
-    "projected",
-    "scaleIO",
-    "csi",
-    "ephemeral",
-    "image",
+const SOURCES: [(Field<Volume>, Check); 30] = [
+    (Volume::EMPTY_DIR, empty_dir),
+    (Volume::HOST_PATH, host_path),
+    (Volume::GIT_REPO, git_repo),
+    (Volume::GCE_PERSISTENT_DISK, |source, path| {
+        required(source, &[v1::GCEPersistentDiskVolumeSource::PD_NAME], path)
+    }),
+    (Volume::AWS_ELASTIC_BLOCK_STORE, volume_id),
+    (Volume::SECRET, secret),
+    (Volume::NFS, nfs),
+    (Volume::ISCSI, iscsi),
+    (Volume::GLUSTERFS, glusterfs),
+    (Volume::FLOCKER, |_, _| ErrorList::new()),
+    (Volume::PERSISTENT_VOLUME_CLAIM, |source, path| {
+        required(source, &[v1::PersistentVolumeClaimVolumeSource::CLAIM_NAME], path)
+    }),
+    (Volume::RBD, rbd),
+    (Volume::CINDER, volume_id),
+    (Volume::CEPHFS, monitors),
+    (Volume::QUOBYTE, quobyte),
+    (Volume::DOWNWARD_API, downward),
+    (Volume::FC, |_, _| ErrorList::new()),
+    (Volume::FLEX_VOLUME, |source, path| {
+        required(source, &[v1::FlexVolumeSource::DRIVER], path)
+    }),
+    (Volume::CONFIG_MAP, config_map),
+    (Volume::AZURE_FILE, azure_file),
+    (Volume::VSPHERE_VOLUME, |source, path| {
+        required(source, &[v1::VsphereVirtualDiskVolumeSource::VOLUME_PATH], path)
+    }),
+    (Volume::PHOTON_PERSISTENT_DISK, |source, path| {
+        required(source, &[v1::PhotonPersistentDiskVolumeSource::PD_ID], path)
+    }),
+    (Volume::PORTWORX_VOLUME, volume_id),
+    (Volume::AZURE_DISK, azure_disk),
+    (Volume::STORAGEOS, |source, path| {
+        required(source, &[v1::StorageOSVolumeSource::VOLUME_NAME], path)
+    }),
+    (Volume::PROJECTED, projected),
+    (Volume::SCALE_IO, scale_io),
+    (Volume::CSI, csi),
+    (Volume::EPHEMERAL, ephemeral),
+    (Volume::IMAGE, image),
 ];
 
 /// Returns the valid volumes, and the errors of the others. `pod` is the pod's name, or `None` for a template.
-pub(super) fn all<'a>(spec: &'a Value, pod: Option<&str>, path: &FieldPath) -> (Volumes<'a>, ErrorList) {
-    let path = path.child("volumes");
+pub(super) fn all<'a>(spec: PodSpec<'a>, pod: Option<&str>, path: &FieldPath) -> (Volumes<'a>, ErrorList) {
     let (mut volumes, mut errors) = (Volumes::new(), ErrorList::new());
-    let list = tree::list(spec, &["volumes"]);
-    for (i, volume) in list.iter().enumerate() {
-        let path = path.index(i);
-        let name = tree::text(volume, &["name"]);
+    let created = spec
+        .volumes()
+        .iter()
+        .filter_map(|volume| created_claim(volume, pod));
+    let created: BTreeSet<String> = created.collect();
+    for (volume, path) in indexed(spec.volumes(), path) {
+        let name = volume.name();
         let mut problems = source(volume, pod, &path);
-        if name.is_empty() {
-            problems.push(FieldError::required(&path.child("name"), ""));
-        } else {
-            problems.extend(check::label(name, &path.child("name")));
-        }
+        problems.extend(required_label(name, &path.child("name")));
         if volumes.contains_key(name) {
             problems.push(FieldError::duplicate(&path.child("name"), name));
         }
@@ -67,14 +87,9 @@ pub(super) fn all<'a>(spec: &'a Value, pod: Option<&str>, path: &FieldPath) -> (
             volumes.insert(name, volume);
         }
         errors.extend(problems);
-        let claim = tree::text(volume, &["persistentVolumeClaim", "claimName"]);
-        let created = |other: &Value| {
-            let name = tree::text(other, &["name"]);
-            tree::at(other, &["ephemeral"]).is_some()
-                && pod.is_some_and(|pod| !pod.is_empty() && claim == format!("{pod}-{name}"))
-        };
-        if !claim.is_empty() && list.iter().any(created) {
-            let path = path.child("persistentVolumeClaim").child("claimName");
+        let claim = volume.persistent_volume_claim().claim_name();
+        if created.contains(claim) {
+            let path = path.child("persistentVolumeClaim.claimName");
             let why = "must not reference a PVC that gets created for an ephemeral volume";
             errors.push(FieldError::invalid(&path, claim, why));
         }
@@ -82,126 +97,151 @@ pub(super) fn all<'a>(spec: &'a Value, pod: Option<&str>, path: &FieldPath) -> (
     (volumes, errors)
 }
 
-fn source(volume: &Value, pod: Option<&str>, path: &FieldPath) -> ErrorList {
+/// Returns the name of the claim that is created for an ephemeral volume, if the pod has a name.
+fn created_claim(volume: Volume<'_>, pod: Option<&str>) -> Option<String> {
+    let pod = pod.filter(|pod| !pod.is_empty() && volume.ephemeral().is_set())?;
+    Some(format!("{pod}-{}", volume.name()))
+}
+
+fn source(volume: Volume<'_>, pod: Option<&str>, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
-    let mut found = false;
-    for kind in SOURCES {
-        let Some(source) = tree::at(volume, &[kind]) else {
-            continue;
-        };
-        let path = path.child(kind);
-        if found {
-            let why = "may not specify more than 1 volume type";
-            errors.push(FieldError::forbidden(&path, why));
-            continue;
+    let mut sources = SOURCES.into_iter().filter(|&(kind, _)| volume.has(kind));
+    if let Some((kind, validate)) = sources.next() {
+        let (source, path) = (volume.get_as(kind), path.child(kind));
+        if kind == Volume::IMAGE && pod.is_some() {
+            errors.extend(required(source, &[v1::ImageVolumeSource::REFERENCE], &path));
         }
-        found = true;
-        match kind {
-            "emptyDir" => {
-                let limit = tree::at(source, &["sizeLimit"]);
-                let limit = limit.and_then(|value| Quantity::from_value(value).ok());
-                if limit.is_some_and(|limit| limit.is_negative()) {
-                    let why = "SizeLimit field must be a valid resource quantity";
-                    errors.push(FieldError::forbidden(&path.child("sizeLimit"), why));
-                }
-            }
-            "downwardAPI" => errors.extend(downward(source, &path)),
-            "projected" => errors.extend(projected(source, &path)),
-            "ephemeral" => errors.extend(ephemeral(source, &path)),
-            "image" => {
-                if pod.is_some() {
-                    errors.extend(check::required(source, "reference", &path));
-                }
-                errors.extend(pull_policy(source, "pullPolicy", &path));
-            }
-            kind => errors.extend(plain_source(kind, source, &path)),
-        }
-    }
-    if !found {
+        errors.extend(validate(source, &path));
+    } else {
         errors.push(FieldError::required(path, "must specify a volume type"));
     }
-    let name = tree::text(volume, &["name"]);
-    if let Some(pod) = pod.filter(|pod| !pod.is_empty())
-        && tree::at(volume, &["ephemeral"]).is_some()
-        && !name.is_empty()
-    {
-        let claim = format!("{pod}-{name}");
+    for (kind, _) in sources {
+        let why = "may not specify more than 1 volume type";
+        errors.push(FieldError::forbidden(&path.child(kind), why));
+    }
+    if let Some(claim) = created_claim(volume, pod).filter(|_| !volume.name().is_empty()) {
         for why in names::dns1123_subdomain(&claim, false) {
             let why = format!("PVC name \"{claim}\": {why}");
-            errors.push(FieldError::invalid(&path.child("name"), name, why));
+            errors.push(FieldError::invalid(&path.child("name"), volume.name(), why));
         }
     }
     errors
 }
 
-/// Validates a volume source that needs no other part of the pod. PersistentVolumes use this too.
+/// Validates the source of a PersistentVolume, which is in the field `kind` of its spec.
 pub(in super::super) fn plain_source(kind: &str, source: &Value, path: &FieldPath) -> ErrorList {
-    let fields: &[&str] = match kind {
-        "hostPath" => return host_path(source, path),
-        "secret" | "configMap" => return items(kind, source, path),
-        "nfs" => &["server", "path"],
-        "iscsi" => &["targetPortal", "iqn"],
-        "gitRepo" => &["repository"],
-        "gcePersistentDisk" => &["pdName"],
-        "awsElasticBlockStore" | "cinder" | "portworxVolume" => &["volumeID"],
-        "glusterfs" => &["endpoints", "path"],
-        "persistentVolumeClaim" => &["claimName"],
-        "rbd" => &["image"],
-        "quobyte" => &["registry", "volume"],
-        "flexVolume" => &["driver"],
-        "azureFile" => &["secretName", "shareName"],
-        "vsphereVolume" => &["volumePath"],
-        "photonPersistentDisk" => &["pdID"],
-        "azureDisk" => &["diskName", "diskURI"],
-        "storageos" => &["volumeName"],
-        "scaleIO" => &["gateway", "system", "volumeName"],
-        _ => &[],
-    };
-    let mut errors: ErrorList = fields
-        .iter()
-        .filter_map(|field| check::required(source, field, path))
-        .collect();
-    match kind {
-        "nfs" if !tree::text(source, &["path"]).starts_with('/') => {
-            let file = tree::text(source, &["path"]);
-            errors.push(FieldError::invalid(
-                &path.child("path"),
-                file,
-                "must be an absolute path",
-            ));
-        }
-        "rbd" | "cephfs" if tree::list(source, &["monitors"]).is_empty() => {
-            errors.push(FieldError::required(&path.child("monitors"), ""));
-        }
-        "gitRepo" => {
-            let directory = tree::text(source, &["directory"]);
-            errors.extend(check::descending_path(directory, &path.child("directory")));
-        }
-        "iscsi" => {
-            let lun = tree::int(source, &["lun"]).unwrap_or(0);
-            if !(0..=255).contains(&lun) {
-                let why = "must be between 0 and 255, inclusive";
-                errors.push(FieldError::invalid(&path.child("lun"), lun, why));
-            }
-        }
-        "local" => {
-            let file = tree::text(source, &["path"]);
-            if file.is_empty() {
-                errors.push(FieldError::required(&path.child("path"), ""));
-            }
-            errors.extend(check::no_backsteps(file, &path.child("path")));
-        }
-        "csi" => errors.extend(storage::driver_name(
-            tree::text(source, &["driver"]),
-            &path.child("driver"),
-        )),
-        _ => {}
+    if kind == v1::PersistentVolumeSpec::LOCAL.name() {
+        let mut errors = required(source, &[v1::LocalVolumeSource::PATH], path);
+        let file = v1::LocalVolumeSource::new(source).path();
+        errors.extend(check::no_backsteps(file, &path.child("path")));
+        return errors;
+    }
+    let known = SOURCES.into_iter().find(|(known, _)| known.name() == kind);
+    known.map_or_else(ErrorList::new, |(_, validate)| validate(source, path))
+}
+
+/// Checks that `fields` of a volume source are non-empty strings.
+fn required<'a, V: View<'a>>(source: &'a Value, fields: &[Field<V>], path: &FieldPath) -> ErrorList {
+    let missing = |&field: &Field<V>| check::required(V::new(source), field, path);
+    fields.iter().filter_map(missing).collect()
+}
+
+fn volume_id(source: &Value, path: &FieldPath) -> ErrorList {
+    required(source, &[v1::CinderVolumeSource::VOLUME_ID], path)
+}
+
+fn glusterfs(source: &Value, path: &FieldPath) -> ErrorList {
+    use v1::GlusterfsVolumeSource as Source;
+    required(source, &[Source::ENDPOINTS, Source::PATH], path)
+}
+
+fn quobyte(source: &Value, path: &FieldPath) -> ErrorList {
+    use v1::QuobyteVolumeSource as Source;
+    required(source, &[Source::REGISTRY, Source::VOLUME], path)
+}
+
+fn azure_file(source: &Value, path: &FieldPath) -> ErrorList {
+    use v1::AzureFileVolumeSource as Source;
+    required(source, &[Source::SECRET_NAME, Source::SHARE_NAME], path)
+}
+
+fn azure_disk(source: &Value, path: &FieldPath) -> ErrorList {
+    use v1::AzureDiskVolumeSource as Source;
+    required(source, &[Source::DISK_NAME, Source::DISK_URI], path)
+}
+
+fn scale_io(source: &Value, path: &FieldPath) -> ErrorList {
+    use v1::ScaleIOVolumeSource as Source;
+    required(
+        source,
+        &[Source::GATEWAY, Source::SYSTEM, Source::VOLUME_NAME],
+        path,
+    )
+}
+
+fn empty_dir(source: &Value, path: &FieldPath) -> ErrorList {
+    let limit = v1::EmptyDirVolumeSource::new(source).size_limit();
+    let negative = limit.filter(|limit| Quantity::from_value(limit).is_ok_and(|limit| limit.is_negative()));
+    let why = "SizeLimit field must be a valid resource quantity";
+    Vec::from_iter(negative.map(|_| FieldError::forbidden(&path.child("sizeLimit"), why)))
+}
+
+fn git_repo(source: &Value, path: &FieldPath) -> ErrorList {
+    let mut errors = required(source, &[v1::GitRepoVolumeSource::REPOSITORY], path);
+    let directory = v1::GitRepoVolumeSource::new(source).directory();
+    errors.extend(check::descending_path(directory, &path.child("directory")));
+    errors
+}
+
+fn nfs(source: &Value, path: &FieldPath) -> ErrorList {
+    use v1::NFSVolumeSource as Source;
+    let mut errors = required(source, &[Source::SERVER, Source::PATH], path);
+    let file = Source::new(source).path();
+    if !file.starts_with('/') {
+        let why = "must be an absolute path";
+        errors.push(FieldError::invalid(&path.child("path"), file, why));
     }
     errors
+}
+
+fn iscsi(source: &Value, path: &FieldPath) -> ErrorList {
+    use v1::ISCSIVolumeSource as Source;
+    let mut errors = required(source, &[Source::TARGET_PORTAL, Source::IQN], path);
+    let lun = Source::new(source).lun();
+    if !(0..=255).contains(&lun) {
+        let why = "must be between 0 and 255, inclusive";
+        errors.push(FieldError::invalid(&path.child("lun"), lun, why));
+    }
+    errors
+}
+
+fn rbd(source: &Value, path: &FieldPath) -> ErrorList {
+    let mut errors = required(source, &[v1::RBDVolumeSource::IMAGE], path);
+    errors.extend(monitors(source, path));
+    errors
+}
+
+fn monitors(source: &Value, path: &FieldPath) -> ErrorList {
+    let is_missing = v1::CephFSVolumeSource::new(source).monitors().is_empty();
+    Vec::from_iter(is_missing.then(|| FieldError::required(&path.child("monitors"), "")))
+}
+
+fn csi(source: &Value, path: &FieldPath) -> ErrorList {
+    storage::driver_name(v1::CSIVolumeSource::new(source).driver(), &path.child("driver"))
+}
+
+fn image(source: &Value, path: &FieldPath) -> ErrorList {
+    let (source, field) = (
+        v1::ImageVolumeSource::new(source),
+        v1::ImageVolumeSource::PULL_POLICY,
+    );
+    Vec::from_iter(check::one_of(source, field, path, &PULL_POLICIES))
 }
 
 fn host_path(source: &Value, path: &FieldPath) -> ErrorList {
-    if let Some(error) = check::required(source, "path", path) {
+    use v1::HostPathVolumeSource as Source;
+    let source = Source::new(source);
+    if let Some(error) = check::required(source, Source::PATH, path) {
         return vec![error];
     }
     let kinds = [
@@ -214,39 +254,45 @@ fn host_path(source: &Value, path: &FieldPath) -> ErrorList {
         "FileOrCreate",
         "Socket",
     ];
-    check::no_backsteps(tree::text(source, &["path"]), &path.child("path"))
+    check::no_backsteps(source.path(), &path.child("path"))
         .into_iter()
-        .chain(check::optional_one_of(source, "type", path, &kinds))
+        .chain(check::optional_one_of(source, Source::TYPE, path, &kinds))
         .collect()
 }
 
-/// Validates a `secret` or `configMap` volume and its key-to-path items.
-fn items(kind: &str, source: &Value, path: &FieldPath) -> ErrorList {
-    let name = if kind == "secret" { "secretName" } else { "name" };
-    let mut errors: ErrorList = check::required(source, name, path).into_iter().collect();
-    errors.extend(check::file_mode(source, "defaultMode", path));
-    for (i, item) in tree::list(source, &["items"]).iter().enumerate() {
-        errors.extend(key_to_path(item, &path.child("items").index(i)));
+fn secret(source: &Value, path: &FieldPath) -> ErrorList {
+    let mut errors = required(source, &[v1::SecretVolumeSource::SECRET_NAME], path);
+    errors.extend(default_mode(source, path));
+    errors.extend(key_items(v1::SecretVolumeSource::new(source).items(), path));
+    errors
+}
+
+fn config_map(source: &Value, path: &FieldPath) -> ErrorList {
+    let mut errors = required(source, &[v1::ConfigMapVolumeSource::NAME], path);
+    errors.extend(default_mode(source, path));
+    errors.extend(key_items(v1::ConfigMapVolumeSource::new(source).items(), path));
+    errors
+}
+
+/// Validates the `defaultMode` of any source that has one.
+fn default_mode(source: &Value, path: &FieldPath) -> ErrorList {
+    use v1::ProjectedVolumeSource as Source;
+    Vec::from_iter(check::file_mode(Source::new(source), Source::DEFAULT_MODE, path))
+}
+
+fn key_items<'a>(items: List<'a, KeyToPath<'a>>, path: &FieldPath) -> ErrorList {
+    let mut errors = ErrorList::new();
+    for (item, path) in indexed(items, &path.child("items")) {
+        errors.extend(required(tree_of(item), &[KeyToPath::KEY, KeyToPath::PATH], &path));
+        errors.extend(check::unreserved_path(item.path(), &path.child("path")));
+        errors.extend(check::file_mode(item, KeyToPath::MODE, &path));
     }
     errors
 }
 
-fn key_to_path(item: &Value, path: &FieldPath) -> ErrorList {
-    let mut errors: ErrorList = ["key", "path"]
-        .iter()
-        .filter_map(|field| check::required(item, field, path))
-        .collect();
-    let file = tree::text(item, &["path"]);
-    errors.extend(check::unreserved_path(file, &path.child("path")));
-    errors.extend(check::file_mode(item, "mode", path));
-    errors
-}
-
 fn downward(source: &Value, path: &FieldPath) -> ErrorList {
-    let mut errors: ErrorList = check::file_mode(source, "defaultMode", path)
-        .into_iter()
-        .collect();
-    for file in tree::list(source, &["items"]) {
+    let mut errors = default_mode(source, path);
+    for file in v1::DownwardAPIVolumeSource::new(source).items() {
         errors.extend(downward_file(file, path));
     }
     errors
@@ -261,83 +307,60 @@ const FIELDS: [&str; 5] = [
     "metadata.uid",
 ];
 
-fn downward_file(file: &Value, path: &FieldPath) -> ErrorList {
-    let mut errors: ErrorList = check::required(file, "path", path).into_iter().collect();
-    errors.extend(check::unreserved_path(
-        tree::text(file, &["path"]),
-        &path.child("path"),
-    ));
-    match (
-        tree::at(file, &["fieldRef"]),
-        tree::at(file, &["resourceFieldRef"]),
-    ) {
-        (Some(field), other) => {
-            errors.extend(field_reference(field, &FIELDS, &path.child("fieldRef")));
-            if other.is_some() {
-                let why = "fieldRef and resourceFieldRef can not be specified simultaneously";
-                errors.push(FieldError::invalid(path, "resource", why));
-            }
+fn downward_file(file: DownwardAPIVolumeFile<'_>, path: &FieldPath) -> ErrorList {
+    let mut errors = Vec::from_iter(check::required(file, DownwardAPIVolumeFile::PATH, path));
+    errors.extend(check::unreserved_path(file.path(), &path.child("path")));
+    let (field, resource) = (file.field_ref(), file.resource_field_ref());
+    if field.is_set() {
+        errors.extend(field_reference(field, &FIELDS, &path.child("fieldRef")));
+        if resource.is_set() {
+            let why = "fieldRef and resourceFieldRef can not be specified simultaneously";
+            errors.push(FieldError::invalid(path, "resource", why));
         }
-        (None, Some(resource)) => {
-            errors.extend(resource_reference(
-                resource,
-                true,
-                &path.child("resourceFieldRef"),
-            ));
-        }
-        (None, None) => {
-            let why = "one of fieldRef and resourceFieldRef is required";
-            errors.push(FieldError::required(path, why));
-        }
+    } else if resource.is_set() {
+        let path = path.child("resourceFieldRef");
+        errors.extend(resource_reference(resource, true, &path));
+    } else {
+        let why = "one of fieldRef and resourceFieldRef is required";
+        errors.push(FieldError::required(path, why));
     }
-    errors.extend(check::file_mode(file, "mode", path));
+    errors.extend(check::file_mode(file, DownwardAPIVolumeFile::MODE, path));
     errors
 }
 
 fn projected(source: &Value, path: &FieldPath) -> ErrorList {
-    let mut errors: ErrorList = check::file_mode(source, "defaultMode", path)
-        .into_iter()
-        .collect();
-    let mut files: BTreeSet<String> = BTreeSet::new();
-    for (i, source) in tree::list(source, &["sources"]).iter().enumerate() {
-        let source_path = path.child("sources").index(i);
+    let mut errors = default_mode(source, path);
+    let mut files = BTreeSet::new();
+    let projections = v1::ProjectedVolumeSource::new(source).sources();
+    for (source, source_path) in indexed(projections, &path.child("sources")) {
         let mut sources = 0;
         // Each projected file's path, with the value to report if the path is a duplicate.
-        let mut written: Vec<(String, String)> = Vec::new();
-        for kind in ["secret", "configMap"] {
-            let Some(holder) = tree::at(source, &[kind]) else {
-                continue;
-            };
-            sources += 1;
-            let path = source_path.child(kind);
-            errors.extend(check::required(holder, "name", &path));
-            for (j, item) in tree::list(holder, &["items"]).iter().enumerate() {
-                errors.extend(key_to_path(item, &path.child("items").index(j)));
-                let name = tree::text(holder, &["name"]).to_owned();
-                written.push((tree::text(item, &["path"]).to_owned(), name));
+        let mut written = Vec::new();
+        for kind in [VolumeProjection::SECRET, VolumeProjection::CONFIG_MAP] {
+            if let Some(holder) = source.get_as::<v1::SecretProjection>(kind).present() {
+                sources += 1;
+                let path = source_path.child(kind);
+                errors.extend(check::required(holder, v1::SecretProjection::NAME, &path));
+                errors.extend(key_items(holder.items(), &path));
+                written.extend(holder.items().iter().map(|item| (item.path(), holder.name())));
             }
         }
-        if let Some(holder) = tree::at(source, &["downwardAPI"]) {
+        if let Some(holder) = source.downward_api().present() {
             sources += 1;
-            for file in tree::list(holder, &["items"]) {
+            for file in holder.items() {
                 errors.extend(downward_file(file, &source_path.child("downwardAPI")));
-                let file = tree::text(file, &["path"]);
-                written.push((file.to_owned(), file.to_owned()));
+                written.push((file.path(), file.path()));
             }
         }
-        if let Some(token) = tree::at(source, &["serviceAccountToken"]) {
+        if let Some(token) = source.service_account_token().present() {
             sources += 1;
-            errors.extend(token_source(
-                token,
-                path,
-                &source_path.child("serviceAccountToken"),
-            ));
+            let token_path = source_path.child("serviceAccountToken");
+            errors.extend(token_source(token, path, &token_path));
         }
-        if let Some(bundle) = tree::at(source, &["clusterTrustBundle"]) {
+        if let Some(bundle) = source.cluster_trust_bundle().present() {
             sources += 1;
             errors.extend(trust_bundle(bundle, &source_path.child("clusterTrustBundle")));
-            let file = tree::text(bundle, &["path"]);
-            written.push((file.to_owned(), file.to_owned()));
+            written.push((bundle.path(), bundle.path()));
         }
         for (file, shown) in written {
             if !file.is_empty() && !files.insert(file) {
@@ -353,9 +376,9 @@ fn projected(source: &Value, path: &FieldPath) -> ErrorList {
 }
 
 /// Validates a `serviceAccountToken` projection. As in upstream, errors in its `path` are reported at the volume.
-fn token_source(token: &Value, volume_path: &FieldPath, path: &FieldPath) -> ErrorList {
+fn token_source(token: Token<'_>, volume_path: &FieldPath, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
-    let seconds = tree::int(token, &["expirationSeconds"]).unwrap_or(0);
+    let seconds = token.expiration_seconds().unwrap_or(0);
     let at = path.child("expirationSeconds");
     if seconds < 10 * 60 {
         let why = "may not specify a duration less than 10 minutes";
@@ -365,56 +388,49 @@ fn token_source(token: &Value, volume_path: &FieldPath, path: &FieldPath) -> Err
         let why = "may not specify a duration larger than 2^32 seconds";
         errors.push(FieldError::invalid(&at, seconds, why));
     }
-    errors.extend(check::required(token, "path", volume_path));
-    let file = tree::text(token, &["path"]);
+    errors.extend(check::required(token, Token::PATH, volume_path));
+    let file = token.path();
     errors.extend(check::unreserved_path(file, &volume_path.child("path")));
     errors
 }
 
-fn trust_bundle(bundle: &Value, path: &FieldPath) -> ErrorList {
+fn trust_bundle(bundle: Bundle<'_>, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
-    let set = |field| tree::at(bundle, &[field]).is_some();
-    match (set("name"), set("signerName")) {
-        (true, true) => errors.push(FieldError::invalid(
-            path,
-            bundle.clone(),
-            "only one of name and signerName may be used",
-        )),
-        (false, false) => errors.push(FieldError::required(
-            path,
-            "either name or signerName must be specified",
-        )),
-        (true, false) if set("labelSelector") => errors.push(FieldError::invalid(
-            &path.child("labelSelector"),
-            bundle["labelSelector"].clone(),
-            "labelSelector must be unset if name is specified",
-        )),
-        (true, false) => {}
-        (false, true) => {
-            if let Some(selector) = tree::at(bundle, &["labelSelector"]) {
-                errors.extend(label_selector::validate(selector, &path.child("labelSelector")));
-            }
+    let (selector, selector_path) = (bundle.label_selector(), path.child("labelSelector"));
+    match (bundle.name(), bundle.signer_name()) {
+        (Some(_), Some(_)) => {
+            let why = "only one of name and signerName may be used";
+            errors.push(FieldError::invalid(path, bundle.raw().cloned(), why));
         }
+        (None, None) => {
+            let why = "either name or signerName must be specified";
+            errors.push(FieldError::required(path, why));
+        }
+        (Some(_), None) if selector.is_set() => {
+            let why = "labelSelector must be unset if name is specified";
+            errors.push(FieldError::invalid(&selector_path, selector.raw().cloned(), why));
+        }
+        _ => errors.extend(label_selector(selector, &selector_path)),
     }
-    errors.extend(check::required(bundle, "path", path));
-    let file = tree::text(bundle, &["path"]);
-    errors.extend(check::unreserved_path(file, &path.child("path")));
+    errors.extend(check::required(bundle, Bundle::PATH, path));
+    errors.extend(check::unreserved_path(bundle.path(), &path.child("path")));
     errors
 }
 
 fn ephemeral(source: &Value, path: &FieldPath) -> ErrorList {
+    let template = v1::EphemeralVolumeSource::new(source).volume_claim_template();
     let path = path.child("volumeClaimTemplate");
-    let Some(template) = tree::at(source, &["volumeClaimTemplate"]) else {
+    if !template.is_set() {
         return vec![FieldError::required(&path, "")];
-    };
-    let mut errors = super::template_metadata(template, &path.child("metadata"));
-    for (field, value) in tree::map(template, &["metadata"]).into_iter().flatten() {
-        if !matches!(field.as_str(), "labels" | "annotations") && !tree::is_empty(value) && value != "" {
+    }
+    let mut errors = super::template_metadata(template.metadata(), &path.child("metadata"));
+    let allowed = [ObjectMeta::LABELS.name(), ObjectMeta::ANNOTATIONS.name()];
+    for (field, value) in tree_of(template.metadata()).as_object().into_iter().flatten() {
+        if !allowed.contains(&field.as_str()) && !tree::is_empty(value) && value != "" {
             let path = path.child("metadata").child(field);
             errors.push(FieldError::forbidden(&path, "cannot be set"));
         }
     }
-    let spec = template.get("spec").unwrap_or(&Value::Null);
-    errors.extend(storage::claim_spec(spec, &path.child("spec")));
+    errors.extend(storage::claim_spec(tree_of(template.spec()), &path.child("spec")));
     errors
 }

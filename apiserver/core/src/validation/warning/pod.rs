@@ -2,11 +2,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde_json::Value;
+use kubeview::core_v1::{
+    Affinity, Container, ContainerPort, KeyToPath, PodAffinity, PodSpec, PodTemplateSpec, Volume,
+};
+use kubeview::{Field, List, View};
 
-use super::{deprecated_label, deprecated_labels_in_term, fractional};
+use super::super::pod::APP_ARMOR;
+use super::super::pod::fields::{all_containers, indexed, tree_of};
+use super::{deprecated_label, deprecated_labels_in_term, fractional, fractional_storage};
 use crate::field_error::FieldPath;
-use crate::tree;
 
 /// Volume paths and ports are compared pairwise. To bound the work, each is compared with at most this many others.
 const MAX_COMPARED: usize = 100;
@@ -29,58 +33,58 @@ const DEPRECATED_ANNOTATIONS: [(&str, &str); 3] = [
 ];
 const SECCOMP: &str = "seccomp.security.alpha.kubernetes.io/pod";
 const CONTAINER_SECCOMP: &str = "container.seccomp.security.alpha.kubernetes.io/";
-const APP_ARMOR: &str = "container.apparmor.security.beta.kubernetes.io/";
 
 /// Deprecated in-tree volume plugins, with the versions in which they were deprecated and stopped working.
-pub(super) const DEPRECATED_VOLUMES: [(&str, &str, &str); 8] = [
-    ("photonPersistentDisk", "v1.11", "v1.16"),
-    ("scaleIO", "v1.16", "v1.22"),
-    ("flocker", "v1.22", "v1.25"),
-    ("storageos", "v1.22", "v1.25"),
-    ("quobyte", "v1.22", "v1.25"),
-    ("glusterfs", "v1.25", "v1.26"),
-    ("cephfs", "v1.28", "v1.31"),
-    ("rbd", "v1.28", "v1.31"),
+const DEPRECATED_VOLUMES: [(Field<Volume>, &str, &str); 8] = [
+    (Volume::PHOTON_PERSISTENT_DISK, "v1.11", "v1.16"),
+    (Volume::SCALE_IO, "v1.16", "v1.22"),
+    (Volume::FLOCKER, "v1.22", "v1.25"),
+    (Volume::STORAGEOS, "v1.22", "v1.25"),
+    (Volume::QUOBYTE, "v1.22", "v1.25"),
+    (Volume::GLUSTERFS, "v1.25", "v1.26"),
+    (Volume::CEPHFS, "v1.28", "v1.31"),
+    (Volume::RBD, "v1.28", "v1.31"),
 ];
 
 const SELECTOR: &str = "a null labelSelector results in matching no pod";
 
 /// Returns the warnings for a pod, or for the pod template at the path `at`.
-pub(super) fn for_pod(pod: &Value, at: &FieldPath) -> Vec<String> {
-    let Some(spec) = pod.get("spec") else {
+pub(super) fn for_pod(pod: PodTemplateSpec<'_>, at: &FieldPath) -> Vec<String> {
+    const BYTES: [&str; 2] = ["memory", "ephemeral-storage"];
+    let Some(spec) = pod.spec().present() else {
         return Vec::new();
     };
     let path = &at.child("spec");
     let mut warnings = placement(spec, path);
-    warnings.extend(annotations(pod, spec, &at.child("metadata").child("annotations")));
+    warnings.extend(annotations(pod, &at.child("metadata.annotations")));
     warnings.extend(volumes(spec, path));
-    for (list, field, what) in [("hostAliases", "ip", "ip"), ("imagePullSecrets", "name", "name")] {
-        let mut seen = Vec::new();
-        for (i, item) in tree::list(spec, &[list]).iter().enumerate() {
-            let (value, path) = (tree::text(item, &[field]), path.child(list).index(i).child(field));
-            if seen.contains(&value) {
-                warnings.push(format!("{path}: duplicate {what} {value:?}"));
-            }
-            if value.is_empty() && list == "imagePullSecrets" {
-                warnings.push(format!("{path}: invalid empty name \"\""));
-            }
-            seen.push(value);
+    let mut seen = BTreeSet::new();
+    for (alias, path) in indexed(spec.host_aliases(), &path.child("hostAliases")) {
+        if !seen.insert(alias.ip()) {
+            warnings.push(format!("{path}.ip: duplicate ip {:?}", alias.ip()));
         }
     }
-    for name in ["memory", "ephemeral-storage"] {
-        warnings.extend(fractional(spec, &["overhead"], name, path));
+    seen.clear();
+    for (secret, path) in indexed(spec.image_pull_secrets(), &path.child("imagePullSecrets")) {
+        if !seen.insert(secret.name()) {
+            warnings.push(format!("{path}.name: duplicate name {:?}", secret.name()));
+        }
+        if secret.name().is_empty() {
+            warnings.push(format!("{path}.name: invalid empty name \"\""));
+        }
     }
-    if tree::int(spec, &["terminationGracePeriodSeconds"]).is_some_and(|seconds| seconds < 0) {
-        let path = path.child("terminationGracePeriodSeconds");
-        warnings.push(format!(
-            "{path}: must be >= 0; negative values are invalid and will be treated as 1"
-        ));
+    for name in BYTES {
+        warnings.extend(fractional(spec.overhead(), name, &path.child("overhead")));
     }
-    for (container, path) in containers(spec, path) {
-        for side in ["limits", "requests"] {
-            for name in ["memory", "ephemeral-storage"] {
-                warnings.extend(fractional(container, &["resources", side], name, &path));
-            }
+    if let Some(..0) = spec.termination_grace_period_seconds() {
+        let why = "must be >= 0; negative values are invalid and will be treated as 1";
+        warnings.push(format!("{path}.terminationGracePeriodSeconds: {why}"));
+    }
+    for (container, path) in all_containers(spec, path) {
+        let resources = container.resources();
+        for (side, amounts) in [("limits", resources.limits()), ("requests", resources.requests())] {
+            let path = path.child("resources").child(side);
+            warnings.extend(BYTES.iter().filter_map(|name| fractional(amounts, name, &path)));
         }
         warnings.extend(hidden_variables(container, &path));
     }
@@ -88,76 +92,57 @@ pub(super) fn for_pod(pod: &Value, at: &FieldPath) -> Vec<String> {
     warnings
 }
 
-fn containers<'a>(spec: &'a Value, path: &FieldPath) -> Vec<(&'a Value, FieldPath)> {
-    let lists = ["initContainers", "containers", "ephemeralContainers"].into_iter();
-    lists
-        .flat_map(|list| {
-            let items = tree::list(spec, &[list]).iter().enumerate();
-            items.map(move |(i, container)| (container, path.child(list).index(i)))
-        })
-        .collect()
-}
-
 /// Warns about deprecated labels and null selectors in node selectors, affinities and spread constraints.
-fn placement(spec: &Value, path: &FieldPath) -> Vec<String> {
-    let mut warnings = Vec::new();
-    for (key, _) in tree::map(spec, &["nodeSelector"]).into_iter().flatten() {
-        if let Some(why) = deprecated_label(key) {
-            warnings.push(format!("{}: {why}", path.child("nodeSelector").key(key)));
-        }
-    }
+fn placement(spec: PodSpec<'_>, path: &FieldPath) -> Vec<String> {
     const REQUIRED: &str = "requiredDuringSchedulingIgnoredDuringExecution";
     const PREFERRED: &str = "preferredDuringSchedulingIgnoredDuringExecution";
-    let path_of = |kind: &str, list: &str| path.child("affinity").child(kind).child(list);
-    let nodes = tree::at(spec, &["affinity", "nodeAffinity"]).unwrap_or(&Value::Null);
-    let at = path_of("nodeAffinity", REQUIRED).child("nodeSelectorTerms");
-    for (i, term) in tree::list(nodes, &[REQUIRED, "nodeSelectorTerms"])
-        .iter()
-        .enumerate()
-    {
-        warnings.extend(deprecated_labels_in_term(term, &at.index(i)));
+    let mut warnings = Vec::new();
+    for key in spec.node_selector().keys() {
+        warnings.extend(deprecated_label(key).map(|why| format!("{path}.nodeSelector[{key}]: {why}")));
     }
-    let at = path_of("nodeAffinity", PREFERRED);
-    for (i, term) in tree::list(nodes, &[PREFERRED]).iter().enumerate() {
-        let preference = term.get("preference").unwrap_or(&Value::Null);
-        warnings.extend(deprecated_labels_in_term(
-            preference,
-            &at.index(i).child("preference"),
-        ));
+    let (nodes, at) = (
+        spec.affinity().node_affinity(),
+        path.child("affinity.nodeAffinity"),
+    );
+    let required = nodes.required_during_scheduling_ignored_during_execution();
+    let terms_path = at.child(REQUIRED).child("nodeSelectorTerms");
+    for (term, path) in indexed(required.node_selector_terms(), &terms_path) {
+        warnings.extend(deprecated_labels_in_term(term, &path));
     }
-    for (i, constraint) in tree::list(spec, &["topologySpreadConstraints"])
-        .iter()
-        .enumerate()
-    {
-        let path = path.child("topologySpreadConstraints").index(i);
-        let key = tree::text(constraint, &["topologyKey"]);
-        if let Some(why) = deprecated_label(key) {
-            warnings.push(format!("{}: {key} is {why}", path.child("topologyKey")));
-        }
-        if tree::at(constraint, &["labelSelector"]).is_none() {
-            warnings.push(format!("{}: {SELECTOR}", path.child("labelSelector")));
+    let preferred = nodes.preferred_during_scheduling_ignored_during_execution();
+    for (term, path) in indexed(preferred, &at.child(PREFERRED)) {
+        let path = path.child("preference");
+        warnings.extend(deprecated_labels_in_term(term.preference(), &path));
+    }
+    let constraints = spec.topology_spread_constraints();
+    for (constraint, path) in indexed(constraints, &path.child("topologySpreadConstraints")) {
+        let key = constraint.topology_key();
+        warnings.extend(deprecated_label(key).map(|why| format!("{path}.topologyKey: {key} is {why}")));
+        if !constraint.label_selector().is_set() {
+            warnings.push(format!("{path}.labelSelector: {SELECTOR}"));
         }
     }
-    for kind in ["podAffinity", "podAntiAffinity"] {
-        let affinity = tree::at(spec, &["affinity", kind]).unwrap_or(&Value::Null);
-        for (i, term) in tree::list(affinity, &[REQUIRED]).iter().enumerate() {
-            if tree::at(term, &["labelSelector"]).is_none() {
-                let path = path_of(kind, REQUIRED).index(i).child("labelSelector");
-                warnings.push(format!("{path}: {SELECTOR}"));
+    for kind in [Affinity::POD_AFFINITY, Affinity::POD_ANTI_AFFINITY] {
+        let affinity: PodAffinity = spec.affinity().get_as(kind);
+        let path = path.child("affinity").child(kind);
+        let required = affinity.required_during_scheduling_ignored_during_execution();
+        for (term, path) in indexed(required, &path.child(REQUIRED)) {
+            if !term.label_selector().is_set() {
+                warnings.push(format!("{path}.labelSelector: {SELECTOR}"));
             }
         }
-        for (i, term) in tree::list(affinity, &[PREFERRED]).iter().enumerate() {
-            if tree::at(term, &["podAffinityTerm", "labelSelector"]).is_none() {
-                let path = path_of(kind, PREFERRED).index(i).child("podAffinityTerm");
-                warnings.push(format!("{}: {SELECTOR}", path.child("labelSelector")));
+        let preferred = affinity.preferred_during_scheduling_ignored_during_execution();
+        for (term, path) in indexed(preferred, &path.child(PREFERRED)) {
+            if !term.pod_affinity_term().label_selector().is_set() {
+                warnings.push(format!("{path}.podAffinityTerm.labelSelector: {SELECTOR}"));
             }
         }
     }
     warnings
 }
 
-fn annotations(pod: &Value, spec: &Value, path: &FieldPath) -> Vec<String> {
-    let has = |key: &str| tree::annotation(pod, key).is_some();
+fn annotations(pod: PodTemplateSpec<'_>, path: &FieldPath) -> Vec<String> {
+    let has = |key: &str| pod.metadata().annotations().contains_key(key);
     let mut warnings = Vec::new();
     let mut warn = |key: &str, why: &str| warnings.push(format!("{}: {why}", path.key(key)));
     for (key, why) in DEPRECATED_ANNOTATIONS {
@@ -165,62 +150,58 @@ fn annotations(pod: &Value, spec: &Value, path: &FieldPath) -> Vec<String> {
             warn(key, why);
         }
     }
-    let field = |at: &Value, field: &str| tree::at(at, &["securityContext", field]).is_some();
+    let pod_context = pod.spec().security_context();
     let why = "non-functional in v1.27+; use the \"seccompProfile\" field instead";
-    if has(SECCOMP) && !field(spec, "seccompProfile") {
+    if has(SECCOMP) && !pod_context.seccomp_profile().is_set() {
         warn(SECCOMP, why);
     }
-    for (container, _) in containers(spec, &FieldPath::new("spec")) {
-        let name = tree::text(container, &["name"]);
+    for container in pod.spec().all_containers() {
+        let (name, context) = (container.name(), container.security_context());
         let key = format!("{CONTAINER_SECCOMP}{name}");
-        if has(&key) && !field(container, "seccompProfile") {
+        if has(&key) && !context.seccomp_profile().is_set() {
             warn(&key, why);
         }
         let key = format!("{APP_ARMOR}{name}");
-        if has(&key) && !field(container, "appArmorProfile") && !field(spec, "appArmorProfile") {
-            warn(
-                &key,
-                "deprecated since v1.30; use the \"appArmorProfile\" field instead",
-            );
+        if has(&key) && !context.app_armor_profile().is_set() && !pod_context.app_armor_profile().is_set() {
+            let why = "deprecated since v1.30; use the \"appArmorProfile\" field instead";
+            warn(&key, why);
         }
     }
     warnings
 }
 
-fn volumes(spec: &Value, path: &FieldPath) -> Vec<String> {
+fn volumes(spec: PodSpec<'_>, path: &FieldPath) -> Vec<String> {
     let mut warnings = Vec::new();
-    for (i, volume) in tree::list(spec, &["volumes"]).iter().enumerate() {
-        let path = path.child("volumes").index(i);
-        for (kind, since, until) in DEPRECATED_VOLUMES {
-            if tree::at(volume, &[kind]).is_some() {
-                let path = path.child(kind);
-                warnings.push(format!(
-                    "{path}: deprecated in {since}, non-functional in {until}+"
-                ));
-            }
+    for (volume, path) in indexed(spec.volumes(), &path.child("volumes")) {
+        warnings.extend(deprecated_sources(volume, &path));
+        if volume.git_repo().is_set() {
+            let why = "deprecated in v1.11, and disabled by default in v1.33+";
+            warnings.push(format!("{path}.gitRepo: {why}"));
         }
-        if tree::at(volume, &["gitRepo"]).is_some() {
-            let path = path.child("gitRepo");
-            warnings.push(format!(
-                "{path}: deprecated in v1.11, and disabled by default in v1.33+"
-            ));
-        }
-        if let Some(claim) = tree::at(volume, &["ephemeral", "volumeClaimTemplate", "spec"]) {
-            let path = path.child("ephemeral").child("volumeClaimTemplate").child("spec");
-            for side in ["requests", "limits"] {
-                warnings.extend(fractional(claim, &["resources", side], "storage", &path));
-            }
+        if let Some(claim) = volume.ephemeral().volume_claim_template().spec().present() {
+            let path = path.child("ephemeral.volumeClaimTemplate.spec");
+            warnings.extend(fractional_storage(claim, &path));
         }
         warnings.extend(overlapping_paths(volume));
     }
     warnings
 }
 
+/// Warns about deprecated plugins in a pod's volume, or in the spec of a PersistentVolume.
+pub(super) fn deprecated_sources(volume: Volume<'_>, path: &FieldPath) -> Vec<String> {
+    let warn =
+        |(kind, since, until)| format!("{path}.{kind}: deprecated in {since}, non-functional in {until}+");
+    let used = DEPRECATED_VOLUMES
+        .into_iter()
+        .filter(|&(kind, ..)| volume.has(kind));
+    used.map(warn).collect()
+}
+
 /// Warns about files of a volume with equal or nested paths, which hide each other or make the mount fail.
-fn overlapping_paths(volume: &Value) -> Vec<String> {
-    let name = tree::text(volume, &["name"]);
+fn overlapping_paths(volume: Volume<'_>) -> Vec<String> {
+    let name = volume.name();
     let mut warnings = Vec::new();
-    let mut check_overlaps = |shown: &str, files: Vec<(String, String)>| {
+    let mut check_overlaps = |shown: &str, files: Vec<(&str, String)>| {
         for (i, (path, source)) in files.iter().enumerate() {
             for (other, other_source) in &files[..i.min(MAX_COMPARED)] {
                 if warnings.len() >= MAX_PAIRS {
@@ -238,59 +219,49 @@ fn overlapping_paths(volume: &Value) -> Vec<String> {
             }
         }
     };
-    let files = |source: &Value, from: &str| -> Vec<(String, String)> {
-        let items = tree::list(source, &["items"]).iter();
-        items
-            .map(|item| {
-                let path = tree::text(item, &["path"]).trim_end_matches('/');
-                (path.to_owned(), from.to_owned())
-            })
-            .collect()
-    };
-    for (kind, word, field) in [
-        ("configMap", "ConfigMap", "name"),
-        ("secret", "Secret", "secretName"),
-    ] {
-        if let Some(source) = tree::at(volume, &[kind]) {
-            let shown = format!("{word} {:?}", tree::text(source, &[field]));
-            check_overlaps(&shown, files(source, ""));
-        }
-    }
-    if let Some(source) = tree::at(volume, &["downwardAPI"]) {
-        check_overlaps("DownwardAPI", files(source, ""));
-    }
+    let (config_map, secret) = (volume.config_map(), volume.secret());
+    let shown = format!("ConfigMap {:?}", config_map.name());
+    check_overlaps(&shown, files(config_map.items(), ""));
+    let shown = format!("Secret {:?}", secret.secret_name());
+    check_overlaps(&shown, files(secret.items(), ""));
+    check_overlaps("DownwardAPI", files(volume.downward_api().items(), ""));
     let mut projected = Vec::new();
-    for source in tree::list(volume, &["projected", "sources"]) {
-        for (kind, word) in [("configMap", "ConfigMap"), ("secret", "Secret")] {
-            if let Some(source) = tree::at(source, &[kind]) {
-                // Truncate the name: it is copied for each file, and validation doesn't limit its length.
-                let from = format!(" ({word} \"{:.253}\")", tree::text(source, &["name"]));
-                projected.extend(files(source, &from));
-            }
+    for source in volume.projected().sources() {
+        for (kind, source) in [
+            ("ConfigMap", source.config_map()),
+            ("Secret", source.secret().cast()),
+        ] {
+            // Truncate the name: it is copied for each file, and validation doesn't limit its length.
+            let from = format!(" ({kind} \"{:.253}\")", source.name());
+            projected.extend(files(source.items(), &from));
         }
-        if let Some(source) = tree::at(source, &["downwardAPI"]) {
-            projected.extend(files(source, " (DownwardAPI)"));
-        }
-        if let Some(token) = tree::at(source, &["serviceAccountToken"]) {
-            let path = tree::text(token, &["path"]).to_owned();
-            projected.push((path, " (ServiceAccountToken)".to_owned()));
+        projected.extend(files(source.downward_api().items(), " (DownwardAPI)"));
+        if let Some(token) = source.service_account_token().present() {
+            projected.push((token.path(), " (ServiceAccountToken)".to_owned()));
         }
     }
     check_overlaps("Projected", projected);
     warnings
 }
 
+/// Returns the path of each of a volume's `items`, with the description of its source.
+fn files<'a>(items: List<'a, impl View<'a>>, source: &str) -> Vec<(&'a str, String)> {
+    let paths = items.iter().map(|item| item.cast::<KeyToPath>().path());
+    paths
+        .map(|path| (path.trim_end_matches('/'), source.to_owned()))
+        .collect()
+}
+
 /// Warns about duplicate environment variables, unless the later value references the earlier one.
-fn hidden_variables(container: &Value, path: &FieldPath) -> Vec<String> {
+fn hidden_variables(container: Container<'_>, path: &FieldPath) -> Vec<String> {
     let mut warnings = Vec::new();
     let mut seen = BTreeSet::new();
-    for (i, variable) in tree::list(container, &["env"]).iter().enumerate() {
-        let (name, value) = (tree::text(variable, &["name"]), tree::text(variable, &["value"]));
+    for (variable, path) in indexed(container.env(), &path.child("env")) {
+        let (name, value) = (variable.name(), variable.value());
         let reference = format!("$({name})");
         let builds_on_it =
-            tree::at(variable, &["valueFrom"]).is_none() && value != reference && value.contains(&reference);
+            !variable.value_from().is_set() && value != reference && value.contains(&reference);
         if !seen.insert(name) && !builds_on_it {
-            let path = path.child("env").index(i);
             warnings.push(format!(
                 "{path}: hides previous definition of \"{name}\", which may be dropped when using apply"
             ));
@@ -300,43 +271,36 @@ fn hidden_variables(container: &Value, path: &FieldPath) -> Vec<String> {
 }
 
 /// Warns about conflicting ports across all containers, which share the pod's IP address.
-fn ports(spec: &Value, path: &FieldPath) -> Vec<String> {
+fn ports(spec: PodSpec<'_>, path: &FieldPath) -> Vec<String> {
     let mut warnings = Vec::new();
-    let mut seen: Vec<(&Value, FieldPath)> = Vec::new();
+    let mut seen: Vec<(ContainerPort, FieldPath)> = Vec::new();
     let mut names: BTreeMap<&str, FieldPath> = BTreeMap::new();
-    for (container, path) in containers(spec, path) {
-        for (i, port) in tree::list(container, &["ports"]).iter().enumerate() {
-            let path = path.child("ports").index(i);
-            let host = |port: &Value| tree::int(port, &["hostPort"]).unwrap_or(0);
-            let address = |port: &Value| tree::text(port, &["hostIP"]).to_owned();
-            let number = tree::int(port, &["containerPort"]).unwrap_or(0);
-            if !address(port).is_empty() && host(port) == 0 {
-                warnings.push(format!("{path}: hostIP set without hostPort: {port}"));
+    for (container, path) in all_containers(spec, path) {
+        for (port, path) in indexed(container.ports(), &path.child("ports")) {
+            if !port.host_ip().is_empty() && port.host_port() == 0 {
+                warnings.push(format!("{path}: hostIP set without hostPort: {}", tree_of(port)));
             }
-            let protocol = tree::text(port, &["protocol"]);
             for (other, other_path) in seen.iter().take(MAX_COMPARED) {
                 if warnings.len() >= MAX_PAIRS {
                     break;
                 }
-                let same = tree::int(other, &["containerPort"]).unwrap_or(0) == number
-                    && tree::text(other, &["protocol"]) == protocol;
-                if !same {
+                if other.container_port() != port.container_port() || other.protocol() != port.protocol() {
                     continue;
                 }
-                let (one_address, one_host) = (address(port) == address(other), host(port) == host(other));
-                let one_is_any = address(port).is_empty() != address(other).is_empty();
-                let why = if one_address && one_host {
+                let same_host_port = port.host_port() == other.host_port();
+                let one_is_any = port.host_ip().is_empty() != other.host_ip().is_empty();
+                let why = if same_host_port && port.host_ip() == other.host_ip() {
                     "duplicate"
-                } else if host(port) == 0 || host(other) == 0 {
+                } else if port.host_port() == 0 || other.host_port() == 0 {
                     "overlapping"
-                } else if one_host && one_is_any {
+                } else if same_host_port && one_is_any {
                     "dangerously ambiguous"
                 } else {
                     continue;
                 };
                 warnings.push(format!("{path}: {why} port definition with {other_path}"));
             }
-            let name = tree::text(port, &["name"]);
+            let name = port.name();
             match names.get(name) {
                 _ if name.is_empty() => {}
                 Some(first) => warnings.push(format!(
