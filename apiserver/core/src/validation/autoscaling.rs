@@ -152,8 +152,22 @@ fn metric_target(target: MetricTarget<'_>, kind: &str, path: &FieldPath) -> Erro
         let path = path.child("averageUtilization");
         errors.push(FieldError::invalid(&path, percent, "must be greater than 0"));
     }
+    if target.average_value().is_some() {
+        let (field, why) = match kind {
+            "Resource" | "ContainerResource" if target.average_utilization().is_some() => (
+                "averageValue",
+                "may not set both a target raw value and a target utilization",
+            ),
+            "External" if target.value().is_some() => (
+                "value",
+                "may not set both a target value for metric and a per-pod target",
+            ),
+            _ => return errors,
+        };
+        errors.push(FieldError::forbidden(&path.child(field), why));
+        return errors;
+    }
     let (field, why) = match kind {
-        _ if target.average_value().is_some() => return errors,
         "Resource" | "ContainerResource" if target.average_utilization().is_none() => (
             "averageUtilization",
             "must set either a target raw value or a target utilization",
@@ -208,4 +222,28 @@ fn scaling_rules(rules: HPAScalingRules<'_>, path: &FieldPath) -> ErrorList {
         }
     }
     errors
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    #[test]
+    fn a_metric_has_only_one_target() {
+        let target = json!({"type": "Value", "value": "1", "averageValue": "1", "averageUtilization": 1});
+        let object = json!({"spec": {"maxReplicas": 1, "scaleTargetRef": {"kind": "K", "name": "n"}, "metrics": [
+            {"type": "Resource", "resource": {"name": "cpu", "target": target}},
+            {"type": "External", "external": {"metric": {"name": "m"}, "target": target}}]}});
+        let errors: Vec<_> = super::autoscaler(&object)
+            .iter()
+            .map(ToString::to_string)
+            .collect();
+        let expected = [
+            "spec.metrics[0].resource.target.averageValue: Forbidden: may not set both a target raw value and a \
+             target utilization",
+            "spec.metrics[1].external.target.value: Forbidden: may not set both a target value for metric and a \
+             per-pod target",
+        ];
+        assert_eq!(errors, expected);
+    }
 }
