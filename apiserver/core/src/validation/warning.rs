@@ -3,6 +3,7 @@
 
 mod pod;
 
+use kubeview::apps_v1::StatefulSet;
 use kubeview::core_v1::{
     NodeSelectorTerm, PersistentVolume, PersistentVolumeClaim, PersistentVolumeClaimSpec, PodTemplateSpec,
     Service,
@@ -30,6 +31,11 @@ pub(super) fn for_object(group: &str, plural: &str, new: &Value, old: Option<&Va
     {
         let path = FieldPath::new(&at.join("."));
         warnings.extend(pod::for_pod(PodTemplateSpec::new(template), &path));
+    }
+    if plural == "statefulsets" && matches!(StatefulSet::new(new).spec().revision_history_limit(), Some(..0))
+    {
+        let why = "a negative value retains all historical revisions; a value >= 0 is recommended";
+        warnings.push(format!("spec.revisionHistoryLimit: {why}"));
     }
     warnings
 }

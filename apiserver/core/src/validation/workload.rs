@@ -190,11 +190,7 @@ pub(super) fn stateful_set(object: &Value) -> ErrorList {
     use StatefulSetSpec as Spec;
     let (spec, path) = (StatefulSet::new(object).spec(), FieldPath::new("spec"));
     let mut errors = stateful_settings(spec, &path);
-    let numbers = [
-        Spec::REPLICAS,
-        Spec::MIN_READY_SECONDS,
-        Spec::REVISION_HISTORY_LIMIT,
-    ];
+    let numbers = [Spec::REPLICAS, Spec::MIN_READY_SECONDS];
     errors.extend(check::not_negative(spec, &numbers, &path));
     if let start @ ..0 = spec.ordinals().start() {
         let path = path.child("ordinals.start");

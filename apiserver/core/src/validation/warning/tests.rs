@@ -130,3 +130,16 @@ fn warnings_about_pairs_do_not_grow_with_the_square_of_a_list() {
     );
     assert_eq!(pod(json!({"containers": [{"ports": ports}]})).len(), 16);
 }
+
+#[test]
+fn a_negative_history_limit_of_a_stateful_set_is_only_a_warning() {
+    let set = json!({"spec": {"revisionHistoryLimit": -1}});
+    let why = "a negative value retains all historical revisions; a value >= 0 is recommended";
+    let wanted = [format!("spec.revisionHistoryLimit: {why}")];
+    assert_eq!(for_object("apps", "statefulsets", &set, None), wanted);
+    let errors = crate::validation::validate("apps", "statefulsets", &set);
+    assert!(
+        !format!("{errors:?}").contains("revisionHistoryLimit"),
+        "{errors:?}"
+    );
+}
