@@ -1,7 +1,8 @@
 //! Validates pods and pod templates (`ValidatePodSpec` and related functions in
 //! `pkg/apis/core/validation/validation.go`).
 //!
-//! Options of Windows containers and the deprecated seccomp annotations aren't validated.
+//! Options of Windows containers aren't validated, and the deprecated seccomp annotations aren't compared with the
+//! fields that replace them.
 
 mod affinity;
 mod containers;
@@ -32,7 +33,7 @@ use crate::pod::MIRROR;
 use crate::{metadata, names};
 
 pub(super) use affinity::{node_selector, taint_effect};
-pub(super) use platform::{APP_ARMOR, platform};
+pub(super) use platform::{APP_ARMOR, CONTAINER_SECCOMP, SECCOMP, platform};
 pub(super) use resources::{allows_overcommit, container_name, quantities, resource_name};
 pub(super) use update::{ephemeral_containers, resize, status, update};
 pub(super) use volumes::plain_source;

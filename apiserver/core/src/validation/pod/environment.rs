@@ -1,14 +1,16 @@
 //! Validates environment variables and their sources (`ValidateEnv`, `ValidateEnvFrom`).
 
+use std::collections::BTreeMap;
+
 use kubeview::View;
 use kubeview::core_v1::{
     ConfigMapKeySelector, Container, EnvFromSource, EnvVar, FileKeySelector, LocalObjectReference,
-    ObjectFieldSelector, ResourceFieldSelector,
+    ObjectFieldSelector, PodSpec, ResourceFieldSelector,
 };
 use quantity::Quantity;
 
 use super::super::check;
-use super::fields::{indexed, required_name, supported};
+use super::fields::{all_containers, indexed, required_name, supported};
 use crate::field_error::{ErrorList, FieldError, FieldPath};
 use crate::names;
 
@@ -83,6 +85,29 @@ fn file_reference(reference: FileKeySelector<'_>, path: &FieldPath) -> ErrorList
         errors.extend(check::required(reference, field, path));
     }
     errors.extend(check::unreserved_path(reference.path(), &path.child("path")));
+    errors
+}
+
+/// Checks that each `fileKeyRef` names an `emptyDir` volume (`validateFileKeyRefVolumes`).
+pub(super) fn file_volumes(spec: PodSpec<'_>, path: &FieldPath) -> ErrorList {
+    let mut errors = ErrorList::new();
+    let volumes: BTreeMap<_, _> = spec.volumes().iter().map(|it| (it.name(), it)).collect();
+    for (container, path) in all_containers(spec, path) {
+        for (variable, path) in indexed(container.env(), &path.child("env")) {
+            let Some(file) = variable.value_from().file_key_ref().present() else {
+                continue;
+            };
+            let (name, path) = (file.volume_name(), path.child("valueFrom.fileKeyRef.volumeName"));
+            match volumes.get(name) {
+                None => errors.push(FieldError::not_found(&path, name)),
+                Some(volume) if volume.empty_dir().is_set() => {}
+                Some(_) => {
+                    let why = "referenced volume must be of type emptyDir";
+                    errors.push(FieldError::invalid(&path, name, why));
+                }
+            }
+        }
+    }
     errors
 }
 

@@ -1,4 +1,5 @@
-//! Validates OS-specific pod settings (`validateWindows`, `validateLinux`, `ValidateAppArmorPodAnnotations`).
+//! Validates OS-specific pod settings (`validateWindows`, `validateLinux`, `ValidateAppArmorPodAnnotations`,
+//! `ValidateSeccompPodAnnotations`), and runs the other pod rules that stored objects may violate.
 //!
 //! PodSecurity skips checks of Linux settings in Windows pods. That is safe only because they can't have any.
 //! Stored objects may violate these rules, so an update is rejected only for the errors that it adds.
@@ -9,6 +10,8 @@ use kubeview::core_v1::{Container, PodSecurityContext, PodSpec, PodTemplateSpec,
 use kubeview::{Field, Read, View};
 use serde_json::Value;
 
+use super::super::check;
+use super::environment::file_volumes;
 use super::fields::all_containers;
 use crate::field_error::{ErrorList, FieldError, FieldPath};
 use crate::pod::template_path;
@@ -16,6 +19,10 @@ use crate::tree;
 
 /// The prefix of the annotation that sets a container's AppArmor profile.
 pub(in super::super) const APP_ARMOR: &str = "container.apparmor.security.beta.kubernetes.io/";
+/// The annotation that sets a pod's seccomp profile.
+pub(in super::super) const SECCOMP: &str = "seccomp.security.alpha.kubernetes.io/pod";
+/// The prefix of the annotation that sets a container's seccomp profile.
+pub(in super::super) const CONTAINER_SECCOMP: &str = "container.seccomp.security.alpha.kubernetes.io/";
 
 /// The fields that pods of one operating system may not set.
 struct ForbiddenFields {
@@ -82,8 +89,13 @@ pub(in super::super) fn platform(group: &str, plural: &str, new: &Value, old: Op
     };
     let check = |object: &Value| {
         let pod = PodTemplateSpec::read(tree::at(object, at));
-        let mut errors = app_armor(pod, &annotations);
+        let mut errors = seccomp(pod, &annotations);
+        errors.extend(app_armor(pod, &annotations));
+        if pod.spec().runtime_class_name() == Some("") {
+            errors.extend(check::subdomain("", &spec.child("runtimeClassName")));
+        }
         errors.extend(forbidden_settings(pod.spec(), &spec));
+        errors.extend(file_volumes(pod.spec(), &spec));
         errors
     };
     let mut errors = check(new);
@@ -122,6 +134,21 @@ fn set_fields<'a, V: View<'a>>(holder: V, fields: &[Field<V>], path: &FieldPath)
     set.map(|field| path.child(field)).collect()
 }
 
+fn seccomp(pod: PodTemplateSpec<'_>, path: &FieldPath) -> ErrorList {
+    let mut errors = ErrorList::new();
+    let annotations = pod.metadata().annotations().iter();
+    for (key, profile) in annotations.filter(|(key, _)| *key == SECCOMP || key.starts_with(CONTAINER_SECCOMP))
+    {
+        if let Some(file) = profile.strip_prefix("localhost/") {
+            errors.extend(check::descending_path(file, &path.child(key)));
+        } else if !matches!(profile, "runtime/default" | "docker/default" | "unconfined") {
+            let why = "must be a valid seccomp profile";
+            errors.push(FieldError::invalid(&path.child(key), profile, why));
+        }
+    }
+    errors
+}
+
 fn app_armor(pod: PodTemplateSpec<'_>, path: &FieldPath) -> ErrorList {
     let names: BTreeSet<&str> = pod.spec().all_containers().map(Container::name).collect();
     let mut errors = ErrorList::new();
@@ -155,5 +182,30 @@ mod tests {
         let mut new = old.clone();
         new["spec"]["ephemeralContainers"] = containers;
         assert_eq!(platform("", "pods", &new, Some(&old)).len(), 1);
+    }
+
+    #[test]
+    fn bad_profiles_and_references_are_rejected_unless_they_are_stored() {
+        let from = |volume| json!({"name": "A", "valueFrom": {"fileKeyRef": {"volumeName": volume}}});
+        let pod = json!({
+            "metadata": {"annotations": {"seccomp.security.alpha.kubernetes.io/pod": "other",
+                "container.seccomp.security.alpha.kubernetes.io/c": "localhost/a"}},
+            "spec": {"runtimeClassName": "", "containers": [{"env": [from("a"), from("b"), from("c")]}],
+                "volumes": [{"name": "a", "emptyDir": {}}, {"name": "b", "hostPath": {}}]},
+        });
+        let expected = [
+            "metadata.annotations.seccomp.security.alpha.kubernetes.io/pod: Invalid value: \"other\": must be a valid \
+             seccomp profile",
+            "spec.runtimeClassName: Invalid value: \"\": a lowercase RFC 1123 subdomain",
+            "spec.containers[0].env[1].valueFrom.fileKeyRef.volumeName: Invalid value: \"b\": referenced volume must \
+             be of type emptyDir",
+            "spec.containers[0].env[2].valueFrom.fileKeyRef.volumeName: Not found: \"c\"",
+        ];
+        let errors = platform("", "pods", &pod, None);
+        assert_eq!(errors.len(), expected.len(), "{errors:?}");
+        for (error, expected) in errors.iter().zip(expected) {
+            assert!(error.to_string().starts_with(expected), "{error}");
+        }
+        assert_eq!(platform("", "pods", &pod, Some(&pod)), []);
     }
 }

@@ -7,8 +7,8 @@ use kubeview::core_v1::{
 };
 use kubeview::{Field, List, View};
 
-use super::super::pod::APP_ARMOR;
 use super::super::pod::fields::{all_containers, indexed, tree_of};
+use super::super::pod::{APP_ARMOR, CONTAINER_SECCOMP, SECCOMP};
 use super::{deprecated_label, deprecated_labels_in_term, fractional, fractional_storage};
 use crate::field_error::FieldPath;
 
@@ -31,8 +31,6 @@ const DEPRECATED_ANNOTATIONS: [(&str, &str); 3] = [
         "non-functional in v1.11+; use the \"sysctls\" field instead",
     ),
 ];
-const SECCOMP: &str = "seccomp.security.alpha.kubernetes.io/pod";
-const CONTAINER_SECCOMP: &str = "container.seccomp.security.alpha.kubernetes.io/";
 
 /// Deprecated in-tree volume plugins, with the versions in which they were deprecated and stopped working.
 const DEPRECATED_VOLUMES: [(Field<Volume>, &str, &str); 8] = [
