@@ -4,20 +4,23 @@ use crate::NodeAgentConfig;
 use crate::cluster_dns;
 use crate::containerd::Preload;
 use crate::context::Context;
-use crate::csi::{self, Drivers};
+use crate::csi::Drivers;
 use crate::device_claims::DeviceClaims;
-use crate::device_plugins::{self, DevicePlugins};
+use crate::device_plugins::DevicePlugins;
 use crate::endpoints;
 use crate::host::NodeHost;
 use crate::image_records::ImageRecords;
 use crate::network_policy::{self, OwnPods};
-use crate::network_rules::{self, NetworkRules};
+use crate::nftables::{Nft, RulesetSink};
 use crate::node::{self, Certificates, Purpose};
 use crate::objects::Objects;
-use crate::pod::{self, PodManager, ProbeCounts};
+use crate::plugins;
+use crate::pod::{self, PodManager};
 use crate::pod_resources;
+use crate::probe_counts::ProbeCounts;
+use crate::rule_states::RuleStates;
 use crate::runtime::Runtime;
-use crate::service_proxy::{Nft, RulesetSink};
+use crate::service_proxy;
 use crate::shutdown;
 use crate::tasks::supervised;
 use anyhow::Context as _;
@@ -28,7 +31,7 @@ use kube::api::Api;
 use kube::runtime::watcher;
 use kubeclient::{ClientConfig, Credentials, EventKind, EventRecorder, Informer, Servers, Store};
 use nodeagent_core::{DnsSettings, Registries};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use support::{Env, panics};
 use tokio::sync::{Notify, watch};
@@ -178,6 +181,8 @@ impl NodeAgent {
         let servers = handle.servers().clone();
         let services: Informer<Service> = Informer::all(Api::all(client.clone()), &env);
         let resolv = node::name_servers(host.as_ref()).await.unwrap_or_default();
+        let status_due = Arc::new(Notify::new());
+        let data_dir = &config.data_dir;
         let context = Arc::new(Context {
             recorder: EventRecorder::new(client.clone(), &env, "kubelet", Some(&config.node_name)),
             objects: Objects::new(client.clone()),
@@ -190,16 +195,17 @@ impl NodeAgent {
             }),
             runtime_name: health.name,
             pulls: Context::pull_permits(),
-            image_records: ImageRecords::default(),
+            image_records: ImageRecords::new(Arc::clone(&runtime), Arc::clone(&host), data_dir),
             user_ranges: tokio::sync::Mutex::default(),
             probes: ProbeCounts::default(),
             drivers: Drivers::default(),
-            device_claims: DeviceClaims::default(),
-            device_plugins: DevicePlugins::load(host.as_ref(), &config.data_dir).await,
-            status_due: Notify::new(),
+            device_claims: DeviceClaims::new(client.clone(), Arc::clone(&host), data_dir),
+            device_plugins: DevicePlugins::load(Arc::clone(&host), data_dir, Arc::clone(&status_due)).await,
+            status_due,
             volumes_reported: watch::Sender::new(Vec::new()),
             shutting_down: CancellationToken::new(),
-            network_rules: NetworkRules::default(),
+            rule_states: RuleStates::default(),
+            policy_gate: OnceLock::new(),
             zone: watch::Sender::new(None),
             images,
             registries,
@@ -233,7 +239,7 @@ impl NodeAgent {
         // responds.
         let slices: Informer<EndpointSlice> = Informer::all(Api::all(client.clone()), &env);
         if let Some(sink) = service_rules.clone() {
-            let proxy = network_rules::proxy_services(Arc::clone(&context), slices.store().clone(), sink);
+            let proxy = service_proxy::proxy_services(Arc::clone(&context), slices.store().clone(), sink);
             tasks.spawn(forever(proxy));
         }
         if let Some(nft) = machine_network {
@@ -260,7 +266,7 @@ impl NodeAgent {
         tasks.spawn(supervised(
             "device plugin registry",
             Arc::clone(&context),
-            device_plugins::run,
+            plugins::serve_device_plugins,
         ));
         pod::adopt_logs(&context).await;
         let manager = Arc::new(PodManager::new(Arc::clone(&context)));
@@ -316,7 +322,7 @@ impl NodeAgent {
         tasks.spawn(supervised(
             "plugin registry",
             Arc::clone(&context),
-            csi::watch_plugins,
+            plugins::watch_plugins,
         ));
         tasks.spawn(supervised(
             "pod resources server",

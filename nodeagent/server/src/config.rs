@@ -1,6 +1,10 @@
 //! The configuration of a node agent.
 
-use crate::{ExternalRuntime, RegistrySources, RuntimeHandler};
+pub(crate) mod handlers;
+
+pub use handlers::{HandlerError, RuntimeHandler};
+
+use crate::registries::RegistrySources;
 use ipnet::{IpNet, Ipv6Net};
 use k8s_openapi::api::core::v1::Taint;
 use nodeagent_core::{CgroupDriver, Family, NodeResources, Thresholds};
@@ -91,6 +95,25 @@ pub struct NodeAgentConfig {
     pub registries: RegistrySources,
     /// Set if a third-party CNI plugin, such as Calico, provides the pod network instead of this agent.
     pub network_plugin: Option<NetworkPlugin>,
+}
+
+/// A container runtime that the machine runs itself.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ExternalRuntime {
+    pub socket: PathBuf,
+    /// The CNI configuration directory. It and `image_dir` are replaced by what the runtime reports.
+    pub cni_conf_dir: PathBuf,
+    pub image_dir: Option<PathBuf>,
+}
+
+impl ExternalRuntime {
+    pub fn new(socket: PathBuf) -> Self {
+        Self {
+            socket,
+            cni_conf_dir: "/etc/cni/net.d".into(),
+            image_dir: None,
+        }
+    }
 }
 
 /// Where the installer of a network plugin puts its files.

@@ -7,12 +7,10 @@
 
 mod builtin;
 mod configuration;
-mod handlers;
 mod images;
 mod importer;
 
-pub use handlers::{HandlerError, RuntimeHandler};
-pub(crate) use images::{Preload, import_archive, mount_image, preload, sync_images};
+pub(crate) use images::{Preload, import_archive, preload, sync_images};
 pub(crate) use importer::Importer;
 
 use crate::NodeAgentConfig;
@@ -29,9 +27,6 @@ use tokio::process::{Child, ChildStderr, Command};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
-
-/// The name that containerd reports through the CRI.
-pub(crate) const NAME: &str = "containerd";
 
 const START_TIMEOUT: Duration = Duration::from_secs(30);
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);

@@ -7,9 +7,10 @@ use crate::device_claims::DeviceClaims;
 use crate::device_plugins::DevicePlugins;
 use crate::host::{HostFacts, NodeHost};
 use crate::image_records::ImageRecords;
-use crate::network_rules::NetworkRules;
 use crate::objects::Objects;
-use crate::pod::ProbeCounts;
+use crate::policy_gate::Gate;
+use crate::probe_counts::ProbeCounts;
+use crate::rule_states::RuleStates;
 use crate::runtime::Runtime;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, Pod, Service};
@@ -21,7 +22,7 @@ use nodeagent_core::{
 };
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use support::Env;
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio_util::sync::CancellationToken;
@@ -55,12 +56,14 @@ pub(crate) struct Context {
     pub device_claims: DeviceClaims,
     pub device_plugins: DevicePlugins,
     /// Notified when the node's status should be recomputed at once.
-    pub status_due: Notify,
+    pub status_due: Arc<Notify>,
     /// The `volumesInUse` of the last node status that was written.
     pub volumes_reported: watch::Sender<Vec<String>>,
     /// Cancelled when the machine shuts down. The node then reports that it isn't ready.
     pub shutting_down: CancellationToken,
-    pub network_rules: NetworkRules,
+    pub rule_states: RuleStates,
+    /// Set if the agent enforces NetworkPolicies.
+    pub policy_gate: OnceLock<Gate>,
     /// The zone label of the Node object.
     pub zone: watch::Sender<Option<String>>,
     /// The progress of importing images that need no registry.

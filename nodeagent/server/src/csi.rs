@@ -1,10 +1,8 @@
 //! The CSI drivers on this node. Each is a separate program, usually in a pod, that serves a unix socket.
 
 mod driver;
-mod registration;
 
 pub(crate) use driver::Driver;
-pub(crate) use registration::watch_plugins;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -21,15 +19,15 @@ impl Drivers {
         self.locked().get(name).cloned()
     }
 
-    fn list(&self) -> Vec<Driver> {
+    pub fn list(&self) -> Vec<Driver> {
         self.locked().values().cloned().collect()
     }
 
-    fn insert(&self, driver: Driver) {
+    pub fn insert(&self, driver: Driver) {
         self.locked().insert(driver.name().to_owned(), driver);
     }
 
-    fn remove(&self, name: &str) {
+    pub fn remove(&self, name: &str) {
         self.locked().remove(name);
     }
 

@@ -3,22 +3,23 @@
 //! A claim is recorded before its driver is called, so that nothing stays prepared if the agent dies.
 
 mod driver;
-mod slices;
 
 pub(crate) use driver::DeviceDriver;
-pub(crate) use slices::SliceCleanup;
 
-use crate::context::Context;
+use crate::host::NodeHost;
 use k8s_openapi::api::resource::v1::ResourceClaim;
-use kube::Api;
+use kube::{Api, Client};
 use nodeagent_core::{ClaimTable, ClaimedDevice, PodClaim, PodContainer, PodModel, drivers_for, pod_claims};
 use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
 const FILE: &str = "device-claims.json";
 
-#[derive(Default)]
 pub(crate) struct DeviceClaims {
+    client: Client,
+    host: Arc<dyn NodeHost>,
+    path: PathBuf,
     drivers: Mutex<BTreeMap<String, DeviceDriver>>,
     /// The checkpoint of prepared claims. `None` until it has been read from disk.
     table: tokio::sync::Mutex<Option<ClaimTable>>,
@@ -26,6 +27,17 @@ pub(crate) struct DeviceClaims {
 }
 
 impl DeviceClaims {
+    pub fn new(client: Client, host: Arc<dyn NodeHost>, data_dir: &Path) -> Self {
+        Self {
+            client,
+            host,
+            path: data_dir.join(FILE),
+            drivers: Mutex::default(),
+            table: tokio::sync::Mutex::default(),
+            locks: Mutex::default(),
+        }
+    }
+
     pub fn insert(&self, driver: DeviceDriver) {
         self.drivers().insert(driver.name().to_owned(), driver);
     }
@@ -55,21 +67,16 @@ impl DeviceClaims {
     }
 
     /// Reads or changes the table. Changes are written to disk first.
-    async fn with_table<T>(
-        &self,
-        context: &Context,
-        change: impl FnOnce(&mut ClaimTable) -> T,
-    ) -> Result<T, String> {
-        let path = context.config.data_dir.join(FILE);
+    async fn with_table<T>(&self, change: impl FnOnce(&mut ClaimTable) -> T) -> Result<T, String> {
         let mut table = self.table.lock().await;
         let mut next = match table.as_ref() {
             Some(table) => table.clone(),
-            None => ClaimTable::from_json(&context.host.read_file(&path).await.unwrap_or_default()),
+            None => ClaimTable::from_json(&self.host.read_file(&self.path).await.unwrap_or_default()),
         };
         let before = next.clone();
         let result = change(&mut next);
         if next != before {
-            let written = context.host.replace_file(&path, &next.to_json()).await;
+            let written = self.host.replace_file(&self.path, &next.to_json()).await;
             written.map_err(|error| format!("failed to write the checkpoint of ResourceClaims: {error}"))?;
         }
         *table = Some(next);
@@ -80,20 +87,19 @@ impl DeviceClaims {
     ///
     /// # Errors
     /// When a claim can't be used now.
-    pub async fn prepare(&self, context: &Context, model: &PodModel) -> Result<(), String> {
+    pub async fn prepare(&self, model: &PodModel) -> Result<(), String> {
         let claims = pod_claims(&model.pod)?;
-        let api: Api<ResourceClaim> = Api::namespaced(context.client.clone(), &model.namespace);
+        let api: Api<ResourceClaim> = Api::namespaced(self.client.clone(), &model.namespace);
         for claim in &claims {
             let found = api.get(&claim.claim).await;
             let found = found.map_err(|error| format!("fetch ResourceClaim {}: {error}", claim.claim))?;
-            self.prepare_claim(context, model, claim, &found).await?;
+            self.prepare_claim(model, claim, &found).await?;
         }
         Ok(())
     }
 
     async fn prepare_claim(
         &self,
-        context: &Context,
         model: &PodModel,
         claim: &PodClaim,
         found: &ResourceClaim,
@@ -103,13 +109,13 @@ impl DeviceClaims {
         let lock = self.lock_for(uid);
         let _guard = lock.lock().await;
         let begin = |table: &mut ClaimTable| table.begin(found, drivers, &model.uid);
-        for name in self.with_table(context, begin).await? {
+        for name in self.with_table(begin).await? {
             let devices = self
                 .driver(&name)?
                 .prepare(&model.namespace, &claim.claim, uid)
                 .await?;
             let done = |table: &mut ClaimTable| table.prepared(uid, &name, devices);
-            self.with_table(context, done).await?;
+            self.with_table(done).await?;
         }
         Ok(())
     }
@@ -118,12 +124,12 @@ impl DeviceClaims {
     ///
     /// # Errors
     /// When a driver is unavailable or fails.
-    pub async fn release(&self, context: &Context, pod: &str) -> Result<(), String> {
-        for uid in self.with_table(context, |table| table.leave(pod)).await? {
+    pub async fn release(&self, pod: &str) -> Result<(), String> {
+        for uid in self.with_table(|table| table.leave(pod)).await? {
             let lock = self.lock_for(&uid);
             let _guard = lock.lock().await;
             // Another pod may have started to use the claim in the meantime.
-            let unused = self.with_table(context, |table| {
+            let unused = self.with_table(|table| {
                 let is_unused = table.leave(pod).contains(&uid);
                 table.get(&uid).filter(|_| is_unused).cloned()
             });
@@ -135,29 +141,24 @@ impl DeviceClaims {
                     .unprepare(&claim.namespace, &claim.name, &uid)
                     .await?;
             }
-            self.with_table(context, |table| table.remove(&uid)).await?;
+            self.with_table(|table| table.remove(&uid)).await?;
         }
         Ok(())
     }
 
     /// Returns the UIDs of the pods that have prepared claims on this node.
-    pub async fn pods(&self, context: &Context) -> Vec<String> {
+    pub async fn pods(&self) -> Vec<String> {
         let pods = |table: &mut ClaimTable| table.pods().into_iter().map(str::to_owned).collect();
-        self.with_table(context, pods).await.unwrap_or_default()
+        self.with_table(pods).await.unwrap_or_default()
     }
 
     /// Returns the CDI IDs of the devices that a container claims.
     ///
     /// # Errors
     /// When a claim isn't prepared.
-    pub async fn cdi_ids(
-        &self,
-        context: &Context,
-        model: &PodModel,
-        container: &PodContainer,
-    ) -> Result<Vec<String>, String> {
+    pub async fn cdi_ids(&self, model: &PodModel, container: &PodContainer) -> Result<Vec<String>, String> {
         let ids = |table: &mut ClaimTable| table.cdi_ids(&model.pod, &container.spec);
-        self.with_table(context, ids).await?
+        self.with_table(ids).await?
     }
 
     /// Returns the devices that a container claims.
@@ -166,11 +167,10 @@ impl DeviceClaims {
     /// When a claim isn't prepared.
     pub async fn devices(
         &self,
-        context: &Context,
         model: &PodModel,
         container: &PodContainer,
     ) -> Result<Vec<ClaimedDevice>, String> {
         let devices = |table: &mut ClaimTable| table.devices(&model.pod, &container.spec);
-        self.with_table(context, devices).await?
+        self.with_table(devices).await?
     }
 }

@@ -14,9 +14,7 @@ mod plugin;
 mod registration;
 
 pub(crate) use offers::ContainerDevices;
-pub(crate) use registration::run;
 
-use crate::context::Context;
 use crate::host::NodeHost;
 use k8s_openapi::api::core::v1::ResourceStatus;
 use nodeagent_core::{
@@ -26,9 +24,9 @@ use offers::State;
 use plugin::Plugin;
 use registration::Registered;
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use tokio::sync::mpsc;
+use tokio::sync::{Notify, mpsc};
 
 const FILE: &str = "device-plugins.json";
 /// The capacity of the queue of registered plugins whose devices aren't watched yet.
@@ -44,20 +42,25 @@ pub(crate) enum AllocationError {
 }
 
 pub(crate) struct DevicePlugins {
+    host: Arc<dyn NodeHost>,
+    path: PathBuf,
+    /// Notified when the number of devices may have changed.
+    status_due: Arc<Notify>,
     state: Mutex<State>,
     /// Held while the checkpoint is written.
     writing: tokio::sync::Mutex<()>,
     /// One lock per resource, held while its devices are allocated.
     locks: Mutex<BTreeMap<String, Arc<tokio::sync::Mutex<()>>>>,
     registrations: mpsc::Sender<Registered>,
-    /// The queue of new registrations. [`run`] holds the lock.
+    /// The queue of new registrations. [`Self::watch`] holds the lock.
     registered: tokio::sync::Mutex<mpsc::Receiver<Registered>>,
 }
 
 impl DevicePlugins {
     /// Restores the allocations of an earlier agent from the checkpoint.
-    pub async fn load(host: &dyn NodeHost, data_dir: &Path) -> Self {
-        let text = host.read_file(&data_dir.join(FILE)).await;
+    pub async fn load(host: Arc<dyn NodeHost>, data_dir: &Path, status_due: Arc<Notify>) -> Self {
+        let path = data_dir.join(FILE);
+        let text = host.read_file(&path).await;
         let table = text.ok().map(|text| {
             DeviceTable::from_json(&text).unwrap_or_else(|| {
                 tracing::error!(
@@ -68,6 +71,9 @@ impl DevicePlugins {
         });
         let (registrations, registered) = mpsc::channel(BACKLOG);
         Self {
+            host,
+            path,
+            status_due,
             state: Mutex::new(State::new(table.unwrap_or_default())),
             writing: tokio::sync::Mutex::default(),
             locks: Mutex::default(),
@@ -85,11 +91,10 @@ impl DevicePlugins {
         Arc::clone(locks.entry(resource.to_owned()).or_default())
     }
 
-    async fn write(&self, context: &Context) -> Result<(), String> {
+    async fn write(&self) -> Result<(), String> {
         let _writing = self.writing.lock().await;
         let text = self.locked().table.to_json();
-        let path = context.config.data_dir.join(FILE);
-        let written = context.host.replace_file(&path, &text).await;
+        let written = self.host.replace_file(&self.path, &text).await;
         written.map_err(|error| format!("failed to write the device checkpoint: {error}"))
     }
 
@@ -102,7 +107,7 @@ impl DevicePlugins {
     ///
     /// # Errors
     /// When too few devices are available, or the plugin fails.
-    pub async fn allocate(&self, context: &Context, model: &PodModel) -> Result<(), AllocationError> {
+    pub async fn allocate(&self, model: &PodModel) -> Result<(), AllocationError> {
         let needs = {
             let state = self.locked();
             device_requests(model, |resource| state.offers.has(resource))
@@ -110,17 +115,12 @@ impl DevicePlugins {
         for need in needs {
             let lock = self.lock_for(&need.resource);
             let _guard = lock.lock().await;
-            self.allocate_one(context, model, &need).await?;
+            self.allocate_one(model, &need).await?;
         }
         Ok(())
     }
 
-    async fn allocate_one(
-        &self,
-        context: &Context,
-        model: &PodModel,
-        need: &DeviceRequest,
-    ) -> Result<(), AllocationError> {
+    async fn allocate_one(&self, model: &PodModel, need: &DeviceRequest) -> Result<(), AllocationError> {
         let (plugin, choice) = {
             let state = self.locked();
             let (plugin, healthy) = state.offers.plugin(&need.resource)?;
@@ -138,7 +138,7 @@ impl DevicePlugins {
         let edits = plugin.allocate(&ids).await?;
         let given = AllocatedDevices { ids, edits };
         self.locked().table.give(&model.uid, need, given);
-        self.write(context).await.map_err(AllocationError::Retryable)
+        self.write().await.map_err(AllocationError::Retryable)
     }
 
     /// Adds a container's devices to its configuration. Returns the CDI IDs that remain to be applied.
@@ -170,19 +170,19 @@ impl DevicePlugins {
     ///
     /// # Errors
     /// When the checkpoint can't be written.
-    pub async fn release(&self, context: &Context, pod: &str) -> Result<(), String> {
+    pub async fn release(&self, pod: &str) -> Result<(), String> {
         let had_some = self.locked().table.release(pod);
         if had_some {
-            self.write(context).await?;
+            self.write().await?;
         }
         Ok(())
     }
 
     /// Releases the devices of all pods for which `is_here` is false, and forgets plugins that have been gone for too
     /// long.
-    pub async fn tidy(&self, context: &Context, is_here: impl Fn(&str) -> bool) {
+    pub async fn tidy(&self, is_here: impl Fn(&str) -> bool) {
         let is_new = self.locked().tidy(is_here);
-        if is_new && let Err(error) = self.write(context).await {
+        if is_new && let Err(error) = self.write().await {
             tracing::warn!(
                 error,
                 "failed to write the device checkpoint after releasing devices"
@@ -211,10 +211,10 @@ impl DevicePlugins {
     }
 
     /// Handles a new device list from a plugin's `ListAndWatch` stream.
-    async fn listed(&self, context: &Context, from: &Registered, devices: Vec<proto::device_plugin::Device>) {
+    async fn listed(&self, from: &Registered, devices: Vec<proto::device_plugin::Device>) {
         let is_new = self.locked().listed(from, devices);
-        context.status_due.notify_one();
-        if is_new && let Err(error) = self.write(context).await {
+        self.status_due.notify_one();
+        if is_new && let Err(error) = self.write().await {
             tracing::warn!(
                 error,
                 "failed to write the device checkpoint; after a restart, pods won't wait for this plugin"
@@ -222,10 +222,10 @@ impl DevicePlugins {
         }
     }
 
-    fn gone(&self, context: &Context, from: &Registered) {
+    fn gone(&self, from: &Registered) {
         if self.locked().gone(from) {
             tracing::info!(resource = from.resource, "a device plugin has disconnected");
-            context.status_due.notify_one();
+            self.status_due.notify_one();
         }
     }
 }

@@ -1,10 +1,11 @@
 //! Pulls images, and persists the [`ImageAccess`] records of which images are private and who may use them.
 
-use crate::context::Context;
-use crate::runtime::{ImageInfo, Result, RuntimeError};
+use crate::host::NodeHost;
+use crate::runtime::{ImageInfo, Result, Runtime, RuntimeError};
 use nodeagent_core::{CredentialId, ImageAccess, NamedImage, PullId, RegistryAuth};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 use tokio::sync::{Mutex, MutexGuard};
 
@@ -16,8 +17,12 @@ pub(crate) struct PullCredentials {
     pub auth: RegistryAuth,
 }
 
-#[derive(Default)]
-pub(crate) struct ImageRecords(Mutex<State>);
+pub(crate) struct ImageRecords {
+    runtime: Arc<dyn Runtime>,
+    host: Arc<dyn NodeHost>,
+    path: PathBuf,
+    state: Mutex<State>,
+}
 
 #[derive(Default)]
 struct State {
@@ -30,103 +35,89 @@ struct State {
 }
 
 impl ImageRecords {
+    pub fn new(runtime: Arc<dyn Runtime>, host: Arc<dyn NodeHost>, data_dir: &Path) -> Self {
+        Self {
+            runtime,
+            host,
+            path: data_dir.join(FILE),
+            state: Mutex::default(),
+        }
+    }
+
     /// Whether a pod with these credentials may use the image without a pull.
-    pub async fn allows(
-        &self,
-        context: &Context,
-        image: &ImageInfo,
-        credentials: &[CredentialId],
-    ) -> Result<bool> {
-        Ok(self
-            .state(context)
-            .await?
-            .access
-            .allows(named(image), credentials))
+    pub async fn allows(&self, image: &ImageInfo, credentials: &[CredentialId]) -> Result<bool> {
+        Ok(self.state().await?.access.allows(named(image), credentials))
     }
 
     /// Pulls with the node's credentials or with none, so the image is open to all pods.
-    pub async fn pull_for_all(
-        &self,
-        context: &Context,
-        reference: &str,
-        auth: Option<RegistryAuth>,
-    ) -> Result<ImageInfo> {
-        let id = context.runtime.pull_image(reference, auth).await?;
-        let image = pulled(context, &id, reference).await?;
-        self.open(context, &image).await?;
+    pub async fn pull_for_all(&self, reference: &str, auth: Option<RegistryAuth>) -> Result<ImageInfo> {
+        let id = self.runtime.pull_image(reference, auth).await?;
+        let image = self.pulled(&id, reference).await?;
+        self.open(&image).await?;
         Ok(image)
     }
 
-    pub async fn pull(
-        &self,
-        context: &Context,
-        reference: &str,
-        credentials: PullCredentials,
-    ) -> Result<ImageInfo> {
+    pub async fn pull(&self, reference: &str, credentials: PullCredentials) -> Result<ImageInfo> {
         let running = Arc::new(());
         let pull = {
-            let mut state = self.state(context).await?;
-            let present = context.runtime.list_images().await?;
+            let mut state = self.state().await?;
+            let present = self.runtime.list_images().await?;
             let present: Vec<_> = present.iter().map(named).collect();
             let pull = state.access.begin(reference, &present);
             state.running.insert(pull, Arc::downgrade(&running));
-            state.save(context).await?;
+            self.save(&mut state).await?;
             pull
         };
-        let result = match context
-            .runtime
-            .pull_image(reference, Some(credentials.auth))
-            .await
-        {
-            Ok(id) => Ok(pulled(context, &id, reference).await?),
+        let result = match self.runtime.pull_image(reference, Some(credentials.auth)).await {
+            Ok(id) => Ok(self.pulled(&id, reference).await?),
             // The pull may have succeeded, so keep its record for `tidy` to resolve.
             Err(error @ (RuntimeError::Unavailable(_) | RuntimeError::TimedOut)) => return Err(error),
             Err(error) => Err(error),
         };
-        let mut state = self.state(context).await?;
+        let mut state = self.state().await?;
         match &result {
             Ok(image) => state.access.succeeded(pull, &image.id, credentials.id),
             Err(_) => state.access.failed(pull),
         }
-        state.save(context).await?;
+        self.save(&mut state).await?;
         result
     }
 
     /// Lets all pods use the image.
-    pub async fn open(&self, context: &Context, image: &ImageInfo) -> Result<()> {
-        let mut state = self.state(context).await?;
+    pub async fn open(&self, image: &ImageInfo) -> Result<()> {
+        let mut state = self.state().await?;
         state.access.open(&image.id);
-        state.save(context).await
+        self.save(&mut state).await
     }
 
     /// See [`ImageAccess::adopt`].
-    pub async fn adopt(&self, context: &Context, image: &ImageInfo) -> Result<()> {
-        let mut state = self.state(context).await?;
+    pub async fn adopt(&self, image: &ImageInfo) -> Result<()> {
+        let mut state = self.state().await?;
         state.access.adopt(&image.id);
-        state.save(context).await
+        self.save(&mut state).await
     }
 
     /// Returns the IDs of the images that the agent pulled into a shared runtime.
-    pub async fn own(&self, context: &Context) -> Result<BTreeSet<String>> {
-        Ok(self.state(context).await?.access.own().clone())
+    pub async fn own(&self) -> Result<BTreeSet<String>> {
+        Ok(self.state().await?.access.own().clone())
     }
 
     /// See [`ImageAccess::tidy`].
-    pub async fn tidy(&self, context: &Context) -> Result<()> {
+    pub async fn tidy(&self) -> Result<()> {
         // List the images under the lock, so that no record is newer than the list.
-        let mut state = self.state(context).await?;
+        let mut state = self.state().await?;
         let State { access, running, .. } = &mut *state;
         running.retain(|_, pull| pull.strong_count() > 0);
-        let present = context.runtime.list_images().await?;
+        let present = self.runtime.list_images().await?;
         let present: Vec<_> = present.iter().map(named).collect();
         access.tidy(&present, |pull| running.contains_key(&pull));
-        state.save(context).await
+        self.save(&mut state).await
     }
 
-    async fn state(&self, context: &Context) -> Result<MutexGuard<'_, State>> {
-        let mut state = self.0.lock().await;
+    async fn state(&self) -> Result<MutexGuard<'_, State>> {
+        let mut state = self.state.lock().await;
         if !state.is_loaded {
-            state.access = match context.host.read_file(&context.config.data_dir.join(FILE)).await {
+            state.access = match self.host.read_file(&self.path).await {
                 Ok(text) => serde_json::from_slice(&text).unwrap_or_else(|_| {
                     tracing::error!("failed to parse {FILE}; images from registries are pulled again");
                     ImageAccess::unknown()
@@ -139,28 +130,25 @@ impl ImageRecords {
         }
         Ok(state)
     }
-}
 
-impl State {
-    async fn save(&mut self, context: &Context) -> Result<()> {
-        if self.saved.as_ref() == Some(&self.access) {
+    async fn save(&self, state: &mut State) -> Result<()> {
+        if state.saved.as_ref() == Some(&state.access) {
             return Ok(());
         }
-        self.saved = None;
-        let text = serde_json::to_vec(&self.access).expect("keys are strings and numbers");
-        let written = context
-            .host
-            .replace_file(&context.config.data_dir.join(FILE), &text)
-            .await;
+        state.saved = None;
+        let text = serde_json::to_vec(&state.access).expect("keys are strings and numbers");
+        let written = self.host.replace_file(&self.path, &text).await;
         written.map_err(|error| RuntimeError::Failed(format!("failed to write {FILE}: {error}")))?;
-        self.saved = Some(self.access.clone());
+        state.saved = Some(state.access.clone());
         Ok(())
     }
-}
 
-async fn pulled(context: &Context, id: &str, reference: &str) -> Result<ImageInfo> {
-    let found = context.runtime.image(id).await?;
-    found.ok_or_else(|| RuntimeError::NotFound(format!("image {reference} is missing after it was pulled")))
+    async fn pulled(&self, id: &str, reference: &str) -> Result<ImageInfo> {
+        let found = self.runtime.image(id).await?;
+        found.ok_or_else(|| {
+            RuntimeError::NotFound(format!("image {reference} is missing after it was pulled"))
+        })
+    }
 }
 
 fn named(image: &ImageInfo) -> NamedImage<'_> {

@@ -25,12 +25,17 @@ mod image_records;
 mod linux_node;
 mod network_policy;
 mod network_rules;
+mod nftables;
 mod node;
 mod objects;
+mod plugins;
 mod pod;
 mod pod_resources;
 mod pod_routes;
+mod policy_gate;
+mod probe_counts;
 mod registries;
+mod rule_states;
 mod runtime;
 mod service_proxy;
 mod shutdown;
@@ -41,8 +46,9 @@ mod unix_channel;
 mod unix_server;
 
 pub use agent::NodeAgent;
-pub use config::{ContainerdConfig, NetworkPlugin, NodeAgentConfig};
-pub use containerd::{HandlerError, RuntimeHandler};
+pub use config::{
+    ContainerdConfig, ExternalRuntime, HandlerError, NetworkPlugin, NodeAgentConfig, RuntimeHandler,
+};
 pub use dns_server::{DNS_PORT, DnsServer, DnsServerConfig};
 pub use host::{
     DiskLoad, DiskUsage, EmptyDirOptions, GroupUsage, HostFacts, HostLoad, LinuxHost, NodeHost, Ownership,
@@ -50,13 +56,14 @@ pub use host::{
 };
 pub use host::{RouteTable, RoutesSet, remove_network};
 pub use linux_node::run_on_linux;
+pub use nftables::{Interference, Nft, RulesetSink};
 pub use nodeagent_core::{
     CgroupDriver, NodeResources, RegistryAuth, SettingError, Thresholds, node_labels, node_taints,
 };
 pub use nodeagent_core::{OVERLAY_PORT, WIREGUARD_PORT};
 pub use pod_routes::{PodRoutesConfig, keep_pod_routes};
 pub use registries::{RegistrySettingsError, RegistrySources};
-pub use runtime::external::{ExternalRuntime, remove_pods};
+pub use runtime::external::remove_pods;
 pub use runtime::{
     ContainerUsage, CriRuntime, ExecOutput, ImageInfo, PodSummary, Runtime, RuntimeError, RuntimeHealth,
     StreamOptions,
@@ -66,7 +73,5 @@ pub use {
     host::FakeHost,
     runtime::{FakeBehaviour, FakeRuntime},
 };
-
-pub use service_proxy::{Interference, Nft, RulesetSink};
 
 const USER_AGENT: &str = concat!("trireme-agent/", env!("CARGO_PKG_VERSION"));

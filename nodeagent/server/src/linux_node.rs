@@ -38,9 +38,12 @@ async fn live(config: NodeAgentConfig, env: Env, cancel: CancellationToken) -> a
     if let Err(error) = &protected {
         tracing::info!(%error, "the agent and critical pods aren't protected from the OOM killer");
     }
-    let followed = config.clone();
+    let sources = config.registries.clone();
     let _following = AbortOnDropHandle::new(tokio::spawn(async move {
-        panics::supervise("registry settings", || registries::follow(&followed, &current)).await;
+        panics::supervise("registry settings", || {
+            registries::follow(&sources, is_external, &current)
+        })
+        .await;
     }));
     if is_external {
         return on_external_runtime(config, env, settings, cancel).await;

@@ -6,22 +6,20 @@
 //! - Rules that another program has changed are written again at once.
 //! - The pods of other nodes are watched only while there is a policy.
 
-mod gate;
 mod sandboxes;
 mod scopes;
 mod watches;
 
-pub(crate) use gate::{Gate, isolate};
-
 use crate::context::Context;
-use crate::network_rules::{RECHECK, RejectionEvents, Rules, TableState};
-use crate::service_proxy::RulesetSink;
-use gate::Request;
+use crate::network_rules::RejectionEvents;
+use crate::nftables::{RECHECK, RulesetSink, TableState};
+use crate::policy_gate::{BACKLOG, Gate, NotIsolated, Request};
+use crate::rule_states::Rules;
 use k8s_openapi::api::core::v1::Pod;
-use kubeclient::Store;
+use kubeclient::{EventKind, Store};
 use nodeagent_core::{
-    POD_BRIDGE, PolicyInput, Watched, bridge_rules_removal, exemption_rules, plan_policies,
-    policy_rules_probe,
+    POD_BRIDGE, PodModel, PodObservation, PolicyInput, Watched, bridge_rules_removal, exemption_rules,
+    plan_policies, policy_rules_probe,
 };
 use sandboxes::Sandboxes;
 use scopes::Scopes;
@@ -29,12 +27,15 @@ use std::sync::Arc;
 use std::time::Duration;
 use support::{Backoff, panics};
 use tokio::sync::{Mutex, mpsc};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
+use tokio_util::sync::CancellationToken;
 use watches::Watches;
 
 /// Changes that arrive within this time are applied together. Requests from starting containers skip the delay.
 const DEBOUNCE: Duration = Duration::from_millis(200);
 const RETRY_FIRST: Duration = Duration::from_millis(200);
+/// If a pod's rules take longer than this, the pod gets an event and its worker retries.
+const GATE_TIMEOUT: Duration = Duration::from_secs(30);
 /// If the cluster's pods can't be listed for this long, the node isn't ready.
 const LIST_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -52,7 +53,8 @@ pub(crate) fn enforce(
     sink: Arc<dyn RulesetSink>,
     own: OwnPods,
 ) -> impl Future<Output = ()> {
-    let (policies, requests) = Gate::install(&context);
+    let (gate, requests) = Gate::new(context.client.clone(), &context.env);
+    let policies = context.policy_gate.get_or_init(|| gate).policies().clone();
     let requests = Arc::new(Mutex::new(requests));
     Rules::NetworkPolicies.set_pending(&context);
     panics::supervise("policy writer", move || {
@@ -69,6 +71,27 @@ pub(crate) fn enforce(
         };
         let requests = Arc::clone(&requests);
         async move { writer.run(&mut *requests.lock().await).await }
+    })
+}
+
+/// Waits until a container of the pod may start in its current sandbox.
+///
+/// # Errors
+/// When the pod's rules aren't in the kernel, or the pod is `ending`.
+pub(crate) async fn isolate(
+    context: &Context,
+    model: &PodModel,
+    observed: &PodObservation,
+    ending: &CancellationToken,
+) -> Result<(), NotIsolated> {
+    let Some(gate) = context.policy_gate.get().filter(|_| !model.host_network()) else {
+        return Ok(());
+    };
+    let passed = ending.run_until_cancelled(timeout(GATE_TIMEOUT, gate.pass(model, observed)));
+    let passed = passed.await.ok_or(NotIsolated::Pending)?;
+    passed.unwrap_or(Err(NotIsolated::Pending)).inspect_err(|error| {
+        let message = format!("network is not ready: {error}");
+        context.event(model, None, EventKind::Warning, "NetworkNotReady", message);
     })
 }
 
@@ -114,7 +137,7 @@ impl Writer {
                 seen = self.sink.interference(Watched::NetworkPolicies) => {
                     self.table_state = self.table_state.min(Rules::NetworkPolicies.after(&self.context, seen));
                 }
-                _ = requests.recv_many(&mut waiting, gate::BACKLOG) => {}
+                _ = requests.recv_many(&mut waiting, BACKLOG) => {}
                 () = async { self.watches.changed().await; sleep(DEBOUNCE).await; } => {}
                 () = sleep(pause) => {}
             }

@@ -52,10 +52,7 @@ impl Lister {
         for container in model.containers.iter().filter(|c| has_own(c.kind)) {
             let plugins = &self.context.device_plugins;
             let given = plugins.of_container(&model.uid, container.name());
-            let claimed = self
-                .context
-                .device_claims
-                .devices(&self.context, model, container);
+            let claimed = self.context.device_claims.devices(model, container);
             containers.push(ContainerResources {
                 name: container.name().to_owned(),
                 devices: given.into_iter().map(devices).collect(),

@@ -7,8 +7,8 @@ mod server_keys;
 
 pub(crate) use reconciler::{Pass, RouteReconciler, RouteSettings};
 
-use crate::host::network::KernelRoutes;
-use crate::service_proxy::{Nft, RulesetSink as _};
+use crate::host::network::{FENCE_TABLE, KernelRoutes};
+use crate::nftables::{Nft, RulesetSink as _};
 use ipnet::{IpNet, Ipv4Net};
 use k8s_openapi::api::core::v1::Node;
 use kube::{Api, Client};
@@ -19,7 +19,6 @@ use support::{Env, panics};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-pub(crate) const FENCE_TABLE: &str = "trireme-fence";
 /// How often to check that the table exists. Subscribing to notifications instead would slow down the large
 /// transactions of an agent on this machine.
 const FENCE_INTERVAL: Duration = Duration::from_secs(1);

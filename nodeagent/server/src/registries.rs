@@ -1,6 +1,5 @@
 //! Reads the node's `registries.yaml`, and reloads it when it changes.
 
-use crate::NodeAgentConfig;
 use nodeagent_core::{Registries, RegistriesError, RegistriesFile};
 use std::collections::BTreeMap;
 use std::io;
@@ -72,11 +71,15 @@ impl RegistrySources {
 }
 
 /// Reloads the file into `current` until dropped. While the file is invalid, the last valid settings stay.
-pub(crate) async fn follow(config: &NodeAgentConfig, current: &watch::Sender<Registries>) {
+pub(crate) async fn follow(
+    sources: &RegistrySources,
+    is_external: bool,
+    current: &watch::Sender<Registries>,
+) {
     let mut reported = None;
     loop {
         sleep(CHECK).await;
-        match config.registries.load(config.external_runtime.is_some()) {
+        match sources.load(is_external) {
             Ok(next) => {
                 reported = None;
                 if *current.borrow() != next {

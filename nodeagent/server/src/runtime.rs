@@ -5,6 +5,7 @@
 
 mod convert;
 mod cri;
+pub(crate) mod ctr;
 pub(crate) mod external;
 #[cfg(feature = "simulation")]
 mod fake;

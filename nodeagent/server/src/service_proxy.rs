@@ -8,89 +8,41 @@
 //! - When the proxy stops, its rules stay, so traffic continues while an agent restarts.
 
 mod health;
-mod interference;
-mod netlink;
-mod nft;
-
-pub use interference::Interference;
-pub use nft::Nft;
 
 use crate::context::Context;
-use crate::network_rules::{RECHECK, RejectionEvents, Rules, TableState};
-use async_trait::async_trait;
+use crate::network_rules::RejectionEvents;
+use crate::nftables::{RECHECK, RulesetSink, TableState};
+use crate::rule_states::Rules;
 use health::HealthServers;
 use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kubeclient::{Change, Store};
-use nodeagent_core::{BridgePort, Family, ProxySettings, Ruleset, RulesetChange, Watched, health_checks};
+use nodeagent_core::{Family, ProxySettings, Ruleset, Watched, health_checks};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
-use support::Backoff;
+use support::{Backoff, panics};
 use tokio::time::Instant;
 
 /// The minimum time between two transactions. Changes in between are applied together.
 const DEBOUNCE: Duration = Duration::from_millis(20);
 const RETRY_FIRST: Duration = Duration::from_millis(200);
 
-/// Applies nftables transactions atomically.
-#[async_trait]
-pub trait RulesetSink: Send + Sync + 'static {
-    /// Applies a transaction in the syntax of `nft -f`.
-    ///
-    /// # Errors
-    /// When the kernel or `nft` rejects it.
-    async fn apply(&self, transaction: &str) -> Result<(), String>;
-
-    /// Applies an incremental change atomically.
-    ///
-    /// # Errors
-    /// As [`apply`](Self::apply).
-    async fn change(&self, change: RulesetChange) -> Result<(), String> {
-        self.apply(&change.text).await
-    }
-
-    /// Waits until another program has changed these rules, or may have, since the last call. This method is cancel
-    /// safe.
-    async fn interference(&self, _watched: Watched) -> Interference {
-        std::future::pending().await
-    }
-
-    /// Deletes the conntrack entries of UDP flows to endpoints that the ruleset no longer has.
-    ///
-    /// # Errors
-    /// When `conntrack` fails.
-    async fn end_stale_flows(&self, _ruleset: &Ruleset) -> Result<(), String> {
-        Ok(())
-    }
-
-    /// Deletes the conntrack entries of all connections from and to `address`.
-    ///
-    /// # Errors
-    /// As [`apply`](Self::apply).
-    async fn end_flows_of(&self, _address: IpAddr) -> Result<(), String> {
-        Ok(())
-    }
-
-    /// The port of a sandbox on its bridge. `None` for a sink without a real network.
-    ///
-    /// # Errors
-    /// When no port is known for the sandbox.
-    async fn bridge_port(&self, _sandbox_id: &str) -> Result<Option<BridgePort>, String> {
-        Ok(None)
-    }
-
-    /// Makes packets between two ports of a bridge pass through netfilter.
-    ///
-    /// # Errors
-    /// When the kernel can't do this.
-    fn filter_bridges(&self, _families: &[Family]) -> Result<(), String> {
-        Ok(())
-    }
+/// Keeps the rules of Services in the kernel until dropped.
+pub(crate) fn proxy_services(
+    context: Arc<Context>,
+    slices: Store<EndpointSlice>,
+    sink: Arc<dyn RulesetSink>,
+) -> impl Future<Output = ()> {
+    Rules::Services.set_pending(&context);
+    panics::supervise("service proxy", move || {
+        Rules::Services.set_pending(&context);
+        ServiceProxy::new(Arc::clone(&context), slices.clone(), Arc::clone(&sink)).run()
+    })
 }
 
-pub(crate) struct ServiceProxy {
+struct ServiceProxy {
     context: Arc<Context>,
     /// One table for each address family of the cluster.
     tables: Vec<Table>,
@@ -99,7 +51,7 @@ pub(crate) struct ServiceProxy {
 }
 
 impl ServiceProxy {
-    pub fn new(context: Arc<Context>, slices: Store<EndpointSlice>, sink: Arc<dyn RulesetSink>) -> Self {
+    fn new(context: Arc<Context>, slices: Store<EndpointSlice>, sink: Arc<dyn RulesetSink>) -> Self {
         let config = &context.config;
         let dns = config.own_dns.iter();
         let served_locally: Vec<IpAddr> = dns.filter_map(|address| address.parse().ok()).collect();
@@ -126,7 +78,7 @@ impl ServiceProxy {
     }
 
     /// Keeps the rules in sync with Services and EndpointSlices, until dropped.
-    pub async fn run(mut self) {
+    async fn run(mut self) {
         let context = Arc::clone(&self.context);
         let mut service_changes = context.services.subscribe();
         let mut slice_changes = self.slices.subscribe();

@@ -1,7 +1,7 @@
 //! Keeps the built-in images in the runtime: without the pause image, no pod can start.
 
-use super::images::mount_image;
-use super::importer::{Importer, ctr};
+use super::importer::Importer;
+use crate::runtime::ctr::{ctr, mount_image};
 use crate::runtime::{CriRuntime, Runtime as _};
 use nodeagent_images::{PAUSE, PROGRAM_PATH, builtin_names};
 use std::io;

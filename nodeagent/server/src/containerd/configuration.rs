@@ -1,7 +1,7 @@
 //! containerd's configuration files (version 2, for containerd 1.6).
 
-use super::handlers::{DEFAULT, RuntimeHandler};
 use crate::NodeAgentConfig;
+use crate::config::handlers::{DEFAULT, RuntimeHandler};
 use nodeagent_core::{CgroupDriver, Registries, toml_string};
 use std::fs;
 use std::io;

@@ -1,8 +1,7 @@
-//! Imports images without a registry: the built-in ones, and archives in the agent's `images` directory. Also mounts
-//! images as volumes, which the CRI supports only since containerd 2.
+//! Imports images without a registry: the built-in ones, and archives in the agent's `images` directory.
 
 use super::builtin;
-use super::importer::{Importer, ctr};
+use super::importer::Importer;
 use crate::NodeAgentConfig;
 use crate::runtime::CriRuntime;
 use flate2::read::MultiGzDecoder;
@@ -118,12 +117,6 @@ pub(crate) async fn import_archive(importer: &Importer, archive: &Path) -> io::R
         std::fs::remove_file(unpacked)?;
     }
     names
-}
-
-/// Mounts an image's files read-only at `dir`. The image must be kept for as long as it is mounted.
-pub(crate) async fn mount_image(socket: &Path, image: &str, dir: &Path) -> io::Result<()> {
-    let words = ["images", "mount", image, &dir.to_string_lossy()];
-    ctr(socket, &words, Vec::new()).await.map(drop)
 }
 
 /// Uncompresses an archive to a hidden file beside it. Returns `None` if it isn't compressed.

@@ -1,13 +1,10 @@
 //! Imports image archives into a runtime. The CRI has no call for that, so each runtime needs its own program.
 
+use crate::runtime::ctr::{CONTAINERD, ctr, run};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
-use tokio::io::AsyncWriteExt as _;
 use tokio::process::Command;
 
-/// containerd's namespace for images and containers of the CRI.
-const NAMESPACE: &str = "k8s.io";
 /// CRI-O's name in the CRI.
 const CRI_O: &str = "cri-o";
 
@@ -23,7 +20,7 @@ impl Importer {
     /// Returns the importer for the runtime that calls itself `name`, if there is one.
     pub fn for_runtime(name: &str, socket: PathBuf) -> Option<Self> {
         match name {
-            super::NAME => Some(Self::Ctr(socket)),
+            CONTAINERD => Some(Self::Ctr(socket)),
             CRI_O => Some(Self::Podman),
             _ => None,
         }
@@ -94,43 +91,6 @@ fn names_from_podman(output: &str) -> Vec<String> {
         .lines()
         .filter_map(|line| line.strip_prefix("Loaded image: "));
     names.map(str::to_owned).collect()
-}
-
-/// Runs `ctr` against the containerd at `socket`, and returns its output.
-pub(super) async fn ctr(socket: &Path, words: &[&str], input: Vec<u8>) -> io::Result<String> {
-    let mut ctr = Command::new("ctr");
-    ctr.arg("--address").arg(socket).args(["--namespace", NAMESPACE]);
-    run(ctr, words, input).await
-}
-
-async fn run(mut command: Command, words: &[&str], input: Vec<u8>) -> io::Result<String> {
-    let program = command.as_std().get_program().to_string_lossy().into_owned();
-    let mut child = command
-        .args(words)
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .kill_on_drop(true)
-        .spawn()
-        .map_err(|error| io::Error::new(error.kind(), format!("failed to start {program}: {error}")))?;
-    let stdin = child.stdin.take();
-    let write = async {
-        if let Some(mut stdin) = stdin {
-            // The program may end early. Its own error message is more useful.
-            let _ = stdin.write_all(&input).await;
-        }
-    };
-    let (output, ()) = tokio::join!(child.wait_with_output(), write);
-    let output = output?;
-    if output.status.success() {
-        return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
-    }
-    let text = String::from_utf8_lossy(&output.stderr);
-    Err(io::Error::other(format!(
-        "{program} {}: {}",
-        words.join(" "),
-        text.trim()
-    )))
 }
 
 #[cfg(test)]

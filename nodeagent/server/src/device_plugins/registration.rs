@@ -2,17 +2,13 @@
 
 use super::DevicePlugins;
 use super::plugin::Plugin;
-use crate::context::Context;
-use crate::unix_server;
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
 use nodeagent_core::is_extended_resource;
-use proto::device_plugin::registration_server::{Registration, RegistrationServer};
-use proto::device_plugin::{Empty, RegisterRequest};
-use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use support::panics;
-use tokio::task::JoinSet;
-use tonic::{Request, Response, Status};
+use tonic::Status;
 
 const VERSION: &str = "v1beta1";
 
@@ -24,51 +20,37 @@ pub(super) struct Registered {
     pub plugin: Plugin,
 }
 
-/// Serves the registration socket and watches the devices of each registered plugin, until dropped.
-pub(crate) async fn run(context: Arc<Context>) {
-    let mut registered = context.device_plugins.registered.lock().await;
-    let watch_all = async {
-        let mut watches = JoinSet::new();
+impl DevicePlugins {
+    /// Watches the devices of each registered plugin, until dropped.
+    pub async fn watch(&self) {
+        let mut registered = self.registered.lock().await;
+        let mut watches = FuturesUnordered::new();
         loop {
             tokio::select! {
-                Some(registered) = registered.recv() => {
-                    let context = Arc::clone(&context);
-                    watches.spawn(async move {
-                        panics::supervise("device plugin", || watch_devices(&context, &registered)).await;
-                    });
-                }
-                Some(_) = watches.join_next(), if !watches.is_empty() => {}
+                Some(from) = registered.recv() => watches.push(self.supervise(from)),
+                Some(()) = watches.next(), if !watches.is_empty() => {}
             }
-        }
-    };
-    let ((), ()) = tokio::join!(serve(&context), watch_all);
-}
-
-async fn serve(context: &Arc<Context>) {
-    let dir = context.config.kubelet_dir.join("device-plugins");
-    let service = RegistrationServer::new(Service {
-        context: Arc::clone(context),
-        dir: dir.clone(),
-    });
-    unix_server::serve(context, &dir, service).await;
-}
-
-async fn watch_devices(context: &Context, from: &Registered) {
-    let plugins = &context.device_plugins;
-    match from.plugin.devices().await {
-        Ok(mut lists) => {
-            while let Ok(Some(list)) = lists.message().await {
-                plugins.listed(context, from, list.devices).await;
-            }
-        }
-        Err(error) => {
-            tracing::warn!(resource = from.resource, %error, "failed to watch the devices of a device plugin");
         }
     }
-    plugins.gone(context, from);
-}
 
-impl DevicePlugins {
+    async fn supervise(&self, from: Registered) {
+        panics::supervise("device plugin", || self.watch_devices(&from)).await;
+    }
+
+    async fn watch_devices(&self, from: &Registered) {
+        match from.plugin.devices().await {
+            Ok(mut lists) => {
+                while let Ok(Some(list)) = lists.message().await {
+                    self.listed(from, list.devices).await;
+                }
+            }
+            Err(error) => {
+                tracing::warn!(resource = from.resource, %error, "failed to watch the devices of a device plugin");
+            }
+        }
+        self.gone(from);
+    }
+
     /// Registers the plugin at `socket`.
     ///
     /// # Errors
@@ -93,27 +75,5 @@ impl DevicePlugins {
         };
         let sent = self.registrations.send(registered).await;
         sent.map_err(|_| Status::unavailable("the node agent is stopping"))
-    }
-}
-
-#[derive(Clone)]
-struct Service {
-    context: Arc<Context>,
-    dir: PathBuf,
-}
-
-#[tonic::async_trait]
-impl Registration for Service {
-    async fn register(&self, request: Request<RegisterRequest>) -> Result<Response<Empty>, Status> {
-        let request = request.into_inner();
-        let socket = self.dir.join(&request.endpoint);
-        let plugins = &self.context.device_plugins;
-        let registered = plugins
-            .register(&[request.version], &request.resource_name, &socket)
-            .await;
-        if let Err(error) = &registered {
-            tracing::warn!(resource = request.resource_name, %error, "failed to register a device plugin");
-        }
-        registered.map(|()| Response::new(Empty {}))
     }
 }

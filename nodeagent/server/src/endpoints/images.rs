@@ -5,8 +5,9 @@
 
 use super::Endpoints;
 use super::response::{self, Response};
-use crate::containerd::{self, Importer, import_archive, sync_images};
+use crate::containerd::{Importer, import_archive, sync_images};
 use crate::context::Context;
+use crate::runtime::ctr::CONTAINERD;
 use http::StatusCode;
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
@@ -24,7 +25,7 @@ pub(super) async fn import(endpoints: &Endpoints, body: Incoming) -> Response {
     let config = &endpoints.context.config;
     let name = match config.external_runtime {
         Some(_) => &endpoints.context.runtime_name,
-        None => containerd::NAME,
+        None => CONTAINERD,
     };
     let Some(importer) = Importer::for_runtime(name, config.runtime_socket()) else {
         let text = format!("images can be loaded only into containerd and CRI-O, not {name}; use a registry");
@@ -57,7 +58,7 @@ async fn publish(context: &Context, names: &[String]) -> anyhow::Result<()> {
     sync_images(&context.config).await?;
     for name in names {
         if let Some(image) = context.runtime.image(name).await? {
-            context.image_records.open(context, &image).await?;
+            context.image_records.open(&image).await?;
         }
     }
     Ok(())

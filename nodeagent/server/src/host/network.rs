@@ -22,6 +22,9 @@ use std::collections::BTreeMap;
 use std::io;
 use std::net::Ipv4Addr;
 
+/// The nftables table with which an API server's machine rejects packets to unknown Services.
+pub(crate) const FENCE_TABLE: &str = "trireme-fence";
+
 /// The machine's routes to pods, with the devices that they need.
 #[async_trait]
 pub trait RouteTable: Send + Sync {

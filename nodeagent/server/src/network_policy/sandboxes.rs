@@ -1,10 +1,10 @@
 //! Tracks the addresses and bridge ports of this node's sandboxes, as the container runtime reports them.
 
 use super::OwnPods;
-use super::gate::Request;
 use crate::context::Context;
+use crate::nftables::RulesetSink;
+use crate::policy_gate::Request;
 use crate::runtime;
-use crate::service_proxy::RulesetSink;
 use nodeagent_core::{ContainerState, LocalPod, ObservedSandbox};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};

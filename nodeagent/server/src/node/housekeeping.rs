@@ -86,13 +86,13 @@ impl Housekeeper {
     /// Garbage-collects images. With `is_disk_short`, all unused images are removed, to avoid evicting a pod.
     async fn clean_images(&mut self, is_disk_short: bool) {
         let context = &self.context;
-        if let Err(error) = context.image_records.tidy(context).await {
+        if let Err(error) = context.image_records.tidy().await {
             tracing::warn!(%error, "failed to update the records of private images");
         }
         let Ok(images) = context.runtime.list_images().await else {
             return;
         };
-        let own = context.image_records.own(context).await.unwrap_or_default();
+        let own = context.image_records.own().await.unwrap_or_default();
         let is_ours = |id: &String| context.config.external_runtime.is_none() || own.contains(id);
         let images: Vec<StoredImage> = images
             .into_iter()

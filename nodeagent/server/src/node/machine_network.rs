@@ -4,8 +4,8 @@
 use crate::context::Context;
 use crate::host::network::port_mappings::HostPortRules;
 use crate::host::network::{addresses, firewall, sysctls};
-use crate::network_rules::Rules;
-use crate::service_proxy::{Nft, RulesetSink as _};
+use crate::nftables::{Nft, RulesetSink as _};
+use crate::rule_states::Rules;
 use kubeclient::EventKind;
 use nodeagent_core::{AllowedTraffic, Watched};
 use std::io;

@@ -1,8 +1,8 @@
 //! Sets up the pod network: configures this node's pod CIDR for the runtime, and routes to those of other nodes.
 
 use crate::context::Context;
-use crate::network_rules::Rules;
 use crate::pod_routes::{Pass, RouteReconciler, RouteSettings};
+use crate::rule_states::Rules;
 use k8s_openapi::api::core::v1::Node;
 use kube::api::{Api, Patch, PatchParams};
 use kubeclient::{EventKind, Informer, Store};

@@ -38,7 +38,7 @@ const MAX_IMAGES: usize = 50;
 
 /// Reports the node's status until dropped. `nodes` is the informer cache of the stored Nodes.
 pub(crate) async fn report_status(context: Arc<Context>, nodes: Store<Node>) {
-    context.network_rules.attempted().await;
+    context.rule_states.attempted().await;
     let mut last: Option<(NodeStatus, Instant)> = None;
     let mut ready = None;
     let mut ending = false;
@@ -233,7 +233,7 @@ pub(super) async fn compute(context: &Context, old: Option<&NodeStatus>) -> Node
             (false, "node is shutting down".to_owned(), version)
         }
         Ok(health) if health.network_ready => {
-            let problem = problem.or_else(|| context.network_rules.problem());
+            let problem = problem.or_else(|| context.rule_states.problem());
             let ready = problem.is_none();
             let text = problem.unwrap_or_else(|| "kubelet is posting ready status".to_owned());
             (ready, text, format!("{}://{}", health.name, health.version))
@@ -322,7 +322,7 @@ async fn machine_problem(context: &Context) -> Option<String> {
             "the node's address {address} isn't on this machine; restore it, or give the agent another --address"
         ));
     }
-    external::network_problem(context).await
+    external::network_problem(&context.config, context.host.as_ref()).await
 }
 
 fn conditions(pressure: &Pressure, ready: bool, message: &str, now: &Time) -> Vec<NodeCondition> {

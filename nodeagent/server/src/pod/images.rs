@@ -142,12 +142,12 @@ async fn may_use(
     pulls: &Pulls,
 ) -> Result<bool, RuntimeError> {
     let was_allowed = pulls.allowed().contains(&image.id);
-    if was_allowed || context.image_records.allows(context, image, &[]).await? {
+    if was_allowed || context.image_records.allows(image, &[]).await? {
         return Ok(true);
     }
     let own = credentials::of_pod(context, model, reference).await;
     let own: Vec<CredentialId> = own.into_iter().map(|found| found.id).collect();
-    context.image_records.allows(context, image, &own).await
+    context.image_records.allows(image, &own).await
 }
 
 impl Pulls {
@@ -198,7 +198,7 @@ async fn pull(
     };
     let info = pull_with_any_credentials(context, model, image).await?;
     if before.is_some_and(|images| images.iter().all(|other| other.id != info.id)) {
-        context.image_records.adopt(context, &info).await?;
+        context.image_records.adopt(&info).await?;
     }
     let text = format!(
         "Successfully pulled image \"{image}\" in {:.3}s ({:.3}s including waiting). Image size: {} bytes.",
@@ -219,18 +219,18 @@ async fn pull_with_any_credentials(
     let records = &context.image_records;
     let mut errors = Vec::new();
     for credentials in credentials::of_pod(context, model, image).await {
-        match records.pull(context, image, credentials).await {
+        match records.pull(image, credentials).await {
             Ok(info) => return Ok(info),
             Err(error) => errors.push(error),
         }
     }
     for auth in credentials::of_node(context, image).await {
-        match records.pull_for_all(context, image, Some(auth)).await {
+        match records.pull_for_all(image, Some(auth)).await {
             Ok(info) => return Ok(info),
             Err(error) => errors.push(error),
         }
     }
-    let pulled = records.pull_for_all(context, image, None).await;
+    let pulled = records.pull_for_all(image, None).await;
     pulled.map_err(|error| aggregate(&errors).map_or(error, RuntimeError::Failed))
 }
 

@@ -405,8 +405,8 @@ impl PodManager {
             workers.contains_key(uid)
         };
         let context = &self.context;
-        context.device_plugins.tidy(context, is_known).await;
-        for uid in context.device_claims.pods(context).await {
+        context.device_plugins.tidy(is_known).await;
+        for uid in context.device_claims.pods().await {
             if !is_known(&uid) {
                 let pod = orphan(&uid, &PodSummary::default());
                 self.spawn(uid, Arc::new(pod), Some(Command::Gone), tasks);

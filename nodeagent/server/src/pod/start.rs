@@ -182,7 +182,7 @@ async fn add_devices(
     container: &PodContainer,
     config: &mut ContainerConfig,
 ) -> Result<(), String> {
-    let mut ids = context.device_claims.cdi_ids(context, model, container).await?;
+    let mut ids = context.device_claims.cdi_ids(model, container).await?;
     ids.extend(context.device_plugins.add_to(&model.uid, config));
     cdi::add(context, ids, config).await?;
     context.device_plugins.pre_start(model, container).await

@@ -188,7 +188,7 @@ pub(super) async fn create_sandbox(
     shared: &Shared,
     attempt: u32,
 ) -> Result<(), Failure> {
-    match context.device_plugins.allocate(context, model).await {
+    match context.device_plugins.allocate(model).await {
         Ok(()) => {}
         Err(AllocationError::Retryable(text)) => {
             let text = format!("Failed to allocate devices: {text}");
@@ -214,7 +214,7 @@ pub(super) async fn create_sandbox(
             is_final: false,
         });
     }
-    if let Err(error) = context.device_claims.prepare(context, model).await {
+    if let Err(error) = context.device_claims.prepare(model).await {
         let text = format!("Failed to prepare dynamic resources: {error}");
         let reason = "FailedPrepareDynamicResources";
         context.event(model, None, EventKind::Warning, reason, text.clone());
@@ -519,8 +519,8 @@ fn tail(data: &[u8], max: usize) -> String {
 /// Releases the devices of a terminated pod. Returns false if that isn't possible now.
 pub(super) async fn release_devices(context: &Context, model: &PodModel) -> bool {
     let released = async {
-        context.device_plugins.release(context, &model.uid).await?;
-        context.device_claims.release(context, &model.uid).await
+        context.device_plugins.release(&model.uid).await?;
+        context.device_claims.release(&model.uid).await
     };
     let released = released.await;
     if let Err(error) = &released {

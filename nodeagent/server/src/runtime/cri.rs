@@ -3,7 +3,7 @@
 use super::external::RuntimeSettings;
 use super::{
     ContainerUsage, ExecOutput, HandlerFeatures, ImageInfo, PodSummary, RegistryAuth, Result, Runtime,
-    RuntimeError, RuntimeHealth, StreamOptions, convert,
+    RuntimeError, RuntimeHealth, StreamOptions, convert, ctr,
 };
 use crate::unix_channel::unix_channel;
 use async_trait::async_trait;
@@ -599,12 +599,12 @@ impl Runtime for CriRuntime {
 
     async fn mount_image(&self, id: &str, dir: &Path) -> Result<()> {
         let name = self.health().await?.name;
-        if name != crate::containerd::NAME {
+        if name != ctr::CONTAINERD {
             return Err(RuntimeError::Failed(format!(
                 "image volumes need containerd, not {name}"
             )));
         }
-        let mounted = crate::containerd::mount_image(&self.socket, id, dir).await;
+        let mounted = ctr::mount_image(&self.socket, id, dir).await;
         mounted.map_err(|error| RuntimeError::Failed(error.to_string()))
     }
 

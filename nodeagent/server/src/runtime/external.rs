@@ -5,9 +5,8 @@
 //! - The agent sees only the sandboxes and containers with its node's label, and removes only images that it pulled.
 
 use super::{CriRuntime, Runtime as _};
-use crate::NodeAgentConfig;
-use crate::context::Context;
-use crate::host::Cgroups;
+use crate::config::{ExternalRuntime, NodeAgentConfig};
+use crate::host::{Cgroups, NodeHost};
 use anyhow::Context as _;
 use nodeagent_core::CgroupDriver;
 use serde_json::Value;
@@ -25,14 +24,6 @@ const SLICE_STOP: Duration = Duration::from_secs(30);
 const CNI_FILE: &str = "10-trireme.conflist";
 const CNI_EXTENSIONS: [&str; 3] = [".conf", ".conflist", ".json"];
 
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ExternalRuntime {
-    pub socket: PathBuf,
-    /// The CNI configuration directory. It and `image_dir` are replaced by what the runtime reports.
-    pub cni_conf_dir: PathBuf,
-    pub image_dir: Option<PathBuf>,
-}
-
 /// The settings that a runtime reports about itself.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct RuntimeSettings {
@@ -44,14 +35,6 @@ pub(crate) struct RuntimeSettings {
 }
 
 impl ExternalRuntime {
-    pub fn new(socket: PathBuf) -> Self {
-        Self {
-            socket,
-            cni_conf_dir: "/etc/cni/net.d".into(),
-            image_dir: None,
-        }
-    }
-
     /// Checks that a CRI runtime responds at the socket.
     ///
     /// # Errors
@@ -127,11 +110,10 @@ pub(crate) async fn adopt(runtime: &CriRuntime, config: &mut NodeAgentConfig) ->
 }
 
 /// Returns why pods wouldn't get the agent's network, if so. Runtimes use the CNI configuration whose name sorts first.
-pub(crate) async fn network_problem(context: &Context) -> Option<String> {
-    let config = &context.config;
+pub(crate) async fn network_problem(config: &NodeAgentConfig, host: &dyn NodeHost) -> Option<String> {
     let external = config.external_runtime.as_ref();
     let dir = &external.filter(|_| config.network_plugin.is_none())?.cni_conf_dir;
-    let names = match context.host.list_directory(dir).await {
+    let names = match host.list_directory(dir).await {
         Ok(names) => names,
         Err(error) => return Some(format!("failed to read {}: {error}", dir.display())),
     };

@@ -1,8 +1,7 @@
 //! Removes the pod network from a machine.
 
 use super::tools::{batch, links, read, run};
-use super::{addresses, cni, cni_cache, firewall, routes};
-use crate::pod_routes::FENCE_TABLE;
+use super::{FENCE_TABLE, addresses, cni, cni_cache, firewall, routes};
 use nodeagent_core::{
     AllowedTraffic, OVERLAY, POD_BRIDGE, POLICY_TABLE, PROXY_TABLE, PodRoutes, RouteOrigin, TUNNEL, Uplink,
     host_ports_removal, unreachable_ranges,

@@ -3,36 +3,34 @@
 //! Policies and pods arrive through separate watches, so a pod can overtake a policy that was created before it. The
 //! gate therefore lists the policies of the pod's namespace, and waits until the watch has caught up.
 
-use crate::context::Context;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::networking::v1::NetworkPolicy;
-use kube::ResourceExt as _;
 use kube::api::{Api, ListParams};
-use kubeclient::{EventKind, Informer, Store};
+use kube::{Client, ResourceExt as _};
+use kubeclient::{Informer, Store};
 use nodeagent_core::{ObservedSandbox, PodModel, PodObservation};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
+use support::Env;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
-use tokio_util::sync::CancellationToken;
 
 /// The capacity of the writer's request queue. When it is full, further containers wait.
-pub(super) const BACKLOG: usize = 256;
-/// If a pod's rules take longer than this, the pod gets an event and its worker retries.
-const TIMEOUT: Duration = Duration::from_secs(30);
+pub(crate) const BACKLOG: usize = 256;
 /// How long static and restarting pods, which can run without an API server, wait for one.
 const API_TIMEOUT: Duration = Duration::from_secs(2);
 /// The policy watch is restarted if it doesn't catch up within this time.
 const WATCH_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(crate) struct Gate {
+    client: Client,
     policies: Informer<NetworkPolicy>,
     requests: mpsc::Sender<Request>,
 }
 
 /// Asks the writer whether a container may start in a sandbox.
-pub(super) struct Request {
+pub(crate) struct Request {
     pub sandbox: ObservedSandbox,
     /// Whether this is the sandbox's first container.
     pub is_first: bool,
@@ -50,45 +48,27 @@ pub(crate) enum NotIsolated {
     Pending,
 }
 
-/// Waits until a container of the pod may start in its current sandbox.
-///
-/// # Errors
-/// When the pod's rules aren't in the kernel, or the pod is `ending`.
-pub(crate) async fn isolate(
-    context: &Context,
-    model: &PodModel,
-    observed: &PodObservation,
-    ending: &CancellationToken,
-) -> Result<(), NotIsolated> {
-    let Some(gate) = context.network_rules.gate.get().filter(|_| !model.host_network()) else {
-        return Ok(());
-    };
-    let passed = ending.run_until_cancelled(timeout(TIMEOUT, gate.pass(context, model, observed)));
-    let passed = passed.await.ok_or(NotIsolated::Pending)?;
-    passed.unwrap_or(Err(NotIsolated::Pending)).inspect_err(|error| {
-        let message = format!("network is not ready: {error}");
-        context.event(model, None, EventKind::Warning, "NetworkNotReady", message);
-    })
-}
-
 impl Gate {
-    /// Installs the gate. From now on, each container waits for a reply from the returned receiver.
-    pub(super) fn install(context: &Context) -> (Store<NetworkPolicy>, mpsc::Receiver<Request>) {
+    /// Creates a gate at which each container waits for a reply from the returned receiver.
+    pub fn new(client: Client, env: &Env) -> (Self, mpsc::Receiver<Request>) {
         let (requests, receiver) = mpsc::channel(BACKLOG);
-        let policies = Informer::all(Api::all(context.client.clone()), &context.env);
-        let gate = context
-            .network_rules
-            .gate
-            .get_or_init(|| Self { policies, requests });
-        (gate.policies.store().clone(), receiver)
+        let policies = Informer::all(Api::all(client.clone()), env);
+        (
+            Self {
+                client,
+                policies,
+                requests,
+            },
+            receiver,
+        )
     }
 
-    async fn pass(
-        &self,
-        context: &Context,
-        model: &PodModel,
-        observed: &PodObservation,
-    ) -> Result<(), NotIsolated> {
+    pub fn policies(&self) -> &Store<NetworkPolicy> {
+        self.policies.store()
+    }
+
+    /// Waits until the writer admits a container to the pod's current sandbox.
+    pub async fn pass(&self, model: &PodModel, observed: &PodObservation) -> Result<(), NotIsolated> {
         let sandbox = observed.ready_sandbox().ok_or(NotIsolated::Pending)?.clone();
         let is_first = !observed
             .containers
@@ -96,7 +76,7 @@ impl Gate {
             .any(|container| container.sandbox_id == sandbox.id);
         // Only static pods have no resource version.
         let is_static = model.pod.metadata.resource_version.is_none();
-        let caught_up = self.catch_up(context, &model.namespace);
+        let caught_up = self.catch_up(&model.namespace);
         if observed.containers.is_empty() && !is_static {
             caught_up
                 .await
@@ -123,8 +103,8 @@ impl Gate {
     }
 
     /// Returns when the cache has every change that was made to the namespace's policies before this call.
-    async fn catch_up(&self, context: &Context, namespace: &str) -> kube::Result<()> {
-        let api: Api<NetworkPolicy> = Api::namespaced(context.client.clone(), namespace);
+    async fn catch_up(&self, namespace: &str) -> kube::Result<()> {
+        let api: Api<NetworkPolicy> = Api::namespaced(self.client.clone(), namespace);
         let store = self.policies.store();
         loop {
             let list = api.list_metadata(&ListParams::default()).await?;

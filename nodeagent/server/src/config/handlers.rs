@@ -75,13 +75,13 @@ impl RuntimeHandler {
         Err(HandlerError::Missing(self.program.clone()))
     }
 
-    pub(super) fn program(&self) -> &Path {
+    pub(crate) fn program(&self) -> &Path {
         &self.program
     }
 
     /// Returns the runtime type of a shim, such as `io.containerd.runsc.v1` for `containerd-shim-runsc-v1`. `None`
     /// for other programs.
-    pub(super) fn shim_type(&self) -> Option<String> {
+    pub(crate) fn shim_type(&self) -> Option<String> {
         let name = self.program.file_name()?.to_str()?;
         let (runtime, version) = name.strip_prefix(SHIM)?.rsplit_once('-')?;
         Some(format!("io.containerd.{runtime}.{version}"))

@@ -3,9 +3,10 @@
 //!
 //! Follows kubelet `pkg/kubelet/pluginmanager` and `pkg/volume/csi/nodeinfomanager` (1.36).
 
-use super::Driver;
+use super::slices::SliceCleanup;
 use crate::context::Context;
-use crate::device_claims::{DeviceDriver, SliceCleanup};
+use crate::csi::Driver;
+use crate::device_claims::DeviceDriver;
 use crate::unix_channel::unix_channel;
 use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::api::storage::v1::{CSINode, CSINodeDriver, CSINodeSpec};

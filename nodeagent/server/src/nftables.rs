@@ -1,0 +1,98 @@
+//! Writes rules to the kernel's nftables, and notices when they are lost.
+
+mod interference;
+mod netlink;
+mod nft;
+
+pub use interference::Interference;
+pub use nft::Nft;
+
+use async_trait::async_trait;
+use nodeagent_core::{BridgePort, Family, Ruleset, RulesetChange, Watched};
+use std::net::IpAddr;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// How often the writers check that `nft` works and their tables still exist.
+pub(crate) const RECHECK: Duration = Duration::from_secs(10);
+
+/// Applies nftables transactions atomically.
+#[async_trait]
+pub trait RulesetSink: Send + Sync + 'static {
+    /// Applies a transaction in the syntax of `nft -f`.
+    ///
+    /// # Errors
+    /// When the kernel or `nft` rejects it.
+    async fn apply(&self, transaction: &str) -> Result<(), String>;
+
+    /// Applies an incremental change atomically.
+    ///
+    /// # Errors
+    /// As [`apply`](Self::apply).
+    async fn change(&self, change: RulesetChange) -> Result<(), String> {
+        self.apply(&change.text).await
+    }
+
+    /// Waits until another program has changed these rules, or may have, since the last call. This method is cancel
+    /// safe.
+    async fn interference(&self, _watched: Watched) -> Interference {
+        std::future::pending().await
+    }
+
+    /// Deletes the conntrack entries of UDP flows to endpoints that the ruleset no longer has.
+    ///
+    /// # Errors
+    /// When `conntrack` fails.
+    async fn end_stale_flows(&self, _ruleset: &Ruleset) -> Result<(), String> {
+        Ok(())
+    }
+
+    /// Deletes the conntrack entries of all connections from and to `address`.
+    ///
+    /// # Errors
+    /// As [`apply`](Self::apply).
+    async fn end_flows_of(&self, _address: IpAddr) -> Result<(), String> {
+        Ok(())
+    }
+
+    /// The port of a sandbox on its bridge. `None` for a sink without a real network.
+    ///
+    /// # Errors
+    /// When no port is known for the sandbox.
+    async fn bridge_port(&self, _sandbox_id: &str) -> Result<Option<BridgePort>, String> {
+        Ok(None)
+    }
+
+    /// Makes packets between two ports of a bridge pass through netfilter.
+    ///
+    /// # Errors
+    /// When the kernel can't do this.
+    fn filter_bridges(&self, _families: &[Family]) -> Result<(), String> {
+        Ok(())
+    }
+}
+
+/// What a writer knows about its table in the kernel. The variants are ordered from least to most certain.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum TableState {
+    /// The table must be rewritten in full.
+    Lost,
+    Doubtful,
+    /// The table was confirmed to exist at this time.
+    Present(Instant),
+}
+
+impl TableState {
+    /// If a check is due, applies `probe`, a transaction that fails only if the table is gone.
+    pub async fn check(&mut self, sink: &dyn RulesetSink, probe: &str) {
+        let is_due = match self {
+            Self::Lost => false,
+            Self::Doubtful => true,
+            Self::Present(at) => at.elapsed() >= RECHECK,
+        };
+        if is_due {
+            let probed = sink.apply(probe).await;
+            *self = probed.map_or(Self::Lost, |()| Self::Present(Instant::now()));
+        }
+    }
+}
