@@ -27,7 +27,7 @@ const fn kind(
     }
 }
 
-const KINDS: [Kind; 36] = [
+const KINDS: [Kind; 38] = [
     kind("", "v1", "Pod", "pods", true),
     kind("", "v1", "Node", "nodes", false),
     kind("", "v1", "Namespace", "namespaces", false),
@@ -81,6 +81,14 @@ const KINDS: [Kind; 36] = [
         "horizontalpodautoscalers",
         true,
     ),
+    kind(
+        "networking.k8s.io",
+        "v1",
+        "NetworkPolicy",
+        "networkpolicies",
+        true,
+    ),
+    kind("node.k8s.io", "v1", "RuntimeClass", "runtimeclasses", false),
     kind("networking.k8s.io", "v1", "ServiceCIDR", "servicecidrs", false),
     kind(
         "certificates.k8s.io",

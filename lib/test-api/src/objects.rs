@@ -58,6 +58,8 @@ struct State {
     broken: Option<String>,
     /// Whether objects need an existing namespace. This is enforced once the first Namespace has been created.
     has_namespaces: bool,
+    /// The resources whose watches report nothing.
+    stalled: Vec<&'static str>,
 }
 
 struct Event {
@@ -162,6 +164,11 @@ impl Api {
         self.state().objects.get(&place(kind, namespace, name)).cloned()
     }
 
+    /// From now on, watches of this resource report nothing. Only lists show its changes.
+    pub fn stall_watches(&self, plural: &'static str) {
+        self.state().stalled.push(plural);
+    }
+
     /// All writes, one line for each. Two runs of one seed have the same history.
     pub fn history(&self) -> String {
         let state = self.state();
@@ -208,6 +215,9 @@ impl Api {
     pub(crate) fn events(&self, after: u64, call: &Call) -> Vec<(u64, Bytes)> {
         let plural = call.kind.map_or("", |kind| kind.plural);
         let state = self.state();
+        if state.stalled.contains(&plural) {
+            return Vec::new();
+        }
         let after = usize::try_from(after).unwrap_or(usize::MAX).min(state.log.len());
         let wanted = |event: &Event| {
             event.place.plural == plural

@@ -78,6 +78,13 @@ fn single(api: &Api, by: &str, call: &Call, kind: &'static Kind) -> Result<(Stat
         // A request that is proxied to a node always succeeds.
         return api.find(&place).map(|_| (StatusCode::OK, success()));
     }
+    if call.subresource == "token" {
+        // The ServiceAccount needn't exist.
+        let status = json!({"token": "a-token", "expirationTimestamp": "2036-01-01T00:00:00Z"});
+        let token = json!({"apiVersion": "authentication.k8s.io/v1", "kind": "TokenRequest", "metadata": {},
+            "spec": {"audiences": []}, "status": status});
+        return Ok((StatusCode::CREATED, token));
+    }
     let subresource = match call.subresource.as_str() {
         "status" => Subresource::Status,
         "finalize" => Subresource::Finalize,

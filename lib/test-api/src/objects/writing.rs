@@ -55,6 +55,29 @@ impl Api {
         }
     }
 
+    /// Creates or overwrites an object, including its status. Unlike [`Api::create`], it keeps the object's UID.
+    ///
+    /// # Panics
+    /// When the resource is unknown.
+    pub fn put(&self, plural: &str, namespace: &str, name: &str, mut object: Value) {
+        let kind = Kind::named(plural).expect("the test names a known resource");
+        let mut state = self.state();
+        object["apiVersion"] = json!(kind.api_version());
+        object["kind"] = json!(kind.kind);
+        let metadata = &mut object["metadata"];
+        metadata["name"] = json!(name);
+        if kind.namespaced {
+            metadata["namespace"] = json!(namespace);
+        }
+        if metadata["uid"].is_null() {
+            metadata["uid"] = json!(format!("00000000-0000-0000-0000-{:012}", state.log.len() + 1));
+        }
+        if metadata["creationTimestamp"].is_null() {
+            metadata["creationTimestamp"] = json!(self.now());
+        }
+        self.store(&mut state, USERS, place(kind, namespace, name), object);
+    }
+
     /// Applies a merge patch to the current object, including its status. Does nothing if there is none.
     pub fn change(&self, plural: &str, namespace: &str, name: &str, patch: Value) {
         let place = named(plural, namespace, name);
@@ -73,6 +96,15 @@ impl Api {
             ..Deletion::default()
         };
         let _ = self.remove(USERS, &named(plural, namespace, name), &deletion);
+    }
+
+    /// Deletes a pod with a grace period. With 0, the pod is removed at once.
+    pub fn delete_pod(&self, namespace: &str, name: &str, grace_seconds: i64) {
+        let deletion = Deletion {
+            grace_seconds: Some(grace_seconds),
+            ..Deletion::default()
+        };
+        let _ = self.remove(USERS, &named("pods", namespace, name), &deletion);
     }
 
     /// Confirms as the node agent that a deleted pod has ended.
