@@ -203,8 +203,9 @@ impl<K: Object> AnyCache for Cache<K> {
 
 #[cfg(test)]
 mod tests {
-    use super::{AnyCache as _, Cache, Expectation, Key, Store};
+    use super::{AnyCache as _, Cache, Expectation, Key};
     use k8s_openapi::api::core::v1::Pod;
+    use kubeclient::Writer;
     use std::time::Duration;
     use tokio::time::timeout;
 
@@ -212,13 +213,13 @@ mod tests {
     async fn the_removal_of_the_last_finalizer_is_visible_once_the_object_is_gone() {
         let pod = serde_json::json!({"metadata": {"namespace": "a", "name": "p", "resourceVersion": "5"}});
         let pod: Pod = serde_json::from_value(pod).unwrap();
-        let store = Store::empty();
-        store.apply(pod.clone());
-        let cache = Cache::new(store.clone(), None);
+        let writer = Writer::default();
+        writer.apply(pod.clone());
+        let cache = Cache::new(writer.store().clone(), None);
         tokio::spawn(cache.run());
         let mut visible = cache.wait_for(Key::new("a", "p"), Expectation::VersionOrGone(6));
         assert!(timeout(Duration::from_secs(1), &mut visible).await.is_err());
-        store.delete(&pod);
+        writer.delete(&pod);
         assert!(timeout(Duration::from_secs(1), visible).await.is_ok());
     }
 }

@@ -5,7 +5,7 @@ mod progress;
 mod store;
 
 pub use changes::{Change, Changes};
-pub use store::{ObjectKey, Store, object_key};
+pub use store::{ObjectKey, Store, Writer, object_key};
 
 use crate::trouble::Trouble;
 use futures::{Stream, StreamExt as _};
@@ -73,14 +73,15 @@ where
     where
         S: Stream<Item = Result<Event<K>, watcher::Error>> + Send + 'static,
     {
-        let store = Store::empty();
+        let writer = Writer::default();
+        let store = writer.store().clone();
         let progress = Arc::new(Progress::new(resource));
-        let (filled, reported, random) = (store.clone(), Arc::clone(&progress), env.random.fork());
+        let (reported, random) = (Arc::clone(&progress), env.random.fork());
         // After a panic, a new list replaces the contents of the store.
         let task = tokio::spawn(async move {
             panics::supervise("informer", || {
                 let backoff = Backoff::new(RETRY_INITIAL, RETRY_MAX, random.clone());
-                list_and_watch(&start, filled.clone(), Arc::clone(&reported), backoff)
+                list_and_watch(&start, &writer, Arc::clone(&reported), backoff)
             })
             .await;
         });
@@ -137,7 +138,7 @@ fn everything() -> watcher::Config {
 /// Lists and watches until dropped. Starts again with a list when one is requested.
 async fn list_and_watch<K, S>(
     start: impl Fn() -> S,
-    store: Store<K>,
+    writer: &Writer<K>,
     progress: Arc<Progress>,
     mut backoff: Backoff,
 ) where
@@ -171,12 +172,12 @@ async fn list_and_watch<K, S>(
                         Event::Init => {}
                         Event::InitApply(object) => listed.push(object),
                         Event::InitDone => {
-                            store.replace(std::mem::take(&mut listed));
+                            writer.replace(std::mem::take(&mut listed));
                             complete = true;
                             progress.done.send_replace(number);
                         }
-                        Event::Apply(object) => store.apply(object),
-                        Event::Delete(object) => store.delete(&object),
+                        Event::Apply(object) => writer.apply(object),
+                        Event::Delete(object) => writer.delete(&object),
                     }
                 }
                 Some(Err(error)) => {
@@ -192,7 +193,7 @@ async fn list_and_watch<K, S>(
 
 #[cfg(test)]
 mod tests {
-    use super::{Event, Informer, Progress, RETRY_INITIAL, RETRY_MAX, Store, Trouble, list_and_watch};
+    use super::{Event, Informer, Progress, RETRY_INITIAL, RETRY_MAX, Trouble, Writer, list_and_watch};
     use futures::stream::{self, StreamExt as _};
     use k8s_openapi::api::core::v1::ConfigMap;
     use kube::runtime::watcher::Error;
@@ -244,8 +245,9 @@ mod tests {
             .boxed()
         };
         let backoff = Backoff::new(RETRY_INITIAL, RETRY_MAX, Random::seeded(1));
-        let following = list_and_watch(refused, Store::empty(), Arc::new(Progress::default()), backoff);
-        let minute = tokio::time::timeout(Duration::from_secs(60), following).await;
+        let writer = Writer::default();
+        let watching = list_and_watch(refused, &writer, Arc::new(Progress::default()), backoff);
+        let minute = tokio::time::timeout(Duration::from_secs(60), watching).await;
         assert!(minute.is_err());
         let lists = asked.load(Ordering::Relaxed) / 2;
         assert!((25..60).contains(&lists), "{lists} lists in a minute");

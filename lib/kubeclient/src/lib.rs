@@ -30,7 +30,7 @@ pub use config::ClientConfig;
 pub use credentials::{ClientError, ClientHandle, Credentials};
 pub use election::{LeaderElection, LeaderElectionConfig, Leadership, LeadershipLost, LeaseRecord};
 pub use events::{EventKind, EventRecorder};
-pub use informer::{Change, Changes, Informer, ObjectKey, Store, object_key};
+pub use informer::{Change, Changes, Informer, ObjectKey, Store, Writer, object_key};
 pub use queue::{Processing, Queue};
 pub use servers::Servers;
 pub use term::add_fence;

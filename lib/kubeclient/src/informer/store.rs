@@ -22,6 +22,11 @@ pub fn object_key<K: kube::Resource>(object: &K) -> ObjectKey {
 /// A read-only handle on an informer's objects. Cheap to clone.
 pub struct Store<K>(Arc<Shared<K>>);
 
+/// The only handle that can change a [`Store`]. An informer owns one; other sources of objects create their own.
+pub struct Writer<K> {
+    store: Store<K>,
+}
+
 struct Shared<K> {
     objects: RwLock<BTreeMap<ObjectKey, Arc<K>>>,
     subscribers: Mutex<Vec<Weak<Pending<K>>>>,
@@ -35,15 +40,6 @@ impl<K> Clone for Store<K> {
 }
 
 impl<K> Store<K> {
-    /// A store without an informer. Tests and replays fill it with [`Store::replace`] and similar methods.
-    pub fn empty() -> Self {
-        Self(Arc::new(Shared {
-            objects: RwLock::new(BTreeMap::new()),
-            subscribers: Mutex::new(Vec::new()),
-            synced: watch::Sender::new(false),
-        }))
-    }
-
     pub fn get(&self, key: &str) -> Option<Arc<K>> {
         self.read(|objects| objects.get(key).cloned())
     }
@@ -106,12 +102,34 @@ impl<K> Store<K> {
     }
 }
 
-impl<K: kube::Resource> Store<K> {
+impl<K> Default for Writer<K> {
+    /// Creates an empty store, which isn't synced until the first [`Writer::replace`].
+    fn default() -> Self {
+        let store = Store(Arc::new(Shared {
+            objects: RwLock::new(BTreeMap::new()),
+            subscribers: Mutex::new(Vec::new()),
+            synced: watch::Sender::new(false),
+        }));
+        Self { store }
+    }
+}
+
+impl<K: kube::Resource> Writer<K> {
+    /// The read-only handle.
+    pub fn store(&self) -> &Store<K> {
+        &self.store
+    }
+
     /// Adds or replaces one object.
     pub fn apply(&self, mut object: K) {
         object.meta_mut().managed_fields = None;
         let key = object_key(&object);
-        let mut objects = self.0.objects.write().unwrap_or_else(PoisonError::into_inner);
+        let mut objects = self
+            .store
+            .0
+            .objects
+            .write()
+            .unwrap_or_else(PoisonError::into_inner);
         if objects
             .get(&key)
             .is_some_and(|old| is_last_readable(&**old, &object))
@@ -119,21 +137,31 @@ impl<K: kube::Resource> Store<K> {
             return;
         }
         let old = objects.insert(key.clone(), Arc::new(object));
-        self.notify(&key, old.as_ref());
+        self.store.notify(&key, old.as_ref());
     }
 
     /// Removes one object.
     pub fn delete(&self, object: &K) {
         let key = object_key(object);
-        let mut objects = self.0.objects.write().unwrap_or_else(PoisonError::into_inner);
+        let mut objects = self
+            .store
+            .0
+            .objects
+            .write()
+            .unwrap_or_else(PoisonError::into_inner);
         if let Some(old) = objects.remove(&key) {
-            self.notify(&key, Some(&old));
+            self.store.notify(&key, Some(&old));
         }
     }
 
     /// Replaces the contents with `listed` and marks the store as synced.
     pub fn replace(&self, listed: Vec<K>) {
-        let mut objects = self.0.objects.write().unwrap_or_else(PoisonError::into_inner);
+        let mut objects = self
+            .store
+            .0
+            .objects
+            .write()
+            .unwrap_or_else(PoisonError::into_inner);
         let mut before = std::mem::take(&mut *objects);
         for mut object in listed {
             let key = object_key(&object);
@@ -145,15 +173,15 @@ impl<K: kube::Resource> Store<K> {
                 old => {
                     object.meta_mut().managed_fields = None;
                     objects.insert(key.clone(), Arc::new(object));
-                    self.notify(&key, old.as_ref());
+                    self.store.notify(&key, old.as_ref());
                 }
             }
         }
         for (key, old) in before {
-            self.notify(&key, Some(&old));
+            self.store.notify(&key, Some(&old));
         }
         drop(objects);
-        self.0.synced.send_replace(true);
+        self.store.0.synced.send_replace(true);
     }
 }
 
