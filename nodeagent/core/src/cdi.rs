@@ -9,6 +9,19 @@ use serde::Deserialize;
 use serde_json::Value;
 use std::collections::BTreeMap;
 
+/// Why a CDI device can't be added to a container.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum CdiError {
+    #[error("\"{0}\" is not the name of a CDI device")]
+    InvalidName(String),
+    #[error("unresolvable CDI devices {0}")]
+    Unresolvable(String),
+    #[error("CDI device {id} has {edit}, which this container runtime can't apply; it needs containerd 1.7")]
+    Unsupported { id: String, edit: String },
+    #[error("CDI device {0} has an entry in env that isn't NAME=VALUE")]
+    InvalidVariable(String),
+}
+
 /// A driver's specification of its devices.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
@@ -65,18 +78,18 @@ pub fn supports_cdi(name: &str, version: &str) -> bool {
 ///
 /// # Errors
 /// When a device has no specification, or needs more than the CRI can express.
-pub fn add_devices(config: &mut ContainerConfig, ids: &[String], specs: &[CdiSpec]) -> Result<(), String> {
+pub fn add_devices(config: &mut ContainerConfig, ids: &[String], specs: &[CdiSpec]) -> Result<(), CdiError> {
     let mut seen: Vec<&CdiSpec> = Vec::new();
     for id in ids {
         let (kind, name) = id
             .split_once('=')
-            .ok_or_else(|| format!("\"{id}\" is not the name of a CDI device"))?;
+            .ok_or_else(|| CdiError::InvalidName(id.clone()))?;
         let mut of_kind = specs.iter().filter(|spec| spec.kind == kind);
         let found = of_kind.find_map(|spec| {
             let mut devices = spec.devices.iter();
             Some((spec, devices.find(|device| device.name == name)?))
         });
-        let (spec, device) = found.ok_or_else(|| format!("unresolvable CDI devices {id}"))?;
+        let (spec, device) = found.ok_or_else(|| CdiError::Unresolvable(id.clone()))?;
         // Settings that all devices of a specification share are added once.
         if !seen.iter().any(|known| std::ptr::eq(*known, spec)) {
             seen.push(spec);
@@ -87,17 +100,16 @@ pub fn add_devices(config: &mut ContainerConfig, ids: &[String], specs: &[CdiSpe
     Ok(())
 }
 
-fn edit(config: &mut ContainerConfig, id: &str, edits: &Edits) -> Result<(), String> {
+fn edit(config: &mut ContainerConfig, id: &str, edits: &Edits) -> Result<(), CdiError> {
     let has_items = |value: &Value| value.as_array().is_some_and(|items| !items.is_empty());
     if let Some((what, _)) = edits.others.iter().find(|(_, value)| has_items(value)) {
-        return Err(format!(
-            "CDI device {id} has {what}, which this container runtime can't apply; it needs containerd 1.7"
-        ));
+        let (id, edit) = (id.to_owned(), what.clone());
+        return Err(CdiError::Unsupported { id, edit });
     }
     for variable in &edits.env {
         let (name, value) = variable
             .split_once('=')
-            .ok_or_else(|| format!("CDI device {id} has an entry in env that isn't NAME=VALUE"))?;
+            .ok_or_else(|| CdiError::InvalidVariable(id.to_owned()))?;
         config.environment.retain(|(known, _)| known != name);
         config.environment.push((name.to_owned(), value.to_owned()));
     }

@@ -8,6 +8,26 @@ use k8s_openapi::api::resource::v1::ResourceClaim;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
+/// Why a pod can't use a ResourceClaim. The messages are upstream's.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum ClaimError {
+    #[error("claim {0}: ResourceClaim not created yet")]
+    NotCreated(String),
+    #[error("ResourceClaim {claim} was not created for Pod {pod} (Pod is not owner)")]
+    NotOwned { claim: String, pod: String },
+    #[error("pod {pod} ({pod_uid}) is not allowed to use ResourceClaim {claim} ({claim_uid})")]
+    NotReserved {
+        pod: String,
+        pod_uid: String,
+        claim: String,
+        claim_uid: String,
+    },
+    #[error("ResourceClaim {0}: not allocated")]
+    NotAllocated(String),
+    #[error("ResourceClaim {0} is not prepared")]
+    NotPrepared(String),
+}
+
 /// A claim that a pod uses.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PodClaim {
@@ -23,7 +43,7 @@ pub struct PodClaim {
 ///
 /// # Errors
 /// When a ResourceClaim hasn't been created from its template yet.
-pub fn pod_claims(pod: &Pod) -> Result<Vec<PodClaim>, String> {
+pub fn pod_claims(pod: &Pod) -> Result<Vec<PodClaim>, ClaimError> {
     let made = pod.status.iter();
     let made: Vec<_> = made
         .flat_map(|status| status.resource_claim_statuses.iter().flatten())
@@ -36,7 +56,7 @@ pub fn pod_claims(pod: &Pod) -> Result<Vec<PodClaim>, String> {
         let is_own = claim.resource_claim_name.is_none();
         let name = if is_own {
             let made = made.iter().find(|made| made.name == claim.name);
-            made.ok_or_else(|| format!("claim {}: ResourceClaim not created yet", claim.name))?
+            made.ok_or_else(|| ClaimError::NotCreated(claim.name.clone()))?
                 .resource_claim_name
                 .clone()
         } else {
@@ -55,29 +75,28 @@ pub fn pod_claims(pod: &Pod) -> Result<Vec<PodClaim>, String> {
 ///
 /// # Errors
 /// When the pod may not use the claim.
-pub fn drivers_for(claim: &ResourceClaim, of: &PodClaim, pod: &Pod) -> Result<BTreeSet<String>, String> {
+pub fn drivers_for(claim: &ResourceClaim, of: &PodClaim, pod: &Pod) -> Result<BTreeSet<String>, ClaimError> {
     let uid = pod.metadata.uid.as_deref().unwrap_or_default();
     let name = pod.metadata.name.as_deref().unwrap_or_default();
     let mut owners = claim.metadata.owner_references.iter().flatten();
     if of.is_own && !owners.any(|owner| owner.controller == Some(true) && owner.uid == uid) {
-        return Err(format!(
-            "ResourceClaim {} was not created for Pod {name} (Pod is not owner)",
-            of.claim
-        ));
+        let (claim, pod) = (of.claim.clone(), name.to_owned());
+        return Err(ClaimError::NotOwned { claim, pod });
     }
     let status = claim.status.as_ref();
     let mut users = status
         .iter()
         .flat_map(|status| status.reserved_for.iter().flatten());
     if !users.any(|user| user.uid == uid) {
-        return Err(format!(
-            "pod {name} ({uid}) is not allowed to use ResourceClaim {} ({})",
-            of.claim,
-            claim.metadata.uid.as_deref().unwrap_or_default()
-        ));
+        return Err(ClaimError::NotReserved {
+            pod: name.to_owned(),
+            pod_uid: uid.to_owned(),
+            claim: of.claim.clone(),
+            claim_uid: claim.metadata.uid.clone().unwrap_or_default(),
+        });
     }
     let allocation = status.and_then(|status| status.allocation.as_ref());
-    let allocation = allocation.ok_or_else(|| format!("ResourceClaim {}: not allocated", of.claim))?;
+    let allocation = allocation.ok_or_else(|| ClaimError::NotAllocated(of.claim.clone()))?;
     let devices = allocation.devices.iter();
     let results = devices.flat_map(|devices| devices.results.iter().flatten());
     Ok(results.map(|result| result.driver.clone()).collect())
@@ -199,7 +218,7 @@ impl ClaimTable {
     ///
     /// # Errors
     /// When a claim isn't prepared.
-    pub fn cdi_ids(&self, pod: &Pod, container: &Container) -> Result<Vec<String>, String> {
+    pub fn cdi_ids(&self, pod: &Pod, container: &Container) -> Result<Vec<String>, ClaimError> {
         let mut ids: Vec<String> = Vec::new();
         for id in self
             .devices(pod, container)?
@@ -217,7 +236,7 @@ impl ClaimTable {
     ///
     /// # Errors
     /// When a claim isn't prepared.
-    pub fn devices(&self, pod: &Pod, container: &Container) -> Result<Vec<ClaimedDevice>, String> {
+    pub fn devices(&self, pod: &Pod, container: &Container) -> Result<Vec<ClaimedDevice>, ClaimError> {
         let uses = container.resources.iter();
         let uses: Vec<_> = uses
             .flat_map(|resources| resources.claims.iter().flatten())
@@ -232,7 +251,7 @@ impl ClaimTable {
             for used in own {
                 let mut entries = self.claims.values();
                 let entry = entries.find(|entry| entry.name == claim.claim && entry.pods.contains(pod_uid));
-                let entry = entry.ok_or_else(|| format!("ResourceClaim {} is not prepared", claim.claim))?;
+                let entry = entry.ok_or_else(|| ClaimError::NotPrepared(claim.claim.clone()))?;
                 for (driver, devices) in &entry.drivers {
                     let devices = devices.iter().flatten();
                     for device in devices.filter(|device| is_for(device, used.request.as_deref())) {

@@ -10,6 +10,29 @@ use quantity::whole;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
+/// Why no devices can be chosen for a container. The messages are upstream's.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum DeviceChoiceError {
+    #[error("pod \"{pod_uid}\" container \"{}\" changed request for resource \"{}\" from {before} to {}", .request.container, .request.resource, .request.amount)]
+    RequestChanged {
+        pod_uid: String,
+        request: DeviceRequest,
+        before: usize,
+    },
+    #[error("previously allocated devices are no longer healthy; cannot allocate unhealthy devices {0}")]
+    BecameUnhealthy(String),
+    #[error("no healthy devices present; cannot allocate unhealthy devices {0}")]
+    NoneHealthy(String),
+    #[error(
+        "requested number of devices unavailable for {resource}. Requested: {requested}, Available: {available}"
+    )]
+    TooFew {
+        resource: String,
+        requested: usize,
+        available: usize,
+    },
+}
+
 /// A container's request for devices of one extended resource.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DeviceRequest {
@@ -170,13 +193,13 @@ impl DeviceTable {
     /// Returns the healthy devices that a container can choose from. `None` if its devices are already allocated.
     ///
     /// # Errors
-    /// When there aren't enough healthy devices. The messages are upstream's.
+    /// When there aren't enough healthy devices.
     pub fn choose(
         &self,
         model: &PodModel,
         need: &DeviceRequest,
         healthy: &BTreeSet<String>,
-    ) -> Result<Option<DeviceChoice>, String> {
+    ) -> Result<Option<DeviceChoice>, DeviceChoiceError> {
         let DeviceRequest {
             container,
             resource,
@@ -184,23 +207,19 @@ impl DeviceTable {
         } = need;
         if let Some(given) = self.given(&model.uid, container, resource) {
             if given.ids.len() != *amount {
-                return Err(format!(
-                    "pod \"{}\" container \"{container}\" changed request for resource \"{resource}\" from {} to {amount}",
-                    model.uid,
-                    given.ids.len()
-                ));
+                return Err(DeviceChoiceError::RequestChanged {
+                    pod_uid: model.uid.clone(),
+                    request: need.clone(),
+                    before: given.ids.len(),
+                });
             }
             if !given.ids.is_subset(healthy) {
-                return Err(format!(
-                    "previously allocated devices are no longer healthy; cannot allocate unhealthy devices {resource}"
-                ));
+                return Err(DeviceChoiceError::BecameUnhealthy(resource.clone()));
             }
             return Ok(None);
         }
         if healthy.is_empty() {
-            return Err(format!(
-                "no healthy devices present; cannot allocate unhealthy devices {resource}"
-            ));
+            return Err(DeviceChoiceError::NoneHealthy(resource.clone()));
         }
         let certain: BTreeSet<String> = self.reusable(model, need).into_iter().take(*amount).collect();
         let missing = amount - certain.len();
@@ -211,10 +230,11 @@ impl DeviceTable {
             .collect();
         let free: BTreeSet<String> = healthy.iter().filter(|id| !taken.contains(id)).cloned().collect();
         if free.len() < missing {
-            return Err(format!(
-                "requested number of devices unavailable for {resource}. Requested: {missing}, Available: {}",
-                free.len()
-            ));
+            return Err(DeviceChoiceError::TooFew {
+                resource: resource.clone(),
+                requested: missing,
+                available: free.len(),
+            });
         }
         Ok(Some(DeviceChoice {
             certain,
@@ -328,7 +348,8 @@ mod tests {
     /// Gives each container what it asks for, without preferences.
     fn give_all(table: &mut DeviceTable, model: &PodModel, healthy: &BTreeSet<String>) -> Result<(), String> {
         for need in device_requests(model, |name| name == GPU) {
-            if let Some(choice) = table.choose(model, &need, healthy)? {
+            let choice = table.choose(model, &need, healthy);
+            if let Some(choice) = choice.map_err(|error| error.to_string())? {
                 let given = AllocatedDevices {
                     ids: choice.finish(&[]),
                     ..AllocatedDevices::default()

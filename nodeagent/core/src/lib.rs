@@ -45,7 +45,7 @@ mod status;
 mod volumes;
 
 pub use admission::{ResizePending, has_same_requests, os_mismatch, rejection, resize_pending};
-pub use cdi::{CdiSpec, add_devices, supports_cdi};
+pub use cdi::{CdiError, CdiSpec, add_devices, supports_cdi};
 pub use cgroup_driver::CgroupDriver;
 pub use container::{
     ClassShares, ConfigError, EnvironmentSources, NodeInfo, PodCgroups, QosClass, References, VolumePaths,
@@ -56,11 +56,11 @@ pub use container::{
 pub use cri_log::{LogLine, LogOptions, LogSelector, parse_line, parse_stream, tail_offset};
 pub use csi::{CsiRecord, CsiVolume};
 pub use device_claims::{
-    ClaimTable, ClaimedDevice, PodClaim, PreparedClaim, PreparedDevice, drivers_for, pod_claims,
+    ClaimError, ClaimTable, ClaimedDevice, PodClaim, PreparedClaim, PreparedDevice, drivers_for, pod_claims,
 };
 pub use device_plugins::{
-    AllocatedDevices, DeviceChoice, DeviceEdits, DeviceRequest, DeviceTable, device_requests,
-    is_extended_resource,
+    AllocatedDevices, DeviceChoice, DeviceChoiceError, DeviceEdits, DeviceRequest, DeviceTable,
+    device_requests, is_extended_resource,
 };
 pub use dns::{
     DnsCache, DnsOutcome, DnsZone, Forwarding, ForwardingError, MAX_UDP_MESSAGE, finish_chase, question_name,

@@ -6,7 +6,7 @@
 #[cfg(test)]
 mod tests;
 
-use crate::keyring::{DOCKER_HUB, RegistryAuth, registry_of};
+use crate::keyring::{CredentialsError, DOCKER_HUB, RegistryAuth, registry_of};
 use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -21,7 +21,19 @@ const DOCKER_HUB_HOST: &str = "registry-1.docker.io";
 #[error("{field}: {problem}")]
 pub struct RegistriesError {
     field: String,
-    problem: String,
+    problem: Problem,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+enum Problem {
+    #[error("{0}")]
+    Rule(&'static str),
+    #[error("the path `{0}` must be absolute")]
+    RelativePath(String),
+    #[error("no_proxy: {0:?} is not a host, domain or CIDR")]
+    NoProxy(String),
+    #[error(transparent)]
+    Credentials(#[from] CredentialsError),
 }
 
 /// The contents of `registries.yaml`, before validation.
@@ -228,7 +240,7 @@ impl Registries {
         name: &str,
         mut endpoints: Vec<Endpoint>,
         are_final: bool,
-    ) -> Result<(), String> {
+    ) -> Result<(), Problem> {
         let name = if name == DEFAULT_DIR { ANY } else { name };
         check_name(name)?;
         // TOML doesn't allow duplicate tables.
@@ -239,23 +251,23 @@ impl Registries {
         Ok(())
     }
 
-    fn add_config(&mut self, name: &str, entry: ConfigEntry) -> Result<(), String> {
+    fn add_config(&mut self, name: &str, entry: ConfigEntry) -> Result<(), Problem> {
         check_name(name)?;
         let host = real_host(name);
         if let Some(tls) = entry.tls {
             if tls.cert_file.is_some() != tls.key_file.is_some() {
-                return Err("cert_file and key_file must be given together".to_owned());
+                return Err(Problem::Rule("cert_file and key_file must be given together"));
             }
             if let Some(path) = tls.files().find(|path| !path.starts_with('/')) {
-                return Err(format!("the path `{path}` must be absolute"));
+                return Err(Problem::RelativePath(path.clone()));
             }
             self.tls.insert(host.to_owned(), tls);
         }
         let Some(entry) = entry.auth else { return Ok(()) };
         if name == ANY {
-            return Err(
-                "credentials need a host; otherwise any pod could have them sent anywhere".to_owned(),
-            );
+            return Err(Problem::Rule(
+                "credentials need a host; otherwise any pod could have them sent anywhere",
+            ));
         }
         let plain = RegistryAuth {
             username: entry.username,
@@ -263,11 +275,11 @@ impl Registries {
             identity_token: entry.identity_token,
             server: format!("https://{host}"),
         };
-        let auth = plain
-            .with_encoded(&entry.auth)
-            .map_err(|error| error.to_string())?;
+        let auth = plain.with_encoded(&entry.auth)?;
         if auth.username.is_empty() && auth.identity_token.is_empty() {
-            return Err("auth needs a username and a password, `auth`, or an identity_token".to_owned());
+            return Err(Problem::Rule(
+                "auth needs a username and a password, `auth`, or an identity_token",
+            ));
         }
         self.auth.insert(host.to_owned(), auth);
         Ok(())
@@ -276,15 +288,19 @@ impl Registries {
 
 impl Endpoint {
     /// Parses a mirror's URL. Errors don't quote it, because it may hold a password.
-    fn parse(url: &str) -> Result<Self, String> {
+    fn parse(url: &str) -> Result<Self, Problem> {
         let (scheme, rest) = url.split_once("://").unwrap_or(("https", url));
         let rest = rest.trim_end_matches('/');
         let (host, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
         if host.contains('@') {
-            return Err("a URL can't have credentials; put them under `configs`".to_owned());
+            return Err(Problem::Rule(
+                "a URL can't have credentials; put them under `configs`",
+            ));
         }
         if !matches!(scheme, "http" | "https") || !is_host(host) || !is_plain(path) {
-            return Err("expected a URL like https://mirror.example.com:5000".to_owned());
+            return Err(Problem::Rule(
+                "expected a URL like https://mirror.example.com:5000",
+            ));
         }
         Ok(Self {
             url: format!("{scheme}://{rest}"),
@@ -311,16 +327,16 @@ impl Tls {
 }
 
 impl Proxy {
-    fn check(&self) -> Result<(), String> {
+    fn check(&self) -> Result<(), Problem> {
         for url in self.http_proxy.iter().chain(&self.https_proxy) {
             let (scheme, rest) = url.split_once("://").unwrap_or(("http", url));
             let host = rest.rsplit('@').next().unwrap_or(rest).trim_end_matches('/');
             if !matches!(scheme, "http" | "https" | "socks5") || !is_host(host) || !is_plain(url) {
-                return Err("expected a URL like http://proxy.example.com:3128".to_owned());
+                return Err(Problem::Rule("expected a URL like http://proxy.example.com:3128"));
             }
         }
         match self.no_proxy.iter().find(|entry| !is_plain(entry)) {
-            Some(entry) => Err(format!("no_proxy: {entry:?} is not a host, domain or CIDR")),
+            Some(entry) => Err(Problem::NoProxy(entry.clone())),
             None => Ok(()),
         }
     }
@@ -332,7 +348,7 @@ pub fn toml_string(text: &str) -> String {
     json.replace('\u{7f}', "\\u007f")
 }
 
-fn at(field: &str) -> impl Fn(String) -> RegistriesError {
+fn at(field: &str) -> impl Fn(Problem) -> RegistriesError {
     move |problem| RegistriesError {
         field: field.to_owned(),
         problem,
@@ -346,11 +362,13 @@ fn real_host(registry: &str) -> &str {
     }
 }
 
-fn check_name(name: &str) -> Result<(), String> {
+fn check_name(name: &str) -> Result<(), Problem> {
     if name == ANY || is_host(name) {
         return Ok(());
     }
-    Err("expected a host like registry.example.com:5000, without a scheme or path, or `*`".to_owned())
+    Err(Problem::Rule(
+        "expected a host like registry.example.com:5000, without a scheme or path, or `*`",
+    ))
 }
 
 /// Whether `text` is a host name or IP address with an optional port. Such a text is safe as a directory name.

@@ -20,13 +20,28 @@ use quantity::Quantity;
 #[error("`{entry}`: {problem}")]
 pub struct SettingError {
     entry: String,
-    problem: String,
+    problem: Problem,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+enum Problem {
+    #[error("{0}")]
+    Rule(&'static str),
+    #[error("expected {0}")]
+    Form(&'static str),
+    #[error("{what} must be one of {}", .allowed.join(", "))]
+    NotOneOf {
+        what: &'static str,
+        allowed: Vec<&'static str>,
+    },
+    #[error("{0} must have up to 63 letters, digits, `-`, `_` and `.`, with a letter or digit at both ends")]
+    Name(&'static str),
 }
 
 /// Calls `take` with each entry.
 fn each<T: AsRef<str>>(
     entries: &[T],
-    mut take: impl FnMut(&str) -> Result<(), String>,
+    mut take: impl FnMut(&str) -> Result<(), Problem>,
 ) -> Result<(), SettingError> {
     let entries = entries.iter().map(|entry| entry.as_ref().trim());
     entries.filter(|entry| !entry.is_empty()).try_for_each(|entry| {
@@ -38,16 +53,16 @@ fn each<T: AsRef<str>>(
 }
 
 /// Splits `entry` at `separator`. `form` describes the expected syntax in the error.
-fn pair<'a>(entry: &'a str, separator: char, form: &str) -> Result<(&'a str, &'a str), String> {
+fn pair<'a>(entry: &'a str, separator: char, form: &'static str) -> Result<(&'a str, &'a str), Problem> {
     let parts = entry.split_once(separator);
-    let (key, value) = parts.ok_or_else(|| format!("expected {form}"))?;
+    let (key, value) = parts.ok_or(Problem::Form(form))?;
     Ok((key.trim(), value.trim()))
 }
 
-fn quantity(text: &str) -> Result<Quantity, String> {
+fn quantity(text: &str) -> Result<Quantity, Problem> {
     match text.parse::<Quantity>() {
-        Ok(amount) if amount.is_negative() => Err("the quantity is negative".to_owned()),
+        Ok(amount) if amount.is_negative() => Err(Problem::Rule("the quantity is negative")),
         Ok(amount) => Ok(amount),
-        Err(_) => Err("expected a quantity, such as 500Mi".to_owned()),
+        Err(_) => Err(Problem::Form("a quantity, such as 500Mi")),
     }
 }

@@ -22,18 +22,18 @@ use crate::rule_states::RuleStates;
 use crate::runtime::Runtime;
 use crate::service_proxy;
 use crate::shutdown;
-use crate::tasks::supervised;
+use crate::tasks::{self, supervised};
 use anyhow::Context as _;
 use futures::future::BoxFuture;
 use k8s_openapi::api::core::v1::{Node, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kube::api::Api;
 use kube::runtime::watcher;
-use kubeclient::{ClientConfig, Credentials, EventKind, EventRecorder, Informer, Servers, Store};
+use kubeclient::{ClientConfig, Credentials, EventKind, EventRecorder, Informer, Servers, Writer};
 use nodeagent_core::{DnsSettings, Registries};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
-use support::{Env, panics};
+use support::Env;
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
@@ -231,7 +231,7 @@ impl NodeAgent {
                     }
                 };
                 let rotate = || certificates.rotate(&client, Some(identity.clone()), replace);
-                panics::supervise("certificate rotation", rotate).await;
+                tasks::supervise("certificate rotation", rotate).await;
                 Ok(())
             });
         }
@@ -253,7 +253,7 @@ impl NodeAgent {
                 node::watch_name_servers,
             ));
             let (context, slices, cancel) = (Arc::clone(&context), slices.store().clone(), cancel.clone());
-            tasks.spawn(panics::supervise("DNS server", move || {
+            tasks.spawn(tasks::supervise("DNS server", move || {
                 cluster_dns::serve(Arc::clone(&context), slices.clone(), cancel.clone())
             }));
         }
@@ -279,7 +279,8 @@ impl NodeAgent {
         };
         let pods = Informer::new(Api::all(client.clone()), selection.fields(&bound), &env);
         let mirrors = pods.store().clone();
-        let statics = Store::empty();
+        let manifests = Arc::new(Writer::default());
+        let statics = manifests.store().clone();
         // Install the NetworkPolicy gate before any pod can start.
         if let Some(sink) = service_rules {
             let own = OwnPods {
@@ -291,8 +292,8 @@ impl NodeAgent {
         // Read static pods before the node is registered, because the API server may be one of them.
         tasks.spawn(supervised(
             "manifest reader",
-            (running(), statics.clone()),
-            |((context, pods), statics)| pod::watch_manifests(context, pods, statics),
+            (running(), manifests),
+            |((context, pods), manifests)| pod::watch_manifests(context, pods, manifests),
         ));
         let (pods, services, stop) = (Arc::new(pods), Arc::new(services), cancel.clone());
         tasks.spawn(supervised(
@@ -340,7 +341,7 @@ impl NodeAgent {
             pod::rotate_logs(context, pods)
         }));
         let (served, pods) = running();
-        tasks.spawn(panics::supervise("HTTPS server", move || {
+        tasks.spawn(tasks::supervise("HTTPS server", move || {
             endpoints::serve(Arc::clone(&served), Arc::clone(&pods), cancel.clone())
         }));
         tasks.spawn(supervised(

@@ -15,17 +15,16 @@ pub(crate) async fn add(
     context: &Context,
     ids: Vec<String>,
     config: &mut ContainerConfig,
-) -> Result<(), String> {
+) -> anyhow::Result<()> {
     if ids.is_empty() {
         return Ok(());
     }
-    let health = context.runtime.health().await;
-    let health = health.map_err(|error| error.to_string())?;
+    let health = context.runtime.health().await?;
     if supports_cdi(&health.name, &health.version) {
         config.cdi_devices = ids;
         return Ok(());
     }
-    add_devices(config, &ids, &specifications(context).await)
+    Ok(add_devices(config, &ids, &specifications(context).await)?)
 }
 
 async fn specifications(context: &Context) -> Vec<CdiSpec> {

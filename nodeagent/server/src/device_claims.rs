@@ -9,12 +9,34 @@ pub(crate) use driver::DeviceDriver;
 use crate::host::NodeHost;
 use k8s_openapi::api::resource::v1::ResourceClaim;
 use kube::{Api, Client};
-use nodeagent_core::{ClaimTable, ClaimedDevice, PodClaim, PodContainer, PodModel, drivers_for, pod_claims};
+use nodeagent_core::{
+    ClaimError, ClaimTable, ClaimedDevice, PodClaim, PodContainer, PodModel, drivers_for, pod_claims,
+};
 use std::collections::BTreeMap;
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
 const FILE: &str = "device-claims.json";
+
+/// Why a ResourceClaim can't be prepared or unprepared. The variants for a driver's failure start with the gRPC method.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum DraError {
+    #[error("fetch ResourceClaim {0}: {1}")]
+    Fetch(String, Box<kube::Error>),
+    #[error(transparent)]
+    Claim(#[from] ClaimError),
+    #[error("failed to write the checkpoint of ResourceClaims: {0}")]
+    Checkpoint(io::Error),
+    #[error("DRA driver {0} is not registered")]
+    NoDriver(String),
+    #[error("{}: {}", .0, .1.message())]
+    Call(&'static str, tonic::Status),
+    #[error("{0} skipped 1 ResourceClaims")]
+    Skipped(&'static str),
+    #[error("{0} failed for ResourceClaim {1}: {2}")]
+    Rejected(&'static str, String, String),
+}
 
 pub(crate) struct DeviceClaims {
     client: Client,
@@ -50,9 +72,9 @@ impl DeviceClaims {
         self.drivers().contains_key(name)
     }
 
-    fn driver(&self, name: &str) -> Result<DeviceDriver, String> {
+    fn driver(&self, name: &str) -> Result<DeviceDriver, DraError> {
         let driver = self.drivers().get(name).cloned();
-        driver.ok_or_else(|| format!("DRA driver {name} is not registered"))
+        driver.ok_or_else(|| DraError::NoDriver(name.to_owned()))
     }
 
     fn drivers(&self) -> std::sync::MutexGuard<'_, BTreeMap<String, DeviceDriver>> {
@@ -67,7 +89,7 @@ impl DeviceClaims {
     }
 
     /// Reads or changes the table. Changes are written to disk first.
-    async fn with_table<T>(&self, change: impl FnOnce(&mut ClaimTable) -> T) -> Result<T, String> {
+    async fn with_table<T>(&self, change: impl FnOnce(&mut ClaimTable) -> T) -> Result<T, DraError> {
         let mut table = self.table.lock().await;
         let mut next = match table.as_ref() {
             Some(table) => table.clone(),
@@ -77,7 +99,7 @@ impl DeviceClaims {
         let result = change(&mut next);
         if next != before {
             let written = self.host.replace_file(&self.path, &next.to_json()).await;
-            written.map_err(|error| format!("failed to write the checkpoint of ResourceClaims: {error}"))?;
+            written.map_err(DraError::Checkpoint)?;
         }
         *table = Some(next);
         Ok(result)
@@ -87,12 +109,12 @@ impl DeviceClaims {
     ///
     /// # Errors
     /// When a claim can't be used now.
-    pub async fn prepare(&self, model: &PodModel) -> Result<(), String> {
+    pub async fn prepare(&self, model: &PodModel) -> Result<(), DraError> {
         let claims = pod_claims(&model.pod)?;
         let api: Api<ResourceClaim> = Api::namespaced(self.client.clone(), &model.namespace);
         for claim in &claims {
             let found = api.get(&claim.claim).await;
-            let found = found.map_err(|error| format!("fetch ResourceClaim {}: {error}", claim.claim))?;
+            let found = found.map_err(|error| DraError::Fetch(claim.claim.clone(), Box::new(error)))?;
             self.prepare_claim(model, claim, &found).await?;
         }
         Ok(())
@@ -103,7 +125,7 @@ impl DeviceClaims {
         model: &PodModel,
         claim: &PodClaim,
         found: &ResourceClaim,
-    ) -> Result<(), String> {
+    ) -> Result<(), DraError> {
         let drivers = drivers_for(found, claim, &model.pod)?;
         let uid = found.metadata.uid.as_deref().unwrap_or_default();
         let lock = self.lock_for(uid);
@@ -124,7 +146,7 @@ impl DeviceClaims {
     ///
     /// # Errors
     /// When a driver is unavailable or fails.
-    pub async fn release(&self, pod: &str) -> Result<(), String> {
+    pub async fn release(&self, pod: &str) -> Result<(), DraError> {
         for uid in self.with_table(|table| table.leave(pod)).await? {
             let lock = self.lock_for(&uid);
             let _guard = lock.lock().await;
@@ -156,9 +178,9 @@ impl DeviceClaims {
     ///
     /// # Errors
     /// When a claim isn't prepared.
-    pub async fn cdi_ids(&self, model: &PodModel, container: &PodContainer) -> Result<Vec<String>, String> {
+    pub async fn cdi_ids(&self, model: &PodModel, container: &PodContainer) -> Result<Vec<String>, DraError> {
         let ids = |table: &mut ClaimTable| table.cdi_ids(&model.pod, &container.spec);
-        self.with_table(ids).await?
+        Ok(self.with_table(ids).await??)
     }
 
     /// Returns the devices that a container claims.
@@ -169,8 +191,8 @@ impl DeviceClaims {
         &self,
         model: &PodModel,
         container: &PodContainer,
-    ) -> Result<Vec<ClaimedDevice>, String> {
+    ) -> Result<Vec<ClaimedDevice>, DraError> {
         let devices = |table: &mut ClaimTable| table.devices(&model.pod, &container.spec);
-        self.with_table(devices).await?
+        Ok(self.with_table(devices).await??)
     }
 }

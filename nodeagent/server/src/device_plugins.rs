@@ -15,15 +15,18 @@ mod registration;
 
 pub(crate) use offers::ContainerDevices;
 
+use crate::grpc_client::DriverError;
 use crate::host::NodeHost;
 use k8s_openapi::api::core::v1::ResourceStatus;
 use nodeagent_core::{
-    AllocatedDevices, ContainerConfig, DeviceRequest, DeviceTable, PodContainer, PodModel, device_requests,
+    AllocatedDevices, ContainerConfig, DeviceChoiceError, DeviceRequest, DeviceTable, PodContainer, PodModel,
+    device_requests,
 };
 use offers::State;
 use plugin::Plugin;
 use registration::Registered;
 use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::{Notify, mpsc};
@@ -33,12 +36,33 @@ const FILE: &str = "device-plugins.json";
 const BACKLOG: usize = 16;
 
 /// Why devices couldn't be allocated to a pod.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug, thiserror::Error)]
 pub(crate) enum AllocationError {
-    /// The allocation may succeed later.
-    Retryable(String),
-    /// The pod can't run on this node.
-    Final(String),
+    #[error("cannot allocate unregistered device {0}")]
+    UnknownResource(String),
+    #[error("the device plugin for {0} is not registered")]
+    PluginGone(String),
+    #[error(transparent)]
+    Choice(#[from] DeviceChoiceError),
+    #[error("device plugin GetPreferredAllocation rpc failed with err: {0}")]
+    Preference(DriverError),
+    #[error(transparent)]
+    Allocate(DriverError),
+    #[error("no containers return in allocation response")]
+    EmptyResponse,
+    #[error("failed to write the device checkpoint: {0}")]
+    Checkpoint(io::Error),
+}
+
+impl AllocationError {
+    /// Whether the allocation may succeed later. Otherwise the pod can't run on this node.
+    pub fn is_retryable(&self) -> bool {
+        match self {
+            Self::PluginGone(_) | Self::Checkpoint(_) => true,
+            Self::Preference(error) | Self::Allocate(error) => matches!(error, DriverError::Unavailable(_)),
+            Self::UnknownResource(_) | Self::Choice(_) | Self::EmptyResponse => false,
+        }
+    }
 }
 
 pub(crate) struct DevicePlugins {
@@ -91,11 +115,10 @@ impl DevicePlugins {
         Arc::clone(locks.entry(resource.to_owned()).or_default())
     }
 
-    async fn write(&self) -> Result<(), String> {
+    async fn write(&self) -> io::Result<()> {
         let _writing = self.writing.lock().await;
         let text = self.locked().table.to_json();
-        let written = self.host.replace_file(&self.path, &text).await;
-        written.map_err(|error| format!("failed to write the device checkpoint: {error}"))
+        self.host.replace_file(&self.path, &text).await
     }
 
     /// Returns the total and the healthy number of devices for each resource.
@@ -124,10 +147,7 @@ impl DevicePlugins {
         let (plugin, choice) = {
             let state = self.locked();
             let (plugin, healthy) = state.offers.plugin(&need.resource)?;
-            let choice = state
-                .table
-                .choose(model, need, &healthy)
-                .map_err(AllocationError::Final)?;
+            let choice = state.table.choose(model, need, &healthy)?;
             (plugin, choice)
         };
         let Some(choice) = choice else {
@@ -138,7 +158,7 @@ impl DevicePlugins {
         let edits = plugin.allocate(&ids).await?;
         let given = AllocatedDevices { ids, edits };
         self.locked().table.give(&model.uid, need, given);
-        self.write().await.map_err(AllocationError::Retryable)
+        self.write().await.map_err(AllocationError::Checkpoint)
     }
 
     /// Adds a container's devices to its configuration. Returns the CDI IDs that remain to be applied.
@@ -150,7 +170,7 @@ impl DevicePlugins {
     ///
     /// # Errors
     /// When a plugin can't make its devices ready.
-    pub async fn pre_start(&self, model: &PodModel, container: &PodContainer) -> Result<(), String> {
+    pub async fn pre_start(&self, model: &PodModel, container: &PodContainer) -> Result<(), DriverError> {
         let plugins: Vec<(Plugin, BTreeSet<String>)> = {
             let state = self.locked();
             let given = state.table.of_container(&model.uid, container.name());
@@ -170,7 +190,7 @@ impl DevicePlugins {
     ///
     /// # Errors
     /// When the checkpoint can't be written.
-    pub async fn release(&self, pod: &str) -> Result<(), String> {
+    pub async fn release(&self, pod: &str) -> io::Result<()> {
         let had_some = self.locked().table.release(pod);
         if had_some {
             self.write().await?;
@@ -183,8 +203,7 @@ impl DevicePlugins {
     pub async fn tidy(&self, is_here: impl Fn(&str) -> bool) {
         let is_new = self.locked().tidy(is_here);
         if is_new && let Err(error) = self.write().await {
-            tracing::warn!(
-                error,
+            tracing::warn!(%error,
                 "failed to write the device checkpoint after releasing devices"
             );
         }
@@ -215,8 +234,7 @@ impl DevicePlugins {
         let is_new = self.locked().listed(from, devices);
         self.status_due.notify_one();
         if is_new && let Err(error) = self.write().await {
-            tracing::warn!(
-                error,
+            tracing::warn!(%error,
                 "failed to write the device checkpoint; after a restart, pods won't wait for this plugin"
             );
         }
@@ -224,7 +242,7 @@ impl DevicePlugins {
 
     fn gone(&self, from: &Registered) {
         if self.locked().gone(from) {
-            tracing::info!(resource = from.resource, "a device plugin has disconnected");
+            tracing::info!("a device plugin has disconnected");
             self.status_due.notify_one();
         }
     }

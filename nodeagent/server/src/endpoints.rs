@@ -17,7 +17,7 @@ mod upgrade;
 use crate::context::Context;
 use crate::node::{Certificates, Purpose};
 use crate::pod::PodManager;
-use crate::tasks::EXECUTOR;
+use crate::tasks::{self, EXECUTOR};
 use anyhow::Context as _;
 use http::StatusCode;
 use hyper::service::service_fn;
@@ -75,7 +75,7 @@ pub(crate) async fn serve(
                     }
                 };
                 let rotate = || certificates.rotate(&client, kept.clone(), replace);
-                panics::supervise("certificate rotation", rotate).await;
+                tasks::supervise("certificate rotation", rotate).await;
                 Ok(())
             });
             Some(tls)

@@ -10,6 +10,16 @@ use tonic_prost::ProstCodec;
 /// The limit for a response. A valid one has only two bytes.
 const MAX_RESPONSE_BYTES: usize = 10 << 10;
 
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum HealthError {
+    #[error("failed to connect for a gRPC health check: {0}")]
+    Connect(tonic::transport::Error),
+    #[error("service unhealthy: {}", .0.message())]
+    Call(tonic::Status),
+    #[error("service unhealthy (responded with status {0})")]
+    NotServing(i32),
+}
+
 #[derive(Clone, PartialEq, prost::Message)]
 struct HealthCheckRequest {
     #[prost(string, tag = "1")]
@@ -27,7 +37,7 @@ struct HealthCheckResponse {
 ///
 /// # Errors
 /// When the call fails, or the status isn't `SERVING`.
-pub(crate) async fn check(stream: BoxedIo, service: &str) -> Result<(), String> {
+pub(crate) async fn check(stream: BoxedIo, service: &str) -> Result<(), HealthError> {
     let mut stream = Some(stream);
     let connector = tower::service_fn(move |_: Uri| {
         let stream = stream.take();
@@ -41,9 +51,9 @@ pub(crate) async fn check(stream: BoxedIo, service: &str) -> Result<(), String> 
         .executor(crate::tasks::EXECUTOR)
         .connect_with_connector(connector)
         .await
-        .map_err(|error| format!("failed to connect for a gRPC health check: {error}"))?;
+        .map_err(HealthError::Connect)?;
     let mut client = Grpc::new(channel).max_decoding_message_size(MAX_RESPONSE_BYTES);
-    client.ready().await.map_err(|error| error.to_string())?;
+    client.ready().await.map_err(HealthError::Connect)?;
     let request = tonic::Request::new(HealthCheckRequest {
         service: service.to_owned(),
     });
@@ -52,9 +62,9 @@ pub(crate) async fn check(stream: BoxedIo, service: &str) -> Result<(), String> 
     let response = client
         .unary(request, path, codec)
         .await
-        .map_err(|status| format!("service unhealthy: {}", status.message()))?;
+        .map_err(HealthError::Call)?;
     match response.into_inner().status {
         1 => Ok(()),
-        status => Err(format!("service unhealthy (responded with status {status})")),
+        status => Err(HealthError::NotServing(status)),
     }
 }

@@ -4,6 +4,7 @@
 
 mod atomic_files;
 mod cgroups;
+pub(crate) mod command;
 mod directories;
 mod disks;
 mod empty_dir;

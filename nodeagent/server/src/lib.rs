@@ -19,6 +19,7 @@ mod device_claims;
 mod device_plugins;
 mod dns_server;
 mod endpoints;
+mod grpc_client;
 mod grpc_health;
 mod host;
 mod image_records;
@@ -42,7 +43,6 @@ mod shutdown;
 mod spdy;
 mod tasks;
 mod tls;
-mod unix_channel;
 mod unix_server;
 
 pub use agent::NodeAgent;

@@ -3,12 +3,13 @@
 use crate::containerd::{self, Containerd, Importer, Preload};
 use crate::host::{LinuxHost, protect_directories};
 use crate::runtime::{CriRuntime, external};
+use crate::tasks;
 use crate::{NodeAgent, NodeAgentConfig, registries};
 use anyhow::Context as _;
 use futures::future::BoxFuture;
 use nodeagent_core::Registries;
 use std::sync::Arc;
-use support::{Env, panics};
+use support::Env;
 use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
@@ -40,7 +41,7 @@ async fn live(config: NodeAgentConfig, env: Env, cancel: CancellationToken) -> a
     }
     let sources = config.registries.clone();
     let _following = AbortOnDropHandle::new(tokio::spawn(async move {
-        panics::supervise("registry settings", || {
+        tasks::supervise("registry settings", || {
             registries::follow(&sources, is_external, &current)
         })
         .await;
@@ -63,7 +64,7 @@ async fn live(config: NodeAgentConfig, env: Env, cancel: CancellationToken) -> a
     let stop = supervised.clone();
     let mut supervisor = tokio::spawn(async move {
         let run = || containerd.supervise(stop.clone(), || ready.notify_one());
-        panics::supervise("runtime supervisor", run).await
+        tasks::supervise("runtime supervisor", run).await
     });
     let agent = agent(config, env, runtime, settings).with_preload(images);
     let result = tokio::select! {
@@ -131,7 +132,7 @@ fn preload(
     let (config, runtime) = (config.clone(), runtime.clone());
     let task = tokio::spawn(async move {
         ready.notified().await;
-        panics::supervise("image import", || {
+        tasks::supervise("image import", || {
             containerd::preload(&config, &runtime, &importer, &progress)
         })
         .await;

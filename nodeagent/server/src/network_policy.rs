@@ -13,8 +13,9 @@ mod watches;
 use crate::context::Context;
 use crate::network_rules::RejectionEvents;
 use crate::nftables::{RECHECK, RulesetSink, TableState};
-use crate::policy_gate::{BACKLOG, Gate, NotIsolated, Request};
+use crate::policy_gate::{BACKLOG, Gate, NotIsolated, Request, RulesError};
 use crate::rule_states::Rules;
+use crate::tasks;
 use k8s_openapi::api::core::v1::Pod;
 use kubeclient::{EventKind, Store};
 use nodeagent_core::{
@@ -25,7 +26,7 @@ use sandboxes::Sandboxes;
 use scopes::Scopes;
 use std::sync::Arc;
 use std::time::Duration;
-use support::{Backoff, panics};
+use support::Backoff;
 use tokio::sync::{Mutex, mpsc};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -57,7 +58,7 @@ pub(crate) fn enforce(
     let policies = context.policy_gate.get_or_init(|| gate).policies().clone();
     let requests = Arc::new(Mutex::new(requests));
     Rules::NetworkPolicies.set_pending(&context);
-    panics::supervise("policy writer", move || {
+    tasks::supervise("policy writer", move || {
         Rules::NetworkPolicies.set_pending(&context);
         let writer = Writer {
             context: Arc::clone(&context),
@@ -175,7 +176,7 @@ impl Writer {
         result.is_ok()
     }
 
-    async fn write(&mut self, mut input: PolicyInput) -> Result<(), String> {
+    async fn write(&mut self, mut input: PolicyInput) -> Result<(), RulesError> {
         let config = &self.context.config;
         let dns = config.own_dns.iter().chain(&config.cluster_dns);
         input.dns = dns.filter_map(|address| address.parse().ok()).collect();
@@ -185,12 +186,7 @@ impl Writer {
         input.bridge = config.network_plugin.is_none().then_some(POD_BRIDGE);
         let has_policies = !input.policies.is_empty();
         let is_bridged = input.local.iter().any(|pod| pod.port.is_some());
-        let plan =
-            tokio::task::spawn_blocking(move || panics::contain("policy plan", || plan_policies(&input)));
-        let plan = plan
-            .await
-            .map_err(|error| error.to_string())?
-            .map_err(|error| error.to_string())?;
+        let plan = tasks::blocking_as("policy plan", move || Ok(plan_policies(&input))).await?;
         self.rejections
             .report(&self.context, &self.watches.policies, plan.rejected);
         if self.written != plan.text {
@@ -203,7 +199,7 @@ impl Writer {
         if self.table_state == TableState::Lost {
             self.sink.apply(&self.written).await?;
             if !has_policies && let Err(error) = self.sink.apply(&bridge_rules_removal()).await {
-                tracing::debug!(error, "failed to remove the bridge's rules");
+                tracing::debug!(%error, "failed to remove the bridge's rules");
             }
             self.table_state = TableState::Present(Instant::now());
         }
@@ -226,6 +222,7 @@ impl Writer {
                     self.sink
                         .apply(&exemption_rules(&sandboxes::addresses(&request.sandbox)))
                         .await
+                        .map_err(RulesError::from)
                 }
                 _ => {
                     waiting.push(request);

@@ -14,7 +14,7 @@ impl Rules {
     }
 
     /// Records the result of an attempt to write these rules.
-    pub fn report(self, context: &Context, result: &Result<(), String>) {
+    pub fn report(self, context: &Context, result: &Result<(), impl Display>) {
         let Err(error) = result else {
             self.set(context, &RuleState::Written);
             return;

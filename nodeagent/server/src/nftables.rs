@@ -9,6 +9,7 @@ pub use nft::Nft;
 
 use async_trait::async_trait;
 use nodeagent_core::{BridgePort, Family, Ruleset, RulesetChange, Watched};
+use std::io;
 use std::net::IpAddr;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -23,13 +24,13 @@ pub trait RulesetSink: Send + Sync + 'static {
     ///
     /// # Errors
     /// When the kernel or `nft` rejects it.
-    async fn apply(&self, transaction: &str) -> Result<(), String>;
+    async fn apply(&self, transaction: &str) -> io::Result<()>;
 
     /// Applies an incremental change atomically.
     ///
     /// # Errors
     /// As [`apply`](Self::apply).
-    async fn change(&self, change: RulesetChange) -> Result<(), String> {
+    async fn change(&self, change: RulesetChange) -> io::Result<()> {
         self.apply(&change.text).await
     }
 
@@ -43,7 +44,7 @@ pub trait RulesetSink: Send + Sync + 'static {
     ///
     /// # Errors
     /// When `conntrack` fails.
-    async fn end_stale_flows(&self, _ruleset: &Ruleset) -> Result<(), String> {
+    async fn end_stale_flows(&self, _ruleset: &Ruleset) -> io::Result<()> {
         Ok(())
     }
 
@@ -51,7 +52,7 @@ pub trait RulesetSink: Send + Sync + 'static {
     ///
     /// # Errors
     /// As [`apply`](Self::apply).
-    async fn end_flows_of(&self, _address: IpAddr) -> Result<(), String> {
+    async fn end_flows_of(&self, _address: IpAddr) -> io::Result<()> {
         Ok(())
     }
 
@@ -59,7 +60,7 @@ pub trait RulesetSink: Send + Sync + 'static {
     ///
     /// # Errors
     /// When no port is known for the sandbox.
-    async fn bridge_port(&self, _sandbox_id: &str) -> Result<Option<BridgePort>, String> {
+    async fn bridge_port(&self, _sandbox_id: &str) -> io::Result<Option<BridgePort>> {
         Ok(None)
     }
 
@@ -67,7 +68,7 @@ pub trait RulesetSink: Send + Sync + 'static {
     ///
     /// # Errors
     /// When the kernel can't do this.
-    fn filter_bridges(&self, _families: &[Family]) -> Result<(), String> {
+    fn filter_bridges(&self, _families: &[Family]) -> io::Result<()> {
         Ok(())
     }
 }

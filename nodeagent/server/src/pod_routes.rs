@@ -9,13 +9,14 @@ pub(crate) use reconciler::{Pass, RouteReconciler, RouteSettings};
 
 use crate::host::network::{FENCE_TABLE, KernelRoutes};
 use crate::nftables::{Nft, RulesetSink as _};
+use crate::tasks;
 use ipnet::{IpNet, Ipv4Net};
 use k8s_openapi::api::core::v1::Node;
 use kube::{Api, Client};
 use kubeclient::Informer;
 use std::net::Ipv4Addr;
 use std::time::Duration;
-use support::{Env, panics};
+use support::Env;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
@@ -46,14 +47,14 @@ pub async fn keep_pod_routes(client: Client, env: Env, config: PodRoutesConfig, 
     tokio::select! {
         biased;
         () = cancel.cancelled() => {}
-        () = panics::supervise("fence writer", || reconcile_fence(&nft, config.service_cidr)) => {}
-        () = panics::supervise("route writer", || follow(&client, &env, &config)) => {}
+        () = tasks::supervise("fence writer", || reconcile_fence(&nft, config.service_cidr)) => {}
+        () = tasks::supervise("route writer", || follow(&client, &env, &config)) => {}
     }
     let gone = format!("add table ip {FENCE_TABLE}\ndelete table ip {FENCE_TABLE}\n");
     // Errors are ignored, because the table may never have been created.
     let _ = nft.apply(&gone).await;
     // Keep the `unreachable` routes if an agent on this machine still needs them.
-    if nft.has_table(nodeagent_core::PROXY_TABLE).await != Ok(true) {
+    if nft.has_table(nodeagent_core::PROXY_TABLE).await.ok() != Some(true) {
         KernelRoutes::allow_unknown(&config.pod_ranges).await;
     }
 }
@@ -94,8 +95,7 @@ async fn follow(client: &Client, env: &Env, config: &PodRoutesConfig) {
 async fn reconcile_fence(nft: &Nft, services: Ipv4Net) {
     let mut written = nft.apply(&fence(services)).await;
     if let Err(error) = &written {
-        tracing::warn!(
-            error,
+        tracing::warn!(%error,
             "failed to add the rules that reject packets to unknown Services"
         );
     }
@@ -106,7 +106,7 @@ async fn reconcile_fence(nft: &Nft, services: Ipv4Net) {
             AFTER_FAILURE
         })
         .await;
-        if nft.has_table(FENCE_TABLE).await == Ok(false) {
+        if nft.has_table(FENCE_TABLE).await.ok() == Some(false) {
             written = nft.apply(&fence(services)).await;
         }
     }

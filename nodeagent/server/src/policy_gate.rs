@@ -3,6 +3,7 @@
 //! Policies and pods arrive through separate watches, so a pod can overtake a policy that was created before it. The
 //! gate therefore lists the policies of the pod's namespace, and waits until the watch has caught up.
 
+use crate::runtime::RuntimeError;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::networking::v1::NetworkPolicy;
 use kube::api::{Api, ListParams};
@@ -10,6 +11,7 @@ use kube::{Client, ResourceExt as _};
 use kubeclient::{Informer, Store};
 use nodeagent_core::{ObservedSandbox, PodModel, PodObservation};
 use std::collections::BTreeMap;
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 use support::Env;
@@ -35,7 +37,24 @@ pub(crate) struct Request {
     /// Whether this is the sandbox's first container.
     pub is_first: bool,
     pub static_pod: Option<Arc<Pod>>,
-    pub reply: oneshot::Sender<Result<(), String>>,
+    pub reply: oneshot::Sender<Result<(), RulesError>>,
+}
+
+/// Why the writer can't put a pod's rules in place. One failure is sent to all containers that wait.
+#[derive(Debug, Clone, thiserror::Error)]
+pub(crate) enum RulesError {
+    #[error(transparent)]
+    Host(Arc<io::Error>),
+    #[error("failed to list sandboxes: {0}")]
+    Runtime(RuntimeError),
+    #[error("its sandbox has no address")]
+    NoAddress,
+}
+
+impl From<io::Error> for RulesError {
+    fn from(error: io::Error) -> Self {
+        Self::Host(Arc::new(error))
+    }
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -43,7 +62,7 @@ pub(crate) enum NotIsolated {
     #[error("failed to list the pod's NetworkPolicies: {0}")]
     Policies(Box<kube::Error>),
     #[error("failed to write the pod's network rules: {0}")]
-    Rules(String),
+    Rules(RulesError),
     #[error("the pod's network rules are not written yet")]
     Pending,
 }

@@ -13,16 +13,18 @@ use crate::context::Context;
 use crate::network_rules::RejectionEvents;
 use crate::nftables::{RECHECK, RulesetSink, TableState};
 use crate::rule_states::Rules;
+use crate::tasks;
 use health::HealthServers;
 use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kubeclient::{Change, Store};
 use nodeagent_core::{Family, ProxySettings, Ruleset, Watched, health_checks};
+use std::io;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
-use support::{Backoff, panics};
+use support::Backoff;
 use tokio::time::Instant;
 
 /// The minimum time between two transactions. Changes in between are applied together.
@@ -36,7 +38,7 @@ pub(crate) fn proxy_services(
     sink: Arc<dyn RulesetSink>,
 ) -> impl Future<Output = ()> {
     Rules::Services.set_pending(&context);
-    panics::supervise("service proxy", move || {
+    tasks::supervise("service proxy", move || {
         Rules::Services.set_pending(&context);
         ServiceProxy::new(Arc::clone(&context), slices.clone(), Arc::clone(&sink)).run()
     })
@@ -163,7 +165,7 @@ impl Table {
         }
     }
 
-    async fn sync(&mut self, sink: &dyn RulesetSink) -> Result<(), String> {
+    async fn sync(&mut self, sink: &dyn RulesetSink) -> io::Result<()> {
         let mut changes_udp_endpoints = false;
         self.table_state.check(sink, &self.rules.probe()).await;
         if self.table_state != TableState::Lost
@@ -174,8 +176,7 @@ impl Table {
             if !change.text.is_empty()
                 && let Err(error) = sink.change(change).await
             {
-                tracing::warn!(
-                    error,
+                tracing::warn!(%error,
                     "failed to change the rules for Services; writing all of them"
                 );
                 self.table_state = TableState::Lost;
@@ -187,8 +188,7 @@ impl Table {
             changes_udp_endpoints = true;
         }
         if changes_udp_endpoints && let Err(error) = sink.end_stale_flows(&self.rules).await {
-            tracing::warn!(
-                error,
+            tracing::warn!(%error,
                 "failed to delete the conntrack entries of removed UDP endpoints"
             );
         }

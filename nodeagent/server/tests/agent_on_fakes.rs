@@ -334,8 +334,8 @@ struct Refusing;
 
 #[async_trait::async_trait]
 impl RulesetSink for Refusing {
-    async fn apply(&self, _transaction: &str) -> Result<(), String> {
-        Err("Operation not supported".to_owned())
+    async fn apply(&self, _transaction: &str) -> std::io::Result<()> {
+        Err(std::io::Error::other("Operation not supported"))
     }
 }
 

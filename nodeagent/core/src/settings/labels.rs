@@ -2,13 +2,12 @@
 //!
 //! Follows `ValidateKubeletFlags` in `cmd/kubelet/app/options` and `pkg/util/taints` (1.36).
 
-use super::{SettingError, each, pair};
+use super::{Problem, SettingError, each, pair};
 use k8s_openapi::api::core::v1::Taint;
 use std::collections::BTreeMap;
 
 const MAX_NAME: usize = 63;
 const MAX_PREFIX: usize = 253;
-const NAME_RULE: &str = "up to 63 letters, digits, `-`, `_` and `.`, with a letter or digit at both ends";
 const EFFECTS: [&str; 3] = ["NoSchedule", "PreferNoSchedule", "NoExecute"];
 /// Domains in which the API server lets a node set only the labels below.
 const RESTRICTED: [&str; 2] = ["kubernetes.io", "k8s.io"];
@@ -41,7 +40,9 @@ pub fn node_labels<T: AsRef<str>>(entries: &[T]) -> Result<BTreeMap<String, Stri
             rests.any(|rest| rest.is_empty() || rest.ends_with('.'))
         };
         if is_in(RESTRICTED) && !is_in(OWN_DOMAINS) && !OWN_LABELS.contains(&key) {
-            return Err("a node may not give itself this label; set it with `kubectl label node`".to_owned());
+            return Err(Problem::Rule(
+                "a node may not give itself this label; set it with `kubectl label node`",
+            ));
         }
         labels.insert(key.to_owned(), value.to_owned());
         Ok(())
@@ -58,12 +59,15 @@ pub fn node_taints<T: AsRef<str>>(entries: &[T]) -> Result<Vec<Taint>, SettingEr
     each(entries, |entry| {
         let (label, effect) = pair(entry, ':', "KEY=VALUE:EFFECT or KEY:EFFECT")?;
         if !EFFECTS.contains(&effect) {
-            return Err(format!("the effect must be one of {}", EFFECTS.join(", ")));
+            return Err(Problem::NotOneOf {
+                what: "the effect",
+                allowed: EFFECTS.to_vec(),
+            });
         }
         let (key, value) = label.split_once('=').unwrap_or((label, ""));
         check(key, value)?;
         if taints.iter().any(|t| t.key == key && t.effect == effect) {
-            return Err("another taint has the same key and effect".to_owned());
+            return Err(Problem::Rule("another taint has the same key and effect"));
         }
         taints.push(Taint {
             key: key.to_owned(),
@@ -76,17 +80,21 @@ pub fn node_taints<T: AsRef<str>>(entries: &[T]) -> Result<Vec<Taint>, SettingEr
     Ok(taints)
 }
 
-fn check(key: &str, value: &str) -> Result<(), String> {
+fn check(key: &str, value: &str) -> Result<(), Problem> {
     let name = match key.split_once('/') {
         Some((prefix, name)) if prefix.len() <= MAX_PREFIX && prefix.split('.').all(is_dns_word) => name,
-        Some(_) => return Err("the prefix of the key must be a DNS name in lower case".to_owned()),
+        Some(_) => {
+            return Err(Problem::Rule(
+                "the prefix of the key must be a DNS name in lower case",
+            ));
+        }
         None => key,
     };
     if !is_name(name) {
-        return Err(format!("the name in the key must have {NAME_RULE}"));
+        return Err(Problem::Name("the name in the key"));
     }
     if !value.is_empty() && !is_name(value) {
-        return Err(format!("the value must have {NAME_RULE}"));
+        return Err(Problem::Name("the value"));
     }
     Ok(())
 }

@@ -2,7 +2,7 @@
 //!
 //! Follows `parseResourceList` in `cmd/kubelet/app` and `pkg/kubelet/cm/node_container_manager_linux.go` (1.36).
 
-use super::{SettingError, Signal, Thresholds, each, pair, quantity};
+use super::{Problem, SettingError, Signal, Thresholds, each, pair, quantity};
 
 /// A node's capacity, or the part of it that is reserved.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -27,7 +27,11 @@ impl NodeResources {
                 "memory" => all.memory_bytes = quantity(amount)?.value(),
                 "ephemeral-storage" => all.storage_bytes = quantity(amount)?.value(),
                 "pid" => all.pids = quantity(amount)?.value(),
-                _ => return Err("only cpu, memory, ephemeral-storage and pid can be reserved".to_owned()),
+                _ => {
+                    return Err(Problem::Rule(
+                        "only cpu, memory, ephemeral-storage and pid can be reserved",
+                    ));
+                }
             }
             Ok(())
         })?;

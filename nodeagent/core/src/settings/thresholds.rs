@@ -2,7 +2,7 @@
 //!
 //! Follows `parseThresholdStatement` and `thresholdsMet` in `pkg/kubelet/eviction/helpers.go` (1.36).
 
-use super::{SettingError, each, pair, quantity};
+use super::{Problem, SettingError, each, pair, quantity};
 use std::collections::BTreeMap;
 
 /// The default thresholds. Upstream's 10 % for `nodefs` and 15 % for `imagefs` would make large, well-filled disks
@@ -97,8 +97,10 @@ impl Thresholds {
         each(entries, |entry| {
             let (name, value) = pair(entry, '<', "SIGNAL<QUANTITY or SIGNAL<PERCENTAGE")?;
             let signal = Signal::ALL.into_iter().find(|signal| signal.name() == name);
-            let names = || Signal::ALL.map(Signal::name).join(", ");
-            let signal = signal.ok_or_else(|| format!("the signal must be one of {}", names()))?;
+            let signal = signal.ok_or_else(|| Problem::NotOneOf {
+                what: "the signal",
+                allowed: Signal::ALL.map(Signal::name).to_vec(),
+            })?;
             all.insert(signal, Threshold::parse(value)?);
             Ok(())
         })?;
@@ -120,16 +122,18 @@ impl Thresholds {
 }
 
 impl Threshold {
-    fn parse(text: &str) -> Result<Self, String> {
+    fn parse(text: &str) -> Result<Self, Problem> {
         match text.strip_suffix('%') {
             // Upstream treats 100% like 0%: both disable the signal.
             Some("100") => Ok(Self::Share(0.0)),
             Some(number) => match number.parse::<f32>() {
                 Ok(percent) if (0.0..=100.0).contains(&percent) => Ok(Self::Share(percent / 100.0)),
-                _ => Err("expected a percentage from 0% to 100%".to_owned()),
+                _ => Err(Problem::Form("a percentage from 0% to 100%")),
             },
             None => match quantity(text)?.value() {
-                0 => Err("the quantity must be positive; 0% turns a signal off".to_owned()),
+                0 => Err(Problem::Rule(
+                    "the quantity must be positive; 0% turns a signal off",
+                )),
                 amount => Ok(Self::Amount(amount)),
             },
         }

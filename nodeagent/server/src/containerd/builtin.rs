@@ -39,7 +39,7 @@ pub(super) async fn discard_damaged(runtime: &CriRuntime, dir: &Path) -> io::Res
     let mounted = mount_image(runtime.socket(), PAUSE, dir).await;
     let program = std::fs::read(dir.join(PROGRAM_PATH));
     let unmount = ["images", "unmount", "--rm", &dir.to_string_lossy()];
-    let unmounted = ctr(runtime.socket(), &unmount, Vec::new()).await;
+    let unmounted = ctr(runtime.socket(), &unmount, &[]).await;
     mounted.and(unmounted)?;
     if program.is_ok_and(|program| is_whole(&program)) {
         return Ok(());
@@ -50,14 +50,9 @@ pub(super) async fn discard_damaged(runtime: &CriRuntime, dir: &Path) -> io::Res
         runtime.remove_image(name).await.map_err(io::Error::other)?;
     }
     // An interrupted `ctr` leaves its lease for a day. That keeps the damaged files, and the next import would reuse them.
-    let leases = ctr(runtime.socket(), &["leases", "list", "--quiet"], Vec::new()).await?;
+    let leases = ctr(runtime.socket(), &["leases", "list", "--quiet"], &[]).await?;
     for lease in leases.lines() {
-        ctr(
-            runtime.socket(),
-            &["leases", "delete", "--sync", lease],
-            Vec::new(),
-        )
-        .await?;
+        ctr(runtime.socket(), &["leases", "delete", "--sync", lease], &[]).await?;
     }
     Ok(())
 }

@@ -28,7 +28,7 @@ impl Importer {
 
     /// Imports an uncompressed OCI or Docker archive. Returns the names of its images.
     pub async fn import_file(&self, archive: &Path) -> io::Result<Vec<String>> {
-        self.import(Some(&archive.to_string_lossy()), Vec::new()).await
+        self.import(Some(&archive.to_string_lossy()), &[]).await
     }
 
     /// Imports the built-in images.
@@ -39,16 +39,16 @@ impl Importer {
             Self::Podman => nodeagent_images::builtin_separately(),
         };
         for archive in archives.map_err(|error| io::Error::other(format!("{error:#}")))? {
-            self.import(None, archive).await?;
+            self.import(None, &archive).await?;
         }
         Ok(())
     }
 
     /// Imports `file`, or else `input`.
-    async fn import(&self, file: Option<&str>, input: Vec<u8>) -> io::Result<Vec<String>> {
+    async fn import(&self, file: Option<&str>, input: &[u8]) -> io::Result<Vec<String>> {
         match self {
             Self::Ctr(socket) => {
-                let version = ctr(socket, &["--version"], Vec::new()).await?;
+                let version = ctr(socket, &["--version"], &[]).await?;
                 let mut words = vec!["images", "import"];
                 // From version 2 on, containerd imports the archive itself and doesn't report the names of the images.
                 if !is_before_2(&version) {

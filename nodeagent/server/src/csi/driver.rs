@@ -1,6 +1,6 @@
 //! The gRPC client for the node service of one CSI driver.
 
-use crate::unix_channel::unix_channel;
+use crate::grpc_client::{DriverError, ignore_not_found, request, unix_channel};
 use k8s_openapi::api::storage::v1::{CSINodeDriver, VolumeNodeResources};
 use nodeagent_core::CsiVolume;
 use proto::csi::node_client::NodeClient;
@@ -34,14 +34,14 @@ impl Driver {
     ///
     /// # Errors
     /// When the driver returns an error or doesn't respond.
-    pub async fn connect(name: &str, socket: &Path) -> Result<Self, String> {
+    pub async fn connect(name: &str, socket: &Path) -> Result<Self, DriverError> {
         let mut node = NodeClient::new(unix_channel(socket));
-        let info = node.node_get_info(with_timeout(NodeGetInfoRequest {})).await;
-        let info = info.map_err(rpc_error)?.into_inner();
+        let info = node.node_get_info(request(NodeGetInfoRequest {}, TIMEOUT)).await;
+        let info = info?.into_inner();
         let able = node
-            .node_get_capabilities(with_timeout(NodeGetCapabilitiesRequest {}))
+            .node_get_capabilities(request(NodeGetCapabilitiesRequest {}, TIMEOUT))
             .await;
-        let able = able.map_err(rpc_error)?.into_inner().capabilities;
+        let able = able?.into_inner().capabilities;
         let capabilities = able.into_iter().filter_map(|capability| {
             let Type::Rpc(rpc) = capability.r#type?;
             Some(rpc.r#type)
@@ -110,14 +110,22 @@ impl Driver {
         }
     }
 
-    pub async fn stage(&self, request: NodeStageVolumeRequest) -> Result<(), String> {
-        let done = self.node.clone().node_stage_volume(with_timeout(request)).await;
-        done.map(drop).map_err(rpc_error)
+    pub async fn stage(&self, message: NodeStageVolumeRequest) -> Result<(), DriverError> {
+        let done = self
+            .node
+            .clone()
+            .node_stage_volume(request(message, TIMEOUT))
+            .await;
+        Ok(done.map(drop)?)
     }
 
-    pub async fn publish(&self, request: NodePublishVolumeRequest) -> Result<(), String> {
-        let done = self.node.clone().node_publish_volume(with_timeout(request)).await;
-        done.map(drop).map_err(rpc_error)
+    pub async fn publish(&self, message: NodePublishVolumeRequest) -> Result<(), DriverError> {
+        let done = self
+            .node
+            .clone()
+            .node_publish_volume(request(message, TIMEOUT))
+            .await;
+        Ok(done.map(drop)?)
     }
 
     /// Whether the driver supports `NodeExpandVolume`.
@@ -125,54 +133,39 @@ impl Driver {
         self.capabilities.contains(&(rpc::Type::ExpandVolume as i32))
     }
 
-    pub async fn expand(&self, request: NodeExpandVolumeRequest) -> Result<(), String> {
-        let done = self.node.clone().node_expand_volume(with_timeout(request)).await;
-        done.map(drop).map_err(rpc_error)
+    pub async fn expand(&self, message: NodeExpandVolumeRequest) -> Result<(), DriverError> {
+        let done = self
+            .node
+            .clone()
+            .node_expand_volume(request(message, TIMEOUT))
+            .await;
+        Ok(done.map(drop)?)
     }
 
-    pub async fn unpublish(&self, handle: &str, target: &Path) -> Result<(), String> {
-        let request = NodeUnpublishVolumeRequest {
+    /// Succeeds if the driver no longer has the volume, because an earlier response may have been lost in a crash.
+    pub async fn unpublish(&self, handle: &str, target: &Path) -> Result<(), DriverError> {
+        let message = NodeUnpublishVolumeRequest {
             volume_id: handle.to_owned(),
             target_path: target.to_string_lossy().into_owned(),
         };
         let done = self
             .node
             .clone()
-            .node_unpublish_volume(with_timeout(request))
+            .node_unpublish_volume(request(message, TIMEOUT))
             .await;
-        ignore_not_found(done.map(drop))
+        Ok(ignore_not_found(done)?)
     }
 
-    pub async fn unstage(&self, handle: &str, staging: &Path) -> Result<(), String> {
-        let request = NodeUnstageVolumeRequest {
+    pub async fn unstage(&self, handle: &str, staging: &Path) -> Result<(), DriverError> {
+        let message = NodeUnstageVolumeRequest {
             volume_id: handle.to_owned(),
             staging_target_path: staging.to_string_lossy().into_owned(),
         };
-        let done = self.node.clone().node_unstage_volume(with_timeout(request)).await;
-        ignore_not_found(done.map(drop))
+        let done = self
+            .node
+            .clone()
+            .node_unstage_volume(request(message, TIMEOUT))
+            .await;
+        Ok(ignore_not_found(done)?)
     }
-}
-
-/// Treats `NotFound` as success: the driver has already released the volume, and its earlier response was lost in a
-/// crash.
-fn ignore_not_found(done: Result<(), tonic::Status>) -> Result<(), String> {
-    match done {
-        Err(status) if status.code() == tonic::Code::NotFound => Ok(()),
-        done => done.map_err(rpc_error),
-    }
-}
-
-fn with_timeout<T>(message: T) -> tonic::Request<T> {
-    let mut request = tonic::Request::new(message);
-    request.set_timeout(TIMEOUT);
-    request
-}
-
-#[allow(clippy::needless_pass_by_value)]
-fn rpc_error(status: tonic::Status) -> String {
-    format!(
-        "rpc error: code = {:?} desc = {}",
-        status.code(),
-        status.message()
-    )
 }

@@ -1,6 +1,7 @@
 //! The gRPC client for one DRA driver.
 
-use crate::unix_channel::unix_channel;
+use super::DraError;
+use crate::grpc_client::{request, unix_channel};
 use nodeagent_core::PreparedDevice;
 use proto::dra::dra_plugin_client::DraPluginClient;
 use proto::dra::{Claim, NodePrepareResourcesRequest, NodeUnprepareResourcesRequest};
@@ -10,6 +11,9 @@ use tonic::transport::Channel;
 
 /// The timeout of one request (kubelet: `PluginClientTimeout`).
 const TIMEOUT: Duration = Duration::from_secs(45);
+
+const PREPARE: &str = "NodePrepareResources";
+const UNPREPARE: &str = "NodeUnprepareResources";
 
 #[derive(Clone)]
 pub(crate) struct DeviceDriver {
@@ -35,25 +39,20 @@ impl DeviceDriver {
         namespace: &str,
         name: &str,
         uid: &str,
-    ) -> Result<Vec<PreparedDevice>, String> {
-        let request = NodePrepareResourcesRequest {
+    ) -> Result<Vec<PreparedDevice>, DraError> {
+        let message = NodePrepareResourcesRequest {
             claims: vec![claim(namespace, name, uid)],
         };
         let response = self
             .client
             .clone()
-            .node_prepare_resources(with_timeout(request))
+            .node_prepare_resources(request(message, TIMEOUT))
             .await;
-        let response = response.map_err(|status| format!("NodePrepareResources: {}", status.message()))?;
+        let response = response.map_err(|status| DraError::Call(PREPARE, status))?;
         let mut claims = response.into_inner().claims;
-        let prepared = claims
-            .remove(uid)
-            .ok_or("NodePrepareResources skipped 1 ResourceClaims")?;
+        let prepared = claims.remove(uid).ok_or(DraError::Skipped(PREPARE))?;
         if !prepared.error.is_empty() {
-            return Err(format!(
-                "NodePrepareResources failed for ResourceClaim {name}: {}",
-                prepared.error
-            ));
+            return Err(DraError::Rejected(PREPARE, name.to_owned(), prepared.error));
         }
         let devices = prepared.devices.into_iter().map(|device| PreparedDevice {
             requests: device.request_names,
@@ -65,23 +64,20 @@ impl DeviceDriver {
     }
 
     /// Undoes [`DeviceDriver::prepare`]. Succeeds if the claim was never prepared.
-    pub async fn unprepare(&self, namespace: &str, name: &str, uid: &str) -> Result<(), String> {
-        let request = NodeUnprepareResourcesRequest {
+    pub async fn unprepare(&self, namespace: &str, name: &str, uid: &str) -> Result<(), DraError> {
+        let message = NodeUnprepareResourcesRequest {
             claims: vec![claim(namespace, name, uid)],
         };
         let response = self
             .client
             .clone()
-            .node_unprepare_resources(with_timeout(request))
+            .node_unprepare_resources(request(message, TIMEOUT))
             .await;
-        let response = response.map_err(|status| format!("NodeUnprepareResources: {}", status.message()))?;
+        let response = response.map_err(|status| DraError::Call(UNPREPARE, status))?;
         match response.into_inner().claims.remove(uid) {
             Some(done) if done.error.is_empty() => Ok(()),
-            Some(failed) => Err(format!(
-                "NodeUnprepareResources failed for ResourceClaim {name}: {}",
-                failed.error
-            )),
-            None => Err("NodeUnprepareResources skipped 1 ResourceClaims".to_owned()),
+            Some(failed) => Err(DraError::Rejected(UNPREPARE, name.to_owned(), failed.error)),
+            None => Err(DraError::Skipped(UNPREPARE)),
         }
     }
 }
@@ -92,10 +88,4 @@ fn claim(namespace: &str, name: &str, uid: &str) -> Claim {
         uid: uid.to_owned(),
         name: name.to_owned(),
     }
-}
-
-fn with_timeout<T>(message: T) -> tonic::Request<T> {
-    let mut request = tonic::Request::new(message);
-    request.set_timeout(TIMEOUT);
-    request
 }

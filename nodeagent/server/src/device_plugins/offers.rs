@@ -87,14 +87,10 @@ impl Offers {
     /// Returns the registered plugin of a resource, with its healthy devices.
     pub fn plugin(&self, resource: &str) -> Result<(Plugin, BTreeSet<String>), AllocationError> {
         let offer = self.0.get(resource).filter(|offer| !offer.has_expired());
-        let offer = offer.ok_or_else(|| {
-            AllocationError::Final(format!("cannot allocate unregistered device {resource}"))
-        })?;
+        let offer = offer.ok_or_else(|| AllocationError::UnknownResource(resource.to_owned()))?;
         match &offer.source {
             Source::Plugin(plugin) => Ok((plugin.clone(), offer.healthy())),
-            Source::Gone { .. } => Err(AllocationError::Retryable(format!(
-                "the device plugin for {resource} is not registered"
-            ))),
+            Source::Gone { .. } => Err(AllocationError::PluginGone(resource.to_owned())),
         }
     }
 
@@ -176,7 +172,7 @@ impl State {
         offer.source = Source::Plugin(from.plugin.clone());
         offer.devices = devices;
         let (resource, devices, healthy) = (&from.resource, offer.devices.len(), offer.healthy().len());
-        tracing::info!(resource, devices, healthy, "a device plugin listed its devices");
+        tracing::info!(devices, healthy, "a device plugin listed its devices");
         self.affected.extend(self.table.users(resource));
         self.table.serve(&from.resource)
     }

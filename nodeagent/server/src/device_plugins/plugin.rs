@@ -1,7 +1,7 @@
 //! The gRPC client for one device plugin.
 
 use super::AllocationError;
-use crate::unix_channel::unix_channel;
+use crate::grpc_client::{DriverError, request, unix_channel};
 use nodeagent_core::{Device, DeviceChoice, DeviceEdits, Mount};
 use proto::device_plugin::device_plugin_client::DevicePluginClient;
 use proto::device_plugin::{
@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 use tonic::transport::Channel;
-use tonic::{Code, Status, Streaming};
+use tonic::{Status, Streaming};
 
 /// The timeout of calls that only query the plugin.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -32,7 +32,7 @@ impl Plugin {
     pub async fn connect(socket: &Path) -> Result<Self, Status> {
         let mut client = DevicePluginClient::new(unix_channel(socket));
         let options = client
-            .get_device_plugin_options(with_timeout(Empty {}, TIMEOUT))
+            .get_device_plugin_options(request(Empty {}, TIMEOUT))
             .await?;
         Ok(Self {
             client,
@@ -55,7 +55,7 @@ impl Plugin {
         if !self.options.get_preferred_allocation_available || choice.missing == 0 {
             return Ok(Vec::new());
         }
-        let request = PreferredAllocationRequest {
+        let message = PreferredAllocationRequest {
             container_requests: vec![ContainerPreferredAllocationRequest {
                 available_device_i_ds: choice.free.union(&choice.certain).cloned().collect(),
                 must_include_device_i_ds: choice.certain.iter().cloned().collect(),
@@ -65,14 +65,9 @@ impl Plugin {
         let response = self
             .client
             .clone()
-            .get_preferred_allocation(with_timeout(request, TIMEOUT))
+            .get_preferred_allocation(request(message, TIMEOUT))
             .await;
-        let response = response.map_err(|status| {
-            allocation_error(
-                "device plugin GetPreferredAllocation rpc failed with err: ",
-                &status,
-            )
-        })?;
+        let response = response.map_err(|status| AllocationError::Preference(status.into()))?;
         let mut containers = response.into_inner().container_responses.into_iter();
         Ok(containers
             .next()
@@ -82,7 +77,7 @@ impl Plugin {
 
     /// Calls `Allocate`, and returns the changes that the devices need in the container's configuration.
     pub async fn allocate(&self, ids: &BTreeSet<String>) -> Result<DeviceEdits, AllocationError> {
-        let request = AllocateRequest {
+        let message = AllocateRequest {
             container_requests: vec![ContainerAllocateRequest {
                 devices_ids: ids.iter().cloned().collect(),
             }],
@@ -90,35 +85,28 @@ impl Plugin {
         let response = self
             .client
             .clone()
-            .allocate(with_timeout(request, PREPARE_TIMEOUT))
+            .allocate(request(message, PREPARE_TIMEOUT))
             .await;
-        let response = response.map_err(|status| allocation_error("", &status))?;
+        let response = response.map_err(|status| AllocationError::Allocate(status.into()))?;
         let container = response.into_inner().container_responses.into_iter().next();
-        let container = container.ok_or_else(|| {
-            AllocationError::Final("no containers return in allocation response".to_owned())
-        })?;
+        let container = container.ok_or(AllocationError::EmptyResponse)?;
         Ok(edits(container))
     }
 
     /// Calls `PreStartContainer` if the plugin requires it.
-    pub async fn pre_start(&self, ids: &BTreeSet<String>) -> Result<(), String> {
+    pub async fn pre_start(&self, ids: &BTreeSet<String>) -> Result<(), DriverError> {
         if !self.options.pre_start_required {
             return Ok(());
         }
-        let request = PreStartContainerRequest {
+        let message = PreStartContainerRequest {
             devices_ids: ids.iter().cloned().collect(),
         };
         let done = self
             .client
             .clone()
-            .pre_start_container(with_timeout(request, PREPARE_TIMEOUT))
+            .pre_start_container(request(message, PREPARE_TIMEOUT))
             .await;
-        done.map(drop).map_err(|status| {
-            format!(
-                "device plugin PreStartContainer rpc failed with err: {}",
-                text(&status)
-            )
-        })
+        Ok(done.map(drop)?)
     }
 }
 
@@ -145,28 +133,4 @@ fn edits(container: ContainerAllocateResponse) -> DeviceEdits {
             .map(|device| device.name)
             .collect(),
     }
-}
-
-/// Classifies a gRPC error: an unavailable plugin may come back, but any other error is final.
-fn allocation_error(what: &str, status: &Status) -> AllocationError {
-    let text = format!("{what}{}", text(status));
-    match status.code() {
-        Code::Unavailable => AllocationError::Retryable(text),
-        _ => AllocationError::Final(text),
-    }
-}
-
-/// Formats a gRPC status as grpc-go does.
-fn text(status: &Status) -> String {
-    format!(
-        "rpc error: code = {:?} desc = {}",
-        status.code(),
-        status.message()
-    )
-}
-
-fn with_timeout<T>(message: T, timeout: Duration) -> tonic::Request<T> {
-    let mut request = tonic::Request::new(message);
-    request.set_timeout(timeout);
-    request
 }

@@ -9,6 +9,7 @@ use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use support::panics;
 use tonic::Status;
+use tracing::Instrument as _;
 
 const VERSION: &str = "v1beta1";
 
@@ -34,7 +35,10 @@ impl DevicePlugins {
     }
 
     async fn supervise(&self, from: Registered) {
-        panics::supervise("device plugin", || self.watch_devices(&from)).await;
+        let span = tracing::error_span!("plugin", resource = from.resource);
+        panics::supervise("device plugin", || self.watch_devices(&from))
+            .instrument(span)
+            .await;
     }
 
     async fn watch_devices(&self, from: &Registered) {
@@ -45,7 +49,7 @@ impl DevicePlugins {
                 }
             }
             Err(error) => {
-                tracing::warn!(resource = from.resource, %error, "failed to watch the devices of a device plugin");
+                tracing::warn!( %error, "failed to watch the devices of a device plugin");
             }
         }
         self.gone(from);

@@ -3,7 +3,7 @@
 use super::upstream::{Transport, Upstream};
 use super::{DnsServerConfig, Shared, sync_zone, tcp, udp};
 use k8s_openapi::api::core::v1::Service;
-use kubeclient::Store;
+use kubeclient::Writer;
 use nodeagent_core::{DnsZone, Forwarding};
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -33,7 +33,7 @@ fn code(answer: &[u8]) -> u8 {
 }
 
 struct World {
-    services: Store<Service>,
+    services: Writer<Service>,
     shared: Arc<Shared>,
     address: SocketAddr,
     tasks: tokio::task::JoinSet<()>,
@@ -41,11 +41,11 @@ struct World {
 
 async fn world(upstreams: Vec<SocketAddr>) -> World {
     let env = Env::production();
-    let (services, slices) = (Store::empty(), Store::empty());
+    let (services, slices) = (Writer::default(), Writer::default());
     let shared = Arc::new(Shared {
         zone: RwLock::new(DnsZone::new("cluster.local")),
-        services: services.clone(),
-        slices: slices.clone(),
+        services: services.store().clone(),
+        slices: slices.store().clone(),
         upstream: Upstream::new(upstreams, Vec::new(), &env),
     });
     let socket = udp::bind("127.0.0.1:0".parse().expect("an address"))
@@ -56,8 +56,8 @@ async fn world(upstreams: Vec<SocketAddr>) -> World {
     tasks.spawn(udp::serve(socket, Arc::clone(&shared)));
     tasks.spawn(sync_zone(
         Arc::clone(&shared),
-        services.subscribe(),
-        slices.subscribe(),
+        services.store().subscribe(),
+        slices.store().subscribe(),
     ));
     slices.replace(Vec::new());
     World {

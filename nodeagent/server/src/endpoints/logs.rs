@@ -31,7 +31,7 @@ pub(super) async fn handle(
 ) -> Response {
     let options = match options(query, endpoints.context.env.clock.now()) {
         Ok(options) => options,
-        Err(text) => return response::text(StatusCode::BAD_REQUEST, text),
+        Err(error) => return response::text(StatusCode::BAD_REQUEST, error.to_string()),
     };
     let Some(view) = endpoints.pods.find(namespace, pod) else {
         return response::not_found(format!("pod \"{pod}\""));
@@ -98,24 +98,34 @@ fn statuses(status: &PodStatus) -> impl Iterator<Item = &ContainerStatus> {
     lists.into_iter().flat_map(|list| list.iter().flatten())
 }
 
-fn options(query: &Query, now: Timestamp) -> Result<LogOptions, String> {
-    fn number<T: std::str::FromStr>(query: &Query, name: &str) -> Result<Option<T>, String> {
+#[derive(Debug, thiserror::Error)]
+enum OptionError {
+    #[error("{0}: {1:?} is not a valid number")]
+    Number(&'static str, String),
+    #[error("sinceSeconds: must be greater than 0")]
+    SinceSeconds,
+    #[error("sinceTime: {0:?} is not an RFC 3339 time")]
+    SinceTime(String),
+}
+
+fn options(query: &Query, now: Timestamp) -> Result<LogOptions, OptionError> {
+    fn number<T: std::str::FromStr>(query: &Query, name: &'static str) -> Result<Option<T>, OptionError> {
         let Some(text) = query.get(name).filter(|t| !t.is_empty()) else {
             return Ok(None);
         };
         text.parse()
             .map(Some)
-            .map_err(|_| format!("{name}: {text:?} is not a valid number"))
+            .map_err(|_| OptionError::Number(name, text.to_owned()))
     }
     let since = match number::<i64>(query, "sinceSeconds")? {
-        Some(..=0) => return Err("sinceSeconds: must be greater than 0".to_owned()),
+        Some(..=0) => return Err(OptionError::SinceSeconds),
         // If the subtraction overflows, the whole log is selected.
         Some(seconds) => now.checked_sub(SignedDuration::from_secs(seconds)).ok(),
         None => query
             .get("sinceTime")
             .map(|text| {
                 text.parse::<Timestamp>()
-                    .map_err(|_| format!("sinceTime: {text:?} is not an RFC 3339 time"))
+                    .map_err(|_| OptionError::SinceTime(text.to_owned()))
             })
             .transpose()?,
     };

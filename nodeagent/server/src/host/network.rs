@@ -9,7 +9,7 @@ pub(crate) mod port_mappings;
 mod removal;
 mod routes;
 pub(crate) mod sysctls;
-mod tools;
+pub(crate) mod tools;
 mod wireguard;
 
 pub(super) use cni::PodNetworkFiles;

@@ -3,7 +3,7 @@
 use super::OwnPods;
 use crate::context::Context;
 use crate::nftables::RulesetSink;
-use crate::policy_gate::Request;
+use crate::policy_gate::{Request, RulesError};
 use crate::runtime;
 use nodeagent_core::{ContainerState, LocalPod, ObservedSandbox};
 use std::cmp::Reverse;
@@ -25,7 +25,7 @@ struct Sandbox {
     observed: ObservedSandbox,
     local: LocalPod,
     /// Why the sandbox's port on the built-in bridge couldn't be determined.
-    port_error: Option<String>,
+    port_error: Option<RulesError>,
     is_admitted: bool,
 }
 
@@ -52,7 +52,7 @@ impl Sandboxes {
         context: &Context,
         sink: &dyn RulesetSink,
         own: &OwnPods,
-    ) -> Result<(), String> {
+    ) -> Result<(), RulesError> {
         let listed = tokio::time::timeout(TIMEOUT, self.list(context, sink)).await;
         let pods = [own.bound.list(), own.statics.list()].concat();
         for sandbox in self.by_id.values_mut() {
@@ -64,14 +64,14 @@ impl Sandboxes {
             }
         }
         let listed = listed.unwrap_or(Err(runtime::RuntimeError::TimedOut));
-        listed.map_err(|error| format!("failed to list sandboxes: {error}"))
+        listed.map_err(RulesError::Runtime)
     }
 
     /// Checks that the rules that were just written cover the request's sandbox.
-    pub async fn admit(&mut self, request: &Request, sink: &dyn RulesetSink) -> Result<(), String> {
+    pub async fn admit(&mut self, request: &Request, sink: &dyn RulesetSink) -> Result<(), RulesError> {
         let sandbox = self.by_id.get_mut(&request.sandbox.id);
         let sandbox = sandbox.filter(|sandbox| !sandbox.local.addresses.is_empty());
-        let sandbox = sandbox.ok_or("its sandbox has no address")?;
+        let sandbox = sandbox.ok_or(RulesError::NoAddress)?;
         if !request.is_first || sandbox.is_admitted {
             return Ok(());
         }
@@ -81,7 +81,7 @@ impl Sandboxes {
         // Delete the conntrack entries of the address's previous owner, which would pass as established.
         for address in &sandbox.local.addresses {
             if let Err(error) = sink.end_flows_of(*address).await {
-                tracing::warn!(error, %address, "failed to delete the conntrack entries of a reused pod address");
+                tracing::warn!(%error, %address, "failed to delete the conntrack entries of a reused pod address");
             }
         }
         sandbox.is_admitted = true;
@@ -115,7 +115,7 @@ impl Sandboxes {
                 let port = if addresses.is_empty() {
                     Ok(None)
                 } else {
-                    sink.bridge_port(&id).await
+                    sink.bridge_port(&id).await.map_err(RulesError::from)
                 };
                 let sandbox = Sandbox {
                     pod_uid: uid.clone(),
@@ -135,8 +135,7 @@ impl Sandboxes {
                 if let Some(error) = &sandbox.port_error
                     && !self.by_id.contains_key(&id)
                 {
-                    tracing::warn!(
-                        error,
+                    tracing::warn!(%error,
                         pod = summary.name,
                         "failed to find a pod's bridge port, which NetworkPolicies need"
                     );

@@ -5,6 +5,7 @@ use crate::host::network::notifications::netlink_socket;
 use nodeagent_core::{netlink_outcome, table_request};
 use rustix::io::Errno;
 use rustix::net::{RecvFlags, SendFlags, SocketFlags, netlink, recv, send};
+use std::io;
 use std::os::fd::OwnedFd;
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -19,19 +20,18 @@ impl Netlink {
     ///
     /// # Errors
     /// When the kernel rejects the batch.
-    pub async fn send(&self, batch: Vec<u8>, observer: Arc<Observer>) -> Result<(), String> {
-        let sent = self.with_socket(move |socket, port| {
+    pub async fn send(&self, batch: Vec<u8>, observer: Arc<Observer>) -> io::Result<()> {
+        self.with_socket(move |socket, port| {
             observer.note_own_socket(port);
             exchange(socket, &batch)
-        });
-        sent.await?
-            .map_err(|error| format!("the kernel rejected a change of the rules for Services: {error}"))
+        })
+        .await
     }
 
     /// Whether the kernel has the IPv4 table of this name.
-    pub async fn has_table(&self, name: &str) -> Result<bool, String> {
+    pub async fn has_table(&self, name: &str) -> io::Result<bool> {
         let request = table_request(name);
-        let asked = self.with_socket(move |socket, _| {
+        self.with_socket(move |socket, _| {
             send(socket, &request, SendFlags::empty())?;
             let mut response = [0; 256];
             let (length, _) = recv(socket, &mut response, RecvFlags::DONTWAIT)?;
@@ -40,14 +40,14 @@ impl Netlink {
                 Some(Errno::NOENT) => Ok(false),
                 Some(error) => Err(error),
             }
-        });
-        asked.await?.map_err(|error| error.to_string())
+        })
+        .await
     }
 
     async fn with_socket<T: Send + 'static>(
         &self,
         work: impl FnOnce(&OwnedFd, u32) -> Result<T, Errno> + Send + 'static,
-    ) -> Result<Result<T, Errno>, String> {
+    ) -> io::Result<T> {
         let socket = Arc::clone(&self.socket);
         let work = move || {
             let mut socket = socket.lock().unwrap_or_else(PoisonError::into_inner);
@@ -60,9 +60,7 @@ impl Netlink {
             *socket = Some((open, port));
             Ok(result)
         };
-        let done = tokio::task::spawn_blocking(|| support::panics::contain("netlink request", work));
-        let done = done.await.map_err(|error| error.to_string())?;
-        done.map_err(|error| error.to_string())
+        crate::tasks::blocking_as("netlink request", work).await
     }
 }
 

@@ -4,19 +4,17 @@
 use super::RulesetSink;
 use super::interference::{Interference, Observer};
 use super::netlink::Netlink;
-use crate::host::network::{cni_cache, sysctls};
+use crate::host::network::{cni_cache, sysctls, tools};
 use async_trait::async_trait;
 use nodeagent_core::{BridgePort, Family, Ruleset, RulesetChange, Watched};
+use std::io;
 use std::net::IpAddr;
 use std::process::Stdio;
 use std::sync::Arc;
-use std::time::Duration;
 use tokio::io::AsyncWriteExt as _;
 use tokio::process::Command;
 use tokio::time::timeout;
 
-/// A tool that runs longer than this is considered hung. The largest rulesets within the limits need a fraction of it.
-const TIMEOUT: Duration = Duration::from_secs(120);
 /// Each line of an error is truncated to this length, because `nft` quotes the statement, which can have megabytes.
 const MAX_ERROR_LINE: usize = 200;
 
@@ -29,14 +27,14 @@ pub struct Nft {
 
 impl Nft {
     /// Whether the kernel has the IPv4 table of this name.
-    pub(crate) async fn has_table(&self, name: &str) -> Result<bool, String> {
+    pub(crate) async fn has_table(&self, name: &str) -> io::Result<bool> {
         self.kernel.has_table(name).await
     }
 }
 
 #[async_trait]
 impl RulesetSink for Nft {
-    async fn apply(&self, transaction: &str) -> Result<(), String> {
+    async fn apply(&self, transaction: &str) -> io::Result<()> {
         let _pause = self.observer.pause_for(transaction.len());
         let mut child = Command::new("nft")
             .args(["-f", "-"])
@@ -45,15 +43,21 @@ impl RulesetSink for Nft {
             .stderr(Stdio::piped())
             .kill_on_drop(true)
             .spawn()
-            .map_err(|error| format!("failed to start nft: {error}"))?;
+            .map_err(|error| io::Error::new(error.kind(), format!("failed to start nft: {error}")))?;
         self.observer.note_own_process(child.id());
-        let mut input = child.stdin.take().ok_or("nft has no standard input")?;
+        let mut input = child.stdin.take().expect("it is piped");
         let write = async move { input.write_all(transaction.as_bytes()).await };
-        let ended = timeout(TIMEOUT, async { tokio::join!(write, child.wait_with_output()) });
-        let (written, output) = ended.await.map_err(|_| "nft timed out")?;
-        let output = output.map_err(|error| format!("nft: {error}"))?;
+        let ended = timeout(tools::TIMEOUT, async {
+            tokio::join!(write, child.wait_with_output())
+        });
+        let (written, output) = ended
+            .await
+            .map_err(|_| io::Error::new(io::ErrorKind::TimedOut, "nft timed out"))?;
+        let output = output.map_err(|error| io::Error::new(error.kind(), format!("nft: {error}")))?;
         if output.status.success() {
-            return written.map_err(|error| format!("nft did not read its input: {error}"));
+            return written.map_err(|error| {
+                io::Error::new(error.kind(), format!("nft did not read its input: {error}"))
+            });
         }
         let text = String::from_utf8_lossy(&output.stderr);
         // The first lines name the statement; the rest repeats the input.
@@ -61,14 +65,11 @@ impl RulesetSink for Nft {
             .lines()
             .take(2)
             .map(|line| format!("; {line:.MAX_ERROR_LINE$}"));
-        Err(format!(
-            "nft failed with {}{}",
-            output.status,
-            String::from_iter(lines)
-        ))
+        let (status, lines) = (output.status, String::from_iter(lines));
+        Err(io::Error::other(format!("nft failed with {status}{lines}")))
     }
 
-    async fn change(&self, change: RulesetChange) -> Result<(), String> {
+    async fn change(&self, change: RulesetChange) -> io::Result<()> {
         match change.messages {
             Some(messages) => {
                 let _pause = self.observer.pause_for(change.text.len());
@@ -82,63 +83,45 @@ impl RulesetSink for Nft {
         self.observer.next(watched).await
     }
 
-    async fn bridge_port(&self, sandbox_id: &str) -> Result<Option<BridgePort>, String> {
+    async fn bridge_port(&self, sandbox_id: &str) -> io::Result<Option<BridgePort>> {
         cni_cache::port_of_sandbox(sandbox_id).await.map(Some)
     }
 
-    fn filter_bridges(&self, families: &[Family]) -> Result<(), String> {
+    fn filter_bridges(&self, families: &[Family]) -> io::Result<()> {
         let filtered = families.iter().copied().try_for_each(sysctls::filter_bridges);
-        filtered.map_err(|error| format!("{error}; it needs the kernel module br_netfilter"))
+        filtered.map_err(|error| {
+            io::Error::new(
+                error.kind(),
+                format!("{error}; it needs the kernel module br_netfilter"),
+            )
+        })
     }
 
-    async fn end_flows_of(&self, address: IpAddr) -> Result<(), String> {
-        let address = &address.to_string();
+    async fn end_flows_of(&self, address: IpAddr) -> io::Result<()> {
         let end = |side: &'static str| async move {
-            match conntrack(&["-D", side, address]).await {
-                Err(error) if !error.contains(" 0 flow entries") => Err(error),
-                _ => Ok(()),
+            let outcome = tools::run(&format!("conntrack -D {side} {address}"), "").await?;
+            // conntrack also fails if there is nothing to delete.
+            if outcome.errors.contains(" 0 flow entries") {
+                return Ok(());
             }
+            outcome.checked().map(drop)
         };
         let (opened, accepted) = tokio::join!(end("--orig-src"), end("--reply-src"));
         opened.and(accepted)
     }
 
-    async fn end_stale_flows(&self, ruleset: &Ruleset) -> Result<(), String> {
-        let listing = conntrack(&["-L", "-f", ruleset.flow_family(), "-p", "udp"]).await?;
+    async fn end_stale_flows(&self, ruleset: &Ruleset) -> io::Result<()> {
+        let family = ruleset.flow_family();
+        let listing = tools::read(&format!("conntrack -L -f {family} -p udp")).await?;
         for flow in ruleset.stale_flows(&listing) {
-            let (destination, port) = (flow.destination.to_string(), flow.port.to_string());
-            let backend = flow.backend.to_string();
-            let words = [
-                "-D",
-                "-f",
-                ruleset.flow_family(),
-                "-p",
-                "udp",
-                "-d",
-                &destination,
-                "--dport",
-                &port,
-                "-r",
-                &backend,
-            ];
+            let (destination, port, backend) = (flow.destination, flow.port, flow.backend);
+            let delete =
+                format!("conntrack -D -f {family} -p udp -d {destination} --dport {port} -r {backend}");
             // This also fails if the flow has just expired by itself.
-            if let Err(error) = conntrack(&words).await {
-                tracing::debug!(error, "failed to delete a stale conntrack entry");
+            if let Err(error) = tools::read(&delete).await {
+                tracing::debug!(%error, "failed to delete a stale conntrack entry");
             }
         }
         Ok(())
     }
-}
-
-async fn conntrack(words: &[&str]) -> Result<String, String> {
-    let output = Command::new("conntrack").args(words).kill_on_drop(true).output();
-    let output = timeout(TIMEOUT, output)
-        .await
-        .map_err(|_| "conntrack timed out")?
-        .map_err(|error| format!("failed to start conntrack: {error}"))?;
-    if output.status.success() {
-        return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
-    }
-    let text = String::from_utf8_lossy(&output.stderr);
-    Err(format!("conntrack {}: {}", words.join(" "), text.trim()))
 }

@@ -6,12 +6,12 @@ use crate::host::network::port_mappings::HostPortRules;
 use crate::host::network::{addresses, firewall, sysctls};
 use crate::nftables::{Nft, RulesetSink as _};
 use crate::rule_states::Rules;
+use crate::tasks;
 use kubeclient::EventKind;
 use nodeagent_core::{AllowedTraffic, Watched};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
-use support::panics;
 use tokio::time::{Instant, sleep};
 
 /// How often the cheap checks run.
@@ -27,7 +27,7 @@ const FAILURE_GRACE: Duration = Duration::from_secs(5);
 /// Reconciles the machine's network settings until dropped. The node isn't ready before the first check.
 pub(crate) fn reconcile_machine_network(context: Arc<Context>, nft: Nft) -> impl Future<Output = ()> {
     Rules::Forwarding.set_pending(&context);
-    panics::supervise("network upkeep", move || {
+    tasks::supervise("network upkeep", move || {
         reconcile(Arc::clone(&context), nft.clone())
     })
 }
@@ -62,14 +62,14 @@ async fn reconcile(context: Arc<Context>, nft: Nft) {
                     tracing::info!("{message}");
                     context.node_event(EventKind::Normal, "NetworkRepaired", message);
                 }
-                Rules::Forwarding.report(&context, &Ok(()));
+                Rules::Forwarding.report(&context, &io::Result::Ok(()));
                 good_at = Some(Instant::now());
                 thorough_at = if is_thorough { good_at } else { thorough_at };
             }
             Err(error) => {
                 thorough_at = None;
                 if good_at.is_none_or(|at| at.elapsed() >= FAILURE_GRACE) {
-                    Rules::Forwarding.report(&context, &Err(error.to_string()));
+                    Rules::Forwarding.report(&context, &Err(error));
                 }
             }
         }

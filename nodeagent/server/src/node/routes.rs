@@ -16,7 +16,7 @@ pub(crate) async fn sync_pod_routes(context: Arc<Context>, nodes: Arc<Informer<N
     let config = &context.config;
     let (None, IpAddr::V4(address)) = (&config.network_plugin, config.node_ip) else {
         if config.network_plugin.is_none() {
-            Rules::PodRoutes.report(&context, &Err("nodes need an IPv4 address".to_owned()));
+            Rules::PodRoutes.report(&context, &Err("nodes need an IPv4 address"));
         }
         // A third-party plugin sets up the network. Don't return, because other tasks use the informer that this one
         // owns.
@@ -46,7 +46,7 @@ pub(crate) async fn sync_pod_routes(context: Arc<Context>, nodes: Arc<Informer<N
         if result.is_err() {
             reconciler.retry();
         }
-        Rules::PodRoutes.report(&context, &result.map_err(|error| error.to_string()));
+        Rules::PodRoutes.report(&context, &result);
     }
 }
 

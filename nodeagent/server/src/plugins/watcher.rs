@@ -7,7 +7,7 @@ use super::slices::SliceCleanup;
 use crate::context::Context;
 use crate::csi::Driver;
 use crate::device_claims::DeviceDriver;
-use crate::unix_channel::unix_channel;
+use crate::grpc_client::{DriverError, unix_channel};
 use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::api::storage::v1::{CSINode, CSINodeDriver, CSINodeSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
@@ -30,6 +30,20 @@ const RETRY: Duration = Duration::from_secs(10);
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// How often the CSINode is checked. It is missing after the Node has been deleted and registered again.
 const COMPARE: Duration = Duration::from_secs(60);
+
+#[derive(Debug, thiserror::Error)]
+enum RegistrationError {
+    #[error("the plugin doesn't respond")]
+    TimedOut,
+    #[error("{}", .0.message())]
+    Plugin(tonic::Status),
+    #[error(transparent)]
+    Driver(#[from] DriverError),
+    #[error("the driver must support {0}, but offers {1:?}")]
+    Version(&'static str, String),
+    #[error("plugins of type {0:?} are not supported by this node")]
+    Type(String),
+}
 
 /// The registration state of a plugin's socket.
 enum Plugin {
@@ -126,7 +140,7 @@ pub(crate) async fn watch_plugins(context: Arc<Context>) {
                     Plugin::Registered { socket_id, driver }
                 }
                 Err(error) => {
-                    tracing::warn!(socket = name, error, "failed to register a plugin");
+                    tracing::warn!(socket = name, %error, "failed to register a plugin");
                     let until = Instant::now() + RETRY;
                     Plugin::Rejected { socket_id, until }
                 }
@@ -145,15 +159,19 @@ pub(crate) async fn watch_plugins(context: Arc<Context>) {
 }
 
 /// Registers the plugin at `socket`, and returns its kind and name.
-async fn register(context: &Context, socket: &Path) -> Result<Name, String> {
+async fn register(context: &Context, socket: &Path) -> Result<Name, RegistrationError> {
     let mut plugin = RegistrationClient::new(unix_channel(socket));
     let info = timeout(TIMEOUT, plugin.get_info(InfoRequest {})).await;
-    let info = info.map_err(|_| "the plugin doesn't respond".to_owned())?;
-    let info = info.map_err(|status| status.message().to_owned())?.into_inner();
+    let info = info.map_err(|_| RegistrationError::TimedOut)?;
+    let info = info.map_err(RegistrationError::Plugin)?.into_inner();
     let accepted = accept(context, &info, socket).await;
     let status = RegistrationStatus {
         plugin_registered: accepted.is_ok(),
-        error: accepted.as_ref().err().cloned().unwrap_or_default(),
+        error: accepted
+            .as_ref()
+            .err()
+            .map(ToString::to_string)
+            .unwrap_or_default(),
     };
     // The result doesn't matter, because a restarted plugin is asked again.
     let _ = timeout(TIMEOUT, plugin.notify_registration_status(status)).await;
@@ -170,7 +188,7 @@ async fn register(context: &Context, socket: &Path) -> Result<Name, String> {
     }
 }
 
-async fn accept(context: &Context, info: &PluginInfo, socket: &Path) -> Result<Accepted, String> {
+async fn accept(context: &Context, info: &PluginInfo, socket: &Path) -> Result<Accepted, RegistrationError> {
     let endpoint = match info.endpoint.as_str() {
         "" => socket,
         endpoint => Path::new(endpoint),
@@ -178,31 +196,23 @@ async fn accept(context: &Context, info: &PluginInfo, socket: &Path) -> Result<A
     if info.r#type == "DRAPlugin" {
         let versions = &info.supported_versions;
         if !versions.iter().any(|version| version == DRA) {
-            return Err(format!(
-                "the driver must support {DRA}, but offers {:?}",
-                versions.join(", ")
-            ));
+            return Err(RegistrationError::Version(DRA, versions.join(", ")));
         }
         return Ok(Accepted::Devices(DeviceDriver::new(&info.name, endpoint)));
     }
     if info.r#type == "DevicePlugin" {
         let plugins = &context.device_plugins;
         let registered = plugins.register(&info.supported_versions, &info.name, endpoint);
-        registered.await.map_err(|status| status.message().to_owned())?;
+        registered.await.map_err(RegistrationError::Plugin)?;
         return Ok(Accepted::Resource);
     }
     if info.r#type != "CSIPlugin" {
-        return Err(format!(
-            "plugins of type {:?} are not supported by this node",
-            info.r#type
-        ));
+        return Err(RegistrationError::Type(info.r#type.clone()));
     }
     let is_first = |version: &String| version.trim_start_matches('v').starts_with("1.");
     if !info.supported_versions.iter().any(is_first) {
         let versions = info.supported_versions.join(", ");
-        return Err(format!(
-            "the driver must support CSI 1.x, but offers {versions:?}"
-        ));
+        return Err(RegistrationError::Version("CSI 1.x", versions));
     }
     let driver = Driver::connect(&info.name, endpoint).await?;
     Ok(Accepted::Storage(driver))

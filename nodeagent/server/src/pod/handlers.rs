@@ -2,6 +2,7 @@
 
 use crate::context::Context;
 use crate::runtime::RuntimeError;
+use anyhow::{Context as _, anyhow, bail};
 use nodeagent_core::{HandlerTarget, ProbeOutcome};
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use std::time::Duration;
@@ -31,15 +32,12 @@ pub(super) async fn probe(
         HandlerTarget::Sleep(_) => ProbeOutcome::Success,
         HandlerTarget::TooLarge(error) => ProbeOutcome::Unknown(error.to_string()),
         HandlerTarget::NoPort(port) => ProbeOutcome::Unknown(format!("the container has no port \"{port}\"")),
-        _ => {
-            let asked = timeout(limit, network_probe(context, pod_ips, target)).await;
-            match asked {
-                Ok(Ok(None)) => ProbeOutcome::Success,
-                Ok(Ok(Some(warning))) => ProbeOutcome::Warning(warning),
-                Ok(Err(text)) => ProbeOutcome::Failure(text),
-                Err(_) => ProbeOutcome::Failure(format!("{} (Client.Timeout exceeded)", describe(target))),
-            }
-        }
+        _ => match timeout(limit, network_probe(context, pod_ips, target)).await {
+            Ok(Ok(None)) => ProbeOutcome::Success,
+            Ok(Ok(Some(warning))) => ProbeOutcome::Warning(warning),
+            Ok(Err(error)) => ProbeOutcome::Failure(format!("{error:#}")),
+            Err(_) => ProbeOutcome::Failure(format!("{} (Client.Timeout exceeded)", describe(target))),
+        },
     }
 }
 
@@ -53,18 +51,18 @@ pub(super) async fn run_hook(
     pod_ips: &[String],
     target: &HandlerTarget,
     limit: Duration,
-) -> Result<(), String> {
+) -> anyhow::Result<()> {
     if let HandlerTarget::Sleep(time) = target {
         tokio::time::sleep((*time).min(limit)).await;
         return Ok(());
     }
     if let HandlerTarget::Http { .. } = target {
         let response = timeout(limit, http_hook(context, pod_ips, target)).await;
-        return response.unwrap_or_else(|_| Err(format!("{} timed out", describe(target))));
+        return response.unwrap_or_else(|_| Err(anyhow!("{} timed out", describe(target))));
     }
     match probe(context, id, pod_ips, target, limit).await {
         ProbeOutcome::Success | ProbeOutcome::Warning(_) => Ok(()),
-        ProbeOutcome::Failure(text) | ProbeOutcome::Unknown(text) => Err(text),
+        ProbeOutcome::Failure(text) | ProbeOutcome::Unknown(text) => Err(anyhow!(text)),
     }
 }
 
@@ -99,7 +97,7 @@ async fn network_probe(
     context: &Context,
     pod_ips: &[String],
     target: &HandlerTarget,
-) -> Result<Option<String>, String> {
+) -> anyhow::Result<Option<String>> {
     let own = pod_ips.first().cloned().unwrap_or_default();
     match target {
         HandlerTarget::Tcp { host, port } => {
@@ -136,7 +134,7 @@ async fn network_probe(
 /// Sends the HTTP request of a lifecycle hook. Any response counts as success, because the container has received the
 /// request. If the server doesn't speak TLS, the request is repeated without it. Follows kubelet
 /// `pkg/kubelet/lifecycle/handlers.go`, `runHTTPHandler`.
-async fn http_hook(context: &Context, pod_ips: &[String], target: &HandlerTarget) -> Result<(), String> {
+async fn http_hook(context: &Context, pod_ips: &[String], target: &HandlerTarget) -> anyhow::Result<()> {
     let HandlerTarget::Http {
         https,
         host,
@@ -168,7 +166,7 @@ async fn get_with_redirects(
     context: &Context,
     mut endpoint: HttpTarget,
     headers: &[(String, String)],
-) -> Result<Option<String>, String> {
+) -> anyhow::Result<Option<String>> {
     for _ in 0..MAX_REDIRECTS {
         let response = endpoint.get(context, headers).await?;
         match (response.status, response.location) {
@@ -177,20 +175,20 @@ async fn get_with_redirects(
                 None => return Ok(Some(format!("Probe terminated redirects, Location: {location}"))),
             },
             (200..=399, _) => return Ok(None),
-            (status, _) => return Err(format!("HTTP probe failed with statuscode: {status}")),
+            (status, _) => bail!("HTTP probe failed with statuscode: {status}"),
         }
     }
-    Err(format!("stopped after {MAX_REDIRECTS} redirects"))
+    bail!("stopped after {MAX_REDIRECTS} redirects")
 }
 
-async fn dial(context: &Context, host: &str, port: u16) -> Result<BoxedIo, String> {
+async fn dial(context: &Context, host: &str, port: u16) -> anyhow::Result<BoxedIo> {
     let address = if host.contains(':') {
         format!("[{host}]:{port}")
     } else {
         format!("{host}:{port}")
     };
     let stream = context.host.dial(&address).await;
-    stream.map_err(|error| format!("dial tcp {address}: {error}"))
+    stream.with_context(|| format!("dial tcp {address}"))
 }
 
 /// The target of an HTTP request.
@@ -243,18 +241,17 @@ impl HttpTarget {
     }
 
     /// Sends a request on a new connection.
-    async fn get(&self, context: &Context, headers: &[(String, String)]) -> Result<HttpResponse, String> {
+    async fn get(&self, context: &Context, headers: &[(String, String)]) -> anyhow::Result<HttpResponse> {
         let stream = dial(context, &self.host, self.port).await?;
         let stream = if self.https {
-            let secured = crate::tls::connect_unverified(&self.host, stream).await;
-            secured.map_err(|error| error.to_string())?
+            crate::tls::connect_unverified(&self.host, stream).await?
         } else {
             stream
         };
         let scheme = if self.https { "https" } else { "http" };
         let url = format!("{scheme}://{}:{}{}", self.host, self.port, self.path);
         let response = exchange(stream, self, headers).await;
-        response.map_err(|error| format!("Get \"{url}\": {error}"))
+        response.with_context(|| format!("Get \"{url}\""))
     }
 }
 

@@ -9,7 +9,7 @@ use crate::context::Context;
 use crate::runtime::PodSummary;
 use k8s_openapi::api::core::v1::{Pod, PodSpec, Service};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use kubeclient::{Change, EventKind, Informer, Store};
+use kubeclient::{Change, EventKind, Informer, Store, object_key};
 use nodeagent_core::{
     ClassShares, PodModel, ResizePending, class_shares, has_same_requests, os_mismatch, rejection,
     resize_pending,
@@ -22,6 +22,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
+use tracing::Instrument as _;
 
 /// The capacity of a worker's command queue. A worker is slow only while the runtime is. If the queue is full, the
 /// manager waits, and then continues with the latest state.
@@ -277,6 +278,7 @@ impl PodManager {
     fn spawn(&self, uid: String, pod: Arc<Pod>, first: Option<Command>, tasks: &mut JoinSet<String>) {
         let (commands, receiver) = mpsc::channel(COMMAND_BACKLOG);
         let (view, views) = watch::channel(None);
+        let span = tracing::error_span!(parent: None, "worker", pod = object_key(&*pod));
         let mut worker = Worker::new(
             Arc::clone(&self.context),
             Arc::clone(&pod),
@@ -297,7 +299,9 @@ impl PodManager {
             .unwrap_or_else(PoisonError::into_inner)
             .insert(uid.clone(), handle);
         tasks.spawn(async move {
-            let _logged = panics::contained("pod worker", worker.run(receiver)).await;
+            let _logged = panics::contained("pod worker", worker.run(receiver))
+                .instrument(span)
+                .await;
             uid
         });
     }

@@ -9,8 +9,9 @@
 
 use super::manager::PodManager;
 use crate::context::Context;
+use anyhow::{Context as _, ensure};
 use k8s_openapi::api::core::v1::{Pod, PodStatus, Toleration};
-use kubeclient::{Store, object_key};
+use kubeclient::{Writer, object_key};
 use serde::Deserialize;
 use sha2::{Digest as _, Sha256};
 use std::collections::btree_map::Entry;
@@ -28,10 +29,14 @@ const HASH: &str = "kubernetes.io/config.hash";
 /// The priority of `system-node-critical`, because these pods can't run on another node.
 const PRIORITY: i32 = 2_000_001_000;
 
-/// Keeps `pods` in sync with the manifest directory, until dropped.
-pub(crate) async fn watch_manifests(context: Arc<Context>, manager: Arc<PodManager>, pods: Store<Pod>) {
+/// Keeps `statics` in sync with the manifest directory, until dropped.
+pub(crate) async fn watch_manifests(
+    context: Arc<Context>,
+    manager: Arc<PodManager>,
+    statics: Arc<Writer<Pod>>,
+) {
     let Some(dir) = context.config.static_pods.clone() else {
-        pods.replace(Vec::new());
+        statics.replace(Vec::new());
         return std::future::pending().await;
     };
     let existing = loop {
@@ -40,6 +45,7 @@ pub(crate) async fn watch_manifests(context: Arc<Context>, manager: Arc<PodManag
             Err(_) => sleep(CHECK).await,
         }
     };
+    let pods = statics.store();
     let mut problems = BTreeSet::new();
     let mut ticks = interval(CHECK);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -58,7 +64,7 @@ pub(crate) async fn watch_manifests(context: Arc<Context>, manager: Arc<PodManag
         }
         problems = read.problems;
         if !pods.is_synced() {
-            pods.replace(read.pods.into_values().collect());
+            statics.replace(read.pods.into_values().collect());
             continue;
         }
         let same = |pod: &Pod| {
@@ -66,13 +72,13 @@ pub(crate) async fn watch_manifests(context: Arc<Context>, manager: Arc<PodManag
             wanted.is_some_and(|wanted| wanted.metadata.uid == pod.metadata.uid)
         };
         for gone in pods.list().iter().filter(|pod| !same(pod)) {
-            pods.delete(gone);
+            statics.delete(gone);
         }
         for (key, pod) in read.pods {
             let (namespace, name) = key.split_once('/').unwrap_or_default();
             let is_there = manager.find(namespace, name).is_some();
             if pods.get(&key).is_none() && !is_there {
-                pods.apply(pod);
+                statics.apply(pod);
             }
         }
     }
@@ -118,7 +124,7 @@ async fn read(context: &Context, dir: &Path, existing: &BTreeSet<String>) -> io:
                 }
             }
             Err(problem) => {
-                found.problems.insert(format!("{}: {problem}", path.display()));
+                found.problems.insert(format!("{}: {problem:#}", path.display()));
             }
         }
     }
@@ -139,12 +145,10 @@ fn pod(
     path: &Path,
     node: &str,
     existing: &BTreeSet<String>,
-) -> Result<yaml::Object<Pod>, String> {
-    let TypeMeta { api_version, kind } = yaml::from_slice(text).map_err(|error| error.to_string())?;
-    if kind != "Pod" || api_version != "v1" {
-        return Err("not a Pod of v1".to_owned());
-    }
-    let mut manifest = yaml::object_from_slice::<Pod>(text).map_err(|error| error.to_string())?;
+) -> anyhow::Result<yaml::Object<Pod>> {
+    let TypeMeta { api_version, kind } = yaml::from_slice(text)?;
+    ensure!(kind == "Pod" && api_version == "v1", "not a Pod of v1");
+    let mut manifest = yaml::object_from_slice::<Pod>(text)?;
     let pod = &mut manifest.value;
     let uid_of = |content: &[u8]| {
         let mut hash = Sha256::new();
@@ -157,11 +161,11 @@ fn pod(
     // Earlier releases hashed the text, and an upgrade must not replace their pods.
     let mut uid = uid_of(text);
     if !existing.contains(&uid) {
-        uid = uid_of(&serde_json::to_vec(pod).map_err(|error| error.to_string())?);
+        uid = uid_of(&serde_json::to_vec(pod)?);
     }
     let meta = &mut pod.metadata;
     let name = meta.name.as_deref().filter(|name| !name.is_empty());
-    let name = name.ok_or("metadata.name is missing")?;
+    let name = name.context("metadata.name is missing")?;
     // Append the node's name, because several nodes may have the same manifest and pod names must be unique.
     meta.name = Some(format!("{name}-{}", node.to_ascii_lowercase()));
     if meta.namespace.as_deref().is_none_or(str::is_empty) {
@@ -173,7 +177,7 @@ fn pod(
     meta.uid = Some(uid);
     meta.resource_version = None;
     let spec = pod.spec.as_mut().filter(|spec| !spec.containers.is_empty());
-    let spec = spec.ok_or("spec.containers is missing")?;
+    let spec = spec.context("spec.containers is missing")?;
     spec.node_name = Some(node.to_owned());
     spec.priority.get_or_insert(PRIORITY);
     spec.tolerations.get_or_insert_default().push(Toleration {
@@ -215,6 +219,7 @@ mod tests {
                 &BTreeSet::new(),
             )
             .map(|manifest| manifest.value)
+            .map_err(|error| error.to_string())
         };
         let first = read(MANIFEST).expect("a pod");
         assert_eq!(first.metadata.name.as_deref(), Some("vip-node-1"));
@@ -260,7 +265,7 @@ mod tests {
             ),
         ] {
             let error = pod(text.as_bytes(), Path::new("/m/x"), "n", &BTreeSet::new()).expect_err("refused");
-            assert!(error.contains(said), "{error}");
+            assert!(error.to_string().contains(said), "{error}");
         }
     }
 

@@ -15,6 +15,7 @@ use support::panics;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, MissedTickBehavior, interval_at};
 use tokio_util::task::AbortOnDropHandle;
+use tracing::Instrument as _;
 
 pub(super) struct Probers {
     context: Arc<Context>,
@@ -109,7 +110,7 @@ impl Probers {
                 pod_ips: sources::pod_ips(&self.context, model, observed),
             };
             let run = async move { panics::supervise("probe", || probe.run()).await };
-            let task = AbortOnDropHandle::new(tokio::spawn(run));
+            let task = AbortOnDropHandle::new(tokio::spawn(run.in_current_span()));
             self.tasks.insert(key, task);
         }
     }

@@ -3,6 +3,7 @@
 use crate::context::Context;
 use crate::host::PodNetwork;
 use crate::runtime;
+use anyhow::Context as _;
 use k8s_openapi::api::core::v1::Volume;
 use nodeagent_core::{
     Budget, EnvironmentSources, PodContainer, PodModel, PodObservation, TooLarge, environment_files,
@@ -54,26 +55,22 @@ pub(super) async fn add_files(
     container: &PodContainer,
     volumes: &BTreeMap<String, String>,
     sources: &mut EnvironmentSources,
-) -> Result<(), String> {
+) -> anyhow::Result<()> {
     let mut budget = Budget::new("the env files", MAX_ENV_FILES);
     for (volume, path) in environment_files(container) {
-        let Some(dir) = volumes.get(&volume) else {
-            return Err(format!(
-                "cannot find the volume {volume:?} referenced by fileKeyRef"
-            ));
-        };
+        let dir = volumes
+            .get(&volume)
+            .with_context(|| format!("cannot find the volume {volume:?} referenced by fileKeyRef"))?;
         let read = context.host.read_in_volume(Path::new(dir), &path, MAX_ENV_FILE);
         match read.await {
             Ok(data) => {
                 let text = String::from_utf8_lossy(&data).into_owned();
-                budget.spend(text.len()).map_err(|error| error.to_string())?;
+                budget.spend(text.len())?;
                 sources.files.insert((volume, path), text);
             }
             Err(error) if error.kind() == ErrorKind::NotFound => {}
             Err(error) => {
-                return Err(format!(
-                    "couldn't read env file {path:?} in volume {volume:?}: {error}"
-                ));
+                return Err(error).context(format!("couldn't read env file {path:?} in volume {volume:?}"));
             }
         }
     }

@@ -9,6 +9,7 @@ use super::{handlers, steps::sandbox_of};
 use crate::cdi;
 use crate::context::Context;
 use crate::runtime::RuntimeError;
+use anyhow::{Context as _, bail};
 use k8s_openapi::api::core::v1::VolumeMount;
 use kubeclient::EventKind;
 use nodeagent_core::{
@@ -16,6 +17,7 @@ use nodeagent_core::{
     environment, expand, handler_target, has_se_linux_options, hosts_file,
 };
 use std::collections::BTreeMap;
+use std::fmt::Display;
 use std::path::Path;
 use std::time::Duration;
 
@@ -103,7 +105,8 @@ async fn create(
         let text = "seLinuxOptions are ignored: this node does not apply SELinux labels".to_owned();
         context.event(model, Some(name), EventKind::Warning, "SELinuxNotEnforced", text);
     }
-    let config_error = |text: String| {
+    let config_error = |error: &dyn Display| {
+        let text = format!("{error:#}");
         context.event(
             model,
             Some(name),
@@ -116,12 +119,12 @@ async fn create(
     let ips = sources::pod_ips(context, model, observed);
     let mut sources = sources::of_environment(context, model, &ips)
         .await
-        .map_err(|error| config_error(error.to_string()))?;
+        .map_err(|error| config_error(&error))?;
     shared
         .volumes
         .prepare(context, model, &ips, &shared.pulls)
         .await
-        .map_err(|missing| config_error(missing.problem))?;
+        .map_err(|missing| config_error(&missing.problem))?;
     let mut paths = VolumePaths {
         volumes: shared.volumes.paths(),
         image_ref: image.id.clone(),
@@ -133,29 +136,31 @@ async fn create(
     let recursion = |m: &VolumeMount| m.recursive_read_only.as_deref().is_some_and(|r| r != "Disabled");
     if mounts.any(recursion) {
         let features = steps::handler_features(context, model).await;
-        paths.recursive_read_only = features.map_err(&config_error)?.recursive_read_only_mounts;
+        paths.recursive_read_only = features
+            .map_err(|error| config_error(&error))?
+            .recursive_read_only_mounts;
     }
     sources::add_files(context, container, &paths.volumes, &mut sources)
         .await
-        .map_err(&config_error)?;
+        .map_err(|error| config_error(&error))?;
     prepare_files(context, model, target, &ips, &mut paths)
         .await
-        .map_err(|error| config_error(error.to_string()))?;
-    let variables =
-        environment(model, container, &sources).map_err(|error| config_error(error.to_string()))?;
+        .map_err(|error| config_error(&error))?;
+    let variables = environment(model, container, &sources).map_err(|error| config_error(&error))?;
     let variables: BTreeMap<String, String> = variables.into_iter().collect();
     paths.sub_paths = sub_paths(context, model, container, &paths, &variables)
         .await
-        .map_err(|text| config_error(format!("failed to prepare subPath: {text}")))?;
+        .context("failed to prepare subPath")
+        .map_err(|error| config_error(&error))?;
     if let Some(target_name) = &container.target {
         paths.target_id = observed.latest(target_name).map(|c| c.id.clone());
     }
     let facts = context.node_info();
     let mut config = container_config(model, container, target.attempt, &sources, &paths, &facts)
-        .map_err(|error| config_error(error.to_string()))?;
+        .map_err(|error| config_error(&error))?;
     add_devices(context, model, container, &mut config)
         .await
-        .map_err(&config_error)?;
+        .map_err(|error| config_error(&error))?;
     let attempt = observed.latest_sandbox().map_or(0, |s| s.attempt);
     let mut sandbox = sandbox_of(context, model, attempt);
     config.namespaces.users = users::of(context, &model.uid).await;
@@ -181,11 +186,12 @@ async fn add_devices(
     model: &PodModel,
     container: &PodContainer,
     config: &mut ContainerConfig,
-) -> Result<(), String> {
+) -> anyhow::Result<()> {
     let mut ids = context.device_claims.cdi_ids(model, container).await?;
     ids.extend(context.device_plugins.add_to(&model.uid, config));
     cdi::add(context, ids, config).await?;
-    context.device_plugins.pre_start(model, container).await
+    let started = context.device_plugins.pre_start(model, container).await;
+    started.context("device plugin PreStartContainer rpc failed with err")
 }
 
 /// Writes the container's `/etc/hosts` and its empty termination message file.
@@ -225,7 +231,7 @@ async fn sub_paths(
     container: &PodContainer,
     paths: &VolumePaths,
     variables: &BTreeMap<String, String>,
-) -> Result<BTreeMap<usize, String>, String> {
+) -> anyhow::Result<BTreeMap<usize, String>> {
     let mut result = BTreeMap::new();
     for (index, mount) in container.spec.volume_mounts.iter().flatten().enumerate() {
         let sub_path = match (&mount.sub_path, &mount.sub_path_expr) {
@@ -245,8 +251,7 @@ async fn sub_paths(
         let bound = context
             .host
             .bind_sub_path(Path::new(volume), &sub_path, &target)
-            .await
-            .map_err(|error| error.to_string())?;
+            .await?;
         result.insert(index, bound.to_string_lossy().into_owned());
     }
     Ok(result)
@@ -254,7 +259,7 @@ async fn sub_paths(
 
 /// Expands `subPathExpr` with the container's variables. An empty variable is rejected like a missing one, because it
 /// could expose the whole volume.
-fn expand_sub_path(expression: &str, variables: &BTreeMap<String, String>) -> Result<String, String> {
+fn expand_sub_path(expression: &str, variables: &BTreeMap<String, String>) -> anyhow::Result<String> {
     let mut missing = Vec::new();
     let mut budget = Budget::new("the variables in subPathExpr", MAX_PATH_BYTES);
     let expanded = expand(expression, &mut budget, |name| {
@@ -268,8 +273,8 @@ fn expand_sub_path(expression: &str, variables: &BTreeMap<String, String>) -> Re
         value
     });
     match missing.as_slice() {
-        [] => expanded.map_err(|error| error.to_string()),
-        names => Err(format!("missing value for {}", names.join(", "))),
+        [] => Ok(expanded?),
+        names => bail!("missing value for {}", names.join(", ")),
     }
 }
 
@@ -291,8 +296,8 @@ async fn post_start(
     };
     let ips = sources::pod_ips(context, model, observed);
     let result = handlers::run_hook(context, id, &ips, &target, POST_START_LIMIT).await;
-    let Err(text) = result else { return Ok(()) };
-    let text = format!("PostStartHook failed: {text}");
+    let Err(error) = result else { return Ok(()) };
+    let text = format!("PostStartHook failed: {error:#}");
     let name = Some(container.name());
     context.event(
         model,
@@ -306,7 +311,6 @@ async fn post_start(
     let grace = model.grace_period_seconds();
     steps::report(
         context.runtime.stop_container(id, grace).await,
-        model,
         "stop a container",
     );
     Err(Failure::new("PostStartHookError", text, 1))
@@ -322,8 +326,8 @@ mod tests {
             .map(|(k, v)| (k.to_owned(), v.to_owned()))
             .into();
         assert_eq!(
-            expand_sub_path("x/$(TENANT)/$$y", &variables).as_deref(),
-            Ok("x/a/$y")
+            expand_sub_path("x/$(TENANT)/$$y", &variables).expect("a path"),
+            "x/a/$y"
         );
         for bad in ["$(EMPTY)", "$(ABSENT)", &"$(TENANT)".repeat(5000)] {
             assert!(expand_sub_path(bad, &variables).is_err(), "{bad}");

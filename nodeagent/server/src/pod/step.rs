@@ -104,7 +104,7 @@ impl Step {
             },
             Action::StopSandbox { id } => {
                 let stopped = context.runtime.stop_sandbox(&id).await;
-                steps::free(id, stopped, &model, &shared, "stop a sandbox").await
+                steps::free(id, stopped, &shared, "stop a sandbox").await
             }
             Action::RemoveContainer { id } => {
                 let removed = context.runtime.remove_container(&id).await;
@@ -113,11 +113,11 @@ impl Step {
                 {
                     log_files::remove(&context, &model, container).await;
                 }
-                steps::free(id, removed, &model, &shared, "remove a container").await
+                steps::free(id, removed, &shared, "remove a container").await
             }
             Action::RemoveSandbox { id } => {
                 let removed = context.runtime.remove_sandbox(&id).await;
-                steps::free(id, removed, &model, &shared, "remove a sandbox").await
+                steps::free(id, removed, &shared, "remove a sandbox").await
             }
             Action::ReleaseVolumes => Done::Released(steps::release_volumes(&context, &model, &shared).await),
             Action::Finalize => {

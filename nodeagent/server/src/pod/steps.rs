@@ -9,8 +9,8 @@ use super::users;
 use super::volumes::PodVolumes;
 use crate::containerd::Preload;
 use crate::context::Context;
-use crate::device_plugins::AllocationError;
 use crate::runtime::{self, HandlerFeatures};
+use anyhow::{Context as _, anyhow, bail};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Pod, PodStatus, ResourceRequirements};
 use k8s_openapi::api::node::v1::RuntimeClass;
@@ -145,25 +145,19 @@ impl Shared {
     }
 }
 
-pub(super) fn report(result: runtime::Result<()>, model: &PodModel, what: &str) {
+pub(super) fn report(result: runtime::Result<()>, what: &str) {
     if let Err(error) = result {
-        tracing::warn!(pod = %model.name, namespace = %model.namespace, %error, "failed to {what}");
+        tracing::warn!( %error, "failed to {what}");
     }
 }
 
 /// Completes an action on a sandbox or container. After a failure it first waits for the back-off, because the next
 /// plan would repeat the action at once.
-pub(super) async fn free(
-    id: String,
-    result: runtime::Result<()>,
-    model: &PodModel,
-    shared: &Shared,
-    what: &str,
-) -> Done {
+pub(super) async fn free(id: String, result: runtime::Result<()>, shared: &Shared, what: &str) -> Done {
     match result {
         Ok(()) => shared.succeeded(&id),
         failed => {
-            report(failed, model, what);
+            report(failed, what);
             tokio::time::sleep(shared.failure(&id, "", "").retry_after.unsigned_abs()).await;
         }
     }
@@ -190,14 +184,14 @@ pub(super) async fn create_sandbox(
 ) -> Result<(), Failure> {
     match context.device_plugins.allocate(model).await {
         Ok(()) => {}
-        Err(AllocationError::Retryable(text)) => {
-            let text = format!("Failed to allocate devices: {text}");
+        Err(error) if error.is_retryable() => {
+            let text = format!("Failed to allocate devices: {error}");
             let reason = "FailedAllocateDevices";
             context.event(model, None, EventKind::Warning, reason, text.clone());
             return Err(shared.failure("", "ContainerCreating", text));
         }
-        Err(AllocationError::Final(text)) => {
-            let text = format!("Pod was rejected: Allocate failed due to {text}, which is unexpected");
+        Err(error) => {
+            let text = format!("Pod was rejected: Allocate failed due to {error}, which is unexpected");
             return Err(Failure {
                 is_final: true,
                 ..Failure::new("UnexpectedAdmissionError", text, 0)
@@ -244,8 +238,8 @@ pub(super) async fn create_sandbox(
             config.runtime_handler = handler;
             config.namespaces.users = users;
         }
-        Err(text) => {
-            let text = format!("Failed to create pod sandbox: {text}");
+        Err(error) => {
+            let text = format!("Failed to create pod sandbox: {error:#}");
             let (kind, reason) = (EventKind::Warning, "FailedCreatePodSandBox");
             context.event(model, None, kind, reason, text.clone());
             return Err(shared.failure("", "ContainerCreating", text));
@@ -276,50 +270,40 @@ pub(super) async fn create_sandbox(
 
 /// Returns the pod's runtime handler, and its range of user IDs if it needs one. Rejects settings that the runtime
 /// would ignore.
-async fn isolation(context: &Context, model: &PodModel) -> Result<(String, Option<UserRange>), String> {
+async fn isolation(context: &Context, model: &PodModel) -> anyhow::Result<(String, Option<UserRange>)> {
     let handler = handler_of(context, model).await?;
     let spec = model.pod.spec.as_ref();
     let wants_users = spec.and_then(|spec| spec.host_users) == Some(false);
     if !wants_users && !has_strict_groups(model) {
         return Ok((handler, None));
     }
-    let health = context
-        .runtime
-        .health()
-        .await
-        .map_err(|error| error.to_string())?;
+    let health = context.runtime.health().await?;
     let version = format!("{} {}", health.name, health.version);
     if has_strict_groups(model) && !health.strict_groups {
-        return Err(format!(
-            "supplementalGroupsPolicy: Strict is not supported by {version}; it needs containerd 2"
-        ));
+        bail!("supplementalGroupsPolicy: Strict is not supported by {version}; it needs containerd 2");
     }
     if !wants_users {
         return Ok((handler, None));
     }
     if !health.handlers.get(&handler).is_some_and(|h| h.user_namespaces) {
-        return Err(format!(
+        bail!(
             "user namespaces (hostUsers: false) are not supported by {version}; they need containerd 2 and runc 1.2"
-        ));
+        );
     }
     let users = users::assign(context, &model.uid).await;
-    let users = users.map_err(|error| format!("failed to assign user IDs to the pod: {error}"))?;
+    let users = users.context("failed to assign user IDs to the pod")?;
     Ok((handler, Some(users)))
 }
 
 /// The features of the runtime handler for the pod.
-pub(super) async fn handler_features(context: &Context, model: &PodModel) -> Result<HandlerFeatures, String> {
+pub(super) async fn handler_features(context: &Context, model: &PodModel) -> anyhow::Result<HandlerFeatures> {
     let handler = handler_of(context, model).await?;
-    let health = context
-        .runtime
-        .health()
-        .await
-        .map_err(|error| error.to_string())?;
+    let health = context.runtime.health().await?;
     Ok(health.handlers.get(&handler).copied().unwrap_or_default())
 }
 
 /// Returns the runtime handler of the pod's RuntimeClass, or an empty string for the default handler.
-async fn handler_of(context: &Context, model: &PodModel) -> Result<String, String> {
+async fn handler_of(context: &Context, model: &PodModel) -> anyhow::Result<String> {
     let name = model
         .pod
         .spec
@@ -331,8 +315,8 @@ async fn handler_of(context: &Context, model: &PodModel) -> Result<String, Strin
     let classes: Api<RuntimeClass> = Api::all(context.client.clone());
     match classes.get_opt(name).await {
         Ok(Some(class)) => Ok(class.handler),
-        Ok(None) => Err(format!("RuntimeClass \"{name}\" not found")),
-        Err(error) => Err(format!("RuntimeClass \"{name}\": {error}")),
+        Ok(None) => Err(anyhow!("RuntimeClass \"{name}\" not found")),
+        Err(error) => Err(anyhow!("RuntimeClass \"{name}\": {error}")),
     }
 }
 
@@ -344,14 +328,12 @@ pub(super) async fn resize(context: &Context, model: &PodModel, id: &str, name: 
     };
     let wanted = linux_resources(model, container, &context.node_info());
     let resized = async {
-        let usage = context.runtime.usage().await.map_err(|error| error.to_string())?;
+        let usage = context.runtime.usage().await?;
         let used = usage.iter().find(|usage| usage.container_id == id);
         let used = used.map_or(0, |usage| i64::try_from(usage.usage_bytes).unwrap_or(i64::MAX));
         let limit = wanted.memory_limit_bytes;
         if limit > 0 && limit <= used {
-            return Err(format!(
-                "the memory limit ({limit}) is below the current usage ({used})"
-            ));
+            bail!("the memory limit ({limit}) is below the current usage ({used})");
         }
         let cgroups = PodCgroups::new(&context.config.cgroup_root, qos_class(&model.pod), &model.uid);
         let limits = cgroup_resources(&model.pod);
@@ -359,9 +341,9 @@ pub(super) async fn resize(context: &Context, model: &PodModel, id: &str, name: 
         // them; if the kernel rejects a decrease there, the second call applies it.
         let _ = context.host.create_pod_cgroup(&cgroups, &limits).await;
         let updated = context.runtime.update_resources(id, &wanted).await;
-        updated.map_err(|error| without_ids(&error.to_string()))?;
+        updated.map_err(|error| anyhow!(without_ids(&error.to_string())))?;
         let limited = context.host.create_pod_cgroup(&cgroups, &limits).await;
-        limited.map_err(|error| format!("failed to set the pod's cgroup limits: {error}"))
+        limited.context("failed to set the pod's cgroup limits")
     };
     match resized.await {
         Ok(()) => {
@@ -369,7 +351,8 @@ pub(super) async fn resize(context: &Context, model: &PodModel, id: &str, name: 
             context.event(model, Some(name), EventKind::Normal, "ResizeCompleted", text);
             Ok(())
         }
-        Err(text) => {
+        Err(error) => {
+            let text = format!("{error:#}");
             let event = format!("Resize failed: {text}");
             context.event(model, Some(name), EventKind::Warning, "ResizeError", event);
             Err(Failure::new("Error", text, MAX_RETRY_SECONDS))
@@ -381,18 +364,16 @@ pub(super) async fn resize(context: &Context, model: &PodModel, id: &str, name: 
 pub(super) async fn resize_pod(context: &Context, model: &PodModel) -> Result<(), Failure> {
     let limits = cgroup_resources(&model.pod);
     let resized = async {
-        let usage = context.runtime.usage().await.map_err(|error| error.to_string())?;
+        let usage = context.runtime.usage().await?;
         let own = usage.iter().filter(|usage| usage.pod_uid == model.uid);
         let used = own.fold(0_u64, |sum, usage| sum.saturating_add(usage.usage_bytes));
         let (used, limit) = (i64::try_from(used).unwrap_or(i64::MAX), limits.memory_limit_bytes);
         if limit > 0 && limit <= used {
-            return Err(format!(
-                "the pod's memory limit ({limit}) is below the current usage ({used})"
-            ));
+            bail!("the pod's memory limit ({limit}) is below the current usage ({used})");
         }
         let cgroups = PodCgroups::new(&context.config.cgroup_root, qos_class(&model.pod), &model.uid);
         let limited = context.host.create_pod_cgroup(&cgroups, &limits).await;
-        limited.map_err(|error| error.to_string())
+        Ok(limited?)
     };
     match resized.await {
         Ok(()) => {
@@ -400,7 +381,8 @@ pub(super) async fn resize_pod(context: &Context, model: &PodModel) -> Result<()
             context.event(model, None, EventKind::Normal, "ResizeCompleted", text);
             Ok(())
         }
-        Err(text) => {
+        Err(error) => {
+            let text = format!("{error:#}");
             let event = format!("Resize failed: {text}");
             context.event(model, None, EventKind::Warning, "ResizeError", event);
             Err(Failure::new("Error", text, MAX_RETRY_SECONDS))
@@ -431,7 +413,7 @@ pub(super) async fn stop_container(
     match context.runtime.stop_container(id, left).await {
         Ok(()) => true,
         Err(error) => {
-            tracing::warn!(pod = %model.name, container = %name, %error, "failed to stop a container");
+            tracing::warn!( container = %name, %error, "failed to stop a container");
             false
         }
     }
@@ -459,8 +441,8 @@ pub(super) async fn run_pre_stop(
     };
     let ips = sources::pod_ips(context, model, observed);
     let timeout = Duration::from_secs(u64::try_from(grace_seconds).unwrap_or(0));
-    if let Err(text) = handlers::run_hook(context, id, &ips, &target, timeout).await {
-        let text = format!("PreStopHook failed: {text}");
+    if let Err(error) = handlers::run_hook(context, id, &ips, &target, timeout).await {
+        let text = format!("PreStopHook failed: {error:#}");
         context.event(model, Some(name), EventKind::Warning, "FailedPreStopHook", text);
     }
 }
@@ -519,12 +501,16 @@ fn tail(data: &[u8], max: usize) -> String {
 /// Releases the devices of a terminated pod. Returns false if that isn't possible now.
 pub(super) async fn release_devices(context: &Context, model: &PodModel) -> bool {
     let released = async {
-        context.device_plugins.release(&model.uid).await?;
-        context.device_claims.release(&model.uid).await
+        let written = context.device_plugins.release(&model.uid).await;
+        written.context("failed to write the device checkpoint")?;
+        anyhow::Ok(context.device_claims.release(&model.uid).await?)
     };
     let released = released.await;
     if let Err(error) = &released {
-        tracing::warn!(pod = %model.name, error, "failed to release a pod's devices; retrying");
+        tracing::warn!(
+            error = format!("{error:#}"),
+            "failed to release a pod's devices; retrying"
+        );
     }
     released.is_ok()
 }
@@ -543,7 +529,7 @@ pub(super) async fn release_volumes(
         shared.succeeded(VOLUME_TEARDOWN);
         return Ok(());
     };
-    tracing::warn!(pod = %model.name, %error, "failed to unmount a pod's volumes; retrying");
+    tracing::warn!( %error, "failed to unmount a pod's volumes; retrying");
     let text = format!("Unmounting volumes failed: {error}");
     let failure = shared.failure(VOLUME_TEARDOWN, "FailedUnMount", text.clone());
     context.event(model, None, EventKind::Warning, "FailedUnMount", text);
@@ -562,17 +548,17 @@ pub(super) async fn finalize(
     release_volumes(context, model, shared).await?;
     let host = &context.host;
     if let Err(error) = host.remove_tree(&context.pod_dir(&model.uid)).await {
-        tracing::warn!(pod = %model.name, %error, "failed to remove a pod's directory; retrying");
+        tracing::warn!( %error, "failed to remove a pod's directory; retrying");
         return Err(RETRY);
     }
     if let Err(error) = log_files::remove_all(context, model).await {
-        tracing::warn!(pod = %model.name, %error, "failed to remove a pod's logs");
+        tracing::warn!( %error, "failed to remove a pod's logs");
     }
     // Try all QoS classes, because that of an orphan is unknown.
     for class in QosClass::ALL {
         let cgroups = PodCgroups::new(&context.config.cgroup_root, class, &model.uid);
         if let Err(error) = host.remove_pod_cgroup(&cgroups).await {
-            tracing::debug!(pod = %model.name, %error, "failed to remove a pod's cgroup");
+            tracing::debug!( %error, "failed to remove a pod's cgroup");
         }
     }
     if removed {
@@ -639,15 +625,15 @@ pub(super) fn without_ids(text: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::{PodModel, Shared, free, without_ids};
+    use super::{Shared, free, without_ids};
     use crate::runtime::RuntimeError;
     use futures::FutureExt as _;
 
     #[tokio::test(start_paused = true)]
     async fn a_removal_that_failed_is_not_repeated_at_once() {
-        let (model, shared) = (PodModel::new(std::sync::Arc::default()), Shared::default());
+        let shared = Shared::default();
         let ends_at_once = |result| {
-            free("s".to_owned(), result, &model, &shared, "remove")
+            free("s".to_owned(), result, &shared, "remove")
                 .now_or_never()
                 .is_some()
         };

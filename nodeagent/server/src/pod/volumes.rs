@@ -15,8 +15,11 @@ pub(crate) use provisioned::{RemovalError, remove as remove_provisioned};
 
 use super::images::{self, Pulls};
 use super::sources::{self, SourceError};
+use super::steps::Failure;
 use crate::context::Context;
+use crate::grpc_client::DriverError;
 use crate::host::EmptyDirOptions;
+use crate::runtime::RuntimeError;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Volume;
 use nodeagent_core::{
@@ -41,17 +44,44 @@ pub(super) enum MountError {
     TooLarge(#[from] TooLarge),
     #[error(transparent)]
     Io(#[from] std::io::Error),
+    #[error(transparent)]
+    Json(#[from] serde_json::Error),
+    #[error(transparent)]
+    Driver(#[from] DriverError),
+    #[error(transparent)]
+    Runtime(#[from] RuntimeError),
+    #[error("{}", api_message(.0))]
+    Api(#[from] kube::Error),
+    #[error("{}", .0.message)]
+    Image(Failure),
+    #[error("{0} \"{1}\" not found")]
+    NotFound(&'static str, String),
+    #[error("persistentvolumeclaim \"{0}\" is not bound")]
+    Unbound(String),
+    #[error("only hostPath, local, nfs and csi persistent volumes are supported")]
+    UnsupportedVolume,
+    #[error("driver name {0} not found in the list of registered CSI drivers")]
+    NoDriver(String),
+    #[error("CSI driver {0} doesn't support inline ephemeral volumes")]
+    NotEphemeral(String),
+    #[error("the volume isn't listed in the node's volumesInUse yet")]
+    NotReported,
+    #[error("the volume isn't attached to this node yet")]
+    NotAttached,
+    /// The error in the status of the VolumeAttachment.
     #[error("{0}")]
-    Text(String),
+    Attach(String),
+    #[error("failed to fetch token: {0}")]
+    Token(Box<Self>),
+    #[error("the API server's response contains no token")]
+    NoToken,
 }
 
-impl From<kube::Error> for MountError {
-    /// Uses only the API server's message, without the surrounding `Status`.
-    fn from(error: kube::Error) -> Self {
-        match error {
-            kube::Error::Api(status) => Self::Text(status.message.clone()),
-            error => Self::Text(error.to_string()),
-        }
+/// Returns only the API server's message, without the surrounding `Status`.
+fn api_message(error: &kube::Error) -> String {
+    match error {
+        kube::Error::Api(status) => status.message.clone(),
+        error => error.to_string(),
     }
 }
 
@@ -224,7 +254,7 @@ impl PodVolumes {
             Err(error) => return tracing::error!(%error, "failed to write the record of a pod's volumes"),
         };
         if let Err(error) = context.host.write_file(&path, &text, 0o600).await {
-            tracing::warn!(pod = %model.name, %error, "failed to write the record of a pod's volumes");
+            tracing::warn!( %error, "failed to write the record of a pod's volumes");
         }
     }
 
@@ -338,11 +368,10 @@ async fn set_up(
                 container: None,
             };
             let image = images::ensure(context, model, wanted, pulls).await;
-            let image = image.map_err(|failure| MountError::Text(failure.message))?;
+            let image = image.map_err(MountError::Image)?;
             let path = own("image");
             context.host.create_directory(&path).await?;
-            let mounted = context.runtime.mount_image(&image.id, &path).await;
-            mounted.map_err(|error| MountError::Text(error.to_string()))?;
+            context.runtime.mount_image(&image.id, &path).await?;
             Ok(there(&path, true))
         }
     }

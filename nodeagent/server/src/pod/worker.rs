@@ -25,6 +25,7 @@ use support::panics::{self, Panicked};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
+use tracing::Instrument as _;
 
 /// The delay before a retry when the runtime or the API server fails.
 const RETRY: Duration = Duration::from_secs(1);
@@ -254,7 +255,7 @@ impl Worker {
                 self.read_termination_messages().await;
             }
             Err(error) => {
-                tracing::debug!(pod = %self.model.name, %error, "failed to query the container runtime");
+                tracing::debug!( %error, "failed to query the container runtime");
                 self.retry_at = Some(Instant::now() + RETRY);
             }
         }
@@ -368,7 +369,8 @@ impl Worker {
     }
 
     fn spawn(&mut self, action: impl Future<Output = Done> + Send + 'static) {
-        self.tasks.spawn(panics::contained(UNIT, action));
+        self.tasks
+            .spawn(panics::contained(UNIT, action).in_current_span());
     }
 
     fn handle_result(&mut self, done: Done) {

@@ -5,7 +5,7 @@ use super::{
     ContainerUsage, ExecOutput, HandlerFeatures, ImageInfo, PodSummary, RegistryAuth, Result, Runtime,
     RuntimeError, RuntimeHealth, StreamOptions, convert, ctr,
 };
-use crate::unix_channel::unix_channel;
+use crate::grpc_client::{self, request, unix_channel};
 use async_trait::async_trait;
 use nodeagent_core::{
     CgroupDriver, ContainerConfig, ContainerState, LinuxResources, MAX_GRACE_SECONDS, PodObservation,
@@ -153,12 +153,6 @@ impl CriRuntime {
     }
 }
 
-fn request<T>(message: T, timeout: Duration) -> tonic::Request<T> {
-    let mut request = support::traces::request(message);
-    request.set_timeout(timeout);
-    request
-}
-
 fn with_timeout<T>(message: T) -> tonic::Request<T> {
     request(message, REQUEST_TIMEOUT)
 }
@@ -182,11 +176,7 @@ fn pid_in(info: &HashMap<String, String>) -> Option<u32> {
 
 /// Treats `NotFound` as success, because the object is already gone.
 fn ignore_not_found<T>(result: std::result::Result<T, tonic::Status>) -> Result<()> {
-    match result {
-        Ok(_) => Ok(()),
-        Err(status) if status.code() == tonic::Code::NotFound => Ok(()),
-        Err(status) => Err(error(status)),
-    }
+    grpc_client::ignore_not_found(result).map_err(error)
 }
 
 #[async_trait]

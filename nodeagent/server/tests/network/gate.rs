@@ -21,17 +21,17 @@ struct Kernel {
 
 #[async_trait::async_trait]
 impl RulesetSink for Kernel {
-    async fn apply(&self, transaction: &str) -> Result<(), String> {
+    async fn apply(&self, transaction: &str) -> std::io::Result<()> {
         assert!(!(transaction.contains(ISOLATES) && self.panics.swap(false, Ordering::SeqCst)));
         if self.refuses.load(Ordering::SeqCst) {
-            return Err("No buffer space".to_owned());
+            return Err(std::io::Error::other("No buffer space"));
         }
         let entry = (transaction.to_owned(), self.runtime.running().len());
         self.log.lock().expect("the log").push(entry);
         Ok(())
     }
 
-    async fn end_flows_of(&self, _address: IpAddr) -> Result<(), String> {
+    async fn end_flows_of(&self, _address: IpAddr) -> std::io::Result<()> {
         self.apply("end flows").await
     }
 }

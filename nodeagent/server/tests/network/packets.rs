@@ -238,7 +238,7 @@ fn a_reused_address_inherits_no_connections() {
                     .expect("a runtime")
                     .block_on(Nft::default().end_flows_of(address(p2)))
             });
-            assert_eq!(ended, Ok(()));
+            ended.expect("the flows are deleted");
         }
         check(false);
     }

@@ -7,12 +7,12 @@ use std::path::{Path, PathBuf};
 /// The cache directory, which has a file `NETWORK-SANDBOX-INTERFACE` for each result.
 const RESULTS: &str = "/var/lib/cni/results";
 
-pub(crate) async fn port_of_sandbox(sandbox_id: &str) -> Result<BridgePort, String> {
+pub(crate) async fn port_of_sandbox(sandbox_id: &str) -> io::Result<BridgePort> {
     let suffix = format!("-{sandbox_id}-eth0");
     let found = ports(|name| name.ends_with(&suffix)).await;
     found
         .and_then(|mut ports| ports.pop().ok_or(io::ErrorKind::NotFound.into()))
-        .map_err(|error| format!("failed to find the sandbox's port in {RESULTS}: {error}"))
+        .map_err(|error| io::Error::other(format!("failed to find the sandbox's port in {RESULTS}: {error}")))
 }
 
 /// Returns the bridge ports of all sandboxes in a network. Some may no longer exist.

@@ -1,6 +1,6 @@
 //! Restores the rules for host ports. The CNI plugin `portmap` writes them only once, when a sandbox is created.
 
-use super::tools::{links, read, run_command};
+use super::tools::{links, nat_rules, run_command};
 use super::{cni, cni_cache};
 use nodeagent_core::{BridgePort, PortMappings};
 use std::io;
@@ -41,9 +41,9 @@ impl HostPortRules {
         if sandboxes.is_empty() {
             return Ok(false);
         }
-        let ipv4 = read("iptables --wait 5 --table nat --list-rules").await?;
+        let ipv4 = nat_rules("iptables").await?;
         // A kernel without IPv6 has no such table.
-        let ipv6 = read("ip6tables --wait 5 --table nat --list-rules").await;
+        let ipv6 = nat_rules("ip6tables").await;
         let listings = [ipv4, ipv6.unwrap_or_default()];
         let links = links().await?;
         // The cache also has sandboxes from before the last boot.

@@ -1,6 +1,6 @@
 //! Removes the pod network from a machine.
 
-use super::tools::{batch, links, read, run};
+use super::tools::{batch, links, nat_rules, run};
 use super::{FENCE_TABLE, addresses, cni, cni_cache, firewall, routes};
 use nodeagent_core::{
     AllowedTraffic, OVERLAY, POD_BRIDGE, POLICY_TABLE, PROXY_TABLE, PodRoutes, RouteOrigin, TUNNEL, Uplink,
@@ -53,7 +53,7 @@ pub async fn remove_network(node_name: Option<&str>) -> io::Result<()> {
 async fn remove_host_ports(network: &str) -> io::Result<()> {
     for program in ["iptables", "ip6tables"] {
         // If the program or the table is missing, the plugin has created no rules.
-        if let Ok(listing) = read(&format!("{program} --wait 5 --table nat --list-rules")).await
+        if let Ok(listing) = nat_rules(program).await
             && let Some(removal) = host_ports_removal(&listing, network)
         {
             run(&format!("{program}-restore --wait 5 --noflush"), &removal)

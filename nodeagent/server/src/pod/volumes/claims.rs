@@ -14,10 +14,10 @@ pub(super) async fn find(
     volume: &Volume,
     claim: &str,
 ) -> Result<PersistentVolume, MountError> {
-    let text = |text: String| MountError::Text(text);
     let found = context.objects.claim(&model.namespace, claim).await?;
-    let (found, bound) = found.ok_or_else(|| text(format!("persistentvolumeclaim \"{claim}\" not found")))?;
-    let bound = bound.ok_or_else(|| text(format!("persistentvolumeclaim \"{claim}\" is not bound")))?;
+    let (found, bound) =
+        found.ok_or_else(|| MountError::NotFound("persistentvolumeclaim", claim.to_owned()))?;
+    let bound = bound.ok_or_else(|| MountError::Unbound(claim.to_owned()))?;
     check_binding(model, volume, &found, &bound)?;
     Ok(bound)
 }
@@ -35,10 +35,7 @@ pub(super) async fn set_up(
     security: Option<&PodSecurityContext>,
 ) -> Result<PathBuf, MountError> {
     let spec = volume.spec.unwrap_or_default();
-    let (path, kind) = dir(&spec).ok_or_else(|| {
-        let text = "only hostPath, local, nfs and csi persistent volumes are supported";
-        MountError::Text(text.to_owned())
-    })?;
+    let (path, kind) = dir(&spec).ok_or(MountError::UnsupportedVolume)?;
     let path = PathBuf::from(path);
     if spec.volume_mode.as_deref() == Some("Block") {
         context.host.check_host_path(&path, "BlockDevice").await?;

@@ -45,7 +45,7 @@ pub(super) async fn set_up(
     };
     let record = volume.record(attachment);
     let dir = pods(context).join(&model.uid).join(VOLUMES).join(&volume.name);
-    let text = serde_json::to_vec(&record).map_err(|error| MountError::Text(error.to_string()))?;
+    let text = serde_json::to_vec(&record)?;
     context.host.write_file(&dir.join(RECORD), &text, 0o600).await?;
     let publish_context = if record.attachment.is_empty() {
         HashMap::new()
@@ -72,7 +72,7 @@ pub(super) async fn set_up(
             secrets: secrets(context, volume.stage_secret.as_ref()).await?,
             volume_context: volume_context.clone(),
         };
-        driver.stage(request).await.map_err(MountError::Text)?;
+        driver.stage(request).await?;
     }
     if driver_spec.pod_info_on_mount == Some(true) {
         volume_context.extend(volume.pod_info(model));
@@ -97,7 +97,7 @@ pub(super) async fn set_up(
         secrets: publish_secrets,
         volume_context,
     };
-    driver.publish(request).await.map_err(MountError::Text)?;
+    driver.publish(request).await?;
     let policy = driver_spec.fs_group_policy.as_deref();
     let given = !driver.applies_fs_group() && !volume.read_only && volume.needs_fs_group(policy);
     if let Some(group) = group.filter(|_| given) {
@@ -155,7 +155,7 @@ pub(super) async fn expand(
         volume_capability: Some(driver.capability(volume, None)),
         secrets: secrets(context, volume.expand_secret.as_ref()).await?,
     };
-    driver.expand(request).await.map_err(MountError::Text)?;
+    driver.expand(request).await?;
     Ok(true)
 }
 
@@ -168,12 +168,10 @@ pub(super) async fn release(context: &Context, uid: &str) -> Result<(), MountErr
         let driver = find(context, &record.driver)?;
         let lock = context.drivers.lock_for(&record.unique_name());
         let _guard = lock.lock().await;
-        let unpublished = driver.unpublish(&record.handle, &volume.join(MOUNT)).await;
-        unpublished.map_err(MountError::Text)?;
+        driver.unpublish(&record.handle, &volume.join(MOUNT)).await?;
         let staging = staging_of(context, &record);
         if driver.stages() && record.is_staged() && !is_used_beside(context, uid, &record).await? {
-            let unstaged = driver.unstage(&record.handle, &staging).await;
-            unstaged.map_err(MountError::Text)?;
+            driver.unstage(&record.handle, &staging).await?;
             // Also remove the parent directory, which belongs to this volume alone.
             let dir = staging.parent().unwrap_or(&staging);
             context.host.remove_tree(dir).await?;
@@ -246,11 +244,10 @@ fn staging_of(context: &Context, record: &CsiRecord) -> PathBuf {
 }
 
 fn find(context: &Context, driver: &str) -> Result<Driver, MountError> {
-    let missing = || format!("driver name {driver} not found in the list of registered CSI drivers");
     context
         .drivers
         .get(driver)
-        .ok_or_else(|| MountError::Text(missing()))
+        .ok_or_else(|| MountError::NoDriver(driver.to_owned()))
 }
 
 /// Returns the spec of the driver's CSIDriver object. Without one, volumes need attaching, and the driver gets no
@@ -261,11 +258,7 @@ async fn driver_spec(context: &Context, volume: &CsiVolume) -> Result<CSIDriverS
     let driver_spec = found.map(|driver| driver.spec).unwrap_or_default();
     let modes = driver_spec.volume_lifecycle_modes.as_deref().unwrap_or_default();
     if volume.ephemeral && !modes.iter().any(|mode| mode == "Ephemeral") {
-        let text = format!(
-            "CSI driver {} doesn't support inline ephemeral volumes",
-            volume.driver
-        );
-        return Err(MountError::Text(text));
+        return Err(MountError::NotEphemeral(volume.driver.clone()));
     }
     Ok(driver_spec)
 }
@@ -285,7 +278,7 @@ async fn account_tokens(
     if found.is_empty() {
         return Ok(None);
     }
-    let text = serde_json::to_string(&found).map_err(|error| MountError::Text(error.to_string()))?;
+    let text = serde_json::to_string(&found)?;
     Ok(Some(text))
 }
 
@@ -296,10 +289,7 @@ async fn report(context: &Context, name: &str) -> Result<(), MountError> {
     context.status_due.notify_one();
     match timeout(ATTACH_TIMEOUT, is_reported).await {
         Ok(Ok(_)) => Ok(()),
-        _ => {
-            let text = "the volume isn't listed in the node's volumesInUse yet";
-            Err(MountError::Text(text.to_owned()))
-        }
+        _ => Err(MountError::NotReported),
     }
 }
 
@@ -321,8 +311,7 @@ async fn attached(context: &Context, name: &str) -> Result<HashMap<String, Strin
         }
         if started.elapsed() >= ATTACH_TIMEOUT {
             let error = status.attach_error.and_then(|error| error.message);
-            let text = error.unwrap_or_else(|| "the volume isn't attached to this node yet".to_owned());
-            return Err(MountError::Text(text));
+            return Err(error.map_or(MountError::NotAttached, MountError::Attach));
         }
         sleep(ATTACH_POLL).await;
     }
@@ -336,7 +325,7 @@ async fn secrets(
         return Ok(HashMap::new());
     };
     let secret = context.objects.secret(namespace, name).await?;
-    let secret = secret.ok_or_else(|| MountError::Text(format!("secret \"{name}\" not found")))?;
+    let secret = secret.ok_or_else(|| MountError::NotFound("secret", name.clone()))?;
     let data: BTreeMap<_, _> = secret.data.clone().unwrap_or_default();
     let texts = data.into_iter();
     Ok(texts
