@@ -1,8 +1,6 @@
 //! The agent with a private containerd, in a network namespace that the test makes, on a machine that has
 //! containerd, runc, the CNI plugins and a static busybox. Needs root.
 
-#[path = "node/fake_api.rs"]
-mod fake_api;
 #[path = "node/image.rs"]
 mod image;
 #[path = "network/isolation.rs"]
@@ -21,18 +19,17 @@ mod registry;
 #[path = "on_containerd/runtimes.rs"]
 mod runtimes;
 
-use fake_api::FakeApi;
 use nodeagent_server::{NodeAgentConfig, run_on_linux};
 use serde_json::{Value, json};
 use std::process::Command;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 use support::Env;
+use test_api::{Api, Faults, Server};
 use tokio_util::sync::CancellationToken;
 use wait::eventually;
 
 const INSIDE: &str = "TRIREME_TEST_INSIDE_NAMESPACE";
-const POD: &str = "/api/v1/namespaces/default/pods/p";
 
 /// Runs this same test again inside a fresh network namespace. True in the outer process, when all is done.
 fn ran_in_a_namespace() -> bool {
@@ -113,7 +110,8 @@ fn dir(name: &str) -> String {
 }
 
 struct World {
-    api: FakeApi,
+    api: Api,
+    _server: Server,
     config: NodeAgentConfig,
     cancel: CancellationToken,
 }
@@ -121,7 +119,8 @@ struct World {
 impl World {
     async fn new() -> Self {
         support::telemetry::init(support::telemetry::Format::Text);
-        let (api, address) = FakeApi::start().await;
+        let api = Api::with_events(&Env::production());
+        let server = Server::start(&api, &Env::production(), Faults::NONE).await;
         let name = std::env::var(INSIDE).expect("the namespace's name");
         let dir = std::path::PathBuf::from(dir(&name));
         let mut config = NodeAgentConfig::new(
@@ -130,7 +129,7 @@ impl World {
             dir.join("data"),
             dir.join("run"),
         );
-        config.api_servers = vec![address];
+        config.api_servers = vec![server.address.clone()];
         config.kubelet_dir = dir.join("kubelet");
         config.listen = "127.0.0.1:10250".to_owned();
         config.cgroup_root = format!("/{name}");
@@ -139,9 +138,10 @@ impl World {
         config.volume_refresh = Duration::from_millis(500);
         let node = json!({"apiVersion": "v1", "kind": "Node",
             "metadata": {"name": config.node_name}, "spec": {"podCIDR": "10.244.77.0/24"}});
-        api.put(&format!("/api/v1/nodes/{}", config.node_name), node);
+        api.put("nodes", "", &config.node_name, node);
         Self {
             api,
+            _server: server,
             config,
             cancel: CancellationToken::new(),
         }
@@ -157,9 +157,11 @@ impl World {
     }
 
     async fn node_is_ready(&self) {
-        let path = format!("/api/v1/nodes/{}", self.config.node_name);
         eventually("a ready node", || {
-            let node = self.api.get(&path).unwrap_or_default();
+            let node = self
+                .api
+                .get("nodes", "", &self.config.node_name)
+                .unwrap_or_default();
             let conditions = node["status"]["conditions"]
                 .as_array()
                 .cloned()
@@ -182,19 +184,34 @@ impl World {
         spec["nodeName"] = json!(self.config.node_name);
         let metadata = json!({"name": "p", "namespace": "default", "generation": 1});
         let pod = json!({"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec});
-        self.api.put(POD, pod);
+        self.api.put("pods", "default", "p", pod);
+    }
+
+    /// Deletes the pod, and waits until the agent has cleaned up and confirmed. An API server wouldn't wait for that if
+    /// the pod has ended.
+    async fn delete_pod(&self, grace_seconds: i64) {
+        let deleted =
+            json!({"deletionTimestamp": "2026-01-01T00:00:00Z", "deletionGracePeriodSeconds": grace_seconds});
+        self.api
+            .change("pods", "default", "p", json!({"metadata": deleted}));
+        eventually("the pod to be gone", || {
+            self.api.get("pods", "default", "p").is_none()
+        })
+        .await;
     }
 
     async fn status(&self, what: &str, condition: impl Fn(&Value) -> bool) -> Value {
         eventually(what, || {
-            self.api.get(POD).is_some_and(|p| condition(&p["status"]))
+            self.api
+                .get("pods", "default", "p")
+                .is_some_and(|p| condition(&p["status"]))
         })
         .await;
-        self.api.get(POD).expect("a pod")["status"].clone()
+        self.api.get("pods", "default", "p").expect("a pod")["status"].clone()
     }
 
     fn log(&self, container: &str, attempt: u32) -> String {
-        let uid = self.api.get(POD).expect("a pod")["metadata"]["uid"].clone();
+        let uid = self.api.get("pods", "default", "p").expect("a pod")["metadata"]["uid"].clone();
         let dir = format!("logs/pods/default_p_{}", uid.as_str().expect("a uid"));
         let file = format!("{dir}/{container}/{attempt}.log");
         std::fs::read_to_string(self.config.data_dir.join(file)).unwrap_or_default()
@@ -280,9 +297,8 @@ async fn a_pod_lives_and_ends_on_containerd() {
 
     let ip = status["podIP"].as_str().expect("an address").to_owned();
     assert!(tokio::net::TcpStream::connect((ip.as_str(), 8080)).await.is_ok());
-    world.api.delete_pod(POD, 2);
-    eventually("the pod to be gone", || world.api.get(POD).is_none()).await;
-    let events = world.api.list("/api/v1/namespaces/default/events/");
+    world.delete_pod(2).await;
+    let events = world.api.list("events");
     let reasons: Vec<&str> = events.iter().filter_map(|e| e["reason"].as_str()).collect();
     for reason in ["Pulled", "Created", "Started", "Killing"] {
         assert!(reasons.contains(&reason), "{reason} in {reasons:?}");
@@ -340,18 +356,17 @@ async fn volumes_are_set_up_and_kept_current_each_by_itself() {
     }
     let mut world = World::new().await;
     world.images();
-    let maps = "/api/v1/namespaces/default/configmaps";
     let map = |name: &str, text: &str| {
         let metadata = json!({"name": name, "namespace": "default"});
         let object =
             json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": {"x.conf": text}});
-        world.api.put(&format!("{maps}/{name}"), object);
+        world.api.put("configmaps", "default", name, object);
     };
     map("a", "one");
     map("b", "one");
     let secret = json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "s", "namespace": "default"},
         "data": {"key": "aHVzaA=="}});
-    world.api.put("/api/v1/namespaces/default/secrets/s", secret);
+    world.api.put("secrets", "default", "s", secret);
     provisioned_claim(&world);
     let agent = world.start();
     world.node_is_ready().await;
@@ -411,12 +426,12 @@ async fn volumes_are_set_up_and_kept_current_each_by_itself() {
     agent.await.expect("a task").expect("a clean end");
     let agent = world.start();
     world.node_is_ready().await;
-    world.api.delete(&format!("{maps}/a"));
+    world.api.delete("configmaps", "default", "a", None);
     let metadata = json!({"name": "b", "namespace": "default"});
     let changed =
         json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": {"x.conf": "two"}});
-    world.api.put(&format!("{maps}/b"), changed);
-    let uid = world.api.get(POD).expect("a pod")["metadata"]["uid"].clone();
+    world.api.put("configmaps", "default", "b", changed);
+    let uid = world.api.get("pods", "default", "p").expect("a pod")["metadata"]["uid"].clone();
     let volumes = world
         .config
         .pods_dir()
@@ -446,8 +461,7 @@ async fn volumes_are_set_up_and_kept_current_each_by_itself() {
             .await
             .starts_with("HTTP/1.1 400")
     );
-    world.api.delete_pod(POD, 2);
-    eventually("the pod to be gone", || world.api.get(POD).is_none()).await;
+    world.delete_pod(2).await;
     assert!(data.exists());
     let removed = streams::delete(node, "/volumes/pv-1").await;
     assert!(removed.starts_with("HTTP/1.1 200"), "{removed}");
@@ -461,13 +475,12 @@ fn provisioned_claim(world: &World) {
     let claim = json!({"apiVersion": "v1", "kind": "PersistentVolumeClaim",
         "metadata": {"name": "data", "namespace": "default", "uid": "claim"}, "spec": {"volumeName": "pv-1"},
         "status": {"phase": "Bound"}});
-    let path = "/api/v1/namespaces/default/persistentvolumeclaims/data";
-    world.api.put(path, claim);
+    world.api.put("persistentvolumeclaims", "default", "data", claim);
     let dir = world.config.volumes_dir().join("pv-1");
     let volume = json!({"apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": "pv-1"},
         "spec": {"local": {"path": dir}, "accessModes": ["ReadWriteOnce"], "capacity": {"storage": "1Gi"},
             "claimRef": {"uid": "claim"}}});
-    world.api.put("/api/v1/persistentvolumes/pv-1", volume);
+    world.api.put("persistentvolumes", "", "pv-1", volume);
 }
 
 /// Whether the runtime on this machine can give a pod users of its own: containerd 2 with runc 1.2.
@@ -519,7 +532,7 @@ async fn host_users_false_has_the_outcome_that_fits_the_installed_runtime() {
     } else {
         eprintln!("NOT TESTED: a real user namespace, which needs containerd 2 and runc 1.2");
         eventually("a refusal", || {
-            let events = world.api.list("/api/v1/namespaces/default/events/");
+            let events = world.api.list("events");
             let mut texts = events.iter().filter_map(|event| event["message"].as_str());
             texts.any(|text| {
                 text.contains("user namespaces (hostUsers: false) are not supported by containerd")
@@ -527,8 +540,7 @@ async fn host_users_false_has_the_outcome_that_fits_the_installed_runtime() {
         })
         .await;
     }
-    world.api.delete_pod(POD, 1);
-    eventually("the pod to be gone", || world.api.get(POD).is_none()).await;
+    world.delete_pod(1).await;
     world.cancel.cancel();
     agent.await.expect("a task").expect("a clean end");
 }

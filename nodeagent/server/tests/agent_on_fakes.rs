@@ -1,7 +1,5 @@
 //! The whole agent against an API server in memory, a runtime in memory and a machine in memory.
 
-#[path = "node/fake_api.rs"]
-mod fake_api;
 #[path = "network/gate.rs"]
 mod gate;
 #[path = "node/wait.rs"]
@@ -16,18 +14,19 @@ mod panics;
 #[path = "node/rigged_runtime.rs"]
 mod rigged_runtime;
 
-use fake_api::FakeApi;
 use nodeagent_server::{FakeBehaviour, FakeHost, FakeRuntime, NodeAgent, NodeAgentConfig, RulesetSink};
 use rigged_runtime::RiggedRuntime;
 use serde_json::{Value, json};
 use std::sync::Arc;
 use std::time::Duration;
 use support::{Env, SystemClock};
+use test_api::{Api, Faults, Server};
 use tokio_util::sync::CancellationToken;
 use wait::eventually;
 
 struct World {
-    api: FakeApi,
+    api: Api,
+    _server: Server,
     config: NodeAgentConfig,
     runtime: Arc<FakeRuntime>,
     host: Arc<FakeHost>,
@@ -35,11 +34,10 @@ struct World {
     _dir: tempfile::TempDir,
 }
 
-const POD: &str = "/api/v1/namespaces/default/pods/p";
-
 impl World {
     async fn new() -> Self {
-        let (api, address) = FakeApi::start().await;
+        let api = Api::with_events(&Env::production());
+        let server = Server::start(&api, &Env::production(), Faults::NONE).await;
         let dir = tempfile::tempdir().expect("a folder");
         let mut config = NodeAgentConfig::new(
             "n1",
@@ -47,7 +45,7 @@ impl World {
             dir.path().join("data"),
             dir.path().join("run"),
         );
-        config.api_servers = vec![address];
+        config.api_servers = vec![server.address.clone()];
         config.listen = "127.0.0.1:0".to_owned();
         config.observe_interval = Duration::from_millis(50);
         config.status_interval = Duration::from_millis(100);
@@ -55,6 +53,7 @@ impl World {
         config.volume_refresh = Duration::from_millis(200);
         Self {
             api,
+            _server: server,
             config,
             runtime: Arc::new(FakeRuntime::new(Arc::new(SystemClock), "10.244.1")),
             host: Arc::new(FakeHost::new(4, 8 << 30)),
@@ -82,12 +81,14 @@ impl World {
         spec["nodeName"] = json!("n1");
         let metadata = json!({"name": "p", "namespace": "default", "generation": 1});
         let pod = json!({"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec});
-        self.api.put(POD, pod);
+        self.api.put("pods", "default", "p", pod);
     }
 
     async fn phase(&self, wanted: &str) {
         eventually(&format!("phase {wanted}"), || {
-            self.api.get(POD).is_some_and(|p| p["status"]["phase"] == wanted)
+            self.api
+                .get("pods", "default", "p")
+                .is_some_and(|p| p["status"]["phase"] == wanted)
         })
         .await;
     }
@@ -106,7 +107,7 @@ impl World {
 
     async fn warning(&self, reason: &str, text: &str) {
         eventually(&format!("{reason}: {text}"), || {
-            let events = self.api.list("/api/v1/namespaces/default/events/");
+            let events = self.api.list("events");
             events.iter().any(|event| {
                 let message = event["message"].as_str().unwrap_or_default();
                 event["type"] == "Warning" && event["reason"] == reason && message.contains(text)
@@ -117,7 +118,7 @@ impl World {
 
     async fn ready(&self, wanted: &str) {
         eventually(&format!("Ready={wanted}"), || {
-            let pod = self.api.get(POD).unwrap_or_default();
+            let pod = self.api.get("pods", "default", "p").unwrap_or_default();
             let conditions = pod["status"]["conditions"]
                 .as_array()
                 .cloned()
@@ -135,7 +136,7 @@ async fn a_node_registers_runs_a_pod_and_lets_it_go() {
     let mut world = World::new().await;
     let agent = world.start();
     eventually("a ready node", || {
-        let node = world.api.get("/api/v1/nodes/n1").unwrap_or_default();
+        let node = world.api.get("nodes", "", "n1").unwrap_or_default();
         let conditions = node["status"]["conditions"]
             .as_array()
             .cloned()
@@ -145,22 +146,21 @@ async fn a_node_registers_runs_a_pod_and_lets_it_go() {
             .any(|c| c["type"] == "Ready" && c["status"] == "True")
     })
     .await;
-    let node = world.api.get("/api/v1/nodes/n1").expect("a node");
+    let node = world.api.get("nodes", "", "n1").expect("a node");
     assert_eq!(node["status"]["nodeInfo"]["kubeletVersion"], "v1.36.0");
     assert_eq!(node["status"]["capacity"]["cpu"], "4");
     eventually("a lease", || {
-        let lease = world
-            .api
-            .get("/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases/n1");
+        let lease = world.api.get("leases", "kube-node-lease", "n1");
         lease.is_some_and(|l| l["spec"]["holderIdentity"] == "n1")
     })
     .await;
-    let map = "/api/v1/namespaces/default/configmaps/settings";
     let settings = |value: &str| {
         json!({"apiVersion": "v1", "kind": "ConfigMap",
             "metadata": {"name": "settings", "namespace": "default"}, "data": {"mode": value}})
     };
-    world.api.put(map, settings("fast"));
+    world
+        .api
+        .put("configmaps", "default", "settings", settings("fast"));
     world.pod(json!({
         "containers": [{"name": "c", "image": "busybox:1",
             "readinessProbe": {"tcpSocket": {"port": 80}, "periodSeconds": 1, "failureThreshold": 1},
@@ -172,7 +172,7 @@ async fn a_node_registers_runs_a_pod_and_lets_it_go() {
             {"downwardAPI": {"items": [{"path": "name", "fieldRef": {"fieldPath": "metadata.name"}}]}}]}}],
     }));
     world.ready("True").await;
-    let pod = world.api.get(POD).expect("a pod");
+    let pod = world.api.get("pods", "default", "p").expect("a pod");
     let uid = pod["metadata"]["uid"].as_str().expect("a uid").to_owned();
     assert!(
         pod["status"]["podIP"]
@@ -197,7 +197,9 @@ async fn a_node_registers_runs_a_pod_and_lets_it_go() {
         (read("mode").await, read("token").await, read("name").await),
         ("fast".to_owned(), "a-token".to_owned(), "p".to_owned())
     );
-    world.api.put(map, settings("slow"));
+    world
+        .api
+        .put("configmaps", "default", "settings", settings("slow"));
     for _ in 0..300 {
         if read("mode").await == "slow" {
             break;
@@ -207,8 +209,11 @@ async fn a_node_registers_runs_a_pod_and_lets_it_go() {
     assert_eq!(read("mode").await, "slow", "volumes follow their sources");
     world.host.refuse_connections(true);
     world.ready("False").await;
-    world.api.delete_pod(POD, 30);
-    eventually("the pod to be gone", || world.api.get(POD).is_none()).await;
+    world.api.delete_pod("default", "p", 30);
+    eventually("the pod to be gone", || {
+        world.api.get("pods", "default", "p").is_none()
+    })
+    .await;
     assert!(world.runtime.running().is_empty());
     let left = world.host.paths();
     assert!(
@@ -225,20 +230,21 @@ async fn pods_outlive_the_agent_and_what_lost_its_object_is_taken_away() {
     let agent = world.start();
     world.pod(json!({"containers": [{"name": "c", "image": "busybox:1"}]}));
     world.phase("Running").await;
-    let before = world.api.get(POD).expect("a pod")["status"]["containerStatuses"][0]["containerID"].clone();
+    let before = world.api.get("pods", "default", "p").expect("a pod")["status"]["containerStatuses"][0]["containerID"].clone();
     world.cancel.cancel();
     agent.await.expect("a task").expect("a clean end");
     assert_eq!(world.runtime.running().len(), 1);
     let agent = world.start();
     world.ready("True").await;
-    let after = world.api.get(POD).expect("a pod")["status"]["containerStatuses"][0].clone();
+    let after =
+        world.api.get("pods", "default", "p").expect("a pod")["status"]["containerStatuses"][0].clone();
     assert_eq!(
         (&after["containerID"], &after["restartCount"]),
         (&before, &json!(0))
     );
     world.cancel.cancel();
     agent.await.expect("a task").expect("a clean end");
-    world.api.delete(POD);
+    world.api.delete_pod("default", "p", 0);
     let agent = world.start();
     eventually("the orphan to stop", || world.runtime.running().is_empty()).await;
     world.cancel.cancel();
@@ -252,15 +258,18 @@ async fn a_job_completes_and_a_missing_image_is_said_to_be_missing() {
     world.pod(json!({"restartPolicy": "Never",
         "containers": [{"name": "c", "image": "fake/exit-0-after-0:1"}]}));
     world.phase("Succeeded").await;
-    world.api.delete_pod(POD, 1);
-    eventually("the pod to be gone", || world.api.get(POD).is_none()).await;
+    world.api.delete_pod("default", "p", 1);
+    eventually("the pod to be gone", || {
+        world.api.get("pods", "default", "p").is_none()
+    })
+    .await;
     world.pod(json!({"containers": [{"name": "c", "image": "missing:1"}]}));
     eventually("ImagePullBackOff", || {
-        let pod = world.api.get(POD).unwrap_or_default();
+        let pod = world.api.get("pods", "default", "p").unwrap_or_default();
         pod["status"]["containerStatuses"][0]["state"]["waiting"]["reason"] == "ImagePullBackOff"
     })
     .await;
-    let events = world.api.list("/api/v1/namespaces/default/events/");
+    let events = world.api.list("events");
     let reasons: Vec<&str> = events.iter().filter_map(|e| e["reason"].as_str()).collect();
     for reason in ["Pulled", "Created", "Started", "Pulling", "Failed"] {
         assert!(reasons.contains(&reason), "{reason} in {reasons:?}");
@@ -271,19 +280,23 @@ async fn a_job_completes_and_a_missing_image_is_said_to_be_missing() {
 async fn a_node_that_was_called_unknown_says_at_once_that_it_is_ready() {
     let mut world = World::new().await;
     let agent = world.start();
-    let path = "/api/v1/nodes/n1";
     let ready = |node: &Value| {
         let conditions = node["status"]["conditions"].as_array().cloned();
         let ready = conditions.into_iter().flatten().find(|c| c["type"] == "Ready");
         ready.map(|c| c["status"].clone()).unwrap_or_default()
     };
-    let is_ready = || world.api.get(path).is_some_and(|node| ready(&node) == "True");
+    let is_ready = || {
+        world
+            .api
+            .get("nodes", "", "n1")
+            .is_some_and(|node| ready(&node) == "True")
+    };
     eventually("a ready node", is_ready).await;
-    let mut node = world.api.get(path).expect("a node");
+    let mut node = Value::clone(&world.api.get("nodes", "", "n1").expect("a node"));
     for condition in node["status"]["conditions"].as_array_mut().expect("conditions") {
         condition["status"] = json!("Unknown");
     }
-    world.api.put(path, node);
+    world.api.put("nodes", "", "n1", node);
     eventually("a ready node again", is_ready).await;
     world.cancel.cancel();
     agent.await.expect("a task").expect("a clean end");
@@ -300,12 +313,15 @@ async fn a_deletion_does_not_wait_for_a_pull() {
     let _agent = world.start();
     world.pod(json!({"containers": [{"name": "c", "image": "missing:1"}]}));
     eventually("the pull", || {
-        let events = world.api.list("/api/v1/namespaces/default/events/");
+        let events = world.api.list("events");
         events.iter().any(|event| event["reason"] == "Pulling")
     })
     .await;
-    world.api.delete_pod(POD, 30);
-    eventually("the pod to be gone", || world.api.get(POD).is_none()).await;
+    world.api.delete_pod("default", "p", 30);
+    eventually("the pod to be gone", || {
+        world.api.get("pods", "default", "p").is_none()
+    })
+    .await;
     assert!(world.runtime.running().is_empty());
 }
 
@@ -319,11 +335,11 @@ async fn what_the_node_cannot_enforce_is_refused_with_an_event() {
     );
     world.phase("Failed").await;
     assert_eq!(
-        world.api.get(POD).expect("a pod")["status"]["reason"],
+        world.api.get("pods", "default", "p").expect("a pod")["status"]["reason"],
         "SysctlForbidden"
     );
     eventually("the event", || {
-        let events = world.api.list("/api/v1/namespaces/default/events/");
+        let events = world.api.list("events");
         events.iter().any(|event| event["reason"] == "SysctlForbidden")
     })
     .await;
@@ -345,7 +361,7 @@ async fn rules_that_the_kernel_refuses_are_reported_as_an_event_of_the_node() {
     let agent = world.agent().with_service_rules(Arc::new(Refusing));
     let _agent = tokio::spawn(agent.run(world.cancel.clone()));
     eventually("the event", || {
-        let events = world.api.list("/api/v1/namespaces/default/events/");
+        let events = world.api.list("events");
         events.iter().any(|event| {
             let message = event["message"].as_str().unwrap_or_default();
             event["involvedObject"]["name"] == "n1" && message.ends_with("Operation not supported")
@@ -357,7 +373,6 @@ async fn rules_that_the_kernel_refuses_are_reported_as_an_event_of_the_node() {
 #[tokio::test]
 async fn a_static_pod_runs_whatever_the_cluster_says() {
     use nodeagent_server::NodeHost as _;
-    const MIRROR: &str = "/api/v1/namespaces/default/pods/vip-n1";
     let mut world = World::new().await;
     let manifest = |image: &str| {
         format!(
@@ -374,7 +389,7 @@ async fn a_static_pod_runs_whatever_the_cluster_says() {
     write("busybox:1").await;
     world.config.static_pods = Some("/manifests".into());
     let agent = world.start();
-    let mirror = |api: &FakeApi| api.get(MIRROR).unwrap_or_default();
+    let mirror = |api: &Api| api.get("pods", "default", "vip-n1").unwrap_or_default();
     let shown = |image: &str| {
         let pod = mirror(&world.api);
         pod["status"]["phase"] == "Running" && pod["spec"]["containers"][0]["image"] == image
@@ -384,7 +399,7 @@ async fn a_static_pod_runs_whatever_the_cluster_says() {
     let started = |pod: &Value| pod["status"]["containerStatuses"][0]["containerID"].clone();
 
     // If its mirror is deleted, the pod keeps running and the mirror is created again.
-    world.api.delete_pod(MIRROR, 30);
+    world.api.delete_pod("default", "vip-n1", 30);
     eventually("another mirror", || {
         let pod = mirror(&world.api);
         pod["metadata"]["uid"] != first["metadata"]["uid"] && started(&pod) == started(&first)
@@ -397,7 +412,7 @@ async fn a_static_pod_runs_whatever_the_cluster_says() {
 
     world.host.remove_tree(file).await.expect("removed");
     eventually("nothing to be left", || {
-        world.api.get(MIRROR).is_none() && world.runtime.running().is_empty()
+        world.api.get("pods", "default", "vip-n1").is_none() && world.runtime.running().is_empty()
     })
     .await;
     world.cancel.cancel();
@@ -414,11 +429,14 @@ async fn pods_end_with_their_machine_and_go_on_with_it() {
     world.cancel.cancel();
     agent.await.expect("a task").expect("a clean end");
     assert!(world.runtime.running().is_empty());
-    assert_ne!(world.api.get(POD).expect("a pod")["status"]["phase"], "Failed");
+    assert_ne!(
+        world.api.get("pods", "default", "p").expect("a pod")["status"]["phase"],
+        "Failed"
+    );
     world.host.shut_down(false);
     let agent = world.start();
     eventually("the pod to run again", || {
-        let pod = world.api.get(POD).unwrap_or_default();
+        let pod = world.api.get("pods", "default", "p").unwrap_or_default();
         let container = &pod["status"]["containerStatuses"][0];
         container["ready"] == true && container["restartCount"] == 1
     })

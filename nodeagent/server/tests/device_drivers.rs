@@ -4,45 +4,41 @@
 mod agent;
 #[path = "node/device_driver.rs"]
 mod device_driver;
-#[path = "node/fake_api.rs"]
-mod fake_api;
 #[path = "node/wait.rs"]
 mod wait;
 
 use agent::Node;
 use device_driver::DeviceDriver;
-use fake_api::FakeApi;
 use nodeagent_server::{FakeHost, FakeRuntime, NodeHost as _};
 use serde_json::{Value, json};
 use std::sync::Arc;
-use support::SystemClock;
+use support::{Env, SystemClock};
+use test_api::{Api, Faults, Server};
 use wait::eventually;
 
-const CLAIM: &str = "/apis/resource.k8s.io/v1/namespaces/default/resourceclaims/shared";
-
-fn path(pod: &str) -> String {
-    format!("/api/v1/namespaces/default/pods/{pod}")
-}
-
-fn start_pod(api: &FakeApi, name: &str) {
+fn start_pod(api: &Api, name: &str) {
     let uses = json!({"claims": [{"name": "gpu", "request": "r"}]});
     let spec = json!({"nodeName": "n1", "resourceClaims": [{"name": "gpu", "resourceClaimName": "shared"}],
         "containers": [{"name": name, "image": "busybox:1", "resources": uses}, {"name": "other", "image": "busybox:1"}]});
     let metadata = json!({"name": name, "namespace": "default", "uid": name, "generation": 1});
     api.put(
-        &path(name),
+        "pods",
+        "default",
+        name,
         json!({"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec}),
     );
 }
 
-fn reserve(api: &FakeApi, users: &[&str]) {
+fn reserve(api: &Api, users: &[&str]) {
     let users: Vec<Value> = users
         .iter()
         .map(|user| json!({"resource": "pods", "name": user, "uid": user}))
         .collect();
     let result = json!({"request": "r", "driver": "gpu.example.com", "pool": "n1", "device": "d0"});
     api.put(
-        CLAIM,
+        "resourceclaims",
+        "default",
+        "shared",
         json!({"metadata": {"name": "shared", "namespace": "default", "uid": "uid-shared"}, "spec": {},
             "status": {"allocation": {"devices": {"results": [result]}}, "reservedFor": users}}),
     );
@@ -50,14 +46,16 @@ fn reserve(api: &FakeApi, users: &[&str]) {
 
 #[tokio::test]
 async fn a_claim_is_prepared_for_its_pods_and_given_back_after_the_last() {
-    let (api, address) = FakeApi::start().await;
+    let api = Api::with_events(&Env::production());
+    let server = Server::start(&api, &Env::production(), Faults::NONE).await;
     let dir = tempfile::tempdir().expect("a folder");
     let host = Arc::new(FakeHost::new(4, 8 << 30));
     let runtime = Arc::new(FakeRuntime::new(Arc::new(SystemClock), "10.244.1"));
-    let node = Node::start(&address, dir.path(), host, runtime);
-    let runs = |name: &str| api.get(&path(name)).unwrap_or_default()["status"]["phase"] == "Running";
+    let node = Node::start(&server.address, dir.path(), host, runtime);
+    let runs =
+        |name: &str| api.get("pods", "default", name).unwrap_or_default()["status"]["phase"] == "Running";
     let told = |text: &str| {
-        let events = api.list("/api/v1/namespaces/default/events/");
+        let events = api.list("events");
         events.iter().any(|event| {
             event["reason"] == "FailedPrepareDynamicResources"
                 && event["message"]
@@ -92,7 +90,7 @@ async fn a_claim_is_prepared_for_its_pods_and_given_back_after_the_last() {
 
     // A new agent knows what is prepared.
     let (host, runtime) = node.stop().await;
-    let node = Node::start(&address, dir.path(), host, runtime);
+    let node = Node::start(&server.address, dir.path(), host, runtime);
     // The claim isn't reserved for this pod yet.
     start_pod(&api, "b");
     eventually("it to be told that it may not use the claim", || {
@@ -103,8 +101,8 @@ async fn a_claim_is_prepared_for_its_pods_and_given_back_after_the_last() {
     eventually("the second pod", || runs("b")).await;
     assert_eq!(devices(&node, "b"), wanted);
     for pod in ["a", "b"] {
-        api.delete_pod(&path(pod), 1);
-        eventually("it to go", || api.list(&path(pod)).is_empty()).await;
+        api.delete_pod("default", pod, 1);
+        eventually("it to go", || api.get("pods", "default", pod).is_none()).await;
     }
     assert_eq!(
         driver.calls(),

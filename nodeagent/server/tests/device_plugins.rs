@@ -4,14 +4,11 @@
 mod agent;
 #[path = "node/device_plugin.rs"]
 mod device_plugin;
-#[path = "node/fake_api.rs"]
-mod fake_api;
 #[path = "node/wait.rs"]
 mod wait;
 
 use agent::Node;
 use device_plugin::DevicePlugin;
-use fake_api::FakeApi;
 use hyper_util::rt::TokioIo;
 use nodeagent_server::{FakeHost, FakeRuntime};
 use proto::pod_resources::ListPodResourcesRequest;
@@ -19,34 +16,33 @@ use proto::pod_resources::pod_resources_lister_client::PodResourcesListerClient;
 use serde_json::{Value, json};
 use std::path::Path;
 use std::sync::Arc;
-use support::SystemClock;
+use support::{Env, SystemClock};
+use test_api::{Api, Faults, Server};
 use tonic::transport::{Endpoint, Uri};
 use wait::eventually;
 
 const GPU: &str = "example.com/gpu";
 
-fn path(pod: &str) -> String {
-    format!("/api/v1/namespaces/default/pods/{pod}")
-}
-
 /// Creates a pod whose only container has the pod's name and requests `gpus` devices.
-fn start_pod(api: &FakeApi, name: &str, gpus: usize) {
+fn start_pod(api: &Api, name: &str, gpus: usize) {
     let resources = json!({"limits": {GPU: gpus.to_string()}, "requests": {GPU: gpus.to_string()}});
     let spec = json!({"nodeName": "n1", "containers": [{"name": name, "image": "busybox:1", "resources": resources}]});
     let metadata = json!({"name": name, "namespace": "default", "uid": name, "generation": 1});
     api.put(
-        &path(name),
+        "pods",
+        "default",
+        name,
         json!({"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec}),
     );
 }
 
-fn status(api: &FakeApi, path: &str) -> Value {
-    api.get(path).unwrap_or_default()["status"].clone()
+fn status(api: &Api, pod: &str) -> Value {
+    api.get("pods", "default", pod).unwrap_or_default()["status"].clone()
 }
 
 /// Returns the node's capacity and allocatable amount of the resource.
-fn amounts(api: &FakeApi) -> (Value, Value) {
-    let status = status(api, "/api/v1/nodes/n1");
+fn amounts(api: &Api) -> (Value, Value) {
+    let status = &api.get("nodes", "", "n1").unwrap_or_default()["status"];
     (
         status["capacity"][GPU].clone(),
         status["allocatable"][GPU].clone(),
@@ -84,14 +80,15 @@ async fn listed(dir: &Path) -> Vec<String> {
 
 #[tokio::test]
 async fn containers_get_devices_of_a_plugin_and_keep_them_over_restarts() {
-    let (api, address) = FakeApi::start().await;
+    let api = Api::with_events(&Env::production());
+    let server = Server::start(&api, &Env::production(), Faults::NONE).await;
     let dir = tempfile::tempdir().expect("a folder");
     let host = Arc::new(FakeHost::new(4, 8 << 30).with_sockets());
     let runtime = Arc::new(FakeRuntime::new(Arc::new(SystemClock), "10.244.1"));
-    let node = Node::start(&address, dir.path(), host, runtime);
+    let node = Node::start(&server.address, dir.path(), host, runtime);
     let sockets = dir.path().join("device-plugins");
     let is_served = || sockets.join("kubelet.sock").exists();
-    let runs = |name: &str| status(&api, &path(name))["phase"] == "Running";
+    let runs = |name: &str| status(&api, name)["phase"] == "Running";
 
     let plugin = DevicePlugin::new(GPU, &["g0", "g1", "g2"]);
     plugin.set_healthy("g2", false);
@@ -114,10 +111,10 @@ async fn containers_get_devices_of_a_plugin_and_keep_them_over_restarts() {
     assert_eq!(configuration.devices[0].permissions, "rw");
     start_pod(&api, "greedy", 2);
     eventually("a pod to be refused", || {
-        status(&api, &path("greedy"))["phase"] == "Failed"
+        status(&api, "greedy")["phase"] == "Failed"
     })
     .await;
-    let refused = status(&api, &path("greedy"));
+    let refused = status(&api, "greedy");
     assert_eq!(refused["reason"], "UnexpectedAdmissionError");
     assert_eq!(
         refused["message"],
@@ -127,7 +124,7 @@ async fn containers_get_devices_of_a_plugin_and_keep_them_over_restarts() {
     plugin.set_healthy("g1", false);
     eventually("the pod to say that its device is broken", || {
         let health = json!([{"name": GPU, "resources": [{"resourceID": "g1", "health": "Unhealthy"}]}]);
-        status(&api, &path("a"))["containerStatuses"][0]["allocatedResourcesStatus"] == health
+        status(&api, "a")["containerStatuses"][0]["allocatedResourcesStatus"] == health
     })
     .await;
     plugin.set_healthy("g1", true);
@@ -135,7 +132,7 @@ async fn containers_get_devices_of_a_plugin_and_keep_them_over_restarts() {
     // A restarted agent restores the allocations, but has no devices until the plugin registers again.
     let (host, runtime) = node.stop().await;
     assert!(!is_served());
-    let node = Node::start(&address, dir.path(), host, runtime);
+    let node = Node::start(&server.address, dir.path(), host, runtime);
     eventually("the new agent's socket", is_served).await;
     eventually("the devices to be gone", || {
         amounts(&api) == (json!("0"), json!("0"))
@@ -143,7 +140,7 @@ async fn containers_get_devices_of_a_plugin_and_keep_them_over_restarts() {
     .await;
     start_pod(&api, "b", 1);
     eventually("a pod to wait for the plugin", || {
-        let events = api.list("/api/v1/namespaces/default/events/");
+        let events = api.list("events");
         events
             .iter()
             .any(|event| event["reason"] == "FailedAllocateDevices")
@@ -156,8 +153,11 @@ async fn containers_get_devices_of_a_plugin_and_keep_them_over_restarts() {
     containers.sort();
     assert_eq!(containers, ["a/a: g1", "b/b: g0"]);
 
-    api.delete_pod(&path("a"), 1);
-    eventually("the first pod to go", || api.get(&path("a")).is_none()).await;
+    api.delete_pod("default", "a", 1);
+    eventually("the first pod to go", || {
+        api.get("pods", "default", "a").is_none()
+    })
+    .await;
     start_pod(&api, "c", 1);
     eventually("a third pod to have its device", || runs("c")).await;
     let calls = [

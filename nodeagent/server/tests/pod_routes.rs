@@ -6,32 +6,28 @@
 // These tests use real processes and packets, and so the real clock.
 #![allow(clippy::disallowed_methods)]
 
-// Other tests use the rest of it.
-#[allow(dead_code)]
-#[path = "node/fake_api.rs"]
-mod fake_api;
-
 #[path = "node/wait.rs"]
 mod wait;
 
-use fake_api::FakeApi;
 use kubeclient::{ClientConfig, Credentials};
 use nodeagent_core::KEY_ANNOTATION;
 use nodeagent_server::{PodRoutesConfig, keep_pod_routes};
 use rustix::net::{self, AddressFamily, RecvFlags, SocketType};
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
-use serde_json::json;
+use serde_json::{Value, json};
 use std::os::fd::AsFd as _;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 use support::Env;
+use test_api::{Api, Faults, Server};
 use tokio_util::sync::CancellationToken;
 use wait::eventually;
 
 /// Set for the process that keeps the routes of one machine.
 const INSIDE: &str = "TRIREME_TEST_MACHINE_ADDRESS";
 const FOLDER: &str = "TRIREME_TEST_FOLDER";
-const KEYS: &str = "/api/v1/namespaces/kube-system/configmaps/trireme-wireguard";
+/// The name of the ConfigMap with the keys of API servers, and of its Role and RoleBinding.
+const KEYS: &str = "trireme-wireguard";
 /// What each pod serves.
 const PAGE: &str = "a-page-in-plain-text";
 /// Name, address, and the range of its pods where it is a node. `c` is behind the router.
@@ -228,12 +224,14 @@ fn set(namespace: &str, setting: &str) {
 /// Keeps the routes of one machine until it is killed. Each machine has an API of its own, so they exchange their keys
 /// through files.
 async fn keep(address: &str, encrypts_pods: bool) {
-    let (api, server) = FakeApi::start().await;
+    let env = Env::production();
+    let api = Api::with_events(&env);
+    let server = Server::start(&api, &env, Faults::NONE).await;
     let node = |name: &str, address: &str, range: &str, key: &str| {
         let node = json!({"apiVersion": "v1", "kind": "Node", "spec": {"podCIDR": range},
             "metadata": {"name": name, "annotations": {KEY_ANNOTATION: key}},
             "status": {"addresses": [{"type": "InternalIP", "address": address}]}});
-        api.put(&format!("/api/v1/nodes/{name}"), node);
+        api.put("nodes", "", name, node);
     };
     // Sorted before the others, which must get their routes all the same.
     node("0-bad", "10.1.0.77", "nonsense", "");
@@ -244,18 +242,11 @@ async fn keep(address: &str, encrypts_pods: bool) {
     }
     // This API applies patches only to objects that exist.
     for kind in ["roles", "rolebindings"] {
-        let path =
-            format!("/apis/rbac.authorization.k8s.io/v1/namespaces/kube-system/{kind}/trireme-wireguard");
-        api.put(&path, json!({"metadata": {"name": "trireme-wireguard"}}));
+        api.put(kind, "kube-system", KEYS, json!({}));
     }
-    let metadata = json!({"name": "trireme-wireguard", "namespace": "kube-system"});
-    api.put(
-        KEYS,
-        json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata}),
-    );
-    let env = Env::production();
+    api.put("configmaps", "kube-system", KEYS, json!({}));
     let client = ClientConfig {
-        servers: vec![server],
+        servers: vec![server.address.clone()],
         ca_pem: None,
         credentials: Credentials::Anonymous,
         user_agent: "test".to_owned(),
@@ -270,7 +261,11 @@ async fn keep(address: &str, encrypts_pods: bool) {
     tokio::spawn(keep_pod_routes(client, env, config, CancellationToken::new()));
     if encrypts_pods {
         let dir = std::path::PathBuf::from(std::env::var(FOLDER).expect("a folder"));
-        let own = || api.get(KEYS)?["data"][address].as_str().map(str::to_owned);
+        let own = || {
+            api.get("configmaps", "kube-system", KEYS)?["data"][address]
+                .as_str()
+                .map(str::to_owned)
+        };
         eventually("the key to be published", || own().is_some()).await;
         std::os::unix::fs::symlink(own().expect("a key"), dir.join(address)).expect("a new link");
         for (name, address, pods) in MACHINES {
@@ -281,15 +276,12 @@ async fn keep(address: &str, encrypts_pods: bool) {
                 node(name, address, &format!("{pods}.0/24"), key);
                 continue;
             }
-            let mut keys = api.get(KEYS).expect("a ConfigMap");
+            let mut keys = Value::clone(&api.get("configmaps", "kube-system", KEYS).expect("a ConfigMap"));
             keys["data"][address] = key.into();
-            api.put(KEYS, keys);
+            api.put("configmaps", "kube-system", KEYS, keys);
             let slice = json!({"apiVersion": "discovery.k8s.io/v1", "kind": "EndpointSlice", "addressType": "IPv4",
                 "metadata": {"name": "kubernetes", "namespace": "default"}, "endpoints": [{"addresses": [address]}]});
-            api.put(
-                "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices/kubernetes",
-                slice,
-            );
+            api.put("endpointslices", "default", "kubernetes", slice);
         }
     }
     std::future::pending().await

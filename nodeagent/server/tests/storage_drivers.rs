@@ -1,32 +1,31 @@
 //! Volumes of a storage driver, on an agent whose machine, runtime and API server are in memory.
 
-#[path = "node/fake_api.rs"]
-mod fake_api;
 #[path = "node/storage_driver.rs"]
 mod storage_driver;
 #[path = "node/wait.rs"]
 mod wait;
 
-use fake_api::FakeApi;
 use nodeagent_server::{FakeHost, FakeRuntime, NodeAgent, NodeAgentConfig, NodeHost as _};
 use serde_json::json;
 use std::sync::Arc;
 use std::time::Duration;
 use storage_driver::StorageDriver;
 use support::{Env, SystemClock};
+use test_api::{Api, Faults, Server};
 use tokio_util::sync::CancellationToken;
 use wait::eventually;
 
-const ATTACHMENT: &str = "/apis/storage.k8s.io/v1/volumeattachments/csi-7eff68abebae30be33a79c8349459899c282dee6aee704df13d6b3b520641c4b";
+const ATTACHMENT: &str = "csi-7eff68abebae30be33a79c8349459899c282dee6aee704df13d6b3b520641c4b";
 
 #[tokio::test]
 async fn a_volume_is_staged_once_and_mounted_for_each_pod() {
-    let (api, address) = FakeApi::start().await;
+    let api = Api::with_events(&Env::production());
+    let server = Server::start(&api, &Env::production(), Faults::NONE).await;
     let dir = tempfile::tempdir().expect("a folder");
     let node_ip = "127.0.0.1".parse().expect("an address");
     let (data, run) = (dir.path().join("data"), dir.path().join("run"));
     let mut config = NodeAgentConfig::new("n1", node_ip, data, run);
-    config.api_servers = vec![address];
+    config.api_servers = vec![server.address.clone()];
     config.listen = "127.0.0.1:0".to_owned();
     config.kubelet_dir = dir.path().to_owned();
     config.observe_interval = Duration::from_millis(50);
@@ -45,43 +44,44 @@ async fn a_volume_is_staged_once_and_mounted_for_each_pod() {
     driver.serve(&socket);
     host.write_file(&socket, b"", 0o600).await.expect("seen");
     eventually("the driver to be listed", || {
-        let listed = api.get("/apis/storage.k8s.io/v1/csinodes/n1").unwrap_or_default();
+        let listed = api.get("csinodes", "", "n1").unwrap_or_default();
         listed["spec"]["drivers"]
             == json!([{"name": "example.com", "nodeID": "disk-host-1", "topologyKeys": ["example.com/rack"],
                 "allocatable": {"count": 8}}])
     })
     .await;
-    let node = || api.get("/api/v1/nodes/n1").unwrap_or_default();
+    let node = || api.get("nodes", "", "n1").unwrap_or_default();
     assert_eq!(node()["metadata"]["labels"]["example.com/rack"], "r1");
 
     let rules = json!({"metadata": {"name": "example.com"}, "spec": {"podInfoOnMount": true,
         "tokenRequests": [{"audience": "vault"}]}});
-    api.put("/apis/storage.k8s.io/v1/csidrivers/example.com", rules);
+    api.put("csidrivers", "", "example.com", rules);
     let source = json!({"driver": "example.com", "volumeHandle": "v1"});
     let volume = |size: &str| {
         let spec = json!({"accessModes": ["ReadWriteOnce"], "capacity": {"storage": size}, "csi": source,
             "claimRef": {"uid": "claim"}});
         api.put(
-            "/api/v1/persistentvolumes/pv",
+            "persistentvolumes",
+            "",
+            "pv",
             json!({"metadata": {"name": "pv"}, "spec": spec}),
         );
     };
     volume("1Gi");
-    let claim = "/api/v1/namespaces/default/persistentvolumeclaims/data";
     let metadata = json!({"name": "data", "namespace": "default", "uid": "claim"});
     let status = json!({"phase": "Bound", "capacity": {"storage": "1Gi"}});
     let bound = json!({"metadata": metadata, "spec": {"volumeName": "pv"}, "status": status});
-    api.put(claim, bound);
-    let path = |pod: &str| format!("/api/v1/namespaces/default/pods/{pod}");
+    api.put("persistentvolumeclaims", "default", "data", bound);
     let start = |name: &str| {
         let spec = json!({"nodeName": "n1", "containers": [{"name": "c", "image": "busybox:1",
             "volumeMounts": [{"name": "data", "mountPath": "/data"}]}],
             "volumes": [{"name": "data", "persistentVolumeClaim": {"claimName": "data"}}]});
         let metadata = json!({"name": name, "namespace": "default", "generation": 1});
         let pod = json!({"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec});
-        api.put(&path(name), pod);
+        api.put("pods", "default", name, pod);
     };
-    let runs = |name: &str| api.get(&path(name)).unwrap_or_default()["status"]["phase"] == "Running";
+    let runs =
+        |name: &str| api.get("pods", "default", name).unwrap_or_default()["status"]["phase"] == "Running";
     start("a");
     // Attaching a disk takes a while. What a node has reported stays attached.
     eventually("the volume to be in use before it's mounted", || {
@@ -91,21 +91,25 @@ async fn a_volume_is_staged_once_and_mounted_for_each_pod() {
     let attached = json!({"attached": true, "attachmentMetadata": {"device": "sdb"}});
     let spec = json!({"attacher": "example.com", "nodeName": "n1", "source": {"persistentVolumeName": "pv"}});
     api.put(
+        "volumeattachments",
+        "",
         ATTACHMENT,
         json!({"metadata": {}, "spec": spec, "status": attached}),
     );
     eventually("the first pod", || runs("a")).await;
     volume("2Gi");
     eventually("the claim to say what it has", || {
-        api.get(claim).unwrap_or_default()["status"]["capacity"]["storage"] == "2Gi"
+        api.get("persistentvolumeclaims", "default", "data")
+            .unwrap_or_default()["status"]["capacity"]["storage"]
+            == "2Gi"
     })
     .await;
     start("b");
     eventually("the second pod", || runs("b")).await;
 
     for pod in ["a", "b"] {
-        api.delete_pod(&path(pod), 1);
-        eventually("it to go", || api.list(&path(pod)).is_empty()).await;
+        api.delete_pod("default", pod, 1);
+        eventually("it to go", || api.get("pods", "default", pod).is_none()).await;
     }
     assert_eq!(
         driver.calls(),
@@ -123,17 +127,17 @@ async fn a_volume_is_staged_once_and_mounted_for_each_pod() {
     );
     // An inline ephemeral volume, which the driver has already deleted when it is asked to unpublish it.
     let rules = json!({"metadata": {"name": "example.com"}, "spec": {"volumeLifecycleModes": ["Ephemeral"]}});
-    api.put("/apis/storage.k8s.io/v1/csidrivers/example.com", rules);
+    api.put("csidrivers", "", "example.com", rules);
     driver.forget();
     let before = driver.calls().len();
     let spec = json!({"nodeName": "n1", "containers": [{"name": "c", "image": "busybox:1"}],
         "volumes": [{"name": "own", "csi": {"driver": "example.com"}}]});
     let metadata = json!({"name": "c", "namespace": "default", "generation": 1});
     let pod = json!({"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec});
-    api.put(&path("c"), pod);
+    api.put("pods", "default", "c", pod);
     eventually("the third pod", || runs("c")).await;
-    api.delete_pod(&path("c"), 1);
-    eventually("it to go", || api.list(&path("c")).is_empty()).await;
+    api.delete_pod("default", "c", 1);
+    eventually("it to go", || api.get("pods", "default", "c").is_none()).await;
     let calls: Vec<String> = driver.calls()[before..]
         .iter()
         .map(|call| call.split(' ').next().unwrap_or_default().to_owned())
@@ -146,7 +150,7 @@ async fn a_volume_is_staged_once_and_mounted_for_each_pod() {
     .await;
     host.remove_tree(&socket).await.expect("removed");
     eventually("no driver to be listed", || {
-        let listed = api.get("/apis/storage.k8s.io/v1/csinodes/n1").unwrap_or_default();
+        let listed = api.get("csinodes", "", "n1").unwrap_or_default();
         listed["spec"]["drivers"] == json!([])
     })
     .await;

@@ -8,7 +8,6 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
-const POLICY: &str = "/apis/networking.k8s.io/v1/namespaces/default/networkpolicies/np";
 const ISOLATES: &str = ": goto rules";
 
 struct Kernel {
@@ -74,7 +73,7 @@ fn one_container() -> Value {
 
 async fn node_is(world: &World, ready: &str) {
     eventually(&format!("a node with Ready={ready}"), || {
-        let node = world.api.get("/api/v1/nodes/n1").unwrap_or_default();
+        let node = world.api.get("nodes", "", "n1").unwrap_or_default();
         let mut conditions = node["status"]["conditions"].as_array().into_iter().flatten();
         conditions.any(|c| c["type"] == "Ready" && c["status"] == ready)
     })
@@ -83,7 +82,7 @@ async fn node_is(world: &World, ready: &str) {
 
 async fn event(world: &World, kind: &str, reason: &str) {
     eventually(&format!("{reason} of a {kind}"), || {
-        let events = world.api.list("/api/v1/namespaces/default/events/");
+        let events = world.api.list("events");
         events
             .iter()
             .any(|event| event["involvedObject"]["kind"] == kind && event["reason"] == reason)
@@ -95,9 +94,13 @@ async fn event(world: &World, kind: &str, reason: &str) {
 async fn a_pod_that_overtakes_its_policy_is_isolated_before_its_first_container() {
     let world = World::new().await;
     let kernel = Kernel::with_agent(&world).await;
-    let mut late = policy(json!({"policyTypes": ["Egress"]}));
-    late["metadata"]["labels"] = json!({"unwatched": "true"});
-    world.api.put(POLICY, late);
+    world.api.stall_watches("networkpolicies");
+    world.api.put(
+        "networkpolicies",
+        "default",
+        "np",
+        policy(json!({"policyTypes": ["Egress"]})),
+    );
     world.pod(one_container());
     world.phase("Running").await;
     assert_eq!(kernel.containers_at_first(ISOLATES), Some(0));
@@ -109,7 +112,9 @@ async fn a_node_that_cannot_write_rules_is_not_ready_and_holds_pods_back_until_i
     let world = World::new().await;
     let kernel = Kernel::with_agent(&world).await;
     kernel.refuses.store(true, Ordering::SeqCst);
-    world.api.put(POLICY, policy(json!({})));
+    world
+        .api
+        .put("networkpolicies", "default", "np", policy(json!({})));
     world.pod(one_container());
     node_is(&world, "False").await;
     event(&world, "Pod", "NetworkNotReady").await;
@@ -124,7 +129,9 @@ async fn pods_in_the_nodes_network_need_no_rules() {
     let world = World::new().await;
     let kernel = Kernel::with_agent(&world).await;
     kernel.refuses.store(true, Ordering::SeqCst);
-    world.api.put(POLICY, policy(json!({})));
+    world
+        .api
+        .put("networkpolicies", "default", "np", policy(json!({})));
     node_is(&world, "False").await;
     let mut spec = one_container();
     spec["hostNetwork"] = json!(true);
@@ -137,7 +144,9 @@ async fn a_panic_of_the_writer_only_delays_a_pod() {
     let world = World::new().await;
     let kernel = Kernel::with_agent(&world).await;
     kernel.panics.store(true, Ordering::SeqCst);
-    world.api.put(POLICY, policy(json!({})));
+    world
+        .api
+        .put("networkpolicies", "default", "np", policy(json!({})));
     world.pod(one_container());
     world.phase("Running").await;
     assert_eq!(kernel.containers_at_first(ISOLATES), Some(0));
@@ -148,12 +157,17 @@ async fn oversized_objects_get_an_event_and_leave_the_node_ready() {
     let world = World::new().await;
     Kernel::with_agent(&world).await;
     let rule = json!({"ports": [{"port": 1}, {"port": 3}]});
-    world.api.put(POLICY, policy(json!({"ingress": vec![rule; 500]})));
+    world.api.put(
+        "networkpolicies",
+        "default",
+        "np",
+        policy(json!({"ingress": vec![rule; 500]})),
+    );
     let ports: Value = (1..=1000).map(|port| json!({"port": port})).collect();
     let addresses: Value = (1..=250).map(|last| format!("192.0.2.{last}")).collect();
     let service = json!({"apiVersion": "v1", "kind": "Service", "metadata": {"name": "s", "namespace": "default"},
         "spec": {"ports": ports, "externalIPs": addresses}});
-    world.api.put("/api/v1/namespaces/default/services/s", service);
+    world.api.put("services", "default", "s", service);
     world.pod(one_container());
     world.phase("Running").await;
     event(&world, "NetworkPolicy", "NetworkRulesRefused").await;
@@ -166,7 +180,9 @@ async fn without_an_api_server_only_static_pods_that_no_policy_selected_start() 
     let mut world = World::new().await;
     world.config.static_pods = Some("/manifests".into());
     world.api.put(
-        POLICY,
+        "networkpolicies",
+        "default",
+        "np",
         policy(json!({"podSelector": {"matchLabels": {"app": "guarded"}}})),
     );
     let kernel = Kernel::with_agent(&world).await;
@@ -203,7 +219,12 @@ async fn without_an_api_server_only_static_pods_that_no_policy_selected_start() 
 async fn a_policy_with_unreadable_peers_allows_nothing() {
     let world = World::new().await;
     let rule = json!({"from": "no list", "ports": [{"port": 4321}]});
-    world.api.put(POLICY, policy(json!({"ingress": [rule]})));
+    world.api.put(
+        "networkpolicies",
+        "default",
+        "np",
+        policy(json!({"ingress": [rule]})),
+    );
     let kernel = Kernel::with_agent(&world).await;
     world.pod(one_container());
     world.phase("Running").await;

@@ -7,10 +7,6 @@ use std::process::Command;
 const IMAGE: &str = "localhost/test/busybox:1";
 const SERVER: [&str; 2] = ["10.244.77.2", "[fd00:244::2]"];
 
-fn path(name: &str) -> String {
-    format!("/api/v1/namespaces/default/pods/{name}")
-}
-
 /// Runs a web server with a probe. Returns how many of `targets` the first command of its init container reached.
 async fn reached(world: &World, name: &str, targets: &[&str]) -> usize {
     let seconds = if name.starts_with("denied") { 2 } else { 20 };
@@ -25,8 +21,8 @@ async fn reached(world: &World, name: &str, targets: &[&str]) -> usize {
             "containers": [{"name": "web", "image": IMAGE,
                 "command": ["sh", "-c", "echo page > /tmp/index.html; exec httpd -f -p 8080 -h /tmp"],
                 "readinessProbe": {"httpGet": {"port": 8080, "path": "/"}, "periodSeconds": 1}}]}});
-    world.api.put(&path(name), pod);
-    let status = || -> Value { world.api.get(&path(name)).unwrap_or_default()["status"].take() };
+    world.api.put("pods", "default", name, pod);
+    let status = || -> Value { world.api.get("pods", "default", name).unwrap_or_default()["status"].clone() };
     eventually(name, || is_ready(&status())).await;
     let message = status()["initContainerStatuses"][0]["state"]["terminated"]["message"].to_string();
     message.matches("page").count()
@@ -36,10 +32,7 @@ fn deny(world: &World, name: &str) {
     let policy = json!({"apiVersion": "networking.k8s.io/v1", "kind": "NetworkPolicy",
         "metadata": {"name": name, "namespace": "default"},
         "spec": {"podSelector": {"matchLabels": {"app": name}}, "policyTypes": ["Ingress", "Egress"]}});
-    world.api.put(
-        &format!("/apis/networking.k8s.io/v1/namespaces/default/networkpolicies/{name}"),
-        policy,
-    );
+    world.api.put("networkpolicies", "default", name, policy);
 }
 
 fn shell(command: &str) -> String {
@@ -70,10 +63,10 @@ async fn the_first_command_of_a_pod_is_isolated_also_after_a_restart_of_the_agen
     }
     let mut world = World::new().await;
     world.config.cluster_cidr_v6 = "fd00:244::/48".parse().ok();
-    let node_path = format!("/api/v1/nodes/{}", world.config.node_name);
-    let mut node = world.api.get(&node_path).expect("a node");
+    let node_name = world.config.node_name.clone();
+    let mut node = Value::clone(&world.api.get("nodes", "", &node_name).expect("a node"));
     node["spec"]["podCIDRs"] = json!(["10.244.77.0/24", "fd00:244::/64"]);
-    world.api.put(&node_path, node);
+    world.api.put("nodes", "", &node_name, node);
     world.images();
     let agent = world.start();
     world.node_is_ready().await;
@@ -120,7 +113,8 @@ async fn the_first_command_of_a_pod_is_isolated_also_after_a_restart_of_the_agen
     shell(
         "nft add table inet own; nft 'add chain inet own closed { type filter hook forward priority 0; policy drop; }'",
     );
-    let conditions = || world.api.get(&node_path).expect("a node")["status"]["conditions"].to_string();
+    let conditions =
+        || world.api.get("nodes", "", &node_name).expect("a node")["status"]["conditions"].to_string();
     eventually("a node that says why it isn't ready", || {
         conditions().contains("inet own closed")
     })
@@ -129,9 +123,9 @@ async fn the_first_command_of_a_pod_is_isolated_also_after_a_restart_of_the_agen
     world.node_is_ready().await;
 
     for name in ["server", "denied", "denied-later", "free", "behind-firewalls"] {
-        world.api.delete_pod(&path(name), 1);
+        world.api.delete_pod("default", name, 1);
     }
-    eventually("the pods to be gone", || world.api.list(&path("")).is_empty()).await;
+    eventually("the pods to be gone", || world.api.list("pods").is_empty()).await;
     world.cancel.cancel();
     agent.await.expect("a task").expect("a clean end");
 

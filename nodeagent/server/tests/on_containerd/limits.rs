@@ -1,6 +1,6 @@
 //! The largest numbers and files that a pod or a request can have.
 
-use super::{POD, World, eventually, is_ready, ran_in_a_namespace, streams};
+use super::{World, eventually, is_ready, ran_in_a_namespace, streams};
 use serde_json::json;
 use std::os::unix::fs::FileExt as _;
 
@@ -55,8 +55,7 @@ async fn the_largest_grace_periods_and_log_parameters_work() {
     );
     let future = logs("sinceTime=9999-12-30T22:00:00Z").await;
     assert!(future.starts_with("HTTP/1.1 200") && !future.contains("hello"));
-    world.api.delete_pod(POD, i64::MAX);
-    eventually("the pod to be gone", || world.api.get(POD).is_none()).await;
+    world.delete_pod(i64::MAX).await;
     let metrics = streams::get(NODE, "/metrics").await;
     assert!(
         metrics.contains("# TYPE trireme_panics_total") && !metrics.contains("unit="),
@@ -89,7 +88,7 @@ async fn only_the_end_of_a_huge_termination_message_or_log_is_read() {
     // The log of a running container would be rotated. A new agent reads the messages again.
     world.cancel.cancel();
     agent.await.expect("a task").expect("a clean end");
-    let pod = world.api.get(POD).expect("a pod");
+    let pod = world.api.get("pods", "default", "p").expect("a pod");
     let uid = pod["metadata"]["uid"].as_str().expect("a uid");
     let path = world
         .config
@@ -114,8 +113,7 @@ async fn only_the_end_of_a_huge_termination_message_or_log_is_read() {
     eventually("the endpoints", || std::net::TcpStream::connect(NODE).is_ok()).await;
     let tail = streams::get(NODE, "/containerLogs/default/p/log?tailLines=1").await;
     assert!(tail.contains("two\n") && !tail.contains("one\n"), "{tail}");
-    world.api.delete_pod(POD, 1);
-    eventually("the pod to be gone", || world.api.get(POD).is_none()).await;
+    world.delete_pod(1).await;
     world.cancel.cancel();
     agent.await.expect("a task").expect("a clean end");
 }

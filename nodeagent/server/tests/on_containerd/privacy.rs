@@ -1,6 +1,6 @@
 //! What belongs to one pod is hidden from other pods and from the machine's users.
 
-use super::{POD, World, eventually, image, is_ready, ran_in_a_namespace, registry};
+use super::{World, eventually, image, is_ready, ran_in_a_namespace, registry};
 use base64::Engine as _;
 use serde_json::{Value, json};
 use std::os::unix::fs::PermissionsExt as _;
@@ -35,17 +35,14 @@ async fn check(world: &World, secret: Option<&str>, cases: &[(&str, &str, &str)]
             "{image}, {policy}, {secret:?}: {status}"
         );
     }
-    world.api.delete_pod(POD, 1);
-    eventually("the pod to be gone", || world.api.get(POD).is_none()).await;
+    world.delete_pod(1).await;
 }
 
 fn pull_secret(world: &World, name: &str, auth: &str) {
     let config = json!({"auths": {"registry.test": {"auth": auth}}}).to_string();
     let config = base64::engine::general_purpose::STANDARD.encode(config);
     let secret = json!({"metadata": {"name": name}, "data": {".dockerconfigjson": config}});
-    world
-        .api
-        .put(&format!("/api/v1/namespaces/default/secrets/{name}"), secret);
+    world.api.put("secrets", "default", name, secret);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -133,7 +130,7 @@ async fn local_users_cannot_read_tokens_and_logs_even_in_directories_of_an_earli
         "volumes": [{"name": "t", "projected": {"sources": [{"serviceAccountToken": {"path": "token"}}]}}],
     }));
     world.status("a pod that reads its token", is_ready).await;
-    let pod = world.api.get(POD).expect("a pod");
+    let pod = world.api.get("pods", "default", "p").expect("a pod");
     let uid = pod["metadata"]["uid"].as_str().expect("a uid");
     let files = [
         config
@@ -149,8 +146,7 @@ async fn local_users_cannot_read_tokens_and_logs_even_in_directories_of_an_earli
         logs.metadata().expect("metadata").permissions().mode() & 0o777,
         0o750
     );
-    world.api.delete_pod(POD, 1);
-    eventually("the pod to be gone", || world.api.get(POD).is_none()).await;
+    world.delete_pod(1).await;
     world.cancel.cancel();
     agent.await.expect("a task").expect("a clean end");
 }

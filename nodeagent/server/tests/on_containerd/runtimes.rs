@@ -1,6 +1,6 @@
 //! The machine's own containerd, further handlers, damaged images, and the node's settings for registries.
 
-use super::{POD, World, eventually, image, is_ready, ran_in_a_namespace, registry, streams};
+use super::{World, eventually, image, is_ready, ran_in_a_namespace, registry, streams};
 use nodeagent_core::SandboxConfig;
 use nodeagent_server::{CriRuntime, ExternalRuntime, Runtime as _, remove_pods};
 use serde_json::{Value, json};
@@ -46,9 +46,11 @@ fn stop(mut containerd: Child) {
 }
 
 async fn not_ready(world: &World, why: &str) {
-    let path = format!("/api/v1/nodes/{}", world.config.node_name);
     eventually(why, || {
-        let node = world.api.get(&path).unwrap_or_default();
+        let node = world
+            .api
+            .get("nodes", "", &world.config.node_name)
+            .unwrap_or_default();
         let mut conditions = node["status"]["conditions"].as_array().into_iter().flatten();
         conditions.any(|c| c["reason"] == "KubeletNotReady" && c["message"].to_string().contains(why))
     })
@@ -56,10 +58,8 @@ async fn not_ready(world: &World, why: &str) {
 }
 
 fn handlers(world: &World) -> Vec<Value> {
-    let node = world
-        .api
-        .get(&format!("/api/v1/nodes/{}", world.config.node_name));
-    let all = node.expect("a node")["status"]["runtimeHandlers"].take();
+    let node = world.api.get("nodes", "", &world.config.node_name);
+    let all = node.expect("a node")["status"]["runtimeHandlers"].clone();
     all.as_array()
         .expect("handlers")
         .iter()
@@ -163,7 +163,7 @@ async fn a_runtime_class_selects_its_program_and_the_pause_image_is_repaired() {
     let handler = format!("noted={}", program.display());
     world.config.containerd.handlers = vec![handler.parse().expect("a handler")];
     let class = json!({"apiVersion": "node.k8s.io/v1", "kind": "RuntimeClass", "metadata": {"name": "k"}, "handler": "noted"});
-    world.api.put("/apis/node.k8s.io/v1/runtimeclasses/k", class);
+    world.api.put("runtimeclasses", "", "k", class);
     let agent = world.start();
     world.node_is_ready().await;
     assert_eq!(handlers(&world), ["", "noted", "runc"]);
@@ -222,8 +222,7 @@ async fn a_runtime_class_selects_its_program_and_the_pause_image_is_repaired() {
     let agent = world.start();
     let is_back = |status: &Value| is_ready(status) && status["containerStatuses"][0]["containerID"] != id;
     world.status("the pod to run again", is_back).await;
-    world.api.delete_pod(POD, 1);
-    eventually("the pod to be gone", || world.api.get(POD).is_none()).await;
+    world.delete_pod(1).await;
     world.cancel.cancel();
     agent.await.expect("a task").expect("a clean end");
 }
@@ -243,8 +242,7 @@ async fn pull(world: &World, image: &str) -> Result<(), String> {
         }
     };
     let status = world.status(image, |status| outcome(status).is_some()).await;
-    world.api.delete_pod(POD, 1);
-    eventually("the pod to be gone", || world.api.get(POD).is_none()).await;
+    world.delete_pod(1).await;
     outcome(&status).expect("an outcome")
 }
 
@@ -256,8 +254,8 @@ async fn the_node_pulls_with_the_ca_certificate_passwords_and_proxy_in_its_files
     let mut world = World::new().await;
     let directory = tempfile::tempdir().expect("a directory");
     let path = |name: &str| directory.path().join(name);
-    image::write_busybox(&path("image.tar"));
-    let (plain, _) = registry::serve(&path("image.tar")).await;
+    image::write_busybox("pods", "default", "image.tar");
+    let (plain, _) = registry::serve("pods", "default", "image.tar").await;
     let secure = registry::behind_tls(&plain, directory.path()).await;
     world.config.registries.file = Some(path("registries.yaml"));
     let mirror = json!({"mirrors": {"a.test": {"endpoint": [format!("https://{secure}")]}}});

@@ -1,6 +1,6 @@
 //! What the agent checks before it runs a pod.
 
-use super::{POD, World, eventually};
+use super::{World, eventually};
 use nodeagent_core::UserRange;
 use serde_json::{Value, json};
 
@@ -13,17 +13,19 @@ async fn a_windows_pod_is_rejected_even_if_an_earlier_version_ran_it() {
     for phase in ["Pending", "Running"] {
         let mut world = World::new().await;
         world.pod(json!({"os": {"name": "windows"}, "containers": containers()}));
-        let mut pod = world.api.get(POD).expect("a pod");
+        let mut pod = Value::clone(&world.api.get("pods", "default", "p").expect("a pod"));
         pod["status"] = json!({"phase": phase});
-        world.api.put(POD, pod);
+        world.api.put("pods", "default", "p", pod);
         let _agent = world.start();
         world.phase("Failed").await;
         world.warning("PodOSNotSupported", "OS field").await;
         assert_eq!(
-            world.api.get(POD).expect("a pod")["status"]["reason"],
+            world.api.get("pods", "default", "p").expect("a pod")["status"]["reason"],
             "PodOSNotSupported"
         );
-        assert!(world.api.get(POD).expect("a pod")["status"]["containerStatuses"].is_null());
+        assert!(
+            world.api.get("pods", "default", "p").expect("a pod")["status"]["containerStatuses"].is_null()
+        );
         assert_eq!(world.runtime.configuration("c"), None);
     }
 }
@@ -52,7 +54,7 @@ async fn a_volume_is_mounted_only_if_pod_claim_and_volume_belong_together() {
     for (is_owner, claim_ref, problem) in cases {
         let mut world = World::new().await;
         world.pod(json!({"containers": containers(), "volumes": [{"name": "v", "ephemeral": {}}]}));
-        let pod = world.api.get(POD).expect("a pod");
+        let pod = world.api.get("pods", "default", "p").expect("a pod");
         let uid = if is_owner {
             &pod["metadata"]["uid"]
         } else {
@@ -61,11 +63,9 @@ async fn a_volume_is_mounted_only_if_pod_claim_and_volume_belong_together() {
         let owner = json!({"apiVersion": "v1", "kind": "Pod", "name": "p", "uid": uid, "controller": true});
         let claim = json!({"metadata": {"name": "p-v", "uid": "claim", "ownerReferences": [owner]},
             "spec": {"volumeName": "pv"}, "status": {"phase": "Bound"}});
-        world
-            .api
-            .put("/api/v1/namespaces/default/persistentvolumeclaims/p-v", claim);
+        world.api.put("persistentvolumeclaims", "default", "p-v", claim);
         let volume = json!({"spec": {"local": {"path": "/data"}, "claimRef": claim_ref}});
-        world.api.put("/api/v1/persistentvolumes/pv", volume);
+        world.api.put("persistentvolumes", "", "pv", volume);
         let _agent = world.start();
         match problem {
             Some(problem) => world.warning("FailedMount", problem).await,
@@ -81,10 +81,8 @@ async fn each_pod_gets_users_of_its_own_from_a_runtime_that_supports_them() {
     world.start_rigged();
     for (name, first) in [("a", 65_536), ("b", 131_072)] {
         let pod = json!({"metadata": {"name": name, "namespace": "default"},
-            "spec": {"hostUsers": false, "containers": [{"name": name, "image": "busybox:1"}]}});
-        world
-            .api
-            .put(&format!("/api/v1/namespaces/default/pods/{name}"), pod);
+            "spec": {"nodeName": "n1", "hostUsers": false, "containers": [{"name": name, "image": "busybox:1"}]}});
+        world.api.put("pods", "default", name, pod);
         eventually("a container", || world.runtime.configuration(name).is_some()).await;
         let config = world.runtime.configuration(name).expect("a container");
         assert_eq!(config.namespaces.users, Some(UserRange { first }));
@@ -108,12 +106,15 @@ async fn hooks_that_sleep_for_ever_do_not_outlast_a_shorter_grace_period() {
     let lifecycle = json!({"postStart": hook, "preStop": hook});
     world.pod(json!({"containers": [{"name": "c", "image": "busybox:1", "lifecycle": lifecycle}]}));
     eventually("a container", || !world.runtime.running().is_empty()).await;
-    world.api.delete_pod(POD, i64::MAX);
+    world.api.delete_pod("default", "p", i64::MAX);
     eventually("the preStop hook", || {
-        let events = world.api.list("/api/v1/namespaces/default/events/");
+        let events = world.api.list("events");
         events.iter().any(|event| event["reason"] == "Killing")
     })
     .await;
-    world.api.delete_pod(POD, 1);
-    eventually("the pod to be gone", || world.api.get(POD).is_none()).await;
+    world.api.delete_pod("default", "p", 1);
+    eventually("the pod to be gone", || {
+        world.api.get("pods", "default", "p").is_none()
+    })
+    .await;
 }

@@ -1,19 +1,17 @@
 //! The node's settings, and what the agent does when its machine runs short or changes.
 
-use super::{POD, World, eventually};
+use super::{World, eventually};
 use nodeagent_server::{
     DiskUsage, GroupUsage, NodeHost as _, NodeResources, Runtime as _, Thresholds, node_labels, node_taints,
 };
 use serde_json::{Value, json};
 use std::time::Duration;
 
-const NODE: &str = "/api/v1/nodes/n1";
-
 impl World {
     /// Waits until the node has the condition, and returns its message.
     async fn node_condition(&self, kind: &str, status: &str) -> String {
         let find = || {
-            let node = self.api.get(NODE)?;
+            let node = self.api.get("nodes", "", "n1")?;
             let mut conditions = node["status"]["conditions"].as_array()?.iter();
             let found = conditions.find(|c| c["type"] == kind && c["status"] == status)?;
             found["message"].as_str().map(str::to_owned)
@@ -23,8 +21,8 @@ impl World {
     }
 
     fn status_of(&self, name: &str) -> Value {
-        let pod = self.api.get(&format!("/api/v1/namespaces/default/pods/{name}"));
-        pod.unwrap_or_default()["status"].take()
+        let pod = self.api.get("pods", "default", name);
+        pod.unwrap_or_default()["status"].clone()
     }
 
     /// Starts a pod with an `emptyDir`, and returns its UID once its container has run.
@@ -33,10 +31,9 @@ impl World {
             "containers": [{"name": "c", "image": image, "volumeMounts": [{"name": "work", "mountPath": "/w"}]}]});
         let metadata = json!({"name": name, "namespace": "default"});
         let pod = json!({"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec});
-        let pod = self
-            .api
-            .put(&format!("/api/v1/namespaces/default/pods/{name}"), pod);
+        self.api.put("pods", "default", name, pod);
         eventually(name, || self.status_of(name)["phase"] == "Running").await;
+        let pod = self.api.get("pods", "default", name).expect("a pod");
         pod["metadata"]["uid"].as_str().expect("a uid").to_owned()
     }
 
@@ -59,7 +56,7 @@ async fn a_node_registers_with_its_settings_and_is_ready_only_with_its_address()
     config.eviction = Thresholds::parse(&["memory.available<1Gi", "nodefs.available<50%"]).expect("valid");
     let _agent = world.start();
     world.node_condition("Ready", "True").await;
-    let node = world.api.get(NODE).expect("a node");
+    let node = world.api.get("nodes", "", "n1").expect("a node");
     assert_eq!(node["metadata"]["labels"]["disk"], "ssd");
     assert_eq!(
         node["spec"]["taints"][0],
@@ -86,7 +83,7 @@ async fn a_cloud_controller_initialises_the_node_and_owns_its_addresses() {
     world.node_condition("Ready", "True").await;
     world.cancel.cancel();
     agent.await.expect("a task").expect("a clean end");
-    let mut node = world.api.get(NODE).expect("a node");
+    let mut node = Value::clone(&world.api.get("nodes", "", "n1").expect("a node"));
     let taint = json!({"key": "node.cloudprovider.kubernetes.io/uninitialized", "value": "true", "effect": "NoSchedule"});
     assert!(
         node["spec"]["taints"]
@@ -103,10 +100,10 @@ async fn a_cloud_controller_initialises_the_node_and_owns_its_addresses() {
     let addresses = json!([{"type": "ExternalIP", "address": "192.0.2.7"}]);
     node["spec"]["taints"] = json!([]);
     node["status"] = json!({"addresses": addresses});
-    world.api.put(NODE, node);
+    world.api.put("nodes", "", "n1", node);
     let _agent = world.start();
     world.node_condition("Ready", "True").await;
-    let node = world.api.get(NODE).expect("a node");
+    let node = world.api.get("nodes", "", "n1").expect("a node");
     assert_eq!(
         (&node["status"]["addresses"], &node["spec"]["taints"]),
         (&addresses, &json!([]))
@@ -136,7 +133,7 @@ async fn the_pod_that_holds_a_scarce_resource_is_evicted_although_it_has_crashed
         let agent = world.start();
         let modest = world.tenant("modest", "busybox:1").await;
         let hog = world.tenant("hog", "fake/exit-1-after-0:1").await;
-        let waiting = || world.status_of("hog")["containerStatuses"][0]["state"]["waiting"].take();
+        let waiting = || world.status_of("hog")["containerStatuses"][0]["state"]["waiting"].clone();
         eventually("a crash loop", || waiting()["reason"] == "CrashLoopBackOff").await;
         let little = GroupUsage {
             working_set_bytes: 4096,
@@ -179,7 +176,7 @@ async fn containers_of_ended_pods_make_room_on_a_full_disk_and_their_status_stay
         json!({"restartPolicy": "Never", "containers": [{"name": "c", "image": "fake/exit-3-after-0:1"}]}),
     );
     world.phase("Failed").await;
-    let uid = world.api.get(POD).expect("a pod")["metadata"]["uid"].take();
+    let uid = world.api.get("pods", "default", "p").expect("a pod")["metadata"]["uid"].clone();
     let full = DiskUsage {
         bytes: 99 << 30,
         inodes: 1,

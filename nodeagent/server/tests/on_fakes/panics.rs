@@ -1,6 +1,6 @@
 //! A panic ends one unit of work. It is counted, and the agent goes on.
 
-use super::{POD, World, eventually};
+use super::{World, eventually};
 use serde_json::json;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
@@ -67,6 +67,9 @@ async fn panics_in_requests_probes_and_loops_are_counted_and_pods_keep_running()
         );
     }
     assert_eq!(world.runtime.running().len(), 1);
-    world.api.delete_pod(POD, 1);
-    eventually("the pod to be gone", || world.api.get(POD).is_none()).await;
+    world.api.delete_pod("default", "p", 1);
+    eventually("the pod to be gone", || {
+        world.api.get("pods", "default", "p").is_none()
+    })
+    .await;
 }
