@@ -129,8 +129,8 @@ pub fn resolv_conf(model: &PodModel, settings: &DnsSettings) -> ResolvConf {
 }
 
 /// Returns the pod's hostname and, if it has a subdomain, `SUBDOMAIN.NAMESPACE.svc`. With `setHostnameAsFQDN`, the
-/// hostname always ends in `cluster.local`; [`hosts_file`] takes the actual cluster domain as an argument.
-pub fn hostname(model: &PodModel, node_name: &str) -> (String, Option<String>) {
+/// hostname is fully qualified.
+pub fn hostname(model: &PodModel, node_name: &str, cluster_domain: &str) -> (String, Option<String>) {
     let spec = model.pod.spec.as_ref();
     if let Some(name) = spec.and_then(|s| s.hostname_override.clone()) {
         return (name, None);
@@ -151,7 +151,7 @@ pub fn hostname(model: &PodModel, node_name: &str) -> (String, Option<String>) {
     if spec.and_then(|s| s.set_hostname_as_fqdn) == Some(true)
         && let Some(domain) = &domain
     {
-        return (format!("{name}.{domain}.cluster.local"), Some(domain.clone()));
+        return (format!("{name}.{domain}.{cluster_domain}"), Some(domain.clone()));
     }
     (name, domain)
 }
@@ -176,7 +176,7 @@ pub fn hosts_file(
         "# Kubernetes-managed hosts file.\n127.0.0.1\tlocalhost\n::1\tlocalhost ip6-localhost ip6-loopback\n\
          fe00::0\tip6-localnet\nfe00::0\tip6-mcastprefix\nfe00::1\tip6-allnodes\nfe00::2\tip6-allrouters\n",
     );
-    let (name, domain) = hostname(model, node_name);
+    let (name, domain) = hostname(model, node_name, cluster_domain);
     for ip in pod_ips {
         match &domain {
             Some(domain) => {

@@ -26,6 +26,8 @@ pub struct NodeInfo {
     pub cgroup_root: String,
     pub cgroup_driver: CgroupDriver,
     pub has_cgroup_v2: bool,
+    /// The DNS domain of the cluster, such as `cluster.local`.
+    pub cluster_domain: String,
     /// Paths that only some machines have and that are hidden from containers.
     pub masked_paths: Vec<String>,
 }
@@ -90,7 +92,7 @@ pub fn sandbox_config(
         hostname: if host_network {
             String::new()
         } else {
-            hostname(model, node_name).0
+            hostname(model, node_name, &facts.cluster_domain).0
         },
         log_directory: log_directory.to_owned(),
         dns_servers: resolv.servers.clone(),
@@ -365,7 +367,7 @@ fn mounts(
 
 #[cfg(test)]
 mod tests {
-    use super::{NodeInfo, VolumePaths, container_config};
+    use super::{NodeInfo, ResolvConf, VolumePaths, container_config, sandbox_config};
     use crate::container::EnvironmentSources;
     use crate::pod_model::PodModel;
     use serde_json::{Value, json};
@@ -382,6 +384,19 @@ mod tests {
         };
         let (sources, facts) = (EnvironmentSources::default(), NodeInfo::default());
         container_config(&model, &model.containers[0], 0, &sources, &paths, &facts)
+    }
+
+    #[test]
+    fn a_fully_qualified_hostname_ends_in_the_configured_cluster_domain() {
+        let pod = json!({"metadata": {"name": "p", "namespace": "ns"},
+            "spec": {"subdomain": "db", "setHostnameAsFQDN": true, "containers": []}});
+        let model = PodModel::new(Arc::new(serde_json::from_value(pod).expect("a pod")));
+        let node = NodeInfo {
+            cluster_domain: "example.test".to_owned(),
+            ..NodeInfo::default()
+        };
+        let sandbox = sandbox_config(&model, 0, &ResolvConf::default(), "/logs", "n1", &node);
+        assert_eq!(sandbox.hostname, "p.db.ns.svc.example.test");
     }
 
     #[test]
