@@ -1,9 +1,11 @@
 //! The agent's view of a pod: all its containers in one list, with their restart rules.
 
 use crate::limits::MAX_GRACE_SECONDS;
+use fnv::FnvHasher;
 use k8s_openapi::api::core::v1::{Container, EphemeralContainer, Pod, ResourceRequirements, Volume};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use std::collections::BTreeMap;
+use std::hash::Hasher as _;
 use std::sync::Arc;
 
 /// The priority of `system-cluster-critical`. Pods at or above it are critical.
@@ -58,11 +60,9 @@ impl PodContainer {
     /// only the name and the image.
     pub fn hash(&self) -> String {
         let image = self.spec.image.as_deref().unwrap_or_default();
-        let mut hash: u64 = 0xcbf2_9ce4_8422_2325;
-        for byte in self.spec.name.bytes().chain([0]).chain(image.bytes()) {
-            hash = (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
-        }
-        format!("{hash:x}")
+        let mut hash = FnvHasher::default();
+        hash.write([self.name(), image].join("\0").as_bytes());
+        format!("{:x}", hash.finish())
     }
 
     /// Whether a container that ended with `exit_code` is started again. Follows `ContainerShouldRestart` in
@@ -295,5 +295,20 @@ fn from_ephemeral(e: &EphemeralContainer) -> Container {
         volume_mounts: e.volume_mounts.clone(),
         working_dir: e.working_dir.clone(),
         ..Container::default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::PodModel;
+    use serde_json::json;
+    use std::sync::Arc;
+
+    /// With another hash, an upgrade would restart every container.
+    #[test]
+    fn a_containers_hash_is_that_of_earlier_releases() {
+        let pod = json!({"spec": {"containers": [{"name": "web", "image": "nginx:1"}]}});
+        let model = PodModel::new(Arc::new(serde_json::from_value(pod).expect("a pod")));
+        assert_eq!(model.containers[0].hash(), "1b02ace9941cfe44");
     }
 }
