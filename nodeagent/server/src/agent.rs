@@ -31,6 +31,7 @@ use kube::api::Api;
 use kube::runtime::watcher;
 use kubeclient::{ClientConfig, Credentials, EventKind, EventRecorder, Informer, Servers, Writer};
 use nodeagent_core::{DnsSettings, Registries};
+use std::error::Error;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use support::Env;
@@ -227,7 +228,10 @@ impl NodeAgent {
             tasks.spawn(async move {
                 let replace = |identity: &support::tls::Identity| {
                     if let Err(error) = handle.replace(&Credentials::Certificate(identity.clone())) {
-                        tracing::error!(%error, "failed to switch to the new client certificate");
+                        tracing::error!(
+                            error = &error as &dyn Error,
+                            "failed to switch to the new client certificate"
+                        );
                     }
                 };
                 let rotate = || certificates.rotate(&client, Some(identity.clone()), replace);

@@ -24,6 +24,7 @@ use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use hyper_util::server::conn::auto;
 use std::convert::Infallible;
+use std::error::Error;
 use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,6 +33,7 @@ use support::tls::ServerTls;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
+use tracing::Instrument as _;
 
 const ADDRESS_RETRY: Duration = Duration::from_secs(1);
 
@@ -71,7 +73,10 @@ pub(crate) async fn serve(
             tasks.spawn(async move {
                 let replace = |identity: &support::tls::Identity| {
                     if let Err(error) = replaced.replace(identity) {
-                        tracing::error!(%error, "failed to switch to the new serving certificate");
+                        tracing::error!(
+                            error = &error as &dyn Error,
+                            "failed to switch to the new serving certificate"
+                        );
                     }
                 };
                 let rotate = || certificates.rotate(&client, kept.clone(), replace);
@@ -96,10 +101,9 @@ pub(crate) async fn serve(
         };
         match accepted {
             Some(Ok(stream)) => {
-                tasks.spawn(panics::contained(
-                    "connection",
-                    connection(Arc::clone(&endpoints), stream),
-                ));
+                let span = tracing::error_span!("connection", peer = %stream.info().remote);
+                let served = connection(Arc::clone(&endpoints), stream).instrument(span);
+                tasks.spawn(panics::contained("connection", served));
             }
             Some(Err(error)) => tracing::warn!(%error, "failed to accept a connection"),
             None => anyhow::bail!("the listener on {listen} ended"),
@@ -123,6 +127,9 @@ async fn connection(endpoints: Arc<Endpoints>, stream: support::Incoming) {
     let server = auto::Builder::new(EXECUTOR);
     let served = server.serve_connection_with_upgrades(TokioIo::new(stream), service);
     if let Err(error) = served.await {
-        tracing::debug!(%error, "an HTTP connection ended with an error");
+        tracing::debug!(
+            error = &*error as &dyn Error,
+            "an HTTP connection ended with an error"
+        );
     }
 }

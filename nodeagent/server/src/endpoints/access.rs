@@ -12,6 +12,7 @@ use k8s_openapi::api::authorization::v1::{ResourceAttributes, SubjectAccessRevie
 use kube::api::{Api, PostParams};
 use sha2::{Digest as _, Sha256};
 use std::collections::BTreeMap;
+use std::error::Error;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 use support::tls::PeerIdentity;
@@ -182,7 +183,10 @@ fn unauthorized() -> Response {
 }
 
 fn review_failed(error: &kube::Error) -> Response {
-    tracing::warn!(%error, "failed to authenticate or authorize the request with the API server");
+    tracing::warn!(
+        error = &error as &dyn Error,
+        "failed to authenticate or authorize the request with the API server"
+    );
     let text = "failed to authenticate or authorize the request with the API server";
     response::text(StatusCode::INTERNAL_SERVER_ERROR, text)
 }

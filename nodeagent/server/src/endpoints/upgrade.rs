@@ -7,6 +7,7 @@ use http::{HeaderValue, Request, StatusCode, header};
 use hyper::body::Incoming;
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
+use std::error::Error;
 use std::io;
 use support::{BoxedIo, panics};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -112,7 +113,7 @@ where
                     .max_write_buffer_size(MAX_UNSENT_BYTES);
                 serve(WebSocketStream::from_raw_socket(io, Role::Server, Some(config)).await).await;
             }
-            Err(error) => tracing::debug!(%error, "failed to upgrade a connection"),
+            Err(error) => tracing::debug!(error = &error as &dyn Error, "failed to upgrade a connection"),
         }
     });
     response
@@ -135,7 +136,7 @@ where
     panics::spawn("stream", async move {
         match upgrade.await {
             Ok(io) => serve(Box::new(TokioIo::new(io))).await,
-            Err(error) => tracing::debug!(%error, "failed to upgrade a connection"),
+            Err(error) => tracing::debug!(error = &error as &dyn Error, "failed to upgrade a connection"),
         }
     });
     response

@@ -6,6 +6,7 @@ use kube::api::{Api, Patch, PatchParams};
 use nodeagent_core::{HostPort, SocketTable, host_ports, reserved_ports};
 use serde_json::json;
 use std::collections::BTreeSet;
+use std::error::Error;
 use std::path::Path;
 use std::sync::Arc;
 use tokio::time::{MissedTickBehavior, interval};
@@ -45,7 +46,10 @@ pub(crate) async fn report_host_ports(context: Arc<Context>) {
             .await;
         match patched {
             Ok(_) => reported = Some(ports),
-            Err(error) => tracing::debug!(%error, "failed to update the node's host ports annotation"),
+            Err(error) => tracing::debug!(
+                error = &error as &dyn Error,
+                "failed to update the node's host ports annotation"
+            ),
         }
     }
 }

@@ -5,6 +5,7 @@ use k8s_openapi::api::coordination::v1::{Lease, LeaseSpec};
 use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{MicroTime, ObjectMeta, OwnerReference};
 use kube::api::{Api, PostParams};
+use std::error::Error;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
@@ -26,7 +27,9 @@ pub(crate) async fn renew_lease(context: Arc<Context>) {
         let began = Instant::now();
         match timeout(limit, renew(&context, held.take())).await {
             Ok(Ok(lease)) => held = Some(lease),
-            Ok(Err(error)) => tracing::warn!(%error, "failed to renew the node's lease"),
+            Ok(Err(error)) => {
+                tracing::warn!(error = &error as &dyn Error, "failed to renew the node's lease")
+            }
             Err(_) => tracing::warn!(?limit, "failed to renew the node's lease in time"),
         }
         limit = next_limit(every, began.elapsed());

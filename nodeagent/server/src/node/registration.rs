@@ -8,6 +8,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::api::{Api, Patch, PatchParams, PostParams};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
+use std::error::Error;
 use std::time::Duration;
 use support::Backoff;
 use tokio::time::sleep;
@@ -26,7 +27,10 @@ const UNINITIALIZED: &str = "node.cloudprovider.kubernetes.io/uninitialized";
 pub(crate) async fn register(context: &Context) {
     let mut backoff = Backoff::new(RETRY_INITIAL, RETRY_MAX, context.env.random.fork());
     while let Err(error) = try_register(context).await {
-        tracing::warn!(%error, "failed to register the node; retrying");
+        tracing::warn!(
+            error = &error as &dyn Error,
+            "failed to register the node; retrying"
+        );
         sleep(backoff.delay()).await;
     }
 }

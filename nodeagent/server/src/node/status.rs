@@ -17,6 +17,7 @@ use kube::api::{Api, PostParams};
 use kubeclient::{EventKind, Store};
 use nodeagent_core::Signal;
 use std::collections::BTreeMap;
+use std::error::Error;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -75,7 +76,7 @@ pub(crate) async fn report_status(context: Arc<Context>, nodes: Store<Node>) {
                 last = Some((status, Instant::now()));
             }
             Err(error) => {
-                tracing::warn!(%error, "failed to update the node's status");
+                tracing::warn!(error = &error as &dyn Error, "failed to update the node's status");
                 continue;
             }
         }

@@ -5,6 +5,7 @@ use k8s_openapi::api::resource::v1::ResourceSlice;
 use kube::Api;
 use kube::api::{DeleteParams, ListParams};
 use std::collections::BTreeMap;
+use std::error::Error;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -46,7 +47,10 @@ impl SliceCleanup {
                     }
                 }
                 Err(error) => {
-                    tracing::debug!(%error, "failed to list the node's ResourceSlices");
+                    tracing::debug!(
+                        error = &error as &dyn Error,
+                        "failed to list the node's ResourceSlices"
+                    );
                     self.retry_at = Some(Instant::now() + RETRY);
                     return;
                 }
@@ -66,7 +70,11 @@ impl SliceCleanup {
                     self.until.remove(&driver);
                 }
                 Err(error) => {
-                    tracing::debug!(driver, %error, "failed to delete the ResourceSlices of an absent DRA driver");
+                    tracing::debug!(
+                        driver,
+                        error = &error as &dyn Error,
+                        "failed to delete the ResourceSlices of an absent DRA driver"
+                    );
                     self.until.insert(driver, now + RETRY);
                 }
             }

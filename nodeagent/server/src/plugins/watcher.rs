@@ -16,6 +16,7 @@ use proto::plugins::registration_client::RegistrationClient;
 use proto::plugins::{InfoRequest, PluginInfo, RegistrationStatus};
 use serde_json::json;
 use std::collections::BTreeMap;
+use std::error::Error;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -152,7 +153,10 @@ pub(crate) async fn watch_plugins(context: Arc<Context>) {
         if reported_at.is_none_or(|at| at.elapsed() >= COMPARE) {
             match update_csi_node(&context).await {
                 Ok(()) => reported_at = Some(Instant::now()),
-                Err(error) => tracing::warn!(%error, "failed to update the node's CSINode"),
+                Err(error) => tracing::warn!(
+                    error = &error as &dyn Error,
+                    "failed to update the node's CSINode"
+                ),
             }
         }
     }

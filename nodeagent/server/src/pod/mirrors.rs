@@ -11,6 +11,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference}
 use kube::api::{Api, PostParams};
 use kubeclient::{Store, object_key};
 use std::collections::BTreeMap;
+use std::error::Error;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{MissedTickBehavior, interval};
@@ -113,7 +114,10 @@ async fn create(context: &Context, origin: &Pod) {
         Err(kube::Error::Api(response)) if response.is_already_exists() => {}
         Err(error) => {
             let name = object_key(origin);
-            tracing::warn!(%error, "failed to create the mirror of static pod {name}");
+            tracing::warn!(
+                error = &error as &dyn Error,
+                "failed to create the mirror of static pod {name}"
+            );
         }
     }
 }

@@ -4,6 +4,7 @@ use crate::context::Context;
 use k8s_openapi::api::core::v1::{Pod, PodStatus};
 use kube::api::{Api, PostParams};
 use nodeagent_core::is_own_condition;
+use std::error::Error;
 use std::sync::Arc;
 
 const ATTEMPTS: usize = 4;
@@ -32,7 +33,12 @@ pub(super) async fn write(context: &Context, pod: &Pod, status: &PodStatus) -> W
             Err(kube::Error::Api(response)) if response.is_not_found() => return Written::Gone,
             Err(kube::Error::Api(response)) if response.is_conflict() => {}
             Err(error) => {
-                tracing::warn!(pod = name, namespace, %error, "failed to update a pod's status");
+                tracing::warn!(
+                    pod = name,
+                    namespace,
+                    error = &error as &dyn Error,
+                    "failed to update a pod's status"
+                );
                 return Written::No;
             }
         }
@@ -40,7 +46,12 @@ pub(super) async fn write(context: &Context, pod: &Pod, status: &PodStatus) -> W
             Ok(Some(fresh)) if fresh.metadata.uid == pod.metadata.uid => base = fresh,
             Ok(_) => return Written::Gone,
             Err(error) => {
-                tracing::warn!(pod = name, namespace, %error, "failed to read a pod after a conflict on its status");
+                tracing::warn!(
+                    pod = name,
+                    namespace,
+                    error = &error as &dyn Error,
+                    "failed to read a pod after a conflict on its status"
+                );
                 return Written::No;
             }
         }

@@ -23,6 +23,7 @@ use nodeagent_core::{
     qos_class, resolv_conf, sandbox_config,
 };
 use std::collections::{BTreeMap, BTreeSet};
+use std::error::Error;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -594,7 +595,11 @@ pub(super) async fn delete_now(context: &Context, pod: &ObjectMeta) -> bool {
         Ok(_) => true,
         Err(kube::Error::Api(status)) if status.is_not_found() || status.is_conflict() => true,
         Err(error) => {
-            tracing::debug!(pod = name, %error, "failed to delete a pod from the API server");
+            tracing::debug!(
+                pod = name,
+                error = &error as &dyn Error,
+                "failed to delete a pod from the API server"
+            );
             false
         }
     }

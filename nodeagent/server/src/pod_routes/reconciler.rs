@@ -104,10 +104,10 @@ impl<'a> RouteReconciler<'a> {
     pub async fn retry_unless(&mut self, what: &str, write: impl Future<Output = kube::Result<()>>) {
         let error = match timeout(API_TIMEOUT, write).await {
             Ok(Ok(())) => return,
-            Ok(Err(error)) => error.to_string(),
-            Err(late) => late.to_string(),
+            Ok(Err(error)) => anyhow::Error::new(error),
+            Err(late) => late.into(),
         };
-        tracing::warn!(error, "failed to {what}");
+        tracing::warn!(error = format!("{error:#}"), "failed to {what}");
         self.retry();
     }
 
