@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn time_bytes_and_streams_narrow_the_answer() {
+    fn time_bytes_and_streams_narrow_the_output() {
         let since = LogOptions {
             since: "2026-01-01T00:00:02Z".parse().ok(),
             timestamps: true,

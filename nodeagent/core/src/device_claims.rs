@@ -350,7 +350,7 @@ mod tests {
         let shared = claim("s", &["p", "q"], json!([]));
         let driver = || ["gpu.example.com".to_owned()].into();
         assert_eq!(table.begin(&shared, driver(), "p"), ["gpu.example.com"]);
-        // The agent may have died before the driver answered.
+        // The agent may have died before the driver responded.
         assert_eq!(table.begin(&shared, driver(), "p"), ["gpu.example.com"]);
         table.prepared("uid-s", "gpu.example.com", vec![device(&[], "example.com/gpu=0")]);
         assert_eq!(table.begin(&shared, driver(), "q"), [""; 0]);

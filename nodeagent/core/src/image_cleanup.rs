@@ -23,11 +23,11 @@ pub struct StoredImage {
 /// Tracks when each image was first seen and last used.
 #[derive(Debug, Clone, Default)]
 pub struct ImageHistory {
-    seen: BTreeMap<String, Seen>,
+    seen: BTreeMap<String, ImageRecord>,
 }
 
 #[derive(Debug, Clone, Copy)]
-struct Seen {
+struct ImageRecord {
     first: Timestamp,
     used: Timestamp,
 }
@@ -38,7 +38,7 @@ impl ImageHistory {
         self.seen
             .retain(|id, _| images.iter().any(|image| image.id == *id));
         for image in images {
-            let seen = self.seen.entry(image.id.clone()).or_insert(Seen {
+            let seen = self.seen.entry(image.id.clone()).or_insert(ImageRecord {
                 first: now,
                 // The time of its last use is unknown.
                 used: Timestamp::UNIX_EPOCH,

@@ -279,7 +279,7 @@ mod tests {
     use k8s_openapi::api::core::v1::Probe;
 
     #[test]
-    fn a_result_needs_as_many_equal_answers_in_a_row_as_its_threshold_says() {
+    fn a_result_needs_as_many_equal_outcomes_in_a_row_as_its_threshold_says() {
         let settings = probe_settings(&Probe {
             failure_threshold: Some(2),
             ..Probe::default()

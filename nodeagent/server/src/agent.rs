@@ -4,7 +4,7 @@ use crate::NodeAgentConfig;
 use crate::cluster_dns;
 use crate::containerd::Preload;
 use crate::context::Context;
-use crate::csi::Drivers;
+use crate::csi::CsiDrivers;
 use crate::device_claims::DeviceClaims;
 use crate::device_plugins::DevicePlugins;
 use crate::endpoints;
@@ -199,7 +199,7 @@ impl NodeAgent {
             image_records: ImageRecords::new(Arc::clone(&runtime), Arc::clone(&host), data_dir),
             user_ranges: tokio::sync::Mutex::default(),
             probes: ProbeCounts::default(),
-            drivers: Drivers::default(),
+            csi_drivers: CsiDrivers::default(),
             device_claims: DeviceClaims::new(client.clone(), Arc::clone(&host), data_dir),
             device_plugins: DevicePlugins::load(Arc::clone(&host), data_dir, Arc::clone(&status_due)).await,
             status_due,

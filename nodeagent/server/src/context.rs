@@ -2,7 +2,7 @@
 
 use crate::NodeAgentConfig;
 use crate::containerd::Preload;
-use crate::csi::Drivers;
+use crate::csi::CsiDrivers;
 use crate::device_claims::DeviceClaims;
 use crate::device_plugins::DevicePlugins;
 use crate::host::{HostFacts, NodeHost};
@@ -52,7 +52,7 @@ pub(crate) struct Context {
     /// Held while a range of user IDs is assigned to a pod.
     pub user_ranges: tokio::sync::Mutex<()>,
     pub probes: ProbeCounts,
-    pub drivers: Drivers,
+    pub csi_drivers: CsiDrivers,
     pub device_claims: DeviceClaims,
     pub device_plugins: DevicePlugins,
     /// Notified when the node's status should be recomputed at once.

@@ -9,12 +9,12 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 /// The registered CSI drivers.
 #[derive(Default)]
-pub(crate) struct Drivers {
+pub(crate) struct CsiDrivers {
     by_name: Mutex<BTreeMap<String, Driver>>,
     locks: Mutex<BTreeMap<String, Arc<tokio::sync::Mutex<()>>>>,
 }
 
-impl Drivers {
+impl CsiDrivers {
     pub fn get(&self, name: &str) -> Option<Driver> {
         self.locked().get(name).cloned()
     }

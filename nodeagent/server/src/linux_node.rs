@@ -40,9 +40,9 @@ async fn live(config: NodeAgentConfig, env: Env, cancel: CancellationToken) -> a
         tracing::info!(%error, "the agent and critical pods aren't protected from the OOM killer");
     }
     let sources = config.registries.clone();
-    let _following = AbortOnDropHandle::new(tokio::spawn(async move {
+    let _reloading = AbortOnDropHandle::new(tokio::spawn(async move {
         tasks::supervise("registry settings", || {
-            registries::follow(&sources, is_external, &current)
+            registries::reload(&sources, is_external, &current)
         })
         .await;
     }));

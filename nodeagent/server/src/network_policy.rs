@@ -1,7 +1,7 @@
 //! Keeps the rules of NetworkPolicies in the kernel, and lets containers start once their pod's rules are there.
 //!
 //! Invariants:
-//! - One task writes the rules. It answers a request only from state that it read after the request arrived.
+//! - One task writes the rules. It replies to a request only from state that it read after the request arrived.
 //! - The rules are replaced only when policies, pods and sandboxes are all known. Until then, the old rules hold.
 //! - Rules that another program has changed are written again at once.
 //! - The pods of other nodes are watched only while there is a policy.
@@ -145,7 +145,7 @@ impl Writer {
         }
     }
 
-    /// Writes the rules and answers the requests. Returns whether everything succeeded.
+    /// Writes the rules and replies to the requests. Returns whether everything succeeded.
     async fn sync(&mut self, mut input: PolicyInput, requests: Vec<Request>) -> bool {
         let has_policies = !input.policies.is_empty();
         let mut listed = Ok(());

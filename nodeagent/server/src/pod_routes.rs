@@ -48,7 +48,7 @@ pub async fn keep_pod_routes(client: Client, env: Env, config: PodRoutesConfig, 
         biased;
         () = cancel.cancelled() => {}
         () = tasks::supervise("fence writer", || reconcile_fence(&nft, config.service_cidr)) => {}
-        () = tasks::supervise("route writer", || follow(&client, &env, &config)) => {}
+        () = tasks::supervise("route writer", || sync_routes(&client, &env, &config)) => {}
     }
     let gone = format!("add table ip {FENCE_TABLE}\ndelete table ip {FENCE_TABLE}\n");
     // Errors are ignored, because the table may never have been created.
@@ -59,7 +59,7 @@ pub async fn keep_pod_routes(client: Client, env: Env, config: PodRoutesConfig, 
     }
 }
 
-async fn follow(client: &Client, env: &Env, config: &PodRoutesConfig) {
+async fn sync_routes(client: &Client, env: &Env, config: &PodRoutesConfig) {
     // Reject packets to pods until the Nodes are listed, so that none leaves by the default route.
     KernelRoutes::reject_unknown(&config.pod_ranges).await;
     let settings = RouteSettings {
@@ -115,10 +115,10 @@ async fn reconcile_fence(nft: &Nft, services: Ipv4Net) {
 /// Returns rules that reject packets still addressed to a Service after address translation, because they have no
 /// destination.
 fn fence(services: Ipv4Net) -> String {
-    let refuse = format!("ip daddr {services} fib daddr type != local reject");
+    let reject = format!("ip daddr {services} fib daddr type != local reject");
     format!(
         "add table ip {FENCE_TABLE}\ndelete table ip {FENCE_TABLE}\ntable ip {FENCE_TABLE} {{\n\
-         chain output {{\ntype filter hook output priority 10; policy accept;\n{refuse}\n}}\n\
-         chain forward {{\ntype filter hook forward priority 10; policy accept;\n{refuse}\n}}\n}}\n"
+         chain output {{\ntype filter hook output priority 10; policy accept;\n{reject}\n}}\n\
+         chain forward {{\ntype filter hook forward priority 10; policy accept;\n{reject}\n}}\n}}\n"
     )
 }

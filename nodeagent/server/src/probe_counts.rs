@@ -23,7 +23,7 @@ impl ProbeCounts {
         *pod.entry((container.to_owned(), kind, result)).or_default() += 1;
     }
 
-    pub fn of(&self, uid: &str) -> BTreeMap<Series, u64> {
+    pub fn of_pod(&self, uid: &str) -> BTreeMap<Series, u64> {
         let counts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         counts.get(uid).cloned().unwrap_or_default()
     }

@@ -71,7 +71,7 @@ impl RegistrySources {
 }
 
 /// Reloads the file into `current` until dropped. While the file is invalid, the last valid settings stay.
-pub(crate) async fn follow(
+pub(crate) async fn reload(
     sources: &RegistrySources,
     is_external: bool,
     current: &watch::Sender<Registries>,

@@ -176,7 +176,7 @@ impl World {
     /// Provides images without a registry, by writing an archive into the agent's directory before it starts.
     fn images(&self) {
         let dir = self.config.images_dir();
-        std::fs::create_dir_all(&dir).expect("a folder");
+        std::fs::create_dir_all(&dir).expect("a directory");
         image::write_busybox(&dir.join("busybox.tar"));
     }
 
@@ -283,7 +283,7 @@ async fn a_pod_lives_and_ends_on_containerd() {
         "{log}"
     );
 
-    endpoints_answer().await;
+    endpoints_respond().await;
 
     // The runtime and the agent may die: the pod does not notice.
     let before = status["containerStatuses"][0]["containerID"].clone();
@@ -304,14 +304,14 @@ async fn a_pod_lives_and_ends_on_containerd() {
         assert!(reasons.contains(&reason), "{reason} in {reasons:?}");
     }
     let pods = std::fs::read_dir(world.config.pods_dir())
-        .expect("a folder")
+        .expect("a directory")
         .count();
     assert_eq!(pods, 0);
     world.cancel.cancel();
     agent.await.expect("a task").expect("a clean end");
 }
 
-async fn endpoints_answer() {
+async fn endpoints_respond() {
     let node = "127.0.0.1:10250";
     let logs = streams::get(node, "/containerLogs/default/p/w%65b?tailLines=1").await;
     assert!(
@@ -332,10 +332,10 @@ async fn endpoints_answer() {
     let (stdout, _, status) = streams::exec(node, path, b"").await;
     assert_eq!(status["status"], "Success", "{stdout} {status}");
     let request = b"GET / HTTP/1.0\r\n\r\n";
-    let (answer, error) = streams::port_forward(node, "/portForward/default/p", 8080, request).await;
+    let (response, error) = streams::port_forward(node, "/portForward/default/p", 8080, request).await;
     assert!(
-        answer.contains("200 OK") && answer.ends_with("hello\n"),
-        "{answer}"
+        response.contains("200 OK") && response.ends_with("hello\n"),
+        "{response}"
     );
     assert_eq!(error, "");
     let (_, error) = streams::port_forward(node, "/portForward/default/p", 8081, request).await;
@@ -454,8 +454,8 @@ async fn volumes_are_set_up_and_kept_current_each_by_itself() {
 
     // A directory with data is removed only when it isn't in use.
     let node = "127.0.0.1:10250";
-    let refused = streams::delete(node, "/volumes/pv-1").await;
-    assert!(refused.starts_with("HTTP/1.1 409"), "{refused}");
+    let rejected = streams::delete(node, "/volumes/pv-1").await;
+    assert!(rejected.starts_with("HTTP/1.1 409"), "{rejected}");
     assert!(
         streams::delete(node, "/volumes/..%2fpods")
             .await
@@ -531,7 +531,7 @@ async fn host_users_false_has_the_outcome_that_fits_the_installed_runtime() {
         assert_eq!(fields[2][5..7], ["0", "0"], "{log}");
     } else {
         eprintln!("NOT TESTED: a real user namespace, which needs containerd 2 and runc 1.2");
-        eventually("a refusal", || {
+        eventually("a rejection", || {
             let events = world.api.list("events");
             let mut texts = events.iter().filter_map(|event| event["message"].as_str());
             texts.any(|text| {

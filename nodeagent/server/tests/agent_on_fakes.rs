@@ -38,7 +38,7 @@ impl World {
     async fn new() -> Self {
         let api = Api::with_events(&Env::production());
         let server = Server::start(&api, &Env::production(), Faults::NONE).await;
-        let dir = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a directory");
         let mut config = NodeAgentConfig::new(
             "n1",
             "127.0.0.1".parse().expect("an address"),
@@ -326,7 +326,7 @@ async fn a_deletion_does_not_wait_for_a_pull() {
 }
 
 #[tokio::test]
-async fn what_the_node_cannot_enforce_is_refused_with_an_event() {
+async fn what_the_node_cannot_enforce_is_rejected_with_an_event() {
     let mut world = World::new().await;
     let _agent = world.start();
     world.pod(
@@ -346,19 +346,19 @@ async fn what_the_node_cannot_enforce_is_refused_with_an_event() {
 }
 
 /// A kernel that rejects all rules.
-struct Refusing;
+struct Rejecting;
 
 #[async_trait::async_trait]
-impl RulesetSink for Refusing {
+impl RulesetSink for Rejecting {
     async fn apply(&self, _transaction: &str) -> std::io::Result<()> {
         Err(std::io::Error::other("Operation not supported"))
     }
 }
 
 #[tokio::test]
-async fn rules_that_the_kernel_refuses_are_reported_as_an_event_of_the_node() {
+async fn rules_that_the_kernel_rejects_are_reported_as_an_event_of_the_node() {
     let world = World::new().await;
-    let agent = world.agent().with_service_rules(Arc::new(Refusing));
+    let agent = world.agent().with_service_rules(Arc::new(Rejecting));
     let _agent = tokio::spawn(agent.run(world.cancel.clone()));
     eventually("the event", || {
         let events = world.api.list("events");

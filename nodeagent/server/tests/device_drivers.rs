@@ -48,13 +48,13 @@ fn reserve(api: &Api, users: &[&str]) {
 async fn a_claim_is_prepared_for_its_pods_and_given_back_after_the_last() {
     let api = Api::with_events(&Env::production());
     let server = Server::start(&api, &Env::production(), Faults::NONE).await;
-    let dir = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("a directory");
     let host = Arc::new(FakeHost::new(4, 8 << 30));
     let runtime = Arc::new(FakeRuntime::new(Arc::new(SystemClock), "10.244.1"));
     let node = Node::start(&server.address, dir.path(), host, runtime);
     let runs =
         |name: &str| api.get("pods", "default", name).unwrap_or_default()["status"]["phase"] == "Running";
-    let told = |text: &str| {
+    let has_event = |text: &str| {
         let events = api.list("events");
         events.iter().any(|event| {
             event["reason"] == "FailedPrepareDynamicResources"
@@ -66,18 +66,18 @@ async fn a_claim_is_prepared_for_its_pods_and_given_back_after_the_last() {
 
     reserve(&api, &["a"]);
     start_pod(&api, "a");
-    eventually("it to be told that there is no driver", || {
-        told("DRA driver gpu.example.com is not registered")
+    eventually("an event about the missing driver", || {
+        has_event("DRA driver gpu.example.com is not registered")
     })
     .await;
     let registry = dir.path().join("plugins_registry");
-    std::fs::create_dir(&registry).expect("a folder");
+    std::fs::create_dir(&registry).expect("a directory");
     let socket = registry.join("gpu-reg.sock");
     let driver = DeviceDriver::new("gpu.example.com");
     driver.fail(true);
     driver.serve(&socket);
     node.host.write_file(&socket, b"", 0o600).await.expect("seen");
-    eventually("it to be told what the driver says", || told("out of order")).await;
+    eventually("an event with the driver's error", || has_event("out of order")).await;
     driver.fail(false);
     eventually("the first pod", || runs("a")).await;
     let devices = |node: &Node, container: &str| {
@@ -93,8 +93,8 @@ async fn a_claim_is_prepared_for_its_pods_and_given_back_after_the_last() {
     let node = Node::start(&server.address, dir.path(), host, runtime);
     // The claim isn't reserved for this pod yet.
     start_pod(&api, "b");
-    eventually("it to be told that it may not use the claim", || {
-        told("pod b (b) is not allowed to use ResourceClaim shared")
+    eventually("an event about the unreserved claim", || {
+        has_event("pod b (b) is not allowed to use ResourceClaim shared")
     })
     .await;
     reserve(&api, &["a", "b"]);

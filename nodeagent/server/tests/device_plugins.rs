@@ -57,10 +57,10 @@ async fn listed(dir: &Path) -> Vec<String> {
         async move { tokio::net::UnixStream::connect(socket).await.map(TokioIo::new) }
     });
     let channel = Endpoint::from_static("http://localhost").connect_with_connector_lazy(connector);
-    let answer = PodResourcesListerClient::new(channel)
+    let response = PodResourcesListerClient::new(channel)
         .list(ListPodResourcesRequest {})
         .await;
-    let pods = answer.expect("a list").into_inner().pod_resources.into_iter();
+    let pods = response.expect("a list").into_inner().pod_resources.into_iter();
     let containers = pods.flat_map(|pod| {
         pod.containers.into_iter().map(move |container| {
             let ids = container
@@ -82,7 +82,7 @@ async fn listed(dir: &Path) -> Vec<String> {
 async fn containers_get_devices_of_a_plugin_and_keep_them_over_restarts() {
     let api = Api::with_events(&Env::production());
     let server = Server::start(&api, &Env::production(), Faults::NONE).await;
-    let dir = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("a directory");
     let host = Arc::new(FakeHost::new(4, 8 << 30).with_sockets());
     let runtime = Arc::new(FakeRuntime::new(Arc::new(SystemClock), "10.244.1"));
     let node = Node::start(&server.address, dir.path(), host, runtime);
@@ -110,14 +110,14 @@ async fn containers_get_devices_of_a_plugin_and_keep_them_over_restarts() {
     assert_eq!(configuration.devices[0].container_path, "/dev/g1");
     assert_eq!(configuration.devices[0].permissions, "rw");
     start_pod(&api, "greedy", 2);
-    eventually("a pod to be refused", || {
+    eventually("a pod to be rejected", || {
         status(&api, "greedy")["phase"] == "Failed"
     })
     .await;
-    let refused = status(&api, "greedy");
-    assert_eq!(refused["reason"], "UnexpectedAdmissionError");
+    let rejected = status(&api, "greedy");
+    assert_eq!(rejected["reason"], "UnexpectedAdmissionError");
     assert_eq!(
-        refused["message"],
+        rejected["message"],
         "Pod was rejected: Allocate failed due to requested number of devices unavailable for example.com/gpu. \
          Requested: 2, Available: 1, which is unexpected"
     );

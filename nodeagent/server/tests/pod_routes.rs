@@ -25,7 +25,7 @@ use wait::eventually;
 
 /// Set for the process that keeps the routes of one machine.
 const INSIDE: &str = "TRIREME_TEST_MACHINE_ADDRESS";
-const FOLDER: &str = "TRIREME_TEST_FOLDER";
+const DIR: &str = "TRIREME_TEST_DIR";
 /// The name of the ConfigMap with the keys of API servers, and of its Role and RoleBinding.
 const KEYS: &str = "trireme-wireguard";
 /// What each pod serves.
@@ -49,7 +49,7 @@ impl World {
         let world = Self {
             tag: format!("{}{tag}", std::process::id()),
             processes: Vec::new(),
-            dir: tempfile::tempdir().expect("a folder"),
+            dir: tempfile::tempdir().expect("a directory"),
         };
         let router = world.namespace("router");
         run(&format!("ip netns add {router}"));
@@ -106,7 +106,7 @@ impl World {
             .arg(program)
             .args(arguments)
             .env(INSIDE, address)
-            .env(FOLDER, self.dir.path())
+            .env(DIR, self.dir.path())
             .stdin(Stdio::null())
             .spawn()
             .expect("nsenter is installed");
@@ -260,7 +260,7 @@ async fn keep(address: &str, encrypts_pods: bool) {
     };
     tokio::spawn(keep_pod_routes(client, env, config, CancellationToken::new()));
     if encrypts_pods {
-        let dir = std::path::PathBuf::from(std::env::var(FOLDER).expect("a folder"));
+        let dir = std::path::PathBuf::from(std::env::var(DIR).expect("a directory"));
         let own = || {
             api.get("configmaps", "kube-system", KEYS)?["data"][address]
                 .as_str()

@@ -100,9 +100,9 @@ impl World {
         world
     }
 
-    fn serve(&mut self, pod: usize, answer: &str) {
-        let dir = tempfile::tempdir().expect("a folder");
-        std::fs::write(dir.path().join("index.html"), answer).expect("a page");
+    fn serve(&mut self, pod: usize, response: &str) {
+        let dir = tempfile::tempdir().expect("a directory");
+        std::fs::write(dir.path().join("index.html"), response).expect("a page");
         let child = Command::new("nsenter")
             .arg(format!("--net=/run/netns/{}", self.names[pod]))
             .args(["busybox", "httpd", "-f", "-p", "8080", "-h"])
@@ -129,7 +129,7 @@ impl World {
             .expect("nft reads");
         assert!(
             child.wait().expect("nft ends").success(),
-            "nft refused:\n{transaction}"
+            "nft rejected:\n{transaction}"
         );
     }
 
@@ -184,11 +184,11 @@ impl World {
             .then(|| String::from_utf8_lossy(&output.stdout).into_owned())
     }
 
-    /// Waits until the servers answer at their own addresses.
+    /// Waits until the servers respond at their own addresses.
     fn wait_for(&self, from: usize, target: &str) {
         let deadline = Instant::now() + Duration::from_secs(20);
         while self.get(from, target).is_none() {
-            assert!(Instant::now() < deadline, "no answer from {target}");
+            assert!(Instant::now() < deadline, "no response from {target}");
         }
     }
 }
@@ -269,13 +269,13 @@ fn services_carry_real_traffic() {
         (NODE, "10.96.0.5"),
         (CLIENT, "10.200.77.11:30080"),
     ] {
-        let answers: Vec<String> = (0..24)
-            .map(|_| world.get(from, target).expect("an answer"))
+        let responses: Vec<String> = (0..24)
+            .map(|_| world.get(from, target).expect("a response"))
             .collect();
         for wanted in ["one", "two"] {
             assert!(
-                answers.iter().any(|a| a == wanted),
-                "{wanted} never answered {from} at {target}: {answers:?}"
+                responses.iter().any(|a| a == wanted),
+                "{wanted} never answered {from} at {target}: {responses:?}"
             );
         }
     }
@@ -293,9 +293,9 @@ fn services_carry_real_traffic() {
 
     // A client with affinity stays where it was first sent.
     change("ClientIP", &["10.244.1.3"], &both);
-    let chosen = world.get(P1, "10.96.0.5").expect("an answer");
+    let chosen = world.get(P1, "10.96.0.5").expect("a response");
     assert!((0..12).all(|_| world.get(P1, "10.96.0.5").as_ref() == Some(&chosen)));
-    let chosen = world.get(CLIENT, "10.200.77.11:30080").expect("an answer");
+    let chosen = world.get(CLIENT, "10.200.77.11:30080").expect("a response");
     assert!((0..12).all(|_| world.get(CLIENT, "10.200.77.11:30080").as_ref() == Some(&chosen)));
 
     // Without endpoints, connections are refused at once rather than left to time out.
@@ -352,8 +352,8 @@ fn a_client_with_affinity_stays_while_other_endpoints_come_and_go() {
         let mut known = slice(&[two]);
         rules.set_slice("ns/web-1", None, Some(Arc::clone(&known)));
         world.apply(&rules.full());
-        let answer = || world.get(P1, target);
-        assert_eq!(answer().as_deref(), Some("two"));
+        let response = || world.get(P1, target);
+        assert_eq!(response().as_deref(), Some("two"));
         // The client moves to another endpoint when its own is removed.
         for (endpoints, wanted) in [(&[one, two][..], "two"), (&[one], "one"), (&[two, one], "one")] {
             let new = slice(endpoints);
@@ -361,7 +361,7 @@ fn a_client_with_affinity_stays_while_other_endpoints_come_and_go() {
             known = new;
             world.change(rules.change().expect("a change"));
             for _ in 0..12 {
-                assert_eq!(answer().as_deref(), Some(wanted), "{endpoints:?}");
+                assert_eq!(response().as_deref(), Some(wanted), "{endpoints:?}");
             }
         }
     }

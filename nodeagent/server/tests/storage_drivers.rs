@@ -21,7 +21,7 @@ const ATTACHMENT: &str = "csi-7eff68abebae30be33a79c8349459899c282dee6aee704df13
 async fn a_volume_is_staged_once_and_mounted_for_each_pod() {
     let api = Api::with_events(&Env::production());
     let server = Server::start(&api, &Env::production(), Faults::NONE).await;
-    let dir = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("a directory");
     let node_ip = "127.0.0.1".parse().expect("an address");
     let (data, run) = (dir.path().join("data"), dir.path().join("run"));
     let mut config = NodeAgentConfig::new("n1", node_ip, data, run);
@@ -38,7 +38,7 @@ async fn a_volume_is_staged_once_and_mounted_for_each_pod() {
     let agent = tokio::spawn(agent.run(cancel.clone()));
 
     let registry = dir.path().join("plugins_registry");
-    std::fs::create_dir(&registry).expect("a folder");
+    std::fs::create_dir(&registry).expect("a directory");
     let socket = registry.join("example-reg.sock");
     let driver = StorageDriver::default();
     driver.serve(&socket);

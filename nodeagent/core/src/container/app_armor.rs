@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn a_profile_without_a_name_is_refused() {
+    fn a_profile_without_a_name_is_rejected() {
         for pod in [
             pod(Value::Null, json!({"type": "Localhost"}), ""),
             pod(Value::Null, Value::Null, "localhost/"),

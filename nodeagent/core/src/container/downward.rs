@@ -136,8 +136,8 @@ mod tests {
         ] {
             let selector = json!({"resource": resource, "divisor": divisor});
             let selector = serde_json::from_value(selector).expect("a selector");
-            let told = resource_value(&model, &selector, "c", &allocatable).expect("a value");
-            assert_eq!(told, expected, "{resource} / {divisor}");
+            let value = resource_value(&model, &selector, "c", &allocatable).expect("a value");
+            assert_eq!(value, expected, "{resource} / {divisor}");
         }
     }
 }

@@ -110,8 +110,8 @@ fn cacheable(query: &[u8], response: &[u8]) -> Option<(Vec<u8>, Vec<RecordTtl>, 
     }
     // Don't cache a response whose question differs from the query's.
     let end = question_end(query)?;
-    let asked = query.get(12..end + 4)?;
-    if !response.get(12..end + 4)?.eq_ignore_ascii_case(asked) {
+    let question = query.get(12..end + 4)?;
+    if !response.get(12..end + 4)?.eq_ignore_ascii_case(question) {
         return None;
     }
     let ttls = records(response)?;
@@ -138,10 +138,10 @@ mod tests {
         name
     }
 
-    fn query(id: u16, asked: &str) -> Message {
+    fn query(id: u16, domain: &str) -> Message {
         let mut query = Message::query();
         query.metadata.id = id;
-        query.add_query(Query::query(name(asked), RecordType::A));
+        query.add_query(Query::query(name(domain), RecordType::A));
         query
     }
 
@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_is_kept_while_it_lives_and_grows_older() {
+    fn a_response_is_kept_while_it_lives_and_grows_older() {
         let mut cache = DnsCache::default();
         let first = query(7, "example.com");
         cache.put(&bytes(&first), &bytes(&response(&first, 20)), at(100));
@@ -182,34 +182,34 @@ mod tests {
     #[test]
     fn a_denial_is_kept_as_long_as_its_zone_says_and_a_failure_never() {
         let mut cache = DnsCache::default();
-        let asked = query(7, "absent.example.com");
-        let mut denial = response(&asked, 20);
+        let request = query(7, "absent.example.com");
+        let mut denial = response(&request, 20);
         denial.answers.clear();
         denial.metadata.response_code = ResponseCode::NXDomain;
-        cache.put(&bytes(&asked), &bytes(&denial), at(0));
-        assert_eq!(cache.get(&bytes(&asked), at(1)), None, "no zone says how long");
+        cache.put(&bytes(&request), &bytes(&denial), at(0));
+        assert_eq!(cache.get(&bytes(&request), at(1)), None, "no zone says how long");
         let soa = SOA::new(name("ns.example.com"), name("admin.example.com"), 1, 2, 3, 4, 10);
         denial.add_authority(Record::from_rdata(name("example.com"), 900, RData::SOA(soa)));
-        cache.put(&bytes(&asked), &bytes(&denial), at(0));
-        assert!(cache.get(&bytes(&asked), at(9)).is_some());
-        assert_eq!(cache.get(&bytes(&asked), at(10)), None);
-        let mut failure = response(&asked, 20);
+        cache.put(&bytes(&request), &bytes(&denial), at(0));
+        assert!(cache.get(&bytes(&request), at(9)).is_some());
+        assert_eq!(cache.get(&bytes(&request), at(10)), None);
+        let mut failure = response(&request, 20);
         failure.metadata.response_code = ResponseCode::ServFail;
-        cache.put(&bytes(&asked), &bytes(&failure), at(20));
-        assert_eq!(cache.get(&bytes(&asked), at(21)), None);
+        cache.put(&bytes(&request), &bytes(&failure), at(20));
+        assert_eq!(cache.get(&bytes(&request), at(21)), None);
     }
 
     #[test]
     fn a_full_cache_lets_go_what_expires_first() {
         let mut cache = DnsCache::default();
         for number in 0..=MAX_ENTRIES {
-            let asked = query(1, &format!("n{number}.example.com"));
+            let request = query(1, &format!("n{number}.example.com"));
             let ttl = if number == 5 { 1 } else { 20 };
-            cache.put(&bytes(&asked), &bytes(&response(&asked, ttl)), at(0));
+            cache.put(&bytes(&request), &bytes(&response(&request, ttl)), at(0));
         }
         let entry = |number: usize| {
-            let asked = bytes(&query(1, &format!("n{number}.example.com")));
-            cache.get(&asked, at(0)).is_some()
+            let request = bytes(&query(1, &format!("n{number}.example.com")));
+            cache.get(&request, at(0)).is_some()
         };
         assert!(!entry(5) && entry(0) && entry(MAX_ENTRIES));
         assert_eq!(cache.responses.len(), cache.expiry.len());
@@ -218,13 +218,13 @@ mod tests {
     #[test]
     fn broken_messages_are_neither_kept_nor_found() {
         let mut cache = DnsCache::default();
-        let asked = query(7, "example.com");
-        let (asked, whole) = (bytes(&asked), bytes(&response(&asked, 20)));
+        let request = query(7, "example.com");
+        let (request, whole) = (bytes(&request), bytes(&response(&request, 20)));
         for length in 0..whole.len() {
-            cache.put(&asked, &whole[..length], at(0));
+            cache.put(&request, &whole[..length], at(0));
             cache.put(&whole[..length], &whole, at(0));
             let _ = cache.get(&whole[..length], at(0));
         }
-        assert_eq!(cache.get(&asked, at(0)), None);
+        assert_eq!(cache.get(&request, at(0)), None);
     }
 }

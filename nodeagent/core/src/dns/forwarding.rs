@@ -60,7 +60,7 @@ impl Forwarding {
     pub fn resolvers(&self, name: &[String]) -> &[SocketAddr] {
         let name: Vec<&String> = name.iter().rev().collect();
         let covers = |domain: &[String]| {
-            domain.len() <= name.len() && domain.iter().zip(&name).all(|(ours, asked)| ours == *asked)
+            domain.len() <= name.len() && domain.iter().zip(&name).all(|(stub, label)| stub == *label)
         };
         let matching = self.stubs.iter().filter(|(domain, _)| covers(domain));
         let longest = matching.max_by_key(|(domain, _)| domain.len());
@@ -95,7 +95,7 @@ mod tests {
         Forwarding::parse(&data).map_err(|error| error.to_string())
     }
 
-    fn asked(forwarding: &Forwarding, name: &str) -> Vec<String> {
+    fn resolvers_for(forwarding: &Forwarding, name: &str) -> Vec<String> {
         let labels: Vec<String> = name.split('.').map(str::to_owned).collect();
         let resolvers = forwarding.resolvers(&labels);
         resolvers.iter().map(ToString::to_string).collect()
@@ -105,14 +105,14 @@ mod tests {
     fn the_longest_matching_domain_selects_the_name_server() {
         let stubs = r#"{"acme.local": ["10.1.0.1"], "Lab.Acme.local.": ["10.2.0.1:5353", "fd00::1"]}"#;
         let forwarding = parse(stubs, r#"["192.0.2.53"]"#).expect("good");
-        assert_eq!(asked(&forwarding, "www.acme.local"), ["10.1.0.1:53"]);
+        assert_eq!(resolvers_for(&forwarding, "www.acme.local"), ["10.1.0.1:53"]);
         assert_eq!(
-            asked(&forwarding, "a.lab.acme.local"),
+            resolvers_for(&forwarding, "a.lab.acme.local"),
             ["10.2.0.1:5353", "[fd00::1]:53"]
         );
-        assert_eq!(asked(&forwarding, "notacme.local"), ["192.0.2.53:53"]);
+        assert_eq!(resolvers_for(&forwarding, "notacme.local"), ["192.0.2.53:53"]);
         let none = parse("", "").expect("good");
-        assert!(asked(&none, "example.com").is_empty(), "the node's own");
+        assert!(resolvers_for(&none, "example.com").is_empty(), "the node's own");
     }
 
     #[test]
@@ -126,7 +126,7 @@ mod tests {
                 "upstreamNameservers: not a JSON list",
             ),
         ] {
-            let error = parse(stubs, upstreams).expect_err("refused");
+            let error = parse(stubs, upstreams).expect_err("invalid");
             assert!(error.contains(said), "{error}");
         }
     }

@@ -7,7 +7,7 @@ use super::part::{
     REJECTED, REJECTED_PORTS, SERVICES,
 };
 use super::settings::ProxySettings;
-use super::structure::{Choice, Match, Structure};
+use super::structure::{Balancing, Match, Structure};
 use crate::ranges::{Ranges, port_number, range_of};
 use ipnet::IpNet;
 use k8s_openapi::api::core::v1::{Service, ServicePort, ServiceSpec};
@@ -75,9 +75,9 @@ fn add_port(
         let seconds = config
             .and_then(|c| c.timeout_seconds)
             .unwrap_or(DEFAULT_AFFINITY_SECONDS);
-        Choice::ClientAffinity(seconds.clamp(1, MAX_AFFINITY_SECONDS).unsigned_abs())
+        Balancing::ClientAffinity(seconds.clamp(1, MAX_AFFINITY_SECONDS).unsigned_abs())
     };
-    let choice = if stays { remembered() } else { Choice::Random };
+    let choice = if stays { remembered() } else { Balancing::Random };
     // Hairpin traffic, where a client is sent to itself, can only involve endpoints on this node.
     for address in backends.may_be_here() {
         part.insert(HAIRPIN, format!("{address} . {address}"), String::new());

@@ -33,9 +33,9 @@ pub enum ServiceLimitError {
 
 /// The entry counts of the Services above `SMALL_ENTRIES`, by `namespace/name`.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Sizes(BTreeMap<Arc<str>, Result<usize, ServiceLimitError>>);
+pub(super) struct ServiceSizes(BTreeMap<Arc<str>, Result<usize, ServiceLimitError>>);
 
-impl Sizes {
+impl ServiceSizes {
     pub fn update<'a>(
         &mut self,
         key: &Arc<str>,
@@ -128,12 +128,12 @@ fn length<T>(list: &Option<Vec<T>>) -> usize {
 
 #[cfg(test)]
 mod tests {
-    use super::{ServiceLimitError, Sizes};
+    use super::{ServiceLimitError, ServiceSizes};
 
     #[test]
-    fn the_largest_services_of_a_full_namespace_or_cluster_are_refused() {
+    fn the_largest_services_of_a_full_namespace_or_cluster_are_rejected() {
         let large = ["a/1", "a/2", "a/3", "b/1", "b/2", "c/1"].map(|key| (key.into(), Ok(240_000)));
-        let mut sizes = Sizes(large.into());
+        let mut sizes = ServiceSizes(large.into());
         sizes.0.insert("z/modest".into(), Ok(30_000));
         let rejected = [
             ("a/3".into(), ServiceLimitError::NamespaceFull),

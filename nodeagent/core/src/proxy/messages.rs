@@ -271,8 +271,8 @@ mod tests {
     }
 
     #[test]
-    fn the_first_refusal_counts_and_otherwise_the_end() {
-        let answer = |code: i32, sequence: u32| {
+    fn the_first_rejection_counts_and_otherwise_the_end() {
+        let response = |code: i32, sequence: u32| {
             let mut bytes = 36_u32.to_ne_bytes().to_vec();
             bytes.extend(2_u16.to_ne_bytes());
             bytes.extend([0; 10]);
@@ -282,12 +282,12 @@ mod tests {
             bytes.extend([0; 4]);
             bytes
         };
-        assert_eq!(netlink_outcome(&answer(0, LAST)), Some(0));
+        assert_eq!(netlink_outcome(&response(0, LAST)), Some(0));
         assert_eq!(
-            netlink_outcome(&[answer(17, 1), answer(0, LAST)].concat()),
+            netlink_outcome(&[response(17, 1), response(0, LAST)].concat()),
             Some(17)
         );
-        assert_eq!(netlink_outcome(&answer(0, 1)), None);
+        assert_eq!(netlink_outcome(&response(0, 1)), None);
         assert_eq!(netlink_outcome(&[]), None);
     }
 }

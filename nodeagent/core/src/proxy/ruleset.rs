@@ -7,7 +7,7 @@
 use super::flows::UdpEndpoints;
 use super::frame::{TABLE, frame};
 use super::frontends::{part, udp_endpoints};
-use super::limits::{ServiceLimitError, Sizes};
+use super::limits::{ServiceLimitError, ServiceSizes};
 use super::messages::Messages;
 use super::part::{Part, kernel_elements};
 use super::settings::ProxySettings;
@@ -60,7 +60,7 @@ pub struct Ruleset {
     merged_zone: Option<String>,
     /// The structures in the kernel, each with the number of Services that use it.
     structures: BTreeMap<Structure, usize>,
-    sizes: Sizes,
+    sizes: ServiceSizes,
     rejected: BTreeMap<ServiceKey, ServiceLimitError>,
     /// The UDP frontends whose endpoints changed in the last merge, which may have removed them altogether.
     left: UdpEndpoints,

@@ -23,7 +23,7 @@ pub(super) enum Match {
 
 /// How an endpoint is chosen.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Choice {
+pub(super) enum Balancing {
     /// Each connection goes to a random endpoint.
     Random,
     /// The client keeps its endpoint for this number of seconds.
@@ -38,7 +38,7 @@ pub(super) struct Structure {
     /// time parsing.
     pub(super) protocol: &'static str,
     pub(super) endpoints: usize,
-    pub(super) choice: Choice,
+    pub(super) choice: Balancing,
     pub(super) masquerade: bool,
 }
 
@@ -49,8 +49,8 @@ impl Structure {
             Match::NodePort => "port",
         };
         let affinity = match self.choice {
-            Choice::Random => String::new(),
-            Choice::ClientAffinity(seconds) => format!("_a{seconds}"),
+            Balancing::Random => String::new(),
+            Balancing::ClientAffinity(seconds) => format!("_a{seconds}"),
         };
         let masquerade = if self.masquerade { "_m" } else { "" };
         format!("{}_{by}{}{affinity}{masquerade}", self.protocol, self.endpoints)
@@ -64,9 +64,9 @@ impl Structure {
             Match::NodePort => "npep",
         };
         match self.choice {
-            Choice::Random => format!("{protocol}_{by}{endpoints}"),
+            Balancing::Random => format!("{protocol}_{by}{endpoints}"),
             // This map is keyed by the endpoint's mark, which doesn't depend on the number of endpoints.
-            Choice::ClientAffinity(_) => format!("{protocol}_{by}mark"),
+            Balancing::ClientAffinity(_) => format!("{protocol}_{by}mark"),
         }
     }
 
@@ -76,7 +76,7 @@ impl Structure {
             Match::Address => "choose",
             Match::NodePort => "npchoose",
         };
-        let remembers = matches!(self.choice, Choice::ClientAffinity(_));
+        let remembers = matches!(self.choice, Balancing::ClientAffinity(_));
         remembers.then(|| format!("{}_{by}{}", self.protocol, self.endpoints))
     }
 
@@ -104,8 +104,8 @@ impl Structure {
         let choices = self.choice_map();
         // The expression that, together with the frontend, forms the key of an endpoint.
         let index = match self.choice {
-            Choice::Random => format!("numgen random mod {count}"),
-            Choice::ClientAffinity(_) => "meta mark".to_owned(),
+            Balancing::Random => format!("numgen random mod {count}"),
+            Balancing::ClientAffinity(_) => "meta mark".to_owned(),
         };
         let _ = writeln!(
             out,
@@ -124,7 +124,7 @@ impl Structure {
         if self.masquerade {
             rule(format!("ct mark set {MASQUERADE_MARK:#x}"));
         }
-        let (Choice::ClientAffinity(seconds), Some(choices)) = (self.choice, choices) else {
+        let (Balancing::ClientAffinity(seconds), Some(choices)) = (self.choice, choices) else {
             rule(format!("{to} {destination} . {index} map @{map}"));
             return out;
         };

@@ -384,7 +384,7 @@ fn a_service_beyond_a_limit_has_no_rules_until_it_shrinks() {
     let (mut wide, mut sticky) = (plain(), plain());
     wide["externalIPs"] = (1..=250).map(|last| format!("192.0.2.{last}")).collect();
     sticky["sessionAffinity"] = json!("ClientIP");
-    for (spec, endpoints, refusal) in [
+    for (spec, endpoints, rejection) in [
         (wide, 1000, ServiceLimitError::TooLarge),
         (sticky, 16_384, ServiceLimitError::TooManyEndpoints),
     ] {
@@ -393,7 +393,7 @@ fn a_service_beyond_a_limit_has_no_rules_until_it_shrinks() {
         let before = rules.full();
         rules.set_slice("ns/web-0", Some(&few), Some(Arc::clone(&many)));
         rules.change().expect("a change");
-        assert_eq!(Vec::from_iter(rules.rejected()), [("ns/web", refusal)]);
+        assert_eq!(Vec::from_iter(rules.rejected()), [("ns/web", rejection)]);
         assert!(!rules.full().contains("add element"));
         rules.set_slice("ns/web-0", Some(&many), Some(few));
         assert_eq!(rules.full(), before);

@@ -5,7 +5,7 @@ use crate::pod_model::{ContainerKind, PodContainer, PodModel};
 use k8s_openapi::api::core::v1::{ContainerState, ContainerStateTerminated, ContainerStatus};
 
 #[derive(Default)]
-struct Tally {
+struct ContainerCounts {
     waiting: usize,
     running: usize,
     stopped: usize,
@@ -46,7 +46,7 @@ pub(super) fn phase(
             },
         }
     }
-    let mut tally = Tally::default();
+    let mut tally = ContainerCounts::default();
     for (container, status) in model.of_kind(ContainerKind::Regular).zip(regular) {
         let again = |t| usize::from(restarts(model, container, t));
         match status.state.as_ref() {

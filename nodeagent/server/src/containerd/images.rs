@@ -59,7 +59,7 @@ pub(crate) async fn preload(
         match import_archive(importer, &archive).await {
             Ok(_) => {
                 let took = started.elapsed();
-                tracing::info!(archive = %archive.display(), ?took, "images imported");
+                tracing::info!(archive = %archive.display(), ?took, "imported an image archive");
             }
             Err(error) => {
                 tracing::error!(archive = %archive.display(), %error, "failed to import an image archive")
@@ -69,7 +69,7 @@ pub(crate) async fn preload(
     progress.send_replace(Preload::Complete);
     loop {
         if has_imported && let Err(error) = sync_images(config).await {
-            tracing::warn!(%error, "failed to sync imported images");
+            tracing::warn!(%error, "failed to sync the imported images to disk");
         }
         sleep(if is_private { RECHECK } else { RECHECK_SHARED }).await;
         has_imported = builtin::restore(runtime, importer).await.unwrap_or_else(|error| {
@@ -145,7 +145,7 @@ mod tests {
 
     #[test]
     fn compressed_archives_are_unpacked_and_others_taken_as_they_are() {
-        let dir = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a directory");
         let (plain, packed) = (dir.path().join("a.tar"), dir.path().join("b.tgz"));
         std::fs::write(&plain, "an archive").expect("a file");
         let file = std::fs::File::create(&packed).expect("a file");
@@ -159,7 +159,7 @@ mod tests {
 
     #[test]
     fn archives_are_taken_in_the_order_of_their_names_and_half_ones_are_not() {
-        let dir = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a directory");
         for name in ["b.tar", "a.tar.gz", ".upload-1"] {
             std::fs::write(dir.path().join(name), "").expect("a file");
         }

@@ -28,8 +28,8 @@ fn query(name: &str) -> Vec<u8> {
     bytes
 }
 
-fn code(answer: &[u8]) -> u8 {
-    answer[3] & 0x0f
+fn code(response: &[u8]) -> u8 {
+    response[3] & 0x0f
 }
 
 struct World {
@@ -75,12 +75,12 @@ async fn ask(server: SocketAddr, name: &str) -> Vec<u8> {
     let received = timeout(DEADLINE, socket.recv(&mut buffer))
         .await
         .expect("in time");
-    buffer.truncate(received.expect("an answer"));
+    buffer.truncate(received.expect("a response"));
     buffer
 }
 
 #[tokio::test]
-async fn names_of_the_cluster_are_refused_until_known_and_then_answered_on_both_transports() {
+async fn names_of_the_cluster_are_rejected_until_known_and_then_answered_on_both_transports() {
     let mut world = world(Vec::new()).await;
     let name = "web.default.svc.cluster.local";
     assert_eq!(
@@ -95,15 +95,15 @@ async fn names_of_the_cluster_are_refused_until_known_and_then_answered_on_both_
         .replace(vec![serde_json::from_value(service).expect("a service")]);
     let answered = timeout(DEADLINE, async {
         loop {
-            let answer = ask(world.address, name).await;
-            if code(&answer) == 0 {
-                return answer;
+            let response = ask(world.address, name).await;
+            if code(&response) == 0 {
+                return response;
             }
         }
     });
-    let answer = answered.await.expect("in time");
-    assert_eq!(&answer[..2], [0, 7]);
-    assert!(answer.windows(4).any(|bytes| bytes == [10, 96, 0, 5]));
+    let response = answered.await.expect("in time");
+    assert_eq!(&response[..2], [0, 7]);
+    assert!(response.windows(4).any(|bytes| bytes == [10, 96, 0, 5]));
 
     let env = Env::production();
     let listener = env.net.listen("127.0.0.1:0").await.expect("a port");
@@ -112,10 +112,10 @@ async fn names_of_the_cluster_are_refused_until_known_and_then_answered_on_both_
     let mut stream = env.net.connect(&address).await.expect("connected");
     for _ in 0..2 {
         tcp::write_message(&mut stream, &query(name)).await.expect("sent");
-        let answer = timeout(DEADLINE, tcp::read_message(&mut stream))
+        let response = timeout(DEADLINE, tcp::read_message(&mut stream))
             .await
             .expect("in time");
-        assert_eq!(code(&answer.expect("an answer")), 0);
+        assert_eq!(code(&response.expect("a response")), 0);
     }
 }
 
@@ -135,9 +135,9 @@ async fn other_names_are_asked_of_the_resolver_that_answers_and_fail_clearly_wit
         }
     });
     let first = world(upstreams).await;
-    let answer = ask(first.address, "example.com").await;
+    let response = ask(first.address, "example.com").await;
     assert_eq!(
-        (&answer[..2], answer[2] & 0x80, code(&answer)),
+        (&response[..2], response[2] & 0x80, code(&response)),
         (&[0, 7][..], 0x80, 0)
     );
     // The unresponsive resolver is skipped the second time.
@@ -161,12 +161,12 @@ async fn resolver(address: [u8; 4]) -> (SocketAddr, Arc<AtomicUsize>) {
         let mut buffer = vec![0; 512];
         while let Ok((length, client)) = socket.recv_from(&mut buffer).await {
             count.fetch_add(1, Ordering::Relaxed);
-            let mut answer = buffer[..length].to_vec();
-            (answer[2], answer[7]) = (0x81, 1);
+            let mut response = buffer[..length].to_vec();
+            (response[2], response[7]) = (0x81, 1);
             // The name of the question, type A, class IN, 20 s.
-            answer.extend([0xc0, 12, 0, 1, 0, 1, 0, 0, 0, 20, 0, 4]);
-            answer.extend(address);
-            let _ = socket.send_to(&answer, client).await;
+            response.extend([0xc0, 12, 0, 1, 0, 1, 0, 0, 0, 20, 0, 4]);
+            response.extend(address);
+            let _ = socket.send_to(&response, client).await;
         }
     });
     (local, asked)

@@ -184,7 +184,7 @@ fn unauthorized() -> Response {
 
 fn review_failed(error: &kube::Error) -> Response {
     tracing::warn!(
-        error = &error as &dyn Error,
+        error = error as &dyn Error,
         "failed to authenticate or authorize the request with the API server"
     );
     let text = "failed to authenticate or authorize the request with the API server";
@@ -228,7 +228,7 @@ mod tests {
     use http::{Method, Request};
 
     #[test]
-    fn a_request_is_judged_as_a_verb_on_a_part_of_the_node() {
+    fn a_request_is_authorized_as_a_verb_on_a_part_of_the_node() {
         assert_eq!(subresources("/metrics/resource"), ["metrics"]);
         assert_eq!(subresources("/stats/summary"), ["stats"]);
         assert_eq!(subresources("/pods/"), ["pods", "proxy"]);

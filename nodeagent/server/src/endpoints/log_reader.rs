@@ -125,7 +125,7 @@ mod tests {
 
     #[tokio::test]
     async fn nothing_is_lost_or_repeated_when_a_log_is_rotated() {
-        let dir = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a directory");
         let ip = "127.0.0.1".parse().expect("an address");
         let config = NodeAgentConfig::new("n1", ip, dir.path().join("data"), dir.path().join("run"));
         let host: Arc<dyn NodeHost> = Arc::new(LinuxHost::new(&config, &Env::production()));

@@ -92,7 +92,7 @@ pub(super) async fn handle(
             match upgrade::choose(&subprotocol::NAMES, &protocols) {
                 Some(protocol) => {
                     upgrade::web_socket(&mut request, &key, protocol, move |socket| async move {
-                        translate(&context, socket, Subprotocol::of(protocol), &url, &options).await;
+                        translate(&context, socket, Subprotocol::from_name(protocol), &url, &options).await;
                     })
                 }
                 None => upgrade::no_common_protocol(),

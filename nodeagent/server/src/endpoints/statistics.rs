@@ -206,7 +206,7 @@ pub(super) fn probe_metrics(endpoints: &Endpoints) -> Response {
         .to_owned();
     for view in endpoints.pods.views() {
         let model = &view.model;
-        for ((container, kind, result), count) in endpoints.context.probes.of(&model.uid) {
+        for ((container, kind, result), count) in endpoints.context.probes.of_pod(&model.uid) {
             let _ = writeln!(
                 text,
                 "prober_probe_total{{container=\"{container}\",namespace=\"{}\",pod=\"{}\",pod_uid=\"{}\",\

@@ -33,7 +33,7 @@ pub(super) struct Subprotocol {
 
 impl Subprotocol {
     /// Returns the properties of `protocol`, which is one of [`NAMES`].
-    pub fn of(protocol: &str) -> Self {
+    pub fn from_name(protocol: &str) -> Self {
         Self {
             base64: protocol.contains("base64."),
             has_status: protocol.starts_with('v'),
@@ -86,7 +86,7 @@ mod tests {
     #[test]
     fn what_is_written_is_read_in_every_form() {
         for name in NAMES {
-            let subprotocol = Subprotocol::of(name);
+            let subprotocol = Subprotocol::from_name(name);
             let message = subprotocol.message(1, b"hi\xff");
             assert_eq!(
                 subprotocol.read(message),
@@ -94,10 +94,10 @@ mod tests {
                 "{name}"
             );
         }
-        let text = Subprotocol::of("base64.channel.k8s.io").message(2, b"hi");
+        let text = Subprotocol::from_name("base64.channel.k8s.io").message(2, b"hi");
         assert_eq!(text, Message::Text("2aGk=".into()));
         assert_eq!(
-            Subprotocol::of("channel.k8s.io").message(2, b"hi"),
+            Subprotocol::from_name("channel.k8s.io").message(2, b"hi"),
             Message::Binary(Bytes::from_static(b"\x02hi"))
         );
     }
@@ -109,8 +109,8 @@ mod tests {
             br#"{"status":"Failure","message":"exit code 3"}"#.to_vec(),
         );
         let (first, fourth) = (
-            Subprotocol::of("channel.k8s.io"),
-            Subprotocol::of("v4.channel.k8s.io"),
+            Subprotocol::from_name("channel.k8s.io"),
+            Subprotocol::from_name("v4.channel.k8s.io"),
         );
         assert_eq!(first.outcome(success.clone()), None);
         assert_eq!(first.outcome(failure), Some(b"exit code 3".to_vec()));

@@ -71,7 +71,7 @@ mod tests {
     use super::Outcome;
 
     #[test]
-    fn each_refusal_has_its_reason() {
+    fn each_rejection_has_its_reason() {
         let outcome = Outcome {
             program: String::new(),
             success: false,

@@ -111,7 +111,7 @@ impl FakeHost {
     }
 }
 
-/// The server side of a probe: reads a request, answers with success and disconnects.
+/// The server side of a probe: reads a request, responds with success and disconnects.
 async fn serve_probe(mut stream: tokio::io::DuplexStream) -> io::Result<()> {
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
     let mut request = [0; 1024];

@@ -132,12 +132,12 @@ impl NodeHost for LinuxHost {
 
     async fn is_shutting_down(&self) -> bool {
         // Without systemd, a shutdown can't be detected.
-        let asked = tokio::process::Command::new("systemctl")
+        let state = tokio::process::Command::new("systemctl")
             .arg("is-system-running")
             .kill_on_drop(true)
             .output()
             .await;
-        asked.is_ok_and(|response| response.stdout.trim_ascii() == b"stopping")
+        state.is_ok_and(|response| response.stdout.trim_ascii() == b"stopping")
     }
 
     async fn prepare(&self) -> io::Result<()> {

@@ -117,7 +117,7 @@ mod tests {
         let volume = machine.join("pods/volume");
         share(&machine).expect("a shared mount; this test needs root");
         share(&machine.join("pods")).expect("a shared mount below");
-        fs::create_dir(&volume).expect("a folder");
+        fs::create_dir(&volume).expect("a directory");
         tmpfs(&volume, None, "mode=0755").expect("a volume");
         let twice = mount_points(&volume).expect("mounts").len();
         let removed = remove_tree(&volume);

@@ -66,7 +66,7 @@ mod tests {
     fn the_group_gets_all_that_is_there_and_no_link_leads_out() {
         let directory = tempfile::tempdir().expect("a directory");
         let (volume, outside) = (directory.path().join("volume"), directory.path().join("outside"));
-        fs::create_dir_all(volume.join("a")).expect("a folder");
+        fs::create_dir_all(volume.join("a")).expect("a directory");
         fs::write(volume.join("a/file"), "x").expect("a file");
         fs::write(&outside, "x").expect("a file");
         fs::set_permissions(&outside, fs::Permissions::from_mode(0o600)).expect("a mode");

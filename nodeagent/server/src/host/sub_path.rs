@@ -100,7 +100,7 @@ mod tests {
 
     #[test]
     fn a_file_outside_of_the_volume_is_never_read() {
-        let dir = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a directory");
         let volume = dir.path().join("volume");
         std::fs::create_dir(&volume).expect("a volume");
         std::fs::write(dir.path().join("secret"), "x").expect("a file");
@@ -111,6 +111,6 @@ mod tests {
         assert!(read(&volume, "../secret", 9).is_err());
         assert_eq!(read(&volume, "root", 9).expect("its own file"), b"own");
         assert!(read(&volume, "own", 2).is_err(), "too large");
-        assert!(read(&volume, ".", 9).is_err(), "a folder");
+        assert!(read(&volume, ".", 9).is_err(), "a directory");
     }
 }

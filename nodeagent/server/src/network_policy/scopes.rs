@@ -1,4 +1,4 @@
-//! Remembers on disk which pods the policies select, for static pods that start while no API server answers.
+//! Remembers on disk which pods the policies select, for static pods that start while no API server responds.
 
 use crate::context::Context;
 use k8s_openapi::api::core::v1::Pod;

@@ -146,7 +146,7 @@ impl Housekeeper {
         for view in &active {
             candidates.push(Candidate {
                 pod: &view.model.pod,
-                used: usage::of(context, view, &containers, scarce, load).await,
+                used: usage::measure(context, view, &containers, scarce, load).await,
             });
         }
         if let Some((pod, message)) = victim(&candidates, scarce) {

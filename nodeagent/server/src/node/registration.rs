@@ -52,7 +52,7 @@ async fn try_register(context: &Context) -> kube::Result<()> {
             (Some(known), Some(id)) if known != *id => {
                 tracing::warn!(
                     known,
-                    "the node's provider id can't be changed; delete the Node to set another"
+                    "the node's provider ID can't be changed; delete the Node to set another"
                 );
             }
             _ => {}
@@ -80,7 +80,7 @@ async fn try_register(context: &Context) -> kube::Result<()> {
     };
     match nodes.create(&PostParams::default(), &node).await {
         Ok(_) => {
-            tracing::info!(node = %name, "node registered");
+            tracing::info!(node = %name, "registered the node");
             Ok(())
         }
         Err(kube::Error::Api(response)) if response.is_already_exists() => Ok(()),

@@ -82,14 +82,14 @@ impl SliceCleanup {
     }
 }
 
-fn of_node(context: &Context) -> String {
+fn node_selector(context: &Context) -> String {
     format!("spec.nodeName={}", context.config.node_name)
 }
 
 async fn published(context: &Context) -> kube::Result<Vec<String>> {
     let slices: Api<ResourceSlice> = Api::all(context.client.clone());
     let slices = slices
-        .list(&ListParams::default().fields(&of_node(context)))
+        .list(&ListParams::default().fields(&node_selector(context)))
         .await?;
     let mut drivers: Vec<String> = slices.items.into_iter().map(|slice| slice.spec.driver).collect();
     drivers.sort();
@@ -99,7 +99,7 @@ async fn published(context: &Context) -> kube::Result<Vec<String>> {
 
 async fn remove(context: &Context, driver: &str) -> kube::Result<()> {
     let slices: Api<ResourceSlice> = Api::all(context.client.clone());
-    let fields = format!("{},spec.driver={driver}", of_node(context));
+    let fields = format!("{},spec.driver={driver}", node_selector(context));
     let selected = ListParams::default().fields(&fields);
     slices
         .delete_collection(&DeleteParams::default(), &selected)

@@ -48,12 +48,12 @@ enum RegistrationError {
 
 /// The registration state of a plugin's socket.
 enum Plugin {
-    Registered { socket_id: u64, driver: Name },
+    Registered { socket_id: u64, driver: DriverName },
     Rejected { socket_id: u64, until: Instant },
 }
 
 /// A driver by its kind and name.
-enum Name {
+enum DriverName {
     Storage(String),
     Devices(String),
     /// The resource of a device plugin. Its presence is tracked through its connection, not its socket.
@@ -100,15 +100,15 @@ pub(crate) async fn watch_plugins(context: Arc<Context>) {
         for name in gone {
             match plugins.remove(&name) {
                 Some(Plugin::Registered {
-                    driver: Name::Storage(driver),
+                    driver: DriverName::Storage(driver),
                     ..
                 }) => {
                     tracing::info!(driver, "deregistered a CSI driver");
-                    context.drivers.remove(&driver);
+                    context.csi_drivers.remove(&driver);
                     reported_at = None;
                 }
                 Some(Plugin::Registered {
-                    driver: Name::Devices(driver),
+                    driver: DriverName::Devices(driver),
                     ..
                 }) => {
                     tracing::info!(driver, "deregistered a DRA driver");
@@ -128,15 +128,17 @@ pub(crate) async fn watch_plugins(context: Arc<Context>) {
             let plugin = match register(&context, &dir.join(&name)).await {
                 Ok(driver) => {
                     match &driver {
-                        Name::Storage(driver) => {
+                        DriverName::Storage(driver) => {
                             tracing::info!(driver, "registered a CSI driver");
                             reported_at = None;
                         }
-                        Name::Devices(driver) => {
+                        DriverName::Devices(driver) => {
                             tracing::info!(driver, "registered a DRA driver");
                             cleanup.driver_registered(driver);
                         }
-                        Name::Resource(resource) => tracing::info!(resource, "registered a device plugin"),
+                        DriverName::Resource(resource) => {
+                            tracing::info!(resource, "registered a device plugin")
+                        }
                     }
                     Plugin::Registered { socket_id, driver }
                 }
@@ -163,7 +165,7 @@ pub(crate) async fn watch_plugins(context: Arc<Context>) {
 }
 
 /// Registers the plugin at `socket`, and returns its kind and name.
-async fn register(context: &Context, socket: &Path) -> Result<Name, RegistrationError> {
+async fn register(context: &Context, socket: &Path) -> Result<DriverName, RegistrationError> {
     let mut plugin = RegistrationClient::new(unix_channel(socket));
     let info = timeout(TIMEOUT, plugin.get_info(InfoRequest {})).await;
     let info = info.map_err(|_| RegistrationError::TimedOut)?;
@@ -181,14 +183,14 @@ async fn register(context: &Context, socket: &Path) -> Result<Name, Registration
     let _ = timeout(TIMEOUT, plugin.notify_registration_status(status)).await;
     match accepted? {
         Accepted::Storage(driver) => {
-            context.drivers.insert(driver);
-            Ok(Name::Storage(info.name))
+            context.csi_drivers.insert(driver);
+            Ok(DriverName::Storage(info.name))
         }
         Accepted::Devices(driver) => {
             context.device_claims.insert(driver);
-            Ok(Name::Devices(info.name))
+            Ok(DriverName::Devices(info.name))
         }
-        Accepted::Resource => Ok(Name::Resource(info.name)),
+        Accepted::Resource => Ok(DriverName::Resource(info.name)),
     }
 }
 
@@ -224,7 +226,7 @@ async fn accept(context: &Context, info: &PluginInfo, socket: &Path) -> Result<A
 
 /// Writes the node's drivers to its CSINode and labels.
 async fn update_csi_node(context: &Context) -> kube::Result<()> {
-    let drivers = context.drivers.list();
+    let drivers = context.csi_drivers.list();
     let listed: Vec<CSINodeDriver> = drivers.iter().map(|driver| driver.listed.clone()).collect();
     let name = &context.config.node_name;
     let all: Api<CSINode> = Api::all(context.client.clone());

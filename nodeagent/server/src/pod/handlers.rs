@@ -339,8 +339,8 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_is_its_status_and_where_it_leads() {
-        let response = parse_head("HTTP/1.1 302 Found\r\nlocation: /x\r\n\r\n").expect("an answer");
+    fn a_response_is_its_status_and_where_it_leads() {
+        let response = parse_head("HTTP/1.1 302 Found\r\nlocation: /x\r\n\r\n").expect("a response");
         assert_eq!((response.status, response.location.as_deref()), (302, Some("/x")));
         assert!(parse_head("SSH-2.0\r\n").is_none());
     }

@@ -1,7 +1,7 @@
 //! Images of containers and of volumes: pull policies and back-off.
 
 use super::credentials;
-use super::steps::Failure;
+use super::steps::ActionError;
 use crate::containerd::Preload;
 use crate::context::Context;
 use crate::runtime::{ImageInfo, RuntimeError};
@@ -48,10 +48,10 @@ pub(super) async fn ensure(
     model: &PodModel,
     wanted: ImageRequest<'_>,
     pulls: &Pulls,
-) -> Result<ImageInfo, Failure> {
+) -> Result<ImageInfo, ActionError> {
     tokio::select! {
         biased;
-        () = pulls.ending.cancelled() => Err(Failure::ending()),
+        () = pulls.ending.cancelled() => Err(ActionError::ending()),
         image = fetch(context, model, wanted, pulls) => image.inspect(|image| {
             pulls.allowed().insert(image.id.clone());
         }),
@@ -63,7 +63,7 @@ async fn fetch(
     model: &PodModel,
     wanted: ImageRequest<'_>,
     pulls: &Pulls,
-) -> Result<ImageInfo, Failure> {
+) -> Result<ImageInfo, ActionError> {
     let (image, container) = (wanted.reference, wanted.container);
     let policy = match wanted.pull_policy {
         Some(policy) => policy,
@@ -72,7 +72,7 @@ async fn fetch(
     };
     let inspect_error = |error: RuntimeError| {
         let text = format!("Failed to inspect image \"{image}\": {error}");
-        Failure::new("ImageInspectError", text, 5)
+        ActionError::new("ImageInspectError", text, 5)
     };
     let look = async || context.runtime.image(image).await.map_err(inspect_error);
     let mut present = look().await?;
@@ -103,14 +103,14 @@ async fn fetch(
             let text = format!("Container image \"{image}\" is not present with pull policy of Never");
             let reason = "ErrImageNeverPull";
             context.event(model, container, EventKind::Warning, reason, text.clone());
-            return Err(Failure::new("ErrImageNeverPull", text, 10));
+            return Err(ActionError::new("ErrImageNeverPull", text, 10));
         }
     }
     if let Some((left, error)) = pulls.backing_off(image) {
         let text = format!("Back-off pulling image \"{image}\"");
         context.event(model, container, EventKind::Normal, "BackOff", text.clone());
         let seconds = i64::try_from(left.as_secs()).unwrap_or(300) + 1;
-        return Err(Failure::new(
+        return Err(ActionError::new(
             "ImagePullBackOff",
             format!("{text}: ErrImagePull: {error}"),
             seconds,
@@ -128,7 +128,7 @@ async fn fetch(
             let short = "Error: ErrImagePull".to_owned();
             context.event(model, container, EventKind::Warning, "Failed", short);
             // Retry soon, so that the status changes to `ImagePullBackOff`.
-            Err(Failure::new("ErrImagePull", text, 1))
+            Err(ActionError::new("ErrImagePull", text, 1))
         }
     }
 }
@@ -186,7 +186,7 @@ async fn pull(
     wanted: ImageRequest<'_>,
 ) -> Result<ImageInfo, RuntimeError> {
     let (image, container) = (wanted.reference, wanted.container);
-    let asked = Instant::now();
+    let requested_at = Instant::now();
     let permit = context.pulls.acquire().await;
     let _permit = permit.map_err(|_| RuntimeError::Failed("the agent is stopping".to_owned()))?;
     let text = format!("Pulling image \"{image}\"");
@@ -203,7 +203,7 @@ async fn pull(
     let text = format!(
         "Successfully pulled image \"{image}\" in {:.3}s ({:.3}s including waiting). Image size: {} bytes.",
         started.elapsed().as_secs_f64(),
-        asked.elapsed().as_secs_f64(),
+        requested_at.elapsed().as_secs_f64(),
         info.size_bytes
     );
     context.event(model, container, EventKind::Normal, "Pulled", text);

@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn an_invalid_pod_manifest_is_refused_with_the_reason() {
+    fn an_invalid_pod_manifest_is_rejected_with_the_reason() {
         for (text, said) in [
             (MANIFEST.replace("kind: Pod", "kind: Service"), "not a Pod"),
             (MANIFEST.replace("{name: vip}", "{}"), "metadata.name"),
@@ -264,7 +264,7 @@ mod tests {
                 "line 4: spec.containers[0].args: expected a list, found a string",
             ),
         ] {
-            let error = pod(text.as_bytes(), Path::new("/m/x"), "n", &BTreeSet::new()).expect_err("refused");
+            let error = pod(text.as_bytes(), Path::new("/m/x"), "n", &BTreeSet::new()).expect_err("invalid");
             assert!(error.to_string().contains(said), "{error}");
         }
     }

@@ -3,7 +3,7 @@
 //! Follows kubelet `pkg/kubelet/pod/mirror_client.go` (1.36).
 
 use super::manager::PodManager;
-use super::status_writer::{self, Written};
+use super::status_writer::{self, StatusWrite};
 use super::steps::delete_now;
 use crate::context::Context;
 use k8s_openapi::api::core::v1::{Node, Pod, PodStatus};
@@ -67,7 +67,7 @@ pub(crate) async fn sync_mirror_pods(
                 status.filter(|status| is_current(&mirror) && reported.get(&uid) != Some(status))
                 && matches!(
                     status_writer::write(&context, &mirror, &status).await,
-                    Written::Yes(_)
+                    StatusWrite::Written(_)
                 )
             {
                 reported.insert(uid, status);

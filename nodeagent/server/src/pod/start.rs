@@ -3,7 +3,7 @@
 use super::images;
 use super::log_files;
 use super::sources;
-use super::steps::{self, Failure, Shared, without_ids};
+use super::steps::{self, ActionError, ActionState, without_ids};
 use super::users;
 use super::{handlers, steps::sandbox_of};
 use crate::cdi;
@@ -26,7 +26,7 @@ const POST_START_LIMIT: Duration = Duration::from_secs(3600);
 /// Linux's limit for a path.
 const MAX_PATH_BYTES: usize = 4096;
 
-pub(super) struct Target {
+pub(super) struct ContainerAttempt {
     pub name: String,
     pub attempt: u32,
     pub sandbox_id: String,
@@ -36,12 +36,12 @@ pub(super) async fn start(
     context: &Context,
     model: &PodModel,
     observed: &PodObservation,
-    shared: &Shared,
-    target: &Target,
-) -> Result<(), Failure> {
+    shared: &ActionState,
+    target: &ContainerAttempt,
+) -> Result<(), ActionError> {
     let container = model
         .container(&target.name)
-        .ok_or_else(|| Failure::new("CreateContainerConfigError", "no such container", 10))?;
+        .ok_or_else(|| ActionError::new("CreateContainerConfigError", "no such container", 10))?;
     if target.attempt > 0 && observed.latest(&target.name).is_some_and(|c| c.exit_code != 0) {
         let text = format!(
             "Back-off restarting failed container {} in pod {}_{}({})",
@@ -63,7 +63,7 @@ pub(super) async fn start(
     let id = create(context, model, observed, shared, target, container, &image).await?;
     log_files::create_link(context, model, &target.name, target.attempt, &id).await;
     if shared.pulls.ending.is_cancelled() {
-        return Err(Failure::ending());
+        return Err(ActionError::ending());
     }
     let failed = |reason: &str, error: &RuntimeError| {
         let text = without_ids(&error.to_string());
@@ -93,11 +93,11 @@ async fn create(
     context: &Context,
     model: &PodModel,
     observed: &PodObservation,
-    shared: &Shared,
-    target: &Target,
+    shared: &ActionState,
+    target: &ContainerAttempt,
     container: &PodContainer,
     image: &crate::runtime::ImageInfo,
-) -> Result<String, Failure> {
+) -> Result<String, ActionError> {
     let _guard = shared.creating.lock().await;
     let name = container.name();
     if has_se_linux_options(model, container) {
@@ -163,7 +163,7 @@ async fn create(
         .map_err(|error| config_error(&error))?;
     let attempt = observed.latest_sandbox().map_or(0, |s| s.attempt);
     let mut sandbox = sandbox_of(context, model, attempt);
-    config.namespaces.users = users::of(context, &model.uid).await;
+    config.namespaces.users = users::range_of(context, &model.uid).await;
     sandbox.namespaces.users = config.namespaces.users;
     let id = context
         .runtime
@@ -198,7 +198,7 @@ async fn add_devices(
 async fn prepare_files(
     context: &Context,
     model: &PodModel,
-    target: &Target,
+    target: &ContainerAttempt,
     ips: &[String],
     paths: &mut VolumePaths,
 ) -> std::io::Result<()> {
@@ -285,7 +285,7 @@ async fn post_start(
     observed: &PodObservation,
     container: &PodContainer,
     id: &str,
-) -> Result<(), Failure> {
+) -> Result<(), ActionError> {
     let hook = container
         .spec
         .lifecycle
@@ -313,7 +313,7 @@ async fn post_start(
         context.runtime.stop_container(id, grace).await,
         "stop a container",
     );
-    Err(Failure::new("PostStartHookError", text, 1))
+    Err(ActionError::new("PostStartHookError", text, 1))
 }
 
 #[cfg(test)]

@@ -9,17 +9,17 @@ use std::sync::Arc;
 
 const ATTEMPTS: usize = 4;
 
-pub(super) enum Written {
+pub(super) enum StatusWrite {
     /// The status was written. This holds the updated pod.
-    Yes(Arc<Pod>),
+    Written(Arc<Pod>),
     /// The pod no longer exists, or another one has its name.
     Gone,
-    No,
+    Failed,
 }
 
 /// Updates the pod's status with optimistic concurrency. On a conflict, reads the pod again and keeps what others
 /// wrote.
-pub(super) async fn write(context: &Context, pod: &Pod, status: &PodStatus) -> Written {
+pub(super) async fn write(context: &Context, pod: &Pod, status: &PodStatus) -> StatusWrite {
     let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
     let name = pod.metadata.name.as_deref().unwrap_or_default();
     let pods: Api<Pod> = Api::namespaced(context.client.clone(), namespace);
@@ -29,8 +29,8 @@ pub(super) async fn write(context: &Context, pod: &Pod, status: &PodStatus) -> W
         keep_foreign(base.status.as_ref(), &mut next);
         base.status = Some(next);
         match pods.replace_status(name, &PostParams::default(), &base).await {
-            Ok(written) => return Written::Yes(Arc::new(written)),
-            Err(kube::Error::Api(response)) if response.is_not_found() => return Written::Gone,
+            Ok(written) => return StatusWrite::Written(Arc::new(written)),
+            Err(kube::Error::Api(response)) if response.is_not_found() => return StatusWrite::Gone,
             Err(kube::Error::Api(response)) if response.is_conflict() => {}
             Err(error) => {
                 tracing::warn!(
@@ -39,12 +39,12 @@ pub(super) async fn write(context: &Context, pod: &Pod, status: &PodStatus) -> W
                     error = &error as &dyn Error,
                     "failed to update a pod's status"
                 );
-                return Written::No;
+                return StatusWrite::Failed;
             }
         }
         match pods.get_opt(name).await {
             Ok(Some(fresh)) if fresh.metadata.uid == pod.metadata.uid => base = fresh,
-            Ok(_) => return Written::Gone,
+            Ok(_) => return StatusWrite::Gone,
             Err(error) => {
                 tracing::warn!(
                     pod = name,
@@ -52,11 +52,11 @@ pub(super) async fn write(context: &Context, pod: &Pod, status: &PodStatus) -> W
                     error = &error as &dyn Error,
                     "failed to read a pod after a conflict on its status"
                 );
-                return Written::No;
+                return StatusWrite::Failed;
             }
         }
     }
-    Written::No
+    StatusWrite::Failed
 }
 
 fn keep_foreign(base: Option<&PodStatus>, next: &mut PodStatus) {

@@ -1,8 +1,8 @@
 //! Performs one action of a plan in a separate task.
 
 use super::log_files;
-use super::start::{self, Target};
-use super::steps::{self, Done, Shared};
+use super::start::{self, ContainerAttempt};
+use super::steps::{self, ActionResult, ActionState};
 use crate::context::Context;
 use k8s_openapi::api::core::v1::PodStatus;
 use kubeclient::EventKind;
@@ -14,21 +14,21 @@ use support::traces::Span;
 pub(super) struct Step {
     pub context: Arc<Context>,
     pub model: Arc<PodModel>,
-    pub shared: Arc<Shared>,
+    pub shared: Arc<ActionState>,
     pub observed: Arc<PodObservation>,
     pub removed: bool,
     pub status: Arc<PodStatus>,
 }
 
 impl Step {
-    pub async fn perform(self, action: Action) -> Done {
+    pub async fn perform(self, action: Action) -> ActionResult {
         let span = Span::root(span_name(&action));
         span.set("k8s.pod.name", self.model.name.clone());
         span.set("k8s.pod.uid", self.model.uid.clone());
         span.run(self.execute(action)).await
     }
 
-    async fn execute(self, action: Action) -> Done {
+    async fn execute(self, action: Action) -> ActionResult {
         let Self {
             context,
             model,
@@ -40,20 +40,20 @@ impl Step {
         match action {
             Action::CreateSandbox { attempt } => {
                 let result = steps::create_sandbox(&context, &model, &shared, attempt).await;
-                Done::Sandbox(result)
+                ActionResult::Sandbox(result)
             }
             Action::StartContainer {
                 name,
                 attempt,
                 sandbox_id,
             } => {
-                let target = Target {
+                let target = ContainerAttempt {
                     name: name.clone(),
                     attempt,
                     sandbox_id,
                 };
                 let result = start::start(&context, &model, &observed, &shared, &target).await;
-                Done::Started { name, result }
+                ActionResult::Started { name, result }
             }
             Action::StopContainer {
                 id,
@@ -75,7 +75,7 @@ impl Step {
                     &cause,
                 )
                 .await;
-                Done::Stopped { id, ok }
+                ActionResult::Stopped { id, ok }
             }
             Action::PreStop {
                 id,
@@ -87,17 +87,17 @@ impl Step {
                     context.event(&model, Some(&name), EventKind::Normal, "Killing", text);
                     steps::run_pre_stop(&context, &model, &observed, &id, &name, grace_seconds).await;
                 }
-                Done::Hooked { id }
+                ActionResult::Hooked { id }
             }
             Action::Resize { id, name } => {
                 let container = model.container(&name);
-                Done::Resized {
+                ActionResult::Resized {
                     result: steps::resize(&context, &model, &id, &name).await,
                     resources: container.and_then(|c| c.spec.resources.clone()),
                     id,
                 }
             }
-            Action::ResizePod => Done::Resized {
+            Action::ResizePod => ActionResult::Resized {
                 result: steps::resize_pod(&context, &model).await,
                 resources: model.own_resources().cloned(),
                 id: WHOLE_POD.to_owned(),
@@ -119,9 +119,11 @@ impl Step {
                 let removed = context.runtime.remove_sandbox(&id).await;
                 steps::free(id, removed, &shared, "remove a sandbox").await
             }
-            Action::ReleaseVolumes => Done::Released(steps::release_volumes(&context, &model, &shared).await),
+            Action::ReleaseVolumes => {
+                ActionResult::Released(steps::release_volumes(&context, &model, &shared).await)
+            }
             Action::Finalize => {
-                Done::Finalized(steps::finalize(&context, &model, &shared, &status, removed).await)
+                ActionResult::Finalized(steps::finalize(&context, &model, &shared, &status, removed).await)
             }
         }
     }

@@ -4,7 +4,7 @@ use super::handlers;
 use super::images::Pulls;
 use super::log_files;
 use super::sources;
-use super::status_writer::{self, Written};
+use super::status_writer::{self, StatusWrite};
 use super::users;
 use super::volumes::PodVolumes;
 use crate::containerd::Preload;
@@ -45,7 +45,7 @@ const MIN_GRACE_SECONDS: i64 = 2;
 
 /// Why a sandbox or container couldn't be created, and when to try again.
 #[derive(Debug, Clone)]
-pub(super) struct Failure {
+pub(super) struct ActionError {
     pub reason: String,
     pub message: String,
     pub retry_after: SignedDuration,
@@ -53,7 +53,7 @@ pub(super) struct Failure {
     pub is_final: bool,
 }
 
-impl Failure {
+impl ActionError {
     pub fn new(reason: &str, message: impl Into<String>, retry_seconds: i64) -> Self {
         Self {
             reason: reason.to_owned(),
@@ -78,11 +78,11 @@ impl Failure {
 }
 
 /// The result of an action.
-pub(super) enum Done {
-    Sandbox(Result<(), Failure>),
+pub(super) enum ActionResult {
+    Sandbox(Result<(), ActionError>),
     Started {
         name: String,
-        result: Result<(), Failure>,
+        result: Result<(), ActionError>,
     },
     Stopped {
         id: String,
@@ -97,14 +97,14 @@ pub(super) enum Done {
     },
     Status {
         status: Box<PodStatus>,
-        result: Written,
+        result: StatusWrite,
     },
     Refreshed,
     Resized {
         id: String,
         /// The requested resources.
         resources: Option<ResourceRequirements>,
-        result: Result<(), Failure>,
+        result: Result<(), ActionError>,
     },
     /// The result of releasing the volumes. `Err` holds the delay until the next attempt.
     Released(Result<(), Duration>),
@@ -113,7 +113,7 @@ pub(super) enum Done {
 
 /// The state that the actions of a pod share.
 #[derive(Default)]
-pub(super) struct Shared {
+pub(super) struct ActionState {
     pub volumes: PodVolumes,
     pub pulls: Pulls,
     /// Held while a container is created, because each configuration may take megabytes.
@@ -124,14 +124,14 @@ pub(super) struct Shared {
     failures: Mutex<BTreeMap<String, u32>>,
 }
 
-impl Shared {
+impl ActionState {
     /// Counts a failure of `what`, and returns it with an exponential back-off of up to 15 s, as in the kubelet.
-    pub fn failure(&self, what: &str, reason: &str, message: impl Into<String>) -> Failure {
+    pub fn failure(&self, what: &str, reason: &str, message: impl Into<String>) -> ActionError {
         let mut failures = self.failures.lock().unwrap_or_else(PoisonError::into_inner);
         let count = failures.entry(what.to_owned()).or_default();
         let seconds = (1 << (*count).min(4)).min(MAX_RETRY_SECONDS);
         *count += 1;
-        Failure::new(reason, message, seconds)
+        ActionError::new(reason, message, seconds)
     }
 
     /// Marks the container as stopping. Returns true on the first call, so that its preStop hook runs only once.
@@ -154,7 +154,12 @@ pub(super) fn report(result: runtime::Result<()>, what: &str) {
 
 /// Completes an action on a sandbox or container. After a failure it first waits for the back-off, because the next
 /// plan would repeat the action at once.
-pub(super) async fn free(id: String, result: runtime::Result<()>, shared: &Shared, what: &str) -> Done {
+pub(super) async fn free(
+    id: String,
+    result: runtime::Result<()>,
+    shared: &ActionState,
+    what: &str,
+) -> ActionResult {
     match result {
         Ok(()) => shared.succeeded(&id),
         failed => {
@@ -162,7 +167,7 @@ pub(super) async fn free(id: String, result: runtime::Result<()>, shared: &Share
             tokio::time::sleep(shared.failure(&id, "", "").retry_after.unsigned_abs()).await;
         }
     }
-    Done::Free { id }
+    ActionResult::Free { id }
 }
 
 pub(super) fn sandbox_of(context: &Context, model: &PodModel, attempt: u32) -> SandboxConfig {
@@ -180,9 +185,9 @@ pub(super) fn sandbox_of(context: &Context, model: &PodModel, attempt: u32) -> S
 pub(super) async fn create_sandbox(
     context: &Context,
     model: &PodModel,
-    shared: &Shared,
+    shared: &ActionState,
     attempt: u32,
-) -> Result<(), Failure> {
+) -> Result<(), ActionError> {
     match context.device_plugins.allocate(model).await {
         Ok(()) => {}
         Err(error) if error.is_retryable() => {
@@ -193,16 +198,16 @@ pub(super) async fn create_sandbox(
         }
         Err(error) => {
             let text = format!("Pod was rejected: Allocate failed due to {error}, which is unexpected");
-            return Err(Failure {
+            return Err(ActionError {
                 is_final: true,
-                ..Failure::new("UnexpectedAdmissionError", text, 0)
+                ..ActionError::new("UnexpectedAdmissionError", text, 0)
             });
         }
     }
     if let Err(missing) = shared.volumes.prepare(context, model, &[], &shared.pulls).await {
         let text = missing.problem;
         context.event(model, None, EventKind::Warning, "FailedMount", text.clone());
-        return Err(Failure {
+        return Err(ActionError {
             reason: "ContainerCreating".to_owned(),
             message: text,
             retry_after: missing.retry_at.duration_since(context.env.clock.now()),
@@ -248,7 +253,7 @@ pub(super) async fn create_sandbox(
     }
     tokio::select! {
         biased;
-        () = shared.pulls.ending.cancelled() => return Err(Failure::ending()),
+        () = shared.pulls.ending.cancelled() => return Err(ActionError::ending()),
         () = context.preloaded(Preload::BuiltIn) => {}
     }
     if let Err(error) = context.runtime.run_sandbox(&config).await {
@@ -323,7 +328,12 @@ async fn handler_of(context: &Context, model: &PodModel) -> anyhow::Result<Strin
 
 /// Sets new limits for a container and its pod. Rejects a memory limit below the current usage, because the kernel
 /// would kill the container (kubelet `kuberuntime_manager.go`, `validateMemoryResizeAction`).
-pub(super) async fn resize(context: &Context, model: &PodModel, id: &str, name: &str) -> Result<(), Failure> {
+pub(super) async fn resize(
+    context: &Context,
+    model: &PodModel,
+    id: &str,
+    name: &str,
+) -> Result<(), ActionError> {
     let Some(container) = model.container(name) else {
         return Ok(());
     };
@@ -356,13 +366,13 @@ pub(super) async fn resize(context: &Context, model: &PodModel, id: &str, name: 
             let text = format!("{error:#}");
             let event = format!("Resize failed: {text}");
             context.event(model, Some(name), EventKind::Warning, "ResizeError", event);
-            Err(Failure::new("Error", text, MAX_RETRY_SECONDS))
+            Err(ActionError::new("Error", text, MAX_RETRY_SECONDS))
         }
     }
 }
 
 /// Sets new limits for the pod as a whole, unless it already uses more memory.
-pub(super) async fn resize_pod(context: &Context, model: &PodModel) -> Result<(), Failure> {
+pub(super) async fn resize_pod(context: &Context, model: &PodModel) -> Result<(), ActionError> {
     let limits = cgroup_resources(&model.pod);
     let resized = async {
         let usage = context.runtime.usage().await?;
@@ -386,7 +396,7 @@ pub(super) async fn resize_pod(context: &Context, model: &PodModel) -> Result<()
             let text = format!("{error:#}");
             let event = format!("Resize failed: {text}");
             context.event(model, None, EventKind::Warning, "ResizeError", event);
-            Err(Failure::new("Error", text, MAX_RETRY_SECONDS))
+            Err(ActionError::new("Error", text, MAX_RETRY_SECONDS))
         }
     }
 }
@@ -397,7 +407,7 @@ pub(super) async fn stop_container(
     context: &Context,
     model: &PodModel,
     observed: &PodObservation,
-    shared: &Shared,
+    shared: &ActionState,
     id: &str,
     name: &str,
     grace_seconds: i64,
@@ -521,7 +531,7 @@ pub(super) async fn release_devices(context: &Context, model: &PodModel) -> bool
 pub(super) async fn release_volumes(
     context: &Context,
     model: &PodModel,
-    shared: &Shared,
+    shared: &ActionState,
 ) -> Result<(), Duration> {
     if !release_devices(context, model).await {
         return Err(RETRY);
@@ -542,7 +552,7 @@ pub(super) async fn release_volumes(
 pub(super) async fn finalize(
     context: &Context,
     model: &PodModel,
-    shared: &Shared,
+    shared: &ActionState,
     status: &PodStatus,
     removed: bool,
 ) -> Result<(), Duration> {
@@ -567,7 +577,7 @@ pub(super) async fn finalize(
     }
     // Write the final status before the pod is deleted.
     let last = status_writer::write(context, &model.pod, status).await;
-    if matches!(last, Written::No) || !confirm_deletion(context, model).await {
+    if matches!(last, StatusWrite::Failed) || !confirm_deletion(context, model).await {
         return Err(RETRY);
     }
     Ok(())
@@ -630,13 +640,13 @@ pub(super) fn without_ids(text: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::{Shared, free, without_ids};
+    use super::{ActionState, free, without_ids};
     use crate::runtime::RuntimeError;
     use futures::FutureExt as _;
 
     #[tokio::test(start_paused = true)]
     async fn a_removal_that_failed_is_not_repeated_at_once() {
-        let shared = Shared::default();
+        let shared = ActionState::default();
         let ends_at_once = |result| {
             free("s".to_owned(), result, &shared, "remove")
                 .now_or_never()
@@ -659,7 +669,7 @@ mod tests {
 
     #[test]
     fn what_keeps_failing_is_tried_less_and_less_often() {
-        let shared = Shared::default();
+        let shared = ActionState::default();
         let wait = || shared.failure("", "R", "m").retry_after.as_secs();
         assert_eq!(
             [wait(), wait(), wait(), wait(), wait(), wait()],

@@ -13,12 +13,12 @@ const RECORD: &str = "users";
 /// Returns the pod's range of user IDs, and assigns a free one if it has none yet.
 pub(super) async fn assign(context: &Context, uid: &str) -> io::Result<UserRange> {
     let _one_at_a_time = context.user_ranges.lock().await;
-    if let Some(range) = of(context, uid).await {
+    if let Some(range) = range_of(context, uid).await {
         return Ok(range);
     }
     let mut taken = Vec::new();
     for pod in context.host.list_directory(&context.config.pods_dir()).await? {
-        taken.extend(of(context, &pod).await);
+        taken.extend(range_of(context, &pod).await);
     }
     let range =
         UserRange::free(&taken).ok_or_else(|| io::Error::other("all ranges of user IDs are in use"))?;
@@ -29,7 +29,7 @@ pub(super) async fn assign(context: &Context, uid: &str) -> io::Result<UserRange
 }
 
 /// Returns the pod's range of user IDs. `None` if it uses the host's user namespace.
-pub(super) async fn of(context: &Context, uid: &str) -> Option<UserRange> {
+pub(super) async fn range_of(context: &Context, uid: &str) -> Option<UserRange> {
     let path = context.pod_dir(uid).join(RECORD);
     let text = context.host.read_file(&path).await.ok()?;
     let first = String::from_utf8_lossy(&text).trim().parse().ok()?;

@@ -15,7 +15,7 @@ pub(crate) use provisioned::{RemovalError, remove as remove_provisioned};
 
 use super::images::{self, Pulls};
 use super::sources::{self, SourceError};
-use super::steps::Failure;
+use super::steps::ActionError;
 use crate::context::Context;
 use crate::grpc_client::DriverError;
 use crate::host::EmptyDirOptions;
@@ -53,7 +53,7 @@ pub(super) enum MountError {
     #[error("{}", api_message(.0))]
     Api(#[from] kube::Error),
     #[error("{}", .0.message)]
-    Image(Failure),
+    Image(ActionError),
     #[error("{0} \"{1}\" not found")]
     NotFound(&'static str, String),
     #[error("persistentvolumeclaim \"{0}\" is not bound")]

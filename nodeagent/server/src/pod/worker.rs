@@ -1,16 +1,16 @@
 //! The task that owns one pod: it plans, starts the actions and processes their results.
 //!
 //! - There is one worker for each pod UID. It ends when nothing of the pod is left on the node and in the API.
-//! - Actions run concurrently with each other and with the worker. Their results arrive as [`Done`].
+//! - Actions run concurrently with each other and with the worker. Their results arrive as [`ActionResult`].
 //! - After an action, the pod is observed before the next plan, so that no action is planned twice.
 
 mod recovery;
 
 use super::manifests::is_static;
 use super::prober::Probers;
-use super::status_writer::{self, Written};
+use super::status_writer::{self, StatusWrite};
 use super::step::Step;
-use super::steps::{self, Done, Failure, Shared};
+use super::steps::{self, ActionError, ActionResult, ActionState};
 use crate::context::Context;
 use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::{Pod, PodStatus};
@@ -75,9 +75,9 @@ pub(crate) struct Worker {
     model: Arc<PodModel>,
     observed: PodObservation,
     state: PodState,
-    shared: Arc<Shared>,
+    shared: Arc<ActionState>,
     probers: Probers,
-    tasks: JoinSet<Result<Done, Panicked>>,
+    tasks: JoinSet<Result<ActionResult, Panicked>>,
     commands: mpsc::Sender<Command>,
     view: watch::Sender<Option<PodView>>,
     sent: Option<PodStatus>,
@@ -106,7 +106,7 @@ impl Worker {
             model: Arc::new(PodModel::new(pod)),
             observed: PodObservation::default(),
             state: PodState::default(),
-            shared: Arc::new(Shared::default()),
+            shared: Arc::new(ActionState::default()),
             tasks: JoinSet::new(),
             view,
             sent: None,
@@ -220,7 +220,7 @@ impl Worker {
         }
     }
 
-    fn reject(&mut self, failure: &Failure) {
+    fn reject(&mut self, failure: &ActionError) {
         let (reason, message) = (failure.reason.clone(), failure.message.clone());
         let kind = EventKind::Warning;
         self.context
@@ -341,11 +341,11 @@ impl Worker {
             // A terminal phase lets the pod's devices be allocated to others, so their drivers must release them first.
             let has_ended = matches!(status.phase.as_deref(), Some("Succeeded" | "Failed"));
             let result = if has_ended && !steps::release_devices(&context, &model).await {
-                Written::No
+                StatusWrite::Failed
             } else {
                 status_writer::write(&context, &model.pod, &status).await
             };
-            Done::Status {
+            ActionResult::Status {
                 status: Box::new(status),
                 result,
             }
@@ -368,16 +368,16 @@ impl Worker {
         }
     }
 
-    fn spawn(&mut self, action: impl Future<Output = Done> + Send + 'static) {
+    fn spawn(&mut self, action: impl Future<Output = ActionResult> + Send + 'static) {
         self.tasks
             .spawn(panics::contained(UNIT, action).in_current_span());
     }
 
-    fn handle_result(&mut self, done: Done) {
+    fn handle_result(&mut self, done: ActionResult) {
         let now = self.context.now();
         // Volume updates and status writes don't affect containers, so they don't make the observation stale.
         match done {
-            Done::Sandbox(result) => {
+            ActionResult::Sandbox(result) => {
                 self.state.busy.remove("sandbox");
                 if let Err(failure) = &result
                     && failure.is_final
@@ -387,39 +387,39 @@ impl Worker {
                 self.state.sandbox_waiting = result.err().map(|failure| failure.waiting(now));
                 self.stale = true;
             }
-            Done::Started { name, result } => {
+            ActionResult::Started { name, result } => {
                 self.state.starting.remove(&name);
                 let waiting = result.err().map(|failure| failure.waiting(now));
                 self.state.container(&name).waiting = waiting;
                 self.stale = true;
             }
-            Done::Stopped { id, ok } => {
+            ActionResult::Stopped { id, ok } => {
                 if !ok {
                     self.state.stopping.remove(&id);
                     self.plan_after = Some(Instant::now() + RETRY);
                 }
                 self.stale = true;
             }
-            Done::Hooked { id } => {
+            ActionResult::Hooked { id } => {
                 self.state.hooks.insert(id, true);
             }
-            Done::Free { id } => {
+            ActionResult::Free { id } => {
                 self.state.busy.remove(&id);
                 self.stale = true;
             }
-            Done::Status { status, result } => {
+            ActionResult::Status { status, result } => {
                 self.writing = false;
                 match result {
-                    Written::Yes(pod) => {
+                    StatusWrite::Written(pod) => {
                         self.sent = Some(*status);
                         self.set_pod(pod);
                     }
-                    Written::Gone => self.sent = Some(*status),
-                    Written::No => self.write_after = Some(Instant::now() + RETRY),
+                    StatusWrite::Gone => self.sent = Some(*status),
+                    StatusWrite::Failed => self.write_after = Some(Instant::now() + RETRY),
                 }
             }
-            Done::Refreshed => self.refreshing = false,
-            Done::Resized {
+            ActionResult::Refreshed => self.refreshing = false,
+            ActionResult::Resized {
                 id,
                 resources,
                 result,
@@ -439,13 +439,13 @@ impl Worker {
                     }
                 }
             }
-            Done::Released(result) => {
+            ActionResult::Released(result) => {
                 if let Err(wait) = result {
                     self.state.released = false;
                     self.plan_after = Some(Instant::now() + wait);
                 }
             }
-            Done::Finalized(result) => {
+            ActionResult::Finalized(result) => {
                 self.finalized = result.is_ok();
                 if let Err(wait) = result {
                     self.state.finalizing = false;
@@ -481,7 +481,7 @@ impl Worker {
             {
                 context.event(&model, None, EventKind::Warning, "FailedMount", problem);
             }
-            Done::Refreshed
+            ActionResult::Refreshed
         });
     }
 }

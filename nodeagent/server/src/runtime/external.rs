@@ -43,7 +43,7 @@ impl ExternalRuntime {
         let health = CriRuntime::new(&self.socket).health().await;
         health.map(drop).with_context(|| {
             format!(
-                "no CRI runtime answers at {}; start it, and for containerd check that `cri` isn't in `disabled_plugins`",
+                "no CRI runtime responds at {}; start it, and for containerd check that `cri` isn't in `disabled_plugins`",
                 self.socket.display()
             )
         })
@@ -135,7 +135,7 @@ pub(crate) async fn network_problem(config: &NodeAgentConfig, host: &dyn NodeHos
 /// configuration and its slices. Images stay. This function is idempotent.
 ///
 /// # Errors
-/// When the runtime doesn't answer, or something can't be removed.
+/// When the runtime doesn't respond, or something can't be removed.
 pub async fn remove_pods(config: &NodeAgentConfig) -> anyhow::Result<()> {
     let mut config = config.clone();
     if let Some(external) = config.external_runtime.clone() {

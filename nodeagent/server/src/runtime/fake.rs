@@ -29,7 +29,7 @@ pub struct FakeBehaviour {
     pub exec_fails: bool,
     /// How long creating a sandbox and starting a container takes.
     pub latency: Duration,
-    /// How long a registry takes to answer.
+    /// How long a registry takes to respond.
     pub pull: Duration,
     /// How long a container takes to stop, limited by its grace period.
     pub stop: Duration,
@@ -421,7 +421,7 @@ impl Runtime for FakeRuntime {
         Ok(())
     }
 
-    async fn mount_image(&self, _id: &str, _folder: &Path) -> Result<()> {
+    async fn mount_image(&self, _id: &str, _dir: &Path) -> Result<()> {
         self.enter().map(drop)
     }
 

@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_answer_follows_the_endpoints() {
+    async fn the_response_follows_the_endpoints() {
         let port = test_ports::free_port();
         let mut servers = HealthServers::new(&Env::production());
         for (endpoints, status) in [(1, "200"), (0, "503")] {
@@ -164,7 +164,7 @@ mod tests {
             };
             stream.write_all(b"GET / HTTP/1.1\r\n\r\n").await.expect("sent");
             let mut state = String::new();
-            stream.read_to_string(&mut state).await.expect("an answer");
+            stream.read_to_string(&mut state).await.expect("a response");
             assert_eq!(state.split(' ').nth(1), Some(status), "{state}");
         }
     }

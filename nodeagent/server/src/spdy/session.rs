@@ -365,7 +365,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn streams_beyond_the_limit_are_refused_until_one_ends() {
+    async fn streams_beyond_the_limit_are_rejected_until_one_ends() {
         let (mut client, mut server) = connected();
         let mut open = Vec::new();
         for _ in 0..MAX_STREAMS {

@@ -12,7 +12,7 @@ const ISOLATES: &str = ": goto rules";
 
 struct Kernel {
     runtime: Arc<FakeRuntime>,
-    refuses: AtomicBool,
+    rejects: AtomicBool,
     panics: AtomicBool,
     /// Each transaction, with the number of containers that were running.
     log: Mutex<Vec<(String, usize)>>,
@@ -22,7 +22,7 @@ struct Kernel {
 impl RulesetSink for Kernel {
     async fn apply(&self, transaction: &str) -> std::io::Result<()> {
         assert!(!(transaction.contains(ISOLATES) && self.panics.swap(false, Ordering::SeqCst)));
-        if self.refuses.load(Ordering::SeqCst) {
+        if self.rejects.load(Ordering::SeqCst) {
             return Err(std::io::Error::other("No buffer space"));
         }
         let entry = (transaction.to_owned(), self.runtime.running().len());
@@ -40,7 +40,7 @@ impl Kernel {
     async fn with_agent(world: &World) -> Arc<Self> {
         let kernel = Arc::new(Self {
             runtime: Arc::clone(&world.runtime),
-            refuses: AtomicBool::new(false),
+            rejects: AtomicBool::new(false),
             panics: AtomicBool::new(false),
             log: Mutex::default(),
         });
@@ -111,7 +111,7 @@ async fn a_pod_that_overtakes_its_policy_is_isolated_before_its_first_container(
 async fn a_node_that_cannot_write_rules_is_not_ready_and_holds_pods_back_until_it_can() {
     let world = World::new().await;
     let kernel = Kernel::with_agent(&world).await;
-    kernel.refuses.store(true, Ordering::SeqCst);
+    kernel.rejects.store(true, Ordering::SeqCst);
     world
         .api
         .put("networkpolicies", "default", "np", policy(json!({})));
@@ -119,7 +119,7 @@ async fn a_node_that_cannot_write_rules_is_not_ready_and_holds_pods_back_until_i
     node_is(&world, "False").await;
     event(&world, "Pod", "NetworkNotReady").await;
     assert!(world.runtime.running().is_empty());
-    kernel.refuses.store(false, Ordering::SeqCst);
+    kernel.rejects.store(false, Ordering::SeqCst);
     node_is(&world, "True").await;
     world.phase("Running").await;
 }
@@ -128,7 +128,7 @@ async fn a_node_that_cannot_write_rules_is_not_ready_and_holds_pods_back_until_i
 async fn pods_in_the_nodes_network_need_no_rules() {
     let world = World::new().await;
     let kernel = Kernel::with_agent(&world).await;
-    kernel.refuses.store(true, Ordering::SeqCst);
+    kernel.rejects.store(true, Ordering::SeqCst);
     world
         .api
         .put("networkpolicies", "default", "np", policy(json!({})));

@@ -35,7 +35,7 @@ fn object<T: DeserializeOwned>(value: Value) -> T {
 }
 
 #[test]
-fn no_policy_or_pod_status_makes_nft_refuse_the_table() {
+fn no_policy_or_pod_status_makes_nft_reject_the_table() {
     let mut rules = Vec::new();
     for (one, other) in CIDRS.iter().flat_map(|one| CIDRS.map(|other| (one, other))) {
         rules.push(json!({"to": [{"ipBlock": {"cidr": one, "except": [other, other]}}]}));
@@ -73,7 +73,7 @@ fn no_policy_or_pod_status_makes_nft_refuse_the_table() {
 }
 
 #[test]
-fn no_service_or_slice_makes_nft_refuse_the_table() {
+fn no_service_or_slice_makes_nft_reject_the_table() {
     let world = World::new();
     for (family, kind) in [(Family::V4, "IPv4"), (Family::V6, "IPv6")] {
         let mut rules = Ruleset::new(ProxySettings {

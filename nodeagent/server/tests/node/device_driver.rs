@@ -1,4 +1,4 @@
-//! A device driver that prepares nothing and remembers what it was asked for. Its only device is `d0`.
+//! A device driver that prepares nothing and records its calls. Its only device is `d0`.
 
 use hyper::body::Incoming;
 use hyper::service::service_fn;
@@ -100,12 +100,12 @@ impl DraPlugin for DeviceDriver {
         request: Request<NodePrepareResourcesRequest>,
     ) -> Result<Response<NodePrepareResourcesResponse>, Status> {
         let claims = request.into_inner().claims.into_iter().map(|claim| {
-            let mut answer = NodePrepareResourceResponse::default();
+            let mut response = NodePrepareResourceResponse::default();
             if self.fails.load(Ordering::SeqCst) {
-                answer.error = "out of order".to_owned();
+                response.error = "out of order".to_owned();
             } else {
                 self.note(format!("prepare {}", claim.name));
-                answer.devices.push(Device {
+                response.devices.push(Device {
                     request_names: vec!["r".to_owned()],
                     pool_name: "n1".to_owned(),
                     device_name: "d0".to_owned(),
@@ -113,7 +113,7 @@ impl DraPlugin for DeviceDriver {
                     share_id: None,
                 });
             }
-            (claim.uid, answer)
+            (claim.uid, response)
         });
         Ok(Response::new(NodePrepareResourcesResponse {
             claims: claims.collect(),

@@ -1,4 +1,4 @@
-//! A device plugin whose devices are names. It prefers the last ones, and remembers what it was asked for.
+//! A device plugin whose devices are names. It prefers the last ones, and records its calls.
 
 use futures::StreamExt as _;
 use futures::stream::{self, BoxStream};
@@ -67,8 +67,8 @@ impl DevicePlugin {
     }
 
     /// Serves in the node's directory for device plugins, and registers there.
-    pub async fn start(&self, folder: &Path) -> Result<Running, Status> {
-        let socket = folder.join(SOCKET);
+    pub async fn start(&self, dir: &Path) -> Result<Running, Status> {
+        let socket = dir.join(SOCKET);
         let _of_an_earlier_start = std::fs::remove_file(&socket);
         let listener = UnixListener::bind(&socket).expect("a socket");
         let plugin = self.clone();
@@ -82,7 +82,7 @@ impl DevicePlugin {
                 });
             }
         }));
-        let kubelet = folder.join("kubelet.sock");
+        let kubelet = dir.join("kubelet.sock");
         let connector = tower::service_fn(move |_: Uri| {
             let kubelet = kubelet.clone();
             async move { UnixStream::connect(kubelet).await.map(TokioIo::new) }

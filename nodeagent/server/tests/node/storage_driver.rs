@@ -1,4 +1,4 @@
-//! A storage driver that mounts nothing and remembers what it was asked for.
+//! A storage driver that mounts nothing and records its calls.
 
 use hyper::body::Incoming;
 use hyper::service::service_fn;

@@ -92,7 +92,7 @@ pub async fn port_forward(address: &str, path: &str, port: u16, request: &[u8]) 
             let _ = near.write_all(&data).await;
         }
     });
-    let (mut answer, mut error) = (Vec::new(), Vec::new());
+    let (mut response, mut error) = (Vec::new(), Vec::new());
     let mut open = 2;
     while open > 0 {
         let mut head = [0; 8];
@@ -104,12 +104,12 @@ pub async fn port_forward(address: &str, path: &str, port: u16, request: &[u8]) 
         }
         match head[3] {
             1 => error.extend(body),
-            _ => answer.extend(body),
+            _ => response.extend(body),
         }
         open -= i32::from(head[4] & 1);
     }
     let text = |bytes: Vec<u8>| String::from_utf8_lossy(&bytes).into_owned();
-    (text(answer), text(error))
+    (text(response), text(error))
 }
 
 pub async fn get(address: &str, path: &str) -> String {
@@ -124,7 +124,7 @@ async fn request(address: &str, method: &str, path: &str) -> String {
     let mut stream = TcpStream::connect(address).await.expect("a connection");
     let head = format!("{method} {path} HTTP/1.1\r\nHost: node\r\nConnection: close\r\n\r\n");
     stream.write_all(head.as_bytes()).await.expect("sent");
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).await.expect("an answer");
-    answer
+    let mut response = String::new();
+    stream.read_to_string(&mut response).await.expect("a response");
+    response
 }

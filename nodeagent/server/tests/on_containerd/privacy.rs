@@ -1,6 +1,6 @@
 //! What belongs to one pod is hidden from other pods and from the machine's users.
 
-use super::{World, eventually, image, is_ready, ran_in_a_namespace, registry};
+use super::{World, image, is_ready, ran_in_a_namespace, registry};
 use base64::Engine as _;
 use serde_json::{Value, json};
 use std::os::unix::fs::PermissionsExt as _;

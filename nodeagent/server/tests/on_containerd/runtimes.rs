@@ -76,7 +76,7 @@ async fn the_machines_containerd_runs_our_pods_and_keeps_those_of_others() {
     let dir = world.config.data_dir.with_file_name("host");
     let (socket, networks) = (dir.join("containerd.sock"), dir.join("net.d"));
     let other_network = networks.join("05-other.conflist");
-    std::fs::create_dir_all(&networks).expect("a folder");
+    std::fs::create_dir_all(&networks).expect("a directory");
     let loopback = json!({"cniVersion": "0.4.0", "name": "other", "plugins": [{"type": "loopback"}]});
     std::fs::write(&other_network, loopback.to_string()).expect("a file");
     world.config.external_runtime = Some(ExternalRuntime::new(socket.clone()));
@@ -139,7 +139,7 @@ async fn the_machines_containerd_runs_our_pods_and_keeps_those_of_others() {
     let left = all.list_pods().await.expect("a runtime that still runs");
     assert_eq!(Vec::from_iter(left.keys()), ["f"]);
     assert!(left["f"].sandboxes[&foreign]);
-    assert_eq!(std::fs::read_dir(&networks).expect("a folder").count(), 0);
+    assert_eq!(std::fs::read_dir(&networks).expect("a directory").count(), 0);
     all.stop_sandbox(&foreign).await.expect("stopped");
     all.remove_sandbox(&foreign).await.expect("removed");
     stop(containerd);
@@ -254,8 +254,8 @@ async fn the_node_pulls_with_the_ca_certificate_passwords_and_proxy_in_its_files
     let mut world = World::new().await;
     let directory = tempfile::tempdir().expect("a directory");
     let path = |name: &str| directory.path().join(name);
-    image::write_busybox("pods", "default", "image.tar");
-    let (plain, _) = registry::serve("pods", "default", "image.tar").await;
+    image::write_busybox(&path("image.tar"));
+    let (plain, _) = registry::serve(&path("image.tar")).await;
     let secure = registry::behind_tls(&plain, directory.path()).await;
     world.config.registries.file = Some(path("registries.yaml"));
     let mirror = json!({"mirrors": {"a.test": {"endpoint": [format!("https://{secure}")]}}});

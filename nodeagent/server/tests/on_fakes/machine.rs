@@ -196,7 +196,7 @@ async fn containers_of_ended_pods_make_room_on_a_full_disk_and_their_status_stay
 }
 
 #[tokio::test]
-async fn folders_logs_and_cgroups_without_a_pod_are_removed() {
+async fn directories_logs_and_cgroups_without_a_pod_are_removed() {
     let mut world = World::new().await;
     let logs = world.config.logs_dir.join("pods");
     let left = [

@@ -198,7 +198,7 @@ fn an_alias_ends_with_what_others_say_about_its_target() {
 }
 
 #[test]
-fn an_answer_too_large_for_udp_is_cut_and_marked() {
+fn a_response_too_large_for_udp_is_cut_and_marked() {
     let mut zone = zone();
     let many: Vec<Value> = (0..100)
         .map(|i| json!({"addresses": [format!("10.244.2.{i}")]}))

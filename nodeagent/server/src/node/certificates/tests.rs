@@ -41,7 +41,7 @@ fn node(dir: &tempfile::TempDir, purpose: Purpose) -> (NodeAgentConfig, Env, Arc
 
 #[tokio::test]
 async fn a_wrong_clock_does_not_cost_a_node_its_certificate() {
-    let dir = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("a directory");
     let (mut config, env, clock) = node(&dir, Purpose::Client);
     clock.set(BEHIND);
     client_identity(&config, &env).await.expect("the kept one");
@@ -62,7 +62,7 @@ async fn a_wrong_clock_does_not_cost_a_node_its_certificate() {
 
 #[tokio::test(start_paused = true)]
 async fn the_time_of_renewal_follows_the_clock() {
-    let dir = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("a directory");
     let (config, env, clock) = node(&dir, Purpose::Client);
     let certificates = Certificates::new(&config, &env, Purpose::Client);
     let identity = certificates.load().expect("the kept one");
@@ -75,7 +75,7 @@ async fn the_time_of_renewal_follows_the_clock() {
 
 #[test]
 fn a_serving_certificate_for_another_address_is_not_used() {
-    let dir = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("a directory");
     let (mut config, env, _) = node(&dir, Purpose::Serving);
     assert!(
         Certificates::new(&config, &env, Purpose::Serving)

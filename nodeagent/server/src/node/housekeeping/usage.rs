@@ -17,7 +17,7 @@ pub(super) struct PodFiles {
 }
 
 /// How much of the signal's resource the pod uses.
-pub(super) async fn of(
+pub(super) async fn measure(
     context: &Context,
     view: &PodView,
     containers: &[ContainerUsage],

@@ -54,7 +54,7 @@ pub(super) async fn set_up(
         report(context, &record.unique_name()).await?;
         attached(context, &record.attachment).await?
     };
-    let lock = context.drivers.lock_for(&record.unique_name());
+    let lock = context.csi_drivers.lock_for(&record.unique_name());
     let _guard = lock.lock().await;
     let group = security.and_then(|security| security.fs_group);
     let capability = Some(driver.capability(volume, group));
@@ -136,7 +136,7 @@ pub(super) async fn expand(
         return Ok(false);
     }
     let record = volume.record(String::new());
-    let lock = context.drivers.lock_for(&record.unique_name());
+    let lock = context.csi_drivers.lock_for(&record.unique_name());
     let _guard = lock.lock().await;
     let dir = pods(context).join(&model.uid).join(VOLUMES).join(&volume.name);
     let staging = if driver.stages() {
@@ -166,7 +166,7 @@ pub(super) async fn release(context: &Context, uid: &str) -> Result<(), MountErr
     let was_attached = records.iter().any(|(_, record)| !record.attachment.is_empty());
     for (volume, record) in records {
         let driver = find(context, &record.driver)?;
-        let lock = context.drivers.lock_for(&record.unique_name());
+        let lock = context.csi_drivers.lock_for(&record.unique_name());
         let _guard = lock.lock().await;
         driver.unpublish(&record.handle, &volume.join(MOUNT)).await?;
         let staging = staging_of(context, &record);
@@ -245,7 +245,7 @@ fn staging_of(context: &Context, record: &CsiRecord) -> PathBuf {
 
 fn find(context: &Context, driver: &str) -> Result<Driver, MountError> {
     context
-        .drivers
+        .csi_drivers
         .get(driver)
         .ok_or_else(|| MountError::NoDriver(driver.to_owned()))
 }

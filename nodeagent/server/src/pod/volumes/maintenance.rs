@@ -33,9 +33,9 @@ pub(super) async fn maintain(
         && csi::expand(context, model, &source, bytes).await?
     {
         let claims: Api<PersistentVolumeClaim> = Api::namespaced(context.client.clone(), &model.namespace);
-        let told = expanded(claim, &bound);
+        let updated = expanded(claim, &bound);
         claims
-            .replace_status(&name, &PostParams::default(), &told)
+            .replace_status(&name, &PostParams::default(), &updated)
             .await?;
         let text = format!(
             "MountVolume.NodeExpandVolume succeeded for volume \"{}\"",

@@ -83,7 +83,7 @@ mod tests {
     use super::is_name;
 
     #[test]
-    fn a_name_never_leads_out_of_the_folder() {
+    fn a_name_never_leads_out_of_the_directory() {
         assert!(is_name("pvc-0f7a.1"));
         for bad in ["", ".", "..", "../x", "a/b", "-a", "a\0", "A"] {
             assert!(!is_name(bad), "{bad:?}");

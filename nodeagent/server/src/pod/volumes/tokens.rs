@@ -86,13 +86,13 @@ async fn request(context: &Context, model: &PodModel, wanted: &TokenProjection) 
     let seconds = wanted.expiration_seconds;
     let status = fetch(context, model, wanted.audience.as_deref(), Some(seconds)).await?;
     let text = status.token.ok_or(MountError::NoToken)?;
-    let asked = Duration::from_secs(u64::try_from(seconds).unwrap_or(3600));
+    let requested = Duration::from_secs(u64::try_from(seconds).unwrap_or(3600));
     let life = status
         .expiration_timestamp
         .map(|t| t.0.duration_since(context.env.clock.now()))
         .and_then(|life| Duration::try_from(life).ok())
         // A clock that is behind must not extend the lifetime beyond the requested one.
-        .map_or(asked, |life| life.min(asked));
+        .map_or(requested, |life| life.min(requested));
     let rotate_at = Instant::now() + life.mul_f64(ROTATE_AFTER).min(ROTATE_MAX);
     Ok(Token { text, rotate_at })
 }

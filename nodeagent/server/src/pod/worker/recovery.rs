@@ -25,7 +25,7 @@ impl Worker {
             }
             self = self.successor().await;
             let (context, model) = (&self.context, &self.model);
-            tracing::error!("failed to sync a pod");
+            tracing::error!("failed to sync a pod; restarting its worker");
             let text = "The node agent had an internal error with this pod and will try again".to_owned();
             context.event(model, None, EventKind::Warning, "FailedSync", text);
             if started.elapsed() > STABLE {
