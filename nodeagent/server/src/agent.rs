@@ -4,33 +4,37 @@ use crate::NodeAgentConfig;
 use crate::cluster_dns;
 use crate::containerd::Preload;
 use crate::context::Context;
-use crate::csi::{self, Drivers};
+use crate::csi::CsiDrivers;
 use crate::device_claims::DeviceClaims;
-use crate::device_plugins::{self, DevicePlugins};
+use crate::device_plugins::DevicePlugins;
 use crate::endpoints;
 use crate::host::NodeHost;
 use crate::image_records::ImageRecords;
 use crate::network_policy::{self, OwnPods};
-use crate::network_rules::{self, NetworkRules};
+use crate::nftables::{Nft, RulesetSink};
 use crate::node::{self, Certificates, Purpose};
 use crate::objects::Objects;
-use crate::pod::{self, PodManager, ProbeCounts};
+use crate::plugins;
+use crate::pod::{self, PodManager};
 use crate::pod_resources;
+use crate::probe_counts::ProbeCounts;
+use crate::rule_states::RuleStates;
 use crate::runtime::Runtime;
-use crate::service_proxy::{Nft, RulesetSink};
+use crate::service_proxy;
 use crate::shutdown;
-use crate::tasks::supervised;
+use crate::tasks::{self, supervised};
 use anyhow::Context as _;
 use futures::future::BoxFuture;
 use k8s_openapi::api::core::v1::{Node, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kube::api::Api;
 use kube::runtime::watcher;
-use kubeclient::{ClientConfig, Credentials, EventKind, EventRecorder, Informer, Servers, Store};
+use kubeclient::{ClientConfig, Credentials, EventKind, EventRecorder, Informer, Servers, Writer};
 use nodeagent_core::{DnsSettings, Registries};
-use std::sync::Arc;
+use std::error::Error;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
-use support::{Env, panics};
+use support::Env;
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
@@ -178,6 +182,8 @@ impl NodeAgent {
         let servers = handle.servers().clone();
         let services: Informer<Service> = Informer::all(Api::all(client.clone()), &env);
         let resolv = node::name_servers(host.as_ref()).await.unwrap_or_default();
+        let status_due = Arc::new(Notify::new());
+        let data_dir = &config.data_dir;
         let context = Arc::new(Context {
             recorder: EventRecorder::new(client.clone(), &env, "kubelet", Some(&config.node_name)),
             objects: Objects::new(client.clone()),
@@ -190,16 +196,17 @@ impl NodeAgent {
             }),
             runtime_name: health.name,
             pulls: Context::pull_permits(),
-            image_records: ImageRecords::default(),
+            image_records: ImageRecords::new(Arc::clone(&runtime), Arc::clone(&host), data_dir),
             user_ranges: tokio::sync::Mutex::default(),
             probes: ProbeCounts::default(),
-            drivers: Drivers::default(),
-            device_claims: DeviceClaims::default(),
-            device_plugins: DevicePlugins::load(host.as_ref(), &config.data_dir).await,
-            status_due: Notify::new(),
+            csi_drivers: CsiDrivers::default(),
+            device_claims: DeviceClaims::new(client.clone(), Arc::clone(&host), data_dir),
+            device_plugins: DevicePlugins::load(Arc::clone(&host), data_dir, Arc::clone(&status_due)).await,
+            status_due,
             volumes_reported: watch::Sender::new(Vec::new()),
             shutting_down: CancellationToken::new(),
-            network_rules: NetworkRules::default(),
+            rule_states: RuleStates::default(),
+            policy_gate: OnceLock::new(),
             zone: watch::Sender::new(None),
             images,
             registries,
@@ -221,11 +228,14 @@ impl NodeAgent {
             tasks.spawn(async move {
                 let replace = |identity: &support::tls::Identity| {
                     if let Err(error) = handle.replace(&Credentials::Certificate(identity.clone())) {
-                        tracing::error!(%error, "failed to switch to the new client certificate");
+                        tracing::error!(
+                            error = &error as &dyn Error,
+                            "failed to switch to the new client certificate"
+                        );
                     }
                 };
                 let rotate = || certificates.rotate(&client, Some(identity.clone()), replace);
-                panics::supervise("certificate rotation", rotate).await;
+                tasks::supervise("certificate rotation", rotate).await;
                 Ok(())
             });
         }
@@ -233,7 +243,7 @@ impl NodeAgent {
         // responds.
         let slices: Informer<EndpointSlice> = Informer::all(Api::all(client.clone()), &env);
         if let Some(sink) = service_rules.clone() {
-            let proxy = network_rules::proxy_services(Arc::clone(&context), slices.store().clone(), sink);
+            let proxy = service_proxy::proxy_services(Arc::clone(&context), slices.store().clone(), sink);
             tasks.spawn(forever(proxy));
         }
         if let Some(nft) = machine_network {
@@ -247,7 +257,7 @@ impl NodeAgent {
                 node::watch_name_servers,
             ));
             let (context, slices, cancel) = (Arc::clone(&context), slices.store().clone(), cancel.clone());
-            tasks.spawn(panics::supervise("DNS server", move || {
+            tasks.spawn(tasks::supervise("DNS server", move || {
                 cluster_dns::serve(Arc::clone(&context), slices.clone(), cancel.clone())
             }));
         }
@@ -260,7 +270,7 @@ impl NodeAgent {
         tasks.spawn(supervised(
             "device plugin registry",
             Arc::clone(&context),
-            device_plugins::run,
+            plugins::serve_device_plugins,
         ));
         pod::adopt_logs(&context).await;
         let manager = Arc::new(PodManager::new(Arc::clone(&context)));
@@ -273,7 +283,8 @@ impl NodeAgent {
         };
         let pods = Informer::new(Api::all(client.clone()), selection.fields(&bound), &env);
         let mirrors = pods.store().clone();
-        let statics = Store::empty();
+        let manifests = Arc::new(Writer::default());
+        let statics = manifests.store().clone();
         // Install the NetworkPolicy gate before any pod can start.
         if let Some(sink) = service_rules {
             let own = OwnPods {
@@ -285,8 +296,8 @@ impl NodeAgent {
         // Read static pods before the node is registered, because the API server may be one of them.
         tasks.spawn(supervised(
             "manifest reader",
-            (running(), statics.clone()),
-            |((context, pods), statics)| pod::watch_manifests(context, pods, statics),
+            (running(), manifests),
+            |((context, pods), manifests)| pod::watch_manifests(context, pods, manifests),
         ));
         let (pods, services, stop) = (Arc::new(pods), Arc::new(services), cancel.clone());
         tasks.spawn(supervised(
@@ -316,7 +327,7 @@ impl NodeAgent {
         tasks.spawn(supervised(
             "plugin registry",
             Arc::clone(&context),
-            csi::watch_plugins,
+            plugins::watch_plugins,
         ));
         tasks.spawn(supervised(
             "pod resources server",
@@ -334,7 +345,7 @@ impl NodeAgent {
             pod::rotate_logs(context, pods)
         }));
         let (served, pods) = running();
-        tasks.spawn(panics::supervise("HTTPS server", move || {
+        tasks.spawn(tasks::supervise("HTTPS server", move || {
             endpoints::serve(Arc::clone(&served), Arc::clone(&pods), cancel.clone())
         }));
         tasks.spawn(supervised(

@@ -2,14 +2,15 @@
 
 use crate::NodeAgentConfig;
 use crate::containerd::Preload;
-use crate::csi::Drivers;
+use crate::csi::CsiDrivers;
 use crate::device_claims::DeviceClaims;
 use crate::device_plugins::DevicePlugins;
 use crate::host::{HostFacts, NodeHost};
 use crate::image_records::ImageRecords;
-use crate::network_rules::NetworkRules;
 use crate::objects::Objects;
-use crate::pod::ProbeCounts;
+use crate::policy_gate::Gate;
+use crate::probe_counts::ProbeCounts;
+use crate::rule_states::RuleStates;
 use crate::runtime::Runtime;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, Pod, Service};
@@ -21,7 +22,7 @@ use nodeagent_core::{
 };
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use support::Env;
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio_util::sync::CancellationToken;
@@ -51,16 +52,18 @@ pub(crate) struct Context {
     /// Held while a range of user IDs is assigned to a pod.
     pub user_ranges: tokio::sync::Mutex<()>,
     pub probes: ProbeCounts,
-    pub drivers: Drivers,
+    pub csi_drivers: CsiDrivers,
     pub device_claims: DeviceClaims,
     pub device_plugins: DevicePlugins,
     /// Notified when the node's status should be recomputed at once.
-    pub status_due: Notify,
+    pub status_due: Arc<Notify>,
     /// The `volumesInUse` of the last node status that was written.
     pub volumes_reported: watch::Sender<Vec<String>>,
     /// Cancelled when the machine shuts down. The node then reports that it isn't ready.
     pub shutting_down: CancellationToken,
-    pub network_rules: NetworkRules,
+    pub rule_states: RuleStates,
+    /// Set if the agent enforces NetworkPolicies.
+    pub policy_gate: OnceLock<Gate>,
     /// The zone label of the Node object.
     pub zone: watch::Sender<Option<String>>,
     /// The progress of importing images that need no registry.
@@ -103,6 +106,7 @@ impl Context {
             cgroup_root: self.config.cgroup_root.clone(),
             cgroup_driver: self.config.cgroup_driver,
             has_cgroup_v2: self.host_facts.has_cgroup_v2,
+            cluster_domain: self.config.cluster_domain.clone(),
             masked_paths: self.host_facts.masked_paths.clone(),
         }
     }

@@ -3,22 +3,45 @@
 //! A claim is recorded before its driver is called, so that nothing stays prepared if the agent dies.
 
 mod driver;
-mod slices;
 
 pub(crate) use driver::DeviceDriver;
-pub(crate) use slices::SliceCleanup;
 
-use crate::context::Context;
+use crate::host::NodeHost;
 use k8s_openapi::api::resource::v1::ResourceClaim;
-use kube::Api;
-use nodeagent_core::{ClaimTable, ClaimedDevice, PodClaim, PodContainer, PodModel, drivers_for, pod_claims};
+use kube::{Api, Client};
+use nodeagent_core::{
+    ClaimError, ClaimTable, ClaimedDevice, PodClaim, PodContainer, PodModel, drivers_for, pod_claims,
+};
 use std::collections::BTreeMap;
+use std::io;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
 const FILE: &str = "device-claims.json";
 
-#[derive(Default)]
+/// Why a ResourceClaim can't be prepared or unprepared. The variants for a driver's failure start with the gRPC method.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum DraError {
+    #[error("fetch ResourceClaim {0}: {1}")]
+    Fetch(String, Box<kube::Error>),
+    #[error(transparent)]
+    Claim(#[from] ClaimError),
+    #[error("failed to write the checkpoint of ResourceClaims: {0}")]
+    Checkpoint(io::Error),
+    #[error("DRA driver {0} is not registered")]
+    NoDriver(String),
+    #[error("{}: {}", .0, .1.message())]
+    Call(&'static str, tonic::Status),
+    #[error("{0} skipped 1 ResourceClaims")]
+    Skipped(&'static str),
+    #[error("{0} failed for ResourceClaim {1}: {2}")]
+    Rejected(&'static str, String, String),
+}
+
 pub(crate) struct DeviceClaims {
+    client: Client,
+    host: Arc<dyn NodeHost>,
+    path: PathBuf,
     drivers: Mutex<BTreeMap<String, DeviceDriver>>,
     /// The checkpoint of prepared claims. `None` until it has been read from disk.
     table: tokio::sync::Mutex<Option<ClaimTable>>,
@@ -26,6 +49,17 @@ pub(crate) struct DeviceClaims {
 }
 
 impl DeviceClaims {
+    pub fn new(client: Client, host: Arc<dyn NodeHost>, data_dir: &Path) -> Self {
+        Self {
+            client,
+            host,
+            path: data_dir.join(FILE),
+            drivers: Mutex::default(),
+            table: tokio::sync::Mutex::default(),
+            locks: Mutex::default(),
+        }
+    }
+
     pub fn insert(&self, driver: DeviceDriver) {
         self.drivers().insert(driver.name().to_owned(), driver);
     }
@@ -38,9 +72,9 @@ impl DeviceClaims {
         self.drivers().contains_key(name)
     }
 
-    fn driver(&self, name: &str) -> Result<DeviceDriver, String> {
+    fn driver(&self, name: &str) -> Result<DeviceDriver, DraError> {
         let driver = self.drivers().get(name).cloned();
-        driver.ok_or_else(|| format!("DRA driver {name} is not registered"))
+        driver.ok_or_else(|| DraError::NoDriver(name.to_owned()))
     }
 
     fn drivers(&self) -> std::sync::MutexGuard<'_, BTreeMap<String, DeviceDriver>> {
@@ -55,22 +89,17 @@ impl DeviceClaims {
     }
 
     /// Reads or changes the table. Changes are written to disk first.
-    async fn with_table<T>(
-        &self,
-        context: &Context,
-        change: impl FnOnce(&mut ClaimTable) -> T,
-    ) -> Result<T, String> {
-        let path = context.config.data_dir.join(FILE);
+    async fn with_table<T>(&self, change: impl FnOnce(&mut ClaimTable) -> T) -> Result<T, DraError> {
         let mut table = self.table.lock().await;
         let mut next = match table.as_ref() {
             Some(table) => table.clone(),
-            None => ClaimTable::from_json(&context.host.read_file(&path).await.unwrap_or_default()),
+            None => ClaimTable::from_json(&self.host.read_file(&self.path).await.unwrap_or_default()),
         };
         let before = next.clone();
         let result = change(&mut next);
         if next != before {
-            let written = context.host.replace_file(&path, &next.to_json()).await;
-            written.map_err(|error| format!("failed to write the checkpoint of ResourceClaims: {error}"))?;
+            let written = self.host.replace_file(&self.path, &next.to_json()).await;
+            written.map_err(DraError::Checkpoint)?;
         }
         *table = Some(next);
         Ok(result)
@@ -80,36 +109,35 @@ impl DeviceClaims {
     ///
     /// # Errors
     /// When a claim can't be used now.
-    pub async fn prepare(&self, context: &Context, model: &PodModel) -> Result<(), String> {
+    pub async fn prepare(&self, model: &PodModel) -> Result<(), DraError> {
         let claims = pod_claims(&model.pod)?;
-        let api: Api<ResourceClaim> = Api::namespaced(context.client.clone(), &model.namespace);
+        let api: Api<ResourceClaim> = Api::namespaced(self.client.clone(), &model.namespace);
         for claim in &claims {
             let found = api.get(&claim.claim).await;
-            let found = found.map_err(|error| format!("fetch ResourceClaim {}: {error}", claim.claim))?;
-            self.prepare_claim(context, model, claim, &found).await?;
+            let found = found.map_err(|error| DraError::Fetch(claim.claim.clone(), Box::new(error)))?;
+            self.prepare_claim(model, claim, &found).await?;
         }
         Ok(())
     }
 
     async fn prepare_claim(
         &self,
-        context: &Context,
         model: &PodModel,
         claim: &PodClaim,
         found: &ResourceClaim,
-    ) -> Result<(), String> {
+    ) -> Result<(), DraError> {
         let drivers = drivers_for(found, claim, &model.pod)?;
         let uid = found.metadata.uid.as_deref().unwrap_or_default();
         let lock = self.lock_for(uid);
         let _guard = lock.lock().await;
         let begin = |table: &mut ClaimTable| table.begin(found, drivers, &model.uid);
-        for name in self.with_table(context, begin).await? {
+        for name in self.with_table(begin).await? {
             let devices = self
                 .driver(&name)?
                 .prepare(&model.namespace, &claim.claim, uid)
                 .await?;
             let done = |table: &mut ClaimTable| table.prepared(uid, &name, devices);
-            self.with_table(context, done).await?;
+            self.with_table(done).await?;
         }
         Ok(())
     }
@@ -118,12 +146,12 @@ impl DeviceClaims {
     ///
     /// # Errors
     /// When a driver is unavailable or fails.
-    pub async fn release(&self, context: &Context, pod: &str) -> Result<(), String> {
-        for uid in self.with_table(context, |table| table.leave(pod)).await? {
+    pub async fn release(&self, pod: &str) -> Result<(), DraError> {
+        for uid in self.with_table(|table| table.leave(pod)).await? {
             let lock = self.lock_for(&uid);
             let _guard = lock.lock().await;
             // Another pod may have started to use the claim in the meantime.
-            let unused = self.with_table(context, |table| {
+            let unused = self.with_table(|table| {
                 let is_unused = table.leave(pod).contains(&uid);
                 table.get(&uid).filter(|_| is_unused).cloned()
             });
@@ -135,29 +163,24 @@ impl DeviceClaims {
                     .unprepare(&claim.namespace, &claim.name, &uid)
                     .await?;
             }
-            self.with_table(context, |table| table.remove(&uid)).await?;
+            self.with_table(|table| table.remove(&uid)).await?;
         }
         Ok(())
     }
 
     /// Returns the UIDs of the pods that have prepared claims on this node.
-    pub async fn pods(&self, context: &Context) -> Vec<String> {
+    pub async fn pods(&self) -> Vec<String> {
         let pods = |table: &mut ClaimTable| table.pods().into_iter().map(str::to_owned).collect();
-        self.with_table(context, pods).await.unwrap_or_default()
+        self.with_table(pods).await.unwrap_or_default()
     }
 
     /// Returns the CDI IDs of the devices that a container claims.
     ///
     /// # Errors
     /// When a claim isn't prepared.
-    pub async fn cdi_ids(
-        &self,
-        context: &Context,
-        model: &PodModel,
-        container: &PodContainer,
-    ) -> Result<Vec<String>, String> {
+    pub async fn cdi_ids(&self, model: &PodModel, container: &PodContainer) -> Result<Vec<String>, DraError> {
         let ids = |table: &mut ClaimTable| table.cdi_ids(&model.pod, &container.spec);
-        self.with_table(context, ids).await?
+        Ok(self.with_table(ids).await??)
     }
 
     /// Returns the devices that a container claims.
@@ -166,11 +189,10 @@ impl DeviceClaims {
     /// When a claim isn't prepared.
     pub async fn devices(
         &self,
-        context: &Context,
         model: &PodModel,
         container: &PodContainer,
-    ) -> Result<Vec<ClaimedDevice>, String> {
+    ) -> Result<Vec<ClaimedDevice>, DraError> {
         let devices = |table: &mut ClaimTable| table.devices(&model.pod, &container.spec);
-        self.with_table(context, devices).await?
+        Ok(self.with_table(devices).await??)
     }
 }

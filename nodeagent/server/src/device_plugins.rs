@@ -14,50 +14,77 @@ mod plugin;
 mod registration;
 
 pub(crate) use offers::ContainerDevices;
-pub(crate) use registration::run;
 
-use crate::context::Context;
+use crate::grpc_client::DriverError;
 use crate::host::NodeHost;
 use k8s_openapi::api::core::v1::ResourceStatus;
 use nodeagent_core::{
-    AllocatedDevices, ContainerConfig, DeviceRequest, DeviceTable, PodContainer, PodModel, device_requests,
+    AllocatedDevices, ContainerConfig, DeviceChoiceError, DeviceRequest, DeviceTable, PodContainer, PodModel,
+    device_requests,
 };
 use offers::State;
 use plugin::Plugin;
 use registration::Registered;
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
+use std::io;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use tokio::sync::mpsc;
+use tokio::sync::{Notify, mpsc};
 
 const FILE: &str = "device-plugins.json";
 /// The capacity of the queue of registered plugins whose devices aren't watched yet.
 const BACKLOG: usize = 16;
 
 /// Why devices couldn't be allocated to a pod.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug, thiserror::Error)]
 pub(crate) enum AllocationError {
-    /// The allocation may succeed later.
-    Retryable(String),
-    /// The pod can't run on this node.
-    Final(String),
+    #[error("cannot allocate unregistered device {0}")]
+    UnknownResource(String),
+    #[error("the device plugin for {0} is not registered")]
+    PluginGone(String),
+    #[error(transparent)]
+    Choice(#[from] DeviceChoiceError),
+    #[error("device plugin GetPreferredAllocation rpc failed with err: {0}")]
+    Preference(DriverError),
+    #[error(transparent)]
+    Allocate(DriverError),
+    #[error("no containers return in allocation response")]
+    EmptyResponse,
+    #[error("failed to write the device checkpoint: {0}")]
+    Checkpoint(io::Error),
+}
+
+impl AllocationError {
+    /// Whether the allocation may succeed later. Otherwise the pod can't run on this node.
+    pub fn is_retryable(&self) -> bool {
+        match self {
+            Self::PluginGone(_) | Self::Checkpoint(_) => true,
+            Self::Preference(error) | Self::Allocate(error) => matches!(error, DriverError::Unavailable(_)),
+            Self::UnknownResource(_) | Self::Choice(_) | Self::EmptyResponse => false,
+        }
+    }
 }
 
 pub(crate) struct DevicePlugins {
+    host: Arc<dyn NodeHost>,
+    path: PathBuf,
+    /// Notified when the number of devices may have changed.
+    status_due: Arc<Notify>,
     state: Mutex<State>,
     /// Held while the checkpoint is written.
     writing: tokio::sync::Mutex<()>,
     /// One lock per resource, held while its devices are allocated.
     locks: Mutex<BTreeMap<String, Arc<tokio::sync::Mutex<()>>>>,
     registrations: mpsc::Sender<Registered>,
-    /// The queue of new registrations. [`run`] holds the lock.
+    /// The queue of new registrations. [`Self::watch`] holds the lock.
     registered: tokio::sync::Mutex<mpsc::Receiver<Registered>>,
 }
 
 impl DevicePlugins {
     /// Restores the allocations of an earlier agent from the checkpoint.
-    pub async fn load(host: &dyn NodeHost, data_dir: &Path) -> Self {
-        let text = host.read_file(&data_dir.join(FILE)).await;
+    pub async fn load(host: Arc<dyn NodeHost>, data_dir: &Path, status_due: Arc<Notify>) -> Self {
+        let path = data_dir.join(FILE);
+        let text = host.read_file(&path).await;
         let table = text.ok().map(|text| {
             DeviceTable::from_json(&text).unwrap_or_else(|| {
                 tracing::error!(
@@ -68,6 +95,9 @@ impl DevicePlugins {
         });
         let (registrations, registered) = mpsc::channel(BACKLOG);
         Self {
+            host,
+            path,
+            status_due,
             state: Mutex::new(State::new(table.unwrap_or_default())),
             writing: tokio::sync::Mutex::default(),
             locks: Mutex::default(),
@@ -85,12 +115,10 @@ impl DevicePlugins {
         Arc::clone(locks.entry(resource.to_owned()).or_default())
     }
 
-    async fn write(&self, context: &Context) -> Result<(), String> {
+    async fn write(&self) -> io::Result<()> {
         let _writing = self.writing.lock().await;
         let text = self.locked().table.to_json();
-        let path = context.config.data_dir.join(FILE);
-        let written = context.host.replace_file(&path, &text).await;
-        written.map_err(|error| format!("failed to write the device checkpoint: {error}"))
+        self.host.replace_file(&self.path, &text).await
     }
 
     /// Returns the total and the healthy number of devices for each resource.
@@ -102,7 +130,7 @@ impl DevicePlugins {
     ///
     /// # Errors
     /// When too few devices are available, or the plugin fails.
-    pub async fn allocate(&self, context: &Context, model: &PodModel) -> Result<(), AllocationError> {
+    pub async fn allocate(&self, model: &PodModel) -> Result<(), AllocationError> {
         let needs = {
             let state = self.locked();
             device_requests(model, |resource| state.offers.has(resource))
@@ -110,24 +138,16 @@ impl DevicePlugins {
         for need in needs {
             let lock = self.lock_for(&need.resource);
             let _guard = lock.lock().await;
-            self.allocate_one(context, model, &need).await?;
+            self.allocate_one(model, &need).await?;
         }
         Ok(())
     }
 
-    async fn allocate_one(
-        &self,
-        context: &Context,
-        model: &PodModel,
-        need: &DeviceRequest,
-    ) -> Result<(), AllocationError> {
+    async fn allocate_one(&self, model: &PodModel, need: &DeviceRequest) -> Result<(), AllocationError> {
         let (plugin, choice) = {
             let state = self.locked();
             let (plugin, healthy) = state.offers.plugin(&need.resource)?;
-            let choice = state
-                .table
-                .choose(model, need, &healthy)
-                .map_err(AllocationError::Final)?;
+            let choice = state.table.choose(model, need, &healthy)?;
             (plugin, choice)
         };
         let Some(choice) = choice else {
@@ -138,7 +158,7 @@ impl DevicePlugins {
         let edits = plugin.allocate(&ids).await?;
         let given = AllocatedDevices { ids, edits };
         self.locked().table.give(&model.uid, need, given);
-        self.write(context).await.map_err(AllocationError::Retryable)
+        self.write().await.map_err(AllocationError::Checkpoint)
     }
 
     /// Adds a container's devices to its configuration. Returns the CDI IDs that remain to be applied.
@@ -150,7 +170,7 @@ impl DevicePlugins {
     ///
     /// # Errors
     /// When a plugin can't make its devices ready.
-    pub async fn pre_start(&self, model: &PodModel, container: &PodContainer) -> Result<(), String> {
+    pub async fn pre_start(&self, model: &PodModel, container: &PodContainer) -> Result<(), DriverError> {
         let plugins: Vec<(Plugin, BTreeSet<String>)> = {
             let state = self.locked();
             let given = state.table.of_container(&model.uid, container.name());
@@ -170,21 +190,20 @@ impl DevicePlugins {
     ///
     /// # Errors
     /// When the checkpoint can't be written.
-    pub async fn release(&self, context: &Context, pod: &str) -> Result<(), String> {
+    pub async fn release(&self, pod: &str) -> io::Result<()> {
         let had_some = self.locked().table.release(pod);
         if had_some {
-            self.write(context).await?;
+            self.write().await?;
         }
         Ok(())
     }
 
     /// Releases the devices of all pods for which `is_here` is false, and forgets plugins that have been gone for too
     /// long.
-    pub async fn tidy(&self, context: &Context, is_here: impl Fn(&str) -> bool) {
+    pub async fn tidy(&self, is_here: impl Fn(&str) -> bool) {
         let is_new = self.locked().tidy(is_here);
-        if is_new && let Err(error) = self.write(context).await {
-            tracing::warn!(
-                error,
+        if is_new && let Err(error) = self.write().await {
+            tracing::warn!(%error,
                 "failed to write the device checkpoint after releasing devices"
             );
         }
@@ -211,21 +230,20 @@ impl DevicePlugins {
     }
 
     /// Handles a new device list from a plugin's `ListAndWatch` stream.
-    async fn listed(&self, context: &Context, from: &Registered, devices: Vec<proto::device_plugin::Device>) {
+    async fn listed(&self, from: &Registered, devices: Vec<proto::device_plugin::Device>) {
         let is_new = self.locked().listed(from, devices);
-        context.status_due.notify_one();
-        if is_new && let Err(error) = self.write(context).await {
-            tracing::warn!(
-                error,
+        self.status_due.notify_one();
+        if is_new && let Err(error) = self.write().await {
+            tracing::warn!(%error,
                 "failed to write the device checkpoint; after a restart, pods won't wait for this plugin"
             );
         }
     }
 
-    fn gone(&self, context: &Context, from: &Registered) {
+    fn gone(&self, from: &Registered) {
         if self.locked().gone(from) {
-            tracing::info!(resource = from.resource, "a device plugin has disconnected");
-            context.status_due.notify_one();
+            tracing::info!("a device plugin has disconnected");
+            self.status_due.notify_one();
         }
     }
 }

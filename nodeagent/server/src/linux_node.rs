@@ -3,12 +3,13 @@
 use crate::containerd::{self, Containerd, Importer, Preload};
 use crate::host::{LinuxHost, protect_directories};
 use crate::runtime::{CriRuntime, external};
+use crate::tasks;
 use crate::{NodeAgent, NodeAgentConfig, registries};
 use anyhow::Context as _;
 use futures::future::BoxFuture;
 use nodeagent_core::Registries;
 use std::sync::Arc;
-use support::{Env, panics};
+use support::Env;
 use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
@@ -38,9 +39,12 @@ async fn live(config: NodeAgentConfig, env: Env, cancel: CancellationToken) -> a
     if let Err(error) = &protected {
         tracing::info!(%error, "the agent and critical pods aren't protected from the OOM killer");
     }
-    let followed = config.clone();
-    let _following = AbortOnDropHandle::new(tokio::spawn(async move {
-        panics::supervise("registry settings", || registries::follow(&followed, &current)).await;
+    let sources = config.registries.clone();
+    let _reloading = AbortOnDropHandle::new(tokio::spawn(async move {
+        tasks::supervise("registry settings", || {
+            registries::reload(&sources, is_external, &current)
+        })
+        .await;
     }));
     if is_external {
         return on_external_runtime(config, env, settings, cancel).await;
@@ -60,7 +64,7 @@ async fn live(config: NodeAgentConfig, env: Env, cancel: CancellationToken) -> a
     let stop = supervised.clone();
     let mut supervisor = tokio::spawn(async move {
         let run = || containerd.supervise(stop.clone(), || ready.notify_one());
-        panics::supervise("runtime supervisor", run).await
+        tasks::supervise("runtime supervisor", run).await
     });
     let agent = agent(config, env, runtime, settings).with_preload(images);
     let result = tokio::select! {
@@ -128,7 +132,7 @@ fn preload(
     let (config, runtime) = (config.clone(), runtime.clone());
     let task = tokio::spawn(async move {
         ready.notified().await;
-        panics::supervise("image import", || {
+        tasks::supervise("image import", || {
             containerd::preload(&config, &runtime, &importer, &progress)
         })
         .await;

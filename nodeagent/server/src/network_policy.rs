@@ -1,40 +1,42 @@
 //! Keeps the rules of NetworkPolicies in the kernel, and lets containers start once their pod's rules are there.
 //!
 //! Invariants:
-//! - One task writes the rules. It answers a request only from state that it read after the request arrived.
+//! - One task writes the rules. It replies to a request only from state that it read after the request arrived.
 //! - The rules are replaced only when policies, pods and sandboxes are all known. Until then, the old rules hold.
 //! - Rules that another program has changed are written again at once.
 //! - The pods of other nodes are watched only while there is a policy.
 
-mod gate;
 mod sandboxes;
 mod scopes;
 mod watches;
 
-pub(crate) use gate::{Gate, isolate};
-
 use crate::context::Context;
-use crate::network_rules::{RECHECK, RejectionEvents, Rules, TableState};
-use crate::service_proxy::RulesetSink;
-use gate::Request;
+use crate::network_rules::RejectionEvents;
+use crate::nftables::{RECHECK, RulesetSink, TableState};
+use crate::policy_gate::{BACKLOG, Gate, NotIsolated, Request, RulesError};
+use crate::rule_states::Rules;
+use crate::tasks;
 use k8s_openapi::api::core::v1::Pod;
-use kubeclient::Store;
+use kubeclient::{EventKind, Store};
 use nodeagent_core::{
-    POD_BRIDGE, PolicyInput, Watched, bridge_rules_removal, exemption_rules, plan_policies,
-    policy_rules_probe,
+    POD_BRIDGE, PodModel, PodObservation, PolicyInput, Watched, bridge_rules_removal, exemption_rules,
+    plan_policies, policy_rules_probe,
 };
 use sandboxes::Sandboxes;
 use scopes::Scopes;
 use std::sync::Arc;
 use std::time::Duration;
-use support::{Backoff, panics};
+use support::Backoff;
 use tokio::sync::{Mutex, mpsc};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
+use tokio_util::sync::CancellationToken;
 use watches::Watches;
 
 /// Changes that arrive within this time are applied together. Requests from starting containers skip the delay.
 const DEBOUNCE: Duration = Duration::from_millis(200);
 const RETRY_FIRST: Duration = Duration::from_millis(200);
+/// If a pod's rules take longer than this, the pod gets an event and its worker retries.
+const GATE_TIMEOUT: Duration = Duration::from_secs(30);
 /// If the cluster's pods can't be listed for this long, the node isn't ready.
 const LIST_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -52,10 +54,11 @@ pub(crate) fn enforce(
     sink: Arc<dyn RulesetSink>,
     own: OwnPods,
 ) -> impl Future<Output = ()> {
-    let (policies, requests) = Gate::install(&context);
+    let (gate, requests) = Gate::new(context.client.clone(), &context.env);
+    let policies = context.policy_gate.get_or_init(|| gate).policies().clone();
     let requests = Arc::new(Mutex::new(requests));
     Rules::NetworkPolicies.set_pending(&context);
-    panics::supervise("policy writer", move || {
+    tasks::supervise("policy writer", move || {
         Rules::NetworkPolicies.set_pending(&context);
         let writer = Writer {
             context: Arc::clone(&context),
@@ -69,6 +72,27 @@ pub(crate) fn enforce(
         };
         let requests = Arc::clone(&requests);
         async move { writer.run(&mut *requests.lock().await).await }
+    })
+}
+
+/// Waits until a container of the pod may start in its current sandbox.
+///
+/// # Errors
+/// When the pod's rules aren't in the kernel, or the pod is `ending`.
+pub(crate) async fn isolate(
+    context: &Context,
+    model: &PodModel,
+    observed: &PodObservation,
+    ending: &CancellationToken,
+) -> Result<(), NotIsolated> {
+    let Some(gate) = context.policy_gate.get().filter(|_| !model.host_network()) else {
+        return Ok(());
+    };
+    let passed = ending.run_until_cancelled(timeout(GATE_TIMEOUT, gate.pass(model, observed)));
+    let passed = passed.await.ok_or(NotIsolated::Pending)?;
+    passed.unwrap_or(Err(NotIsolated::Pending)).inspect_err(|error| {
+        let message = format!("network is not ready: {error}");
+        context.event(model, None, EventKind::Warning, "NetworkNotReady", message);
     })
 }
 
@@ -114,14 +138,14 @@ impl Writer {
                 seen = self.sink.interference(Watched::NetworkPolicies) => {
                     self.table_state = self.table_state.min(Rules::NetworkPolicies.after(&self.context, seen));
                 }
-                _ = requests.recv_many(&mut waiting, gate::BACKLOG) => {}
+                _ = requests.recv_many(&mut waiting, BACKLOG) => {}
                 () = async { self.watches.changed().await; sleep(DEBOUNCE).await; } => {}
                 () = sleep(pause) => {}
             }
         }
     }
 
-    /// Writes the rules and answers the requests. Returns whether everything succeeded.
+    /// Writes the rules and replies to the requests. Returns whether everything succeeded.
     async fn sync(&mut self, mut input: PolicyInput, requests: Vec<Request>) -> bool {
         let has_policies = !input.policies.is_empty();
         let mut listed = Ok(());
@@ -152,7 +176,7 @@ impl Writer {
         result.is_ok()
     }
 
-    async fn write(&mut self, mut input: PolicyInput) -> Result<(), String> {
+    async fn write(&mut self, mut input: PolicyInput) -> Result<(), RulesError> {
         let config = &self.context.config;
         let dns = config.own_dns.iter().chain(&config.cluster_dns);
         input.dns = dns.filter_map(|address| address.parse().ok()).collect();
@@ -162,12 +186,7 @@ impl Writer {
         input.bridge = config.network_plugin.is_none().then_some(POD_BRIDGE);
         let has_policies = !input.policies.is_empty();
         let is_bridged = input.local.iter().any(|pod| pod.port.is_some());
-        let plan =
-            tokio::task::spawn_blocking(move || panics::contain("policy plan", || plan_policies(&input)));
-        let plan = plan
-            .await
-            .map_err(|error| error.to_string())?
-            .map_err(|error| error.to_string())?;
+        let plan = tasks::blocking_as("policy plan", move || Ok(plan_policies(&input))).await?;
         self.rejections
             .report(&self.context, &self.watches.policies, plan.rejected);
         if self.written != plan.text {
@@ -180,7 +199,7 @@ impl Writer {
         if self.table_state == TableState::Lost {
             self.sink.apply(&self.written).await?;
             if !has_policies && let Err(error) = self.sink.apply(&bridge_rules_removal()).await {
-                tracing::debug!(error, "failed to remove the bridge's rules");
+                tracing::debug!(%error, "failed to remove the bridge's rules");
             }
             self.table_state = TableState::Present(Instant::now());
         }
@@ -203,6 +222,7 @@ impl Writer {
                     self.sink
                         .apply(&exemption_rules(&sandboxes::addresses(&request.sandbox)))
                         .await
+                        .map_err(RulesError::from)
                 }
                 _ => {
                     waiting.push(request);

@@ -7,19 +7,19 @@ mod server_keys;
 
 pub(crate) use reconciler::{Pass, RouteReconciler, RouteSettings};
 
-use crate::host::network::KernelRoutes;
-use crate::service_proxy::{Nft, RulesetSink as _};
+use crate::host::network::{FENCE_TABLE, KernelRoutes};
+use crate::nftables::{Nft, RulesetSink as _};
+use crate::tasks;
 use ipnet::{IpNet, Ipv4Net};
 use k8s_openapi::api::core::v1::Node;
 use kube::{Api, Client};
 use kubeclient::Informer;
 use std::net::Ipv4Addr;
 use std::time::Duration;
-use support::{Env, panics};
+use support::Env;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-pub(crate) const FENCE_TABLE: &str = "trireme-fence";
 /// How often to check that the table exists. Subscribing to notifications instead would slow down the large
 /// transactions of an agent on this machine.
 const FENCE_INTERVAL: Duration = Duration::from_secs(1);
@@ -47,19 +47,19 @@ pub async fn keep_pod_routes(client: Client, env: Env, config: PodRoutesConfig, 
     tokio::select! {
         biased;
         () = cancel.cancelled() => {}
-        () = panics::supervise("fence writer", || reconcile_fence(&nft, config.service_cidr)) => {}
-        () = panics::supervise("route writer", || follow(&client, &env, &config)) => {}
+        () = tasks::supervise("fence writer", || reconcile_fence(&nft, config.service_cidr)) => {}
+        () = tasks::supervise("route writer", || sync_routes(&client, &env, &config)) => {}
     }
     let gone = format!("add table ip {FENCE_TABLE}\ndelete table ip {FENCE_TABLE}\n");
     // Errors are ignored, because the table may never have been created.
     let _ = nft.apply(&gone).await;
     // Keep the `unreachable` routes if an agent on this machine still needs them.
-    if nft.has_table(nodeagent_core::PROXY_TABLE).await != Ok(true) {
+    if nft.has_table(nodeagent_core::PROXY_TABLE).await.ok() != Some(true) {
         KernelRoutes::allow_unknown(&config.pod_ranges).await;
     }
 }
 
-async fn follow(client: &Client, env: &Env, config: &PodRoutesConfig) {
+async fn sync_routes(client: &Client, env: &Env, config: &PodRoutesConfig) {
     // Reject packets to pods until the Nodes are listed, so that none leaves by the default route.
     KernelRoutes::reject_unknown(&config.pod_ranges).await;
     let settings = RouteSettings {
@@ -95,8 +95,7 @@ async fn follow(client: &Client, env: &Env, config: &PodRoutesConfig) {
 async fn reconcile_fence(nft: &Nft, services: Ipv4Net) {
     let mut written = nft.apply(&fence(services)).await;
     if let Err(error) = &written {
-        tracing::warn!(
-            error,
+        tracing::warn!(%error,
             "failed to add the rules that reject packets to unknown Services"
         );
     }
@@ -107,7 +106,7 @@ async fn reconcile_fence(nft: &Nft, services: Ipv4Net) {
             AFTER_FAILURE
         })
         .await;
-        if nft.has_table(FENCE_TABLE).await == Ok(false) {
+        if nft.has_table(FENCE_TABLE).await.ok() == Some(false) {
             written = nft.apply(&fence(services)).await;
         }
     }
@@ -116,10 +115,10 @@ async fn reconcile_fence(nft: &Nft, services: Ipv4Net) {
 /// Returns rules that reject packets still addressed to a Service after address translation, because they have no
 /// destination.
 fn fence(services: Ipv4Net) -> String {
-    let refuse = format!("ip daddr {services} fib daddr type != local reject");
+    let reject = format!("ip daddr {services} fib daddr type != local reject");
     format!(
         "add table ip {FENCE_TABLE}\ndelete table ip {FENCE_TABLE}\ntable ip {FENCE_TABLE} {{\n\
-         chain output {{\ntype filter hook output priority 10; policy accept;\n{refuse}\n}}\n\
-         chain forward {{\ntype filter hook forward priority 10; policy accept;\n{refuse}\n}}\n}}\n"
+         chain output {{\ntype filter hook output priority 10; policy accept;\n{reject}\n}}\n\
+         chain forward {{\ntype filter hook forward priority 10; policy accept;\n{reject}\n}}\n}}\n"
     )
 }

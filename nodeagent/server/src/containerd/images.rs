@@ -1,8 +1,7 @@
-//! Imports images without a registry: the built-in ones, and archives in the agent's `images` directory. Also mounts
-//! images as volumes, which the CRI supports only since containerd 2.
+//! Imports images without a registry: the built-in ones, and archives in the agent's `images` directory.
 
 use super::builtin;
-use super::importer::{Importer, ctr};
+use super::importer::Importer;
 use crate::NodeAgentConfig;
 use crate::runtime::CriRuntime;
 use flate2::read::MultiGzDecoder;
@@ -60,7 +59,7 @@ pub(crate) async fn preload(
         match import_archive(importer, &archive).await {
             Ok(_) => {
                 let took = started.elapsed();
-                tracing::info!(archive = %archive.display(), ?took, "images imported");
+                tracing::info!(archive = %archive.display(), ?took, "imported an image archive");
             }
             Err(error) => {
                 tracing::error!(archive = %archive.display(), %error, "failed to import an image archive")
@@ -70,7 +69,7 @@ pub(crate) async fn preload(
     progress.send_replace(Preload::Complete);
     loop {
         if has_imported && let Err(error) = sync_images(config).await {
-            tracing::warn!(%error, "failed to sync imported images");
+            tracing::warn!(%error, "failed to sync the imported images to disk");
         }
         sleep(if is_private { RECHECK } else { RECHECK_SHARED }).await;
         has_imported = builtin::restore(runtime, importer).await.unwrap_or_else(|error| {
@@ -120,12 +119,6 @@ pub(crate) async fn import_archive(importer: &Importer, archive: &Path) -> io::R
     names
 }
 
-/// Mounts an image's files read-only at `dir`. The image must be kept for as long as it is mounted.
-pub(crate) async fn mount_image(socket: &Path, image: &str, dir: &Path) -> io::Result<()> {
-    let words = ["images", "mount", image, &dir.to_string_lossy()];
-    ctr(socket, &words, Vec::new()).await.map(drop)
-}
-
 /// Uncompresses an archive to a hidden file beside it. Returns `None` if it isn't compressed.
 fn unpack(archive: &Path) -> io::Result<Option<PathBuf>> {
     let mut file = std::fs::File::open(archive)?;
@@ -152,7 +145,7 @@ mod tests {
 
     #[test]
     fn compressed_archives_are_unpacked_and_others_taken_as_they_are() {
-        let dir = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a directory");
         let (plain, packed) = (dir.path().join("a.tar"), dir.path().join("b.tgz"));
         std::fs::write(&plain, "an archive").expect("a file");
         let file = std::fs::File::create(&packed).expect("a file");
@@ -166,7 +159,7 @@ mod tests {
 
     #[test]
     fn archives_are_taken_in_the_order_of_their_names_and_half_ones_are_not() {
-        let dir = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a directory");
         for name in ["b.tar", "a.tar.gz", ".upload-1"] {
             std::fs::write(dir.path().join(name), "").expect("a file");
         }

@@ -9,7 +9,7 @@ pub(crate) mod port_mappings;
 mod removal;
 mod routes;
 pub(crate) mod sysctls;
-mod tools;
+pub(crate) mod tools;
 mod wireguard;
 
 pub(super) use cni::PodNetworkFiles;
@@ -21,6 +21,9 @@ use nodeagent_core::{PodRoutes, PublicKey, RouteOrigin, Uplink};
 use std::collections::BTreeMap;
 use std::io;
 use std::net::Ipv4Addr;
+
+/// The nftables table with which an API server's machine rejects packets to unknown Services.
+pub(crate) const FENCE_TABLE: &str = "trireme-fence";
 
 /// The machine's routes to pods, with the devices that they need.
 #[async_trait]

@@ -8,6 +8,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::api::{Api, Patch, PatchParams, PostParams};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
+use std::error::Error;
 use std::time::Duration;
 use support::Backoff;
 use tokio::time::sleep;
@@ -26,7 +27,10 @@ const UNINITIALIZED: &str = "node.cloudprovider.kubernetes.io/uninitialized";
 pub(crate) async fn register(context: &Context) {
     let mut backoff = Backoff::new(RETRY_INITIAL, RETRY_MAX, context.env.random.fork());
     while let Err(error) = try_register(context).await {
-        tracing::warn!(%error, "failed to register the node; retrying");
+        tracing::warn!(
+            error = &error as &dyn Error,
+            "failed to register the node; retrying"
+        );
         sleep(backoff.delay()).await;
     }
 }
@@ -48,7 +52,7 @@ async fn try_register(context: &Context) -> kube::Result<()> {
             (Some(known), Some(id)) if known != *id => {
                 tracing::warn!(
                     known,
-                    "the node's provider id can't be changed; delete the Node to set another"
+                    "the node's provider ID can't be changed; delete the Node to set another"
                 );
             }
             _ => {}
@@ -76,7 +80,7 @@ async fn try_register(context: &Context) -> kube::Result<()> {
     };
     match nodes.create(&PostParams::default(), &node).await {
         Ok(_) => {
-            tracing::info!(node = %name, "node registered");
+            tracing::info!(node = %name, "registered the node");
             Ok(())
         }
         Err(kube::Error::Api(response)) if response.is_already_exists() => Ok(()),

@@ -3,7 +3,7 @@
 //! Follows kubelet `pkg/kubelet/pod/mirror_client.go` (1.36).
 
 use super::manager::PodManager;
-use super::status_writer::{self, Written};
+use super::status_writer::{self, StatusWrite};
 use super::steps::delete_now;
 use crate::context::Context;
 use k8s_openapi::api::core::v1::{Node, Pod, PodStatus};
@@ -11,6 +11,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference}
 use kube::api::{Api, PostParams};
 use kubeclient::{Store, object_key};
 use std::collections::BTreeMap;
+use std::error::Error;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{MissedTickBehavior, interval};
@@ -66,7 +67,7 @@ pub(crate) async fn sync_mirror_pods(
                 status.filter(|status| is_current(&mirror) && reported.get(&uid) != Some(status))
                 && matches!(
                     status_writer::write(&context, &mirror, &status).await,
-                    Written::Yes(_)
+                    StatusWrite::Written(_)
                 )
             {
                 reported.insert(uid, status);
@@ -113,7 +114,10 @@ async fn create(context: &Context, origin: &Pod) {
         Err(kube::Error::Api(response)) if response.is_already_exists() => {}
         Err(error) => {
             let name = object_key(origin);
-            tracing::warn!(%error, "failed to create the mirror of static pod {name}");
+            tracing::warn!(
+                error = &error as &dyn Error,
+                "failed to create the mirror of static pod {name}"
+            );
         }
     }
 }

@@ -69,10 +69,10 @@ impl Tokens {
             // Keep the old token, which may still be valid.
             Err(error) => match kept {
                 Some(kept) => {
-                    tracing::warn!(pod = %model.name, %error, "failed to renew a service account token; keeping the old one");
+                    tracing::warn!( %error, "failed to renew a service account token; keeping the old one");
                     Ok(kept.text)
                 }
-                None => Err(MountError::Text(format!("failed to fetch token: {error}"))),
+                None => Err(MountError::Token(Box::new(error))),
             },
         }
     }
@@ -85,16 +85,14 @@ impl Tokens {
 async fn request(context: &Context, model: &PodModel, wanted: &TokenProjection) -> Result<Token, MountError> {
     let seconds = wanted.expiration_seconds;
     let status = fetch(context, model, wanted.audience.as_deref(), Some(seconds)).await?;
-    let text = status
-        .token
-        .ok_or_else(|| MountError::Text("the API server's response contains no token".to_owned()))?;
-    let asked = Duration::from_secs(u64::try_from(seconds).unwrap_or(3600));
+    let text = status.token.ok_or(MountError::NoToken)?;
+    let requested = Duration::from_secs(u64::try_from(seconds).unwrap_or(3600));
     let life = status
         .expiration_timestamp
         .map(|t| t.0.duration_since(context.env.clock.now()))
         .and_then(|life| Duration::try_from(life).ok())
         // A clock that is behind must not extend the lifetime beyond the requested one.
-        .map_or(asked, |life| life.min(asked));
+        .map_or(requested, |life| life.min(requested));
     let rotate_at = Instant::now() + life.mul_f64(ROTATE_AFTER).min(ROTATE_MAX);
     Ok(Token { text, rotate_at })
 }

@@ -3,10 +3,11 @@
 //!
 //! Follows kubelet `pkg/kubelet/pluginmanager` and `pkg/volume/csi/nodeinfomanager` (1.36).
 
-use super::Driver;
+use super::slices::SliceCleanup;
 use crate::context::Context;
-use crate::device_claims::{DeviceDriver, SliceCleanup};
-use crate::unix_channel::unix_channel;
+use crate::csi::Driver;
+use crate::device_claims::DeviceDriver;
+use crate::grpc_client::{DriverError, unix_channel};
 use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::api::storage::v1::{CSINode, CSINodeDriver, CSINodeSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
@@ -15,6 +16,7 @@ use proto::plugins::registration_client::RegistrationClient;
 use proto::plugins::{InfoRequest, PluginInfo, RegistrationStatus};
 use serde_json::json;
 use std::collections::BTreeMap;
+use std::error::Error;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,14 +32,28 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 /// How often the CSINode is checked. It is missing after the Node has been deleted and registered again.
 const COMPARE: Duration = Duration::from_secs(60);
 
+#[derive(Debug, thiserror::Error)]
+enum RegistrationError {
+    #[error("the plugin doesn't respond")]
+    TimedOut,
+    #[error("{}", .0.message())]
+    Plugin(tonic::Status),
+    #[error(transparent)]
+    Driver(#[from] DriverError),
+    #[error("the driver must support {0}, but offers {1:?}")]
+    Version(&'static str, String),
+    #[error("plugins of type {0:?} are not supported by this node")]
+    Type(String),
+}
+
 /// The registration state of a plugin's socket.
 enum Plugin {
-    Registered { socket_id: u64, driver: Name },
+    Registered { socket_id: u64, driver: DriverName },
     Rejected { socket_id: u64, until: Instant },
 }
 
 /// A driver by its kind and name.
-enum Name {
+enum DriverName {
     Storage(String),
     Devices(String),
     /// The resource of a device plugin. Its presence is tracked through its connection, not its socket.
@@ -84,15 +100,15 @@ pub(crate) async fn watch_plugins(context: Arc<Context>) {
         for name in gone {
             match plugins.remove(&name) {
                 Some(Plugin::Registered {
-                    driver: Name::Storage(driver),
+                    driver: DriverName::Storage(driver),
                     ..
                 }) => {
                     tracing::info!(driver, "deregistered a CSI driver");
-                    context.drivers.remove(&driver);
+                    context.csi_drivers.remove(&driver);
                     reported_at = None;
                 }
                 Some(Plugin::Registered {
-                    driver: Name::Devices(driver),
+                    driver: DriverName::Devices(driver),
                     ..
                 }) => {
                     tracing::info!(driver, "deregistered a DRA driver");
@@ -112,20 +128,22 @@ pub(crate) async fn watch_plugins(context: Arc<Context>) {
             let plugin = match register(&context, &dir.join(&name)).await {
                 Ok(driver) => {
                     match &driver {
-                        Name::Storage(driver) => {
+                        DriverName::Storage(driver) => {
                             tracing::info!(driver, "registered a CSI driver");
                             reported_at = None;
                         }
-                        Name::Devices(driver) => {
+                        DriverName::Devices(driver) => {
                             tracing::info!(driver, "registered a DRA driver");
                             cleanup.driver_registered(driver);
                         }
-                        Name::Resource(resource) => tracing::info!(resource, "registered a device plugin"),
+                        DriverName::Resource(resource) => {
+                            tracing::info!(resource, "registered a device plugin")
+                        }
                     }
                     Plugin::Registered { socket_id, driver }
                 }
                 Err(error) => {
-                    tracing::warn!(socket = name, error, "failed to register a plugin");
+                    tracing::warn!(socket = name, %error, "failed to register a plugin");
                     let until = Instant::now() + RETRY;
                     Plugin::Rejected { socket_id, until }
                 }
@@ -137,39 +155,46 @@ pub(crate) async fn watch_plugins(context: Arc<Context>) {
         if reported_at.is_none_or(|at| at.elapsed() >= COMPARE) {
             match update_csi_node(&context).await {
                 Ok(()) => reported_at = Some(Instant::now()),
-                Err(error) => tracing::warn!(%error, "failed to update the node's CSINode"),
+                Err(error) => tracing::warn!(
+                    error = &error as &dyn Error,
+                    "failed to update the node's CSINode"
+                ),
             }
         }
     }
 }
 
 /// Registers the plugin at `socket`, and returns its kind and name.
-async fn register(context: &Context, socket: &Path) -> Result<Name, String> {
+async fn register(context: &Context, socket: &Path) -> Result<DriverName, RegistrationError> {
     let mut plugin = RegistrationClient::new(unix_channel(socket));
     let info = timeout(TIMEOUT, plugin.get_info(InfoRequest {})).await;
-    let info = info.map_err(|_| "the plugin doesn't respond".to_owned())?;
-    let info = info.map_err(|status| status.message().to_owned())?.into_inner();
+    let info = info.map_err(|_| RegistrationError::TimedOut)?;
+    let info = info.map_err(RegistrationError::Plugin)?.into_inner();
     let accepted = accept(context, &info, socket).await;
     let status = RegistrationStatus {
         plugin_registered: accepted.is_ok(),
-        error: accepted.as_ref().err().cloned().unwrap_or_default(),
+        error: accepted
+            .as_ref()
+            .err()
+            .map(ToString::to_string)
+            .unwrap_or_default(),
     };
     // The result doesn't matter, because a restarted plugin is asked again.
     let _ = timeout(TIMEOUT, plugin.notify_registration_status(status)).await;
     match accepted? {
         Accepted::Storage(driver) => {
-            context.drivers.insert(driver);
-            Ok(Name::Storage(info.name))
+            context.csi_drivers.insert(driver);
+            Ok(DriverName::Storage(info.name))
         }
         Accepted::Devices(driver) => {
             context.device_claims.insert(driver);
-            Ok(Name::Devices(info.name))
+            Ok(DriverName::Devices(info.name))
         }
-        Accepted::Resource => Ok(Name::Resource(info.name)),
+        Accepted::Resource => Ok(DriverName::Resource(info.name)),
     }
 }
 
-async fn accept(context: &Context, info: &PluginInfo, socket: &Path) -> Result<Accepted, String> {
+async fn accept(context: &Context, info: &PluginInfo, socket: &Path) -> Result<Accepted, RegistrationError> {
     let endpoint = match info.endpoint.as_str() {
         "" => socket,
         endpoint => Path::new(endpoint),
@@ -177,31 +202,23 @@ async fn accept(context: &Context, info: &PluginInfo, socket: &Path) -> Result<A
     if info.r#type == "DRAPlugin" {
         let versions = &info.supported_versions;
         if !versions.iter().any(|version| version == DRA) {
-            return Err(format!(
-                "the driver must support {DRA}, but offers {:?}",
-                versions.join(", ")
-            ));
+            return Err(RegistrationError::Version(DRA, versions.join(", ")));
         }
         return Ok(Accepted::Devices(DeviceDriver::new(&info.name, endpoint)));
     }
     if info.r#type == "DevicePlugin" {
         let plugins = &context.device_plugins;
         let registered = plugins.register(&info.supported_versions, &info.name, endpoint);
-        registered.await.map_err(|status| status.message().to_owned())?;
+        registered.await.map_err(RegistrationError::Plugin)?;
         return Ok(Accepted::Resource);
     }
     if info.r#type != "CSIPlugin" {
-        return Err(format!(
-            "plugins of type {:?} are not supported by this node",
-            info.r#type
-        ));
+        return Err(RegistrationError::Type(info.r#type.clone()));
     }
     let is_first = |version: &String| version.trim_start_matches('v').starts_with("1.");
     if !info.supported_versions.iter().any(is_first) {
         let versions = info.supported_versions.join(", ");
-        return Err(format!(
-            "the driver must support CSI 1.x, but offers {versions:?}"
-        ));
+        return Err(RegistrationError::Version("CSI 1.x", versions));
     }
     let driver = Driver::connect(&info.name, endpoint).await?;
     Ok(Accepted::Storage(driver))
@@ -209,7 +226,7 @@ async fn accept(context: &Context, info: &PluginInfo, socket: &Path) -> Result<A
 
 /// Writes the node's drivers to its CSINode and labels.
 async fn update_csi_node(context: &Context) -> kube::Result<()> {
-    let drivers = context.drivers.list();
+    let drivers = context.csi_drivers.list();
     let listed: Vec<CSINodeDriver> = drivers.iter().map(|driver| driver.listed.clone()).collect();
     let name = &context.config.node_name;
     let all: Api<CSINode> = Api::all(context.client.clone());

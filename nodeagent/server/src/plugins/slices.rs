@@ -5,6 +5,7 @@ use k8s_openapi::api::resource::v1::ResourceSlice;
 use kube::Api;
 use kube::api::{DeleteParams, ListParams};
 use std::collections::BTreeMap;
+use std::error::Error;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -46,7 +47,10 @@ impl SliceCleanup {
                     }
                 }
                 Err(error) => {
-                    tracing::debug!(%error, "failed to list the node's ResourceSlices");
+                    tracing::debug!(
+                        error = &error as &dyn Error,
+                        "failed to list the node's ResourceSlices"
+                    );
                     self.retry_at = Some(Instant::now() + RETRY);
                     return;
                 }
@@ -66,7 +70,11 @@ impl SliceCleanup {
                     self.until.remove(&driver);
                 }
                 Err(error) => {
-                    tracing::debug!(driver, %error, "failed to delete the ResourceSlices of an absent DRA driver");
+                    tracing::debug!(
+                        driver,
+                        error = &error as &dyn Error,
+                        "failed to delete the ResourceSlices of an absent DRA driver"
+                    );
                     self.until.insert(driver, now + RETRY);
                 }
             }
@@ -74,14 +82,14 @@ impl SliceCleanup {
     }
 }
 
-fn of_node(context: &Context) -> String {
+fn node_selector(context: &Context) -> String {
     format!("spec.nodeName={}", context.config.node_name)
 }
 
 async fn published(context: &Context) -> kube::Result<Vec<String>> {
     let slices: Api<ResourceSlice> = Api::all(context.client.clone());
     let slices = slices
-        .list(&ListParams::default().fields(&of_node(context)))
+        .list(&ListParams::default().fields(&node_selector(context)))
         .await?;
     let mut drivers: Vec<String> = slices.items.into_iter().map(|slice| slice.spec.driver).collect();
     drivers.sort();
@@ -91,7 +99,7 @@ async fn published(context: &Context) -> kube::Result<Vec<String>> {
 
 async fn remove(context: &Context, driver: &str) -> kube::Result<()> {
     let slices: Api<ResourceSlice> = Api::all(context.client.clone());
-    let fields = format!("{},spec.driver={driver}", of_node(context));
+    let fields = format!("{},spec.driver={driver}", node_selector(context));
     let selected = ListParams::default().fields(&fields);
     slices
         .delete_collection(&DeleteParams::default(), &selected)
