@@ -1,6 +1,8 @@
 //! The final state of the objects on which a roll-out depends, for the report of a violation.
 
-use crate::invariants::{Change, NODES, Objects, PODS, REPLICA_SETS, conditions, is_going, number, text};
+use crate::invariants::{
+    Change, NODES, Objects, PODS, REPLICA_SETS, conditions, is_terminating, number, text,
+};
 use serde_json::Value;
 
 /// Describes an object in a few words.
@@ -8,11 +10,11 @@ type Describe = fn(&Value) -> String;
 
 /// One line for each ReplicaSet, node and pod.
 pub(crate) fn lines(changes: &[Change]) -> Vec<String> {
-    let folders: [(&str, Describe); 3] = [(REPLICA_SETS, sizes), (NODES, state), (PODS, state)];
-    let of_folder = |(folder, describe): (&str, Describe)| {
+    let prefixes: [(&str, Describe); 3] = [(REPLICA_SETS, sizes), (NODES, state), (PODS, state)];
+    let describe_all = |(prefix, describe): (&str, Describe)| {
         let line = move |(key, object): (&String, &Value)| {
             let key = key.trim_start_matches("/registry/");
-            let going = if is_going(object) {
+            let going = if is_terminating(object) {
                 format!(
                     ", being deleted since {}",
                     text(object, "/metadata/deletionTimestamp")
@@ -22,10 +24,10 @@ pub(crate) fn lines(changes: &[Change]) -> Vec<String> {
             };
             format!("{key}: {}{going}", describe(object))
         };
-        let objects = Objects::of(changes, folder);
+        let objects = Objects::after(changes, prefix);
         objects.0.iter().map(line).collect::<Vec<_>>()
     };
-    folders.into_iter().flat_map(of_folder).collect()
+    prefixes.into_iter().flat_map(describe_all).collect()
 }
 
 fn sizes(set: &Value) -> String {

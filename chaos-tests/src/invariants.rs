@@ -2,7 +2,6 @@
 //!
 //! The state is read from the store's history, revision by revision.
 
-pub(crate) mod answers;
 mod applying;
 mod binding;
 mod capacity;
@@ -10,6 +9,7 @@ mod counting;
 mod custom_resources;
 mod identity;
 mod leading;
+pub(crate) mod responses;
 mod rollout;
 mod running;
 mod watches;
@@ -47,8 +47,8 @@ pub struct Change {
 }
 
 impl Change {
-    pub fn is_of(&self, folder: &str) -> bool {
-        self.key.starts_with(folder)
+    pub fn is_of(&self, prefix: &str) -> bool {
+        self.key.starts_with(prefix)
     }
 }
 
@@ -107,16 +107,16 @@ pub fn check(changes: &[Change], sessions: &[Session], excuses: Excuses) -> Resu
 pub(crate) struct Objects(pub(crate) BTreeMap<String, Value>);
 
 impl Objects {
-    /// The objects under the key prefix `folder` after `changes`.
-    pub(crate) fn of<'a>(changes: impl IntoIterator<Item = &'a Change>, folder: &str) -> Self {
+    /// The objects under a key prefix after `changes`.
+    pub(crate) fn after<'a>(changes: impl IntoIterator<Item = &'a Change>, prefix: &str) -> Self {
         let mut objects = Self::default();
-        for change in changes.into_iter().filter(|change| change.is_of(folder)) {
-            objects.follow(change);
+        for change in changes.into_iter().filter(|change| change.is_of(prefix)) {
+            objects.apply(change);
         }
         objects
     }
 
-    pub(crate) fn follow(&mut self, change: &Change) {
+    pub(crate) fn apply(&mut self, change: &Change) {
         match &change.after {
             Some(object) => self.0.insert(change.key.clone(), object.clone()),
             None => self.0.remove(&change.key),
@@ -135,7 +135,7 @@ pub fn number(object: &Value, pointer: &str) -> i64 {
 }
 
 /// Whether the object is being deleted.
-pub fn is_going(object: &Value) -> bool {
+pub fn is_terminating(object: &Value) -> bool {
     object.pointer("/metadata/deletionTimestamp").is_some()
 }
 
@@ -154,7 +154,7 @@ mod tests {
     #[test]
     fn invariants_use_the_storage_prefixes_of_the_api_server() {
         let registry = Registry::built_in();
-        for (folder, group, plural) in [
+        for (prefix, group, plural) in [
             (PODS, "", "pods"),
             (NODES, "", "nodes"),
             (CONFIG_MAPS, "", "configmaps"),
@@ -163,7 +163,7 @@ mod tests {
             (LEASES, "coordination.k8s.io", "leases"),
         ] {
             let resource = registry.lookup(group, "v1", plural).expect("a built-in resource");
-            assert_eq!(resource.key_prefix(""), folder);
+            assert_eq!(resource.key_prefix(""), prefix);
         }
     }
 }

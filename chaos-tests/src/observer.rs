@@ -1,7 +1,7 @@
 //! An outside observer of the cluster. It records what the store contains, revision by revision, and checks
 //! at the end whether the cluster has reached the users' desired state.
 
-use crate::users::{DesiredStates, Wanted};
+use crate::users::{DesiredStates, DesiredWorkload};
 use anyhow::{Context as _, ensure};
 use chaos_store::client::Client;
 use chaos_store::history::{History, now};
@@ -18,7 +18,7 @@ use std::time::Duration;
 use support::Env;
 use tokio::time::{Instant, sleep, timeout};
 
-const LOOK: Duration = Duration::from_millis(400);
+const POLL_INTERVAL: Duration = Duration::from_millis(400);
 const CALL: Duration = Duration::from_secs(5);
 /// The time within which a condition must be met. It exceeds any failover and backoff that these faults can cause.
 const BOUND: Duration = Duration::from_secs(150);
@@ -59,22 +59,22 @@ impl Observer {
             self.board.clone(),
             self.report.clone(),
         ));
-        let mut judged = self.judge().await;
-        if judged.is_ok() {
+        let mut checked = self.wait_for_convergence().await;
+        if checked.is_ok() {
             // Without this, changes that the recorders haven't received yet would be missing from the history.
-            judged = self.until_recorded().await;
+            checked = self.until_recorded().await;
         }
-        self.report.with(|findings| findings.violation = judged.err());
+        self.report.with(|findings| findings.violation = checked.err());
         self.board.enter(Stage::Done);
         looking.abort();
     }
 
-    async fn judge(&self) -> Result<(), Violation> {
+    async fn wait_for_convergence(&self) -> Result<(), Violation> {
         self.eventually("every node becomes ready", async || self.nodes_ready().await)
             .await?;
         self.board.set_up();
         while self.board.stage() < Stage::Quiet {
-            sleep(LOOK).await;
+            sleep(POLL_INTERVAL).await;
         }
         let since = now();
         for (api, config) in &self.endpoints.apis {
@@ -95,7 +95,10 @@ impl Observer {
         self.eventually(
             "a watcher on every member of the store receives every event",
             async || {
-                ensure!(self.board.at_work() == 0, "a user is still waiting for an answer");
+                ensure!(
+                    self.board.at_work() == 0,
+                    "a user is still waiting for a response"
+                );
                 let maps: Api<ConfigMap> = Api::all(self.first_client()?);
                 let listed = maps.list(&ListParams::default()).await?;
                 let version = listed
@@ -125,7 +128,7 @@ impl Observer {
         loop {
             let looked = timeout(patience(CALL, 10), look())
                 .await
-                .context("no answer")
+                .context("no response")
                 .flatten();
             let complaint = match looked {
                 Ok(()) => return Ok(()),
@@ -137,7 +140,7 @@ impl Observer {
                     format!("not within {bound:?}: {complaint:#}"),
                 ));
             }
-            sleep(LOOK).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -206,10 +209,12 @@ impl Observer {
         let sets: Api<ReplicaSet> = Api::default_namespaced(self.client(api)?);
         let mut wanted: BTreeMap<String, i32> = BTreeMap::new();
         let desired = self.desired.all();
-        for ((_, name), wish) in &desired {
+        for ((_, name), workload) in &desired {
             wanted.insert(
                 name.clone(),
-                wish.as_ref().map_or(0, |wish: &Wanted| wish.replicas),
+                workload
+                    .as_ref()
+                    .map_or(0, |workload: &DesiredWorkload| workload.replicas),
             );
         }
         let mut addresses = BTreeSet::new();

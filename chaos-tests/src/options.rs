@@ -88,11 +88,11 @@ impl Options {
 
     /// The machines that faults may hit.
     pub fn victims<'a>(&self, machines: &'a [Machine]) -> impl Iterator<Item = &'a Machine> {
-        let is_meant = |machine: &&Machine| {
+        let is_selected = |machine: &&Machine| {
             let mut beginnings = self.victims.iter();
             self.victims.is_empty() || beginnings.any(|begins| machine.name.starts_with(begins))
         };
-        machines.iter().filter(is_meant)
+        machines.iter().filter(is_selected)
     }
 }
 

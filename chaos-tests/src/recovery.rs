@@ -11,7 +11,7 @@ use crate::options::Options;
 use crate::world::populate;
 use chaos_store::{Exits, NetworkModel, Seeds, Story, Summary, Violation, patience, simulation, step};
 use clap::ValueEnum;
-use operator::{Operator, Order, Site};
+use operator::{Operator, PowerAction, Site};
 use std::fmt;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -67,10 +67,10 @@ pub(crate) fn run(options: &Options, recovery: Recovery) -> Summary {
             Ok(false) => {}
             Err(violation) => break Some(violation),
         }
-        for order in site.take_orders() {
-            match order {
-                Order::SwitchOff(name) => sim.crash(name),
-                Order::SwitchOn(name) => sim.bounce(name),
+        for action in site.take_power_actions() {
+            match action {
+                PowerAction::SwitchOff(name) => sim.crash(name),
+                PowerAction::SwitchOn(name) => sim.bounce(name),
             }
         }
     };

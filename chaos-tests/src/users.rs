@@ -32,24 +32,24 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 const RETRY: Duration = Duration::from_millis(200);
 /// How often a waiting user checks whether the faults are over.
-const LOOK: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The state that a user wants for a workload.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Wanted {
+pub(crate) struct DesiredWorkload {
     pub(crate) replicas: i32,
     pub(crate) image: String,
 }
 
 /// Kind and name, with the desired state. `None` means that the object should be gone.
-pub(crate) type Desired = BTreeMap<(&'static str, String), Option<Wanted>>;
+pub(crate) type Desired = BTreeMap<(&'static str, String), Option<DesiredWorkload>>;
 
 /// The desired state of all users.
 #[derive(Debug, Clone, Default)]
 pub struct DesiredStates(Arc<Mutex<Desired>>);
 
 impl DesiredStates {
-    pub(crate) fn set(&self, kind: &'static str, name: &str, wanted: Option<Wanted>) {
+    pub(crate) fn set(&self, kind: &'static str, name: &str, wanted: Option<DesiredWorkload>) {
         let mut desired = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         desired.insert((kind, name.to_owned()), wanted);
     }
@@ -97,7 +97,7 @@ impl User {
     async fn think(&self, from: u64, to: u64) {
         let until = Instant::now() + Duration::from_millis(self.random.below(from..to));
         while self.board.working() && Instant::now() < until {
-            sleep_until(until.min(Instant::now() + LOOK)).await;
+            sleep_until(until.min(Instant::now() + POLL_INTERVAL)).await;
         }
     }
 
@@ -105,7 +105,10 @@ impl User {
     /// response may have been lost.
     async fn retry(&self, what: &str, ask: impl AsyncFn() -> anyhow::Result<()>) {
         while self.board.stage() < Stage::Done {
-            let asked = timeout(call_limit(), ask()).await.context("no answer").flatten();
+            let asked = timeout(call_limit(), ask())
+                .await
+                .context("no response")
+                .flatten();
             match asked {
                 Ok(()) => return,
                 Err(error) => tracing::debug!(user = self.name, what, ?error, "a request failed"),

@@ -33,7 +33,7 @@ const AFTERMATH: Duration = Duration::from_secs(5);
 const LIMIT: Duration = Duration::from_secs(1_800);
 /// After slow responses, an API server waits up to 24 s instead of 8 s before it gives up on the store
 /// (`apiserver/README.md`, "A cache that has lost the store serves nothing").
-const AFTER_SLOW_ANSWERS: Duration = Duration::from_secs(16);
+const AFTER_SLOW_RESPONSES: Duration = Duration::from_secs(16);
 /// The nodes' runtimes are compared every so many steps.
 const COMPARE_EVERY: u64 = 50;
 const USERS: &str = "users";
@@ -89,7 +89,7 @@ pub fn run(options: Options) -> Report {
     let environment = options.trouble.environment;
     let names: Vec<&'static str> = machines.iter().map(|machine| machine.name).collect();
     let network_model = NetworkModel::new(options.seed, environment, &names, &[USERS]);
-    let progress = Progress::new(stall_limit(&environment)).with_grace(AFTER_SLOW_ANSWERS);
+    let progress = Progress::new(stall_limit(&environment)).with_grace(AFTER_SLOW_RESPONSES);
     let mut sim = simulation(options.seed, patience(LIMIT, 1_000), Duration::from_millis(2));
     let directory = Arc::new(Directory::new(&machines));
     let (board, exits) = (Board::default(), Exits::default());
@@ -138,7 +138,7 @@ pub fn run(options: Options) -> Report {
     let (_, recorded) = history.take();
     let sessions = sessions.take();
     let (mut revision, mut changes, mut failovers) = (0, Vec::new(), Failovers::default());
-    let judged = RevisionHistory::of(&recorded).and_then(|revision_history| {
+    let checked = RevisionHistory::of(&recorded).and_then(|revision_history| {
         revision = revision_history.last();
         changes = invariants::changes(&revision_history);
         if environment.is_lan() {
@@ -152,14 +152,14 @@ pub fn run(options: Options) -> Report {
         invariants::check(&changes, &sessions, excuses)?;
         // If the world was cut short, users may know revisions that no recorder has received.
         if violation.is_none() {
-            invariants::answers::check(&changes, &calls.borrow())?;
+            invariants::responses::check(&changes, &calls.borrow())?;
         }
         Ok(())
     });
     // A safety violation explains more than a liveness violation that follows from it.
     let weaker = |found: &Violation| found.class == Class::Liveness;
     if violation.as_ref().is_none_or(weaker) {
-        violation = judged.err().or(violation);
+        violation = checked.err().or(violation);
     }
     let ending = Ending::new(
         violation,
@@ -216,8 +216,8 @@ pub(crate) fn populate(
 }
 
 /// The observer's users, who measure progress.
-fn sentinels(seeds: &Seeds, directory: &Directory, board: &Board, progress: &Progress) -> Working {
-    let mut working = Working::default();
+fn sentinels(seeds: &Seeds, directory: &Directory, board: &Board, progress: &Progress) -> UserTasks {
+    let mut working = UserTasks::default();
     for api in directory.apis.clone() {
         let (env, progress) = (seeds.env(), progress.clone());
         let user = Identity {
@@ -238,8 +238,8 @@ fn users_of(
     (seeds, network_model): (&Seeds, &NetworkModel),
     directory: &Directory,
     (board, desired, sessions, calls): (&Board, &DesiredStates, &Sessions, &Calls),
-) -> Working {
-    let mut working = Working::default();
+) -> UserTasks {
+    let mut working = UserTasks::default();
     let user = |name: String, config: kubeclient::ClientConfig| {
         let env = seeds.env_in(network_model, USERS);
         Identity {
@@ -350,9 +350,9 @@ fn faults_of(
 
 /// Users that haven't started: tasks can only be created inside the simulation.
 #[derive(Default)]
-struct Working(Vec<std::pin::Pin<Box<dyn Future<Output = ()>>>>);
+struct UserTasks(Vec<std::pin::Pin<Box<dyn Future<Output = ()>>>>);
 
-impl Working {
+impl UserTasks {
     fn add(&mut self, user: impl Future<Output = ()> + 'static) {
         self.0.push(Box::pin(user));
     }

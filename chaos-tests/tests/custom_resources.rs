@@ -55,7 +55,7 @@ fn a_webhook_that_fails_open_is_detected() {
         false,
     );
     assert!(
-        text.contains("no object is created without its webhook's answer"),
+        text.contains("no object is created without its webhook's response"),
         "{text}"
     );
 }

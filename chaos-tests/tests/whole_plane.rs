@@ -161,7 +161,7 @@ fn a_roll_out_ignores_pods_that_are_about_to_be_deleted() {
 }
 
 #[test]
-fn answers_agree_with_the_store_when_its_connections_are_reset() {
+fn responses_agree_with_the_store_when_its_connections_are_reset() {
     let faults = "--faults resets=1 --victims store --fault-pace-ms 500 --trouble-ms 8000";
     let arguments = format!("--seed 1 --topology single-external --nodes 1 {faults} --editors 8 {NO_USERS}");
     kept(&arguments);

@@ -27,13 +27,13 @@ pub struct DeploymentController {
     deployments: Cache<Deployment>,
     sets: Cache<ReplicaSet>,
     pods: Cache<Pod>,
-    sabotage: InjectedBug,
+    injected_bug: InjectedBug,
 }
 
 impl DeploymentController {
-    pub fn new(informers: &Informers, sabotage: InjectedBug) -> Self {
+    pub fn new(informers: &Informers, injected_bug: InjectedBug) -> Self {
         Self {
-            sabotage,
+            injected_bug,
             deployments: informers.of(),
             sets: informers.of(),
             pods: informers.of(),
@@ -90,7 +90,7 @@ impl Controller for DeploymentController {
         let Some(mut deployment) = self.deployments.get(key) else {
             return Plan::nothing();
         };
-        if self.sabotage.is(support::Bug::RolloutTakesAll) {
+        if self.injected_bug.is(support::Bug::RolloutTakesAll) {
             take_all(Arc::make_mut(&mut deployment));
         }
         plan(&Observed {

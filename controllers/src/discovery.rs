@@ -131,12 +131,12 @@ struct Version {
     #[serde(default)]
     freshness: Option<String>,
     #[serde(default)]
-    resources: Vec<Listed>,
+    resources: Vec<ResourceDiscovery>,
 }
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Listed {
+struct ResourceDiscovery {
     resource: String,
     response_kind: Option<Kind>,
     scope: String,

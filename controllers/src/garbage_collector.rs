@@ -36,14 +36,14 @@ const CONCURRENT_LISTS: usize = 16;
 
 pub struct GarbageCollector {
     monitor: Arc<Monitor>,
-    sabotage: InjectedBug,
+    injected_bug: InjectedBug,
 }
 
 impl GarbageCollector {
     pub fn new(monitor: &Arc<Monitor>, env: &Env) -> Self {
         Self {
             monitor: Arc::clone(monitor),
-            sabotage: env.sabotage,
+            injected_bug: env.sabotage,
         }
     }
 
@@ -146,10 +146,12 @@ impl Controller for GarbageCollector {
     fn sync<'a>(&'a self, key: &'a Key, context: &'a Context) -> BoxFuture<'a, Result<Plan, SyncError>> {
         Box::pin(async move {
             let is_complete = self.monitor.is_complete();
-            if self.sabotage.is(support::Bug::GarbageStays) {
+            if self.injected_bug.is(support::Bug::GarbageStays) {
                 return Ok(Plan::nothing());
             }
-            let Some((item, mut dependents)) = self.monitor.read(|graph| graph.look(&key.name)) else {
+            let Some((item, mut dependents)) =
+                self.monitor.read(|graph| graph.item_with_dependents(&key.name))
+            else {
                 return Ok(Plan::nothing());
             };
             if plan::orphans_dependents(&item) {

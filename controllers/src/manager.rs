@@ -87,8 +87,8 @@ impl ControllerManager {
             let (informers, runners) = (Arc::clone(&informers), runners.clone());
             move |led_for| {
                 informers
-                    .trouble()
-                    .or_else(|| runners.iter().find_map(|runner| runner.trouble(led_for)))
+                    .degraded()
+                    .or_else(|| runners.iter().find_map(|runner| runner.degraded(led_for)))
             }
         });
         election

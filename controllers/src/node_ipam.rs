@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn a_range_with_an_unanswered_assignment_is_not_assigned_again() {
+    fn a_range_with_an_unconfirmed_assignment_is_not_assigned_again() {
         let range = ClusterRange::parse("10.244.0.0/16", 24).unwrap();
         let mut remembered = PendingCidrs::new();
         assert_eq!(

@@ -50,7 +50,7 @@ impl ResourceClaimController {
             return Plan::nothing();
         };
         let claims = self.claims.list_namespace(&key.namespace);
-        plan::of_pod(&pod, &claims, |template| {
+        plan::for_pod(&pod, &claims, |template| {
             self.templates.get(&Key::new(&key.namespace, template))
         })
     }
@@ -72,7 +72,7 @@ impl ResourceClaimController {
             Some(pod).filter(|pod| pod.metadata.uid() == owner.uid)
         });
         let is_settled = self.is_settled(key, &claim);
-        let mut plan = plan::of_claim(&claim, &gone, owner.as_deref(), is_settled);
+        let mut plan = plan::for_claim(&claim, &gone, owner.as_deref(), is_settled);
         if !is_settled {
             plan.schedule_requeue(SETTLED);
         }
@@ -116,7 +116,7 @@ fn key(prefix: &str, namespace: &str, name: &str) -> Key {
     Key::new(namespace, &format!("{prefix}{name}"))
 }
 
-fn of_pod(pod: &Pod) -> Key {
+fn pod_key(pod: &Pod) -> Key {
     key(OF_POD, pod.metadata.namespace(), pod.metadata.name())
 }
 
@@ -133,7 +133,7 @@ impl Controller for ResourceClaimController {
             };
             let mut keys = Vec::new();
             if change.new.as_ref().is_some_and(|pod| pod_state::is_active(pod)) {
-                keys.push(of_pod(pod));
+                keys.push(pod_key(pod));
             }
             // When a pod ends or is replaced, its claims may have become unused.
             let replaced = change.old.as_ref().map(|pod| pod.metadata.uid())
@@ -162,7 +162,7 @@ impl Controller for ResourceClaimController {
                 let users = pods.iter().filter(|pod| {
                     !pod_state::node(pod).is_empty() && plan::claim_names(pod).any(|claim| claim == name)
                 });
-                keys.extend(users.map(|pod| of_pod(pod)));
+                keys.extend(users.map(|pod| pod_key(pod)));
             }
             keys
         });
@@ -174,7 +174,7 @@ impl Controller for ResourceClaimController {
             let name = template.metadata.name();
             let pods = pods.list_namespace(template.metadata.namespace());
             let waiting = pods.iter().filter(|pod| plan::uses_template(pod, name));
-            waiting.map(|pod| of_pod(pod)).collect()
+            waiting.map(|pod| pod_key(pod)).collect()
         });
     }
 

@@ -210,7 +210,8 @@ impl TaintEvictionController {
     fn loads(&self) -> Arc<Loads> {
         let mut kept = self.loads.lock().unwrap_or_else(PoisonError::into_inner);
         kept.take_if(|(since, _)| since.elapsed() >= RECHECK);
-        let (_, loads) = kept.get_or_insert_with(|| (Instant::now(), Arc::new(Loads::of(&self.pods.list()))));
+        let (_, loads) =
+            kept.get_or_insert_with(|| (Instant::now(), Arc::new(Loads::from_pods(&self.pods.list()))));
         Arc::clone(loads)
     }
 }

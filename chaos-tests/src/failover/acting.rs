@@ -3,7 +3,7 @@
 
 use super::Lost;
 use crate::invariants::{
-    Change, DEPLOYMENTS, LEASES, Objects, PODS, conditions, holder, is_going, number, text,
+    Change, DEPLOYMENTS, LEASES, Objects, PODS, conditions, holder, is_terminating, number, text,
 };
 use chaos_store::Failovers;
 use serde_json::Value;
@@ -15,7 +15,7 @@ pub(super) fn scheduler(lost: &Lost, found: &mut Failovers) {
     };
     let waiting = objects(lost, PODS, taken, |pod| {
         // There may be no room for the pod, whoever schedules it.
-        let waits = text(pod, "/spec/nodeName").is_empty() && !is_going(pod) && !is_unschedulable(pod);
+        let waits = text(pod, "/spec/nodeName").is_empty() && !is_terminating(pod) && !is_unschedulable(pod);
         waits.then_some(())
     });
     let binds = |change: &&Change| {
@@ -33,7 +33,7 @@ pub(super) fn controllers(lost: &Lost, found: &mut Failovers) {
     };
     let waiting = objects(lost, DEPLOYMENTS, taken, |deployment| {
         let (wanted, observed) = generations(deployment);
-        (wanted > observed && !is_going(deployment)).then_some(wanted)
+        (wanted > observed && !is_terminating(deployment)).then_some(wanted)
     });
     let observes = |change: &&Change| {
         let observed = change.after.as_ref().map_or(0, |after| generations(after).1);
@@ -68,12 +68,12 @@ fn is_of(holder: &str, machine: &str) -> bool {
 /// Applies `wanted` to the objects under a key prefix, as they were at this change after the loss.
 fn objects<T>(
     lost: &Lost,
-    folder: &str,
+    prefix: &str,
     at: usize,
     wanted: impl Fn(&Value) -> Option<T>,
 ) -> BTreeMap<String, T> {
     let past = lost.before.iter().chain(&lost.after[..=at]);
-    let objects = Objects::of(past, folder).0.into_iter();
+    let objects = Objects::after(past, prefix).0.into_iter();
     objects
         .filter_map(|(key, object)| Some((key, wanted(&object)?)))
         .collect()

@@ -3,13 +3,13 @@
 //! Only ReplicaSets count that had all their pods bound, and that users left unchanged until long afterwards.
 
 use super::{Lost, NODE_AWAY};
-use crate::invariants::{Change, Objects, PODS, REPLICA_SETS, is_going, number, text};
+use crate::invariants::{Change, Objects, PODS, REPLICA_SETS, is_terminating, number, text};
 use chaos_store::Failovers;
 use serde_json::Value;
 
 pub(super) fn pods(lost: &Lost, found: &mut Failovers) {
-    let sets = Objects::of(lost.before, REPLICA_SETS);
-    let pods = Objects::of(lost.before, PODS);
+    let sets = Objects::after(lost.before, REPLICA_SETS);
+    let pods = Objects::after(lost.before, PODS);
     for (key, set) in &sets.0 {
         let (wanted, uid) = (replicas(set), text(set, "/metadata/uid"));
         let of_it = pods.0.values().filter(|pod| is_of(pod, uid) && counts(pod));
@@ -37,7 +37,7 @@ fn replaced<'a>(lost: &Lost<'a>, before: &Objects, (uid, wanted): (&str, usize))
     let mut pods = Objects(before.0.clone());
     lost.after.iter().find(|change| {
         if change.is_of(PODS) {
-            pods.follow(change);
+            pods.apply(change);
         }
         let back = lost.incident.ended.is_some_and(|ended| ended <= change.at);
         let on_others = pods.0.values().filter(|pod| {
@@ -59,7 +59,7 @@ fn node(pod: &Value) -> &str {
 /// Whether the pod is neither being deleted nor finished.
 fn counts(pod: &Value) -> bool {
     let ended = matches!(text(pod, "/status/phase"), "Succeeded" | "Failed");
-    !ended && !is_going(pod)
+    !ended && !is_terminating(pod)
 }
 
 fn is_of(pod: &Value, uid: &str) -> bool {

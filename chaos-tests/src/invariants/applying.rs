@@ -87,7 +87,7 @@ mod tests {
         json!({"data": data, "metadata": {"managedFields": managed}})
     }
 
-    fn judged(before: &[(&str, &str, &str)], after: &[(&str, &str, &str)]) -> bool {
+    fn accepts(before: &[(&str, &str, &str)], after: &[(&str, &str, &str)]) -> bool {
         let change = Change {
             revision: 7,
             at: Duration::ZERO,
@@ -101,9 +101,9 @@ mod tests {
     #[test]
     fn an_apply_changes_one_field_and_keeps_its_owner() {
         let before = [("a", "1", "a"), ("b", "1", "b")];
-        assert!(judged(&before, &[("a", "2", "a"), ("b", "1", "b")]));
-        assert!(!judged(&before, &[("a", "2", "a"), ("b", "0", "b")]));
-        assert!(!judged(&before, &[("a", "2", "a")]));
-        assert!(!judged(&before, &[("a", "2", "a"), ("b", "1", "a")]));
+        assert!(accepts(&before, &[("a", "2", "a"), ("b", "1", "b")]));
+        assert!(!accepts(&before, &[("a", "2", "a"), ("b", "0", "b")]));
+        assert!(!accepts(&before, &[("a", "2", "a")]));
+        assert!(!accepts(&before, &[("a", "2", "a"), ("b", "1", "a")]));
     }
 }

@@ -11,7 +11,7 @@ pub(super) fn check(changes: &[Change]) -> Result<(), Violation> {
     let mut nodes = Objects::default();
     for change in changes {
         if change.is_of(NODES) {
-            nodes.follow(change);
+            nodes.apply(change);
         }
         if !change.is_of(PODS) {
             continue;

@@ -13,12 +13,12 @@ pub(super) fn check(changes: &[Change]) -> Result<(), Violation> {
     let mut pods = Objects::default();
     for change in changes {
         if change.is_of(NODES) {
-            nodes.follow(change);
+            nodes.apply(change);
         }
         if !change.is_of(PODS) {
             continue;
         }
-        pods.follow(change);
+        pods.apply(change);
         let bound = change
             .after
             .as_ref()

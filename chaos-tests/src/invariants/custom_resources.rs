@@ -34,9 +34,9 @@ pub(super) fn check(changes: &[Change], troubled_at: Option<Duration>) -> Result
             continue;
         };
         there.insert(&change.key);
-        let broken = |promise: &str, what: String| {
+        let broken = |invariant: &str, what: String| {
             let at = format!("revision {}: {}", change.revision, change.key);
-            Err(Violation::safety(promise, format!("{at}: {what}")))
+            Err(Violation::safety(invariant, format!("{at}: {what}")))
         };
         if text(boat, "/spec/flag") != FLAG || boat.pointer("/spec/ballast").is_some() {
             return broken("a custom resource matches its schema", boat.to_string());
@@ -45,8 +45,8 @@ pub(super) fn check(changes: &[Change], troubled_at: Option<Duration>) -> Result
         // Once every server knows the webhook, none forgets it.
         let guarded = guarded_at.is_some_and(|known| untroubled(known) && change.at > known);
         if guarded && change.before.is_none() && !text(boat, &label).is_empty() {
-            let what = "its webhook never answers".to_owned();
-            return broken("no object is created without its webhook's answer", what);
+            let what = "its webhook never responds".to_owned();
+            return broken("no object is created without its webhook's response", what);
         }
         if untroubled(change.at) && there.len() > PLACES {
             let what = format!("{} boats, {BERTHS} allows {PLACES}", there.len());

@@ -29,12 +29,12 @@ pub(super) fn check(changes: &[Change]) -> Result<(), Violation> {
             continue;
         }
         let silent = renewed_at(after).duration_since(renewed_at(before));
-        let promised = duration(before);
-        if silent < promised {
+        let lease_duration = duration(before);
+        if silent < lease_duration {
             return Err(Violation::safety(
                 "a lease is taken over only after it has expired",
                 format!(
-                    "{} at revision {}: from {old} to {new} after {silent:?} of {promised:?}",
+                    "{} at revision {}: from {old} to {new} after {silent:?} of {lease_duration:?}",
                     change.key, change.revision
                 ),
             ));

@@ -5,7 +5,7 @@
 //! responsible for pods that are lost with a node. Scaling down isn't a roll-out either: there, the desired number
 //! falls first.
 
-use super::{Change, DEPLOYMENTS, Objects, PODS, REPLICA_SETS, conditions, is_going, number, text};
+use super::{Change, DEPLOYMENTS, Objects, PODS, REPLICA_SETS, conditions, is_terminating, number, text};
 use chaos_store::Violation;
 use serde_json::Value;
 
@@ -18,15 +18,15 @@ pub(super) fn check<'a>(changes: impl Iterator<Item = &'a Change>) -> Result<(),
     let mut pods = Objects::default();
     for change in changes {
         if change.is_of(DEPLOYMENTS) {
-            deployments.follow(change);
+            deployments.apply(change);
         } else if change.is_of(REPLICA_SETS) {
-            sets.follow(change);
+            sets.apply(change);
         } else if change.is_of(PODS) {
             let was = change.before.as_ref().is_some_and(is_available);
             let is = change.after.as_ref().is_some_and(is_available);
-            pods.follow(change);
+            pods.apply(change);
             if let (true, false, Some(pod)) = (was, is, &change.before) {
-                judge(change, pod, &deployments, &sets, &pods)?;
+                check_availability(change, pod, &deployments, &sets, &pods)?;
             }
         }
     }
@@ -37,11 +37,11 @@ pub(super) fn check<'a>(changes: impl Iterator<Item = &'a Change>) -> Result<(),
 fn is_available(pod: &Value) -> bool {
     let ready =
         |condition: &Value| text(condition, "/type") == "Ready" && text(condition, "/status") == "True";
-    conditions(pod).any(ready) && !is_going(pod)
+    conditions(pod).any(ready) && !is_terminating(pod)
 }
 
 /// Called when a pod became unavailable: checks that enough others are left.
-fn judge(
+fn check_availability(
     change: &Change,
     pod: &Value,
     deployments: &Objects,
@@ -52,7 +52,7 @@ fn judge(
     let Some(deployment) = deployments.0.get(&format!("{DEPLOYMENTS}default/{app}")) else {
         return Ok(());
     };
-    if is_going(deployment) {
+    if is_terminating(deployment) {
         return Ok(());
     }
     let wanted = number(deployment, "/spec/replicas");

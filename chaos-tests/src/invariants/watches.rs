@@ -7,7 +7,7 @@ use super::Change;
 use crate::users::Session;
 use chaos_store::Violation;
 
-const PROMISE: &str = "a watch reports every change once and in order";
+const INVARIANT: &str = "a watch reports every change once and in order";
 
 pub(super) fn check(changes: &[Change], sessions: &[Session]) -> Result<(), Violation> {
     // A watch may have received events that no recorder had received when the world ended.
@@ -19,7 +19,7 @@ pub(super) fn check(changes: &[Change], sessions: &[Session]) -> Result<(), Viol
             .iter()
             .filter(|change| change.revision > session.from && change.revision <= until)
             .filter_map(|change| {
-                let name = change.key.strip_prefix(session.folder)?;
+                let name = change.key.strip_prefix(session.prefix)?;
                 Some((change.revision, name, change.after.is_none()))
             })
             .collect();
@@ -36,10 +36,10 @@ pub(super) fn check(changes: &[Change], sessions: &[Session]) -> Result<(), Viol
                 .position(|(wanted, events)| wanted != events)
                 .unwrap_or_else(|| wanted.len().min(events.len()));
             return Err(Violation::safety(
-                PROMISE,
+                INVARIANT,
                 format!(
                     "{} of {} from {} to {until}: event {at} should be {:?}, but was {:?}",
-                    session.folder,
+                    session.prefix,
                     session.api,
                     session.from,
                     wanted.get(at),

@@ -27,7 +27,7 @@ use std::time::Duration;
 use support::{Env, Random};
 use tokio::time::{sleep, timeout};
 
-const LOOK: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const CALL: Duration = Duration::from_secs(2);
 /// The time within which a condition must be met. It exceeds the backoff of any client.
 const BOUND: Duration = Duration::from_secs(90);
@@ -37,7 +37,7 @@ const LOST: &str = "lost";
 const NEW: &str = "new";
 
 /// An action on a machine, carried out after the current step.
-pub(super) enum Order {
+pub(super) enum PowerAction {
     SwitchOff(&'static str),
     SwitchOn(&'static str),
 }
@@ -47,7 +47,7 @@ pub(super) struct Site {
     hardware: BTreeMap<&'static str, Hardware>,
     directory: Arc<Directory>,
     exits: Exits,
-    orders: RefCell<Vec<Order>>,
+    power_actions: RefCell<Vec<PowerAction>>,
     story: RefCell<Vec<String>>,
 }
 
@@ -61,13 +61,13 @@ impl Site {
             hardware,
             directory,
             exits,
-            orders: RefCell::default(),
+            power_actions: RefCell::default(),
             story: RefCell::default(),
         }
     }
 
-    pub(super) fn take_orders(&self) -> Vec<Order> {
-        self.orders.take()
+    pub(super) fn take_power_actions(&self) -> Vec<PowerAction> {
+        self.power_actions.take()
     }
 
     pub(super) fn story(&self) -> Vec<String> {
@@ -80,17 +80,17 @@ impl Site {
 
     async fn switch_off(&self, machines: &[&'static str]) {
         self.note(&format!("{} lose power", machines.join(" ")));
-        self.orders
+        self.power_actions
             .borrow_mut()
-            .extend(machines.iter().map(|name| Order::SwitchOff(name)));
-        sleep(LOOK).await;
+            .extend(machines.iter().map(|name| PowerAction::SwitchOff(name)));
+        sleep(POLL_INTERVAL).await;
     }
 
     fn switch_on(&self, machines: &[&'static str]) {
         self.note(&format!("{} start", machines.join(" ")));
-        self.orders
+        self.power_actions
             .borrow_mut()
-            .extend(machines.iter().map(|name| Order::SwitchOn(name)));
+            .extend(machines.iter().map(|name| PowerAction::SwitchOn(name)));
     }
 
     fn running_pods(&self) -> BTreeSet<String> {
@@ -233,8 +233,8 @@ impl Operator {
             for (api, names) in &lists {
                 let has = |history: &str| names.iter().find(|name| name.starts_with(history));
                 if let (Some(lost), Some(new)) = (has(LOST), has(new)) {
-                    let promise = "old servers never mix with a recovered cluster";
-                    return Err(Violation::safety(promise, format!("{api} lists {lost} and {new}")).into());
+                    let invariant = "old servers never mix with a recovered cluster";
+                    return Err(Violation::safety(invariant, format!("{api} lists {lost} and {new}")).into());
                 }
             }
             let stopped = self.stopped.borrow();
@@ -244,7 +244,7 @@ impl Operator {
                 .iter()
                 .find(|(_, names)| !names.iter().any(|name| name == new));
             ensure!(stale.is_none(), "an API server doesn't list {new}: {stale:?}");
-            ensure!(!lists.is_empty(), "no API server answers");
+            ensure!(!lists.is_empty(), "no API server responds");
             Ok(())
         };
         self.eventually("a recovery shuts out the servers that it replaces", shut_out)
@@ -334,7 +334,7 @@ impl Operator {
                     format!("not within {bound:?}: {complaint:#}"),
                 ));
             }
-            sleep(LOOK).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 

@@ -26,7 +26,7 @@ pub async fn apply(user: User) {
         let asked = api.patch(APPLIED, &manager, &patch);
         let applied = timeout(super::call_limit(), async { anyhow::Ok(asked.await?) })
             .await
-            .context("no answer")
+            .context("no response")
             .flatten();
         if let Err(error) = applied {
             tracing::debug!(user = user.name, ?error, "the apply failed");

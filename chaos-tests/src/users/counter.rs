@@ -16,7 +16,7 @@ pub async fn count(user: User) {
     while user.board.working() {
         let step = timeout(super::call_limit(), add_one(&api, &user.name))
             .await
-            .context("no answer")
+            .context("no response")
             .flatten();
         if let Err(error) = step {
             tracing::debug!(user = user.name, ?error, "the write failed");

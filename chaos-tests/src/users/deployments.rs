@@ -1,7 +1,7 @@
 //! Users with one Deployment each. One kind creates, scales, rolls out, deletes and recreates it; the other leaves it
 //! alone.
 
-use super::{User, Wanted, unless};
+use super::{DesiredWorkload, User, unless};
 use k8s_openapi::api::apps::v1::Deployment;
 use kube::api::{Api, DeleteParams, Patch, PatchParams, PostParams};
 use serde_json::{Value, json};
@@ -12,7 +12,7 @@ const KIND: &str = "Deployment";
 pub async fn deploy(user: User) {
     let api: Api<Deployment> = Api::default_namespaced(user.client.clone());
     let mut version = 1;
-    let mut wanted = Wanted {
+    let mut wanted = DesiredWorkload {
         replicas: 3,
         image: "web:1".to_owned(),
     };
@@ -37,7 +37,7 @@ pub async fn deploy(user: User) {
 /// Creates a Deployment once and leaves it alone.
 pub async fn leave_alone(user: User) {
     let api: Api<Deployment> = Api::default_namespaced(user.client.clone());
-    let wanted = Wanted {
+    let wanted = DesiredWorkload {
         replicas: 4,
         image: "web:1".to_owned(),
     };
@@ -46,7 +46,7 @@ pub async fn leave_alone(user: User) {
 
 /// Always requests the whole desired state, because a response may have been lost, or the object may have been
 /// written by somebody else.
-async fn ask(user: &User, api: &Api<Deployment>, wanted: Option<&Wanted>) {
+async fn ask(user: &User, api: &Api<Deployment>, wanted: Option<&DesiredWorkload>) {
     user.desired.set(KIND, &user.name, wanted.cloned());
     let Some(wanted) = wanted else {
         return user
@@ -70,7 +70,7 @@ async fn ask(user: &User, api: &Api<Deployment>, wanted: Option<&Wanted>) {
     .await;
 }
 
-fn change_of(wanted: &Wanted) -> Value {
+fn change_of(wanted: &DesiredWorkload) -> Value {
     json!({"spec": {
         "replicas": wanted.replicas,
         "template": {"spec": {"containers": [{
@@ -81,7 +81,7 @@ fn change_of(wanted: &Wanted) -> Value {
     }})
 }
 
-fn deployment(name: &str, wanted: &Wanted) -> Value {
+fn deployment(name: &str, wanted: &DesiredWorkload) -> Value {
     json!({
         "metadata": {"name": name},
         "spec": {

@@ -36,7 +36,7 @@ pub(crate) enum Reply {
     /// The UID of the object that is gone.
     Deleted(String),
     /// The request was rejected with a status code below 500, so nothing was changed.
-    Refused(u16),
+    Rejected(u16),
     Unknown,
 }
 
@@ -89,7 +89,7 @@ impl Editor {
                 let replacing = self.api.replace(TALLY, &parameters, &tally);
                 self.call(TALLY, Edit::Replace(version), replacing, object).await;
             }
-            Reply::Refused(404) => self.create(TALLY, json!([])).await,
+            Reply::Rejected(404) => self.create(TALLY, json!([])).await,
             _ => {}
         }
     }
@@ -106,7 +106,7 @@ impl Editor {
         let patch = Patch::<()>::Json(serde_json::from_value(operations).expect("a JSON patch"));
         let parameters = PatchParams::default();
         let patching = self.api.patch(LIST, &parameters, &patch);
-        if self.call(LIST, Edit::Patch(mark), patching, object).await == Reply::Refused(404) {
+        if self.call(LIST, Edit::Patch(mark), patching, object).await == Reply::Rejected(404) {
             self.create(LIST, json!(["example.com/first"])).await;
         }
     }
@@ -148,8 +148,8 @@ impl Editor {
             returned: Duration::MAX,
         });
         let reply = match timeout(call_limit(), request).await {
-            Ok(Ok(answer)) => reply_of(answer),
-            Ok(Err(kube::Error::Api(status))) if status.code < 500 => Reply::Refused(status.code),
+            Ok(Ok(response)) => reply_of(response),
+            Ok(Err(kube::Error::Api(status))) if status.code < 500 => Reply::Rejected(status.code),
             _ => Reply::Unknown,
         };
         let call = &mut self.calls.borrow_mut()[place];

@@ -1,6 +1,6 @@
 //! A user of a StatefulSet who scales it and rolls it out. Each ordinal may run only once.
 
-use super::{User, Wanted, unless};
+use super::{DesiredWorkload, User, unless};
 use k8s_openapi::api::apps::v1::StatefulSet;
 use kube::api::{Api, Patch, PatchParams, PostParams};
 use serde_json::json;
@@ -11,7 +11,7 @@ const KIND: &str = "StatefulSet";
 pub async fn keep_ordinals(user: User) {
     let api: Api<StatefulSet> = Api::default_namespaced(user.client.clone());
     let mut version = 1;
-    let mut wanted = Wanted {
+    let mut wanted = DesiredWorkload {
         replicas: 2,
         image: "db:1".to_owned(),
     };
@@ -53,7 +53,7 @@ pub async fn keep_ordinals(user: User) {
     ask(&user, &api, &wanted).await;
 }
 
-async fn ask(user: &User, api: &Api<StatefulSet>, wanted: &Wanted) {
+async fn ask(user: &User, api: &Api<StatefulSet>, wanted: &DesiredWorkload) {
     user.desired.set(KIND, &user.name, Some(wanted.clone()));
     let patch = Patch::Merge(json!({"spec": {
         "replicas": wanted.replicas,

@@ -21,7 +21,7 @@ const PAUSE: Duration = Duration::from_millis(300);
 pub struct Session {
     pub api: &'static str,
     /// The resource's key prefix in the store.
-    pub folder: &'static str,
+    pub prefix: &'static str,
     /// The version after which the watch started.
     pub from: i64,
     /// Version, name, and whether the object was deleted, in order.
@@ -64,7 +64,7 @@ fn version(text: Option<&String>) -> i64 {
     text.and_then(|text| text.parse().ok()).unwrap_or(0)
 }
 
-async fn watch<K>(user: &User, objects: Api<K>, api: &'static str, folder: &'static str, sessions: &Sessions)
+async fn watch<K>(user: &User, objects: Api<K>, api: &'static str, prefix: &'static str, sessions: &Sessions)
 where
     K: kube::Resource + Clone + Debug + DeserializeOwned + Send + 'static,
 {
@@ -80,7 +80,7 @@ where
                 }
             }
         }
-        from = listen(user, &objects, (api, folder), from, sessions).await;
+        from = listen(user, &objects, (api, prefix), from, sessions).await;
         sleep(PAUSE).await;
     }
 }
@@ -89,7 +89,7 @@ where
 async fn listen<K>(
     user: &User,
     objects: &Api<K>,
-    (api, folder): (&'static str, &'static str),
+    (api, prefix): (&'static str, &'static str),
     from: i64,
     sessions: &Sessions,
 ) -> i64
@@ -98,7 +98,7 @@ where
 {
     let session = sessions.begin(Session {
         api,
-        folder,
+        prefix,
         from,
         events: Vec::new(),
         bookmark: from,

@@ -92,10 +92,10 @@ impl Metrics {
                 .await;
         }
         if let Some(source) = &metric.pods {
-            return of_pods(&source.metric, namespace, pods, context).await;
+            return read_pods_metric(&source.metric, namespace, pods, context).await;
         }
         if let Some(source) = &metric.object {
-            return of_object(&source.metric, &source.described_object, namespace, context).await;
+            return read_object_metric(&source.metric, &source.described_object, namespace, context).await;
         }
         let Some(source) = &metric.external else {
             return Err(format!("unknown metric source type {:?}", metric.type_));
@@ -160,9 +160,9 @@ fn sample(
 ) -> Option<(String, Sample)> {
     let mut value: i64 = 0;
     let mut any = false;
-    for of in &item.containers {
-        if container.is_none_or(|name| name == of.name) {
-            value = value.saturating_add(quantity::milli(of.usage.get(resource)?));
+    for usage in &item.containers {
+        if container.is_none_or(|name| name == usage.name) {
+            value = value.saturating_add(quantity::milli(usage.usage.get(resource)?));
             any = true;
         }
     }
@@ -179,7 +179,7 @@ fn sample(
     })
 }
 
-async fn of_pods(
+async fn read_pods_metric(
     metric: &MetricIdentifier,
     namespace: &str,
     pods: &[Arc<Pod>],
@@ -211,7 +211,7 @@ async fn of_pods(
     Ok(Reading::Pods(samples))
 }
 
-async fn of_object(
+async fn read_object_metric(
     metric: &MetricIdentifier,
     object: &CrossVersionObjectReference,
     namespace: &str,

@@ -61,7 +61,7 @@ impl NodeUsage {
         let nodes: BTreeSet<String> = pods.iter().map(|pod| pod_state::node(pod).to_owned()).collect();
         let nodes = nodes.into_iter().filter(|node| !node.is_empty());
         let results: Vec<Result<Samples, String>> = stream::iter(nodes)
-            .map(|node| async move { self.of_node(&node, resource, container, pods, context).await })
+            .map(|node| async move { self.node_samples(&node, resource, container, pods, context).await })
             .buffered(CONCURRENT_SCRAPES)
             .collect()
             .await;
@@ -83,7 +83,7 @@ impl NodeUsage {
         }
     }
 
-    async fn of_node(
+    async fn node_samples(
         &self,
         node: &str,
         resource: &str,
@@ -166,12 +166,15 @@ fn sample(
     pod: &Pod,
 ) -> Option<Sample> {
     let metric = if resource == "cpu" { CPU } else { MEMORY };
-    let mine = last.values.iter().filter(|([name, namespace, of, in_pod], _)| {
-        name == metric
-            && namespace == pod.metadata.namespace()
-            && of == pod.metadata.name()
-            && container.is_none_or(|container| container == in_pod)
-    });
+    let mine = last
+        .values
+        .iter()
+        .filter(|([name, namespace, pod_name, in_pod], _)| {
+            name == metric
+                && namespace == pod.metadata.namespace()
+                && pod_name == pod.metadata.name()
+                && container.is_none_or(|container| container == in_pod)
+        });
     let (mut sum, mut any) = (0.0, false);
     let window = before.map(|before| last.at.duration_since(before.at));
     for (key, value) in mine {
@@ -201,7 +204,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn cpu_is_what_was_used_between_two_looks() {
+    fn cpu_is_what_was_used_between_two_scrapes() {
         let text = |seconds: &str| {
             format!(
                 "# TYPE container_cpu_usage_seconds_total counter\n\

@@ -52,7 +52,7 @@ struct Recommendation {
 pub fn plan(observed: &Observed, history: &mut History) -> Plan {
     let autoscaler = observed.autoscaler.as_ref();
     let spec = &autoscaler.spec;
-    let mut status = Status::of(autoscaler, observed.now);
+    let mut status = Status::new(autoscaler, observed.now);
     let mut actions = Vec::new();
     let target = match &observed.target {
         Ok(target) => target,
@@ -252,7 +252,8 @@ fn propose(
         ..MetricStatus::default()
     };
     if let Some(source) = &metric.resource {
-        let (proposal, current) = of_resource(&source.name, None, &source.target, reading, replicas)?;
+        let (proposal, current) =
+            propose_for_resource(&source.name, None, &source.target, reading, replicas)?;
         let name = named(&source.name, "resource", &source.target);
         let resource = ResourceMetricStatus {
             name: source.name.clone(),
@@ -266,7 +267,8 @@ fn propose(
     }
     if let Some(source) = &metric.container_resource {
         let container = Some(source.container.as_str());
-        let (proposal, current) = of_resource(&source.name, container, &source.target, reading, replicas)?;
+        let (proposal, current) =
+            propose_for_resource(&source.name, container, &source.target, reading, replicas)?;
         let name = named(&source.name, "container resource", &source.target);
         let resource = ContainerResourceMetricStatus {
             name: source.name.clone(),
@@ -283,7 +285,9 @@ fn propose(
         let failed = |error: String| format!("failed to get pods metric value: {error}");
         let pod_target = PodTarget::Value(milli(source.target.average_value.as_ref()));
         let samples = samples(reading).map_err(failed)?;
-        let proposal = replicas.of_pods(samples, &pod_target, false).map_err(failed)?;
+        let proposal = replicas
+            .for_pod_target(samples, &pod_target, false)
+            .map_err(failed)?;
         let pods = PodsMetricStatus {
             metric: source.metric.clone(),
             current: average(proposal.value),
@@ -297,7 +301,7 @@ fn propose(
     if let Some(source) = &metric.object {
         let failed = |error| format!("failed to get object metric value: {error}");
         let (proposal, current) =
-            of_value(&source.target, reading, replicas, status_replicas).map_err(failed)?;
+            propose_for_value(&source.target, reading, replicas, status_replicas).map_err(failed)?;
         let object = ObjectMetricStatus {
             metric: source.metric.clone(),
             described_object: source.described_object.clone(),
@@ -319,7 +323,8 @@ fn propose(
             source.metric.name
         )
     };
-    let (proposal, current) = of_value(&source.target, reading, replicas, status_replicas).map_err(failed)?;
+    let (proposal, current) =
+        propose_for_value(&source.target, reading, replicas, status_replicas).map_err(failed)?;
     let external = ExternalMetricStatus {
         metric: source.metric.clone(),
         current,
@@ -356,7 +361,7 @@ fn samples(reading: &Result<Reading, String>) -> Result<super::metrics::Samples,
     }
 }
 
-fn of_resource(
+fn propose_for_resource(
     resource: &str,
     container: Option<&str>,
     target: &MetricTarget,
@@ -379,7 +384,9 @@ fn of_resource(
     };
     let failed = |error: String| format!("failed to get {resource} {what}: {error}");
     let samples = samples(reading).map_err(failed)?;
-    let proposal = replicas.of_pods(samples, &pod_target, cpu).map_err(failed)?;
+    let proposal = replicas
+        .for_pod_target(samples, &pod_target, cpu)
+        .map_err(failed)?;
     let current = MetricValueStatus {
         average_utilization: proposal.utilization,
         average_value: Some(amount(proposal.value, resource == "memory")),
@@ -388,7 +395,7 @@ fn of_resource(
     Ok((proposal, current))
 }
 
-fn of_value(
+fn propose_for_value(
     target: &MetricTarget,
     reading: &Result<Reading, String>,
     replicas: &Replicas<'_>,

@@ -116,7 +116,7 @@ impl Replicas<'_> {
     ///
     /// # Errors
     /// Fails if there are no pods, or none has usable metrics.
-    pub fn of_pods(
+    pub fn for_pod_target(
         &self,
         mut samples: Samples,
         pod_target: &PodTarget,
@@ -278,24 +278,24 @@ pub fn requests(
             .iter()
             .flatten()
             .filter(|container| container.restart_policy.as_deref() == Some("Always"));
-        let mut asked = spec
+        let mut selected = spec
             .containers
             .iter()
             .chain(sidecars)
-            .filter(|of| container.is_none_or(|container| container == of.name))
+            .filter(|candidate| container.is_none_or(|container| container == candidate.name))
             .peekable();
-        if let (Some(container), None) = (container, asked.peek()) {
+        if let (Some(container), None) = (container, selected.peek()) {
             return Err(format!("container {container} not found in Pod {name}"));
         }
         let mut sum = 0;
-        for of in asked {
-            let requests = of
+        for candidate in selected {
+            let requests = candidate
                 .resources
                 .as_ref()
                 .and_then(|resources| resources.requests.as_ref());
             let amount = requests.and_then(|requests| requests.get(resource));
             let amount = amount.ok_or_else(|| {
-                let container = &of.name;
+                let container = &candidate.name;
                 format!("missing request for {resource} in container {container} of Pod {name}")
             })?;
             sum = quantity::milli(&amount.0).saturating_add(sum);

@@ -14,7 +14,7 @@ pub struct Status<'a> {
 }
 
 impl<'a> Status<'a> {
-    pub fn of(autoscaler: &'a HorizontalPodAutoscaler, now: Timestamp) -> Self {
+    pub fn new(autoscaler: &'a HorizontalPodAutoscaler, now: Timestamp) -> Self {
         Self {
             autoscaler,
             now,

@@ -174,7 +174,7 @@ fn pods_that_are_not_measured_count_against_the_change() {
 
 #[test]
 fn what_can_not_be_measured_is_told_and_changes_nothing() {
-    let missing = Err("unable to get metrics for resource cpu: nobody answers".to_owned());
+    let missing = Err("unable to get metrics for resource cpu: no node responds".to_owned());
     let plan = look(
         &autoscaler(json!({})),
         pods(2, &json!({})),
@@ -184,7 +184,7 @@ fn what_can_not_be_measured_is_told_and_changes_nothing() {
     assert_eq!(size(&plan), None);
     assert_eq!(
         story(&plan)[0],
-        "event FailedGetResourceMetric: failed to get cpu utilization: unable to get metrics for resource cpu: nobody answers"
+        "event FailedGetResourceMetric: failed to get cpu utilization: unable to get metrics for resource cpu: no node responds"
     );
     let silent = json!({"spec": {"containers": [{"name": "c"}]}});
     let plan = look(

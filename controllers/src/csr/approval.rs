@@ -40,7 +40,7 @@ pub enum Permission {
 
 pub fn verdict(request: &CertificateSigningRequest, owners: &Owners) -> Verdict {
     let spec = &request.spec;
-    let Some(signer) = Signer::of(spec).filter(|_| status::awaits_approval(request)) else {
+    let Some(signer) = Signer::from_spec(spec).filter(|_| status::awaits_approval(request)) else {
         return Verdict::Ignore;
     };
     let Ok(content) = signer.check(spec) else {

@@ -41,7 +41,7 @@ pub enum ValidationError {
 
 impl Signer {
     /// The signer that the CSR names, or `None` if it isn't built in.
-    pub fn of(spec: &CertificateSigningRequestSpec) -> Option<Self> {
+    pub fn from_spec(spec: &CertificateSigningRequestSpec) -> Option<Self> {
         match spec.signer_name.as_str() {
             "kubernetes.io/kube-apiserver-client" => Some(Self::Client),
             "kubernetes.io/kube-apiserver-client-kubelet" => Some(Self::KubeletClient),

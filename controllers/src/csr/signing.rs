@@ -27,7 +27,7 @@ pub fn plan(
     max_validity: Duration,
     now: Timestamp,
 ) -> Result<Plan, TlsError> {
-    let Some(signer) = Signer::of(&request.spec).filter(|_| status::awaits_signature(request)) else {
+    let Some(signer) = Signer::from_spec(&request.spec).filter(|_| status::awaits_signature(request)) else {
         return Ok(Plan::nothing());
     };
     let updated = match signer.check(&request.spec) {

@@ -37,7 +37,7 @@ pub struct Desired {
 impl Desired {
     /// Resolves defaults and percentages.
     /// Source: `deployment/util.ResolveFenceposts`, `MaxUnavailable`, `MaxSurge`, `HasProgressDeadline` (1.36).
-    pub fn of(spec: &DeploymentSpec) -> Self {
+    pub fn from_spec(spec: &DeploymentSpec) -> Self {
         let replicas = spec.replicas.unwrap_or(1).max(0);
         let strategy = spec.strategy.as_ref();
         let rolling = strategy.and_then(|strategy| strategy.type_.as_deref()) != Some("Recreate");

@@ -30,7 +30,7 @@ pub fn plan(observed: &Observed) -> Plan {
     if !claimed.actions.is_empty() {
         return claimed.actions.into();
     }
-    let desired = Desired::of(spec);
+    let desired = Desired::from_spec(spec);
     let revisions = Revisions::sort(spec, claimed.owned);
     let mut plan = Plan::nothing().with_event_owner(deployment);
     status::write(&mut plan, observed, &desired, &revisions);
@@ -87,7 +87,7 @@ fn clean_up(spec: &DeploymentSpec, revisions: &Revisions) -> Vec<Action> {
         .filter(|set| !set.metadata.is_terminating())
         .collect();
     let surplus = alive.len().saturating_sub(usize::try_from(limit).unwrap_or(0));
-    alive.sort_by_key(|set| revision::of(&set.metadata));
+    alive.sort_by_key(|set| revision::number(&set.metadata));
     alive
         .into_iter()
         .take(surplus)

@@ -31,7 +31,7 @@ const NOT_COPIED: [&str; 6] = [
 const HISTORY_LENGTH: usize = 2000;
 
 /// The revision number of an object, or zero.
-pub fn of(meta: &ObjectMeta) -> i64 {
+pub fn number(meta: &ObjectMeta) -> i64 {
     meta.annotation(REVISION)
         .and_then(|text| text.parse().ok())
         .unwrap_or(0)
@@ -39,7 +39,7 @@ pub fn of(meta: &ObjectMeta) -> i64 {
 
 fn next(old: &[Arc<ReplicaSet>]) -> i64 {
     old.iter()
-        .map(|set| of(&set.metadata))
+        .map(|set| number(&set.metadata))
         .max()
         .unwrap_or(0)
         .saturating_add(1)

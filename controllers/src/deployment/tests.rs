@@ -344,8 +344,8 @@ fn a_deployment_of_no_pods_tells_no_scaling() {
 }
 
 #[test]
-fn a_refused_replica_set_is_told_in_the_condition() {
-    let refused = Observed {
+fn a_rejected_replica_set_is_told_in_the_condition() {
+    let rejected = Observed {
         deployment: Arc::new(deployment(
             1,
             "v1",
@@ -356,7 +356,7 @@ fn a_refused_replica_set_is_told_in_the_condition() {
         failed: Some("exceeded quota".into()),
         now: now(),
     };
-    let plan = plan(&refused);
+    let plan = plan(&rejected);
     let written = plan.actions.iter().find_map(|action| match action {
         Action::UpdateStatus(body) => Some(&body.value["status"]["conditions"]),
         _ => None,

@@ -35,7 +35,7 @@ impl Graph {
     }
 
     /// Returns the object with this uid and its dependents.
-    pub fn look(&self, uid: &str) -> Option<(Item, Vec<Item>)> {
+    pub fn item_with_dependents(&self, uid: &str) -> Option<(Item, Vec<Item>)> {
         let item = self.items.get(uid)?.clone();
         Some((item, self.dependents_of(uid)))
     }
@@ -54,32 +54,32 @@ impl Graph {
             .as_ref()
             .map(|meta| meta.owners().to_vec())
             .unwrap_or_default();
-        let mut look = Vec::new();
+        let mut affected = Vec::new();
         if old_owners != meta.owners() {
             for owner in &old_owners {
                 self.unlink(&owner.uid, &uid);
                 // An owner in foreground deletion may have been waiting for the removal of this reference.
-                look.extend(self.waiting(owner));
+                affected.extend(self.waiting(owner));
             }
             for owner in meta.owners() {
                 self.dependents
                     .entry(owner.uid.clone())
                     .or_default()
                     .insert(uid.clone());
-                look.extend(self.waiting(owner));
+                affected.extend(self.waiting(owner));
             }
             // If an owner is unknown or being deleted, this object may have to be deleted.
             let doubtful = |owner: &OwnerReference| self.state(&owner.uid) != Some(OwnerState::Present);
             if meta.owners().iter().any(doubtful) {
-                look.push(uid.clone());
+                affected.push(uid.clone());
             }
         }
         let was_leaving = before.as_ref().is_some_and(|meta| meta.is_terminating());
         let has_hold = meta.has_finalizer(FOREGROUND) || meta.has_finalizer(ORPHAN);
         if meta.is_terminating() && has_hold {
-            look.push(uid.clone());
+            affected.push(uid.clone());
             if !was_leaving && meta.has_finalizer(FOREGROUND) {
-                look.extend(self.dependents.get(&uid).into_iter().flatten().cloned());
+                affected.extend(self.dependents.get(&uid).into_iter().flatten().cloned());
             }
         }
         let item = Item {
@@ -87,7 +87,7 @@ impl Graph {
             meta,
         };
         self.items.insert(uid, item);
-        look
+        affected
     }
 
     /// Removes an object. Its dependents may have to be deleted, and owners may have been waiting for it.
@@ -95,12 +95,12 @@ impl Graph {
         let Some(item) = self.items.remove(uid) else {
             return Vec::new();
         };
-        let mut look: Vec<String> = self.dependents.get(uid).into_iter().flatten().cloned().collect();
+        let mut affected: Vec<String> = self.dependents.get(uid).into_iter().flatten().cloned().collect();
         for owner in item.meta.owners() {
             self.unlink(&owner.uid, uid);
-            look.extend(self.waiting(owner));
+            affected.extend(self.waiting(owner));
         }
-        look
+        affected
     }
 
     fn waiting(&self, owner: &OwnerReference) -> Option<String> {

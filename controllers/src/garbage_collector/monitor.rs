@@ -30,12 +30,12 @@ pub struct Monitor {
 #[derive(Default)]
 struct State {
     resources: Resources,
-    watched: BTreeMap<ResourceType, Watched>,
+    watched: BTreeMap<ResourceType, ResourceWatch>,
     discovered: bool,
     refresher: Option<AbortOnDropHandle<()>>,
 }
 
-struct Watched {
+struct ResourceWatch {
     informer: Informer<PartialObjectMeta<DynamicObject>>,
     _task: AbortOnDropHandle<()>,
 }
@@ -141,7 +141,7 @@ impl Monitor {
         state.discovered = true;
     }
 
-    fn watch(&self, resource: &ResourceType, queue: Queue<Key>) -> Watched {
+    fn watch(&self, resource: &ResourceType, queue: Queue<Key>) -> ResourceWatch {
         let api_resource = ApiResource {
             group: resource.group.clone(),
             version: resource.version.clone(),
@@ -159,17 +159,17 @@ impl Monitor {
                 let change = changes.recv().await;
                 let handled = panics::contain("event handler", || {
                     let mut graph = graph.lock().unwrap_or_else(PoisonError::into_inner);
-                    let mut look = Vec::new();
+                    let mut affected = Vec::new();
                     let uid = |object: &PartialObjectMeta<DynamicObject>| object.metadata.uid().to_owned();
                     let new_uid = change.new.as_deref().map(uid);
                     let is_there = new_uid.is_some();
                     if let Some(old) = change.old.as_deref()
                         && new_uid.as_deref() != Some(old.metadata.uid())
                     {
-                        look.extend(graph.remove(old.metadata.uid()));
+                        affected.extend(graph.remove(old.metadata.uid()));
                     }
                     if let Some(new) = &change.new {
-                        look.extend(graph.apply(&resource, Arc::new(relevant(&new.metadata))));
+                        affected.extend(graph.apply(&resource, Arc::new(relevant(&new.metadata))));
                     }
                     drop(graph);
                     let namespace = change.key.split_once('/').map_or("", |(namespace, _)| namespace);
@@ -178,7 +178,7 @@ impl Monitor {
                         (true, false) => counts.add(namespace, &counted_as, -1),
                         _ => {}
                     }
-                    look.into_iter().for_each(|uid| queue.add(Key::cluster(&uid)));
+                    affected.into_iter().for_each(|uid| queue.add(Key::cluster(&uid)));
                 });
                 if let Err(error) = handled {
                     let (kind, key) = (&resource.kind, &change.key);
@@ -186,13 +186,13 @@ impl Monitor {
                 }
             }
         });
-        Watched {
+        ResourceWatch {
             informer,
             _task: AbortOnDropHandle::new(task),
         }
     }
 
-    fn forget(&self, resource: &ResourceType, watched: &Watched, queue: &Queue<Key>) {
+    fn forget(&self, resource: &ResourceType, watched: &ResourceWatch, queue: &Queue<Key>) {
         let mut graph = self.graph.lock().unwrap_or_else(PoisonError::into_inner);
         let counted_as = name_of(resource);
         for object in watched.informer.store().list() {

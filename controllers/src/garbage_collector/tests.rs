@@ -23,7 +23,7 @@ fn leaving(finalizer: &str) -> Value {
 
 /// The plan for `uid`; owners that the graph doesn't know are absent.
 fn fate(graph: &Graph, uid: &str) -> Vec<String> {
-    let (item, dependents) = graph.look(uid).unwrap();
+    let (item, dependents) = graph.item_with_dependents(uid).unwrap();
     let owners = item
         .meta
         .owners()

@@ -123,15 +123,15 @@ fn a_service_that_needs_no_balancer_any_more_loses_its_addresses() {
 #[test]
 fn ports_of_machines_pods_and_other_services_are_not_taken_away() {
     let ssh = service("git", 22, json!({}));
-    let refused = plan(&observed(&ssh));
-    assert!(given(&refused).is_empty());
+    let rejected = plan(&observed(&ssh));
+    assert!(given(&rejected).is_empty());
     assert_eq!(
-        story(&refused)[1],
+        story(&rejected)[1],
         "event PortConflict: Ports of the load balancer are taken: port 22/TCP on node n1 by the machine itself; \
          port 22/TCP on node n2 by the machine itself"
     );
     assert_eq!(
-        plan(&observed(&after(&refused))),
+        plan(&observed(&after(&rejected))),
         Plan::nothing(),
         "it is told once"
     );
@@ -156,9 +156,9 @@ fn of_two_services_with_one_port_the_first_has_it_until_it_goes() {
     let new = service("new", 80, json!({"metadata": {"creationTimestamp": ago(5)}}));
     let mut world = observed(&new);
     world.services.push(Arc::clone(&old));
-    let refused = plan(&world);
+    let rejected = plan(&world);
     assert_eq!(
-        story(&refused)[1],
+        story(&rejected)[1],
         "event PortConflict: Ports of the load balancer are taken: port 80/TCP by Service default/old"
     );
     let mut first = observed(&old);
@@ -168,7 +168,7 @@ fn of_two_services_with_one_port_the_first_has_it_until_it_goes() {
     let served = after(&plan(&observed(&new)));
     first.services = vec![Arc::clone(&old), served];
     assert!(given(&plan(&first)).is_empty());
-    let gone = observed(&after(&refused));
+    let gone = observed(&after(&rejected));
     assert_eq!(given(&plan(&gone)), ["10.0.0.1", "10.0.0.2"]);
 }
 

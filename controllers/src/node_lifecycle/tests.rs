@@ -243,13 +243,13 @@ fn a_taint_that_was_not_written_needs_no_second_turn() {
         ],
         &lost(&["a", "b"]),
     );
-    let turn = eviction("b", world.at - Duration::from_secs(1));
-    world.evicted.insert(":".into(), turn.clone());
+    let pending = eviction("b", world.at - Duration::from_secs(1));
+    world.evicted.insert(":".into(), pending.clone());
     assert_eq!(
         taints(&world),
         ["b: unreachable NoSchedule, unreachable NoExecute"]
     );
-    assert_eq!(plan(&world).evicting[":"], turn, "the turn keeps its time");
+    assert_eq!(plan(&world).evicting[":"], pending, "the eviction keeps its time");
 }
 
 #[test]

@@ -23,7 +23,7 @@ const RECHECK_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Creates the claims of a pod, writes their names to the pod's status, and reserves claims with devices for a pod
 /// that was bound without the scheduler.
-pub(super) fn of_pod(
+pub(super) fn for_pod(
     pod: &Pod,
     claims: &Claims,
     template: impl Fn(&str) -> Option<Arc<ResourceClaimTemplate>>,
@@ -157,7 +157,7 @@ fn base_name(pod: &str, claim: &str) -> String {
 /// it if it was generated for a pod that has ended.
 ///
 /// `gone` holds the uids of pods that no longer use it. `owner` is the pod it was generated for, if that exists.
-pub(super) fn of_claim(
+pub(super) fn for_claim(
     claim: &ResourceClaim,
     gone: &BTreeSet<String>,
     owner: Option<&Pod>,

@@ -1,6 +1,6 @@
 //! Plans for pods and claims, by their actions.
 
-use super::plan::{of_claim, of_pod};
+use super::plan::{for_claim, for_pod};
 use crate::action::{Action, Plan};
 use crate::testing::{merged, object, owned_by, pod, story};
 use k8s_openapi::api::core::v1::Pod;
@@ -42,7 +42,7 @@ fn in_use(users: &[&str]) -> Value {
 }
 
 fn plan(pod: &Pod, claims: &[Arc<ResourceClaim>]) -> Plan {
-    of_pod(pod, claims, |name| Some(template()).filter(|_| name == "gpu"))
+    for_pod(pod, claims, |name| Some(template()).filter(|_| name == "gpu"))
 }
 
 #[test]
@@ -137,7 +137,7 @@ fn a_pod_bound_without_the_scheduler_reserves_a_claim_that_has_devices() {
 
 fn released(claim: &ResourceClaim, gone: &[&str], owner: Option<&Pod>, is_settled: bool) -> Plan {
     let gone: BTreeSet<String> = gone.iter().map(|name| format!("uid-{name}")).collect();
-    of_claim(claim, &gone, owner, is_settled)
+    for_claim(claim, &gone, owner, is_settled)
 }
 
 #[test]

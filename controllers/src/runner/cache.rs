@@ -2,7 +2,7 @@
 
 use crate::object::{Key, MetaView, Object};
 use futures::future::BoxFuture;
-use kubeclient::{Change, Informer, Store, Trouble};
+use kubeclient::{Change, Degraded, Informer, Store};
 use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::watch;
 
@@ -109,7 +109,7 @@ pub(super) trait AnyCache: Send + Sync {
     fn wait_for(&self, key: Key, expectation: Expectation) -> BoxFuture<'static, ()>;
     /// Passes every object to the handlers again.
     fn replay(&self);
-    fn trouble(&self) -> Option<Trouble>;
+    fn degraded(&self) -> Option<Degraded>;
     fn is_unreadable(&self, key: &str) -> bool;
 }
 
@@ -170,8 +170,8 @@ impl<K: Object> AnyCache for Cache<K> {
         })
     }
 
-    fn trouble(&self) -> Option<Trouble> {
-        self.0.informer.as_ref()?.trouble()
+    fn degraded(&self) -> Option<Degraded> {
+        self.0.informer.as_ref()?.degraded()
     }
 
     fn is_unreadable(&self, key: &str) -> bool {

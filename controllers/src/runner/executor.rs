@@ -76,15 +76,15 @@ struct ObjectResponse {
 pub struct Executor {
     client: Client,
     events: EventRecorder,
-    sabotage: InjectedBug,
+    injected_bug: InjectedBug,
 }
 
 impl Executor {
-    pub fn new(client: Client, events: EventRecorder, sabotage: InjectedBug) -> Self {
+    pub fn new(client: Client, events: EventRecorder, injected_bug: InjectedBug) -> Self {
         Self {
             client,
             events,
-            sabotage,
+            injected_bug,
         }
     }
 
@@ -255,7 +255,7 @@ impl Executor {
     async fn delete(&self, deletion: &Deletion, fence: &Fence) -> Result<Written, ExecuteError> {
         let target = &deletion.target;
         let params = DeleteParams {
-            grace_period_seconds: if self.sabotage.is(support::Bug::DeletesByForce) {
+            grace_period_seconds: if self.injected_bug.is(support::Bug::DeletesByForce) {
                 Some(0)
             } else {
                 deletion.grace_seconds

@@ -5,7 +5,7 @@ use crate::object::{Key, Object, ResourceType};
 use futures::future::join_all;
 use kube::Api;
 use kube::runtime::watcher;
-use kubeclient::{Informer, Trouble};
+use kubeclient::{Degraded, Informer};
 use std::any::Any;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -85,8 +85,8 @@ impl Informers {
     }
 
     /// The first problem that makes a cache unreliable, if there is one.
-    pub(crate) fn trouble(&self) -> Option<Trouble> {
-        self.entries().iter().find_map(|entry| entry.any.trouble())
+    pub(crate) fn degraded(&self) -> Option<Degraded> {
+        self.entries().iter().find_map(|entry| entry.any.degraded())
     }
 
     /// Whether a cached object of any kind with this key could only be partly deserialized.

@@ -97,13 +97,13 @@ mod tests {
         let gone = Action::delete(pod("web-0", None, json!({})).as_ref());
         let claim = json!({"metadata": {"name": "data-web-0", "namespace": "default"}});
         let claim = Action::create(object::<PersistentVolumeClaim>(claim).as_ref());
-        let refused = Some("exceeded quota");
+        let rejected = Some("exceeded quota");
         for (owner, action, failure, reason, message) in [
             (&set, &created, None, "SuccessfulCreate", "Created pod: web-0"),
             (
                 &set,
                 &created,
-                refused,
+                rejected,
                 "FailedCreate",
                 "Error creating: exceeded quota",
             ),
@@ -111,7 +111,7 @@ mod tests {
             (
                 &stateful,
                 &created,
-                refused,
+                rejected,
                 "FailedCreate",
                 "Create Pod web-0 in StatefulSet web failed error: exceeded quota",
             ),

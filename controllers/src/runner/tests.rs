@@ -103,11 +103,12 @@ fn a_plan_that_was_cut_is_continued_after_other_objects() {
 }
 
 #[test]
-fn a_refused_write_neither_ends_a_sweep_nor_slows_its_period() {
+fn a_rejected_write_neither_ends_a_sweep_nor_slows_its_period() {
     let (api, plans) = run(&["all"], |name, api| {
-        let refused = Action::DeletePath("/api/v1/namespaces/default/pods/missing".to_owned());
+        let rejected = Action::DeletePath("/api/v1/namespaces/default/pods/missing".to_owned());
         let mut plan = Plan::nothing();
-        plan.actions.sweep([refused].into_iter().chain(ensure(api, name)));
+        plan.actions
+            .sweep([rejected].into_iter().chain(ensure(api, name)));
         plan.schedule_requeue(Duration::from_secs(1));
         plan
     });

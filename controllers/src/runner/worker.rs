@@ -9,7 +9,7 @@ use super::{Context, Controller, SyncError};
 use crate::action::{Action, Plan};
 use crate::object::Key;
 use futures::future::join_all;
-use kubeclient::{Processing, Queue, Trouble};
+use kubeclient::{Degraded, Processing, Queue};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -61,8 +61,8 @@ impl Runner {
     }
 
     /// Reports a stalled work queue. Time as a standby doesn't count, because a standby processes no keys.
-    pub(crate) fn trouble(&self, led_for: Duration) -> Option<Trouble> {
-        Trouble::for_stalled_loop(self.controller.name(), self.queue.stalled_for().min(led_for))
+    pub(crate) fn degraded(&self, led_for: Duration) -> Option<Degraded> {
+        Degraded::for_stalled_loop(self.controller.name(), self.queue.stalled_for().min(led_for))
     }
 
     /// Processes keys until the future is dropped.

@@ -135,7 +135,7 @@ pub fn claim(
         .labels
         .get_or_insert_default()
         .extend(spec.selector.match_labels.clone().unwrap_or_default());
-    if Retention::of(spec).with_set {
+    if Retention::from_spec(spec).with_set {
         claim.metadata.owner_references = Some(vec![controller_reference::<StatefulSet>(&set.metadata)]);
     }
     claim.status = None;

@@ -202,7 +202,7 @@ fn replica(view: &View<'_>, history: &History, ordinal: i32, actions: &mut Actio
             return true;
         }
         if existing_claims(view, ordinal)
-            .any(|claim| retention::leaves(Retention::of(view.spec), claim, &name))
+            .any(|claim| retention::leaves(Retention::from_spec(view.spec), claim, &name))
         {
             return true;
         }
@@ -266,7 +266,7 @@ fn existing_claims<'v>(view: &'v View<'v>, ordinal: i32) -> impl Iterator<Item =
 
 /// Sets the owners of a pod's claims according to the current retention policy.
 fn own_claims(view: &View<'_>, ordinal: i32, pod: &Pod) -> Vec<Action> {
-    let (set, retention) = (view.observed.set.as_ref(), Retention::of(view.spec));
+    let (set, retention) = (view.observed.set.as_ref(), Retention::from_spec(view.spec));
     let stays = view.ordinals.contains(&ordinal);
     existing_claims(view, ordinal)
         .flat_map(|claim| retention::own(set, retention, claim, pod, stays))

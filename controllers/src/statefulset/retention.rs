@@ -18,7 +18,7 @@ pub struct Retention {
 }
 
 impl Retention {
-    pub fn of(spec: &StatefulSetSpec) -> Self {
+    pub fn from_spec(spec: &StatefulSetSpec) -> Self {
         let policy = spec.persistent_volume_claim_retention_policy.as_ref();
         let deletes = |when: Option<&String>| when.is_some_and(|when| when == "Delete");
         Self {

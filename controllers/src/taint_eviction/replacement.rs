@@ -46,7 +46,7 @@ pub fn is_possible(pod: &Pod, owner: &ReplicaSet, cluster: &ReplacementContext<'
         node_name: template().and_then(|spec| spec.node_name.clone()),
         ..spec.clone()
     };
-    let (taken, load) = (taken_domains(pod, spec, cluster), Load::of(pod, spec));
+    let (taken, load) = (taken_domains(pod, spec, cluster), Load::from_pod(pod, spec));
     cluster.nodes.iter().any(|node| {
         let is_taken = |(key, value): &(String, String)| node.metadata.label(key) == Some(value);
         node.metadata.name() != pod_state::node(pod)
@@ -138,13 +138,13 @@ fn containers(spec: &PodSpec) -> impl Iterator<Item = &Container> {
 }
 
 impl Loads {
-    pub fn of(pods: &[Arc<Pod>]) -> Self {
+    pub fn from_pods(pods: &[Arc<Pod>]) -> Self {
         let mut loads = Self::default();
         for pod in pods.iter().filter(|pod| !pod_state::is_finished(pod)) {
             if let Some(spec) = &pod.spec {
                 let of_node = loads.0.entry(pod_state::node(pod).to_owned()).or_default();
                 let sum = of_node.entry(spec.priority.unwrap_or(0)).or_default();
-                sum.add(&Load::of(pod, spec));
+                sum.add(&Load::from_pod(pod, spec));
             }
         }
         loads
@@ -180,7 +180,7 @@ impl Loads {
 }
 
 impl Load {
-    fn of(pod: &Pod, spec: &PodSpec) -> Self {
+    fn from_pod(pod: &Pod, spec: &PodSpec) -> Self {
         let mut requests = requests(pod, spec);
         requests.insert("pods".to_owned(), Quantity::from_int(1));
         let ports = containers(spec).flat_map(|container| container.ports.iter().flatten());

@@ -139,7 +139,7 @@ fn is_replaced(case: Case) -> bool {
         .map(|spec| object::<PersistentVolume>(json!({"metadata": {}, "spec": spec})));
     let cluster = ReplacementContext {
         nodes: &nodes,
-        loads: &Loads::of(&pods),
+        loads: &Loads::from_pods(&pods),
         volume_of: &|_| volume.clone(),
         pods_in: &|_| pods.clone(),
     };

@@ -117,7 +117,7 @@ impl Controller for ClaimProtection {
             let mut in_use = used(&self.pods.list_namespace(&key.namespace));
             if !in_use && claim.metadata.is_terminating() && claim.metadata.has_finalizer(OF_CLAIMS) {
                 // The cache may be stale, so list the pods from the API server before removing the finalizer.
-                in_use = used(&self.live.of(&context.client, &key.namespace).await?);
+                in_use = used(&self.live.list(&context.client, &key.namespace).await?);
             }
             Ok(protect(claim.as_ref(), OF_CLAIMS, in_use))
         })

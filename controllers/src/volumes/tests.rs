@@ -149,7 +149,7 @@ impl World {
 }
 
 #[test]
-fn a_claim_gets_a_folder_on_the_node_of_its_first_pod_and_the_folder_goes_with_it() {
+fn a_claim_gets_a_directory_on_the_node_of_its_first_pod_and_the_directory_goes_with_it() {
     let mut world = World::new();
     world.claim("data", json!({}));
     let told = world.settle();

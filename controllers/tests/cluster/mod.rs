@@ -22,7 +22,7 @@ pub struct Cluster {
     cancel: CancellationToken,
     etcd: Child,
     store_port: u16,
-    _folder: TempDir,
+    _directory: TempDir,
 }
 
 impl Drop for Cluster {
@@ -55,17 +55,17 @@ impl Cluster {
 
     pub async fn start() -> Self {
         let env = Env::production();
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let (store, peer) = (free_port(), free_port());
-        let etcd = start_etcd(folder.path(), store, peer);
-        let authority = CertificateAuthority::generate("kubernetes", env.clock.now()).unwrap();
+        let etcd = start_etcd(directory.path(), store, peer);
+        let ca = CertificateAuthority::generate("kubernetes", env.clock.now()).unwrap();
         let config = ApiServerConfig {
             listen: vec!["127.0.0.1:0".into()],
             advertise_address: "127.0.0.1".into(),
             advertise_port: None,
-            serving: Some(issue(&authority, &env, "apiserver", "trireme", Usage::Server)),
+            serving: Some(issue(&ca, &env, "apiserver", "trireme", Usage::Server)),
             static_tokens: std::collections::BTreeMap::new(),
-            client_ca_pem: authority.cert_pem().to_owned(),
+            client_ca_pem: ca.cert_pem().to_owned(),
             store: StoreConfig {
                 endpoints: vec![format!("127.0.0.1:{store}")],
                 tls: None,
@@ -91,23 +91,17 @@ impl Cluster {
         tokio::spawn(bound.run(cancel.clone()));
         let connect = ClientConfig {
             servers: vec![address.to_string()],
-            ca_pem: Some(authority.cert_pem().to_owned()),
-            credentials: Credentials::Certificate(issue(
-                &authority,
-                &env,
-                "admin",
-                "system:masters",
-                Usage::Client,
-            )),
+            ca_pem: Some(ca.cert_pem().to_owned()),
+            credentials: Credentials::Certificate(issue(&ca, &env, "admin", "system:masters", Usage::Client)),
             user_agent: "controllers-test".into(),
         };
         let client = kubeclient::client(&env, &connect).unwrap();
         let mut config = Config::new(connect, "test");
-        config.root_ca_pem = Some(authority.cert_pem().to_owned());
+        config.root_ca_pem = Some(ca.cert_pem().to_owned());
         config.cluster_cidr = Some("10.244.0.0/16".into());
         config.signing = Some(SigningConfig {
-            cert_pem: authority.cert_pem().to_owned(),
-            key_pem: authority.key_pem().to_owned(),
+            cert_pem: ca.cert_pem().to_owned(),
+            key_pem: ca.key_pem().to_owned(),
             duration: Duration::from_secs(3600),
         });
         let manager = ControllerManager::new(config, env).unwrap();
@@ -117,12 +111,12 @@ impl Cluster {
             cancel,
             etcd,
             store_port: store,
-            _folder: folder,
+            _directory: directory,
         }
     }
 }
 
-fn issue(authority: &CertificateAuthority, env: &Env, name: &str, group: &str, usage: Usage) -> Identity {
+fn issue(ca: &CertificateAuthority, env: &Env, name: &str, group: &str, usage: Usage) -> Identity {
     let request = CertificateRequest {
         common_name: name.to_owned(),
         organizations: vec![group.to_owned()],
@@ -130,13 +124,13 @@ fn issue(authority: &CertificateAuthority, env: &Env, name: &str, group: &str, u
         usage,
         validity: Duration::from_secs(24 * 3600),
     };
-    authority.issue(&request, env.clock.now()).unwrap()
+    ca.issue(&request, env.clock.now()).unwrap()
 }
 
-fn start_etcd(folder: &std::path::Path, client: u16, peer: u16) -> Child {
+fn start_etcd(directory: &std::path::Path, client: u16, peer: u16) -> Child {
     let url = |port: u16| format!("http://127.0.0.1:{port}");
     Command::new("/usr/bin/etcd")
-        .args(["--data-dir", folder.join("etcd").to_str().unwrap()])
+        .args(["--data-dir", directory.join("etcd").to_str().unwrap()])
         .args([
             "--listen-client-urls",
             &url(client),
@@ -161,8 +155,8 @@ fn start_etcd(folder: &std::path::Path, client: u16, peer: u16) -> Child {
 pub async fn wait<T, F: Future<Output = Option<T>>>(what: &str, mut ask: impl FnMut() -> F) -> T {
     let started = Instant::now();
     loop {
-        if let Some(answer) = ask().await {
-            return answer;
+        if let Some(response) = ask().await {
+            return response;
         }
         assert!(started.elapsed() < DEADLINE, "waited too long for {what}");
         tokio::time::sleep(Duration::from_millis(50)).await;

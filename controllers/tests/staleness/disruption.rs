@@ -1,6 +1,6 @@
 //! PodDisruptionBudgets: which evictions are allowed.
 
-use crate::scene::{Scene, running, so, text};
+use crate::scene::{Scene, require, running, text};
 use serde_json::{Value, json};
 use std::time::Duration;
 use test_api::{Api, World, ready, seeds};
@@ -61,13 +61,13 @@ fn story(seed: u64, bug: Option<&'static str>) {
             1 => (json!({"maxUnavailable": 1}), 3),
             _ => (json!({"minAvailable": "50%"}), 2),
         };
-        world.api.judge(move |write| {
-            let evicted = write.place.plural == "pods"
+        world.api.add_invariant(move |write| {
+            let evicted = write.key.plural == "pods"
                 && write.old.is_some_and(serves)
                 && write.new.is_none_or(|new| !serves(new));
-            let mut pods = write.objects.iter().filter(|(place, _)| place.plural == "pods");
+            let mut pods = write.objects.iter().filter(|(key, _)| key.plural == "pods");
             let left = pods.by_ref().filter(|(_, pod)| serves(pod)).count();
-            so(!evicted || left >= least, || {
+            require(!evicted || left >= least, || {
                 format!("{left} pods serve, {least} must")
             })
         });
@@ -87,7 +87,7 @@ fn story(seed: u64, bug: Option<&'static str>) {
         let mut scene = Scene::start(&world, &["disruption-controller"]);
         scene.also(replaces(world.clone()));
         let evictions = tokio::spawn(evicts(world.clone()));
-        scene.trouble(6000..18_000).await;
+        scene.run_with_faults(6000..18_000).await;
         evictions.abort();
         scene.heals(|api| is_settled(api, least)).await;
     });
@@ -99,7 +99,7 @@ fn is_settled(api: &Api, least: usize) -> Result<(), String> {
         .ok_or("no budget")?;
     let status = &budget["status"];
     let counts = status["currentHealthy"] == PODS && status["disruptionsAllowed"] == PODS - least;
-    so(counts && status["disruptedPods"].is_null(), || {
+    require(counts && status["disruptedPods"].is_null(), || {
         format!("all four counted: {status}")
     })
 }

@@ -1,6 +1,6 @@
 //! EndpointSlices and Endpoints list exactly the ready pods.
 
-use crate::scene::{Scene, so, text};
+use crate::scene::{Scene, require, text};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -27,20 +27,20 @@ fn addresses(slice: &Value) -> impl Iterator<Item = &str> {
 fn story(seed: u64) {
     World::run(seed, &[], None, |world| async move {
         let mut listed = BTreeSet::new();
-        world.api.judge(move |write| {
-            if write.place.plural != "endpointslices" {
+        world.api.add_invariant(move |write| {
+            if write.key.plural != "endpointslices" {
                 return Ok(());
             }
             let slices = write
                 .objects
                 .iter()
-                .filter(|(place, _)| place.plural == "endpointslices");
+                .filter(|(key, _)| key.plural == "endpointslices");
             let now: BTreeSet<&str> = slices.flat_map(|(_, slice)| addresses(slice)).collect();
             for (name, address) in STEADY {
                 if now.contains(address) {
                     listed.insert(name);
                 } else {
-                    so(!listed.contains(name), || {
+                    require(!listed.contains(name), || {
                         format!("{name} isn't reached any more")
                     })?;
                 }
@@ -61,7 +61,7 @@ fn story(seed: u64) {
         let controllers = &["endpointslice-controller", "endpoints-controller"];
         let scene = Scene::start(&world, controllers);
         for step in 0_u16..14 {
-            scene.trouble(50..2500).await;
+            scene.run_with_faults(50..2500).await;
             let name = format!("c{}", world.random.below(0..4));
             match world.random.below(0..4) {
                 0 => world.api.change(
@@ -106,12 +106,12 @@ fn is_complete(api: &Api) -> Result<(), String> {
     for address in slices.iter().flat_map(|slice| addresses(slice)) {
         *found.entry(address).or_insert(0) += 1;
     }
-    so(found == wanted, || format!("slices {found:?}, pods {wanted:?}"))?;
+    require(found == wanted, || format!("slices {found:?}, pods {wanted:?}"))?;
     let endpoints = api.get("endpoints", "default", "web").ok_or("no Endpoints")?;
     let subsets = endpoints["subsets"].as_array().into_iter().flatten();
     let legacy = subsets.flat_map(|subset| subset["addresses"].as_array().into_iter().flatten());
     let legacy: BTreeMap<&str, usize> = legacy.map(|address| (text(&address["ip"]), 1)).collect();
-    so(legacy == wanted, || {
+    require(legacy == wanted, || {
         format!("Endpoints {legacy:?}, pods {wanted:?}")
     })
 }

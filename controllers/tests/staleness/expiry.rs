@@ -1,6 +1,6 @@
 //! Objects are deleted when their time is over, unless it was extended.
 
-use crate::scene::{Scene, so, text};
+use crate::scene::{Scene, require, text};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::ByteString;
 use serde_json::{Value, json};
@@ -32,8 +32,8 @@ fn expires(object: &Value, plural: &str) -> Option<Timestamp> {
 fn story(seed: u64) {
     World::run(seed, &[], None, |world| async move {
         let clock = world.env().clock;
-        let judged = world.env().clock;
-        world.api.judge(move |write| {
+        let check_clock = world.env().clock;
+        world.api.add_invariant(move |write| {
             let leaves = |object: &Value| !object["metadata"]["deletionTimestamp"].is_null();
             let deleted = write
                 .old
@@ -41,26 +41,24 @@ fn story(seed: u64) {
             let Some(old) = deleted else {
                 return Ok(());
             };
-            let over = expires(old, write.place.plural).is_some_and(|at| at <= judged.now());
-            so(over, || {
-                format!("{} is deleted before its time", write.place.name)
-            })
+            let over = expires(old, write.key.plural).is_some_and(|at| at <= check_clock.now());
+            require(over, || format!("{} is deleted before its time", write.key.name))
         });
         let scene = Scene::start(&world, CONTROLLERS);
         for number in 0..6 {
             let name = format!("x{number}");
             let soon = clock.now() + SignedDuration::from_secs(2);
-            let place = json!({"name": name, "namespace": "kube-system"});
+            let metadata = json!({"name": name, "namespace": "kube-system"});
             world.api.create(
                 "secrets",
-                json!({"metadata": place, "type": "bootstrap.kubernetes.io/token", "data": {"expiration": encoded(soon)}}),
+                json!({"metadata": metadata, "type": "bootstrap.kubernetes.io/token", "data": {"expiration": encoded(soon)}}),
             );
             world.api.create(
                 "jobs",
-                json!({"metadata": place, "spec": {"ttlSecondsAfterFinished": 2, "template": {}}, "status": {"conditions": [
+                json!({"metadata": metadata, "spec": {"ttlSecondsAfterFinished": 2, "template": {}}, "status": {"conditions": [
                     {"type": "Complete", "status": "True", "lastTransitionTime": clock.now().to_string()}]}}),
             );
-            scene.trouble(0..3000).await;
+            scene.run_with_faults(0..3000).await;
             if world.chance(2) {
                 let later = clock.now() + SignedDuration::from_secs(3);
                 let data = json!({"data": {"expiration": encoded(later)}});
@@ -69,7 +67,7 @@ fn story(seed: u64) {
                 world.api.change("jobs", "kube-system", &name, spec);
             }
         }
-        scene.trouble(0..3000).await;
+        scene.run_with_faults(0..3000).await;
         scene
             .heals(|api| {
                 // A Job that only waits for its dependents counts as deleted here.
@@ -78,7 +76,7 @@ fn story(seed: u64) {
                     .into_iter()
                     .filter(|job| job["metadata"]["deletionTimestamp"].is_null());
                 let left = api.list("secrets").len() + jobs.count();
-                so(left == 0, || format!("{left} are left"))
+                require(left == 0, || format!("{left} are left"))
             })
             .await;
     });

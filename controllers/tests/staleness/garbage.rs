@@ -1,6 +1,6 @@
 //! Garbage collection: objects are deleted if and only if their owner is gone.
 
-use crate::scene::{Scene, agents, so, text};
+use crate::scene::{Scene, agents, require, text};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use test_api::{Api, Objects, World, Write, seeds};
@@ -33,12 +33,12 @@ fn by_uid<'a>(objects: &'a Objects, uid: &str) -> Option<&'a Value> {
 
 /// Dependents of owners that were deleted with `orphan`, by uid.
 #[derive(Default)]
-struct Judge {
+struct Checker {
     orphans: BTreeSet<String>,
 }
 
-impl Judge {
-    fn look(&mut self, write: &Write<'_>) -> Result<(), String> {
+impl Checker {
+    fn check(&mut self, write: &Write<'_>) -> Result<(), String> {
         let Some(old) = write.old else {
             return Ok(());
         };
@@ -57,16 +57,16 @@ impl Judge {
         if !deleted {
             return Ok(());
         }
-        so(!self.orphans.contains(uid), || {
-            format!("{} was to be an orphan", write.place.name)
+        require(!self.orphans.contains(uid), || {
+            format!("{} was to be an orphan", write.key.name)
         })?;
         let lives = |owner: &str| {
             by_uid(write.objects, owner)
                 .is_some_and(|owner| !leaves(owner) || !holds(owner, "foregroundDeletion"))
         };
         let living = owners(old).find(|owner| lives(owner));
-        so(living.is_none(), || {
-            format!("{} is deleted, its owner {living:?} lives", write.place.name)
+        require(living.is_none(), || {
+            format!("{} is deleted, its owner {living:?} lives", write.key.name)
         })
     }
 }
@@ -82,13 +82,13 @@ fn dependent(name: &str, owners: &[&Value]) -> Value {
 
 fn story(seed: u64) {
     World::run(seed, DISCOVERED, None, |world| async move {
-        let mut judge = Judge::default();
-        world.api.judge(move |write| judge.look(write));
+        let mut checker = Checker::default();
+        world.api.add_invariant(move |write| checker.check(write));
         let mut scene = Scene::start(&world, &["garbage-collector-controller"]);
         scene.also(agents(world.clone()));
         let mut sets: Vec<Value> = Vec::new();
         for step in 0..24 {
-            scene.trouble(0..1500).await;
+            scene.run_with_faults(0..1500).await;
             let some = |count: usize| usize::try_from(world.random.below(0..count as u64)).unwrap_or(0);
             if sets.len() < 2 {
                 // The name of one that is gone may be taken again.
@@ -136,9 +136,9 @@ fn nothing_is_left_over(api: &Api) -> Result<(), String> {
         .collect();
     for object in &all {
         let name = &object["metadata"]["name"];
-        so(!leaves(object), || format!("{name} has left"))?;
+        require(!leaves(object), || format!("{name} has left"))?;
         let lost = owners(object).find(|owner| !living.contains(owner));
-        so(lost.is_none(), || format!("{name} names an owner that is gone"))?;
+        require(lost.is_none(), || format!("{name} names an owner that is gone"))?;
     }
     Ok(())
 }

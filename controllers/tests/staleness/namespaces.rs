@@ -1,9 +1,9 @@
 //! Deletion of namespaces, and new ones with the same name.
 
-use crate::scene::{Scene, agents, so, text};
+use crate::scene::{Scene, agents, require, text};
 use serde_json::{Value, json};
 use std::time::Duration;
-use test_api::{Api, Faults, Place, World, Write, seeds};
+use test_api::{Api, Faults, ObjectKey, World, Write, seeds};
 use tokio::time::sleep;
 
 const DISCOVERED: &[&str] = &["pods", "configmaps", "serviceaccounts", "secrets"];
@@ -15,29 +15,29 @@ const ALL: &[&str] = &[
 /// Without other controllers, a namespace and its successor of the same name can have identical contents.
 const ALONE: &[&str] = &["namespace-controller"];
 
-fn look(write: &Write<'_>) -> Result<(), String> {
+fn check(write: &Write<'_>) -> Result<(), String> {
     let leaves = |object: &Value| !object["metadata"]["deletionTimestamp"].is_null();
-    if write.place.plural == "namespaces" && write.new.is_none() {
-        let name = &write.place.name;
-        let mut left = write.objects.keys().filter(|place| place.namespace == *name);
+    if write.key.plural == "namespaces" && write.new.is_none() {
+        let name = &write.key.name;
+        let mut left = write.objects.keys().filter(|key| key.namespace == *name);
         let left = left.next();
-        return so(left.is_none(), || format!("{name} is gone, {left:?} is left"));
+        return require(left.is_none(), || format!("{name} is gone, {left:?} is left"));
     }
     let deleted = write.old.is_some_and(|old| !leaves(old)) && write.new.is_none_or(leaves);
-    if !deleted || write.by == "users" || write.place.namespace.is_empty() {
+    if !deleted || write.by == "users" || write.key.namespace.is_empty() {
         return Ok(());
     }
-    let namespace = Place {
+    let namespace = ObjectKey {
         plural: "namespaces",
         namespace: String::new(),
-        name: write.place.namespace.clone(),
+        name: write.key.namespace.clone(),
     };
     let terminating = write
         .objects
         .get(&namespace)
         .is_some_and(|namespace| leaves(namespace));
-    so(terminating, || {
-        format!("{:?} is deleted, its namespace isn't", write.place)
+    require(terminating, || {
+        format!("{:?} is deleted, its namespace isn't", write.key)
     })
 }
 
@@ -57,24 +57,24 @@ fn lags(seed: u64) -> bool {
 
 fn story(seed: u64) {
     World::run(seed, DISCOVERED, None, |world| async move {
-        world.api.judge(look);
+        world.api.add_invariant(check);
         let (alone, lags) = (!seed.is_multiple_of(4), lags(seed));
         let faults = if lags { Faults::lagging } else { Faults::drawn };
         let mut scene = Scene::start_with(&world, if alone { ALONE } else { ALL }, faults);
         scene.also(agents(world.clone()));
         fill(&world.api, 0, alone);
         for life in 1..4 {
-            scene.trouble(0..4000).await;
+            scene.run_with_faults(0..4000).await;
             world.api.delete("namespaces", "", "shop", None);
             while world.api.get("namespaces", "", "shop").is_some() {
                 sleep(Duration::from_millis(10)).await;
             }
             fill(&world.api, life, alone);
             if lags {
-                scene.trouble(0..90_000).await;
+                scene.run_with_faults(0..90_000).await;
             }
         }
-        scene.trouble(0..4000).await;
+        scene.run_with_faults(0..4000).await;
         scene.heals(|api| is_whole(api, alone)).await;
     });
 }
@@ -91,14 +91,14 @@ fn is_whole(api: &Api, alone: bool) -> Result<(), String> {
         .chain(others.into_iter().filter(|_| !alone))
         .collect();
     for (plural, name) in &wanted {
-        so(api.get(plural, "shop", name).is_some(), || {
+        require(api.get(plural, "shop", name).is_some(), || {
             format!("{plural} {name}")
         })?;
     }
     let count: usize = DISCOVERED.iter().map(|plural| api.list(plural).len()).sum();
-    so(count == wanted.len(), || "no more than that".to_owned())?;
+    require(count == wanted.len(), || "no more than that".to_owned())?;
     let namespace = api.get("namespaces", "", "shop").ok_or("no namespace")?;
-    so(text(&namespace["status"]["phase"]) == "Active", || {
+    require(text(&namespace["status"]["phase"]) == "Active", || {
         "active".to_owned()
     })
 }

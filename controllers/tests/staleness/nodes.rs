@@ -1,6 +1,6 @@
 //! Nodes: taints, evictions and pod address ranges.
 
-use crate::scene::{Scene, so, text};
+use crate::scene::{Scene, require, text};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -26,38 +26,35 @@ fn is_alive(alive: &Alive, node: &str) -> bool {
         .contains(node)
 }
 
-fn look(write: &Write<'_>, alive: &Alive) -> Result<(), String> {
+fn check(write: &Write<'_>, alive: &Alive) -> Result<(), String> {
     let leaves = |object: &Value| !object["metadata"]["deletionTimestamp"].is_null();
-    let name = &write.place.name;
-    if write.place.plural == "pods" && write.by != "users" {
+    let name = &write.key.name;
+    if write.key.plural == "pods" && write.by != "users" {
         let node = write
             .old
             .map(|old| text(&old["spec"]["nodeName"]))
             .unwrap_or_default();
         let deleted = write.old.is_some_and(|old| !leaves(old)) && write.new.is_none_or(leaves);
-        so(!deleted || !is_alive(alive, node), || {
+        require(!deleted || !is_alive(alive, node), || {
             format!("{name} is deleted from {node}, which lives")
         })?;
     }
-    let Some(new) = write.new.filter(|_| write.place.plural == "nodes") else {
+    let Some(new) = write.new.filter(|_| write.key.plural == "nodes") else {
         return Ok(());
     };
     let evicts = |taint: &Value| taint["effect"] == "NoExecute";
     let evicting = new["spec"]["taints"].as_array().into_iter().flatten().any(evicts);
-    so(!evicting || !is_alive(alive, name), || {
+    require(!evicting || !is_alive(alive, name), || {
         format!("{name} lives and is given up")
     })?;
     let range = &new["spec"]["podCIDR"];
     let mut others = write
         .objects
         .iter()
-        .filter(|(place, _)| place.plural == "nodes" && place.name != *name);
+        .filter(|(key, _)| key.plural == "nodes" && key.name != *name);
     let twin = others.find(|(_, other)| !range.is_null() && other["spec"]["podCIDR"] == *range);
-    so(twin.is_none(), || {
-        format!(
-            "{range} is given to {name} and {:?}",
-            twin.map(|(place, _)| place)
-        )
+    require(twin.is_none(), || {
+        format!("{range} is given to {name} and {:?}", twin.map(|(key, _)| key))
     })
 }
 
@@ -77,10 +74,10 @@ async fn agent(world: World, alive: Alive, name: &'static str) {
         "nodes",
         json!({"metadata": {"name": name}, "spec": {}, "status": status()}),
     );
-    let place = json!({"name": name, "namespace": "kube-node-lease"});
+    let metadata = json!({"name": name, "namespace": "kube-node-lease"});
     world
         .api
-        .create("leases", json!({"metadata": place, "spec": renewed()}));
+        .create("leases", json!({"metadata": metadata, "spec": renewed()}));
     world.api.create(
         "pods",
         json!({"metadata": {"name": format!("pod-{name}"), "namespace": "default"},
@@ -103,8 +100,8 @@ async fn agent(world: World, alive: Alive, name: &'static str) {
 fn story(seed: u64) {
     World::run(seed, &[], None, |world| async move {
         let alive = Alive::default();
-        let judged = Arc::clone(&alive);
-        world.api.judge(move |write| look(write, &judged));
+        let checked = Arc::clone(&alive);
+        world.api.add_invariant(move |write| check(write, &checked));
         // A silent watch must not be mistaken for silent nodes.
         let faults = |random: &Random| match random.below(0..2) {
             0 => Faults::lagging(random),
@@ -115,19 +112,19 @@ fn story(seed: u64) {
         let lost = tokio::spawn(agent(world.clone(), Arc::clone(&alive), "n4"));
         // New nodes come before the owners of their addresses in alphabetical order.
         for name in ["n3", "n2", "n1"] {
-            scene.trouble(0..4000).await;
+            scene.run_with_faults(0..4000).await;
             scene.also(agent(world.clone(), Arc::clone(&alive), name));
         }
-        scene.trouble(2000..10_000).await;
+        scene.run_with_faults(2000..10_000).await;
         lost.abort();
         alive.lock().unwrap_or_else(PoisonError::into_inner).remove("n4");
-        scene.trouble(0..20_000).await;
+        scene.run_with_faults(0..20_000).await;
         scene.also(agent(world.clone(), Arc::clone(&alive), "a0"));
-        scene.trouble(0..20_000).await;
+        scene.run_with_faults(0..20_000).await;
         if world.chance(2) {
             world.api.delete("nodes", "", "n4", None);
         }
-        scene.trouble(0..30_000).await;
+        scene.run_with_faults(0..30_000).await;
         scene.heals(is_settled).await;
     });
 }
@@ -151,16 +148,16 @@ async fn agents_but_of(world: World, alive: Alive) {
 fn is_settled(api: &Api) -> Result<(), String> {
     for node in api.list("nodes") {
         let name = text(&node["metadata"]["name"]);
-        so(!text(&node["spec"]["podCIDR"]).is_empty(), || {
+        require(!text(&node["spec"]["podCIDR"]).is_empty(), || {
             format!("{name} has addresses")
         })?;
         let taints = node["spec"]["taints"].as_array().map_or(0, Vec::len);
-        so(name == "n4" || (taints == 0 && ready(&node)), || {
+        require(name == "n4" || (taints == 0 && ready(&node)), || {
             format!("{name} is well")
         })?;
     }
     for name in ["n1", "n2", "n3", "a0"] {
-        so(
+        require(
             api.get("pods", "default", &format!("pod-{name}")).is_some(),
             || format!("a pod on {name}"),
         )?;
@@ -169,7 +166,7 @@ fn is_settled(api: &Api) -> Result<(), String> {
     let lost = api.get("pods", "default", "pod-n4");
     let waits = api.get("nodes", "", "n4").is_some();
     let given_up = lost.is_none_or(|pod| waits && !pod["metadata"]["deletionTimestamp"].is_null());
-    so(given_up, || "the pod of the lost node is given up".to_owned())
+    require(given_up, || "the pod of the lost node is given up".to_owned())
 }
 
 #[test]
@@ -182,17 +179,17 @@ fn no_living_node_is_given_up_no_addresses_are_given_twice_and_lost_pods_go() {
 fn late(seed: u64) {
     World::run(seed, &[], None, |world| async move {
         let alive = Alive::default();
-        let judged = Arc::clone(&alive);
-        world.api.judge(move |write| look(write, &judged));
+        let checked = Arc::clone(&alive);
+        world.api.add_invariant(move |write| check(write, &checked));
         let mut scene = Scene::start_with(&world, &["pod-garbage-collector-controller"], Faults::lagging);
         for name in ["n1", "n2", "n3"] {
-            scene.trouble(0..20_000).await;
+            scene.run_with_faults(0..20_000).await;
             scene.also(agent(world.clone(), Arc::clone(&alive), name));
         }
-        scene.trouble(60_000..150_000).await;
+        scene.run_with_faults(60_000..150_000).await;
         let pods = |api: &Api| api.list("pods").len();
         scene
-            .heals(|api| so(pods(api) == 3, || "three pods".to_owned()))
+            .heals(|api| require(pods(api) == 3, || "three pods".to_owned()))
             .await;
     });
 }

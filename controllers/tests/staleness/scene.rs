@@ -50,7 +50,7 @@ impl Scene {
     }
 
     /// Lets faults happen for a random time in this range.
-    pub async fn trouble(&self, milliseconds: Range<u64>) {
+    pub async fn run_with_faults(&self, milliseconds: Range<u64>) {
         sleep(Duration::from_millis(self.world.random.below(milliseconds))).await;
     }
 
@@ -126,6 +126,6 @@ pub fn text(value: &Value) -> &str {
 }
 
 /// Succeeds if everything is as expected. Otherwise, returns what isn't.
-pub fn so(holds: bool, otherwise: impl FnOnce() -> String) -> Result<(), String> {
+pub fn require(holds: bool, otherwise: impl FnOnce() -> String) -> Result<(), String> {
     if holds { Ok(()) } else { Err(otherwise()) }
 }

@@ -1,6 +1,6 @@
 //! CronJobs: each scheduled start happens once, even if the leader changes.
 
-use crate::scene::{Scene, so, text};
+use crate::scene::{Scene, require, text};
 use jiff::Timestamp;
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -44,10 +44,10 @@ fn each_minute_has_one_start_even_if_the_leader_changes() {
         World::run(seed, &[], None, |world| async move {
             let starts: Arc<Mutex<BTreeMap<i64, usize>>> = Arc::default();
             let seen = Arc::clone(&starts);
-            world.api.judge(move |write| {
+            world.api.add_invariant(move |write| {
                 let made = write
                     .new
-                    .filter(|_| write.old.is_none() && write.place.plural == "jobs");
+                    .filter(|_| write.old.is_none() && write.key.plural == "jobs");
                 let Some(job) = made else {
                     return Ok(());
                 };
@@ -56,7 +56,7 @@ fn each_minute_has_one_start_even_if_the_leader_changes() {
                 let mut starts = seen.lock().unwrap_or_else(PoisonError::into_inner);
                 let count = starts.entry(minute).or_default();
                 *count += 1;
-                so(*count == 1, || format!("{} starts twice", write.place.name))
+                require(*count == 1, || format!("{} starts twice", write.key.name))
             });
             world.api.create(
                 "cronjobs",
@@ -72,7 +72,7 @@ fn each_minute_has_one_start_even_if_the_leader_changes() {
                 .heals(move |api| {
                     let cron = api.get("cronjobs", "default", "tick").ok_or("gone")?;
                     let last = text(&cron["status"]["lastScheduleTime"]).parse::<Timestamp>();
-                    so(last.is_ok_and(|last| last > now), || {
+                    require(last.is_ok_and(|last| last > now), || {
                         format!("{}", cron["status"])
                     })
                 })

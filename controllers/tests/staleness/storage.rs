@@ -1,6 +1,6 @@
 //! Claims and volumes: no volume is bound to a second claim, and no volume in use is deleted.
 
-use crate::scene::{Scene, agents, so, text};
+use crate::scene::{Scene, agents, require, text};
 use serde_json::{Value, json};
 use std::time::Duration;
 use test_api::{Api, World, Write, seeds};
@@ -22,16 +22,13 @@ fn uses(pod: &Value, claim: &str) -> bool {
     pod["spec"]["volumes"][0]["persistentVolumeClaim"]["claimName"] == claim
 }
 
-fn look(write: &Write<'_>) -> Result<(), String> {
-    let name = &write.place.name;
+fn check(write: &Write<'_>) -> Result<(), String> {
+    let name = &write.key.name;
     let of = |plural: &'static str| {
-        let all = write
-            .objects
-            .iter()
-            .filter(move |(place, _)| place.plural == plural);
+        let all = write.objects.iter().filter(move |(key, _)| key.plural == plural);
         all.map(|(_, object)| object.as_ref())
     };
-    match write.place.plural {
+    match write.key.plural {
         "persistentvolumes" => {
             let owner = |volume: Option<&Value>| {
                 let volume = volume.map(|volume| text(&volume["spec"]["claimRef"]["uid"]).to_owned());
@@ -40,7 +37,7 @@ fn look(write: &Write<'_>) -> Result<(), String> {
             let (before, after) = (owner(write.old), owner(write.new));
             let lives = of("persistentvolumeclaims")
                 .any(|claim| uid(claim) == before && claim["spec"]["volumeName"] == **name);
-            so(before == after || !lives, || {
+            require(before == after || !lives, || {
                 format!("{name} is taken from a claim that has it")
             })
         }
@@ -49,12 +46,12 @@ fn look(write: &Write<'_>) -> Result<(), String> {
                 |claim: Option<&Value>| claim.map(|claim| text(&claim["spec"]["volumeName"]).to_owned());
             let (before, after) = (volume(write.old), volume(write.new));
             if let (Some(before), Some(after)) = (&before, &after) {
-                so(before.is_empty() || before == after, || {
+                require(before.is_empty() || before == after, || {
                     format!("{name} gets another volume")
                 })?;
             }
             let runs = |pod: &Value| !pod["spec"]["nodeName"].is_null() && uses(pod, name);
-            so(after.is_some() || !of("pods").any(runs), || {
+            require(after.is_some() || !of("pods").any(runs), || {
                 format!("{name} goes while a pod uses it")
             })
         }
@@ -122,18 +119,18 @@ fn all_is_bound(api: &Api) -> Result<(), String> {
     let claims = api.list("persistentvolumeclaims");
     for claim in &claims {
         let name = text(&claim["metadata"]["name"]);
-        so(claim["metadata"]["deletionTimestamp"].is_null(), || {
+        require(claim["metadata"]["deletionTimestamp"].is_null(), || {
             format!("{name} goes")
         })?;
         let bound = claim["status"]["phase"] == "Bound";
         let made = claim["spec"]["storageClassName"] == "standard";
-        so(bound || !made, || format!("{name} is bound: {}", claim["status"]))?;
+        require(bound || !made, || format!("{name} is bound: {}", claim["status"]))?;
     }
     for volume in api.list("persistentvolumes") {
         let name = text(&volume["metadata"]["name"]);
         let owner = &volume["spec"]["claimRef"]["uid"];
         let owned = claims.iter().any(|claim| claim["metadata"]["uid"] == *owner);
-        so(owned || !name.starts_with("pvc-"), || {
+        require(owned || !name.starts_with("pvc-"), || {
             format!("{name} is reclaimed")
         })?;
         let phase = &volume["status"]["phase"];
@@ -142,7 +139,7 @@ fn all_is_bound(api: &Api) -> Result<(), String> {
             (false, true) => "Available",
             (false, false) => "Released",
         };
-        so(phase == expected, || format!("{name} is {expected}, not {phase}"))?;
+        require(phase == expected, || format!("{name} is {expected}, not {phase}"))?;
     }
     Ok(())
 }
@@ -151,7 +148,7 @@ fn all_is_bound(api: &Api) -> Result<(), String> {
 fn a_volume_has_one_claim_and_goes_only_after_it() {
     for seed in seeds() {
         World::run(seed, &[], None, |world| async move {
-            world.api.judge(look);
+            world.api.add_invariant(check);
             for name in ["n0", "n1"] {
                 let metadata = json!({"name": name, "annotations": {"trireme.io/volumes-folder": "/data"}});
                 let ready = json!([{"type": "Ready", "status": "True"}]);

@@ -1,6 +1,6 @@
 //! Jobs and ReplicationControllers: what is counted, and whose pods are touched.
 
-use crate::scene::{Scene, agents, so, text};
+use crate::scene::{Scene, agents, require, text};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use test_api::{Api, World, seeds};
@@ -20,22 +20,22 @@ fn template(app: &str) -> Value {
 fn job(seed: u64, bug: Option<&'static str>) -> String {
     World::run(seed, &[], bug, |world| async move {
         let mut succeeded: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
-        world.api.judge(move |write| {
+        world.api.add_invariant(move |write| {
             let Some(new) = write.new else {
                 return Ok(());
             };
-            if write.place.plural == "pods" && new["status"]["phase"] == "Succeeded" {
+            if write.key.plural == "pods" && new["status"]["phase"] == "Succeeded" {
                 let of_job = succeeded.entry(text(&new["metadata"]["labels"]["app"]).to_owned());
                 of_job
                     .or_default()
                     .insert(text(&new["metadata"]["uid"]).to_owned());
             }
-            if write.place.plural != "jobs" {
+            if write.key.plural != "jobs" {
                 return Ok(());
             }
             let counted = new["status"]["succeeded"].as_u64().unwrap_or(0);
-            let all = succeeded.get(&write.place.name).map_or(0, BTreeSet::len) as u64;
-            so(counted <= all, || format!("{counted} counted, {all} succeeded"))
+            let all = succeeded.get(&write.key.name).map_or(0, BTreeSet::len) as u64;
+            require(counted <= all, || format!("{counted} counted, {all} succeeded"))
         });
         for (name, mode) in JOBS.into_iter().zip(["NonIndexed", "NonIndexed", "Indexed"]) {
             world.api.create(
@@ -47,7 +47,7 @@ fn job(seed: u64, bug: Option<&'static str>) -> String {
         }
         let mut scene = Scene::start(&world, &["job-controller"]);
         scene.also(agents(world.clone()));
-        scene.trouble(6000..14_000).await;
+        scene.run_with_faults(6000..14_000).await;
         scene.heals(jobs_are_complete).await;
         world.api.history()
     })
@@ -60,8 +60,8 @@ fn jobs_are_complete(api: &Api) -> Result<(), String> {
         let complete = conditions
             .into_iter()
             .any(|c| c["type"] == "Complete" && c["status"] == "True");
-        so(complete, || format!("complete: {}", job["status"]))?;
-        so(job["status"]["succeeded"].as_u64() >= Some(4), || {
+        require(complete, || format!("complete: {}", job["status"]))?;
+        require(job["status"]["succeeded"].as_u64() >= Some(4), || {
             "four counted".to_owned()
         })?;
     }
@@ -70,7 +70,7 @@ fn jobs_are_complete(api: &Api) -> Result<(), String> {
             .as_array()
             .is_some_and(|all| all.contains(&json!(TRACKING)))
     };
-    so(!api.list("pods").iter().any(|pod| held(pod)), || {
+    require(!api.list("pods").iter().any(|pod| held(pod)), || {
         "no pod held".to_owned()
     })
 }
@@ -98,15 +98,15 @@ fn a_job_counts_twice_when_a_new_leader_trusts_its_caches() {
 fn a_replication_controller_ends_with_as_many_pods_as_it_should() {
     for seed in seeds() {
         World::run(seed, &[], None, |world| async move {
-            world.api.judge(|write| {
+            world.api.add_invariant(|write| {
                 let owner = |pod: &Value| text(&pod["metadata"]["ownerReferences"][0]["uid"]).to_owned();
                 let leaves = |pod: &Value| !pod["metadata"]["deletionTimestamp"].is_null();
                 let deleted = write.new.is_none_or(leaves) && write.old.is_some_and(|old| !leaves(old));
-                let wrong = write.place.plural == "pods"
+                let wrong = write.key.plural == "pods"
                     && write.by != "users"
                     && deleted
                     && write.old.is_none_or(|old| owner(old) != "uid-1");
-                so(!wrong, || "a pod of somebody else is deleted".to_owned())
+                require(!wrong, || "a pod of somebody else is deleted".to_owned())
             });
             world.api.create(
                 "replicationcontrollers",
@@ -116,7 +116,7 @@ fn a_replication_controller_ends_with_as_many_pods_as_it_should() {
             let mut scene = Scene::start(&world, &["replicationcontroller-controller"]);
             scene.also(agents(world.clone()));
             for replicas in [5, 1, 2] {
-                scene.trouble(500..6000).await;
+                scene.run_with_faults(500..6000).await;
                 let spec = json!({"spec": {"replicas": replicas}});
                 world.api.change("replicationcontrollers", "default", "web", spec);
                 // An orphan that looks the same. It may be adopted or left alone.
@@ -125,15 +125,15 @@ fn a_replication_controller_ends_with_as_many_pods_as_it_should() {
                 stray["metadata"]["namespace"] = json!("default");
                 world.api.create("pods", stray);
             }
-            scene.trouble(500..6000).await;
+            scene.run_with_faults(500..6000).await;
             scene
                 .heals(|api| {
                     let controller = api
                         .get("replicationcontrollers", "default", "web")
                         .ok_or("gone")?;
                     let pods = api.list("pods").len();
-                    so(pods == 2, || format!("two pods, not {pods}"))?;
-                    so(controller["status"]["readyReplicas"] == 2, || {
+                    require(pods == 2, || format!("two pods, not {pods}"))?;
+                    require(controller["status"]["readyReplicas"] == 2, || {
                         format!("{}", controller["status"])
                     })
                 })

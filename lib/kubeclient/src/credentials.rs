@@ -204,9 +204,9 @@ mod tests {
     /// Every certificate is replaced at some point. This must not need a restart.
     #[tokio::test(start_paused = true)]
     async fn a_new_certificate_in_the_file_is_used_and_a_broken_one_is_not() {
-        let ca = CertificateAuthority::generate("test", Timestamp::now()).expect("an authority");
+        let ca = CertificateAuthority::generate("test", Timestamp::now()).expect("a CA");
         let directory = std::env::temp_dir().join(format!("kubeclient-{}", std::process::id()));
-        std::fs::create_dir_all(&directory).expect("a folder");
+        std::fs::create_dir_all(&directory).expect("a directory");
         let files = IdentityFiles {
             cert: directory.join("crt"),
             key: directory.join("key"),

@@ -17,14 +17,14 @@ mod timing;
 
 pub use lease::LeaseRecord;
 
+use crate::degraded::{Check, Degraded};
 use crate::informer::{Changes, Informer};
 use crate::term::{Protection, Term};
-use crate::trouble::{Check, Trouble};
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::Api;
 use kube::runtime::watcher;
 use renewal::Renewal;
-use requests::{Failure, LeaseRequests, Reply};
+use requests::{LeaseError, LeaseRequests, Reply};
 use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
@@ -127,7 +127,7 @@ impl LeaderElection {
     /// Sets a health check whose result is published in the lease. `check` gets the time since this candidate became
     /// leader, and must not block.
     #[must_use]
-    pub fn with_check(self, check: impl Fn(Duration) -> Option<Trouble> + Send + Sync + 'static) -> Self {
+    pub fn with_check(self, check: impl Fn(Duration) -> Option<Degraded> + Send + Sync + 'static) -> Self {
         Self {
             check: Arc::new(check),
             ..self
@@ -228,7 +228,7 @@ impl LeaderElection {
         &self,
         observed: &mut Observed,
         changes: &mut Changes<Lease>,
-    ) -> Result<bool, Failure> {
+    ) -> Result<bool, LeaseError> {
         let read_at = Instant::now();
         let read = self.requests.read().await?;
         if observed.update(read.map(|reply| Arc::new(reply.lease))) {
@@ -239,7 +239,7 @@ impl LeaderElection {
     }
 
     /// Tries to acquire the lease. Returns `None` if another candidate was faster.
-    async fn take(&self, observed: &mut Observed) -> Result<Option<Leadership>, Failure> {
+    async fn take(&self, observed: &mut Observed) -> Result<Option<Leadership>, LeaseError> {
         let (sent_at, now) = (Instant::now(), self.env.clock.now());
         let duration = self.requests.times().lease_duration(Protection::Fence);
         let mut lease = lease::taken(
@@ -251,7 +251,7 @@ impl LeaderElection {
         );
         lease::set_degraded(&mut lease, (self.check)(Duration::ZERO));
         let written = self.requests.write(&lease).await;
-        if !matches!(written, Err(Failure::Other(_))) {
+        if !matches!(written, Err(LeaseError::Other(_))) {
             self.requests.times().note(sent_at.elapsed());
         }
         let failure = match written {
@@ -268,10 +268,10 @@ impl LeaderElection {
         }
     }
 
-    fn lead(&self, Reply { lease, can_fence }: Reply, elected_at: Instant) -> Result<Leadership, Failure> {
+    fn lead(&self, Reply { lease, can_fence }: Reply, elected_at: Instant) -> Result<Leadership, LeaseError> {
         let fence = lease::fence(&lease, &self.config);
         let fence = fence.ok_or_else(|| {
-            Failure::Other("the stored lease lacks a valid holder or acquire time".to_owned())
+            LeaseError::Other("the stored lease lacks a valid holder or acquire time".to_owned())
         })?;
         let term = Arc::new(Term::new(fence));
         if !can_fence {

@@ -69,7 +69,7 @@ impl EventRecorder {
             },
             series: BTreeMap::new(),
             oldest: BTreeMap::new(),
-            turn: 0,
+            uses: 0,
         };
         let task = tokio::spawn(writer.run(receiver));
         Self {
@@ -104,7 +104,7 @@ struct Series {
     name: String,
     count: i32,
     last: Instant,
-    turn: u64,
+    last_use: u64,
 }
 
 struct Writer {
@@ -114,7 +114,8 @@ struct Writer {
     series: BTreeMap<SeriesKey, Series>,
     /// The series in order of their last use, for LRU eviction.
     oldest: BTreeMap<u64, SeriesKey>,
-    turn: u64,
+    /// The number of occurrences so far. It orders `oldest`.
+    uses: u64,
 }
 
 impl Writer {
@@ -161,15 +162,15 @@ impl Writer {
             message.clone(),
         );
         let now = Instant::now();
-        self.turn += 1;
+        self.uses += 1;
         if let Some(series) = self.series.get(&key) {
-            self.oldest.remove(&series.turn);
+            self.oldest.remove(&series.last_use);
         }
         let fresh = || Series {
             name: format!("{name}.{:016x}", self.env.random.u64()),
             count: 0,
             last: now,
-            turn: 0,
+            last_use: 0,
         };
         let series = self.series.entry(key.clone()).or_insert_with(fresh);
         if now.duration_since(series.last) > AGGREGATION {
@@ -177,8 +178,8 @@ impl Writer {
         }
         series.count = series.count.saturating_add(1);
         series.last = now;
-        series.turn = self.turn;
-        self.oldest.insert(self.turn, key);
+        series.last_use = self.uses;
+        self.oldest.insert(self.uses, key);
         let (event_name, count) = (series.name.clone(), series.count);
         while self.series.len() > MAX_SERIES {
             let Some((_, oldest)) = self.oldest.pop_first() else {

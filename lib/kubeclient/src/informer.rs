@@ -7,7 +7,7 @@ mod store;
 pub use changes::{Change, Changes};
 pub use store::{ObjectKey, Store, Writer, object_key};
 
-use crate::trouble::Trouble;
+use crate::degraded::Degraded;
 use futures::{Stream, StreamExt as _};
 use kube::Api;
 use kube::runtime::watcher::{self, Event};
@@ -115,11 +115,11 @@ where
     }
 
     /// Returns why the cache is unreliable at the moment, if it is.
-    pub fn trouble(&self) -> Option<Trouble> {
+    pub fn degraded(&self) -> Option<Degraded> {
         if !self.store.is_synced() {
-            return Some(Trouble::NotListed(self.progress.resource.clone()));
+            return Some(Degraded::NotListed(self.progress.resource.clone()));
         }
-        self.progress.trouble()
+        self.progress.degraded()
     }
 
     /// Returns all current objects and then every change; see [`Changes`].
@@ -193,7 +193,7 @@ async fn list_and_watch<K, S>(
 
 #[cfg(test)]
 mod tests {
-    use super::{Event, Informer, Progress, RETRY_INITIAL, RETRY_MAX, Trouble, Writer, list_and_watch};
+    use super::{Degraded, Event, Informer, Progress, RETRY_INITIAL, RETRY_MAX, Writer, list_and_watch};
     use futures::stream::{self, StreamExt as _};
     use k8s_openapi::api::core::v1::ConfigMap;
     use kube::runtime::watcher::Error;
@@ -233,7 +233,7 @@ mod tests {
     async fn lists_that_are_rejected_are_asked_for_less_and_less_often() {
         let asked = Arc::new(AtomicU64::new(0));
         let counted = Arc::clone(&asked);
-        let refused = move || {
+        let rejected = move || {
             let counted = Arc::clone(&counted);
             stream::repeat_with(move || {
                 if counted.fetch_add(1, Ordering::Relaxed).is_multiple_of(2) {
@@ -246,7 +246,7 @@ mod tests {
         };
         let backoff = Backoff::new(RETRY_INITIAL, RETRY_MAX, Random::seeded(1));
         let writer = Writer::default();
-        let watching = list_and_watch(refused, &writer, Arc::new(Progress::default()), backoff);
+        let watching = list_and_watch(rejected, &writer, Arc::new(Progress::default()), backoff);
         let minute = tokio::time::timeout(Duration::from_secs(60), watching).await;
         assert!(minute.is_err());
         let lists = asked.load(Ordering::Relaxed) / 2;
@@ -262,15 +262,15 @@ mod tests {
         };
         let informer = Informer::over("configmaps", start, &Env::production());
         assert_eq!(
-            informer.trouble(),
-            Some(Trouble::NotListed("configmaps".to_owned()))
+            informer.degraded(),
+            Some(Degraded::NotListed("configmaps".to_owned()))
         );
         tokio::time::sleep(Duration::from_secs(5)).await;
-        assert_eq!((informer.trouble(), informer.store().len()), (None, 1));
+        assert_eq!((informer.degraded(), informer.store().len()), (None, 1));
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_watch_is_in_trouble_only_while_it_keeps_failing() {
+    async fn a_watch_is_degraded_only_while_it_keeps_failing() {
         let start = || {
             let failures = stream::repeat_with(|| Err(Error::NoResourceVersion)).take(50);
             stream::iter(blind(0).into_iter().map(Ok))
@@ -278,10 +278,10 @@ mod tests {
                 .chain(stream::pending())
         };
         let informer = Informer::over("configmaps", start, &Env::production());
-        let failing = Trouble::NotWatching("configmaps".to_owned());
+        let failing = Degraded::NotWatching("configmaps".to_owned());
         for (seconds, expected) in [(5, None), (20, Some(failing)), (300, None)] {
             tokio::time::sleep(Duration::from_secs(seconds)).await;
-            assert_eq!(informer.trouble(), expected);
+            assert_eq!(informer.degraded(), expected);
         }
     }
 }

@@ -5,22 +5,23 @@
 //! - A request is retried only if no server can have seen it, or if it only reads.
 //! - A connection gets no further requests once it fails, misses a ping, or keeps a caller waiting until it gives up.
 //!   The next request goes to the next server ([`choice`]).
-//! - Watches have their own connection (lane), so that a burst of events doesn't delay other responses. They are ended
-//!   if their server is not ready or is distant, and another one is ready ([`scout`]). Their callers resume them there.
+//! - Watches have their own connection, so that a burst of events doesn't delay other responses. They are ended
+//!   if their server is not ready or is distant, and another one is ready ([`prober`]). Their callers resume them there.
 //! - A leader's write carries its fence. If a server doesn't support fencing, the write is sent only while the lease is
 //!   valid.
 
+mod channel;
 mod choice;
 mod connection;
-mod lane;
 mod outage;
-mod scout;
+mod prober;
 
 use crate::config::ClientConfig;
 use crate::credentials::{ClientError, ClientHandle};
 use crate::servers::Servers;
 use crate::term::Term;
 use bytes::Bytes;
+use channel::Channel;
 use choice::Choice;
 use connection::{Connection, connect_http1, connect_http2};
 use futures::StreamExt as _;
@@ -32,7 +33,6 @@ use http::{HeaderMap, Method, Request, Response, StatusCode, Uri};
 use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt as _, BodyStream, Full, StreamBody};
 use hyper::body::Incoming;
-use lane::Lane;
 use outage::Outage;
 use std::collections::BTreeMap;
 use std::io;
@@ -51,7 +51,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(65);
 const SUSPECT_AFTER: Duration = Duration::from_millis(400);
 /// If connecting takes longer than this and a few round trips, the next server is tried at the same time.
 const HEAD_START: Duration = Duration::from_millis(500);
-/// While all servers reject requests, a lane switches servers at most this often.
+/// While all servers reject requests, a channel switches servers at most this often.
 const MIN_SWITCH_INTERVAL: Duration = Duration::from_secs(1);
 /// A path that every server serves without its store.
 const PING: &str = "/livez/ping";
@@ -83,20 +83,20 @@ struct Inner {
     env: Env,
     user_agent: HeaderValue,
     handle: ClientHandle,
-    calls: Lane,
-    watches: Lane,
+    calls: Channel,
+    watches: Channel,
     choice: Mutex<Choice>,
     /// For each server, the token that ends all watches on it.
     watched: Mutex<BTreeMap<String, CancellationToken>>,
     outage: Outage,
     /// The task that probes the servers. The first request starts it.
-    scout: OnceLock<AbortOnDropHandle<Result<(), Panicked>>>,
+    prober: OnceLock<AbortOnDropHandle<Result<(), Panicked>>>,
 }
 
 /// Switches to another server if the caller drops its request after waiting for `SUSPECT_AFTER`.
 struct AbandonGuard<'a> {
     transport: &'a Transport,
-    lane: &'a Lane,
+    channel: &'a Channel,
     connection: &'a Connection,
     since: Instant,
     responded: bool,
@@ -105,7 +105,7 @@ struct AbandonGuard<'a> {
 impl Drop for AbandonGuard<'_> {
     fn drop(&mut self) {
         if !self.responded && self.since.elapsed() >= SUSPECT_AFTER {
-            self.transport.leave(self.lane, self.connection);
+            self.transport.leave(self.channel, self.connection);
         }
     }
 }
@@ -130,12 +130,12 @@ impl Transport {
                 &config.credentials,
                 Servers::new(config.servers.clone()),
             )?,
-            calls: Lane::default(),
-            watches: Lane::default(),
+            calls: Channel::default(),
+            watches: Channel::default(),
             choice: Mutex::new(Choice::new(env.random.u64())),
             watched: Mutex::default(),
             outage: Outage::default(),
-            scout: OnceLock::new(),
+            prober: OnceLock::new(),
         })))
     }
 
@@ -148,10 +148,10 @@ impl Transport {
         mut parts: Parts,
         body: Bytes,
     ) -> Result<Response<ResponseBody>, BoxError> {
-        self.0.scout.get_or_init(|| {
+        self.0.prober.get_or_init(|| {
             let transport = Arc::downgrade(&self.0);
-            let scout = panics::supervise("API probes", move || scout::scout(transport.clone()));
-            AbortOnDropHandle::new(panics::spawn("API probes", scout))
+            let prober = panics::supervise("API probes", move || prober::run(transport.clone()));
+            AbortOnDropHandle::new(panics::spawn("API probes", prober))
         });
         self.identify(&mut parts.headers);
         let sent = match parts.headers.contains_key(UPGRADE) {
@@ -162,7 +162,7 @@ impl Transport {
     }
 
     async fn call(&self, parts: Parts, body: Bytes) -> Result<Response<ResponseBody>, BoxError> {
-        let lane = if is_stream(&parts.uri) {
+        let channel = if is_stream(&parts.uri) {
             &self.0.watches
         } else {
             &self.0.calls
@@ -171,25 +171,25 @@ impl Transport {
         let term = if reads { None } else { Term::current() };
         let mut repeats = self.0.handle.servers().count();
         loop {
-            let connection = self.connection(lane).await?;
+            let connection = self.connection(channel).await?;
             let exchange = async {
                 let mut parts = parts.clone();
                 parts.uri = absolute(&parts.uri, &connection);
                 match &term {
-                    Some(term) if self.understands_fences(lane, &connection).await? => {
+                    Some(term) if self.understands_fences(channel, &connection).await? => {
                         term.add_fence(&mut parts.headers);
                     }
                     Some(term) => term.within_lease().await,
                     None => {}
                 }
                 let request = Request::from_parts(parts, Full::new(body.clone()));
-                self.exchange(lane, &connection, request).await
+                self.exchange(channel, &connection, request).await
             };
             let error = match exchange.await {
-                Ok(response) => return Ok(self.responded(lane, &connection, &parts.uri, response)),
+                Ok(response) => return Ok(self.responded(channel, &connection, &parts.uri, response)),
                 Err(error) => error,
             };
-            self.leave(lane, &connection);
+            self.leave(channel, &connection);
             if repeats == 0 || !(error.unseen || reads) {
                 return Err(error.source);
             }
@@ -199,7 +199,7 @@ impl Transport {
 
     fn responded(
         &self,
-        lane: &Lane,
+        channel: &Channel,
         connection: &Connection,
         uri: &Uri,
         response: Response<Incoming>,
@@ -219,7 +219,7 @@ impl Transport {
             if next.is_some_and(|next| {
                 connection.age() >= MIN_SWITCH_INTERVAL || !self.choice().is_suspect(&next)
             }) {
-                self.leave(lane, connection);
+                self.leave(channel, connection);
             }
         }
         if !is_watch(uri) || !response.status().is_success() {
@@ -234,13 +234,13 @@ impl Transport {
 
     async fn exchange(
         &self,
-        lane: &Lane,
+        channel: &Channel,
         connection: &Connection,
         request: Request<Full<Bytes>>,
     ) -> Result<Response<Incoming>, ExchangeError> {
         let mut guard = AbandonGuard {
             transport: self,
-            lane,
+            channel,
             connection,
             since: Instant::now(),
             responded: false,
@@ -249,7 +249,7 @@ impl Transport {
         let lateness = async {
             if let Some(LateAfter(time)) = late_after {
                 sleep(time).await;
-                self.leave(lane, connection);
+                self.leave(channel, connection);
             }
             std::future::pending().await
         };
@@ -279,9 +279,13 @@ impl Transport {
 
     /// Whether the connection's server supports fencing. Every response shows that, so a new connection is pinged
     /// first.
-    async fn understands_fences(&self, lane: &Lane, connection: &Connection) -> Result<bool, ExchangeError> {
+    async fn understands_fences(
+        &self,
+        channel: &Channel,
+        connection: &Connection,
+    ) -> Result<bool, ExchangeError> {
         if connection.understands_fences().is_none() {
-            let ping = self.exchange(lane, connection, self.request_for(PING, connection));
+            let ping = self.exchange(channel, connection, self.request_for(PING, connection));
             ping.await.map_err(|error| ExchangeError {
                 unseen: true,
                 ..error
@@ -315,8 +319,8 @@ impl Transport {
     }
 
     /// Stops using `connection` and moves its server to the end of the order.
-    fn leave(&self, lane: &Lane, connection: &Connection) {
-        if lane.drop_if(|current| current.is_same(connection)) {
+    fn leave(&self, channel: &Channel, connection: &Connection) {
+        if channel.drop_if(|current| current.is_same(connection)) {
             self.choice().suspect(connection.server());
         }
     }
@@ -334,19 +338,19 @@ impl Transport {
         }
     }
 
-    async fn connection(&self, lane: &Lane) -> Result<Connection, TransportError> {
+    async fn connection(&self, channel: &Channel) -> Result<Connection, TransportError> {
         let credentials = self.0.handle.active();
-        if let Some(connection) = lane.usable(credentials.generation) {
+        if let Some(connection) = channel.usable(credentials.generation) {
             return Ok(connection);
         }
-        let _connecting = lane.connecting.lock().await;
-        if let Some(connection) = lane.usable(credentials.generation) {
+        let _connecting = channel.connecting.lock().await;
+        if let Some(connection) = channel.usable(credentials.generation) {
             return Ok(connection);
         }
         let (env, credentials) = (&self.0.env, &credentials);
         let connect = |server: String| async move { connect_http2(env, &server, credentials).await };
         let (_, connection) = self.connect_any(connect).await?;
-        lane.set(connection.clone());
+        channel.set(connection.clone());
         Ok(connection)
     }
 

@@ -5,7 +5,7 @@ use k8s_openapi::api::core::v1::Secret;
 use kube::Api;
 use kube::api::PostParams;
 use kubeclient::{
-    ClientConfig, Credentials, Informer, LeaderElection, LeaderElectionConfig, Leadership, Trouble, client,
+    ClientConfig, Credentials, Degraded, Informer, LeaderElection, LeaderElectionConfig, Leadership, client,
     is_unreadable,
 };
 use serde_json::{Value, json};
@@ -84,7 +84,7 @@ async fn an_informer_lists_follows_and_tells_every_change_across_servers() {
 }
 
 #[tokio::test]
-async fn a_server_that_never_answers_is_left_for_one_that_does() {
+async fn a_server_that_never_responds_is_left_for_one_that_does() {
     let env = env();
     let objects = Objects::with_events(&env);
     // This listener accepts connections but never responds.
@@ -105,7 +105,7 @@ async fn a_server_that_never_answers_is_left_for_one_that_does() {
         };
         let leases: Api<Lease> =
             Api::namespaced(connect(&env, &[&silent_address, &server.address]), "kube-system");
-        within("an answer", leases.get("a")).await.expect("the lease");
+        within("a response", leases.get("a")).await.expect("the lease");
     }
     held.abort();
 }
@@ -255,14 +255,14 @@ async fn a_lease_with_extreme_values_is_taken() {
 }
 
 #[tokio::test]
-async fn the_lease_names_the_trouble_of_its_holder_while_it_lasts() {
+async fn the_lease_says_why_its_holder_is_degraded_while_that_lasts() {
     let env = env();
     let objects = Objects::with_events(&env);
     let server = serve(&objects, &env).await;
     let is_stuck = Arc::new(AtomicBool::new(true));
     let checked = Arc::clone(&is_stuck);
     let election = candidate(&env, &server.address, "a")
-        .with_check(move |_| checked.load(Ordering::Relaxed).then_some(Trouble::Stuck("job")));
+        .with_check(move |_| checked.load(Ordering::Relaxed).then_some(Degraded::Stuck("job")));
     let _leadership = wins(&election).await;
     let informer = Informer::<Lease>::all(Api::all(connect(&env, &[&server.address])), &env);
     let mut changes = informer.subscribe();

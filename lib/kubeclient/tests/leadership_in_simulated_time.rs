@@ -43,10 +43,10 @@ impl World<'_> {
             async move {
                 let objects = Objects::with_events(&env);
                 let mut lease = Value::Null;
-                objects.judge(move |write| {
-                    if write.place.plural == "leases" {
+                objects.add_invariant(move |write| {
+                    if write.key.plural == "leases" {
                         lease = write.new.cloned().unwrap_or_default();
-                    } else if let Some((writer, _)) = write.place.name.split_once('-') {
+                    } else if let Some((writer, _)) = write.key.name.split_once('-') {
                         writes
                             .lock()
                             .expect("no panic")

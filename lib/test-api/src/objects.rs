@@ -15,20 +15,20 @@ use tokio::sync::watch;
 
 /// The key of an object. The namespace of a cluster-scoped object is empty.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Place {
+pub struct ObjectKey {
     pub plural: &'static str,
     pub namespace: String,
     pub name: String,
 }
 
-pub type Objects = BTreeMap<Place, Arc<Value>>;
+pub type Objects = BTreeMap<ObjectKey, Arc<Value>>;
 
 /// A write, as invariant checks see it.
 pub struct Write<'a> {
     pub revision: u64,
     /// The process that wrote, or `users`.
     pub by: &'a str,
-    pub place: &'a Place,
+    pub key: &'a ObjectKey,
     pub old: Option<&'a Value>,
     pub new: Option<&'a Value>,
     /// All objects after the write.
@@ -55,7 +55,7 @@ struct State {
     /// All events so far. The event of revision `n` is at index `n - 1`.
     log: Vec<Event>,
     checks: Vec<InvariantCheck>,
-    broken: Option<String>,
+    violation: Option<String>,
     /// Whether objects need an existing namespace. This is enforced once the first Namespace has been created.
     has_namespaces: bool,
     /// The resources whose watches report nothing.
@@ -63,7 +63,7 @@ struct State {
 }
 
 struct Event {
-    place: Place,
+    key: ObjectKey,
     verb: &'static str,
     object: Arc<Value>,
     by: String,
@@ -71,11 +71,11 @@ struct Event {
 
 impl Event {
     fn describe(&self) -> String {
-        let Place {
+        let ObjectKey {
             plural,
             namespace,
             name,
-        } = &self.place;
+        } = &self.key;
         let (metadata, spec) = (&self.object["metadata"], &self.object["spec"]);
         let finalizers = &metadata["finalizers"];
         let who = format!("{} {} {plural} {namespace}/{name}", self.by, self.verb);
@@ -90,14 +90,14 @@ impl Event {
 }
 
 #[derive(Debug)]
-pub(crate) struct Failure {
+pub(crate) struct StatusError {
     pub code: u16,
     pub reason: &'static str,
     pub message: String,
     pub cause: Option<&'static str>,
 }
 
-impl Failure {
+impl StatusError {
     pub(crate) fn new(code: u16, reason: &'static str, message: impl Into<String>) -> Self {
         Self {
             code,
@@ -143,25 +143,28 @@ impl Api {
     }
 
     /// Registers an invariant check that runs for every later write. The first violation fails the test.
-    pub fn judge(&self, judge: impl FnMut(&Write<'_>) -> Result<(), String> + Send + 'static) {
-        self.state().checks.push(Box::new(judge));
+    pub fn add_invariant(&self, check: impl FnMut(&Write<'_>) -> Result<(), String> + Send + 'static) {
+        self.state().checks.push(Box::new(check));
     }
 
     /// Returns the first violation of an invariant, with the last writes before it.
-    pub fn broken(&self) -> Option<String> {
-        self.state().broken.clone()
+    pub fn violation(&self) -> Option<String> {
+        self.state().violation.clone()
     }
 
     /// Returns all objects of a resource, sorted by namespace and name.
     pub fn list(&self, plural: &str) -> Vec<Arc<Value>> {
         let state = self.state();
-        let mine = state.objects.iter().filter(|(place, _)| place.plural == plural);
+        let mine = state.objects.iter().filter(|(key, _)| key.plural == plural);
         mine.map(|(_, object)| Arc::clone(object)).collect()
     }
 
     pub fn get(&self, plural: &str, namespace: &str, name: &str) -> Option<Arc<Value>> {
         let kind = Kind::named(plural)?;
-        self.state().objects.get(&place(kind, namespace, name)).cloned()
+        self.state()
+            .objects
+            .get(&object_key(kind, namespace, name))
+            .cloned()
     }
 
     /// From now on, watches of this resource report nothing. Only lists show its changes.
@@ -186,25 +189,22 @@ impl Api {
         self.0.revisions.subscribe()
     }
 
-    pub(crate) fn find(&self, place: &Place) -> Result<Value, Failure> {
+    pub(crate) fn find(&self, key: &ObjectKey) -> Result<Value, StatusError> {
         let state = self.state();
-        let found = state.objects.get(place);
+        let found = state.objects.get(key);
         found
             .map(|object| object.as_ref().clone())
-            .ok_or_else(|| Failure::not_found(&place.name))
+            .ok_or_else(|| StatusError::not_found(&key.name))
     }
 
     pub(crate) fn listed(&self, kind: &Kind, call: &Call) -> (Vec<Value>, usize) {
         let state = self.state();
-        let wanted = |place: &Place, object: &Value| {
-            place.plural == kind.plural
-                && (call.namespace.is_empty() || place.namespace == call.namespace)
+        let wanted = |key: &ObjectKey, object: &Value| {
+            key.plural == kind.plural
+                && (call.namespace.is_empty() || key.namespace == call.namespace)
                 && call.selects(object)
         };
-        let items = state
-            .objects
-            .iter()
-            .filter(|(place, object)| wanted(place, object));
+        let items = state.objects.iter().filter(|(key, object)| wanted(key, object));
         (
             items.map(|(_, object)| object.as_ref().clone()).collect(),
             state.log.len(),
@@ -220,8 +220,8 @@ impl Api {
         }
         let after = usize::try_from(after).unwrap_or(usize::MAX).min(state.log.len());
         let wanted = |event: &Event| {
-            event.place.plural == plural
-                && (call.namespace.is_empty() || event.place.namespace == call.namespace)
+            event.key.plural == plural
+                && (call.namespace.is_empty() || event.key.namespace == call.namespace)
                 && call.selects(&event.object)
         };
         let later = (after as u64 + 1..).zip(&state.log[after..]);
@@ -243,8 +243,8 @@ impl Api {
     }
 }
 
-fn place(kind: &Kind, namespace: &str, name: &str) -> Place {
-    Place {
+fn object_key(kind: &Kind, namespace: &str, name: &str) -> ObjectKey {
+    ObjectKey {
         plural: kind.plural,
         namespace: namespace.to_owned(),
         name: name.to_owned(),

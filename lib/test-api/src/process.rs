@@ -5,7 +5,7 @@ mod watching;
 use crate::Api;
 use crate::call::{self, Call};
 use crate::faults::Faults;
-use crate::objects::Failure;
+use crate::objects::StatusError;
 use crate::request::{self, ApiResponse};
 use crate::world::{World, chance};
 use futures::future::pending;
@@ -132,7 +132,9 @@ impl Process {
         let faults = self.faults();
         call.fence = call.fence.filter(|_| !faults.ignores_fences);
         let mut response = match faults.without_store {
-            true => request::error_response(&Failure::new(503, "ServiceUnavailable", "store unavailable")),
+            true => {
+                request::error_response(&StatusError::new(503, "ServiceUnavailable", "store unavailable"))
+            }
             false => self.serve(call).await?,
         };
         if !faults.ignores_fences {

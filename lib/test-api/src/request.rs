@@ -2,7 +2,7 @@
 
 use crate::call::Call;
 use crate::kinds::{Kind, discovery};
-use crate::objects::{Api, Deletion, Failure, Place, Subresource};
+use crate::objects::{Api, Deletion, ObjectKey, StatusError, Subresource};
 use bytes::Bytes;
 use http::{Method, Response, StatusCode};
 use http_body_util::combinators::UnsyncBoxBody;
@@ -18,10 +18,10 @@ pub(crate) fn handle(api: &Api, by: &str, call: &Call) -> ApiResponse {
         return respond(StatusCode::OK, &discovery(core, api.discovered()));
     }
     let Some(kind) = call.kind else {
-        return error_response(&Failure::not_found("the server doesn't have this resource"));
+        return error_response(&StatusError::not_found("the server doesn't have this resource"));
     };
     if call.fence.as_deref().is_some_and(|fence| !is_current(api, fence)) {
-        return error_response(&Failure::new(409, "Conflict", "the Lease has changed hands"));
+        return error_response(&StatusError::new(409, "Conflict", "the Lease has changed hands"));
     }
     let done = match call.name.is_empty() {
         true => collection(api, by, call, kind),
@@ -46,7 +46,12 @@ fn is_current(api: &Api, fence: &str) -> bool {
     })
 }
 
-fn collection(api: &Api, by: &str, call: &Call, kind: &'static Kind) -> Result<(StatusCode, Value), Failure> {
+fn collection(
+    api: &Api,
+    by: &str,
+    call: &Call,
+    kind: &'static Kind,
+) -> Result<(StatusCode, Value), StatusError> {
     match call.method {
         Method::GET => {
             let (items, revision) = api.listed(kind, call);
@@ -64,19 +69,19 @@ fn collection(api: &Api, by: &str, call: &Call, kind: &'static Kind) -> Result<(
             api.remove_all(by, kind, &call.namespace);
             Ok((StatusCode::OK, success()))
         }
-        _ => Err(Failure::bad("this method isn't allowed on a collection")),
+        _ => Err(StatusError::bad("this method isn't allowed on a collection")),
     }
 }
 
-fn single(api: &Api, by: &str, call: &Call, kind: &'static Kind) -> Result<(StatusCode, Value), Failure> {
-    let place = Place {
+fn single(api: &Api, by: &str, call: &Call, kind: &'static Kind) -> Result<(StatusCode, Value), StatusError> {
+    let key = ObjectKey {
         plural: kind.plural,
         namespace: call.namespace.clone(),
         name: call.name.clone(),
     };
     if call.subresource == "proxy" {
         // A request that is proxied to a node always succeeds.
-        return api.find(&place).map(|_| (StatusCode::OK, success()));
+        return api.find(&key).map(|_| (StatusCode::OK, success()));
     }
     if call.subresource == "token" {
         // The ServiceAccount needn't exist.
@@ -91,18 +96,18 @@ fn single(api: &Api, by: &str, call: &Call, kind: &'static Kind) -> Result<(Stat
         _ => Subresource::None,
     };
     let object = match call.method {
-        Method::GET => api.find(&place)?,
-        Method::PUT => api.replace(by, &place, &call.body, subresource)?,
-        Method::PATCH => api.patch(by, &place, &call.body, subresource, call.strategic)?,
+        Method::GET => api.find(&key)?,
+        Method::PUT => api.replace(by, &key, &call.body, subresource)?,
+        Method::PATCH => api.patch(by, &key, &call.body, subresource, call.strategic)?,
         Method::POST if call.subresource == "binding" => {
-            api.bind(by, &place, &call.body)?;
+            api.bind(by, &key, &call.body)?;
             return Ok((StatusCode::CREATED, success()));
         }
         Method::DELETE => {
-            api.remove(by, &place, &Deletion::read(&call.body))?;
+            api.remove(by, &key, &Deletion::read(&call.body))?;
             success()
         }
-        _ => return Err(Failure::bad("this method isn't allowed on an object")),
+        _ => return Err(StatusError::bad("this method isn't allowed on an object")),
     };
     Ok((StatusCode::OK, object))
 }
@@ -117,7 +122,7 @@ fn respond(code: StatusCode, body: &Value) -> ApiResponse {
     response
 }
 
-pub(crate) fn error_response(failure: &Failure) -> ApiResponse {
+pub(crate) fn error_response(failure: &StatusError) -> ApiResponse {
     let causes: Vec<Value> = failure
         .cause
         .iter()

@@ -20,7 +20,7 @@ pub struct World {
     pub api: Api,
     pub random: Random,
     clock: Arc<Clock>,
-    sabotage: InjectedBug,
+    injected_bug: InjectedBug,
 }
 
 impl World {
@@ -50,12 +50,12 @@ impl World {
                 api: api.clone(),
                 random: Random::seeded(seed),
                 clock,
-                sabotage: bug.map_or(InjectedBug::NONE, InjectedBug::with),
+                injected_bug: bug.map_or(InjectedBug::NONE, InjectedBug::with),
             };
             let _printer = HistoryPrinter(world.clone());
             let end = story(world).await;
-            if let Some(broken) = api.broken() {
-                panic!("seed {seed}: {broken}");
+            if let Some(violation) = api.violation() {
+                panic!("seed {seed}: {violation}");
             }
             end
         })
@@ -66,7 +66,7 @@ impl World {
         Env {
             random: self.random.fork(),
             clock: Arc::clone(&self.clock) as Arc<dyn WallClock>,
-            sabotage: self.sabotage,
+            sabotage: self.injected_bug,
             ..Env::production()
         }
     }
@@ -83,8 +83,8 @@ impl World {
         const QUIET: Duration = Duration::from_millis(1500);
         let (started, mut since) = (Instant::now(), None);
         loop {
-            if let Some(broken) = self.api.broken() {
-                panic!("seed {}: {broken}", self.seed);
+            if let Some(violation) = self.api.violation() {
+                panic!("seed {}: {violation}", self.seed);
             }
             match done(&self.api) {
                 Ok(()) => {

@@ -70,7 +70,7 @@ fn report(what: &str, pods: usize, elapsed: Duration, ticks: u64) {
 /// A store, an API server and a scheduler, with a temporary directory.
 struct ControlPlane {
     binary: PathBuf,
-    folder: PathBuf,
+    directory: PathBuf,
     api: String,
     client: kube::Client,
     processes: Vec<Child>,
@@ -79,8 +79,8 @@ struct ControlPlane {
 impl ControlPlane {
     fn start(binary: &str) -> anyhow::Result<Self> {
         let binary = std::fs::canonicalize(binary)?;
-        let folder = std::env::temp_dir().join(format!("trireme-binds-{}", std::process::id()));
-        let pki = folder.join("pki");
+        let directory = std::env::temp_dir().join(format!("trireme-binds-{}", std::process::id()));
+        let pki = directory.join("pki");
         let made = Command::new(&binary)
             .args(["keys", "--address", "127.0.0.1", "--pki"])
             .arg(&pki)
@@ -101,12 +101,12 @@ impl ControlPlane {
         let client = kubeclient::client(&Env::production(), &config)?;
         let mut plane = Self {
             binary,
-            folder,
+            directory,
             api,
             client,
             processes: Vec::new(),
         };
-        let data = plane.folder.join("store").to_string_lossy().into_owned();
+        let data = plane.directory.join("store").to_string_lossy().into_owned();
         let [client_url, peer_url] = [&store, &peer].map(|address| format!("https://{address}"));
         let flags = [
             ("--name", "m0"),
@@ -134,12 +134,12 @@ impl ControlPlane {
     }
 
     fn run(&mut self, role: &str, flags: &[(&str, &str)]) -> anyhow::Result<()> {
-        let log = std::fs::File::create(self.folder.join(format!("{role}.log")))?;
+        let log = std::fs::File::create(self.directory.join(format!("{role}.log")))?;
         let child = Command::new(&self.binary)
             .arg(role)
             .args(flags.iter().flat_map(|(flag, value)| [flag, value]))
             .arg("--pki")
-            .arg(self.folder.join("pki"))
+            .arg(self.directory.join("pki"))
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .stderr(log)
@@ -242,8 +242,8 @@ impl Drop for ControlPlane {
             let _ended = process.kill();
             let _ended = process.wait();
         }
-        if let Err(error) = std::fs::remove_dir_all(&self.folder) {
-            eprintln!("{} stays: {error}", self.folder.display());
+        if let Err(error) = std::fs::remove_dir_all(&self.directory) {
+            eprintln!("{} stays: {error}", self.directory.display());
         }
     }
 }

@@ -6,7 +6,7 @@ use crate::metrics::Metrics;
 use crate::progress::Progress;
 use crate::watches::Watches;
 use futures::future::BoxFuture;
-use kubeclient::{EventRecorder, LeaderElection, LeaderElectionConfig, Trouble};
+use kubeclient::{Degraded, EventRecorder, LeaderElection, LeaderElectionConfig};
 use prometheus::Registry;
 use support::Env;
 use tokio_util::sync::CancellationToken;
@@ -57,8 +57,8 @@ impl Scheduler {
             let (watches, progress) = (watches.clone(), progress.clone());
             move |led_for| {
                 watches
-                    .trouble()
-                    .or_else(|| Trouble::for_stalled_loop("scheduling", progress.stalled_for().min(led_for)))
+                    .degraded()
+                    .or_else(|| Degraded::for_stalled_loop("scheduling", progress.stalled_for().min(led_for)))
             }
         });
         let start = &|leadership| {

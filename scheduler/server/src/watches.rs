@@ -8,7 +8,7 @@ use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::api::resource::v1::{DeviceClass, ResourceClaim, ResourceSlice};
 use k8s_openapi::api::storage::v1::{CSINode, StorageClass};
 use kube::{Api, Client};
-use kubeclient::{Informer, Trouble};
+use kubeclient::{Degraded, Informer};
 use support::Env;
 
 /// The scheduler's informers. They also run in a standby.
@@ -94,24 +94,24 @@ impl Watches {
     }
 
     /// The first problem that makes a cache unreliable, if there is one.
-    pub(crate) fn trouble(&self) -> Option<Trouble> {
-        let troubles = [
-            self.pods.trouble(),
-            self.nodes.trouble(),
-            self.namespaces.trouble(),
-            self.claims.trouble(),
-            self.volumes.trouble(),
-            self.classes.trouble(),
-            self.storage_nodes.trouble(),
-            self.device_claims.trouble(),
-            self.device_classes.trouble(),
-            self.device_slices.trouble(),
-            self.budgets.trouble(),
-            self.services.trouble(),
-            self.replica_sets.trouble(),
-            self.replication_controllers.trouble(),
-            self.stateful_sets.trouble(),
+    pub(crate) fn degraded(&self) -> Option<Degraded> {
+        let reasons = [
+            self.pods.degraded(),
+            self.nodes.degraded(),
+            self.namespaces.degraded(),
+            self.claims.degraded(),
+            self.volumes.degraded(),
+            self.classes.degraded(),
+            self.storage_nodes.degraded(),
+            self.device_claims.degraded(),
+            self.device_classes.degraded(),
+            self.device_slices.degraded(),
+            self.budgets.degraded(),
+            self.services.degraded(),
+            self.replica_sets.degraded(),
+            self.replication_controllers.degraded(),
+            self.stateful_sets.degraded(),
         ];
-        troubles.into_iter().flatten().next()
+        reasons.into_iter().flatten().next()
     }
 }

@@ -119,15 +119,15 @@ async fn pods_are_bound_told_why_not_and_woken_when_room_appears() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_burst_survives_the_loss_of_a_leader_and_of_answers() {
+async fn a_burst_survives_the_loss_of_a_leader_and_of_responses() {
     let (first_env, nodes, pods) = (env(1), 10, 300);
     let api = Api::with_events(&first_env);
-    api.judge(|write| {
+    api.add_invariant(|write| {
         let node = |pod: Option<&Value>| pod.map_or(Value::Null, |pod| pod["spec"]["nodeName"].clone());
         let (old, new) = (node(write.old), node(write.new));
         match old.is_null() || old == new {
             true => Ok(()),
-            false => Err(format!("{} moves from {old} to {new}", write.place.name)),
+            false => Err(format!("{} moves from {old} to {new}", write.key.name)),
         }
     });
     // The first leader has a server of its own, which dies in the middle.
@@ -155,7 +155,7 @@ async fn a_burst_survives_the_loss_of_a_leader_and_of_answers() {
         api.create("pods", pod(&format!("b{index}"), "1", 0));
     }
     until("all are bound", || bound(&api) == pods).await;
-    assert_eq!(api.broken(), None);
+    assert_eq!(api.violation(), None);
     let counts = per_node(&api);
     assert!(
         counts.values().all(|&count| count <= 30),

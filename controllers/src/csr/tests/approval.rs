@@ -84,8 +84,8 @@ fn a_client_certificate_needs_the_permission_of_its_requester() {
                 "resource": "certificatesigningrequests", "subresource": "nodeclient"}})
     );
     assert_eq!(story(&plan(&other, &verdict, Some(AnyNode), now())), [APPROVED]);
-    let refused = plan(&other, &verdict, None, now());
-    assert!(refused.actions.is_empty() && refused.requeue_after.is_some());
+    let rejected = plan(&other, &verdict, None, now());
+    assert!(rejected.actions.is_empty() && rejected.requeue_after.is_some());
 }
 
 #[test]

@@ -12,7 +12,7 @@ use x509_parser::parse_x509_certificate;
 const HOUR: Duration = Duration::from_secs(3600);
 const CA_SECONDS: i64 = 3650 * 86_400;
 
-fn authority() -> CertificateAuthority {
+fn ca() -> CertificateAuthority {
     CertificateAuthority::generate("test", now()).unwrap()
 }
 
@@ -21,7 +21,7 @@ fn status_after_approval(
     longest: Duration,
 ) -> CertificateSigningRequestStatus {
     let approved = with(request, conditions(&["Approved"]));
-    let plan = plan(&approved, &authority(), longest, now()).unwrap();
+    let plan = plan(&approved, &ca(), longest, now()).unwrap();
     let [Action::UpdateStatus(body)] = &plan.actions[..] else {
         panic!("{plan:?}")
     };
@@ -54,7 +54,7 @@ fn only_open_approved_requests_of_built_in_signers_are_signed() {
         json!({"spec": {"signerName": "example.com/other"}}),
     ] {
         assert_eq!(
-            plan(&with(&approved, over), &authority(), HOUR, now()).unwrap(),
+            plan(&with(&approved, over), &ca(), HOUR, now()).unwrap(),
             Plan::nothing()
         );
     }
@@ -114,7 +114,7 @@ fn an_expired_ca_signs_nothing() {
     let approved = with(&request(CLIENT, "/CN=bob", ""), conditions(&["Approved"]));
     let outcome = plan(
         &approved,
-        &authority(),
+        &ca(),
         HOUR,
         now() + SignedDuration::from_secs(CA_SECONDS),
     );

@@ -71,7 +71,7 @@ mod tests {
     use std::sync::Arc;
 
     #[test]
-    fn a_folder_counts_as_used_once_a_container_has_run_with_it() {
+    fn a_directory_counts_as_used_once_a_container_has_run_with_it() {
         let claim: Arc<PersistentVolumeClaim> =
             object(json!({"metadata": {"name": "data", "creationTimestamp": "2026-01-02T00:00:00Z"}}));
         let marks = |annotations: Value, phase: &str, mount: &str| {

@@ -24,7 +24,7 @@ impl LivePods {
     ///
     /// # Errors
     /// Fails if the list request fails.
-    pub async fn of(&self, client: &Client, namespace: &str) -> Result<Vec<Arc<Pod>>, kube::Error> {
+    pub async fn list(&self, client: &Client, namespace: &str) -> Result<Vec<Arc<Pod>>, kube::Error> {
         use std::sync::atomic::Ordering::SeqCst;
         let shared = {
             let mut all = self.namespaces.lock().unwrap_or_else(PoisonError::into_inner);

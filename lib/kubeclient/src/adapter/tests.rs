@@ -43,7 +43,7 @@ struct Filling {
 }
 
 impl Filling {
-    fn of(&self, schema: Schema<'_>) -> Option<Value> {
+    fn generate(&self, schema: Schema<'_>) -> Option<Value> {
         Some(match schema.shape() {
             Shape::Scalar(Scalar::Time) => json!(format!("{}Z", self.time?)),
             Shape::Scalar(Scalar::MicroTime) => json!(format!("{}.999999Z", self.time?)),
@@ -57,15 +57,15 @@ impl Filling {
             // Text that looks like a stand-in has to stay as it is.
             Shape::Scalar(Scalar::String | Scalar::Duration) => json!("9871-12-31T23:59:59Z"),
             Shape::Any(_) => self.opaque.clone(),
-            Shape::List { item, .. } => Value::Array(vec![self.of(item)?]),
-            Shape::Map { value, .. } => json!({"k\"": self.of(value)?}),
+            Shape::List { item, .. } => Value::Array(vec![self.generate(item)?]),
+            Shape::Map { value, .. } => json!({"k\"": self.generate(value)?}),
             Shape::Object(object) if object.def.name.ends_with("JSONSchemaProps") => {
                 json!({"type": "object"})
             }
             Shape::Object(object) => {
                 let fields = object
                     .fields()
-                    .filter_map(|(field, schema)| Some((field.json.clone(), self.of(schema)?)));
+                    .filter_map(|(field, schema)| Some((field.json.clone(), self.generate(schema)?)));
                 let mut value: Value = fields.collect();
                 if let Some(kind) = object.def.kinds.first() {
                     value["apiVersion"] = json!(kind.api_version());
@@ -136,7 +136,7 @@ fn every_served_kind_is_read_and_written_back_unchanged_with_extreme_values_in_a
         for (group, version, resource) in kubeschema::discovery().resources() {
             let path = format!("/apis/{group}/{version}/{}", resource.name).replace("/apis//", "/api/");
             let stored = filling
-                .of(kubeschema::schema_for(group, version, &resource.kind).unwrap())
+                .generate(kubeschema::schema_for(group, version, &resource.kind).unwrap())
                 .unwrap();
             let list = json!({"items": [stored]});
             if index == 0 {

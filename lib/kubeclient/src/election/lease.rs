@@ -1,7 +1,7 @@
 //! Reads the Lease of an election and builds its next versions.
 
 use super::LeaderElectionConfig;
-use crate::trouble::Trouble;
+use crate::degraded::Degraded;
 use http::HeaderValue;
 use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1::{Lease, LeaseSpec};
@@ -139,8 +139,8 @@ pub(super) fn fence(lease: &Lease, config: &LeaderElectionConfig) -> Option<Head
     .ok()
 }
 
-pub(super) fn set_degraded(lease: &mut Lease, trouble: Option<Trouble>) {
-    let text = trouble.map(|trouble| format!("{trouble} {}", LeaseRecord::from_lease(lease).holder));
+pub(super) fn set_degraded(lease: &mut Lease, reason: Option<Degraded>) {
+    let text = reason.map(|reason| format!("{reason} {}", LeaseRecord::from_lease(lease).holder));
     let annotations = lease.metadata.annotations.get_or_insert_default();
     match text {
         Some(text) => annotations.insert(DEGRADED_ANNOTATION.to_owned(), text),

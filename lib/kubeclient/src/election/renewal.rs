@@ -2,9 +2,9 @@
 
 use super::LeadershipLost;
 use super::lease;
-use super::requests::{Failure, LeaseRequests, Reply};
+use super::requests::{LeaseError, LeaseRequests, Reply};
+use crate::degraded::Check;
 use crate::term::{Protection, Term};
-use crate::trouble::Check;
 use k8s_openapi::api::coordination::v1::Lease;
 use std::sync::Arc;
 use std::time::Duration;
@@ -85,7 +85,7 @@ impl Renewal {
     }
 
     /// Renews the lease once. `None` means that the term is over.
-    async fn renew(&mut self) -> Result<Option<Protection>, Failure> {
+    async fn renew(&mut self) -> Result<Option<Protection>, LeaseError> {
         let sent_at = Instant::now();
         let announced = self
             .term
@@ -96,12 +96,12 @@ impl Renewal {
             Ok(reply) => self.adopt(reply),
             // Either another candidate has the lease, or a hedged copy of this renewal or an earlier renewal was
             // stored.
-            Err(Failure::Changed | Failure::Absent) => {
+            Err(LeaseError::Conflict | LeaseError::NotFound) => {
                 if !self.read_again().await? {
                     return Ok(None);
                 }
                 if lease::renewed_at(&self.lease) != lease::renewed_at(&renewed) {
-                    return Err(Failure::Changed);
+                    return Err(LeaseError::Conflict);
                 }
             }
             Err(error) => return Err(error),
@@ -111,7 +111,7 @@ impl Renewal {
     }
 
     /// Reads the lease again and returns whether it still has this term.
-    async fn read_again(&mut self) -> Result<bool, Failure> {
+    async fn read_again(&mut self) -> Result<bool, LeaseError> {
         let reply = self.requests.read().await?;
         let ours = reply.filter(|reply| lease::is_same_term(&reply.lease, &self.lease));
         Ok(ours.map(|reply| self.adopt(reply)).is_some())
@@ -124,12 +124,12 @@ impl Renewal {
         self.lease = reply.lease;
     }
 
-    async fn release(&mut self) -> Result<(), Failure> {
+    async fn release(&mut self) -> Result<(), LeaseError> {
         loop {
             let released = lease::released(&self.lease, self.env.clock.now());
             match self.requests.write(&released).await {
                 // A renewal that was still in flight changed the lease, so the release is retried.
-                Err(Failure::Changed) if self.read_again().await? => {}
+                Err(LeaseError::Conflict) if self.read_again().await? => {}
                 written => return written.map(drop),
             }
         }

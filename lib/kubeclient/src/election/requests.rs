@@ -33,11 +33,11 @@ pub(super) struct Reply {
 }
 
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Failure {
+pub(super) enum LeaseError {
     #[error("the lease has changed")]
-    Changed,
+    Conflict,
     #[error("the lease doesn't exist")]
-    Absent,
+    NotFound,
     #[error("{0}")]
     Other(String),
 }
@@ -56,16 +56,16 @@ impl LeaseRequests {
         self.times.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) async fn read(&self) -> Result<Option<Reply>, Failure> {
+    pub(super) async fn read(&self) -> Result<Option<Reply>, LeaseError> {
         let request = self.urls.get(&self.name, &GetParams::default()).map_err(other)?;
         match self.send(request, COPIES).await {
-            Err(Failure::Absent) => Ok(None),
+            Err(LeaseError::NotFound) => Ok(None),
             reply => reply.map(Some),
         }
     }
 
     /// Updates the Lease at its resourceVersion, or creates it if it has none.
-    pub(super) async fn write(&self, lease: &Lease) -> Result<Reply, Failure> {
+    pub(super) async fn write(&self, lease: &Lease) -> Result<Reply, LeaseError> {
         let (post, body) = (PostParams::default(), serde_json::to_vec(lease).map_err(other)?);
         let (request, copies) = match lease.metadata.resource_version {
             Some(_) => (self.urls.replace(&self.name, &post, body), COPIES),
@@ -75,7 +75,7 @@ impl LeaseRequests {
         self.send(request.map_err(other)?, copies).await
     }
 
-    async fn send(&self, request: http::Request<Vec<u8>>, copies: u32) -> Result<Reply, Failure> {
+    async fn send(&self, request: http::Request<Vec<u8>>, copies: u32) -> Result<Reply, LeaseError> {
         let late_after = self.times().late_after();
         let mut attempts = FuturesUnordered::new();
         attempts.push(self.attempt(request.clone(), late_after));
@@ -86,7 +86,7 @@ impl LeaseRequests {
             tokio::select! {
                 biased;
                 Some(ended) = attempts.next() => {
-                    if attempts.is_empty() || !matches!(ended, Err(Failure::Other(_))) {
+                    if attempts.is_empty() || !matches!(ended, Err(LeaseError::Other(_))) {
                         return ended;
                     }
                 }
@@ -102,14 +102,14 @@ impl LeaseRequests {
         &self,
         mut request: http::Request<Vec<u8>>,
         late_after: Duration,
-    ) -> Result<Reply, Failure> {
+    ) -> Result<Reply, LeaseError> {
         request.extensions_mut().insert(LateAfter(late_after));
         let response = self.client.send(request.map(Into::into)).await.map_err(other)?;
         let (head, body) = response.into_parts();
         let body = body.collect_bytes().await.map_err(other)?;
         match head.status {
-            StatusCode::CONFLICT => Err(Failure::Changed),
-            StatusCode::NOT_FOUND => Err(Failure::Absent),
+            StatusCode::CONFLICT => Err(LeaseError::Conflict),
+            StatusCode::NOT_FOUND => Err(LeaseError::NotFound),
             status if status.is_success() => Ok(Reply {
                 lease: serde_json::from_slice(&body).map_err(other)?,
                 can_fence: head.headers.contains_key(FENCE),
@@ -117,13 +117,13 @@ impl LeaseRequests {
             status => {
                 let rejection = serde_json::from_slice::<kube::core::Status>(&body);
                 let message = rejection.map(|rejection| rejection.message).unwrap_or_default();
-                Err(Failure::Other(format!("{status}: {message}")))
+                Err(LeaseError::Other(format!("{status}: {message}")))
             }
         }
     }
 }
 
 #[allow(clippy::needless_pass_by_value, reason = "for `map_err`")]
-fn other(error: impl ToString) -> Failure {
-    Failure::Other(error.to_string())
+fn other(error: impl ToString) -> LeaseError {
+    LeaseError::Other(error.to_string())
 }

@@ -1,6 +1,6 @@
 //! Tracks whether an informer keeps up with the API server.
 
-use crate::trouble::Trouble;
+use crate::degraded::Degraded;
 use kube::runtime::watcher::Error;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
@@ -44,12 +44,12 @@ impl Progress {
         }
     }
 
-    pub(super) fn trouble(&self) -> Option<Trouble> {
+    pub(super) fn degraded(&self) -> Option<Degraded> {
         if *self.done.borrow() < *self.wanted.borrow() {
-            return Some(Trouble::NotListed(self.resource.clone()));
+            return Some(Degraded::NotListed(self.resource.clone()));
         }
         let is_failing = self.outage().is_some_and(Outage::is_persistent);
-        is_failing.then(|| Trouble::NotWatching(self.resource.clone()))
+        is_failing.then(|| Degraded::NotWatching(self.resource.clone()))
     }
 
     pub(super) fn succeeded(&self) {

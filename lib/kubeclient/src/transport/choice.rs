@@ -1,4 +1,4 @@
-//! Decides the order in which a client tries the API servers. This module does no I/O; [`super::scout`] does.
+//! Decides the order in which a client tries the API servers. This module does no I/O; [`super::prober`] does.
 //!
 //! - Servers that have failed come last, until a probe finds them ready.
 //! - Near servers come first. Among those, each client has a random order of its own, so that clients spread evenly and

@@ -1,6 +1,6 @@
 //! Applies writes to the fake API server's objects.
 
-use super::{Api, Event, Failure, Place, State, Write, place};
+use super::{Api, Event, ObjectKey, State, StatusError, Write, object_key};
 use crate::kinds::Kind;
 use serde_json::{Map, Value, json};
 use std::sync::Arc;
@@ -75,17 +75,17 @@ impl Api {
         if metadata["creationTimestamp"].is_null() {
             metadata["creationTimestamp"] = json!(self.now());
         }
-        self.store(&mut state, USERS, place(kind, namespace, name), object);
+        self.store(&mut state, USERS, object_key(kind, namespace, name), object);
     }
 
     /// Applies a merge patch to the current object, including its status. Does nothing if there is none.
     pub fn change(&self, plural: &str, namespace: &str, name: &str, patch: Value) {
-        let place = named(plural, namespace, name);
+        let key = named(plural, namespace, name);
         let mut state = self.state();
-        if let Some(old) = state.objects.get(&place).cloned() {
+        if let Some(old) = state.objects.get(&key).cloned() {
             let mut new = old.as_ref().clone();
             merge(&mut new, patch, false);
-            self.store(&mut state, USERS, place, new);
+            self.store(&mut state, USERS, key, new);
         }
     }
 
@@ -109,21 +109,21 @@ impl Api {
 
     /// Confirms as the node agent that a deleted pod has ended.
     pub fn confirm(&self, namespace: &str, name: &str) {
-        let place = named("pods", namespace, name);
+        let key = named("pods", namespace, name);
         let mut state = self.state();
-        if let Some(old) = state.objects.get(&place).cloned() {
+        if let Some(old) = state.objects.get(&key).cloned() {
             let mut new = old.as_ref().clone();
             new["metadata"]["deletionGracePeriodSeconds"] = json!(0);
-            self.store(&mut state, USERS, place, new);
+            self.store(&mut state, USERS, key, new);
         }
     }
 
     /// Evicts a ready pod if its budget allows it: uses one disruption, then deletes the pod. Returns whether it was
     /// allowed. Source: `pkg/registry/core/pod/storage/eviction.go` (1.36).
     pub fn evict(&self, namespace: &str, pod: &str, budget: &str) -> bool {
-        let place = named("poddisruptionbudgets", namespace, budget);
+        let key = named("poddisruptionbudgets", namespace, budget);
         let mut state = self.state();
-        let Some(mut spent) = state.objects.get(&place).map(|budget| budget.as_ref().clone()) else {
+        let Some(mut spent) = state.objects.get(&key).map(|budget| budget.as_ref().clone()) else {
             return false;
         };
         let allowed = spent["status"]["disruptionsAllowed"].as_i64().unwrap_or(0);
@@ -133,7 +133,7 @@ impl Api {
         }
         spent["status"]["disruptionsAllowed"] = json!(allowed - 1);
         spent["status"]["disruptedPods"][pod] = json!(self.now());
-        self.store(&mut state, USERS, place, spent);
+        self.store(&mut state, USERS, key, spent);
         drop(state);
         self.delete("pods", namespace, pod, None);
         true
@@ -147,7 +147,7 @@ impl Api {
         kind: &Kind,
         namespace: &str,
         mut object: Value,
-    ) -> Result<Value, Failure> {
+    ) -> Result<Value, StatusError> {
         if kind.plural == "events" && !self.0.keeps_events {
             // Events aren't stored, because there are many and the tests don't read them.
             object["metadata"]["resourceVersion"] = json!("1");
@@ -160,9 +160,9 @@ impl Api {
             object["metadata"]["name"] = json!(format!("{prefix}{next}"));
         }
         let name = object["metadata"]["name"].as_str().unwrap_or_default().to_owned();
-        let place = place(kind, namespace, &name);
-        if state.objects.contains_key(&place) {
-            return Err(Failure::new(
+        let key = object_key(kind, namespace, &name);
+        if state.objects.contains_key(&key) {
+            return Err(StatusError::new(
                 409,
                 "AlreadyExists",
                 format!("already exists: {name}"),
@@ -185,71 +185,71 @@ impl Api {
             }
             _ => {}
         }
-        Ok(self.store(&mut state, by, place, object))
+        Ok(self.store(&mut state, by, key, object))
     }
 
     pub(crate) fn replace(
         &self,
         by: &str,
-        place: &Place,
+        key: &ObjectKey,
         new: &Value,
         subresource: Subresource,
-    ) -> Result<Value, Failure> {
+    ) -> Result<Value, StatusError> {
         let mut state = self.state();
-        let old = existing(&state, place)?;
+        let old = existing(&state, key)?;
         meets(&old, new)?;
         let next = written(&old, new, subresource);
-        Ok(self.store(&mut state, by, place.clone(), next))
+        Ok(self.store(&mut state, by, key.clone(), next))
     }
 
     pub(crate) fn patch(
         &self,
         by: &str,
-        place: &Place,
+        key: &ObjectKey,
         patch: &Value,
         subresource: Subresource,
         strategic: bool,
-    ) -> Result<Value, Failure> {
+    ) -> Result<Value, StatusError> {
         let mut state = self.state();
-        let old = existing(&state, place)?;
+        let old = existing(&state, key)?;
         meets(&old, patch)?;
         let mut new = old.as_ref().clone();
         merge(&mut new, patch.clone(), strategic);
         let next = written(&old, &new, subresource);
-        Ok(self.store(&mut state, by, place.clone(), next))
+        Ok(self.store(&mut state, by, key.clone(), next))
     }
 
-    pub(crate) fn bind(&self, by: &str, place: &Place, binding: &Value) -> Result<(), Failure> {
+    pub(crate) fn bind(&self, by: &str, key: &ObjectKey, binding: &Value) -> Result<(), StatusError> {
         let mut state = self.state();
-        let old = existing(&state, place)?;
+        let old = existing(&state, key)?;
         let uid = &binding["metadata"]["uid"];
         if !uid.is_null() && *uid != old["metadata"]["uid"] {
-            return Err(Failure::conflict("the binding's UID doesn't match the pod"));
+            return Err(StatusError::conflict("the binding's UID doesn't match the pod"));
         }
         if !old["spec"]["nodeName"].is_null() || !old["metadata"]["deletionTimestamp"].is_null() {
-            return Err(Failure::conflict("bound already, or being deleted"));
+            return Err(StatusError::conflict("bound already, or being deleted"));
         }
         let mut new = old.as_ref().clone();
         new["spec"]["nodeName"] = binding["target"]["name"].clone();
-        self.store(&mut state, by, place.clone(), new);
+        self.store(&mut state, by, key.clone(), new);
         Ok(())
     }
 
-    pub(crate) fn remove(&self, by: &str, place: &Place, deletion: &Deletion) -> Result<(), Failure> {
+    pub(crate) fn remove(&self, by: &str, key: &ObjectKey, deletion: &Deletion) -> Result<(), StatusError> {
         let mut state = self.state();
-        let old = existing(&state, place)?;
+        let old = existing(&state, key)?;
         let metadata = &old["metadata"];
         let differs =
             |wanted: &Option<String>, have: &Value| wanted.as_ref().is_some_and(|wanted| have != wanted);
         if differs(&deletion.uid, &metadata["uid"])
             || differs(&deletion.resource_version, &metadata["resourceVersion"])
         {
-            return Err(Failure::conflict(
+            return Err(StatusError::conflict(
                 "the UID or resourceVersion doesn't match the object",
             ));
         }
         let new = marked(&old, deletion, &self.now());
-        self.store(&mut state, by, place.clone(), new);
+        self.store(&mut state, by, key.clone(), new);
         Ok(())
     }
 
@@ -258,17 +258,17 @@ impl Api {
         let mine = state
             .objects
             .keys()
-            .filter(|place| place.plural == kind.plural && place.namespace == namespace);
-        let places: Vec<Place> = mine.cloned().collect();
+            .filter(|key| key.plural == kind.plural && key.namespace == namespace);
+        let keys: Vec<ObjectKey> = mine.cloned().collect();
         drop(state);
-        for place in places {
-            let _ = self.remove(by, &place, &Deletion::default());
+        for key in keys {
+            let _ = self.remove(by, &key, &Deletion::default());
         }
     }
 
     /// Stores an object in the next revision, or removes it if it is deleted and no finalizer is left.
-    fn store(&self, state: &mut State, by: &str, place: Place, mut object: Value) -> Value {
-        let old = state.objects.get(&place).cloned();
+    fn store(&self, state: &mut State, by: &str, key: ObjectKey, mut object: Value) -> Value {
+        let old = state.objects.get(&key).cloned();
         if old.as_deref() == Some(&object) {
             return object;
         }
@@ -280,7 +280,7 @@ impl Api {
             let generation = old["metadata"]["generation"].as_i64().unwrap_or(0);
             object["metadata"]["generation"] = json!(generation + 1);
         }
-        let gone = ends(&place, &object);
+        let gone = ends(&key, &object);
         let object = Arc::new(object);
         let verb = match (&old, gone) {
             (_, true) => "DELETED",
@@ -288,18 +288,18 @@ impl Api {
             (Some(_), false) => "MODIFIED",
         };
         if gone {
-            state.objects.remove(&place);
+            state.objects.remove(&key);
         } else {
-            state.objects.insert(place.clone(), Arc::clone(&object));
+            state.objects.insert(key.clone(), Arc::clone(&object));
         }
         state.log.push(Event {
-            place: place.clone(),
+            key: key.clone(),
             verb,
             object: Arc::clone(&object),
             by: by.to_owned(),
         });
         let new = Some(object.as_ref()).filter(|_| !gone);
-        check_invariants(state, by, revision, &place, old.as_deref(), new);
+        check_invariants(state, by, revision, &key, old.as_deref(), new);
         self.0.revisions.send_replace(revision);
         object.as_ref().clone()
     }
@@ -309,11 +309,11 @@ fn check_invariants(
     state: &mut State,
     by: &str,
     revision: u64,
-    place: &Place,
+    key: &ObjectKey,
     old: Option<&Value>,
     new: Option<&Value>,
 ) {
-    if state.broken.is_some() {
+    if state.violation.is_some() {
         return;
     }
     let mut checks = std::mem::take(&mut state.checks);
@@ -321,54 +321,54 @@ fn check_invariants(
     let write = Write {
         revision,
         by,
-        place,
+        key,
         old,
         new,
         objects,
     };
-    let broken = checks.iter_mut().find_map(|check| check(&write).err());
+    let violation = checks.iter_mut().find_map(|check| check(&write).err());
     state.checks = checks;
-    state.broken = broken.map(|broken| {
+    state.violation = violation.map(|violation| {
         let interesting = state
             .log
             .iter()
             .enumerate()
-            .filter(|(_, event)| event.place.plural != "leases");
+            .filter(|(_, event)| event.key.plural != "leases");
         let mut last: Vec<String> = interesting
             .map(|(at, event)| format!("{} {}", at + 1, event.describe()))
             .collect();
         last.drain(..last.len().saturating_sub(PRINTED_WRITES));
-        format!("{broken}\n{}", last.join("\n"))
+        format!("{violation}\n{}", last.join("\n"))
     });
 }
 
 /// Rejects a creation in a namespace that is missing or terminating.
-fn admit(state: &State, kind: &Kind, namespace: &str) -> Result<(), Failure> {
+fn admit(state: &State, kind: &Kind, namespace: &str) -> Result<(), StatusError> {
     if !kind.namespaced || !state.has_namespaces || kind.plural == "leases" {
         return Ok(());
     }
     let Some(found) = state.objects.get(&named("namespaces", "", namespace)) else {
-        return Err(Failure::not_found(namespace));
+        return Err(StatusError::not_found(namespace));
     };
     if found["metadata"]["deletionTimestamp"].is_null() {
         return Ok(());
     }
-    let mut failure = Failure::new(403, "Forbidden", "the namespace is being terminated");
+    let mut failure = StatusError::new(403, "Forbidden", "the namespace is being terminated");
     failure.cause = Some("NamespaceTerminating");
     Err(failure)
 }
 
-fn existing(state: &State, place: &Place) -> Result<Arc<Value>, Failure> {
-    let found = state.objects.get(place).cloned();
-    found.ok_or_else(|| Failure::not_found(&place.name))
+fn existing(state: &State, key: &ObjectKey) -> Result<Arc<Value>, StatusError> {
+    let found = state.objects.get(key).cloned();
+    found.ok_or_else(|| StatusError::not_found(&key.name))
 }
 
 /// Checks that the UID and the resourceVersion of a write, if it has them, match the object's.
-fn meets(old: &Value, new: &Value) -> Result<(), Failure> {
+fn meets(old: &Value, new: &Value) -> Result<(), StatusError> {
     for field in ["uid", "resourceVersion"] {
         let wanted = &new["metadata"][field];
         if !wanted.is_null() && *wanted != old["metadata"][field] {
-            return Err(Failure::conflict(
+            return Err(StatusError::conflict(
                 "the UID or resourceVersion doesn't match the object",
             ));
         }
@@ -461,18 +461,18 @@ fn marked(old: &Value, deletion: &Deletion, now: &str) -> Value {
 }
 
 /// Whether the object is deleted and has no grace period or finalizer left.
-fn ends(place: &Place, object: &Value) -> bool {
+fn ends(key: &ObjectKey, object: &Value) -> bool {
     let metadata = &object["metadata"];
     let empty = |list: &Value| list.as_array().is_none_or(Vec::is_empty);
-    let held = place.plural == "namespaces" && !empty(&object["spec"]["finalizers"]);
+    let held = key.plural == "namespaces" && !empty(&object["spec"]["finalizers"]);
     !metadata["deletionTimestamp"].is_null()
         && metadata["deletionGracePeriodSeconds"] == 0
         && empty(&metadata["finalizers"])
         && !held
 }
 
-fn named(plural: &str, namespace: &str, name: &str) -> Place {
-    place(
+fn named(plural: &str, namespace: &str, name: &str) -> ObjectKey {
+    object_key(
         Kind::named(plural).expect("the test names a known resource"),
         namespace,
         name,

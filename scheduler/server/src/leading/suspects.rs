@@ -59,7 +59,7 @@ impl Suspects {
         }
     }
 
-    /// Sets the current subject aside after a panic.
+    /// Records that the current subject caused a panic, so that it is skipped.
     pub(super) fn blame(&mut self) {
         self.pods.retain(|_, since| since.elapsed() < SKIP_DURATION);
         match self.current.take() {

@@ -18,7 +18,7 @@ fn devices(claim: &Value) -> Vec<&Value> {
     results.into_iter().flatten().collect()
 }
 
-fn look(write: &Write<'_>) -> Result<(), String> {
+fn check(write: &Write<'_>) -> Result<(), String> {
     let Some(new) = write.new else {
         return Ok(());
     };
@@ -28,18 +28,18 @@ fn look(write: &Write<'_>) -> Result<(), String> {
             .iter()
             .filter(|(at, _)| at.plural == "resourceclaims")
     };
-    if write.place.plural == "resourceclaims" {
-        let mut others = claims().filter(|(at, _)| *at != write.place);
+    if write.key.plural == "resourceclaims" {
+        let mut others = claims().filter(|(at, _)| *at != write.key);
         let taken =
             others.find(|(_, other)| devices(other).iter().any(|device| devices(new).contains(device)));
         return match taken {
-            Some((other, _)) => Err(format!("{} and {} have one device", write.place.name, other.name)),
+            Some((other, _)) => Err(format!("{} and {} have one device", write.key.name, other.name)),
             None => Ok(()),
         };
     }
-    let place = text(&new["spec"]["nodeName"]);
+    let node = text(&new["spec"]["nodeName"]);
     let was_bound = write.old.is_some_and(|old| !old["spec"]["nodeName"].is_null());
-    if write.place.plural != "pods" || place.is_empty() || was_bound {
+    if write.key.plural != "pods" || node.is_empty() || was_bound {
         return Ok(());
     }
     let wanted = text(&new["spec"]["resourceClaims"][0]["resourceClaimName"]);
@@ -48,14 +48,11 @@ fn look(write: &Write<'_>) -> Result<(), String> {
         let users = claim["status"]["reservedFor"].as_array();
         let mut users = users.into_iter().flatten();
         users.any(|user| user["uid"] == new["metadata"]["uid"])
-            && devices(claim).iter().all(|device| device["pool"] == place)
+            && devices(claim).iter().all(|device| device["pool"] == node)
     });
     match fits {
         true => Ok(()),
-        false => Err(format!(
-            "{} starts at {place} without its device",
-            write.place.name
-        )),
+        false => Err(format!("{} starts at {node} without its device", write.key.name)),
     }
 }
 
@@ -126,7 +123,7 @@ async fn users(world: &World) {
 
 fn story(seed: u64, bug: Option<&'static str>) {
     World::run(seed, &[], bug, |world| async move {
-        world.api.judge(look);
+        world.api.add_invariant(check);
         let healed = CancellationToken::new();
         let mut tasks = vec![
             AbortOnDropHandle::new(tokio::spawn(agents(world.clone()))),

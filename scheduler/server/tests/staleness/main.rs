@@ -33,20 +33,20 @@ fn pod(name: &str, priority: u64) -> Value {
         "status": {"phase": "Pending"}})
 }
 
-fn look(write: &Write<'_>) -> Result<(), String> {
-    let place = |pod: &Value| text(&pod["spec"]["nodeName"]).to_owned();
+fn check(write: &Write<'_>) -> Result<(), String> {
+    let node_of = |pod: &Value| text(&pod["spec"]["nodeName"]).to_owned();
     let (Some(old), Some(new)) = (write.old, write.new) else {
         return Ok(());
     };
-    if write.place.plural != "pods" || place(old) == place(new) {
+    if write.key.plural != "pods" || node_of(old) == node_of(new) {
         return Ok(());
     }
-    let (name, node) = (&write.place.name, place(new));
-    if !place(old).is_empty() {
+    let (name, node) = (&write.key.name, node_of(new));
+    if !node_of(old).is_empty() {
         return Err(format!("{name} moves to {node}"));
     }
     let mut there = write.objects.iter().filter(|(at, _)| at.plural == "pods");
-    let count = there.by_ref().filter(|(_, pod)| place(pod) == node).count();
+    let count = there.by_ref().filter(|(_, pod)| node_of(pod) == node).count();
     match count > ROOM {
         true => Err(format!("{count} pods on {node}")),
         false => Ok(()),
@@ -107,7 +107,7 @@ fn all_are_bound(api: &Api) -> Result<(), String> {
 
 fn story(seed: u64, bug: Option<&'static str>) {
     World::run(seed, &[], bug, |world| async move {
-        world.api.judge(look);
+        world.api.add_invariant(check);
         let healed = CancellationToken::new();
         let mut tasks = vec![AbortOnDropHandle::new(tokio::spawn(agents(world.clone())))];
         for name in ["first", "second"] {

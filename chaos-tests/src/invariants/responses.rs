@@ -11,7 +11,7 @@ use chaos_store::Violation;
 use serde_json::Value;
 use std::collections::BTreeMap;
 
-const PROMISE: &str = "the API's answers agree with what was stored";
+const INVARIANT: &str = "the API's responses agree with what was stored";
 
 /// Checks the calls against the history. `changes` must include every revision that a call returned.
 pub(crate) fn check(changes: &[Change], calls: &[Call]) -> Result<(), Violation> {
@@ -22,7 +22,7 @@ pub(crate) fn check(changes: &[Change], calls: &[Call]) -> Result<(), Violation>
             calls: calls.iter().filter(|call| call.object == name).collect(),
         };
         let checked = object.check();
-        checked.map_err(|what| Violation::safety(PROMISE, format!("{name}: {what}")))?;
+        checked.map_err(|what| Violation::safety(INVARIANT, format!("{name}: {what}")))?;
     }
     Ok(())
 }
@@ -47,7 +47,7 @@ impl Object<'_> {
                 .zip(&told)
                 .filter(|(other, _)| other.returned < call.called);
             let oldest = earlier.filter_map(|(_, state)| *state).max();
-            let oldest = oldest.max(recorded.map(|place| place + 1)).unwrap_or(0);
+            let oldest = oldest.max(recorded.map(|index| index + 1)).unwrap_or(0);
             let newest = makers
                 .iter()
                 .take_while(|maker| maker.called <= call.returned)
@@ -58,12 +58,12 @@ impl Object<'_> {
                     state.is_some_and(|state| (oldest..=newest).contains(&state))
                 }
                 (_, Reply::Object(_) | Reply::Deleted(_)) => state.is_some_and(|state| state > oldest),
-                (Edit::Create, Reply::Refused(409)) => states.any(|state| state.is_some()),
-                (Edit::Replace(from), Reply::Refused(409)) => {
+                (Edit::Create, Reply::Rejected(409)) => states.any(|state| state.is_some()),
+                (Edit::Replace(from), Reply::Rejected(409)) => {
                     (oldest..=newest).any(|n| self.version(n) != *from)
                 }
                 (Edit::Create, _) => true,
-                (_, Reply::Refused(404)) => states.any(|state| state.is_none()),
+                (_, Reply::Rejected(404)) => states.any(|state| state.is_none()),
                 _ => true,
             };
             if !fits {
@@ -104,11 +104,11 @@ impl Object<'_> {
                 return Ok(*call);
             }
             // Taking the earliest call leaves the most for later changes.
-            let place = unknown.iter().position(|call| self.can_make(call, state));
-            place.map(|place| unknown.remove(place)).ok_or_else(|| {
+            let index = unknown.iter().position(|call| self.can_make(call, state));
+            index.map(|index| unknown.remove(index)).ok_or_else(|| {
                 let last = self.calls.iter().rfind(|call| self.can_make(call, state));
                 format!(
-                    "revision {} was written by a call that was refused or has written another one, such as {}",
+                    "revision {} was written by a call that was rejected or has written another one, such as {}",
                     self.version(state),
                     last.map_or("none".to_owned(), |call| describe(call))
                 )
@@ -141,7 +141,7 @@ impl Object<'_> {
             (Reply::Deleted(uid), Some(gone), None) => text(gone, "/metadata/uid") == uid,
             _ => false,
         };
-        self.changes.iter().position(shows).map(|place| place + 1)
+        self.changes.iter().position(shows).map(|index| index + 1)
     }
 
     fn state(&self, number: usize) -> Option<&Value> {
@@ -151,7 +151,7 @@ impl Object<'_> {
     fn version(&self, number: usize) -> i64 {
         number
             .checked_sub(1)
-            .map_or(0, |place| self.changes[place].revision)
+            .map_or(0, |index| self.changes[index].revision)
     }
 }
 
@@ -167,7 +167,7 @@ fn describe(call: &Call) -> String {
         returned,
         ..
     } = call;
-    format!("{edit:?} of {user} ({called:?} to {returned:?}, answered with {reply})")
+    format!("{edit:?} of {user} ({called:?} to {returned:?}, response {reply})")
 }
 
 #[cfg(test)]
@@ -215,7 +215,7 @@ mod tests {
         let replace = |reply| call(Edit::Replace(10), reply, (19, 21));
         assert!(accepts(
             &[20],
-            &[replace(stored(20)), replace(Reply::Refused(409))]
+            &[replace(stored(20)), replace(Reply::Rejected(409))]
         ));
         assert!(accepts(&[20], &[replace(stored(20)), replace(Reply::Unknown)]));
         assert!(!accepts(&[20], &[replace(stored(20)), replace(stored(20))]));
@@ -225,8 +225,8 @@ mod tests {
     fn a_conflict_means_that_another_write_was_stored() {
         let replace = |reply| [call(Edit::Replace(10), reply, (19, 21))];
         assert!(accepts(&[20], &replace(Reply::Unknown)));
-        assert!(!accepts(&[20], &replace(Reply::Refused(409))));
-        assert!(!accepts(&[], &replace(Reply::Refused(409))));
+        assert!(!accepts(&[20], &replace(Reply::Rejected(409))));
+        assert!(!accepts(&[], &replace(Reply::Rejected(409))));
         assert!(!accepts(&[], &replace(stored(20))));
     }
 
@@ -245,6 +245,6 @@ mod tests {
         assert!(accepts(&[20], &get(stored(10), (19, 23))));
         assert!(!accepts(&[20], &get(stored(10), (22, 23))));
         assert!(!accepts(&[20], &get(stored(20), (12, 13))));
-        assert!(!accepts(&[20], &get(Reply::Refused(404), (22, 23))));
+        assert!(!accepts(&[20], &get(Reply::Rejected(404), (22, 23))));
     }
 }

@@ -25,7 +25,7 @@ const PINGS: usize = 3;
 const READY: &str = "/readyz?exclude=stored-objects";
 
 /// Probes the servers until the client is dropped.
-pub(super) async fn scout(transport: Weak<Inner>) {
+pub(super) async fn run(transport: Weak<Inner>) {
     // For each server, the time of its last probe and the backoff that applies while it is suspect.
     let mut probes: BTreeMap<String, (Instant, Duration)> = BTreeMap::new();
     sleep(FIRST).await;

@@ -1,16 +1,16 @@
-//! A lane holds the connection that one class of requests shares: watches, or all other calls.
+//! A channel holds the connection that one class of requests shares: watches, or all other calls.
 
 use super::connection::Connection;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 #[derive(Default)]
-pub(super) struct Lane {
+pub(super) struct Channel {
     /// Held while connecting, so that concurrent requests share the new connection.
     pub(super) connecting: tokio::sync::Mutex<()>,
     current: Mutex<Option<Connection>>,
 }
 
-impl Lane {
+impl Channel {
     pub(super) fn usable(&self, generation: u64) -> Option<Connection> {
         let mut current = self.current();
         current.take_if(|connection| !connection.is_usable(generation));
@@ -21,11 +21,9 @@ impl Lane {
         *self.current() = Some(connection);
     }
 
-    /// Stops using the current connection if `is_meant` returns true for it. Requests in progress continue.
-    pub(super) fn drop_if(&self, is_meant: impl FnOnce(&Connection) -> bool) -> bool {
-        self.current()
-            .take_if(|connection| is_meant(connection))
-            .is_some()
+    /// Stops using the current connection if `matches` returns true for it. Requests in progress continue.
+    pub(super) fn drop_if(&self, matches: impl FnOnce(&Connection) -> bool) -> bool {
+        self.current().take_if(|connection| matches(connection)).is_some()
     }
 
     fn current(&self) -> MutexGuard<'_, Option<Connection>> {
