@@ -18,11 +18,11 @@ pub mod invariants;
 pub mod observer;
 mod options;
 mod recovery;
+mod runner;
 mod topology;
 pub mod users;
 mod world;
 
-pub use options::{Options, Workload};
-pub use recovery::Recovery;
+pub use options::{Options, Recovery, Workload};
 pub use topology::{Machine, Role, Topology, with_role};
 pub use world::{Report, run};

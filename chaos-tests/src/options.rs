@@ -1,8 +1,8 @@
 //! The options of a simulation run. The seed determines all of them, and each can be overridden.
 
-use crate::recovery::{self, Recovery};
 use crate::topology::{Machine, Topology};
-use chaos_store::{Environment, FaultKind, Smaller, Summary, Trouble, World, draw, one_of, parse_numbers};
+use chaos_store::{Environment, FaultKind, Trouble, draw, one_of, parse_numbers};
+use clap::ValueEnum;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
@@ -23,6 +23,24 @@ pub struct Workload {
     pub steady: usize,
     /// Users of a custom resource with a quota and webhooks.
     pub boats: usize,
+}
+
+/// How the store is recovered.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum Recovery {
+    /// From a backup, and in some worlds again from the same one
+    Restore,
+    /// From a member that had stopped before the others
+    ResetQuorum,
+}
+
+impl fmt::Display for Recovery {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Restore => "restore",
+            Self::ResetQuorum => "reset-quorum",
+        })
+    }
 }
 
 /// The description of a world.
@@ -131,69 +149,6 @@ impl Workload {
             }
         }
         Ok(())
-    }
-}
-
-impl World for Options {
-    fn arguments(&self) -> String {
-        let usual = Self::of_seed(self.seed, self.topology, self.nodes);
-        let mut text = format!(
-            "--seed {} --topology {} --nodes {}",
-            self.seed, self.topology, self.nodes
-        );
-        if !self.victims.is_empty() {
-            text += &format!(" --victims {}", self.victims.join(","));
-        }
-        text += &self.trouble.arguments_beside(&usual.trouble);
-        if let Some(recovery) = self.recovery {
-            text += &format!(" --recovery {recovery}");
-        }
-        if self.editors != usual.editors {
-            text += &format!(" --editors {}", self.editors);
-        }
-        if self.workload != usual.workload {
-            text += &format!(" --workload {}", self.workload);
-        }
-        text
-    }
-
-    fn smaller(&self) -> Vec<Self> {
-        let mut found = Smaller::of(self);
-        found.add(|smaller| smaller.trouble.environment = Environment::LAN);
-        if self.recovery.is_some() {
-            return found.worlds;
-        }
-        if self.trouble.lasts > Duration::from_secs(5) {
-            found.add(|smaller| smaller.trouble.lasts /= 2);
-        }
-        for kind in self.trouble.faults.keys() {
-            found.add(|smaller| {
-                smaller.trouble.faults.remove(kind);
-            });
-        }
-        found.add(|smaller| smaller.editors = 0);
-        found.add(|smaller| smaller.workload.counters = 0);
-        found.add(|smaller| smaller.workload.appliers = 0);
-        found.add(|smaller| smaller.workload.stateful_sets = 0);
-        found.add(|smaller| smaller.workload.steady = 0);
-        found.add(|smaller| smaller.workload.boats = 0);
-        found.add(|smaller| smaller.workload.deployments /= 2);
-        found.worlds
-    }
-
-    fn name(&self) -> String {
-        format!("seed {} {}", self.seed, self.topology)
-    }
-
-    fn file_name(&self) -> String {
-        format!("{}-seed-{}", self.topology, self.seed)
-    }
-
-    fn run(self) -> Summary {
-        match self.recovery {
-            Some(recovery) => recovery::run(&self, recovery),
-            None => crate::world::run(self).summary(),
-        }
     }
 }
 

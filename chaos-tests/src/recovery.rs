@@ -7,12 +7,10 @@
 mod operator;
 
 use crate::identities::Directory;
-use crate::options::Options;
+use crate::options::{Options, Recovery};
 use crate::world::populate;
 use chaos_store::{Exits, NetworkModel, Seeds, Story, Summary, Violation, patience, simulation, step};
-use clap::ValueEnum;
 use operator::{Operator, PowerAction, Site};
-use std::fmt;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,24 +20,6 @@ use support::sim::Skew;
 /// The time limit of a run, longer than all steps of the operator together. A run that exceeds it has hung.
 const LIMIT: Duration = Duration::from_secs(1_800);
 const OPERATOR: &str = "operator";
-
-/// How the store is recovered.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum Recovery {
-    /// From a backup, and in some worlds again from the same one
-    Restore,
-    /// From a member that had stopped before the others
-    ResetQuorum,
-}
-
-impl fmt::Display for Recovery {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Restore => "restore",
-            Self::ResetQuorum => "reset-quorum",
-        })
-    }
-}
 
 /// Runs one world to its end. A process can run only one; see `support::sim`.
 pub(crate) fn run(options: &Options, recovery: Recovery) -> Summary {

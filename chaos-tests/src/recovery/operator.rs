@@ -7,9 +7,9 @@
 //!
 //! Source: promise 2 of `ARCHITECTURE.md`; `kvstore/README.md`, "Membership and backups".
 
-use super::Recovery;
 use crate::hosts::{Hardware, member_config};
 use crate::identities::Directory;
+use crate::options::Recovery;
 use anyhow::{Context as _, ensure};
 use chaos_store::history::now;
 use chaos_store::{Exits, Violation, patience};

@@ -80,7 +80,8 @@ impl Editor {
     async fn count(&self) {
         match self.call(TALLY, Edit::Get, self.api.get(TALLY), object).await {
             Reply::Object(mut tally) => {
-                let number = |pointer| crate::invariants::text(&tally, pointer).parse().unwrap_or(0_i64);
+                let parse = |pointer| tally.pointer(pointer)?.as_str()?.parse::<i64>().ok();
+                let number = |pointer| parse(pointer).unwrap_or(0);
                 let (version, count) = (number("/metadata/resourceVersion"), number("/data/count"));
                 tally["data"]["count"] = (count + 1).to_string().into();
                 // Pause, so that other users read the same version.
