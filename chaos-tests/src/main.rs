@@ -50,7 +50,7 @@ impl Program for Arguments {
                 topology => topology,
             }
         } else {
-            Topology::parse(&self.topology)?
+            Topology::parse(&self.topology).map_err(|error| error.to_string())?
         };
         let mut options = Options::of_seed(seed, topology, self.nodes);
         options.victims.clone_from(&self.victims);

@@ -1,5 +1,6 @@
 //! The supported topologies as lists of machines.
 
+use anyhow::Context as _;
 use std::fmt;
 
 /// What runs on a machine: all roles in one process, or one role alone.
@@ -43,11 +44,11 @@ impl Topology {
 
     /// # Errors
     /// When there is no such topology. The error lists the known ones.
-    pub fn parse(text: &str) -> Result<Self, String> {
+    pub fn parse(text: &str) -> anyhow::Result<Self> {
         let found = Self::ALL
             .into_iter()
             .find(|topology| topology.to_string() == text);
-        found.ok_or_else(|| {
+        found.with_context(|| {
             let known: Vec<String> = Self::ALL.iter().map(ToString::to_string).collect();
             format!(
                 "unknown topology `{text}`; the known ones are {}",
@@ -149,7 +150,7 @@ mod tests {
     #[test]
     fn every_name_leads_back_to_its_topology() {
         for topology in Topology::ALL {
-            assert_eq!(Topology::parse(&topology.to_string()), Ok(topology));
+            assert_eq!(Topology::parse(&topology.to_string()).unwrap(), topology);
         }
     }
 }

@@ -19,15 +19,15 @@ use crate::object::{Key, ResourceType};
 use crate::path_segment::path_segment;
 use crate::runner::{Cache, Context, Controller, Informers, SyncError, Watches};
 use crate::selector;
+use anyhow::{Context as _, anyhow};
 use futures::future::BoxFuture;
 use history::History;
-use k8s_openapi::api::autoscaling::v1::Scale;
 use k8s_openapi::api::autoscaling::v2::{CrossVersionObjectReference, HorizontalPodAutoscaler};
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
-use kube::core::Request;
-use metrics::{Metrics, Reading};
-use plan::{Observed, Target, plan};
+use kubeclient::RequestError;
+use metrics::Metrics;
+use plan::{Observed, SelectorError, Target, plan};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -75,31 +75,19 @@ impl AutoscalingController {
         reference: &CrossVersionObjectReference,
         namespace: &str,
         context: &Context,
-    ) -> Result<Target, String> {
+    ) -> anyhow::Result<Target> {
         let group_version = reference.api_version.as_deref().unwrap_or_default();
         let group = group_version.split_once('/').map_or("", |(group, _)| group);
         let resource = resource_of(&self.monitor, group, &reference.kind)
-            .ok_or_else(|| format!("no matches for kind \"{}\" in group \"{group}\"", reference.kind))?;
-        let root = match resource.group.as_str() {
-            "" => "/api",
-            _ => "/apis",
-        };
-        let (version, plural) = (resource.api_version(), &resource.plural);
-        let url = format!("{root}/{version}/namespaces/{namespace}/{plural}");
-        let name = path_segment(&reference.name).map_err(|error| error.to_string())?;
-        let request = Request::new(url)
-            .get_subresource("scale", &name)
-            .map_err(|error| error.to_string())?;
-        let scale = context.client.request::<Scale>(request).await;
-        match scale {
-            Ok(scale) => Ok(Target { resource, scale }),
-            Err(kube::Error::Api(status)) => Err(status.message),
-            Err(error) => Err(error.to_string()),
-        }
+            .with_context(|| format!("no matches for kind \"{}\" in group \"{group}\"", reference.kind))?;
+        let name = path_segment(&reference.name)?;
+        let request = resource.requests(namespace).get_subresource("scale", &name)?;
+        let scale = context.client.request(request).await.map_err(RequestError)?;
+        Ok(Target { resource, scale })
     }
 
-    /// The pods that `target` selects. If they can't be determined, returns the reason and message for a condition.
-    fn pods(&self, key: &Key, target: &Target) -> Result<Vec<Arc<Pod>>, (&'static str, String)> {
+    /// The pods that `target` selects.
+    fn pods(&self, key: &Key, target: &Target) -> Result<Vec<Arc<Pod>>, SelectorError> {
         let text = target
             .scale
             .status
@@ -107,14 +95,9 @@ impl AutoscalingController {
             .and_then(|status| status.selector.as_deref());
         let text = text.unwrap_or_default();
         if text.is_empty() {
-            let message = "the HPA target's scale is missing a selector";
-            return Err(("InvalidSelector", message.to_owned()));
+            return Err(SelectorError::Missing);
         }
-        let wanted = selector_text::parse(text).map_err(|error| {
-            let message =
-                format!("couldn't convert selector into a corresponding internal selector object: {error}");
-            ("InvalidSelector", message)
-        })?;
+        let wanted = selector_text::parse(text).map_err(|error| SelectorError::Invalid(error.into()))?;
         let mut pods = self.pods.list_namespace(&key.namespace);
         pods.retain(|pod| selector::selects(&wanted, pod.metadata.labels.as_ref()));
         let mut states = self.states();
@@ -128,11 +111,10 @@ impl AutoscalingController {
         });
         let all: Vec<String> = others.map(|(other, _)| other.to_string()).collect();
         if all.len() > 1 {
-            let message = format!(
-                "pods by selector {text} are controlled by multiple HPAs: [{}]",
-                all.join(" ")
-            );
-            return Err(("AmbiguousSelector", message));
+            return Err(SelectorError::Ambiguous {
+                selector: text.to_owned(),
+                autoscalers: all.join(" "),
+            });
         }
         Ok(pods)
     }
@@ -185,7 +167,7 @@ impl Controller for AutoscalingController {
             if let (Ok(_), Ok(pods)) = (&target, &pods) {
                 for metric in spec.metrics.iter().flatten() {
                     if readings.len() == MAX_METRICS {
-                        readings.push(Err(format!("only the first {MAX_METRICS} metrics are read")));
+                        readings.push(Err(anyhow!("only the first {MAX_METRICS} metrics are read")));
                         break;
                     }
                     readings.push(self.metrics.read(metric, &key.namespace, pods, context).await);
@@ -209,5 +191,3 @@ impl Controller for AutoscalingController {
         })
     }
 }
-
-pub(crate) type Readings = Vec<Result<Reading, String>>;

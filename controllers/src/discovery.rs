@@ -5,7 +5,7 @@ use crate::runner::SyncError;
 use http::header::ACCEPT;
 use kube::Client;
 use kube::api::ListParams;
-use kube::core::{ObjectList, PartialObjectMeta, Request};
+use kube::core::{ObjectList, PartialObjectMeta};
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -82,21 +82,10 @@ pub async fn list_metadata(
     found: &Discovered,
     namespace: &str,
 ) -> Result<Vec<PartialObjectMeta>, SyncError> {
-    let version = found.resource.api_version();
-    let root = if found.resource.group.is_empty() {
-        format!("/api/{version}")
-    } else {
-        format!("/apis/{version}")
-    };
-    let plural = &found.resource.plural;
-    let url = if namespace.is_empty() {
-        format!("{root}/{plural}")
-    } else {
-        format!("{root}/namespaces/{namespace}/{plural}")
-    };
-    let request = Request::new(url)
-        .list_metadata(&ListParams::default())
-        .map_err(|error| SyncError::Other(error.to_string()))?;
+    let request = found
+        .resource
+        .requests(namespace)
+        .list_metadata(&ListParams::default())?;
     match client.request::<ObjectList<PartialObjectMeta>>(request).await {
         Ok(list) => Ok(list.items),
         Err(kube::Error::Api(status)) if status.code == 404 || status.code == 405 => Ok(Vec::new()),

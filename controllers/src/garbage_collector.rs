@@ -20,7 +20,7 @@ use futures::stream::{self, StreamExt as _, TryStreamExt as _};
 use graph::Owner;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use kube::api::GetParams;
-use kube::core::{PartialObjectMeta, Request};
+use kube::core::PartialObjectMeta;
 pub use monitor::Monitor;
 use plan::{Item, Observed, OwnerState};
 use std::collections::BTreeMap;
@@ -78,26 +78,19 @@ impl GarbageCollector {
             .split_once('/')
             .map_or("", |(group, _)| group);
         let Some(found) = self.monitor.resource_of(group, &reference.kind) else {
-            return Err(SyncError::Other(format!(
-                "unknown owner kind {} {}",
-                reference.api_version, reference.kind
-            )));
+            return Err(SyncError::UnknownOwnerKind {
+                api_version: reference.api_version.clone(),
+                kind: reference.kind.clone(),
+            });
         };
         if found.namespaced && namespace.is_empty() {
             // A cluster-scoped object can't have an owner in a namespace. The owner can't be checked, so the object stays.
             return Ok(OwnerState::Present);
         }
-        let root = if group.is_empty() { "/api" } else { "/apis" };
-        let (version, plural) = (found.resource.api_version(), &found.resource.plural);
-        let url = if found.namespaced {
-            format!("{root}/{version}/namespaces/{namespace}/{plural}")
-        } else {
-            format!("{root}/{version}/{plural}")
-        };
-        let name = path_segment(&reference.name).map_err(|error| SyncError::Other(error.to_string()))?;
-        let request = Request::new(url)
-            .get_metadata(&name, &GetParams::default())
-            .map_err(|error| SyncError::Other(error.to_string()))?;
+        let requests = found
+            .resource
+            .requests(if found.namespaced { namespace } else { "" });
+        let request = requests.get_metadata(&path_segment(&reference.name)?, &GetParams::default())?;
         match context.client.request::<PartialObjectMeta>(request).await {
             Ok(owner) if owner.metadata.uid() == reference.uid => Ok(Owner::state_of(&owner.metadata)),
             Ok(_) => Ok(OwnerState::Absent),
@@ -105,9 +98,7 @@ impl GarbageCollector {
             Err(error) => Err(error.into()),
         }
     }
-}
 
-impl GarbageCollector {
     /// Lists the dependents to orphan from the API server. A dependent that a watch hasn't delivered yet
     /// would otherwise be collected once its owner is gone. Upstream trusts its watches here.
     async fn dependents(&self, owner: &Item, context: &Context) -> Result<Vec<Item>, SyncError> {
@@ -172,9 +163,7 @@ impl Controller for GarbageCollector {
             // Only plans that need all dependents wait, so that one resource that can't be listed doesn't
             // stop all collection.
             if !is_complete && plan::needs_all_dependents(&observed) {
-                return Err(SyncError::Other(
-                    "the garbage collector's caches haven't synced yet".into(),
-                ));
+                return Err(SyncError::NotSynced);
             }
             let mut plan = plan::plan(&observed);
             if unseen {

@@ -53,6 +53,16 @@ impl ResourceType {
         }
     }
 
+    /// Builds the requests for this resource in `namespace`, or in all namespaces if that is empty.
+    pub fn requests(&self, namespace: &str) -> kube::core::Request {
+        let root = if self.group.is_empty() { "/api" } else { "/apis" };
+        let (version, plural) = (self.api_version(), &self.plural);
+        kube::core::Request::new(match namespace {
+            "" => format!("{root}/{version}/{plural}"),
+            _ => format!("{root}/{version}/namespaces/{namespace}/{plural}"),
+        })
+    }
+
     /// `group/version`, or the version alone in the core group.
     pub fn api_version(&self) -> String {
         if self.group.is_empty() {

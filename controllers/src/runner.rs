@@ -31,10 +31,13 @@ pub(crate) use worker::Runner;
 
 use crate::action::Plan;
 use crate::object::Key;
+use crate::path_segment::InvalidName;
 use crate::pod_template::fnv1a;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use jiff::Timestamp;
+use kubeclient::RequestError;
+use support::tls::TlsError;
 
 /// The input of a plan in addition to the caches.
 pub struct Context {
@@ -59,10 +62,24 @@ impl Context {
 /// An error before a plan could be made.
 #[derive(Debug, thiserror::Error)]
 pub enum SyncError {
-    #[error("request failed")]
-    Request(#[from] kube::Error),
-    #[error("{0}")]
-    Other(String),
+    #[error("failed to read from the API server")]
+    Request(#[source] RequestError),
+    #[error("failed to build the API request")]
+    Build(#[from] kube::core::request::Error),
+    #[error(transparent)]
+    InvalidName(#[from] InvalidName),
+    #[error("the API server doesn't serve the owner's kind {kind} of {api_version}")]
+    UnknownOwnerKind { api_version: String, kind: String },
+    #[error("the garbage collector's caches haven't synced yet")]
+    NotSynced,
+    #[error("failed to sign the certificate")]
+    Signing(#[from] TlsError),
+}
+
+impl From<kube::Error> for SyncError {
+    fn from(error: kube::Error) -> Self {
+        Self::Request(RequestError(error))
+    }
 }
 
 /// One controller: what it watches, and its plan for a key.

@@ -18,23 +18,28 @@ pub(crate) fn check(changes: &[Change], calls: &[Call]) -> Result<(), Violation>
     for name in [TALLY, LIST] {
         let key = format!("{CONFIG_MAPS}default/{name}");
         let object = Object {
+            name,
             changes: changes.iter().filter(|change| change.key == key).collect(),
             calls: calls.iter().filter(|call| call.object == name).collect(),
         };
-        let checked = object.check();
-        checked.map_err(|what| Violation::safety(INVARIANT, format!("{name}: {what}")))?;
+        object.check()?;
     }
     Ok(())
 }
 
 /// The history of one object. Its state number `n` is the one after `n` changes.
 struct Object<'a> {
+    name: &'static str,
     changes: Vec<&'a Change>,
     calls: Vec<&'a Call>,
 }
 
 impl Object<'_> {
-    fn check(&self) -> Result<(), String> {
+    fn violation(&self, what: &str) -> Violation {
+        Violation::safety(INVARIANT, format!("{}: {what}", self.name))
+    }
+
+    fn check(&self) -> Result<(), Violation> {
         let makers = self.makers()?;
         let told: Vec<Option<usize>> = self.calls.iter().map(|call| self.state_told(call)).collect();
         for (call, state) in self.calls.iter().zip(&told) {
@@ -68,17 +73,17 @@ impl Object<'_> {
             };
             if !fits {
                 let (oldest, newest) = (self.version(oldest), self.version(newest));
-                return Err(format!(
+                return Err(self.violation(&format!(
                     "{} fits no state from revision {oldest} to {newest}",
                     describe(call)
-                ));
+                )));
             }
         }
         Ok(())
     }
 
     /// The call that made each change.
-    fn makers(&self) -> Result<Vec<&Call>, String> {
+    fn makers(&self) -> Result<Vec<&Call>, Violation> {
         let mut succeeded: BTreeMap<usize, &Call> = BTreeMap::new();
         let is_success = |call: &&&Call| matches!(call.reply, Reply::Object(_) | Reply::Deleted(_));
         for call in self
@@ -88,13 +93,14 @@ impl Object<'_> {
             .filter(|call| call.edit != Edit::Get)
         {
             let state = self.state_told(call).filter(|state| self.can_make(call, *state));
-            let state = state.ok_or_else(|| format!("{} was never stored", describe(call)))?;
+            let state =
+                state.ok_or_else(|| self.violation(&format!("{} was never stored", describe(call))))?;
             if let Some(other) = succeeded.insert(state, call) {
-                return Err(format!(
+                return Err(self.violation(&format!(
                     "one write was stored for {} and {}",
                     describe(other),
                     describe(call)
-                ));
+                )));
             }
         }
         let mut unknown: Vec<&Call> = self.calls.clone();
@@ -107,11 +113,11 @@ impl Object<'_> {
             let index = unknown.iter().position(|call| self.can_make(call, state));
             index.map(|index| unknown.remove(index)).ok_or_else(|| {
                 let last = self.calls.iter().rfind(|call| self.can_make(call, state));
-                format!(
+                self.violation(&format!(
                     "revision {} was written by a call that was rejected or has written another one, such as {}",
                     self.version(state),
                     last.map_or("none".to_owned(), |call| describe(call))
-                )
+                ))
             })
         };
         (1..=self.changes.len()).map(maker).collect()

@@ -4,10 +4,12 @@
 use super::node_usage::NodeUsage;
 use crate::object::MetaView;
 use crate::runner::Context;
+use anyhow::{Context as _, anyhow, bail, ensure};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::autoscaling::v2::{CrossVersionObjectReference, MetricIdentifier, MetricSpec};
 use k8s_openapi::api::core::v1::Pod;
 use kube::core::{ApiResource, GroupVersionKind, Selector};
+use kubeclient::RequestError;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};
@@ -74,14 +76,14 @@ impl Metrics {
     /// Reads the current value of one metric.
     ///
     /// # Errors
-    /// Returns a message for the HPA's events and conditions if the metric can't be read.
+    /// Fails if the metric can't be read. The error is only shown, in the HPA's events and conditions.
     pub async fn read(
         &self,
         metric: &MetricSpec,
         namespace: &str,
         pods: &[Arc<Pod>],
         context: &Context,
-    ) -> Result<Reading, String> {
+    ) -> anyhow::Result<Reading> {
         if let Some(source) = &metric.resource {
             return self.resource(&source.name, None, namespace, pods, context).await;
         }
@@ -98,20 +100,21 @@ impl Metrics {
             return read_object_metric(&source.metric, &source.described_object, namespace, context).await;
         }
         let Some(source) = &metric.external else {
-            return Err(format!("unknown metric source type {:?}", metric.type_));
+            bail!("unknown metric source type {:?}", metric.type_);
         };
         let path = format!(
             "/apis/external.metrics.k8s.io/v1beta1/namespaces/{namespace}/{}{}",
             source.metric.name,
             selected("labelSelector", &source.metric)
         );
-        let list: List<Value> = get(context, &path).await.map_err(|error| {
+        let list: List<Value> = get(context, &path).await.with_context(|| {
             let name = &source.metric.name;
-            format!("unable to get external metric {namespace}/{name}: unable to fetch metrics from external metrics API: {error}")
+            format!("unable to get external metric {namespace}/{name}: unable to fetch metrics from external metrics API")
         })?;
-        if list.items.is_empty() {
-            return Err("no metrics returned from external metrics API".to_owned());
-        }
+        ensure!(
+            !list.items.is_empty(),
+            "no metrics returned from external metrics API"
+        );
         let sum = list.items.iter().map(|item| quantity::milli(&item.value));
         Ok(Reading::Value(sum.fold(0, i64::saturating_add)))
     }
@@ -123,7 +126,7 @@ impl Metrics {
         namespace: &str,
         pods: &[Arc<Pod>],
         context: &Context,
-    ) -> Result<Reading, String> {
+    ) -> anyhow::Result<Reading> {
         let path = format!("/apis/metrics.k8s.io/v1beta1/namespaces/{namespace}/pods");
         let samples = match get::<List<PodMetrics>>(context, &path).await {
             Ok(list) => {
@@ -132,18 +135,19 @@ impl Metrics {
                     .items
                     .into_iter()
                     .filter(|item| names.contains(item.metadata.name()));
-                mine.filter_map(|item| sample(&item, resource, container, context.now))
-                    .collect()
+                Ok(mine
+                    .filter_map(|item| sample(&item, resource, container, context.now))
+                    .collect())
             }
             // The metrics API isn't served, so ask the nodes.
-            Err(Failure::NotServed(_)) => self.nodes.samples(resource, container, pods, context).await?,
-            Err(error) => {
-                return Err(format!(
-                    "unable to get metrics for resource {resource}: unable to fetch metrics from resource metrics API: {error}"
-                ));
+            Err(error) if error.is_not_found() => {
+                self.nodes.samples(resource, container, pods, context).await
             }
+            Err(error) => Err(error).context("unable to fetch metrics from resource metrics API"),
         };
-        Ok(Reading::Pods(samples))
+        samples
+            .map(Reading::Pods)
+            .with_context(|| format!("unable to get metrics for resource {resource}"))
     }
 }
 
@@ -184,7 +188,7 @@ async fn read_pods_metric(
     namespace: &str,
     pods: &[Arc<Pod>],
     context: &Context,
-) -> Result<Reading, String> {
+) -> anyhow::Result<Reading> {
     let path = format!(
         "namespaces/{namespace}/pods/*/{}{}",
         metric.name,
@@ -192,7 +196,7 @@ async fn read_pods_metric(
     );
     let list = custom(context, &path)
         .await
-        .map_err(|error| format!("unable to get metric {}: {error}", metric.name))?;
+        .with_context(|| format!("unable to get metric {}", metric.name))?;
     let mut samples = Samples::new();
     let names = names(pods);
     for item in list.items {
@@ -216,7 +220,7 @@ async fn read_object_metric(
     object: &CrossVersionObjectReference,
     namespace: &str,
     context: &Context,
-) -> Result<Reading, String> {
+) -> anyhow::Result<Reading> {
     let (name, selected) = (&metric.name, selected("metricLabelSelector", metric));
     let path = if object.kind == "Namespace" {
         // An autoscaler may not read the metrics of another namespace. Source: `GetObjectMetric` (1.36).
@@ -234,15 +238,19 @@ async fn read_object_metric(
             object.name
         )
     };
-    let why = |error: String| {
-        let (kind, object) = (&object.kind, &object.name);
-        format!("unable to get metric {name}: {error} on {kind} {namespace}/{object}")
+    let read = async {
+        let list = custom(context, &path).await?;
+        let item = list
+            .items
+            .first()
+            .context("no metrics returned from custom metrics API")?;
+        anyhow::Ok(quantity::milli(&item.value))
     };
-    let list = custom(context, &path)
-        .await
-        .map_err(|error| why(error.to_string()))?;
-    let value = list.items.first().map(|item| quantity::milli(&item.value));
-    let value = value.ok_or_else(|| why("no metrics returned from custom metrics API".to_owned()))?;
+    // Upstream's message has the cause in its middle.
+    let value = read.await.map_err(|error| {
+        let (kind, object) = (&object.kind, &object.name);
+        anyhow!("unable to get metric {name}: {error:#} on {kind} {namespace}/{object}")
+    })?;
     Ok(Reading::Value(value))
 }
 
@@ -259,34 +267,17 @@ fn selected(parameter: &str, metric: &MetricIdentifier) -> String {
 }
 
 /// Reads from `custom.metrics.k8s.io`, trying v1beta2 and then v1beta1.
-async fn custom(context: &Context, path: &str) -> Result<List<Value>, Failure> {
+async fn custom(context: &Context, path: &str) -> Result<List<Value>, RequestError> {
     match get(context, &format!("/apis/custom.metrics.k8s.io/v1beta2/{path}")).await {
-        Err(Failure::NotServed(_)) => {
+        Err(error) if error.is_not_found() => {
             get(context, &format!("/apis/custom.metrics.k8s.io/v1beta1/{path}")).await
         }
         done => done,
     }
 }
 
-#[derive(Debug, thiserror::Error)]
-pub enum Failure {
-    #[error("{0}")]
-    NotServed(String),
-    #[error("{0}")]
-    Other(String),
-}
-
-async fn get<T: serde::de::DeserializeOwned>(context: &Context, path: &str) -> Result<T, Failure> {
-    let request = http::Request::get(path)
-        .body(Vec::new())
-        .map_err(|error| Failure::Other(error.to_string()))?;
-    context
-        .client
-        .request(request)
-        .await
-        .map_err(|error| match error {
-            kube::Error::Api(status) if status.code == 404 => Failure::NotServed(status.message),
-            kube::Error::Api(status) => Failure::Other(status.message),
-            other => Failure::Other(other.to_string()),
-        })
+async fn get<T: serde::de::DeserializeOwned>(context: &Context, path: &str) -> Result<T, RequestError> {
+    let request = http::Request::get(path).body(Vec::new());
+    let request = request.map_err(|error| RequestError(kube::Error::HttpError(error)))?;
+    context.client.request(request).await.map_err(RequestError)
 }

@@ -5,9 +5,11 @@ use super::metrics::{Sample, Samples};
 use crate::object::MetaView;
 use crate::pod_state;
 use crate::runner::Context;
+use anyhow::{Context as _, ensure};
 use futures::stream::{self, StreamExt as _};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Pod;
+use kubeclient::RequestError;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -52,35 +54,22 @@ impl NodeUsage {
         container: Option<&str>,
         pods: &[Arc<Pod>],
         context: &Context,
-    ) -> Result<Samples, String> {
-        if !matches!(resource, "cpu" | "memory") {
-            return Err(format!(
-                "unable to get metrics for resource {resource}: nodes report only cpu and memory"
-            ));
-        }
+    ) -> anyhow::Result<Samples> {
+        ensure!(
+            matches!(resource, "cpu" | "memory"),
+            "nodes report only cpu and memory"
+        );
         let nodes: BTreeSet<String> = pods.iter().map(|pod| pod_state::node(pod).to_owned()).collect();
         let nodes = nodes.into_iter().filter(|node| !node.is_empty());
-        let results: Vec<Result<Samples, String>> = stream::iter(nodes)
+        let mut results: Vec<anyhow::Result<Samples>> = stream::iter(nodes)
             .map(|node| async move { self.node_samples(&node, resource, container, pods, context).await })
             .buffered(CONCURRENT_SCRAPES)
             .collect()
             .await;
-        let mut samples = Samples::new();
-        let mut failure = None;
-        let mut any = results.is_empty();
-        for result in results {
-            match result {
-                Ok(more) => {
-                    samples.extend(more);
-                    any = true;
-                }
-                Err(error) => failure = Some(error),
-            }
+        if results.iter().any(Result::is_ok) {
+            return Ok(results.into_iter().flatten().flatten().collect());
         }
-        match failure.filter(|_| !any) {
-            Some(error) => Err(format!("unable to get metrics for resource {resource}: {error}")),
-            None => Ok(samples),
-        }
+        results.pop().unwrap_or_else(|| Ok(Samples::new()))
     }
 
     async fn node_samples(
@@ -90,7 +79,7 @@ impl NodeUsage {
         container: Option<&str>,
         pods: &[Arc<Pod>],
         context: &Context,
-    ) -> Result<Samples, String> {
+    ) -> anyhow::Result<Samples> {
         let scrapes = self.scrapes(node, context.now);
         let mut scrapes = scrapes.lock().await;
         let stale = |scrape: &Scrape| context.now.duration_since(scrape.at) >= SCRAPE_TTL;
@@ -119,13 +108,13 @@ impl NodeUsage {
     }
 }
 
-async fn scrape(node: &str, context: &Context) -> Result<Scrape, String> {
+async fn scrape(node: &str, context: &Context) -> anyhow::Result<Scrape> {
     let path = format!("/api/v1/nodes/{node}/proxy/metrics/resource");
-    let request = http::Request::get(path)
-        .body(Vec::new())
-        .map_err(|error| error.to_string())?;
+    let request = http::Request::get(path).body(Vec::new())?;
     let text = context.client.request_text(request).await;
-    let text = text.map_err(|error| format!("node {node}: {error}"))?;
+    let text = text
+        .map_err(RequestError)
+        .with_context(|| format!("node {node}"))?;
     Ok(Scrape {
         at: context.now,
         values: read(&text),

@@ -1,7 +1,6 @@
 //! The plan for one autoscaler.
 //! Source: `pkg/controller/podautoscaler/horizontal.go` `reconcileAutoscaler`, `computeReplicasForMetrics` (1.36).
 
-use super::Readings;
 use super::history::History;
 use super::limits::Bounds;
 use super::metrics::Reading;
@@ -9,6 +8,7 @@ use super::replicas::{PodTarget, Proposal, Replicas, Tolerances, requests};
 use super::status::Status;
 use crate::action::{Action, Body, Plan};
 use crate::object::{Key, MetaView, ResourceType};
+use anyhow::{Context as _, bail};
 use jiff::Timestamp;
 use k8s_openapi::api::autoscaling::v1::Scale;
 use k8s_openapi::api::autoscaling::v2::{
@@ -30,14 +30,25 @@ pub struct Target {
     pub scale: Scale,
 }
 
+/// Why the target's pods can't be determined. The messages are upstream's.
+#[derive(Debug, thiserror::Error)]
+pub enum SelectorError {
+    #[error("the HPA target's scale is missing a selector")]
+    Missing,
+    #[error("couldn't convert selector into a corresponding internal selector object: {0}")]
+    Invalid(Box<dyn std::error::Error + Send + Sync>),
+    #[error("pods by selector {selector} are controlled by multiple HPAs: [{autoscalers}]")]
+    Ambiguous { selector: String, autoscalers: String },
+}
+
 pub struct Observed {
     pub autoscaler: Arc<HorizontalPodAutoscaler>,
     /// The target, or why it can't be read.
-    pub target: Result<Target, String>,
-    /// The target's pods, or reason and message if they can't be determined.
-    pub pods: Result<Vec<Arc<Pod>>, (&'static str, String)>,
+    pub target: anyhow::Result<Target>,
+    /// The target's pods, or why they can't be determined.
+    pub pods: Result<Vec<Arc<Pod>>, SelectorError>,
     /// One reading for each metric in the spec.
-    pub readings: Readings,
+    pub readings: Vec<anyhow::Result<Reading>>,
     /// Why the last plan failed, if it did.
     pub failed: Option<String>,
     pub now: Timestamp,
@@ -57,8 +68,14 @@ pub fn plan(observed: &Observed, history: &mut History) -> Plan {
     let target = match &observed.target {
         Ok(target) => target,
         Err(error) => {
-            actions.push(Action::record(autoscaler, true, "FailedGetScale", error.clone()));
-            let message = format!("the HPA controller was unable to get the target's current scale: {error}");
+            actions.push(Action::record(
+                autoscaler,
+                true,
+                "FailedGetScale",
+                format!("{error:#}"),
+            ));
+            let message =
+                format!("the HPA controller was unable to get the target's current scale: {error:#}");
             status.condition("AbleToScale", false, "FailedGetScale", message);
             actions.extend(status.write());
             return actions.into();
@@ -171,10 +188,14 @@ fn by_metrics(
     };
     let pods = match &observed.pods {
         Ok(pods) => pods,
-        Err((reason, message)) => {
-            status.condition("ScalingActive", false, reason, message.clone());
+        Err(error) => {
+            let reason = match error {
+                SelectorError::Missing | SelectorError::Invalid(_) => "InvalidSelector",
+                SelectorError::Ambiguous { .. } => "AmbiguousSelector",
+            };
+            status.condition("ScalingActive", false, reason, error.to_string());
             status.measured(current, Vec::new());
-            warn(reason, message.clone());
+            warn(reason, error.to_string());
             return None;
         }
     };
@@ -199,8 +220,9 @@ fn by_metrics(
             }
             Err(error) => {
                 let reason = format!("FailedGet{}Metric", metric.type_);
-                warn(&reason, error.clone());
-                failures.push((reason, error));
+                let message = format!("{error:#}");
+                warn(&reason, message.clone());
+                failures.push((reason, message));
             }
         }
     }
@@ -243,10 +265,10 @@ type Proposed = (Proposal, String, MetricStatus);
 
 fn propose(
     metric: &MetricSpec,
-    reading: &Result<Reading, String>,
+    reading: &anyhow::Result<Reading>,
     replicas: &Replicas<'_>,
     status_replicas: i32,
-) -> Result<Proposed, String> {
+) -> anyhow::Result<Proposed> {
     let status = MetricStatus {
         type_: metric.type_.clone(),
         ..MetricStatus::default()
@@ -282,12 +304,9 @@ fn propose(
         return Ok((proposal, name, status));
     }
     if let Some(source) = &metric.pods {
-        let failed = |error: String| format!("failed to get pods metric value: {error}");
         let pod_target = PodTarget::Value(milli(source.target.average_value.as_ref()));
-        let samples = samples(reading).map_err(failed)?;
-        let proposal = replicas
-            .for_pod_target(samples, &pod_target, false)
-            .map_err(failed)?;
+        let proposal = propose_for_pods(&pod_target, false, reading, replicas)
+            .context("failed to get pods metric value")?;
         let pods = PodsMetricStatus {
             metric: source.metric.clone(),
             current: average(proposal.value),
@@ -299,9 +318,8 @@ fn propose(
         return Ok((proposal, format!("pods metric {}", source.metric.name), status));
     }
     if let Some(source) = &metric.object {
-        let failed = |error| format!("failed to get object metric value: {error}");
-        let (proposal, current) =
-            propose_for_value(&source.target, reading, replicas, status_replicas).map_err(failed)?;
+        let (proposal, current) = propose_for_value(&source.target, reading, replicas, status_replicas)
+            .context("failed to get object metric value")?;
         let object = ObjectMetricStatus {
             metric: source.metric.clone(),
             described_object: source.described_object.clone(),
@@ -315,16 +333,10 @@ fn propose(
         return Ok((proposal, name, status));
     }
     let Some(source) = &metric.external else {
-        return Err(format!("unknown metric source type \"{}\"", metric.type_));
+        bail!("unknown metric source type \"{}\"", metric.type_);
     };
-    let failed = |error| {
-        format!(
-            "failed to get {} external metric value: {error}",
-            source.metric.name
-        )
-    };
-    let (proposal, current) =
-        propose_for_value(&source.target, reading, replicas, status_replicas).map_err(failed)?;
+    let (proposal, current) = propose_for_value(&source.target, reading, replicas, status_replicas)
+        .with_context(|| format!("failed to get {} external metric value", source.metric.name))?;
     let external = ExternalMetricStatus {
         metric: source.metric.clone(),
         current,
@@ -353,11 +365,16 @@ fn named(resource: &str, kind: &str, target: &MetricTarget) -> String {
     }
 }
 
-fn samples(reading: &Result<Reading, String>) -> Result<super::metrics::Samples, String> {
+fn propose_for_pods(
+    target: &PodTarget,
+    cpu: bool,
+    reading: &anyhow::Result<Reading>,
+    replicas: &Replicas<'_>,
+) -> anyhow::Result<Proposal> {
     match reading {
-        Ok(Reading::Pods(samples)) => Ok(samples.clone()),
-        Ok(Reading::Value(_)) => Err("expected per-pod metrics, got a single value".to_owned()),
-        Err(error) => Err(error.clone()),
+        Ok(Reading::Pods(samples)) => Ok(replicas.for_pod_target(samples.clone(), target, cpu)?),
+        Ok(Reading::Value(_)) => bail!("expected per-pod metrics, got a single value"),
+        Err(error) => bail!("{error:#}"),
     }
 }
 
@@ -365,28 +382,24 @@ fn propose_for_resource(
     resource: &str,
     container: Option<&str>,
     target: &MetricTarget,
-    reading: &Result<Reading, String>,
+    reading: &anyhow::Result<Reading>,
     replicas: &Replicas<'_>,
-) -> Result<(Proposal, MetricValueStatus), String> {
+) -> anyhow::Result<(Proposal, MetricValueStatus)> {
     let cpu = resource == "cpu";
     let (pod_target, what) = match (&target.average_value, target.average_utilization) {
         (Some(value), _) => (PodTarget::Value(milli(Some(value))), "usage"),
         (None, Some(percent)) => {
             let requests = requests(replicas.pods, container, resource)
-                .map_err(|error| format!("failed to get {resource} utilization: {error}"))?;
+                .with_context(|| format!("failed to get {resource} utilization"))?;
             (PodTarget::Utilization { percent, requests }, "utilization")
         }
-        (None, None) => {
-            let why = "invalid resource metric source: neither an average utilization target nor an average value \
-                       (usage) target was set";
-            return Err(why.to_owned());
-        }
+        (None, None) => bail!(
+            "invalid resource metric source: neither an average utilization target nor an average value \
+                       (usage) target was set"
+        ),
     };
-    let failed = |error: String| format!("failed to get {resource} {what}: {error}");
-    let samples = samples(reading).map_err(failed)?;
-    let proposal = replicas
-        .for_pod_target(samples, &pod_target, cpu)
-        .map_err(failed)?;
+    let proposal = propose_for_pods(&pod_target, cpu, reading, replicas)
+        .with_context(|| format!("failed to get {resource} {what}"))?;
     let current = MetricValueStatus {
         average_utilization: proposal.utilization,
         average_value: Some(amount(proposal.value, resource == "memory")),
@@ -397,21 +410,21 @@ fn propose_for_resource(
 
 fn propose_for_value(
     target: &MetricTarget,
-    reading: &Result<Reading, String>,
+    reading: &anyhow::Result<Reading>,
     replicas: &Replicas<'_>,
     status_replicas: i32,
-) -> Result<(Proposal, MetricValueStatus), String> {
+) -> anyhow::Result<(Proposal, MetricValueStatus)> {
     let value = match reading {
         Ok(Reading::Value(value)) => *value,
-        Ok(Reading::Pods(_)) => return Err("expected a single value, got per-pod metrics".to_owned()),
-        Err(error) => return Err(error.clone()),
+        Ok(Reading::Pods(_)) => bail!("expected a single value, got per-pod metrics"),
+        Err(error) => bail!("{error:#}"),
     };
     if let Some(each) = &target.average_value {
         let proposal = replicas.for_average_value_target(value, milli(Some(each)), status_replicas);
         return Ok((proposal, average(proposal.value)));
     }
     let Some(all) = &target.value else {
-        return Err("neither a value target nor an average value target was set".to_owned());
+        bail!("neither a value target nor an average value target was set");
     };
     let proposal = replicas.for_value_target(value, milli(Some(all)));
     let current = MetricValueStatus {

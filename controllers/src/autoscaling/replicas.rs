@@ -15,6 +15,27 @@ const CPU_INITIALIZATION_PERIOD: SignedDuration = SignedDuration::from_mins(5);
 /// The initial readiness delay. A pod that turned unready later than this after its start must have been ready once.
 const INITIAL_READINESS_DELAY: SignedDuration = SignedDuration::from_secs(30);
 
+/// Why the pods and their metrics yield no replica count. The messages are upstream's.
+#[derive(Debug, thiserror::Error)]
+pub enum ReplicaError {
+    #[error("no pods returned by selector while calculating replica count")]
+    NoPods,
+    #[error("did not receive metrics for targeted pods (pods might be unready)")]
+    NoMetrics,
+    #[error("no metrics returned matched known pods")]
+    NoMatchingMetrics,
+    #[error("container {container} not found in Pod {pod}")]
+    ContainerNotFound { container: String, pod: String },
+    #[error("missing pod-level request for {resource} in Pod {pod}")]
+    NoPodRequest { resource: String, pod: String },
+    #[error("missing request for {resource} in container {container} of Pod {pod}")]
+    NoRequest {
+        resource: String,
+        container: String,
+        pod: String,
+    },
+}
+
 /// How far from the target a value may be without causing a change, as a fraction of the target.
 #[derive(Clone, Copy, Debug)]
 pub struct Tolerances {
@@ -58,7 +79,7 @@ pub enum PodTarget {
 
 impl PodTarget {
     /// Returns the ratio of actual to target usage, the average usage, and the utilization in percent.
-    fn ratio(&self, samples: &Samples) -> Result<(f64, i64, Option<i32>), String> {
+    fn ratio(&self, samples: &Samples) -> Result<(f64, i64, Option<i32>), ReplicaError> {
         let mean = |sum: i128, count: usize| narrow(sum / count.max(1) as i128);
         match self {
             Self::Value(target) => {
@@ -74,7 +95,7 @@ impl PodTarget {
                 let used: i128 = known.iter().map(|&(used, _)| i128::from(used)).sum();
                 let requested: i128 = known.iter().map(|&(_, requested)| i128::from(requested)).sum();
                 if requested == 0 {
-                    return Err("no metrics returned matched known pods".to_owned());
+                    return Err(ReplicaError::NoMatchingMetrics);
                 }
                 let now = saturated(narrow(used * 100 / requested));
                 let average = mean(used, known.len());
@@ -121,14 +142,14 @@ impl Replicas<'_> {
         mut samples: Samples,
         pod_target: &PodTarget,
         cpu: bool,
-    ) -> Result<Proposal, String> {
+    ) -> Result<Proposal, ReplicaError> {
         if self.pods.is_empty() {
-            return Err("no pods returned by selector while calculating replica count".to_owned());
+            return Err(ReplicaError::NoPods);
         }
         let groups = self.group(&samples, cpu);
         samples.retain(|pod, _| !groups.ignored.contains(pod) && !groups.unready.contains(pod));
         if samples.is_empty() {
-            return Err("did not receive metrics for targeted pods (pods might be unready)".to_owned());
+            return Err(ReplicaError::NoMetrics);
         }
         let (ratio, value, utilization) = pod_target.ratio(&samples)?;
         let proposal = |replicas| Proposal {
@@ -257,7 +278,7 @@ pub fn requests(
     pods: &[Arc<Pod>],
     container: Option<&str>,
     resource: &str,
-) -> Result<BTreeMap<String, i64>, String> {
+) -> Result<BTreeMap<String, i64>, ReplicaError> {
     let mut all = BTreeMap::new();
     for pod in pods {
         let name = pod.metadata.name();
@@ -267,9 +288,10 @@ pub fn requests(
             .as_ref()
             .and_then(|resources| resources.requests.as_ref());
         if let Some(whole) = whole.filter(|_| container.is_none()) {
-            let amount = whole
-                .get(resource)
-                .ok_or_else(|| format!("missing pod-level request for {resource} in Pod {name}"))?;
+            let amount = whole.get(resource).ok_or_else(|| ReplicaError::NoPodRequest {
+                resource: resource.to_owned(),
+                pod: name.to_owned(),
+            })?;
             all.insert(name.to_owned(), quantity::milli(&amount.0));
             continue;
         }
@@ -285,7 +307,10 @@ pub fn requests(
             .filter(|candidate| container.is_none_or(|container| container == candidate.name))
             .peekable();
         if let (Some(container), None) = (container, selected.peek()) {
-            return Err(format!("container {container} not found in Pod {name}"));
+            return Err(ReplicaError::ContainerNotFound {
+                container: container.to_owned(),
+                pod: name.to_owned(),
+            });
         }
         let mut sum = 0;
         for candidate in selected {
@@ -294,9 +319,10 @@ pub fn requests(
                 .as_ref()
                 .and_then(|resources| resources.requests.as_ref());
             let amount = requests.and_then(|requests| requests.get(resource));
-            let amount = amount.ok_or_else(|| {
-                let container = &candidate.name;
-                format!("missing request for {resource} in container {container} of Pod {name}")
+            let amount = amount.ok_or_else(|| ReplicaError::NoRequest {
+                resource: resource.to_owned(),
+                container: candidate.name.clone(),
+                pod: name.to_owned(),
             })?;
             sum = quantity::milli(&amount.0).saturating_add(sum);
         }

@@ -48,7 +48,7 @@ fn using(milli: i64, count: usize) -> Reading {
 fn look(
     autoscaler: &Arc<HorizontalPodAutoscaler>,
     pods: Vec<Arc<Pod>>,
-    reading: Result<Reading, String>,
+    reading: anyhow::Result<Reading>,
     history: &mut History,
 ) -> Plan {
     let replicas = pods.len();
@@ -174,7 +174,7 @@ fn pods_that_are_not_measured_count_against_the_change() {
 
 #[test]
 fn what_can_not_be_measured_is_told_and_changes_nothing() {
-    let missing = Err("unable to get metrics for resource cpu: no node responds".to_owned());
+    let missing = Err(anyhow::anyhow!("no node responds").context("unable to get metrics for resource cpu"));
     let plan = look(
         &autoscaler(json!({})),
         pods(2, &json!({})),

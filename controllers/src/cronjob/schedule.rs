@@ -20,11 +20,15 @@ pub struct Due {
     pub missed_many: bool,
 }
 
+#[derive(Debug, thiserror::Error)]
+#[error("time difference between two schedules is less than 1 second")]
+pub struct PeriodTooShort;
+
 /// Finds the run that is due at `now`.
 ///
 /// # Errors
 /// Fails if two scheduled times are less than a second apart.
-pub fn due(cron: &CronJob, schedule: &Schedule, now: Timestamp) -> Result<Due, String> {
+pub fn due(cron: &CronJob, schedule: &Schedule, now: Timestamp) -> Result<Due, PeriodTooShort> {
     let mut earliest = last_start(cron);
     if let Some(seconds) = cron.spec.starting_deadline_seconds {
         let oldest = now
@@ -44,7 +48,7 @@ pub fn due(cron: &CronJob, schedule: &Schedule, now: Timestamp) -> Result<Due, S
     };
     let period = second.duration_since(first).as_secs();
     if period < 1 {
-        return Err("time difference between two schedules is less than 1 second".to_owned());
+        return Err(PeriodTooShort);
     }
     // There may be billions of missed runs, so their number is an estimate.
     let missed = now.duration_since(first).as_secs() / period + 1;

@@ -90,8 +90,7 @@ impl Controller for CsrSigningController {
             let Some(request) = self.requests.get(key) else {
                 return Ok(Plan::nothing());
             };
-            plan(&request, &self.ca, self.max_validity, context.now)
-                .map_err(|error| SyncError::Other(error.to_string()))
+            Ok(plan(&request, &self.ca, self.max_validity, context.now)?)
         })
     }
 }

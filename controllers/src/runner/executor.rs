@@ -12,8 +12,8 @@ use kube::Client;
 use kube::api::{
     DeleteParams, GetParams, ListParams, Patch, PatchParams, PostParams, Preconditions, PropagationPolicy,
 };
-use kube::core::{ObjectMeta, Request, Status};
-use kubeclient::{EventKind, EventRecorder, LeadershipLost};
+use kube::core::{ObjectMeta, Status};
+use kubeclient::{EventKind, EventRecorder, LeadershipLost, RequestError};
 use serde::Deserialize;
 use serde_json::Value;
 use std::time::Duration;
@@ -35,12 +35,12 @@ pub enum ExecuteError {
     #[error("the plan is outdated: {0}")]
     Stale(String),
     /// The namespace is being deleted, so there is nothing to do in it any more.
-    #[error("namespace terminating")]
+    #[error("the namespace is being deleted")]
     NamespaceTerminating,
     #[error("{}", .0.message)]
     Rejected(Box<Status>),
     #[error("request failed")]
-    Transport(#[source] kube::Error),
+    Transport(#[source] RequestError),
     #[error("failed to build the API request")]
     Build(#[from] kube::core::request::Error),
     #[error(transparent)]
@@ -67,8 +67,6 @@ pub(super) struct WriteContext<'a> {
 /// The fields of an API response that the executor needs.
 #[derive(Deserialize)]
 struct ObjectResponse {
-    #[serde(default)]
-    kind: String,
     #[serde(default)]
     metadata: ObjectMeta,
 }
@@ -131,7 +129,7 @@ impl Executor {
                 }
                 Action::DeleteCollection { resource, namespace } => {
                     let (all, list) = (DeleteParams::default(), ListParams::default());
-                    let request = urls(resource, namespace).delete_collection(&all, &list)?;
+                    let request = resource.requests(namespace).delete_collection(&all, &list)?;
                     match fence.write(self.client.request_text(request)).await? {
                         Ok(_) => {}
                         Err(kube::Error::Api(status)) if status.code == 404 => {}
@@ -208,7 +206,7 @@ impl Executor {
             | Action::UpdateSubresource(body, _) => (&body.resource, &body.key.namespace),
             _ => return Ok(Written::new()),
         };
-        let urls = urls(resource, namespace);
+        let urls = resource.requests(namespace);
         let bytes = |body: &Body| body.value.to_string().into_bytes();
         let request = match action {
             Action::Create(body) => urls.create(&post, bytes(body))?,
@@ -271,7 +269,10 @@ impl Executor {
             }),
             ..DeleteParams::default()
         };
-        let request = urls(&target.resource, &target.key.namespace).delete(&target.key.name, &params)?;
+        let request = target
+            .resource
+            .requests(&target.key.namespace)
+            .delete(&target.key.name, &params)?;
         match fence.write(self.client.request_text(request)).await? {
             Ok(_) => {}
             Err(kube::Error::Api(status)) if status.code == 404 => {}
@@ -282,14 +283,15 @@ impl Executor {
     }
 
     async fn verify(&self, target: &Target) -> Result<(), ExecuteError> {
-        let request =
-            urls(&target.resource, &target.key.namespace).get(&target.key.name, &GetParams::default())?;
+        let request = target
+            .resource
+            .requests(&target.key.namespace)
+            .get(&target.key.name, &GetParams::default())?;
         let response: ObjectResponse = self.client.request(request).await.map_err(classify_error)?;
         if response.metadata.uid() == target.uid && !response.metadata.is_terminating() {
             return Ok(());
         }
         let (kind, key) = (&target.resource.kind, &target.key);
-        tracing::debug!(response.kind, "the object was replaced or is being deleted");
         Err(ExecuteError::Stale(format!(
             "{kind} {key} was replaced or is being deleted"
         )))
@@ -355,19 +357,6 @@ fn log_disruption(event: &Event) {
     }
 }
 
-fn urls(resource: &ResourceType, namespace: &str) -> Request {
-    let root = if resource.group.is_empty() {
-        format!("/api/{}", resource.version)
-    } else {
-        format!("/apis/{}/{}", resource.group, resource.version)
-    };
-    Request::new(if namespace.is_empty() {
-        format!("{root}/{}", resource.plural)
-    } else {
-        format!("{root}/namespaces/{namespace}/{}", resource.plural)
-    })
-}
-
 fn classify_error(error: kube::Error) -> ExecuteError {
     match error {
         kube::Error::Api(status) if status.code == 409 || status.code == 404 => {
@@ -375,7 +364,7 @@ fn classify_error(error: kube::Error) -> ExecuteError {
         }
         kube::Error::Api(status) if is_namespace_terminating(&status) => ExecuteError::NamespaceTerminating,
         kube::Error::Api(status) => ExecuteError::Rejected(status),
-        other => ExecuteError::Transport(other),
+        other => ExecuteError::Transport(RequestError(other)),
     }
 }
 

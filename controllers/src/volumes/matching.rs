@@ -54,37 +54,42 @@ pub fn best<'a>(
         .min_by_key(|volume| (modes(volume).len(), bytes(capacity(volume))))
 }
 
+/// Why a volume doesn't satisfy a claim. The messages are upstream's.
+#[derive(Debug, thiserror::Error)]
+pub enum Mismatch {
+    #[error("the volume is marked for deletion \"{0}\"")]
+    Terminating(String),
+    #[error("requested PV is too small")]
+    Capacity,
+    #[error("storageClassName does not match")]
+    StorageClass,
+    #[error("volumeAttributesClassName does not match")]
+    AttributesClass,
+    #[error("incompatible volumeMode")]
+    VolumeMode,
+    #[error("incompatible accessMode")]
+    AccessMode,
+}
+
 /// Checks that a volume that the claim names satisfies it.
 ///
 /// # Errors
-/// Returns the first mismatch, in upstream's words.
-pub fn satisfies(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> Result<(), String> {
+/// Returns the first mismatch.
+pub fn satisfies(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> Result<(), Mismatch> {
     if volume.metadata.is_terminating() {
-        let name = volume.metadata.name();
-        return Err(format!("the volume is marked for deletion \"{name}\""));
-    }
-    let wrong = [
-        (
-            bytes(capacity(volume)) < bytes(requested(claim)),
-            "requested PV is too small",
-        ),
-        (
-            volume_class(volume) != claim_class(claim),
-            "storageClassName does not match",
-        ),
-        (
-            attributes_of_volume(volume) != attributes_of_claim(claim),
-            "volumeAttributesClassName does not match",
-        ),
-        (
-            is_block(volume_mode(volume)) != is_block(claim_mode(claim)),
-            "incompatible volumeMode",
-        ),
-        (!has_modes(volume, claim), "incompatible accessMode"),
-    ];
-    match wrong.iter().find(|(wrong, _)| *wrong) {
-        Some((_, why)) => Err((*why).to_owned()),
-        None => Ok(()),
+        Err(Mismatch::Terminating(volume.metadata.name().to_owned()))
+    } else if bytes(capacity(volume)) < bytes(requested(claim)) {
+        Err(Mismatch::Capacity)
+    } else if volume_class(volume) != claim_class(claim) {
+        Err(Mismatch::StorageClass)
+    } else if attributes_of_volume(volume) != attributes_of_claim(claim) {
+        Err(Mismatch::AttributesClass)
+    } else if modes_differ(volume, claim) {
+        Err(Mismatch::VolumeMode)
+    } else if !has_modes(volume, claim) {
+        Err(Mismatch::AccessMode)
+    } else {
+        Ok(())
     }
 }
 

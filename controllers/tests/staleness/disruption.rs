@@ -3,7 +3,7 @@
 use crate::scene::{Scene, require, running, text};
 use serde_json::{Value, json};
 use std::time::Duration;
-use test_api::{Api, World, ready, seeds};
+use test_api::{Api, Violation, World, ready, seeds};
 use tokio::time::sleep;
 
 const PODS: usize = 4;
@@ -93,7 +93,7 @@ fn story(seed: u64, bug: Option<&'static str>) {
     });
 }
 
-fn is_settled(api: &Api, least: usize) -> Result<(), String> {
+fn is_settled(api: &Api, least: usize) -> Result<(), Violation> {
     let budget = api
         .get("poddisruptionbudgets", "default", "web")
         .ok_or("no budget")?;

@@ -4,7 +4,7 @@ use crate::scene::{Scene, require, text};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use test_api::{Api, World, ready, seeds};
+use test_api::{Api, Violation, World, ready, seeds};
 
 /// Pods that are ready all the time, at their addresses.
 const STEADY: [(&str, &str); 2] = [("steady-0", "10.1.0.1"), ("steady-1", "10.1.0.2")];
@@ -94,7 +94,7 @@ fn story(seed: u64) {
 }
 
 /// Each ready pod, and no other, is listed once in the slices and in the Endpoints.
-fn is_complete(api: &Api) -> Result<(), String> {
+fn is_complete(api: &Api) -> Result<(), Violation> {
     let pods = api.list("pods");
     let wanted: BTreeMap<&str, usize> = pods
         .iter()

@@ -3,7 +3,7 @@
 use crate::scene::{Scene, agents, require, text};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
-use test_api::{Api, Objects, World, Write, seeds};
+use test_api::{Api, Objects, Violation, World, Write, seeds};
 
 const DISCOVERED: &[&str] = &["pods", "configmaps", "replicasets"];
 
@@ -38,7 +38,7 @@ struct Checker {
 }
 
 impl Checker {
-    fn check(&mut self, write: &Write<'_>) -> Result<(), String> {
+    fn check(&mut self, write: &Write<'_>) -> Result<(), Violation> {
         let Some(old) = write.old else {
             return Ok(());
         };
@@ -128,7 +128,7 @@ fn story(seed: u64) {
     });
 }
 
-fn nothing_is_left_over(api: &Api) -> Result<(), String> {
+fn nothing_is_left_over(api: &Api) -> Result<(), Violation> {
     let all: Vec<_> = DISCOVERED.iter().flat_map(|plural| api.list(plural)).collect();
     let living: BTreeSet<&str> = all
         .iter()

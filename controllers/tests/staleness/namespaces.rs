@@ -3,7 +3,7 @@
 use crate::scene::{Scene, agents, require, text};
 use serde_json::{Value, json};
 use std::time::Duration;
-use test_api::{Api, Faults, ObjectKey, World, Write, seeds};
+use test_api::{Api, Faults, ObjectKey, Violation, World, Write, seeds};
 use tokio::time::sleep;
 
 const DISCOVERED: &[&str] = &["pods", "configmaps", "serviceaccounts", "secrets"];
@@ -15,7 +15,7 @@ const ALL: &[&str] = &[
 /// Without other controllers, a namespace and its successor of the same name can have identical contents.
 const ALONE: &[&str] = &["namespace-controller"];
 
-fn check(write: &Write<'_>) -> Result<(), String> {
+fn check(write: &Write<'_>) -> Result<(), Violation> {
     let leaves = |object: &Value| !object["metadata"]["deletionTimestamp"].is_null();
     if write.key.plural == "namespaces" && write.new.is_none() {
         let name = &write.key.name;
@@ -79,7 +79,7 @@ fn story(seed: u64) {
     });
 }
 
-fn is_whole(api: &Api, alone: bool) -> Result<(), String> {
+fn is_whole(api: &Api, alone: bool) -> Result<(), Violation> {
     let own = [("configmaps", "map-3"), ("secrets", "secret-3")];
     let others = [
         ("pods", "pod-3"),

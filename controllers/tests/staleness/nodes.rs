@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use support::Random;
-use test_api::{Api, Faults, World, Write, ready, seeds};
+use test_api::{Api, Faults, Violation, World, Write, ready, seeds};
 use tokio::time::sleep;
 
 const CONTROLLERS: &[&str] = &[
@@ -26,7 +26,7 @@ fn is_alive(alive: &Alive, node: &str) -> bool {
         .contains(node)
 }
 
-fn check(write: &Write<'_>, alive: &Alive) -> Result<(), String> {
+fn check(write: &Write<'_>, alive: &Alive) -> Result<(), Violation> {
     let leaves = |object: &Value| !object["metadata"]["deletionTimestamp"].is_null();
     let name = &write.key.name;
     if write.key.plural == "pods" && write.by != "users" {
@@ -145,7 +145,7 @@ async fn agents_but_of(world: World, alive: Alive) {
     }
 }
 
-fn is_settled(api: &Api) -> Result<(), String> {
+fn is_settled(api: &Api) -> Result<(), Violation> {
     for node in api.list("nodes") {
         let name = text(&node["metadata"]["name"]);
         require(!text(&node["spec"]["podCIDR"]).is_empty(), || {

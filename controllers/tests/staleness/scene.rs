@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use std::ops::Range;
 use std::time::Duration;
 use support::Random;
-use test_api::{Api, Faults, World, keep_alive};
+use test_api::{Api, Faults, Violation, World, keep_alive};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
@@ -55,7 +55,7 @@ impl Scene {
     }
 
     /// Ends the faults and waits until `done` succeeds.
-    pub async fn heals(&self, done: impl FnMut(&Api) -> Result<(), String>) {
+    pub async fn heals(&self, done: impl FnMut(&Api) -> Result<(), Violation>) {
         self.healed.cancel();
         self.world.settles(done).await;
     }
@@ -126,6 +126,6 @@ pub fn text(value: &Value) -> &str {
 }
 
 /// Succeeds if everything is as expected. Otherwise, returns what isn't.
-pub fn require(holds: bool, otherwise: impl FnOnce() -> String) -> Result<(), String> {
-    if holds { Ok(()) } else { Err(otherwise()) }
+pub fn require(holds: bool, otherwise: impl FnOnce() -> String) -> Result<(), Violation> {
+    if holds { Ok(()) } else { Err(otherwise().into()) }
 }

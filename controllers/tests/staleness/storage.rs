@@ -3,7 +3,7 @@
 use crate::scene::{Scene, agents, require, text};
 use serde_json::{Value, json};
 use std::time::Duration;
-use test_api::{Api, World, Write, seeds};
+use test_api::{Api, Violation, World, Write, seeds};
 use tokio::time::sleep;
 
 const CONTROLLERS: &[&str] = &[
@@ -22,7 +22,7 @@ fn uses(pod: &Value, claim: &str) -> bool {
     pod["spec"]["volumes"][0]["persistentVolumeClaim"]["claimName"] == claim
 }
 
-fn check(write: &Write<'_>) -> Result<(), String> {
+fn check(write: &Write<'_>) -> Result<(), Violation> {
     let name = &write.key.name;
     let of = |plural: &'static str| {
         let all = write.objects.iter().filter(move |(key, _)| key.plural == plural);
@@ -115,7 +115,7 @@ async fn users(world: &World) {
 }
 
 /// Claims have their volumes, and no volume was left behind.
-fn all_is_bound(api: &Api) -> Result<(), String> {
+fn all_is_bound(api: &Api) -> Result<(), Violation> {
     let claims = api.list("persistentvolumeclaims");
     for claim in &claims {
         let name = text(&claim["metadata"]["name"]);

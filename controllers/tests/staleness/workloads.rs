@@ -3,7 +3,7 @@
 use crate::scene::{Scene, agents, require, text};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
-use test_api::{Api, World, seeds};
+use test_api::{Api, Violation, World, seeds};
 
 const TRACKING: &str = "batch.kubernetes.io/job-tracking";
 
@@ -53,7 +53,7 @@ fn job(seed: u64, bug: Option<&'static str>) -> String {
     })
 }
 
-fn jobs_are_complete(api: &Api) -> Result<(), String> {
+fn jobs_are_complete(api: &Api) -> Result<(), Violation> {
     for name in JOBS {
         let job = api.get("jobs", "default", name).ok_or("no Job")?;
         let conditions = job["status"]["conditions"].as_array().into_iter().flatten();

@@ -212,7 +212,8 @@ impl LeaderElection {
                 Err(error) => {
                     if quiet_since.elapsed() >= WARN_AGAIN {
                         quiet_since = Instant::now();
-                        tracing::warn!(lease = self.config.name, %error, "failed to acquire the lease");
+                        let error = &error as &dyn std::error::Error;
+                        tracing::warn!(lease = self.config.name, error, "failed to acquire the lease");
                     }
                     // The wait starts again, because the leader can't renew its lease either while the API is down.
                     observed.since = Instant::now();
@@ -251,7 +252,7 @@ impl LeaderElection {
         );
         lease::set_degraded(&mut lease, (self.check)(Duration::ZERO));
         let written = self.requests.write(&lease).await;
-        if !matches!(written, Err(LeaseError::Other(_))) {
+        if written.as_ref().err().is_none_or(LeaseError::is_definite) {
             self.requests.times().note(sent_at.elapsed());
         }
         let failure = match written {
@@ -269,10 +270,7 @@ impl LeaderElection {
     }
 
     fn lead(&self, Reply { lease, can_fence }: Reply, elected_at: Instant) -> Result<Leadership, LeaseError> {
-        let fence = lease::fence(&lease, &self.config);
-        let fence = fence.ok_or_else(|| {
-            LeaseError::Other("the stored lease lacks a valid holder or acquire time".to_owned())
-        })?;
+        let fence = lease::fence(&lease, &self.config).ok_or(LeaseError::InvalidLease)?;
         let term = Arc::new(Term::new(fence));
         if !can_fence {
             term.needs_margin();

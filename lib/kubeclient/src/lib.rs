@@ -19,6 +19,7 @@ mod election;
 mod events;
 mod informer;
 mod queue;
+mod request_error;
 mod server_discovery;
 mod servers;
 mod term;
@@ -33,5 +34,6 @@ pub use election::{LeaderElection, LeaderElectionConfig, Leadership, LeadershipL
 pub use events::{EventKind, EventRecorder};
 pub use informer::{Change, Changes, Informer, ObjectKey, Store, Writer, object_key};
 pub use queue::{Processing, Queue};
+pub use request_error::RequestError;
 pub use servers::Servers;
 pub use term::add_fence;

@@ -383,7 +383,12 @@ impl Transport {
                     return Ok((order[winner].clone(), connection));
                 }
                 Some((loser, Err(error))) => {
-                    tracing::debug!(server = order[loser], %error, "failed to connect to an API server");
+                    let cause = &error as &dyn std::error::Error;
+                    tracing::debug!(
+                        server = order[loser],
+                        error = cause,
+                        "failed to connect to an API server"
+                    );
                     last = error;
                 }
                 None => break,

@@ -26,7 +26,7 @@ mod world;
 
 pub use faults::Faults;
 pub use kinds::Kind;
-pub use objects::{Api, ObjectKey, Objects, Write, ready};
+pub use objects::{Api, ObjectKey, Objects, Violation, Write, ready};
 pub use process::{Process, keep_alive};
 pub use server::Server;
 pub use world::{World, seeds};

@@ -35,7 +35,17 @@ pub struct Write<'a> {
     pub objects: &'a Objects,
 }
 
-type InvariantCheck = Box<dyn FnMut(&Write<'_>) -> Result<(), String> + Send>;
+/// Says how an invariant is violated, or what a final state lacks.
+#[derive(Debug)]
+pub struct Violation(pub(crate) String);
+
+impl<T: Into<String>> From<T> for Violation {
+    fn from(message: T) -> Self {
+        Self(message.into())
+    }
+}
+
+type InvariantCheck = Box<dyn FnMut(&Write<'_>) -> Result<(), Violation> + Send>;
 
 /// The state of the fake API server. Cheap to clone.
 #[derive(Clone)]
@@ -143,7 +153,7 @@ impl Api {
     }
 
     /// Registers an invariant check that runs for every later write. The first violation fails the test.
-    pub fn add_invariant(&self, check: impl FnMut(&Write<'_>) -> Result<(), String> + Send + 'static) {
+    pub fn add_invariant(&self, check: impl FnMut(&Write<'_>) -> Result<(), Violation> + Send + 'static) {
         self.state().checks.push(Box::new(check));
     }
 

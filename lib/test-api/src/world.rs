@@ -1,6 +1,6 @@
 //! The simulated clock and the randomness of a seeded test.
 
-use crate::{Api, Kind};
+use crate::{Api, Kind, Violation};
 use jiff::Timestamp;
 use std::future::Future;
 use std::ops::Range;
@@ -79,7 +79,7 @@ impl World {
     ///
     /// # Panics
     /// When that takes longer than five simulated minutes, or an invariant is violated.
-    pub async fn settles(&self, mut done: impl FnMut(&Api) -> Result<(), String>) {
+    pub async fn settles(&self, mut done: impl FnMut(&Api) -> Result<(), Violation>) {
         const QUIET: Duration = Duration::from_millis(1500);
         let (started, mut since) = (Instant::now(), None);
         loop {
@@ -93,7 +93,7 @@ impl World {
                         return;
                     }
                 }
-                Err(missing) => {
+                Err(Violation(missing)) => {
                     since = None;
                     let waited = started.elapsed();
                     let seed = self.seed;

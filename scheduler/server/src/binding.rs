@@ -1,14 +1,16 @@
 //! The binding cycle: reserves a pod's devices, binds its volumes, then binds the pod to its node.
 
 mod device_claims;
+mod error;
 
 pub(crate) use device_claims::{Written, deallocate};
+use error::BindError;
 
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
 use k8s_openapi::api::resource::v1::ResourceClaim;
 use kube::api::{Patch, PatchParams, PostParams};
 use kube::{Api, Client};
-use kubeclient::{Leadership, Store};
+use kubeclient::{Leadership, RequestError, Store};
 use scheduler_core::{Claim, ClaimAction, PodInfo, SELECTED_NODE, VolumeAction};
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -39,8 +41,8 @@ pub(crate) struct Binding {
 /// The result of a binding.
 pub(crate) enum Outcome {
     Bound,
-    /// The binding definitely failed, with this message.
-    Failed(String),
+    /// The binding definitely failed.
+    Failed(BindError),
     /// Leadership was lost before the outcome was known. The new leader takes over.
     Unknown,
 }
@@ -72,7 +74,7 @@ impl Binder {
         let reserve = self.reserve_devices(&binding, &mut written);
         let outcome = match self.leadership.fenced(reserve).await {
             Ok(Ok(())) => self.bind_pod(Arc::clone(&binding), permit).await,
-            Ok(Err(message)) => Outcome::Failed(message),
+            Ok(Err(error)) => Outcome::Failed(error),
             Err(_) => Outcome::Unknown,
         };
         if matches!(outcome, Outcome::Failed(_)) {
@@ -99,7 +101,7 @@ impl Binder {
         };
         let _permit = match permit {
             Ok(permit) => permit,
-            Err(message) => return Outcome::Failed(message),
+            Err(error) => return Outcome::Failed(error),
         };
         let pod = &binding.pod;
         let api: Api<Pod> = Api::namespaced(self.client.clone(), &pod.namespace);
@@ -121,29 +123,29 @@ impl Binder {
             Ok(Ok(Err(kube::Error::Api(status))))
                 if (400..500).contains(&status.code) && status.code != 409 =>
             {
-                Outcome::Failed(status.message.clone())
+                Outcome::Failed(BindError::Request(RequestError(kube::Error::Api(status))))
             }
-            Ok(Ok(Err(error))) => self.read_back(&api, &binding, error.to_string()).await,
-            Ok(Err(_)) => {
-                self.read_back(&api, &binding, "the binding timed out".to_owned())
+            Ok(Ok(Err(error))) => {
+                self.read_back(&api, &binding, BindError::Request(RequestError(error)))
                     .await
             }
+            Ok(Err(_)) => self.read_back(&api, &binding, BindError::TimedOut).await,
             Err(_) => Outcome::Unknown,
         }
     }
 
-    async fn read_back(&self, api: &Api<Pod>, binding: &Binding, message: String) -> Outcome {
+    async fn read_back(&self, api: &Api<Pod>, binding: &Binding, error: BindError) -> Outcome {
         loop {
             let read = tokio::time::timeout(BIND_TIMEOUT, api.get_opt(&binding.pod.name));
             match self.leadership.fenced(read).await {
-                Ok(Ok(Ok(None))) => return Outcome::Failed(message),
+                Ok(Ok(Ok(None))) => return Outcome::Failed(error),
                 Ok(Ok(Ok(Some(pod)))) => {
                     let same = pod.metadata.uid.as_deref() == Some(&binding.pod.uid);
                     let node = pod.spec.and_then(|spec| spec.node_name).unwrap_or_default();
                     return if same && node == binding.node {
                         Outcome::Bound
                     } else {
-                        Outcome::Failed(message)
+                        Outcome::Failed(error)
                     };
                 }
                 Ok(_) => tokio::time::sleep(READ_RETRY).await,
@@ -158,13 +160,13 @@ impl Binder {
         &self,
         binding: &Binding,
         permit: OwnedSemaphorePermit,
-    ) -> Result<OwnedSemaphorePermit, String> {
-        let mut asked = BTreeMap::new();
+    ) -> Result<OwnedSemaphorePermit, BindError> {
+        let mut requested = BTreeMap::new();
         for action in &binding.volumes {
             match action {
                 VolumeAction::Provision { claim } => {
                     let version = self.select_node(claim, &binding.node).await?;
-                    asked.insert(claim.as_str(), version);
+                    requested.insert(claim.as_str(), version);
                 }
                 VolumeAction::Reserve { claim, volume } => self.reserve(claim, volume).await?,
             }
@@ -172,7 +174,7 @@ impl Binder {
         drop(permit);
         let mut pause = VOLUME_POLL_FIRST;
         let bound = async {
-            while !self.claims_are_bound(binding, &asked)? {
+            while !self.claims_are_bound(binding, &requested)? {
                 tokio::time::sleep(pause).await;
                 pause = (pause * 2).min(VOLUME_POLL_MAX);
             }
@@ -180,30 +182,34 @@ impl Binder {
         };
         tokio::time::timeout(VOLUME_TIMEOUT, bound)
             .await
-            .unwrap_or_else(|_| Err("binding volumes: timed out waiting for the condition".to_owned()))?;
+            .unwrap_or(Err(BindError::VolumesTimedOut))?;
         let permit = Arc::clone(&self.permits).acquire_owned().await;
-        permit.map_err(|_| "the scheduler is shutting down".to_owned())
+        permit.map_err(|_| BindError::ShuttingDown)
     }
 
-    /// Whether all of the pod's claims are bound. `asked` holds each claim's resourceVersion after its node
+    /// Whether all of the pod's claims are bound. `requested` holds each claim's resourceVersion after its node
     /// was selected.
     /// Source: `checkBindings` in `volumebinding/binder.go` (1.36).
     ///
     /// # Errors
     /// Fails if the pod or a claim is being deleted, or if the provisioner has rejected this node.
-    fn claims_are_bound(&self, binding: &Binding, asked: &BTreeMap<&str, u64>) -> Result<bool, String> {
+    fn claims_are_bound(
+        &self,
+        binding: &Binding,
+        requested: &BTreeMap<&str, u64>,
+    ) -> Result<bool, BindError> {
         let pod = &binding.pod;
-        let there = self.pods.get(&pod.key).is_some_and(|current| {
+        let is_live = self.pods.get(&pod.key).is_some_and(|current| {
             current.metadata.uid.as_deref() == Some(&pod.uid) && current.metadata.deletion_timestamp.is_none()
         });
-        if !there {
-            return Err("the pod is being deleted".to_owned());
+        if !is_live {
+            return Err(BindError::PodTerminating);
         }
         let mut all = true;
         for name in &pod.claims {
             let key = format!("{}/{name}", pod.namespace);
             let Some(current) = self.claims.get(&key) else {
-                return Err(format!("persistentvolumeclaim \"{name}\" not found"));
+                return Err(BindError::ClaimNotFound(name.clone()));
             };
             let claim = Claim::new(&current);
             if claim.is_bound() {
@@ -211,41 +217,41 @@ impl Binder {
             }
             all = false;
             if claim.is_terminating() {
-                return Err(format!("persistentvolumeclaim \"{name}\" is being deleted"));
+                return Err(BindError::ClaimTerminating(name.clone()));
             }
-            let is_current = asked
+            let is_current = requested
                 .get(key.as_str())
-                .is_some_and(|&asked| version(&current.metadata) >= asked);
+                .is_some_and(|&requested| version(&current.metadata) >= requested);
             if is_current && claim.selected_node() != binding.node {
                 // A provisioner removes the annotation if it can't create a volume for this node.
-                return Err(format!(
-                    "binding volumes: selectedNode annotation reset for PVC \"{name}\""
-                ));
+                return Err(BindError::NodeRejected(name.clone()));
             }
         }
         Ok(all)
     }
 
     /// Requests a volume on `node` and returns the new version of the claim.
-    async fn select_node(&self, claim: &str, node: &str) -> Result<u64, String> {
+    async fn select_node(&self, claim: &str, node: &str) -> Result<u64, BindError> {
         let (namespace, name) = claim.split_once('/').unwrap_or(("", claim));
         let api: Api<PersistentVolumeClaim> = Api::namespaced(self.client.clone(), namespace);
         let patch = json!({"metadata": {"annotations": {SELECTED_NODE: node}}});
         let written = api
             .patch(name, &PatchParams::default(), &Patch::Merge(patch))
             .await;
-        written.map(|claim| version(&claim.metadata)).map_err(failed)
+        written
+            .map(|claim| version(&claim.metadata))
+            .map_err(volume_error)
     }
 
     /// Reserves the volume for the claim, unless another claim has it by now.
-    async fn reserve(&self, claim: &str, volume: &str) -> Result<(), String> {
+    async fn reserve(&self, claim: &str, volume: &str) -> Result<(), BindError> {
         let (namespace, name) = claim.split_once('/').unwrap_or(("", claim));
         let uid = self
             .claims
             .get(claim)
             .and_then(|claim| claim.metadata.uid.clone());
         let api: Api<PersistentVolume> = Api::all(self.client.clone());
-        let current = api.get(volume).await.map_err(failed)?;
+        let current = api.get(volume).await.map_err(volume_error)?;
         let owner = current.spec.and_then(|spec| spec.claim_ref);
         let mut metadata = json!({"resourceVersion": current.metadata.resource_version});
         match owner {
@@ -255,9 +261,7 @@ impl Binder {
                     && owner.name.as_deref() == Some(name)
                     && (owner.uid.is_none() || owner.uid == uid);
                 if !same {
-                    return Err(format!(
-                        "binding volumes: persistentvolume \"{volume}\" was taken by another claim"
-                    ));
+                    return Err(BindError::VolumeTaken(volume.to_owned()));
                 }
                 if owner.uid.is_some() {
                     return Ok(());
@@ -270,12 +274,12 @@ impl Binder {
         api.patch(volume, &PatchParams::default(), &Patch::Merge(patch))
             .await
             .map(drop)
-            .map_err(failed)
+            .map_err(volume_error)
     }
 }
 
-fn failed(error: kube::Error) -> String {
-    format!("binding volumes: {error}")
+fn volume_error(error: kube::Error) -> BindError {
+    BindError::VolumeRequest(RequestError(error))
 }
 
 fn version(meta: &kube::core::ObjectMeta) -> u64 {

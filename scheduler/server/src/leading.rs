@@ -279,7 +279,8 @@ impl Leading {
                 self.events
                     .event(reference(pod), EventKind::Normal, "Scheduled", message);
             }
-            Outcome::Failed(message) => {
+            Outcome::Failed(error) => {
+                let message = format!("{:#}", anyhow::Error::new(error));
                 if !waits {
                     tracing::debug!(
                         pod = pod.key,

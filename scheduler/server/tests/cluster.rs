@@ -127,7 +127,7 @@ async fn a_burst_survives_the_loss_of_a_leader_and_of_responses() {
         let (old, new) = (node(write.old), node(write.new));
         match old.is_null() || old == new {
             true => Ok(()),
-            false => Err(format!("{} moves from {old} to {new}", write.key.name)),
+            false => Err(format!("{} moves from {old} to {new}", write.key.name).into()),
         }
     });
     // The first leader has a server of its own, which dies in the middle.

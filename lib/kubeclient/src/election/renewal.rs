@@ -6,6 +6,7 @@ use super::requests::{LeaseError, LeaseRequests, Reply};
 use crate::degraded::Check;
 use crate::term::{Protection, Term};
 use k8s_openapi::api::coordination::v1::Lease;
+use std::error::Error;
 use std::sync::Arc;
 use std::time::Duration;
 use support::Env;
@@ -73,10 +74,18 @@ impl Renewal {
                     let time_limit = lease::LeaseRecord::from_lease(&self.lease).duration.max(GIVE_UP);
                     // A single failure never ends the term, so that a leader whose process was paused tries again.
                     if failing_since.is_some_and(|since: Instant| since.elapsed() >= time_limit) {
-                        tracing::warn!(lease = self.requests.name, %error, "failed to renew the lease");
+                        tracing::warn!(
+                            lease = self.requests.name,
+                            error = &error as &dyn Error,
+                            "failed to renew the lease"
+                        );
                         return LeadershipLost;
                     }
-                    tracing::debug!(lease = self.requests.name, %error, "failed to renew the lease; retrying");
+                    tracing::debug!(
+                        lease = self.requests.name,
+                        error = &error as &dyn Error,
+                        "failed to renew the lease; retrying"
+                    );
                     failing_since.get_or_insert(sent_at);
                     sleep(RETRY).await;
                 }

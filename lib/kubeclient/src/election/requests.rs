@@ -4,6 +4,7 @@
 //! may be dead. This is safe: all copies of a write have the same resourceVersion, so at most one succeeds.
 
 use super::timing::WriteTimes;
+use crate::request_error::RequestError;
 use crate::term::FENCE;
 use crate::transport::LateAfter;
 use futures::StreamExt as _;
@@ -38,8 +39,23 @@ pub(super) enum LeaseError {
     Conflict,
     #[error("the lease doesn't exist")]
     NotFound,
-    #[error("{0}")]
-    Other(String),
+    #[error("the API server responded with {status}: {message}")]
+    Rejected { status: StatusCode, message: String },
+    #[error("the stored lease lacks a valid holder or acquire time")]
+    InvalidLease,
+    #[error("failed to build the request")]
+    Build(#[from] kube::core::request::Error),
+    #[error("failed to encode or decode the lease")]
+    Json(#[from] serde_json::Error),
+    #[error(transparent)]
+    Request(#[from] RequestError),
+}
+
+impl LeaseError {
+    /// Whether the store itself has decided the request, so that another server would respond alike.
+    pub(super) fn is_definite(&self) -> bool {
+        matches!(self, Self::Conflict | Self::NotFound)
+    }
 }
 
 impl LeaseRequests {
@@ -57,7 +73,7 @@ impl LeaseRequests {
     }
 
     pub(super) async fn read(&self) -> Result<Option<Reply>, LeaseError> {
-        let request = self.urls.get(&self.name, &GetParams::default()).map_err(other)?;
+        let request = self.urls.get(&self.name, &GetParams::default())?;
         match self.send(request, COPIES).await {
             Err(LeaseError::NotFound) => Ok(None),
             reply => reply.map(Some),
@@ -66,13 +82,13 @@ impl LeaseRequests {
 
     /// Updates the Lease at its resourceVersion, or creates it if it has none.
     pub(super) async fn write(&self, lease: &Lease) -> Result<Reply, LeaseError> {
-        let (post, body) = (PostParams::default(), serde_json::to_vec(lease).map_err(other)?);
+        let (post, body) = (PostParams::default(), serde_json::to_vec(lease)?);
         let (request, copies) = match lease.metadata.resource_version {
             Some(_) => (self.urls.replace(&self.name, &post, body), COPIES),
             // A creation isn't hedged, because a late copy could revive a term after the Lease was deleted.
             None => (self.urls.create(&post, body), 1),
         };
-        self.send(request.map_err(other)?, copies).await
+        self.send(request?, copies).await
     }
 
     async fn send(&self, request: http::Request<Vec<u8>>, copies: u32) -> Result<Reply, LeaseError> {
@@ -86,7 +102,7 @@ impl LeaseRequests {
             tokio::select! {
                 biased;
                 Some(ended) = attempts.next() => {
-                    if attempts.is_empty() || !matches!(ended, Err(LeaseError::Other(_))) {
+                    if attempts.is_empty() || ended.as_ref().err().is_none_or(LeaseError::is_definite) {
                         return ended;
                     }
                 }
@@ -104,26 +120,25 @@ impl LeaseRequests {
         late_after: Duration,
     ) -> Result<Reply, LeaseError> {
         request.extensions_mut().insert(LateAfter(late_after));
-        let response = self.client.send(request.map(Into::into)).await.map_err(other)?;
+        let response = self
+            .client
+            .send(request.map(Into::into))
+            .await
+            .map_err(RequestError)?;
         let (head, body) = response.into_parts();
-        let body = body.collect_bytes().await.map_err(other)?;
+        let body = body.collect_bytes().await.map_err(RequestError)?;
         match head.status {
             StatusCode::CONFLICT => Err(LeaseError::Conflict),
             StatusCode::NOT_FOUND => Err(LeaseError::NotFound),
             status if status.is_success() => Ok(Reply {
-                lease: serde_json::from_slice(&body).map_err(other)?,
+                lease: serde_json::from_slice(&body)?,
                 can_fence: head.headers.contains_key(FENCE),
             }),
             status => {
                 let rejection = serde_json::from_slice::<kube::core::Status>(&body);
                 let message = rejection.map(|rejection| rejection.message).unwrap_or_default();
-                Err(LeaseError::Other(format!("{status}: {message}")))
+                Err(LeaseError::Rejected { status, message })
             }
         }
     }
-}
-
-#[allow(clippy::needless_pass_by_value, reason = "for `map_err`")]
-fn other(error: impl ToString) -> LeaseError {
-    LeaseError::Other(error.to_string())
 }

@@ -105,7 +105,8 @@ pub(super) async fn connect_http2(
     let name = Arc::clone(&server);
     panics::spawn(UNIT, async move {
         if let Err(error) = driver.await {
-            tracing::debug!(server = %name, %error, "a connection to an API server ended with an error");
+            let error = &error as &dyn std::error::Error;
+            tracing::debug!(server = %name, error, "a connection to an API server ended with an error");
         }
     });
     Ok(Connection {

@@ -1,6 +1,6 @@
 //! Applies writes to the fake API server's objects.
 
-use super::{Api, Event, ObjectKey, State, StatusError, Write, object_key};
+use super::{Api, Event, ObjectKey, State, StatusError, Violation, Write, object_key};
 use crate::kinds::Kind;
 use serde_json::{Map, Value, json};
 use std::sync::Arc;
@@ -328,7 +328,7 @@ fn check_invariants(
     };
     let violation = checks.iter_mut().find_map(|check| check(&write).err());
     state.checks = checks;
-    state.violation = violation.map(|violation| {
+    state.violation = violation.map(|Violation(violation)| {
         let interesting = state
             .log
             .iter()

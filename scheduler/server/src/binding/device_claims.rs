@@ -1,9 +1,10 @@
 //! Writes ResourceClaims: allocates and reserves them before a binding, and releases them if it fails.
 
-use super::{BIND_TIMEOUT, Binder, Binding, READ_RETRY};
+use super::{BIND_TIMEOUT, BindError, Binder, Binding, READ_RETRY};
 use k8s_openapi::api::resource::v1::ResourceClaim;
 use kube::api::PostParams;
 use kube::{Api, Client};
+use kubeclient::RequestError;
 use scheduler_core::{ClaimAction, ClaimWrite, Devices, PodInfo};
 use std::sync::Arc;
 use tokio::time::{sleep, timeout};
@@ -20,9 +21,12 @@ impl Binder {
         &self,
         binding: &Binding,
         written: &mut Written,
-    ) -> Result<(), String> {
+    ) -> Result<(), BindError> {
         for action in &binding.devices {
-            let next = |current: &ResourceClaim| action.next(current, &binding.pod);
+            let next = |current: &ResourceClaim| {
+                let write = action.next(current, &binding.pod);
+                write.map_err(|error| BindError::DeviceClaimChanged(error.into()))
+            };
             let claim = self.write_claim(action, next).await?;
             written.push((action.claim.clone(), claim));
         }
@@ -38,7 +42,7 @@ impl Binder {
                 // The ResourceClaim controller removes the reservation when the pod ends.
                 Err(error) => tracing::debug!(
                     claim = action.claim,
-                    error,
+                    error = &error as &dyn std::error::Error,
                     "failed to release a ResourceClaim; it stays reserved"
                 ),
             }
@@ -50,8 +54,8 @@ impl Binder {
     async fn write_claim(
         &self,
         action: &ClaimAction,
-        next: impl Fn(&ResourceClaim) -> Result<ClaimWrite, String>,
-    ) -> Result<Arc<ResourceClaim>, String> {
+        next: impl Fn(&ResourceClaim) -> Result<ClaimWrite, BindError>,
+    ) -> Result<Arc<ResourceClaim>, BindError> {
         let (namespace, name) = action.claim.split_once('/').unwrap_or(("", &action.claim));
         let api: Api<ResourceClaim> = Api::namespaced(self.client.clone(), namespace);
         let mut current = self.device_claims.get(&action.claim);
@@ -60,9 +64,10 @@ impl Binder {
                 Some(known) => known,
                 None => match timeout(BIND_TIMEOUT, api.get_opt(name)).await {
                     Ok(Ok(Some(claim))) => Arc::new(claim),
-                    Ok(Ok(None)) => return Err(format!("resourceclaim \"{name}\" not found")),
+                    Ok(Ok(None)) => return Err(BindError::DeviceClaimNotFound(name.to_owned())),
                     Ok(Err(kube::Error::Api(status))) if (400..500).contains(&status.code) => {
-                        return Err(format!("get claim {}: {}", action.claim, status.message));
+                        let error = RequestError(kube::Error::Api(status));
+                        return Err(BindError::GetDeviceClaim(action.claim.clone(), error));
                     }
                     Ok(Err(_)) | Err(_) => {
                         sleep(READ_RETRY).await;
@@ -83,7 +88,8 @@ impl Binder {
                 // Somebody else changed the claim, so it is read again.
                 Ok(Err(kube::Error::Api(status))) if status.code == 409 => {}
                 Ok(Err(kube::Error::Api(status))) if (400..500).contains(&status.code) => {
-                    return Err(format!("reserve claim {}: {}", action.claim, status.message));
+                    let error = RequestError(kube::Error::Api(status));
+                    return Err(BindError::ReserveDeviceClaim(action.claim.clone(), error));
                 }
                 Ok(Err(_)) | Err(_) => sleep(READ_RETRY).await,
             }

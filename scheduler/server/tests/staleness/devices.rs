@@ -6,7 +6,7 @@ use scheduler_server::{Scheduler, SchedulerConfig};
 use serde_json::{Value, json};
 use std::sync::Arc;
 use std::time::Duration;
-use test_api::{Faults, World, Write, keep_alive, seeds};
+use test_api::{Faults, Violation, World, Write, keep_alive, seeds};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
@@ -18,7 +18,7 @@ fn devices(claim: &Value) -> Vec<&Value> {
     results.into_iter().flatten().collect()
 }
 
-fn check(write: &Write<'_>) -> Result<(), String> {
+fn check(write: &Write<'_>) -> Result<(), Violation> {
     let Some(new) = write.new else {
         return Ok(());
     };
@@ -33,7 +33,7 @@ fn check(write: &Write<'_>) -> Result<(), String> {
         let taken =
             others.find(|(_, other)| devices(other).iter().any(|device| devices(new).contains(device)));
         return match taken {
-            Some((other, _)) => Err(format!("{} and {} have one device", write.key.name, other.name)),
+            Some((other, _)) => Err(format!("{} and {} have one device", write.key.name, other.name).into()),
             None => Ok(()),
         };
     }
@@ -52,7 +52,7 @@ fn check(write: &Write<'_>) -> Result<(), String> {
     });
     match fits {
         true => Ok(()),
-        false => Err(format!("{} starts at {node} without its device", write.key.name)),
+        false => Err(format!("{} starts at {node} without its device", write.key.name).into()),
     }
 }
 

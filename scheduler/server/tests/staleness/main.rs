@@ -8,7 +8,7 @@ mod devices;
 use scheduler_server::{Scheduler, SchedulerConfig};
 use serde_json::{Value, json};
 use std::time::Duration;
-use test_api::{Api, Faults, World, Write, keep_alive, seeds};
+use test_api::{Api, Faults, Violation, World, Write, keep_alive, seeds};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
@@ -33,7 +33,7 @@ fn pod(name: &str, priority: u64) -> Value {
         "status": {"phase": "Pending"}})
 }
 
-fn check(write: &Write<'_>) -> Result<(), String> {
+fn check(write: &Write<'_>) -> Result<(), Violation> {
     let node_of = |pod: &Value| text(&pod["spec"]["nodeName"]).to_owned();
     let (Some(old), Some(new)) = (write.old, write.new) else {
         return Ok(());
@@ -43,12 +43,12 @@ fn check(write: &Write<'_>) -> Result<(), String> {
     }
     let (name, node) = (&write.key.name, node_of(new));
     if !node_of(old).is_empty() {
-        return Err(format!("{name} moves to {node}"));
+        return Err(format!("{name} moves to {node}").into());
     }
     let mut there = write.objects.iter().filter(|(at, _)| at.plural == "pods");
     let count = there.by_ref().filter(|(_, pod)| node_of(pod) == node).count();
     match count > ROOM {
-        true => Err(format!("{count} pods on {node}")),
+        true => Err(format!("{count} pods on {node}").into()),
         false => Ok(()),
     }
 }
@@ -96,11 +96,11 @@ async fn users(world: &World, priorities: u64) {
     }
 }
 
-fn all_are_bound(api: &Api) -> Result<(), String> {
+fn all_are_bound(api: &Api) -> Result<(), Violation> {
     let pods = api.list("pods");
     let waiting = pods.iter().find(|pod| text(&pod["spec"]["nodeName"]).is_empty());
     match waiting {
-        Some(pod) => Err(format!("{} is bound: {}", pod["metadata"]["name"], pod["status"])),
+        Some(pod) => Err(format!("{} is bound: {}", pod["metadata"]["name"], pod["status"]).into()),
         None => Ok(()),
     }
 }

@@ -1,0 +1,36 @@
+//! The reasons why a binding fails.
+
+use kubeclient::RequestError;
+
+/// Why a pod wasn't bound. The message and its causes become the pod's `FailedScheduling` event.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum BindError {
+    #[error(transparent)]
+    Request(RequestError),
+    #[error("the binding timed out")]
+    TimedOut,
+    #[error("the scheduler is shutting down")]
+    ShuttingDown,
+    #[error("the pod is being deleted")]
+    PodTerminating,
+    #[error("persistentvolumeclaim \"{0}\" not found")]
+    ClaimNotFound(String),
+    #[error("persistentvolumeclaim \"{0}\" is being deleted")]
+    ClaimTerminating(String),
+    #[error("binding volumes")]
+    VolumeRequest(#[source] RequestError),
+    #[error("binding volumes: timed out waiting for the condition")]
+    VolumesTimedOut,
+    #[error("binding volumes: selectedNode annotation reset for PVC \"{0}\"")]
+    NodeRejected(String),
+    #[error("binding volumes: persistentvolume \"{0}\" was taken by another claim")]
+    VolumeTaken(String),
+    #[error("resourceclaim \"{0}\" not found")]
+    DeviceClaimNotFound(String),
+    #[error("get claim {0}")]
+    GetDeviceClaim(String, #[source] RequestError),
+    #[error("reserve claim {0}")]
+    ReserveDeviceClaim(String, #[source] RequestError),
+    #[error(transparent)]
+    DeviceClaimChanged(Box<dyn std::error::Error + Send + Sync>),
+}
