@@ -142,6 +142,10 @@ impl Controller for DeviceTaintEvictionController {
         "device-taint-eviction-controller"
     }
 
+    fn deletion_log_message(&self) -> Option<&'static str> {
+        Some("evicted a pod because its device has a NoExecute taint")
+    }
+
     fn watch(&self, watches: &mut Watches<'_>) {
         watches.objects(&self.claims);
         watches.on(&self.pods, |change| {

@@ -130,6 +130,10 @@ impl Controller for GarbageCollector {
         "garbage-collector-controller"
     }
 
+    fn deletion_log_message(&self) -> Option<&'static str> {
+        Some("garbage-collected an object whose owners are deleted")
+    }
+
     fn watch(&self, watches: &mut Watches<'_>) {
         self.monitor.start(watches.queue());
     }

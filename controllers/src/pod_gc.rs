@@ -175,6 +175,10 @@ impl Controller for PodGcController {
         "pod-garbage-collector-controller"
     }
 
+    fn deletion_log_message(&self) -> Option<&'static str> {
+        Some("garbage-collected a pod")
+    }
+
     fn watch(&self, watches: &mut Watches<'_>) {
         watches.once(Key::cluster("all"));
         // Trigger a plan at once for a terminating pod that was never scheduled.

@@ -8,6 +8,7 @@
 //! - A new leader makes its first plan from caches that show everything that previous leaders wrote: each
 //!   kind is listed again after the lease was acquired.
 //! - A conflict isn't an error. It means that the plan was outdated, and the key is requeued.
+//! - Everything that is logged while a key is processed has the span `sync`, with the controller and the key.
 //! - A panic aborts only one plan, or the mapping of one change to keys. The plan is retried with backoff.
 
 mod cache;
@@ -98,6 +99,11 @@ pub trait Controller: Send + Sync + 'static {
     /// Like [`Controller::plan`], for controllers that also read from the API server.
     fn sync<'a>(&'a self, key: &'a Key, context: &'a Context) -> BoxFuture<'a, Result<Plan, SyncError>> {
         futures::future::ready(Ok(self.plan(key, context))).boxed()
+    }
+
+    /// The message to log for each object that this controller deletes. Operators need it after events have expired.
+    fn deletion_log_message(&self) -> Option<&'static str> {
+        None
     }
 
     /// The number of keys that are processed concurrently.

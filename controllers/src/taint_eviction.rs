@@ -233,6 +233,10 @@ impl Controller for TaintEvictionController {
         "taint-eviction-controller"
     }
 
+    fn deletion_log_message(&self) -> Option<&'static str> {
+        Some("evicted a pod because its node has a NoExecute taint")
+    }
+
     fn watch(&self, watches: &mut Watches<'_>) {
         watches.on(&self.pods, |change| {
             let spec = |pod: &Arc<Pod>| {

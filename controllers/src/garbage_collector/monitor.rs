@@ -103,7 +103,7 @@ impl Monitor {
             Err(error) => {
                 tracing::debug!(
                     error = &error as &dyn std::error::Error,
-                    "failed to discover resources"
+                    "failed to discover the API resources; retrying"
                 );
                 DISCOVERY_RETRY
             }

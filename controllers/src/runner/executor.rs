@@ -56,12 +56,14 @@ impl ExecuteError {
 
 pub(super) type Written = Vec<(ResourceType, Key, Expectation)>;
 
-/// The fence for the writes of a plan, and the owner that gets events about them.
+/// How the writes of a plan are fenced and reported.
 #[derive(Clone, Copy)]
 pub(super) struct WriteContext<'a> {
     pub fence: &'a Fence,
     /// The object that gets an event for each pod, claim and Job that is created or deleted.
     pub owner: Option<&'a ObjectReference>,
+    /// See [`Controller::deletion_log_message`](super::Controller::deletion_log_message).
+    pub deletion_log_message: Option<&'static str>,
 }
 
 /// The fields of an API response that the executor needs.
@@ -110,7 +112,7 @@ impl Executor {
                 }
                 Action::Verify(target) => self.verify(target).await?,
                 Action::Delete(deletion) => {
-                    let done = self.delete(deletion, fence).await;
+                    let done = self.delete(deletion, write_context).await;
                     self.record_outcome(write_context.owner, action, &done);
                     written.extend(done?);
                 }
@@ -250,7 +252,11 @@ impl Executor {
             .collect())
     }
 
-    async fn delete(&self, deletion: &Deletion, fence: &Fence) -> Result<Written, ExecuteError> {
+    async fn delete(
+        &self,
+        deletion: &Deletion,
+        write_context: WriteContext<'_>,
+    ) -> Result<Written, ExecuteError> {
         let target = &deletion.target;
         let params = DeleteParams {
             grace_period_seconds: if self.injected_bug.is(support::Bug::DeletesByForce) {
@@ -273,8 +279,16 @@ impl Executor {
             .resource
             .requests(&target.key.namespace)
             .delete(&target.key.name, &params)?;
-        match fence.write(self.client.request_text(request)).await? {
-            Ok(_) => {}
+        match write_context
+            .fence
+            .write(self.client.request_text(request))
+            .await?
+        {
+            Ok(_) => {
+                if let Some(message) = write_context.deletion_log_message {
+                    tracing::info!(kind = target.resource.kind, object = %target.key, "{message}");
+                }
+            }
             Err(kube::Error::Api(status)) if status.code == 404 => {}
             Err(error) => return Err(classify_error(error)),
         }
@@ -321,7 +335,13 @@ impl Executor {
     }
 
     fn record(&self, event: &Event) {
-        log_disruption(event);
+        if event.reason == "NodeNotReady" && event.regarding.kind.as_deref() == Some("Node") {
+            let node = &event.regarding.name;
+            tracing::warn!(
+                node,
+                "a node stopped sending heartbeats; marked it as unreachable"
+            );
+        }
         let kind = if event.warning {
             EventKind::Warning
         } else {
@@ -333,27 +353,6 @@ impl Executor {
             event.reason.clone(),
             event.message.chars().take(MAX_MESSAGE_CHARS).collect::<String>(),
         );
-    }
-}
-
-/// Logs the events about lost nodes and evicted pods, because operators need them after the events have expired.
-fn log_disruption(event: &Event) {
-    let object = &event.regarding;
-    let key = Key::new(
-        object.namespace.as_deref().unwrap_or_default(),
-        object.name.as_deref().unwrap_or_default(),
-    );
-    match (object.kind.as_deref(), &*event.reason) {
-        (Some("Node"), "NodeNotReady") => {
-            tracing::warn!(node = %key, "a node stopped sending heartbeats; marked it as unreachable");
-        }
-        (Some("Pod"), "TaintManagerEviction") => {
-            tracing::info!(pod = %key, "evicting a pod because its node has a NoExecute taint");
-        }
-        (Some("Pod"), "DeviceTaintManagerEviction") => {
-            tracing::info!(pod = %key, "evicting a pod because its device has a NoExecute taint");
-        }
-        _ => {}
     }
 }
 

@@ -15,6 +15,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use support::{Env, panics};
 use tokio::time::Instant;
+use tracing::Instrument as _;
 
 /// The retry backoff of a key. It starts at upstream's delay, but has a low cap so that recovery is quick.
 const RETRY_INITIAL: Duration = Duration::from_millis(5);
@@ -22,10 +23,24 @@ const RETRY_MAX: Duration = Duration::from_secs(30);
 /// The cap on requeue delays. A plan may ask for thousands of years; it then runs after a day and asks again.
 const DELAY_MAX: Duration = Duration::from_secs(24 * 3600);
 
+/// A key's failures are logged as warnings once they have lasted this long. Shorter ones are normal, such as a rejected
+/// pod whose ServiceAccount is just being created.
+const WARN_AFTER: Duration = Duration::from_secs(5);
+
 /// Why a key must be tried again.
-enum Failure {
-    Planning(SyncError),
-    Executing(ExecuteError),
+#[derive(Debug, thiserror::Error)]
+enum AttemptError {
+    #[error(transparent)]
+    Planning(#[from] SyncError),
+    #[error(transparent)]
+    Executing(#[from] ExecuteError),
+}
+
+/// The failures of a key since its last success.
+struct Failures {
+    since: Instant,
+    /// The error of the last plan whose execution failed. It is passed to the next plans.
+    last_write: Option<String>,
 }
 
 pub(crate) struct Runner {
@@ -35,8 +50,7 @@ pub(crate) struct Runner {
     informers: Arc<Informers>,
     env: Env,
     metrics: Option<QueueMetrics>,
-    /// The error of each key's last plan, which is passed to its next plan.
-    failures: Mutex<BTreeMap<Key, String>>,
+    failures: Mutex<BTreeMap<Key, Failures>>,
 }
 
 impl Runner {
@@ -75,7 +89,10 @@ impl Runner {
                     continue;
                 }
                 let began = Instant::now();
-                self.work(work, &fence).await;
+                // The span has the highest level, so that warnings keep their context under any filter.
+                let span =
+                    tracing::error_span!("sync", controller = self.controller.name(), key = %work.key());
+                self.work(work, &fence).instrument(span).await;
                 if let Some(metrics) = &self.metrics {
                     metrics.processed(self.controller.name(), began.elapsed(), self.queue.len());
                 }
@@ -88,7 +105,7 @@ impl Runner {
     }
 
     async fn work(&self, work: Processing<Key>, fence: &Fence) {
-        let (name, key) = (self.controller.name(), work.key().clone());
+        let key = work.key().clone();
         let mut written = Written::new();
         let outcome = panics::contained("plan", self.attempt(&key, fence, &mut written)).await;
         self.informers.wait_for_writes(written).await;
@@ -100,23 +117,30 @@ impl Runner {
                     None => work.succeeded(),
                 };
             }
-            Ok(Err(Failure::Planning(error))) => {
-                let error = &error as &dyn std::error::Error;
-                tracing::debug!(controller = name, %key, error, "failed to plan a reconciliation; retrying");
+            Ok(Err(AttemptError::Executing(ExecuteError::Stale(reason)))) => {
+                tracing::debug!(reason, "the plan was outdated; requeuing");
             }
-            Ok(Err(Failure::Executing(ExecuteError::Stale(reason)))) => {
-                tracing::debug!(controller = name, %key, reason, "the plan was outdated; requeuing");
-            }
-            Ok(Err(Failure::Executing(error))) => {
-                let error = &error as &dyn std::error::Error;
-                tracing::warn!(controller = name, %key, error, "failed to reconcile an object; retrying");
-                self.failures().insert(key, error.to_string());
-            }
-            Err(error) => {
-                tracing::error!(controller = name, %key, %error, "reconciliation panicked; retrying")
-            }
+            Ok(Err(error)) => self.record_failure(key, &error),
+            Err(error) => tracing::error!(%error, "failed to reconcile an object; retrying"),
         }
         self.retry(work);
+    }
+
+    fn record_failure(&self, key: Key, error: &AttemptError) {
+        let mut all = self.failures();
+        let failures = all.entry(key).or_insert_with(|| Failures {
+            since: Instant::now(),
+            last_write: None,
+        });
+        if let AttemptError::Executing(error) = error {
+            failures.last_write = Some(error.to_string());
+        }
+        let error = error as &dyn std::error::Error;
+        if failures.since.elapsed() >= WARN_AFTER {
+            tracing::warn!(error, "failed to reconcile an object; retrying");
+        } else {
+            tracing::debug!(error, "failed to reconcile an object; retrying");
+        }
     }
 
     /// Makes and executes one plan. Returns the requeue delay, if any.
@@ -125,28 +149,28 @@ impl Runner {
         key: &Key,
         fence: &Fence,
         written: &mut Written,
-    ) -> Result<Option<Duration>, Failure> {
+    ) -> Result<Option<Duration>, AttemptError> {
         let context = Context {
             now: self.env.clock.now(),
-            failure: self.failures().get(key).cloned(),
+            failure: self
+                .failures()
+                .get(key)
+                .and_then(|failures| failures.last_write.clone()),
             client: self.executor.client().clone(),
         };
         let Plan {
             actions,
             requeue_after,
             owner,
-        } = self
-            .controller
-            .sync(key, &context)
-            .await
-            .map_err(Failure::Planning)?;
+        } = self.controller.sync(key, &context).await?;
         let requeue_after = requeue_after.map(|delay| delay.min(DELAY_MAX));
         let write_context = WriteContext {
             fence,
             owner: owner.as_ref(),
+            deletion_log_message: self.controller.deletion_log_message(),
         };
         for action in &actions {
-            tracing::trace!(controller = self.controller.name(), %key, action = action.summary());
+            tracing::trace!(action = action.summary(), "executing an action");
             match self.executor.perform(action, write_context, written).await {
                 Ok(()) => {}
                 Err(ExecuteError::NamespaceTerminating) => return Ok(None),
@@ -155,7 +179,7 @@ impl Runner {
                         // Keep the sweep's interval, so that the backoff caused by one object doesn't delay the others.
                         self.queue.add_after(key.clone(), period);
                     }
-                    return Err(Failure::Executing(error));
+                    return Err(error.into());
                 }
             }
         }
@@ -174,7 +198,7 @@ impl Runner {
         work.failed();
     }
 
-    fn failures(&self) -> MutexGuard<'_, BTreeMap<Key, String>> {
+    fn failures(&self) -> MutexGuard<'_, BTreeMap<Key, Failures>> {
         self.failures.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -30,6 +30,7 @@ use suspects::{Subject, Suspects};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::Instant;
+use tracing::Instrument as _;
 
 /// The most bindings that send requests at the same time: enough to hide the store's latency at thousands of
 /// bindings per second, and few enough for the streams of one HTTP/2 connection. At the limit, scheduling
@@ -188,7 +189,7 @@ impl Leading {
                 .event(reference(&pod), EventKind::Warning, "FailedScheduling", message);
             return self.queue.failed(&pod.key, now);
         }
-        tracing::trace!(pod = pod.key, "scheduling");
+        tracing::trace!(pod = pod.key, "scheduling a pod");
         let group = if pod.spread.is_empty() {
             groups::selector(&self.watches, &pod)
         } else {
@@ -233,8 +234,11 @@ impl Leading {
             device_claims: self.watches.device_claims.store().clone(),
             permits: Arc::clone(&self.permits),
         };
+        // The span has the highest level, so that warnings keep their context under any filter.
+        let span = tracing::error_span!("bind", pod = binding.pod.key, node = binding.node);
         self.bindings.spawn(async move {
-            let result = panics::contained("binding", binder.bind(Arc::clone(&binding), permit)).await;
+            let bind = panics::contained("binding", binder.bind(Arc::clone(&binding), permit));
+            let result = bind.instrument(span).await;
             (binding, result)
         });
     }
@@ -285,7 +289,7 @@ impl Leading {
                     tracing::debug!(
                         pod = pod.key,
                         error = message,
-                        "failed to bind a pod that no longer waits"
+                        "failed to bind a pod that is no longer pending"
                     );
                     return;
                 }

@@ -3,7 +3,7 @@
 use k8s_openapi::api::core::v1::Pod;
 use kube::api::{DeleteParams, Patch, PatchParams, Preconditions};
 use kube::{Api, Client};
-use kubeclient::{Leadership, LeadershipLost, Store};
+use kubeclient::{Leadership, LeadershipLost, RequestError, Store};
 use scheduler_core::PodInfo;
 use serde_json::json;
 use std::sync::Arc;
@@ -33,12 +33,12 @@ pub(crate) async fn evict(
         let write = remove(&client, &env, &pod, victim);
         match leadership.fenced(write).await {
             Ok(Ok(())) => {}
-            // The remaining victims are chosen again at the next attempt.
             Ok(Err(error)) => {
-                tracing::debug!(
+                tracing::warn!(
+                    pod = pod.key,
                     victim = victim.key,
-                    error = &error as &dyn std::error::Error,
-                    "failed to evict a preemption victim"
+                    error = &RequestError(error) as &dyn std::error::Error,
+                    "failed to evict a preemption victim; the victims will be chosen again"
                 );
             }
             Err(LeadershipLost) => return false,

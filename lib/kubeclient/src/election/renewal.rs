@@ -77,7 +77,7 @@ impl Renewal {
                         tracing::warn!(
                             lease = self.requests.name,
                             error = &error as &dyn Error,
-                            "failed to renew the lease"
+                            "failed to renew the lease; stepping down"
                         );
                         return LeadershipLost;
                     }

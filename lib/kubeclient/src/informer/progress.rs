@@ -53,6 +53,9 @@ impl Progress {
     }
 
     pub(super) fn succeeded(&self) {
+        if self.outage().is_some_and(Outage::is_persistent) {
+            tracing::info!(resource = self.resource, "resumed the watch of a resource");
+        }
         self.set_outage(None);
     }
 
@@ -64,7 +67,11 @@ impl Progress {
         self.set_outage(Some(outage));
         let (resource, error) = (&self.resource, without_values(error));
         if outage.is_persistent() && !before.is_some_and(Outage::is_persistent) {
-            tracing::warn!(resource, error, "failed to list or watch a resource");
+            tracing::warn!(
+                resource,
+                error,
+                "failed to list or watch a resource; its cache is stale"
+            );
         } else {
             tracing::debug!(resource, error, "a list or watch was interrupted; retrying");
         }

@@ -40,7 +40,7 @@ impl Binder {
             match self.write_claim(action, next).await {
                 Ok(claim) => written.push((action.claim.clone(), claim)),
                 // The ResourceClaim controller removes the reservation when the pod ends.
-                Err(error) => tracing::debug!(
+                Err(error) => tracing::warn!(
                     claim = action.claim,
                     error = &error as &dyn std::error::Error,
                     "failed to release a ResourceClaim; it stays reserved"

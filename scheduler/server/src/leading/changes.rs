@@ -178,7 +178,7 @@ impl Leading {
 
     pub(super) fn observe_pod(&mut self, pod: &Pod) {
         let info = Arc::new(PodInfo::new(pod));
-        tracing::trace!(pod = info.key, "observed");
+        tracing::trace!(pod = info.key, "observed a change of a pod");
         let waits = info.node_name.is_empty() && !info.finished;
         if waits {
             let assumed_already = self
