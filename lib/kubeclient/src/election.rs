@@ -164,7 +164,7 @@ impl LeaderElection {
             tokio::select! {
                 biased;
                 () = leadership.lost() => {
-                    tracing::warn!(lease = self.config.name, identity = self.identity, "lost the leadership; standing by");
+                    tracing::warn!(lease = self.config.name, identity = self.identity, "leadership lost");
                 }
                 () = work(leadership.clone()) => {}
                 () = cancel.cancelled() => {}
