@@ -1,5 +1,9 @@
 //! Objects for tests of plans, written as JSON.
 
+mod client;
+
+pub use client::TestClient;
+
 use crate::action::{Action, Plan};
 use crate::object::Object;
 use jiff::Timestamp;

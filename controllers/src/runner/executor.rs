@@ -153,6 +153,19 @@ impl Executor {
         .boxed()
     }
 
+    /// Performs an action without a fence or an owner. Returns whether it succeeded.
+    #[cfg(test)]
+    pub(crate) async fn perform_unfenced(&self, action: &Action) -> bool {
+        let write_context = WriteContext {
+            fence: &Fence::Open,
+            owner: None,
+            deletion_log_message: None,
+        };
+        self.perform(action, write_context, &mut Written::new())
+            .await
+            .is_ok()
+    }
+
     /// Runs `members` in batches of 1, 2, 4, ..., so that a request that always fails is only tried once. An
     /// error for which `is_tolerated` is true doesn't stop later batches, and is returned at the end.
     /// Source: `slowStartBatch` (1.36).

@@ -2,63 +2,66 @@
 
 use super::{claim, default_class, directories, ephemeral, expander, named_volume, protection, release};
 use crate::action::{Action, Plan};
-use crate::object::{Key, MetaView, Object};
-use crate::staleness::fake_api::FakeApi;
-use crate::testing::{merged, object};
+use crate::object::{MetaView, Object};
+use crate::testing::{TestClient, merged, object};
 use k8s_openapi::api::core::v1::{Namespace, Node, PersistentVolume, PersistentVolumeClaim, Pod};
 use k8s_openapi::api::storage::v1::StorageClass;
 use serde_json::{Value, json};
+use std::collections::BTreeSet;
 use std::sync::Arc;
+use test_api::{Api, World};
 
-struct World {
-    api: FakeApi,
-    /// Events and requests to nodes since the last call.
-    told: Vec<String>,
+struct Cluster {
+    api: Api,
+    client: TestClient,
 }
 
-impl World {
-    /// With the default class, and a node that has a directory for volumes.
-    fn new() -> Self {
-        let mut api = FakeApi::new();
-        api.create::<Namespace>(json!({"metadata": {"name": "kube-system"}}));
-        let ready = json!([{"type": "Ready", "status": "True"}]);
-        api.create::<Node>(
-            json!({"metadata": {"name": "n1", "labels": {"kubernetes.io/hostname": "host-1"},
-            "annotations": {"trireme.io/volumes-folder": "/data"}}, "status": {"conditions": ready}}),
-        );
-        let mut world = Self {
-            api,
-            told: Vec::new(),
-        };
-        world.settle();
-        world
+impl Cluster {
+    /// Runs `test` on a cluster with the default class, and a node that has a directory for volumes.
+    fn run(test: impl AsyncFnOnce(Self)) {
+        World::run(0, &[], None, |world| async move {
+            let (client, api) = (TestClient::new(&world), world.api);
+            for name in ["default", "kube-system"] {
+                api.create("namespaces", json!({"metadata": {"name": name}}));
+            }
+            let ready = json!([{"type": "Ready", "status": "True"}]);
+            api.create(
+                "nodes",
+                json!({"metadata": {"name": "n1", "labels": {"kubernetes.io/hostname": "host-1"},
+                    "annotations": {"trireme.io/volumes-folder": "/data"}}, "status": {"conditions": ready}}),
+            );
+            let cluster = Self { api, client };
+            cluster.settle().await;
+            test(cluster).await;
+        });
     }
 
     fn one<K: Object>(&self, name: &str) -> Option<Arc<K>> {
-        let mut all = self.api.now::<K>().into_iter();
+        let mut all = self.client.list::<K>().into_iter();
         all.find(|object| object.meta().name() == name)
     }
 
-    fn claim(&mut self, name: &str, spec: Value) {
+    fn claim(&self, name: &str, spec: Value) {
         let base = json!({"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}});
-        self.api.create::<PersistentVolumeClaim>(json!({
+        self.api.create("persistentvolumeclaims", json!({
             "metadata": {"name": name, "namespace": "default", "finalizers": ["kubernetes.io/pvc-protection"]},
             "spec": merged(base, spec), "status": {"phase": "Pending"}}));
     }
 
-    fn volume(&mut self, name: &str, spec: Value) {
+    fn volume(&self, name: &str, spec: Value) {
         let base = json!({"accessModes": ["ReadWriteOnce"], "capacity": {"storage": "1Gi"},
             "persistentVolumeReclaimPolicy": "Retain", "storageClassName": ""});
         let metadata = json!({"name": name, "finalizers": ["kubernetes.io/pv-protection"]});
-        self.api
-            .create::<PersistentVolume>(json!({"metadata": metadata, "spec": merged(base, spec)}));
+        self.api.create(
+            "persistentvolumes",
+            json!({"metadata": metadata, "spec": merged(base, spec)}),
+        );
     }
 
-    fn delete<K: Object>(&mut self, name: &str) {
+    fn delete<K: Object>(&self, name: &str) {
         let object = self.one::<K>(name).expect("there");
         self.api
-            .perform(&Action::delete(object.as_ref()))
-            .expect("deleted");
+            .delete(&K::plural(&()), object.meta().namespace(), name, None);
     }
 
     /// `phase volume` of a claim.
@@ -68,13 +71,13 @@ impl World {
     }
 
     fn plans(&self) -> Vec<Plan> {
-        let claims = self.api.now::<PersistentVolumeClaim>();
-        let volumes = self.api.now::<PersistentVolume>();
-        let classes = self.api.now::<StorageClass>();
-        let pods = self.api.now::<Pod>();
-        let nodes = self.api.now::<Node>();
+        let claims = self.client.list::<PersistentVolumeClaim>();
+        let volumes = self.client.list::<PersistentVolume>();
+        let classes = self.client.list::<StorageClass>();
+        let pods = self.client.list::<Pod>();
+        let nodes = self.client.list::<Node>();
         let mut plans = Vec::new();
-        for namespace in self.api.now::<Namespace>() {
+        if let Some(namespace) = self.one::<Namespace>("kube-system") {
             plans.push(default_class::plan(&namespace, &classes));
         }
         for pod in &pods {
@@ -122,207 +125,215 @@ impl World {
         plans
     }
 
-    /// Executes plans on the current state, as far as they are still valid, until nothing changes.
-    fn settle(&mut self) -> Vec<String> {
-        self.told.clear();
+    /// Executes plans on the current state, as far as they are still valid, until nothing changes. Returns the events
+    /// and the requests to nodes.
+    async fn settle(&self) -> Vec<String> {
+        let mut told = BTreeSet::new();
         for _ in 0..30 {
             let before = self.api.revision();
             for plan in self.plans() {
                 for action in &plan.actions {
                     if matches!(action, Action::Record(_) | Action::DeletePath(_)) {
-                        self.told.push(action.summary());
+                        told.insert(action.summary());
                     }
-                    if self.api.perform(action).is_err() {
+                    if !self.client.perform(action).await {
                         break;
                     }
                 }
             }
             if self.api.revision() == before {
-                let mut told = std::mem::take(&mut self.told);
-                told.sort();
-                told.dedup();
-                return told;
+                return told.into_iter().collect();
             }
         }
-        panic!("never settles: {:?}", self.told);
+        panic!("never settles: {told:?}");
     }
 }
 
 #[test]
 fn a_claim_gets_a_directory_on_the_node_of_its_first_pod_and_the_directory_goes_with_it() {
-    let mut world = World::new();
-    world.claim("data", json!({}));
-    let told = world.settle();
-    assert_eq!(
-        told,
-        ["event WaitForFirstConsumer: waiting for first consumer to be created before binding"]
-    );
-    let claim = world.one::<PersistentVolumeClaim>("data").expect("there");
-    assert_eq!(
-        super::claim_class(&claim),
-        "standard",
-        "the default, in hindsight"
-    );
+    Cluster::run(async |cluster| {
+        cluster.claim("data", json!({}));
+        let told = cluster.settle().await;
+        assert_eq!(
+            told,
+            ["event WaitForFirstConsumer: waiting for first consumer to be created before binding"]
+        );
+        let claim = cluster.one::<PersistentVolumeClaim>("data").expect("there");
+        assert_eq!(
+            super::claim_class(&claim),
+            "standard",
+            "the default, in hindsight"
+        );
 
-    // What the scheduler writes.
-    let key = Key::new("default", "data");
-    let selected = json!({"metadata": {"annotations": {"volume.kubernetes.io/selected-node": "n1"}}});
-    world.api.change::<PersistentVolumeClaim>(&key, selected);
-    world.settle();
-    let name = format!("pvc-{}", claim.metadata.uid());
-    assert_eq!(world.state("data"), format!("Bound {name}"));
-    let volume = world.one::<PersistentVolume>(&name).expect("made");
-    let spec = volume.spec.clone().expect("a spec");
-    assert_eq!(spec.local.expect("local").path, format!("/data/{name}"));
-    let terms = spec
-        .node_affinity
-        .and_then(|affinity| affinity.required)
-        .expect("pinned");
-    let here = &terms.node_selector_terms[0]
-        .match_expressions
-        .as_ref()
-        .expect("labels")[0];
-    assert_eq!(here.values, Some(vec!["host-1".to_owned()]));
+        // What the scheduler writes.
+        let selected = json!({"metadata": {"annotations": {"volume.kubernetes.io/selected-node": "n1"}}});
+        cluster
+            .api
+            .change("persistentvolumeclaims", "default", "data", selected);
+        cluster.settle().await;
+        let name = format!("pvc-{}", claim.metadata.uid());
+        assert_eq!(cluster.state("data"), format!("Bound {name}"));
+        let volume = cluster.one::<PersistentVolume>(&name).expect("made");
+        let spec = volume.spec.clone().expect("a spec");
+        assert_eq!(spec.local.expect("local").path, format!("/data/{name}"));
+        let terms = spec
+            .node_affinity
+            .and_then(|affinity| affinity.required)
+            .expect("pinned");
+        let here = &terms.node_selector_terms[0]
+            .match_expressions
+            .as_ref()
+            .expect("labels")[0];
+        assert_eq!(here.values, Some(vec!["host-1".to_owned()]));
 
-    let more = json!({"spec": {"resources": {"requests": {"storage": "3Gi"}}}});
-    world.api.change::<PersistentVolumeClaim>(&key, more);
-    assert_eq!(
-        world.settle(),
-        ["event VolumeResizeSuccessful: Resize volume succeeded"]
-    );
-    let volume = world.one::<PersistentVolume>(&name).expect("there");
-    assert_eq!(super::bytes(super::capacity(&volume)), 3 << 30);
+        let more = json!({"spec": {"resources": {"requests": {"storage": "3Gi"}}}});
+        cluster
+            .api
+            .change("persistentvolumeclaims", "default", "data", more);
+        assert_eq!(
+            cluster.settle().await,
+            ["event VolumeResizeSuccessful: Resize volume succeeded"]
+        );
+        let volume = cluster.one::<PersistentVolume>(&name).expect("there");
+        assert_eq!(super::bytes(super::capacity(&volume)), 3 << 30);
 
-    let volumes = json!([{"name": "v", "persistentVolumeClaim": {"claimName": "data"}}]);
-    world
-        .api
-        .create::<Pod>(json!({"metadata": {"name": "user", "namespace": "default"},
-        "spec": {"nodeName": "n1", "containers": [], "volumes": volumes}}));
-    world.delete::<PersistentVolumeClaim>("data");
-    world.settle();
-    assert!(world.one::<PersistentVolumeClaim>("data").is_some(), "in use");
-    world.delete::<Pod>("user");
-    world.api.confirm(
-        &crate::object::ResourceType::of::<Pod>(),
-        &Key::new("default", "user"),
-    );
-    let told = world.settle();
-    assert_eq!(told, [format!("delete /api/v1/nodes/n1/proxy/volumes/{name}")]);
-    assert!(world.one::<PersistentVolumeClaim>("data").is_none());
-    assert!(world.one::<PersistentVolume>(&name).is_none());
+        let volumes = json!([{"name": "v", "persistentVolumeClaim": {"claimName": "data"}}]);
+        cluster.api.create(
+            "pods",
+            json!({"metadata": {"name": "user", "namespace": "default"},
+        "spec": {"nodeName": "n1", "containers": [], "volumes": volumes}}),
+        );
+        cluster.delete::<PersistentVolumeClaim>("data");
+        cluster.settle().await;
+        assert!(cluster.one::<PersistentVolumeClaim>("data").is_some(), "in use");
+        cluster.delete::<Pod>("user");
+        cluster.api.confirm("default", "user");
+        let told = cluster.settle().await;
+        assert_eq!(told, [format!("delete /api/v1/nodes/n1/proxy/volumes/{name}")]);
+        assert!(cluster.one::<PersistentVolumeClaim>("data").is_none());
+        assert!(cluster.one::<PersistentVolume>(&name).is_none());
+    });
 }
 
 #[test]
 fn one_volume_serves_one_claim_and_is_kept_after_it() {
-    let mut world = World::new();
-    let by_hand = || json!({"storageClassName": ""});
-    world.volume("large", json!({"capacity": {"storage": "5Gi"}}));
-    world.volume("small", json!({"capacity": {"storage": "2Gi"}}));
-    world.claim("a", by_hand());
-    world.claim(
-        "b",
-        merged(by_hand(), json!({"resources": {"requests": {"storage": "2Gi"}}})),
-    );
-    world.claim("c", by_hand());
-    let told = world.settle();
-    let mut states = ["a", "b", "c"].map(|name| world.state(name));
-    states.sort();
-    assert_eq!(states, ["Bound large", "Bound small", "Pending "]);
-    assert_eq!(
-        told,
-        ["event FailedBinding: no persistent volumes available for this claim and no storage class is set"]
-    );
-    let first = ["a", "b", "c"]
-        .into_iter()
-        .find(|name| world.state(name) == "Bound small")
-        .expect("one");
-    world.delete::<PersistentVolumeClaim>(first);
-    world.settle();
-    let small = world.one::<PersistentVolume>("small").expect("retained");
-    assert_eq!(super::volume_phase(&small), "Released");
-    let waiting = ["a", "b", "c"]
-        .into_iter()
-        .filter(|name| *name != first)
-        .filter(|name| world.state(name) == "Pending ")
-        .count();
-    assert_eq!(waiting, 1, "nobody gets the data of others");
-    world.delete::<PersistentVolume>("small");
-    world.settle();
-    assert!(world.one::<PersistentVolume>("small").is_none());
-    world.delete::<PersistentVolume>("large");
-    world.settle();
-    assert!(world.one::<PersistentVolume>("large").is_some(), "in use");
+    Cluster::run(async |cluster| {
+        let by_hand = || json!({"storageClassName": ""});
+        cluster.volume("large", json!({"capacity": {"storage": "5Gi"}}));
+        cluster.volume("small", json!({"capacity": {"storage": "2Gi"}}));
+        cluster.claim("a", by_hand());
+        cluster.claim(
+            "b",
+            merged(by_hand(), json!({"resources": {"requests": {"storage": "2Gi"}}})),
+        );
+        cluster.claim("c", by_hand());
+        let told = cluster.settle().await;
+        let mut states = ["a", "b", "c"].map(|name| cluster.state(name));
+        states.sort();
+        assert_eq!(states, ["Bound large", "Bound small", "Pending "]);
+        assert_eq!(
+            told,
+            [
+                "event FailedBinding: no persistent volumes available for this claim and no storage class is set"
+            ]
+        );
+        let first = ["a", "b", "c"]
+            .into_iter()
+            .find(|name| cluster.state(name) == "Bound small")
+            .expect("one");
+        cluster.delete::<PersistentVolumeClaim>(first);
+        cluster.settle().await;
+        let small = cluster.one::<PersistentVolume>("small").expect("retained");
+        assert_eq!(super::volume_phase(&small), "Released");
+        let waiting = ["a", "b", "c"]
+            .into_iter()
+            .filter(|name| *name != first)
+            .filter(|name| cluster.state(name) == "Pending ")
+            .count();
+        assert_eq!(waiting, 1, "nobody gets the data of others");
+        cluster.delete::<PersistentVolume>("small");
+        cluster.settle().await;
+        assert!(cluster.one::<PersistentVolume>("small").is_none());
+        cluster.delete::<PersistentVolume>("large");
+        cluster.settle().await;
+        assert!(cluster.one::<PersistentVolume>("large").is_some(), "in use");
+    });
 }
 
 #[test]
 fn a_claim_is_told_why_it_can_not_have_the_volume_that_it_names() {
-    let mut world = World::new();
-    world.volume("disk", json!({"volumeMode": "Block"}));
-    world.claim("a", json!({"storageClassName": "", "volumeName": "disk"}));
-    assert_eq!(
-        world.settle(),
-        ["event VolumeMismatch: Cannot bind to requested volume \"disk\": incompatible volumeMode"]
-    );
-    world.claim("b", json!({"storageClassName": "gold"}));
-    let told = world.settle();
-    assert!(
-        told.contains(&"event ProvisioningFailed: storageclass.storage.k8s.io \"gold\" not found".to_owned()),
-        "{told:?}"
-    );
+    Cluster::run(async |cluster| {
+        cluster.volume("disk", json!({"volumeMode": "Block"}));
+        cluster.claim("a", json!({"storageClassName": "", "volumeName": "disk"}));
+        assert_eq!(
+            cluster.settle().await,
+            ["event VolumeMismatch: Cannot bind to requested volume \"disk\": incompatible volumeMode"]
+        );
+        cluster.claim("b", json!({"storageClassName": "gold"}));
+        let told = cluster.settle().await;
+        assert!(
+            told.contains(
+                &"event ProvisioningFailed: storageclass.storage.k8s.io \"gold\" not found".to_owned()
+            ),
+            "{told:?}"
+        );
+    });
 }
 
 #[test]
 fn a_claim_whose_volume_is_gone_is_lost() {
-    let mut world = World::new();
-    world.volume("disk", json!({}));
-    world.claim("a", json!({"storageClassName": ""}));
-    world.settle();
-    assert_eq!(world.state("a"), "Bound disk");
-    // Force the deletion by removing the finalizers.
-    let nothing = json!({"metadata": {"finalizers": null}});
-    world
-        .api
-        .change::<PersistentVolume>(&Key::cluster("disk"), nothing);
-    world.delete::<PersistentVolume>("disk");
-    assert_eq!(
-        world.settle(),
-        ["event ClaimLost: Bound claim has lost its PersistentVolume. Data on the volume is lost!"]
-    );
-    assert_eq!(world.state("a"), "Lost disk");
+    Cluster::run(async |cluster| {
+        cluster.volume("disk", json!({}));
+        cluster.claim("a", json!({"storageClassName": ""}));
+        cluster.settle().await;
+        assert_eq!(cluster.state("a"), "Bound disk");
+        // Force the deletion by removing the finalizers.
+        let nothing = json!({"metadata": {"finalizers": null}});
+        cluster.api.change("persistentvolumes", "", "disk", nothing);
+        cluster.delete::<PersistentVolume>("disk");
+        assert_eq!(
+            cluster.settle().await,
+            ["event ClaimLost: Bound claim has lost its PersistentVolume. Data on the volume is lost!"]
+        );
+        assert_eq!(cluster.state("a"), "Lost disk");
+    });
 }
 
 #[test]
 fn a_pod_gets_the_claims_that_live_as_long_as_it_does() {
-    let mut world = World::new();
-    let template = json!({"metadata": {"labels": {"a": "b"}}, "spec": {"accessModes": ["ReadWriteOnce"],
+    Cluster::run(async |cluster| {
+        let template = json!({"metadata": {"labels": {"a": "b"}}, "spec": {"accessModes": ["ReadWriteOnce"],
         "resources": {"requests": {"storage": "1Gi"}}}});
-    let volumes = json!([{"name": "scratch", "ephemeral": {"volumeClaimTemplate": template}}]);
-    world
-        .api
-        .create::<Pod>(json!({"metadata": {"name": "p", "namespace": "default"},
-        "spec": {"containers": [], "volumes": volumes}}));
-    world.settle();
-    let pod = world.one::<Pod>("p").expect("there");
-    let claim = world.one::<PersistentVolumeClaim>("p-scratch").expect("made");
-    assert!(claim.metadata.is_controlled_by(pod.metadata.uid()));
-    assert_eq!(claim.metadata.label("a"), Some("b"));
+        let volumes = json!([{"name": "scratch", "ephemeral": {"volumeClaimTemplate": template}}]);
+        cluster.api.create(
+            "pods",
+            json!({"metadata": {"name": "p", "namespace": "default"},
+        "spec": {"containers": [], "volumes": volumes}}),
+        );
+        cluster.settle().await;
+        let pod = cluster.one::<Pod>("p").expect("there");
+        let claim = cluster.one::<PersistentVolumeClaim>("p-scratch").expect("made");
+        assert!(claim.metadata.is_controlled_by(pod.metadata.uid()));
+        assert_eq!(claim.metadata.label("a"), Some("b"));
+    });
 }
 
 #[test]
 fn the_default_class_is_made_once_and_only_once() {
-    let mut world = World::new();
-    assert_eq!(world.api.now::<StorageClass>().len(), 1);
-    world.delete::<StorageClass>("standard");
-    world.settle();
-    assert!(world.api.now::<StorageClass>().is_empty(), "it came back");
+    Cluster::run(async |cluster| {
+        assert_eq!(cluster.client.list::<StorageClass>().len(), 1);
+        cluster.delete::<StorageClass>("standard");
+        cluster.settle().await;
+        assert!(cluster.client.list::<StorageClass>().is_empty(), "it came back");
 
-    let own = object::<StorageClass>(json!({"metadata": {"name": "mine",
+        let own = object::<StorageClass>(json!({"metadata": {"name": "mine",
         "annotations": {"storageclass.kubernetes.io/is-default-class": "true"}}, "provisioner": "example.com/x"}));
-    let older = object::<Namespace>(json!({"metadata": {"name": "kube-system"}}));
-    let plan = default_class::plan(&older, &[own]);
-    let Action::Create(body) = &plan.actions[0] else {
-        panic!("a creation")
-    };
-    let default = &body.value["metadata"]["annotations"]["storageclass.kubernetes.io/is-default-class"];
-    assert_eq!(default, "false", "two defaults");
+        let older = object::<Namespace>(json!({"metadata": {"name": "kube-system"}}));
+        let plan = default_class::plan(&older, &[own]);
+        let Action::Create(body) = &plan.actions[0] else {
+            panic!("a creation")
+        };
+        let default = &body.value["metadata"]["annotations"]["storageclass.kubernetes.io/is-default-class"];
+        assert_eq!(default, "false", "two defaults");
+    });
 }

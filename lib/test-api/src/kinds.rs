@@ -27,7 +27,7 @@ const fn kind(
     }
 }
 
-const KINDS: [Kind; 38] = [
+const KINDS: [Kind; 40] = [
     kind("", "v1", "Pod", "pods", true),
     kind("", "v1", "Node", "nodes", false),
     kind("", "v1", "Namespace", "namespaces", false),
@@ -103,6 +103,14 @@ const KINDS: [Kind; 38] = [
         "ClusterRole",
         "clusterroles",
         false,
+    ),
+    kind("rbac.authorization.k8s.io", "v1", "Role", "roles", true),
+    kind(
+        "rbac.authorization.k8s.io",
+        "v1",
+        "RoleBinding",
+        "rolebindings",
+        true,
     ),
     kind("resource.k8s.io", "v1", "DeviceClass", "deviceclasses", false),
     kind("resource.k8s.io", "v1", "ResourceClaim", "resourceclaims", true),

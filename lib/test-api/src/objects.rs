@@ -169,6 +169,25 @@ impl Api {
         mine.map(|(_, object)| Arc::clone(object)).collect()
     }
 
+    /// The revision of the last write.
+    pub fn revision(&self) -> u64 {
+        *self.0.revisions.borrow()
+    }
+
+    /// Like [`Api::list`], with the objects as they were at a revision.
+    pub fn list_at(&self, plural: &str, revision: u64) -> Vec<Arc<Value>> {
+        let state = self.state();
+        let mut objects = BTreeMap::new();
+        for (_, event) in (1..=revision).zip(&state.log) {
+            if event.verb == "DELETED" {
+                objects.remove(&event.key);
+            } else if event.key.plural == plural {
+                objects.insert(&event.key, &event.object);
+            }
+        }
+        objects.into_values().cloned().collect()
+    }
+
     pub fn get(&self, plural: &str, namespace: &str, name: &str) -> Option<Arc<Value>> {
         let kind = Kind::named(plural)?;
         self.state()

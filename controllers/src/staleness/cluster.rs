@@ -1,115 +1,111 @@
 //! The simulated cluster of one seed: controllers with outdated views, node agents and users.
 
-use super::fake_api::FakeApi;
 use crate::action::{Action, Plan};
-use crate::object::{Key, MetaView, Object, ResourceType};
-use crate::testing::now;
+use crate::object::{MetaView, Object, ResourceType};
+use crate::testing::TestClient;
 use crate::{daemonset, deployment, job, replicaset, statefulset};
-use jiff::{SignedDuration, Timestamp};
+use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::{ControllerRevision, DaemonSet, Deployment, ReplicaSet, StatefulSet};
 use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::{Node, Pod};
-use serde_json::json;
+use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use support::Random;
+use std::time::Duration;
+use support::Env;
+use test_api::{Api, Violation, World, Write};
 
 /// After this number of rounds without faults, nothing may change any more.
 const HEALING: usize = 400;
+/// The simulated time between two rounds.
+const ROUND: Duration = Duration::from_secs(1);
+const CONTROLLERS: [&str; 5] = ["deployment", "replicaset", "statefulset", "daemonset", "job"];
 
-pub struct World {
-    pub api: FakeApi,
-    random: Random,
-    views: Views,
-    steps: i64,
+pub struct Cluster {
+    pub api: Api,
+    env: Env,
+    pub client: TestClient,
+    /// The revision at which a controller sees each kind, by the controller's name.
+    views: BTreeMap<(&'static str, ResourceType), u64>,
     /// The views of a new leader are less than this many revisions old.
     behind: u64,
 }
 
-/// The revision at which a controller sees each kind, by the controller's name.
-#[derive(Default)]
-struct Views(BTreeMap<(&'static str, ResourceType), usize>);
-
-const CONTROLLERS: [&str; 5] = ["deployment", "replicaset", "statefulset", "daemonset", "job"];
-
-impl World {
-    pub fn new(seed: u64) -> Self {
-        Self {
-            api: FakeApi::new(),
-            random: Random::seeded(seed),
-            views: Views::default(),
-            steps: 0,
-            behind: 12,
-        }
+impl Cluster {
+    /// Runs `test` on a new cluster.
+    pub fn run<T>(seed: u64, test: impl AsyncFnOnce(Self) -> T) -> T {
+        World::run(seed, &[], None, |world| async move {
+            world.api.add_invariant(no_force_deletion);
+            test(Self {
+                client: TestClient::new(&world),
+                env: world.env(),
+                api: world.api,
+                views: BTreeMap::new(),
+                behind: 12,
+            })
+            .await
+        })
     }
 
     /// New leaders begin with current views, as with the real runner.
-    pub fn with_fresh_leaders(self) -> Self {
-        Self { behind: 1, ..self }
+    pub fn use_fresh_leaders(&mut self) {
+        self.behind = 1;
     }
 
-    pub fn chance(&self, one_in: u64) -> bool {
-        self.random.below(0..one_in) == 0
-    }
-
-    /// Late enough that everything that waits for a time is due.
-    fn now(&self) -> Timestamp {
-        now() + SignedDuration::from_secs(self.steps)
-    }
-
-    /// Runs several rounds of all controllers and agents, with faults.
-    pub fn trouble(&mut self, steps: usize) {
-        for _ in 0..steps {
-            self.steps += 1;
-            let turn = self.random.below(0..CONTROLLERS.len() as u64 + 2) as usize;
-            match CONTROLLERS.get(turn) {
-                Some(controller) => {
-                    self.look(controller, true);
-                }
-                None => {
-                    self.agents(2);
-                }
+    /// Runs several rounds of controllers and agents, with faults.
+    pub async fn run_with_faults(&mut self, rounds: usize) {
+        for _ in 0..rounds {
+            tokio::time::sleep(ROUND).await;
+            let actor = self.env.random.below(0..CONTROLLERS.len() as u64 + 2) as usize;
+            match CONTROLLERS.get(actor) {
+                Some(controller) => self.reconcile(controller, true).await,
+                None => self.agents(2),
             }
         }
     }
 
     /// Ends all faults and runs until nothing changes any more.
-    pub fn heal(&mut self) {
+    pub async fn heal(&mut self) {
         for _ in 0..HEALING {
-            self.steps += 1;
+            tokio::time::sleep(ROUND).await;
             let before = self.api.revision();
             for controller in CONTROLLERS {
-                self.look(controller, false);
+                self.reconcile(controller, false).await;
             }
             self.agents(1);
             if self.api.revision() == before {
                 return;
             }
         }
-        panic!("no end after {HEALING} looks without a fault");
+        panic!("the cluster still changes after {HEALING} rounds without a fault");
+    }
+
+    fn chance(&self, one_in: u64) -> bool {
+        self.env.random.below(0..one_in) == 0
+    }
+
+    fn now(&self) -> Timestamp {
+        self.env.clock.now()
     }
 
     /// The current view of a kind for a controller: newer than its previous view, but possibly older than the current
     /// state.
     fn view<K: Object>(&mut self, controller: &'static str, stale: bool) -> Vec<Arc<K>> {
-        let place = (controller, ResourceType::of::<K>());
-        let (from, present) = (
-            self.views.0.get(&place).copied().unwrap_or(0),
-            self.api.revision(),
-        );
+        let view = (controller, ResourceType::of::<K>());
+        let (from, present) = (self.views.get(&view).copied().unwrap_or(0), self.api.revision());
         let seen = if stale && !self.chance(3) {
-            self.random.below(from as u64..present as u64 + 1) as usize
+            self.env.random.below(from..present + 1)
         } else {
             present
         };
-        self.views.0.insert(place, seen);
-        self.api.list(seen)
+        self.views.insert(view, seen);
+        self.client.list_at(seen)
     }
 
     /// A controller plans for each of its objects and executes the plans.
-    fn look(&mut self, controller: &'static str, faults: bool) {
+    async fn reconcile(&mut self, controller: &'static str, faults: bool) {
         for plan in self.plans(controller, faults) {
-            let crash_after = (faults && self.chance(6)).then(|| self.random.below(0..3));
+            let crash_after = (faults && self.chance(6)).then(|| self.env.random.below(0..3));
             let mut done = 0;
             'plan: for action in &plan.actions {
                 let members: Vec<&Action> = match action {
@@ -118,15 +114,15 @@ impl World {
                 };
                 for member in members {
                     if crash_after == Some(done) {
-                        return self.begin_anew(controller);
+                        return self.change_leader(controller);
                     }
                     done += 1;
-                    let result = self.api.perform(member);
+                    let succeeded = self.client.perform(member).await;
                     if faults && self.chance(10) {
                         // The response is lost, so the outcome is unknown.
                         break 'plan;
                     }
-                    if result.is_err() {
+                    if !succeeded {
                         break 'plan;
                     }
                     self.shows(controller, member);
@@ -143,16 +139,16 @@ impl World {
             Action::Delete(deletion) => &deletion.target.resource,
             _ => return,
         };
-        let place = (controller, resource.clone());
-        self.views.0.insert(place, self.api.revision());
+        let view = (controller, resource.clone());
+        self.views.insert(view, self.api.revision());
     }
 
     /// Another process becomes leader. All its caches may be behind.
-    fn begin_anew(&mut self, controller: &'static str) {
+    fn change_leader(&mut self, controller: &'static str) {
         let present = self.api.revision();
-        for ((name, _), seen) in &mut self.views.0 {
+        for ((name, _), seen) in &mut self.views {
             if *name == controller {
-                let behind = self.random.below(0..self.behind) as usize;
+                let behind = self.env.random.below(0..self.behind);
                 *seen = present.saturating_sub(behind);
             }
         }
@@ -238,8 +234,8 @@ impl World {
 
     /// Scheduler and node agents: start new pods, end those of Jobs, and remove deleted ones.
     fn agents(&mut self, one_in: u64) {
-        for pod in self.api.now::<Pod>() {
-            let key = Key::of(&pod.metadata);
+        for pod in self.client.list::<Pod>() {
+            let (namespace, name) = (pod.metadata.namespace(), pod.metadata.name());
             if !self.chance(one_in) {
                 continue;
             }
@@ -248,7 +244,7 @@ impl World {
             let confirmed = pod.metadata.deletion_grace_period_seconds == Some(0);
             if pod.metadata.is_terminating() {
                 if !confirmed {
-                    self.api.confirm(&ResourceType::of::<Pod>(), &key);
+                    self.api.confirm(namespace, name);
                 }
             } else if phase == "Pending" {
                 let node = wanted_node(&pod).unwrap_or_else(|| "n1".to_owned());
@@ -256,13 +252,26 @@ impl World {
                 let ready = json!([{"type": "Ready", "status": "True", "lastTransitionTime": since}]);
                 let running =
                     json!({"spec": {"nodeName": node}, "status": {"phase": "Running", "conditions": ready}});
-                self.api.change::<Pod>(&key, running);
+                self.api.change("pods", namespace, name, running);
             } else if of_job && phase == "Running" {
                 self.api
-                    .change::<Pod>(&key, json!({"status": {"phase": "Succeeded"}}));
+                    .change("pods", namespace, name, json!({"status": {"phase": "Succeeded"}}));
             }
         }
     }
+}
+
+/// No controller may force-delete a pod that may still run.
+fn no_force_deletion(write: &Write<'_>) -> Result<(), Violation> {
+    let is_removed = |pod: &Value| pod["metadata"]["deletionGracePeriodSeconds"] == 0;
+    let may_run = |pod: &Value| {
+        let ended = matches!(pod["status"]["phase"].as_str(), Some("Succeeded" | "Failed"));
+        !pod["spec"]["nodeName"].is_null() && !ended && !is_removed(pod)
+    };
+    if write.by != "users" && write.old.is_some_and(may_run) && write.new.is_none_or(is_removed) {
+        return Err(format!("the pod {} may run and was force-deleted", write.key.name).into());
+    }
+    Ok(())
 }
 
 /// The only node that a daemon's pod may run on.

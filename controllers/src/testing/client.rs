@@ -1,0 +1,44 @@
+//! Executes plans on the fake API server, and reads its objects with their types.
+
+use crate::action::Action;
+use crate::object::Object;
+use crate::runner::Executor;
+use kubeclient::EventRecorder;
+use std::sync::Arc;
+use support::InjectedBug;
+use test_api::{Api, Faults, Process, World};
+
+pub struct TestClient {
+    api: Api,
+    executor: Executor,
+}
+
+impl TestClient {
+    pub fn new(world: &World) -> Self {
+        let client = Process::new(world, "controllers", Faults::NONE).client();
+        let events = EventRecorder::new(client.clone(), &world.env(), "test", None);
+        Self {
+            api: world.api.clone(),
+            executor: Executor::new(client, events, InjectedBug::NONE),
+        }
+    }
+
+    /// Performs an action with the real executor. Returns whether it succeeded.
+    pub async fn perform(&self, action: &Action) -> bool {
+        self.executor.perform_unfenced(action).await
+    }
+
+    /// All current objects of a kind.
+    pub fn list<K: Object>(&self) -> Vec<Arc<K>> {
+        self.list_at(self.api.revision())
+    }
+
+    /// All objects of a kind as they were at a revision.
+    pub fn list_at<K: Object>(&self, revision: u64) -> Vec<Arc<K>> {
+        let objects = self.api.list_at(&K::plural(&()), revision);
+        let typed = objects
+            .iter()
+            .map(|object| K::deserialize(object.as_ref()).unwrap());
+        typed.map(Arc::new).collect()
+    }
+}
