@@ -8,6 +8,7 @@
 //! - A new leader makes its first plan from caches that show everything that previous leaders wrote: each
 //!   kind is listed again after the lease was acquired.
 //! - A conflict isn't an error. It means that the plan was outdated, and the key is requeued.
+//! - Everything that is logged while a key is processed has the span `sync`, with the controller and the key.
 //! - A panic aborts only one plan, or the mapping of one change to keys. The plan is retried with backoff.
 
 mod cache;
@@ -31,10 +32,13 @@ pub(crate) use worker::Runner;
 
 use crate::action::Plan;
 use crate::object::Key;
+use crate::path_segment::InvalidName;
 use crate::pod_template::fnv1a;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use jiff::Timestamp;
+use kubeclient::RequestError;
+use support::tls::TlsError;
 
 /// The input of a plan in addition to the caches.
 pub struct Context {
@@ -59,10 +63,24 @@ impl Context {
 /// An error before a plan could be made.
 #[derive(Debug, thiserror::Error)]
 pub enum SyncError {
-    #[error("request failed")]
-    Request(#[from] kube::Error),
-    #[error("{0}")]
-    Other(String),
+    #[error("failed to read from the API server")]
+    Request(#[source] RequestError),
+    #[error("failed to build the API request")]
+    Build(#[from] kube::core::request::Error),
+    #[error(transparent)]
+    InvalidName(#[from] InvalidName),
+    #[error("the API server doesn't serve the owner's kind {kind} of {api_version}")]
+    UnknownOwnerKind { api_version: String, kind: String },
+    #[error("the garbage collector's caches haven't synced yet")]
+    NotSynced,
+    #[error("failed to sign the certificate")]
+    Signing(#[from] TlsError),
+}
+
+impl From<kube::Error> for SyncError {
+    fn from(error: kube::Error) -> Self {
+        Self::Request(RequestError(error))
+    }
 }
 
 /// One controller: what it watches, and its plan for a key.
@@ -81,6 +99,11 @@ pub trait Controller: Send + Sync + 'static {
     /// Like [`Controller::plan`], for controllers that also read from the API server.
     fn sync<'a>(&'a self, key: &'a Key, context: &'a Context) -> BoxFuture<'a, Result<Plan, SyncError>> {
         futures::future::ready(Ok(self.plan(key, context))).boxed()
+    }
+
+    /// The message to log for each object that this controller deletes. Operators need it after events have expired.
+    fn deletion_log_message(&self) -> Option<&'static str> {
+        None
     }
 
     /// The number of keys that are processed concurrently.

@@ -210,7 +210,8 @@ impl TaintEvictionController {
     fn loads(&self) -> Arc<Loads> {
         let mut kept = self.loads.lock().unwrap_or_else(PoisonError::into_inner);
         kept.take_if(|(since, _)| since.elapsed() >= RECHECK);
-        let (_, loads) = kept.get_or_insert_with(|| (Instant::now(), Arc::new(Loads::of(&self.pods.list()))));
+        let (_, loads) =
+            kept.get_or_insert_with(|| (Instant::now(), Arc::new(Loads::from_pods(&self.pods.list()))));
         Arc::clone(loads)
     }
 }
@@ -230,6 +231,10 @@ fn no_execute_taints(node: &Node) -> Vec<Taint> {
 impl Controller for TaintEvictionController {
     fn name(&self) -> &'static str {
         "taint-eviction-controller"
+    }
+
+    fn deletion_log_message(&self) -> Option<&'static str> {
+        Some("evicted a pod because its node has a NoExecute taint")
     }
 
     fn watch(&self, watches: &mut Watches<'_>) {

@@ -27,7 +27,7 @@ pub fn plan(
     max_validity: Duration,
     now: Timestamp,
 ) -> Result<Plan, TlsError> {
-    let Some(signer) = Signer::of(&request.spec).filter(|_| status::awaits_signature(request)) else {
+    let Some(signer) = Signer::from_spec(&request.spec).filter(|_| status::awaits_signature(request)) else {
         return Ok(Plan::nothing());
     };
     let updated = match signer.check(&request.spec) {
@@ -90,8 +90,7 @@ impl Controller for CsrSigningController {
             let Some(request) = self.requests.get(key) else {
                 return Ok(Plan::nothing());
             };
-            plan(&request, &self.ca, self.max_validity, context.now)
-                .map_err(|error| SyncError::Other(error.to_string()))
+            Ok(plan(&request, &self.ca, self.max_validity, context.now)?)
         })
     }
 }

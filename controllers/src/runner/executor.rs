@@ -12,8 +12,8 @@ use kube::Client;
 use kube::api::{
     DeleteParams, GetParams, ListParams, Patch, PatchParams, PostParams, Preconditions, PropagationPolicy,
 };
-use kube::core::{ObjectMeta, Request, Status};
-use kubeclient::{EventKind, EventRecorder, LeadershipLost};
+use kube::core::{ObjectMeta, Status};
+use kubeclient::{EventKind, EventRecorder, LeadershipLost, RequestError};
 use serde::Deserialize;
 use serde_json::Value;
 use std::time::Duration;
@@ -35,12 +35,12 @@ pub enum ExecuteError {
     #[error("the plan is outdated: {0}")]
     Stale(String),
     /// The namespace is being deleted, so there is nothing to do in it any more.
-    #[error("namespace terminating")]
+    #[error("the namespace is being deleted")]
     NamespaceTerminating,
     #[error("{}", .0.message)]
     Rejected(Box<Status>),
     #[error("request failed")]
-    Transport(#[source] kube::Error),
+    Transport(#[source] RequestError),
     #[error("failed to build the API request")]
     Build(#[from] kube::core::request::Error),
     #[error(transparent)]
@@ -56,19 +56,19 @@ impl ExecuteError {
 
 pub(super) type Written = Vec<(ResourceType, Key, Expectation)>;
 
-/// The fence for the writes of a plan, and the owner that gets events about them.
+/// How the writes of a plan are fenced and reported.
 #[derive(Clone, Copy)]
 pub(super) struct WriteContext<'a> {
     pub fence: &'a Fence,
     /// The object that gets an event for each pod, claim and Job that is created or deleted.
     pub owner: Option<&'a ObjectReference>,
+    /// See [`Controller::deletion_log_message`](super::Controller::deletion_log_message).
+    pub deletion_log_message: Option<&'static str>,
 }
 
 /// The fields of an API response that the executor needs.
 #[derive(Deserialize)]
 struct ObjectResponse {
-    #[serde(default)]
-    kind: String,
     #[serde(default)]
     metadata: ObjectMeta,
 }
@@ -76,15 +76,15 @@ struct ObjectResponse {
 pub struct Executor {
     client: Client,
     events: EventRecorder,
-    sabotage: InjectedBug,
+    injected_bug: InjectedBug,
 }
 
 impl Executor {
-    pub fn new(client: Client, events: EventRecorder, sabotage: InjectedBug) -> Self {
+    pub fn new(client: Client, events: EventRecorder, injected_bug: InjectedBug) -> Self {
         Self {
             client,
             events,
-            sabotage,
+            injected_bug,
         }
     }
 
@@ -112,7 +112,7 @@ impl Executor {
                 }
                 Action::Verify(target) => self.verify(target).await?,
                 Action::Delete(deletion) => {
-                    let done = self.delete(deletion, fence).await;
+                    let done = self.delete(deletion, write_context).await;
                     self.record_outcome(write_context.owner, action, &done);
                     written.extend(done?);
                 }
@@ -131,7 +131,7 @@ impl Executor {
                 }
                 Action::DeleteCollection { resource, namespace } => {
                     let (all, list) = (DeleteParams::default(), ListParams::default());
-                    let request = urls(resource, namespace).delete_collection(&all, &list)?;
+                    let request = resource.requests(namespace).delete_collection(&all, &list)?;
                     match fence.write(self.client.request_text(request)).await? {
                         Ok(_) => {}
                         Err(kube::Error::Api(status)) if status.code == 404 => {}
@@ -151,6 +151,19 @@ impl Executor {
             Ok(())
         }
         .boxed()
+    }
+
+    /// Performs an action without a fence or an owner. Returns whether it succeeded.
+    #[cfg(test)]
+    pub(crate) async fn perform_unfenced(&self, action: &Action) -> bool {
+        let write_context = WriteContext {
+            fence: &Fence::Open,
+            owner: None,
+            deletion_log_message: None,
+        };
+        self.perform(action, write_context, &mut Written::new())
+            .await
+            .is_ok()
     }
 
     /// Runs `members` in batches of 1, 2, 4, ..., so that a request that always fails is only tried once. An
@@ -208,7 +221,7 @@ impl Executor {
             | Action::UpdateSubresource(body, _) => (&body.resource, &body.key.namespace),
             _ => return Ok(Written::new()),
         };
-        let urls = urls(resource, namespace);
+        let urls = resource.requests(namespace);
         let bytes = |body: &Body| body.value.to_string().into_bytes();
         let request = match action {
             Action::Create(body) => urls.create(&post, bytes(body))?,
@@ -252,10 +265,14 @@ impl Executor {
             .collect())
     }
 
-    async fn delete(&self, deletion: &Deletion, fence: &Fence) -> Result<Written, ExecuteError> {
+    async fn delete(
+        &self,
+        deletion: &Deletion,
+        write_context: WriteContext<'_>,
+    ) -> Result<Written, ExecuteError> {
         let target = &deletion.target;
         let params = DeleteParams {
-            grace_period_seconds: if self.sabotage.is(support::Bug::DeletesByForce) {
+            grace_period_seconds: if self.injected_bug.is(support::Bug::DeletesByForce) {
                 Some(0)
             } else {
                 deletion.grace_seconds
@@ -271,9 +288,20 @@ impl Executor {
             }),
             ..DeleteParams::default()
         };
-        let request = urls(&target.resource, &target.key.namespace).delete(&target.key.name, &params)?;
-        match fence.write(self.client.request_text(request)).await? {
-            Ok(_) => {}
+        let request = target
+            .resource
+            .requests(&target.key.namespace)
+            .delete(&target.key.name, &params)?;
+        match write_context
+            .fence
+            .write(self.client.request_text(request))
+            .await?
+        {
+            Ok(_) => {
+                if let Some(message) = write_context.deletion_log_message {
+                    tracing::info!(kind = target.resource.kind, object = %target.key, "{message}");
+                }
+            }
             Err(kube::Error::Api(status)) if status.code == 404 => {}
             Err(error) => return Err(classify_error(error)),
         }
@@ -282,14 +310,15 @@ impl Executor {
     }
 
     async fn verify(&self, target: &Target) -> Result<(), ExecuteError> {
-        let request =
-            urls(&target.resource, &target.key.namespace).get(&target.key.name, &GetParams::default())?;
+        let request = target
+            .resource
+            .requests(&target.key.namespace)
+            .get(&target.key.name, &GetParams::default())?;
         let response: ObjectResponse = self.client.request(request).await.map_err(classify_error)?;
         if response.metadata.uid() == target.uid && !response.metadata.is_terminating() {
             return Ok(());
         }
         let (kind, key) = (&target.resource.kind, &target.key);
-        tracing::debug!(response.kind, "the object was replaced or is being deleted");
         Err(ExecuteError::Stale(format!(
             "{kind} {key} was replaced or is being deleted"
         )))
@@ -319,7 +348,13 @@ impl Executor {
     }
 
     fn record(&self, event: &Event) {
-        log_disruption(event);
+        if event.reason == "NodeNotReady" && event.regarding.kind.as_deref() == Some("Node") {
+            let node = &event.regarding.name;
+            tracing::warn!(
+                node,
+                "a node stopped sending heartbeats; marked it as unreachable"
+            );
+        }
         let kind = if event.warning {
             EventKind::Warning
         } else {
@@ -334,40 +369,6 @@ impl Executor {
     }
 }
 
-/// Logs the events about lost nodes and evicted pods, because operators need them after the events have expired.
-fn log_disruption(event: &Event) {
-    let object = &event.regarding;
-    let key = Key::new(
-        object.namespace.as_deref().unwrap_or_default(),
-        object.name.as_deref().unwrap_or_default(),
-    );
-    match (object.kind.as_deref(), &*event.reason) {
-        (Some("Node"), "NodeNotReady") => {
-            tracing::warn!(node = %key, "a node stopped sending heartbeats; marked it as unreachable");
-        }
-        (Some("Pod"), "TaintManagerEviction") => {
-            tracing::info!(pod = %key, "evicting a pod because its node has a NoExecute taint");
-        }
-        (Some("Pod"), "DeviceTaintManagerEviction") => {
-            tracing::info!(pod = %key, "evicting a pod because its device has a NoExecute taint");
-        }
-        _ => {}
-    }
-}
-
-fn urls(resource: &ResourceType, namespace: &str) -> Request {
-    let root = if resource.group.is_empty() {
-        format!("/api/{}", resource.version)
-    } else {
-        format!("/apis/{}/{}", resource.group, resource.version)
-    };
-    Request::new(if namespace.is_empty() {
-        format!("{root}/{}", resource.plural)
-    } else {
-        format!("{root}/namespaces/{namespace}/{}", resource.plural)
-    })
-}
-
 fn classify_error(error: kube::Error) -> ExecuteError {
     match error {
         kube::Error::Api(status) if status.code == 409 || status.code == 404 => {
@@ -375,7 +376,7 @@ fn classify_error(error: kube::Error) -> ExecuteError {
         }
         kube::Error::Api(status) if is_namespace_terminating(&status) => ExecuteError::NamespaceTerminating,
         kube::Error::Api(status) => ExecuteError::Rejected(status),
-        other => ExecuteError::Transport(other),
+        other => ExecuteError::Transport(RequestError(other)),
     }
 }
 

@@ -1,6 +1,6 @@
 //! The simulated clock and the randomness of a seeded test.
 
-use crate::{Api, Kind};
+use crate::{Api, Kind, Violation};
 use jiff::Timestamp;
 use std::future::Future;
 use std::ops::Range;
@@ -20,7 +20,7 @@ pub struct World {
     pub api: Api,
     pub random: Random,
     clock: Arc<Clock>,
-    sabotage: InjectedBug,
+    injected_bug: InjectedBug,
 }
 
 impl World {
@@ -50,12 +50,12 @@ impl World {
                 api: api.clone(),
                 random: Random::seeded(seed),
                 clock,
-                sabotage: bug.map_or(InjectedBug::NONE, InjectedBug::with),
+                injected_bug: bug.map_or(InjectedBug::NONE, InjectedBug::with),
             };
             let _printer = HistoryPrinter(world.clone());
             let end = story(world).await;
-            if let Some(broken) = api.broken() {
-                panic!("seed {seed}: {broken}");
+            if let Some(violation) = api.violation() {
+                panic!("seed {seed}: {violation}");
             }
             end
         })
@@ -66,7 +66,7 @@ impl World {
         Env {
             random: self.random.fork(),
             clock: Arc::clone(&self.clock) as Arc<dyn WallClock>,
-            sabotage: self.sabotage,
+            sabotage: self.injected_bug,
             ..Env::production()
         }
     }
@@ -79,12 +79,12 @@ impl World {
     ///
     /// # Panics
     /// When that takes longer than five simulated minutes, or an invariant is violated.
-    pub async fn settles(&self, mut done: impl FnMut(&Api) -> Result<(), String>) {
+    pub async fn settles(&self, mut done: impl FnMut(&Api) -> Result<(), Violation>) {
         const QUIET: Duration = Duration::from_millis(1500);
         let (started, mut since) = (Instant::now(), None);
         loop {
-            if let Some(broken) = self.api.broken() {
-                panic!("seed {}: {broken}", self.seed);
+            if let Some(violation) = self.api.violation() {
+                panic!("seed {}: {violation}", self.seed);
             }
             match done(&self.api) {
                 Ok(()) => {
@@ -93,7 +93,7 @@ impl World {
                         return;
                     }
                 }
-                Err(missing) => {
+                Err(Violation(missing)) => {
                     since = None;
                     let waited = started.elapsed();
                     let seed = self.seed;

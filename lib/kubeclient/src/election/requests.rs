@@ -4,6 +4,7 @@
 //! may be dead. This is safe: all copies of a write have the same resourceVersion, so at most one succeeds.
 
 use super::timing::WriteTimes;
+use crate::request_error::RequestError;
 use crate::term::FENCE;
 use crate::transport::LateAfter;
 use futures::StreamExt as _;
@@ -33,13 +34,28 @@ pub(super) struct Reply {
 }
 
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Failure {
+pub(super) enum LeaseError {
     #[error("the lease has changed")]
-    Changed,
+    Conflict,
     #[error("the lease doesn't exist")]
-    Absent,
-    #[error("{0}")]
-    Other(String),
+    NotFound,
+    #[error("the API server responded with {status}: {message}")]
+    Rejected { status: StatusCode, message: String },
+    #[error("the stored lease lacks a valid holder or acquire time")]
+    InvalidLease,
+    #[error("failed to build the request")]
+    Build(#[from] kube::core::request::Error),
+    #[error("failed to encode or decode the lease")]
+    Json(#[from] serde_json::Error),
+    #[error(transparent)]
+    Request(#[from] RequestError),
+}
+
+impl LeaseError {
+    /// Whether the store itself has decided the request, so that another server would respond alike.
+    pub(super) fn is_definite(&self) -> bool {
+        matches!(self, Self::Conflict | Self::NotFound)
+    }
 }
 
 impl LeaseRequests {
@@ -56,26 +72,26 @@ impl LeaseRequests {
         self.times.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) async fn read(&self) -> Result<Option<Reply>, Failure> {
-        let request = self.urls.get(&self.name, &GetParams::default()).map_err(other)?;
+    pub(super) async fn read(&self) -> Result<Option<Reply>, LeaseError> {
+        let request = self.urls.get(&self.name, &GetParams::default())?;
         match self.send(request, COPIES).await {
-            Err(Failure::Absent) => Ok(None),
+            Err(LeaseError::NotFound) => Ok(None),
             reply => reply.map(Some),
         }
     }
 
     /// Updates the Lease at its resourceVersion, or creates it if it has none.
-    pub(super) async fn write(&self, lease: &Lease) -> Result<Reply, Failure> {
-        let (post, body) = (PostParams::default(), serde_json::to_vec(lease).map_err(other)?);
+    pub(super) async fn write(&self, lease: &Lease) -> Result<Reply, LeaseError> {
+        let (post, body) = (PostParams::default(), serde_json::to_vec(lease)?);
         let (request, copies) = match lease.metadata.resource_version {
             Some(_) => (self.urls.replace(&self.name, &post, body), COPIES),
             // A creation isn't hedged, because a late copy could revive a term after the Lease was deleted.
             None => (self.urls.create(&post, body), 1),
         };
-        self.send(request.map_err(other)?, copies).await
+        self.send(request?, copies).await
     }
 
-    async fn send(&self, request: http::Request<Vec<u8>>, copies: u32) -> Result<Reply, Failure> {
+    async fn send(&self, request: http::Request<Vec<u8>>, copies: u32) -> Result<Reply, LeaseError> {
         let late_after = self.times().late_after();
         let mut attempts = FuturesUnordered::new();
         attempts.push(self.attempt(request.clone(), late_after));
@@ -86,7 +102,7 @@ impl LeaseRequests {
             tokio::select! {
                 biased;
                 Some(ended) = attempts.next() => {
-                    if attempts.is_empty() || !matches!(ended, Err(Failure::Other(_))) {
+                    if attempts.is_empty() || ended.as_ref().err().is_none_or(LeaseError::is_definite) {
                         return ended;
                     }
                 }
@@ -102,28 +118,27 @@ impl LeaseRequests {
         &self,
         mut request: http::Request<Vec<u8>>,
         late_after: Duration,
-    ) -> Result<Reply, Failure> {
+    ) -> Result<Reply, LeaseError> {
         request.extensions_mut().insert(LateAfter(late_after));
-        let response = self.client.send(request.map(Into::into)).await.map_err(other)?;
+        let response = self
+            .client
+            .send(request.map(Into::into))
+            .await
+            .map_err(RequestError)?;
         let (head, body) = response.into_parts();
-        let body = body.collect_bytes().await.map_err(other)?;
+        let body = body.collect_bytes().await.map_err(RequestError)?;
         match head.status {
-            StatusCode::CONFLICT => Err(Failure::Changed),
-            StatusCode::NOT_FOUND => Err(Failure::Absent),
+            StatusCode::CONFLICT => Err(LeaseError::Conflict),
+            StatusCode::NOT_FOUND => Err(LeaseError::NotFound),
             status if status.is_success() => Ok(Reply {
-                lease: serde_json::from_slice(&body).map_err(other)?,
+                lease: serde_json::from_slice(&body)?,
                 can_fence: head.headers.contains_key(FENCE),
             }),
             status => {
                 let rejection = serde_json::from_slice::<kube::core::Status>(&body);
                 let message = rejection.map(|rejection| rejection.message).unwrap_or_default();
-                Err(Failure::Other(format!("{status}: {message}")))
+                Err(LeaseError::Rejected { status, message })
             }
         }
     }
-}
-
-#[allow(clippy::needless_pass_by_value, reason = "for `map_err`")]
-fn other(error: impl ToString) -> Failure {
-    Failure::Other(error.to_string())
 }

@@ -8,7 +8,7 @@ mod devices;
 use scheduler_server::{Scheduler, SchedulerConfig};
 use serde_json::{Value, json};
 use std::time::Duration;
-use test_api::{Api, Faults, World, Write, keep_alive, seeds};
+use test_api::{Api, Faults, Violation, World, Write, keep_alive, seeds};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
@@ -33,22 +33,22 @@ fn pod(name: &str, priority: u64) -> Value {
         "status": {"phase": "Pending"}})
 }
 
-fn look(write: &Write<'_>) -> Result<(), String> {
-    let place = |pod: &Value| text(&pod["spec"]["nodeName"]).to_owned();
+fn check(write: &Write<'_>) -> Result<(), Violation> {
+    let node_of = |pod: &Value| text(&pod["spec"]["nodeName"]).to_owned();
     let (Some(old), Some(new)) = (write.old, write.new) else {
         return Ok(());
     };
-    if write.place.plural != "pods" || place(old) == place(new) {
+    if write.key.plural != "pods" || node_of(old) == node_of(new) {
         return Ok(());
     }
-    let (name, node) = (&write.place.name, place(new));
-    if !place(old).is_empty() {
-        return Err(format!("{name} moves to {node}"));
+    let (name, node) = (&write.key.name, node_of(new));
+    if !node_of(old).is_empty() {
+        return Err(format!("{name} moves to {node}").into());
     }
     let mut there = write.objects.iter().filter(|(at, _)| at.plural == "pods");
-    let count = there.by_ref().filter(|(_, pod)| place(pod) == node).count();
+    let count = there.by_ref().filter(|(_, pod)| node_of(pod) == node).count();
     match count > ROOM {
-        true => Err(format!("{count} pods on {node}")),
+        true => Err(format!("{count} pods on {node}").into()),
         false => Ok(()),
     }
 }
@@ -96,18 +96,18 @@ async fn users(world: &World, priorities: u64) {
     }
 }
 
-fn all_are_bound(api: &Api) -> Result<(), String> {
+fn all_are_bound(api: &Api) -> Result<(), Violation> {
     let pods = api.list("pods");
     let waiting = pods.iter().find(|pod| text(&pod["spec"]["nodeName"]).is_empty());
     match waiting {
-        Some(pod) => Err(format!("{} is bound: {}", pod["metadata"]["name"], pod["status"])),
+        Some(pod) => Err(format!("{} is bound: {}", pod["metadata"]["name"], pod["status"]).into()),
         None => Ok(()),
     }
 }
 
 fn story(seed: u64, bug: Option<&'static str>) {
     World::run(seed, &[], bug, |world| async move {
-        world.api.judge(look);
+        world.api.add_invariant(check);
         let healed = CancellationToken::new();
         let mut tasks = vec![AbortOnDropHandle::new(tokio::spawn(agents(world.clone())))];
         for name in ["first", "second"] {
