@@ -27,18 +27,25 @@ impl Period {
     }
 }
 
+/// Why a text isn't a duration within a run.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum DurationError {
+    #[error("`{0}` isn't a duration such as 500ms, 20s or 1m30s")]
+    Syntax(String),
+    #[error("`{0}` isn't between 0s and 24h")]
+    Range(String),
+}
+
 /// Parses `500ms`, `20s` or `1m30s`.
 ///
 /// # Errors
 /// When the text isn't a duration, or the duration is negative or longer than a day.
-pub fn parse_duration(text: &str) -> Result<Duration, String> {
-    let parsed: jiff::SignedDuration = text
-        .parse()
-        .map_err(|_| format!("`{text}` isn't a duration such as 500ms, 20s or 1m30s"))?;
+pub fn parse_duration(text: &str) -> Result<Duration, DurationError> {
+    let parsed = duration::parse_setting(text).map_err(|_| DurationError::Syntax(text.to_owned()))?;
     let duration = Duration::try_from(parsed).ok();
     duration
         .filter(|duration| *duration <= LONGEST)
-        .ok_or_else(|| format!("`{text}` isn't between 0s and 24h"))
+        .ok_or_else(|| DurationError::Range(text.to_owned()))
 }
 
 /// Formats a moment as minutes and seconds: `01:07.3`.

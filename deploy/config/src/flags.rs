@@ -480,13 +480,11 @@ pub struct Balancer {
     pub keep: Option<PathBuf>,
 }
 
-/// Parses a duration in the format of upstream's flags: `12s`, `1m30s`.
-pub fn duration(text: &str) -> Result<Duration, String> {
-    let duration: jiff::SignedDuration = text.parse().map_err(|error| format!("{error}"))?;
-    match Duration::try_from(duration) {
-        Ok(duration) if !duration.is_zero() => Ok(duration),
-        _ => Err("must be longer than zero".to_owned()),
-    }
+/// Parses a positive duration, such as `12s` or `1m30s`.
+pub fn duration(text: &str) -> anyhow::Result<Duration> {
+    let duration = duration::parse_setting(text)?;
+    anyhow::ensure!(duration.is_positive(), "must be longer than zero");
+    Ok(duration.unsigned_abs())
 }
 
 /// Commands for the servers of this machine's cluster.

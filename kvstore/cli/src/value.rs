@@ -18,22 +18,16 @@ pub enum Value {
     Gates(BTreeMap<String, bool>),
 }
 
-/// Why a number is invalid.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Fault {
+/// Why a boolean, number or duration is invalid. The messages are those of Go's `flag` package.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum ValueError {
+    #[error("parse error")]
     Syntax,
+    #[error("value out of range")]
     Range,
 }
 
-impl Fault {
-    /// The message of Go's `flag` package.
-    pub fn short(self) -> &'static str {
-        match self {
-            Self::Syntax => "parse error",
-            Self::Range => "value out of range",
-        }
-    }
-
+impl ValueError {
     /// The message of Go's `strconv` package.
     pub fn long(self) -> &'static str {
         match self {
@@ -43,17 +37,26 @@ impl Fault {
     }
 }
 
+/// Why a list of feature gates is invalid. The messages are etcd's.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum GateError {
+    #[error("missing bool value for {0}")]
+    MissingValue(String),
+    #[error("invalid value of {name}={value}, err: strconv.ParseBool: parsing {value:?}: invalid syntax")]
+    InvalidValue { name: String, value: String },
+}
+
 /// Parses a boolean like Go's `strconv.ParseBool`.
-pub fn boolean(text: &str) -> Result<bool, String> {
+pub fn boolean(text: &str) -> Result<bool, ValueError> {
     match text {
         "1" | "t" | "T" | "TRUE" | "true" | "True" => Ok(true),
         "0" | "f" | "F" | "FALSE" | "false" | "False" => Ok(false),
-        _ => Err(Fault::Syntax.short().to_owned()),
+        _ => Err(ValueError::Syntax),
     }
 }
 
 /// `strconv.ParseUint` with base 0: decimal, `0x`, `0o`, `0b`, and octal by a leading zero.
-pub fn unsigned(text: &str, max: u64) -> Result<u64, Fault> {
+pub fn unsigned(text: &str, max: u64) -> Result<u64, ValueError> {
     let lower = text.to_ascii_lowercase();
     let (digits, radix) = match lower.as_bytes() {
         [b'0', b'x', ..] => (&lower[2..], 16),
@@ -63,22 +66,21 @@ pub fn unsigned(text: &str, max: u64) -> Result<u64, Fault> {
         _ => (lower.as_str(), 10),
     };
     if digits.is_empty() || !digits.chars().all(|c| c.is_digit(radix)) {
-        return Err(Fault::Syntax);
+        return Err(ValueError::Syntax);
     }
     match u64::from_str_radix(digits, radix) {
         Ok(number) if number <= max => Ok(number),
-        _ => Err(Fault::Range),
+        _ => Err(ValueError::Range),
     }
 }
 
 /// Parses an integer like Go's `strconv.ParseInt` with base 0.
-pub fn integer(text: &str) -> Result<i64, String> {
+pub fn integer(text: &str) -> Result<i64, ValueError> {
     let (negative, digits) = match text.strip_prefix('-') {
         Some(digits) => (true, digits),
         None => (false, text.strip_prefix('+').unwrap_or(text)),
     };
-    let magnitude =
-        unsigned(digits, i64::MAX as u64 + u64::from(negative)).map_err(|fault| fault.short().to_owned())?;
+    let magnitude = unsigned(digits, i64::MAX as u64 + u64::from(negative))?;
     Ok(if negative {
         0_i64.wrapping_sub_unsigned(magnitude)
     } else {
@@ -86,66 +88,9 @@ pub fn integer(text: &str) -> Result<i64, String> {
     })
 }
 
-/// `time.ParseDuration`, in nanoseconds: `1h15m`, `300ms`, `1.5s`, `0`.
-pub fn duration(text: &str) -> Result<i64, String> {
-    parse_duration(text).ok_or_else(|| Fault::Syntax.short().to_owned())
-}
-
-fn parse_duration(text: &str) -> Option<i64> {
-    let (negative, mut rest) = match text.strip_prefix('-') {
-        Some(rest) => (true, rest),
-        None => (false, text.strip_prefix('+').unwrap_or(text)),
-    };
-    if rest == "0" {
-        return Some(0);
-    }
-    if rest.is_empty() {
-        return None;
-    }
-    let mut total: i128 = 0;
-    while !rest.is_empty() {
-        let number = rest.len()
-            - rest
-                .trim_start_matches(|c: char| c.is_ascii_digit() || c == '.')
-                .len();
-        let (digits, after) = rest.split_at(number);
-        let unit = after
-            .find(|c: char| c.is_ascii_digit() || c == '.')
-            .unwrap_or(after.len());
-        let (unit, after) = after.split_at(unit);
-        let scale: i128 = match unit {
-            "ns" => 1,
-            "us" | "µs" | "μs" => 1_000,
-            "ms" => 1_000_000,
-            "s" => 1_000_000_000,
-            "m" => 60_000_000_000,
-            "h" => 3_600_000_000_000,
-            _ => return None,
-        };
-        total += scaled(digits, scale)?;
-        rest = after;
-    }
-    i64::try_from(if negative { -total } else { total }).ok()
-}
-
-/// A decimal number times `scale`, truncated to whole nanoseconds.
-fn scaled(digits: &str, scale: i128) -> Option<i128> {
-    let (whole, fraction) = digits.split_once('.').unwrap_or((digits, ""));
-    if (whole.is_empty() && fraction.is_empty()) || fraction.contains('.') || whole.len() > 19 {
-        return None;
-    }
-    let mut total = scale
-        * if whole.is_empty() {
-            0
-        } else {
-            whole.parse::<i128>().ok()?
-        };
-    let mut place = scale;
-    for digit in fraction.chars() {
-        place /= 10;
-        total += place * i128::from(digit.to_digit(10)?);
-    }
-    Some(total)
+/// Parses a duration such as `1h15m` into nanoseconds.
+pub fn duration(text: &str) -> Result<i64, ValueError> {
+    duration::parse(text).map_err(|_| ValueError::Syntax)
 }
 
 /// Converts nanoseconds to a duration. Negative values count as zero.
@@ -176,18 +121,16 @@ pub fn urls(text: &str) -> Result<Vec<Url>, String> {
 }
 
 /// Parses `Name=true,Other=false` (etcd `pkg/featuregate`).
-pub fn gates(text: &str) -> Result<BTreeMap<String, bool>, String> {
+pub fn gates(text: &str) -> Result<BTreeMap<String, bool>, GateError> {
     let mut gates = BTreeMap::new();
     for pair in text.split(',').filter(|pair| !pair.is_empty()) {
         let (name, value) = match pair.split_once('=') {
             Some((name, value)) => (name.trim(), value.trim()),
-            None => return Err(format!("missing bool value for {}", pair.trim())),
+            None => return Err(GateError::MissingValue(pair.trim().to_owned())),
         };
-        let value = boolean(value).map_err(|_| {
-            format!(
-                "invalid value of {name}={value}, err: strconv.ParseBool: parsing {value:?}: {}",
-                Fault::Syntax.long()
-            )
+        let value = boolean(value).map_err(|_| GateError::InvalidValue {
+            name: name.to_owned(),
+            value: value.to_owned(),
         })?;
         gates.insert(name.to_owned(), value);
     }
@@ -196,24 +139,13 @@ pub fn gates(text: &str) -> Result<BTreeMap<String, bool>, String> {
 
 #[cfg(test)]
 mod tests {
-    use super::{boolean, duration, gates, integer, unsigned, urls};
+    use super::{ValueError, boolean, duration, gates, integer, unsigned, urls};
 
     #[test]
-    fn durations_are_read_as_go_reads_them() {
-        for (text, nanoseconds) in [
-            ("0", 0),
-            ("5s", 5_000_000_000),
-            ("1h15m", 4_500_000_000_000),
-            ("1.5s", 1_500_000_000),
-            (".5ms", 500_000),
-            ("100us", 100_000),
-            ("-1s", -1_000_000_000),
-            ("+2ns", 2),
-        ] {
-            assert_eq!(duration(text), Ok(nanoseconds), "{text}");
-        }
-        for text in ["", "5", "s", "1x", "1.2.3s", "--1s", "99999999999h", "."] {
-            assert_eq!(duration(text), Err("parse error".to_owned()), "{text}");
+    fn invalid_durations_have_the_message_of_flags() {
+        assert_eq!(duration("-1.5s"), Ok(-1_500_000_000));
+        for text in ["", "5", "1x", "99999999999h"] {
+            assert_eq!(duration(text).unwrap_err().to_string(), "parse error", "{text}");
         }
     }
 
@@ -226,11 +158,8 @@ mod tests {
         assert!(unsigned("", u64::MAX).is_err());
         assert!(unsigned("4294967296", u64::from(u32::MAX)).is_err());
         assert_eq!(integer("-9223372036854775808"), Ok(i64::MIN));
-        assert_eq!(
-            integer("9223372036854775808"),
-            Err("value out of range".to_owned())
-        );
-        assert_eq!(integer("ten"), Err("parse error".to_owned()));
+        assert_eq!(integer("9223372036854775808"), Err(ValueError::Range));
+        assert_eq!(integer("ten"), Err(ValueError::Syntax));
         assert_eq!(boolean("T"), Ok(true));
         assert!(boolean("yes").is_err());
     }
@@ -245,13 +174,11 @@ mod tests {
     #[test]
     fn gates_need_a_value() {
         assert_eq!(gates("A=true,B=0").expect("good").len(), 2);
-        assert_eq!(gates("A"), Err("missing bool value for A".to_owned()));
+        let message = |text| gates(text).unwrap_err().to_string();
+        assert_eq!(message("A"), "missing bool value for A");
         assert_eq!(
-            gates("A=maybe"),
-            Err(
-                "invalid value of A=maybe, err: strconv.ParseBool: parsing \"maybe\": invalid syntax"
-                    .to_owned()
-            )
+            message("A=maybe"),
+            "invalid value of A=maybe, err: strconv.ParseBool: parsing \"maybe\": invalid syntax"
         );
     }
 }

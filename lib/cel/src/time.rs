@@ -1,70 +1,8 @@
-//! Parses and formats durations and timestamps as Go does.
+//! Parses timestamps, dates and time zones as Go does.
 
 use jiff::Timestamp;
 use jiff::civil::Date;
 use jiff::tz::TimeZone;
-
-const SECOND: i128 = 1_000_000_000;
-
-/// Parses a duration such as `1h30m` or `-1.5s` into nanoseconds, as Go's `time.ParseDuration` does.
-pub(crate) fn parse_duration(text: &str) -> Option<i64> {
-    let (negative, mut rest) = match text.as_bytes().first()? {
-        b'-' => (true, &text[1..]),
-        b'+' => (false, &text[1..]),
-        _ => (false, text),
-    };
-    if rest == "0" {
-        return Some(0);
-    }
-    if rest.is_empty() {
-        return None;
-    }
-    let mut total: i128 = 0;
-    while !rest.is_empty() {
-        let number = rest.find(|c: char| !c.is_ascii_digit() && c != '.')?;
-        let (digits, after) = rest.split_at(number);
-        let unit_end = after
-            .find(|c: char| c.is_ascii_digit() || c == '.')
-            .unwrap_or(after.len());
-        let (unit, after) = after.split_at(unit_end);
-        let unit: i128 = match unit {
-            "ns" => 1,
-            "us" | "µs" | "μs" => 1_000,
-            "ms" => 1_000_000,
-            "s" => SECOND,
-            "m" => 60 * SECOND,
-            "h" => 3600 * SECOND,
-            _ => return None,
-        };
-        let (whole, fraction) = digits.split_once('.').unwrap_or((digits, ""));
-        if (whole.is_empty() && fraction.is_empty()) || whole.len() > 19 || fraction.contains('.') {
-            return None;
-        }
-        let whole: i128 = if whole.is_empty() { 0 } else { whole.parse().ok()? };
-        total += whole * unit;
-        let mut part = unit;
-        for digit in fraction.bytes() {
-            part /= 10;
-            total += i128::from(digit - b'0') * part;
-        }
-        if total > i128::from(i64::MAX) {
-            return None;
-        }
-        rest = after;
-    }
-    i64::try_from(if negative { -total } else { total }).ok()
-}
-
-/// Formats a duration as seconds, such as `5400s` or `1.5s`.
-pub(crate) fn duration_text(nanos: i64) -> String {
-    let (sign, nanos) = (if nanos < 0 { "-" } else { "" }, nanos.unsigned_abs());
-    let (seconds, fraction) = (nanos / 1_000_000_000, nanos % 1_000_000_000);
-    let fraction = format!(".{fraction:09}");
-    format!(
-        "{sign}{seconds}{}s",
-        fraction.trim_end_matches('0').trim_end_matches('.')
-    )
-}
 
 /// Parses an RFC 3339 timestamp, which must have the `T` separator and an offset.
 pub(crate) fn parse_timestamp(text: &str) -> Option<Timestamp> {
@@ -99,22 +37,6 @@ pub(crate) fn zone(name: &str) -> Option<TimeZone> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn durations_are_read_and_written() {
-        for (text, nanos, printed) in [
-            ("1h30m", 5_400_000_000_000, "5400s"),
-            ("1.5s", 1_500_000_000, "1.5s"),
-            ("-3ms", -3_000_000, "-0.003s"),
-            ("0", 0, "0s"),
-        ] {
-            assert_eq!(parse_duration(text), Some(nanos));
-            assert_eq!(duration_text(nanos), printed);
-        }
-        for wrong in ["", "1", "1d", "s", "-", "1..2s", "99999999999h"] {
-            assert_eq!(parse_duration(wrong), None, "{wrong}");
-        }
-    }
 
     #[test]
     fn zones_are_found_by_name_and_offset() {

@@ -87,50 +87,12 @@ fn descriptor(text: &str) -> Result<When, String> {
             let Some(every) = text.strip_prefix("@every ") else {
                 return Err(format!("unrecognized descriptor: {text}"));
             };
-            let Some(every) = duration(every) else {
-                return Err(format!(
-                    "failed to parse duration {text}: time: invalid duration \"{every}\""
-                ));
-            };
-            return Ok(When::Every(every));
+            let nanos = duration::parse(every)
+                .map_err(|error| format!("failed to parse duration {text}: {error}"))?;
+            return Ok(When::Every(SignedDuration::from_nanos(nanos)));
         }
     };
     fields(same)
-}
-
-/// Parses a duration in Go's syntax, such as `1h30m` or `1.5s`.
-fn duration(text: &str) -> Option<SignedDuration> {
-    let mut rest = text.strip_prefix(['-', '+']).unwrap_or(text);
-    if rest == "0" {
-        return Some(SignedDuration::ZERO);
-    }
-    let mut seconds = 0.0;
-    if rest.is_empty() {
-        return None;
-    }
-    while !rest.is_empty() {
-        let end = rest.find(|c: char| !c.is_ascii_digit() && c != '.')?;
-        let (number, tail) = rest.split_at(end);
-        let end = tail
-            .find(|c: char| c.is_ascii_digit() || c == '.')
-            .unwrap_or(tail.len());
-        let (unit, tail) = tail.split_at(end);
-        let unit = match unit {
-            "ns" => 1e-9,
-            "us" | "µs" => 1e-6,
-            "ms" => 1e-3,
-            "s" => 1.0,
-            "m" => 60.0,
-            "h" => 3600.0,
-            _ => return None,
-        };
-        seconds += number.parse::<f64>().ok()? * unit;
-        rest = tail;
-    }
-    if text.starts_with('-') {
-        seconds = -seconds;
-    }
-    SignedDuration::try_from_secs_f64(seconds).ok()
 }
 
 /// Parses a field. Returns the bit set of its values, and whether it is `*`.

@@ -1,10 +1,12 @@
 //! Validates the string formats of OpenAPI schemas (`kube-openapi/pkg/validation/strfmt`, 1.36).
 
 use std::net::{Ipv4Addr, Ipv6Addr};
+use std::sync::LazyLock;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use ipnet::IpNet;
+use regex::Regex;
 
 use crate::names;
 
@@ -73,55 +75,39 @@ fn is_uuid(text: &str, version: Option<char>) -> bool {
         && version.is_none_or(|version| digits.chars().nth(12) == Some(version))
 }
 
-/// Whether `text` is a duration such as `1h30m`, `-1.5s`, `22 ns` or `3 days`.
+/// Whether `text` is a duration in Go's syntax, or contains a number with a known unit, such as `22 ns` or `3 days`.
 fn is_duration(text: &str) -> bool {
-    const UNITS: [&str; 24] = [
-        "ns",
-        "us",
-        "µs",
-        "μs",
-        "ms",
-        "s",
-        "m",
-        "h",
-        "d",
-        "w",
-        "nano",
-        "nanos",
-        "nanosecond",
-        "nanoseconds",
-        "micros",
-        "millis",
-        "second",
-        "seconds",
-        "minute",
-        "minutes",
-        "hour",
-        "hours",
-        "day",
-        "days",
-    ];
-    let mut rest = text.strip_prefix(['-', '+']).unwrap_or(text);
-    if rest == "0" {
+    const SYMBOLS: [&str; 11] = ["ns", "us", "µs", "ms", "s", "m", "h", "hr", "d", "w", "wk"];
+    const PREFIXES: [&str; 8] = ["nano", "micro", "milli", "sec", "min", "hour", "day", "week"];
+    static TERM: LazyLock<Regex> =
+        LazyLock::new(|| Regex::new(r"([0-9]+)[\t\n\f\r ]*([A-Za-zµ]+)").expect("the pattern is valid"));
+    if duration::parse(text).is_ok() {
         return true;
     }
-    if rest.is_empty() {
-        return false;
-    }
-    while !rest.is_empty() {
-        let digits = rest.len()
-            - rest
-                .trim_start_matches(|c: char| c.is_ascii_digit() || c == '.')
-                .len();
-        let after = rest[digits..].trim_start();
-        let unit = after.len() - after.trim_start_matches(char::is_alphabetic).len();
-        if digits == 0
-            || !rest[..digits].contains(|c: char| c.is_ascii_digit())
-            || !UNITS.contains(&&after[..unit])
-        {
+    let mut has_unit = false;
+    for term in TERM.captures_iter(text) {
+        if term[1].parse::<i64>().is_err() {
             return false;
         }
-        rest = after[unit..].trim_start();
+        let unit = term[2].to_ascii_lowercase();
+        has_unit |= SYMBOLS.contains(&&*unit) || PREFIXES.iter().any(|prefix| unit.starts_with(prefix));
     }
-    true
+    has_unit
+}
+
+#[cfg(test)]
+mod tests {
+    use super::is_valid;
+
+    #[test]
+    fn durations_are_validated_as_upstream() {
+        for valid in [
+            "0", "-1.5s", "1h30m", "22 ns", "3 days", "2 Weeks", "5min", "1hr", "in 3d",
+        ] {
+            assert!(is_valid("duration", valid), "{valid}");
+        }
+        for invalid in ["", "5", "days", "1y", "2 hrs", "99999999999999999999d"] {
+            assert!(!is_valid("duration", invalid), "{invalid}");
+        }
+    }
 }

@@ -196,9 +196,8 @@ impl Webhook {
 }
 
 fn duration(field: &str, text: &str) -> anyhow::Result<Duration> {
-    let parsed: jiff::SignedDuration = text
-        .parse()
-        .with_context(|| format!("{field}: {text:?} isn't a duration"))?;
+    let parsed =
+        duration::parse_setting(text).with_context(|| format!("{field}: {text:?} isn't a duration"))?;
     Duration::try_from(parsed).with_context(|| format!("{field}: {text:?} is negative"))
 }
 
@@ -282,7 +281,7 @@ authorizers:
                 "isn't an AuthorizationConfiguration",
             ),
         ] {
-            let error = AuthorizerConfig::read_all(&GOOD.replace(from, to)).expect_err("refused");
+            let error = AuthorizerConfig::read_all(&GOOD.replace(from, to)).expect_err("rejected");
             assert!(format!("{error:#}").contains(why), "{error:#}");
         }
     }

@@ -68,18 +68,19 @@ pub struct Reviewers {
 }
 
 /// Parses a cache TTL. Zero is allowed and turns the cache off.
-fn duration(text: &str) -> Result<Duration, String> {
-    let duration: jiff::SignedDuration = text.parse().map_err(|error| format!("{error}"))?;
-    Duration::try_from(duration).map_err(|_| "must not be negative".to_owned())
+fn duration(text: &str) -> anyhow::Result<Duration> {
+    let duration = duration::parse_setting(text)?;
+    ensure!(!duration.is_negative(), "must not be negative");
+    Ok(duration.unsigned_abs())
 }
 
 /// Checks a duration but keeps its text, which is written to configuration files.
-fn checked(text: &str) -> Result<String, String> {
+fn checked(text: &str) -> anyhow::Result<String> {
     duration(text).map(|_| text.to_owned())
 }
 
 fn duration_or(given: Option<&String>, default: Duration) -> anyhow::Result<Duration> {
-    given.map_or(Ok(default), |text| duration(text).map_err(anyhow::Error::msg))
+    given.map_or(Ok(default), |text| duration(text))
 }
 
 fn version_or_default(given: Option<&String>) -> String {
@@ -191,7 +192,7 @@ mod tests {
             ),
             (["Node", "RBAC"], Some("file"), "needs the mode Webhook"),
         ] {
-            let error = modes(&given, webhook).expect_err("refused");
+            let error = modes(&given, webhook).expect_err("rejected");
             assert!(error.contains(why), "{error}");
         }
     }

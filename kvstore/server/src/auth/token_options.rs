@@ -71,7 +71,10 @@ impl TokenOptions {
                 };
                 let ttl = match options.get("ttl").filter(|ttl| !ttl.is_empty()) {
                     None => JWT_TTL,
-                    Some(ttl) => go_duration(ttl).ok_or_else(invalid)?,
+                    Some(ttl) => {
+                        let nanos = duration::parse(ttl).map_err(|_| invalid())?;
+                        Duration::from_nanos(u64::try_from(nanos).map_err(|_| invalid())?)
+                    }
                 };
                 for key in options.keys() {
                     if !["sign-method", "pub-key", "priv-key", "ttl"].contains(key) {
@@ -90,38 +93,9 @@ impl TokenOptions {
     }
 }
 
-/// Parses a duration in Go's format: `10m`, `1h30m`, `1.5s`. Negative ones are rejected.
-fn go_duration(text: &str) -> Option<Duration> {
-    if text == "0" {
-        return Some(Duration::ZERO);
-    }
-    let mut rest = text;
-    let mut total = Duration::ZERO;
-    while !rest.is_empty() {
-        let digits = rest.find(|c: char| !c.is_ascii_digit() && c != '.')?;
-        let number: f64 = rest[..digits].parse().ok()?;
-        rest = &rest[digits..];
-        let letters = rest
-            .find(|c: char| c.is_ascii_digit() || c == '.')
-            .unwrap_or(rest.len());
-        let unit = match &rest[..letters] {
-            "ns" => 1e-9,
-            "us" | "µs" | "μs" => 1e-6,
-            "ms" => 1e-3,
-            "s" => 1.0,
-            "m" => 60.0,
-            "h" => 3600.0,
-            _ => return None,
-        };
-        total = total.checked_add(Duration::try_from_secs_f64(number * unit).ok()?)?;
-        rest = &rest[letters..];
-    }
-    (!text.is_empty()).then_some(total)
-}
-
 #[cfg(test)]
 mod tests {
-    use super::{JwtOptions, TokenOptions, go_duration};
+    use super::{JwtOptions, TokenOptions};
     use std::time::Duration;
 
     #[test]
@@ -138,23 +112,15 @@ mod tests {
                 ttl: Duration::from_secs(5400),
             }))
         );
-        for wrong in ["fancy", "jwt,ttl", "jwt,ttl=1,ttl=2", "jwt,ttl=1", "jwt,ttl=a=b"] {
-            assert!(TokenOptions::parse(wrong).is_err(), "{wrong}");
-        }
-    }
-
-    #[test]
-    fn durations_are_read_as_go_does() {
-        for (text, millis) in [
-            ("300s", 300_000),
-            ("10m", 600_000),
-            ("1.5s", 1_500),
-            ("2h1ms", 7_200_001),
+        for wrong in [
+            "fancy",
+            "jwt,ttl",
+            "jwt,ttl=1,ttl=2",
+            "jwt,ttl=1",
+            "jwt,ttl=-5s",
+            "jwt,ttl=a=b",
         ] {
-            assert_eq!(go_duration(text), Some(Duration::from_millis(millis)), "{text}");
-        }
-        for wrong in ["", "5", "s", "-5s", "5 s", "1d", "."] {
-            assert_eq!(go_duration(wrong), None, "{wrong}");
+            assert!(TokenOptions::parse(wrong).is_err(), "{wrong}");
         }
     }
 }

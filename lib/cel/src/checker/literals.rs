@@ -83,7 +83,7 @@ fn argument(call: &mut Call, issues: &mut Vec<Issue>) {
         return;
     };
     let fine = match call.function.as_str() {
-        "duration" => time::parse_duration(text).is_some(),
+        "duration" => duration::parse(text).is_ok(),
         "timestamp" => time::parse_timestamp(text).is_some(),
         _ if pattern => {
             call.regex = compile_pattern(text).ok();

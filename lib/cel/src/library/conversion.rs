@@ -102,9 +102,9 @@ pub(super) const FUNCTIONS: &[Function] = &[
         ],
         call: |args| match &args[0] {
             Value::Int(nanos) => Ok(Value::Duration(*nanos)),
-            Value::String(text) => time::parse_duration(text)
+            Value::String(text) => duration::parse(text)
                 .map(Value::Duration)
-                .ok_or_else(|| unreadable(text, "google.protobuf.Duration")),
+                .map_err(|_| unreadable(text, "google.protobuf.Duration")),
             other => Ok(other.clone()),
         },
     },
@@ -204,7 +204,7 @@ pub(super) fn plain(value: &Value<'_>) -> String {
         Value::Double(value) => double(*value),
         Value::String(text) => text.to_string(),
         Value::Bytes(bytes) => String::from_utf8_lossy(bytes).into_owned(),
-        Value::Duration(nanos) => time::duration_text(*nanos),
+        Value::Duration(nanos) => duration::format_seconds(*nanos),
         Value::Timestamp(time) => time.to_string(),
         Value::Type(ty) => match &**ty {
             crate::types::Type::List(_) => "list".to_owned(),

@@ -43,10 +43,8 @@ impl<'a> Value<'a> {
                     Self::Timestamp(time.ok_or_else(|| EvalError::new(format!("Invalid date {text}")))?)
                 }
                 Some(Type::Duration) => {
-                    let duration = time::parse_duration(text);
-                    Self::Duration(
-                        duration.ok_or_else(|| EvalError::new(format!("Invalid duration {text}")))?,
-                    )
+                    let nanos = duration::parse(text);
+                    Self::Duration(nanos.map_err(|_| EvalError::new(format!("Invalid duration {text}")))?)
                 }
                 Some(Type::Bytes) => {
                     let bytes = STANDARD.decode(text);
@@ -72,7 +70,7 @@ impl<'a> Value<'a> {
             Self::Double(value) => (*value).into(),
             Self::String(text) => (**text).into(),
             Self::Bytes(bytes) => STANDARD.encode(bytes).into(),
-            Self::Duration(nanos) => time::duration_text(*nanos).into(),
+            Self::Duration(nanos) => duration::format_seconds(*nanos).into(),
             Self::Timestamp(time) => time.to_string().into(),
             Self::Quantity(quantity) => quantity.to_string().into(),
             Self::Optional(Some(value)) => value.to_json()?,

@@ -160,7 +160,7 @@ fn write_scalar(scalar: Scalar, number: u32, value: &Value, out: &mut Vec<u8>) -
         })?,
         Scalar::MicroTime => sub(out, number, |out| scalars::write_time(out, value.as_str()?, true))?,
         Scalar::Duration => {
-            let nanos = scalars::parse_duration(value.as_str()?)?;
+            let nanos = duration::parse(value.as_str()?).ok()?;
             sub(out, number, |out| {
                 writer::varint_field(out, 1, nanos as u64);
                 Some(())

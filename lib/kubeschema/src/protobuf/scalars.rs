@@ -91,68 +91,7 @@ pub(super) fn read_duration(bytes: &[u8]) -> Result<Value, ProtobufError> {
             nanos = v as i64;
         }
     }
-    Ok(Value::String(format_duration(nanos)))
-}
-
-/// Formats a duration like Go's `time.Duration.String`.
-fn format_duration(nanos: i64) -> String {
-    let sign = if nanos < 0 { "-" } else { "" };
-    let all = nanos.unsigned_abs();
-    let fraction = |whole: u64, rest: u64, digits: usize, unit: &str| {
-        let text = format!("{whole}.{rest:0digits$}");
-        format!("{}{unit}", text.trim_end_matches('0').trim_end_matches('.'))
-    };
-    let seconds = all / 1_000_000_000;
-    let text = match all {
-        0 => "0s".to_owned(),
-        1..=999 => format!("{all}ns"),
-        1_000..=999_999 => fraction(all / 1000, all % 1000, 3, "µs"),
-        1_000_000..=999_999_999 => fraction(all / 1_000_000, all % 1_000_000, 6, "ms"),
-        _ => {
-            let mut text = String::new();
-            if seconds >= 3600 {
-                text += &format!("{}h", seconds / 3600);
-            }
-            if seconds >= 60 {
-                text += &format!("{}m", seconds / 60 % 60);
-            }
-            text + &fraction(seconds % 60, all % 1_000_000_000, 9, "s")
-        }
-    };
-    format!("{sign}{text}")
-}
-
-/// Parses a duration into nanoseconds, like Go's `time.ParseDuration`.
-pub(super) fn parse_duration(text: &str) -> Option<i64> {
-    let (negative, mut rest) = match text.strip_prefix('-') {
-        Some(rest) => (true, rest),
-        None => (false, text.strip_prefix('+').unwrap_or(text)),
-    };
-    if rest == "0" {
-        return Some(0);
-    }
-    let mut total = 0_f64;
-    let mut parts = 0;
-    while !rest.is_empty() {
-        let digits = rest.find(|c: char| !c.is_ascii_digit() && c != '.')?;
-        let value: f64 = rest[..digits].parse().ok()?;
-        rest = &rest[digits..];
-        let units = [
-            ("ns", 1.0),
-            ("us", 1e3),
-            ("µs", 1e3),
-            ("ms", 1e6),
-            ("s", 1e9),
-            ("m", 6e10),
-            ("h", 3.6e12),
-        ];
-        let (unit, scale) = units.iter().find(|(unit, _)| rest.starts_with(unit))?;
-        total += value * scale;
-        rest = &rest[unit.len()..];
-        parts += 1;
-    }
-    let total = if negative { -total } else { total };
-    (parts > 0 && total.abs() < 9.2e18).then_some(total as i64)
+    Ok(Value::String(duration::format(nanos)))
 }
 
 /// Returns a number as an integer if it is whole, even if it is written as a float.
@@ -169,20 +108,4 @@ pub(super) fn float(value: f64) -> Option<Value> {
         return Some(Value::from(value as i64));
     }
     Number::from_f64(value).map(Value::Number)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn durations_read_and_print_as_in_go() {
-        for text in [
-            "0s", "1h2m3s", "1m0s", "1.5s", "300ms", "-2h0m0s", "10ns", "1.5µs",
-        ] {
-            assert_eq!(format_duration(parse_duration(text).expect(text)), text);
-        }
-        assert_eq!(parse_duration("abc"), None);
-        assert_eq!(parse_duration(""), None);
-    }
 }
