@@ -7,9 +7,11 @@
 //! Pure: no clock, no I/O. Time zones are built in, so that every machine has the same ones.
 
 mod due;
+mod error;
 mod parse;
 mod zone;
 
+pub use error::ParseError;
 pub use zone::zone;
 
 use jiff::SignedDuration;
@@ -44,8 +46,8 @@ impl Schedule {
     /// Parses a schedule in the time zone `zone`, unless the text names another one (`TZ=...`).
     ///
     /// # Errors
-    /// When the text isn't a valid schedule. The message is upstream's.
-    pub fn parse(text: &str, zone: TimeZone) -> Result<Self, String> {
+    /// When the text isn't a valid schedule.
+    pub fn parse(text: &str, zone: TimeZone) -> Result<Self, ParseError> {
         parse::schedule(text, zone)
     }
 }

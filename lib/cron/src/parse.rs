@@ -1,12 +1,13 @@
 //! Parses schedules.
 
-use crate::{Fields, Schedule, When, zone};
+use crate::{Fields, ParseError, Schedule, When, zone};
 use jiff::SignedDuration;
 use jiff::tz::TimeZone;
+use std::num::IntErrorKind;
 
 struct Bounds {
-    min: u32,
-    max: u32,
+    min: u64,
+    max: u64,
     names: &'static [&'static str],
 }
 
@@ -38,16 +39,15 @@ const WEEKDAYS: Bounds = Bounds {
     names: &["sun", "mon", "tue", "wed", "thu", "fri", "sat"],
 };
 
-pub(crate) fn schedule(text: &str, zone: TimeZone) -> Result<Schedule, String> {
+pub(crate) fn schedule(text: &str, zone: TimeZone) -> Result<Schedule, ParseError> {
+    if text.is_empty() {
+        return Err(ParseError::Empty);
+    }
     let (mut rest, mut zone) = (text, zone);
     if let Some(named) = text.strip_prefix("TZ=").or(text.strip_prefix("CRON_TZ=")) {
         let (name, tail) = named.split_once(' ').unwrap_or((named, ""));
-        zone = zone::zone(name)
-            .ok_or_else(|| format!("provided bad location {name}: unknown time zone {name}"))?;
+        zone = zone::zone(name).ok_or_else(|| ParseError::UnknownZone(name.to_owned()))?;
         rest = tail.trim();
-    }
-    if rest.trim().is_empty() {
-        return Err("empty spec string".to_owned());
     }
     let when = if rest.starts_with('@') {
         descriptor(rest)?
@@ -57,11 +57,11 @@ pub(crate) fn schedule(text: &str, zone: TimeZone) -> Result<Schedule, String> {
     Ok(Schedule { when, zone })
 }
 
-fn fields(text: &str) -> Result<When, String> {
+fn fields(text: &str) -> Result<When, ParseError> {
     let fields: Vec<&str> = text.split_whitespace().collect();
     let [minute, hour, day, month, weekday] = fields.as_slice() else {
-        let (count, all) = (fields.len(), fields.join(" "));
-        return Err(format!("expected exactly 5 fields, found {count}: [{all}]"));
+        let (count, fields) = (fields.len(), fields.join(" "));
+        return Err(ParseError::FieldCount { count, fields });
     };
     let (minute, hour) = (field(minute, &MINUTES)?, field(hour, &HOURS)?);
     let (day, month) = (field(day, &DAYS)?, field(month, &MONTHS)?);
@@ -76,7 +76,7 @@ fn fields(text: &str) -> Result<When, String> {
     })))
 }
 
-fn descriptor(text: &str) -> Result<When, String> {
+fn descriptor(text: &str) -> Result<When, ParseError> {
     let same = match text {
         "@yearly" | "@annually" => "0 0 1 1 *",
         "@monthly" => "0 0 1 * *",
@@ -85,10 +85,10 @@ fn descriptor(text: &str) -> Result<When, String> {
         "@hourly" => "0 * * * *",
         _ => {
             let Some(every) = text.strip_prefix("@every ") else {
-                return Err(format!("unrecognized descriptor: {text}"));
+                return Err(ParseError::UnknownDescriptor(text.to_owned()));
             };
-            let nanos = duration::parse(every)
-                .map_err(|error| format!("failed to parse duration {text}: {error}"))?;
+            let nanos =
+                duration::parse(every).map_err(|error| ParseError::Duration(text.to_owned(), error))?;
             return Ok(When::Every(SignedDuration::from_nanos(nanos)));
         }
     };
@@ -96,7 +96,7 @@ fn descriptor(text: &str) -> Result<When, String> {
 }
 
 /// Parses a field. Returns the bit set of its values, and whether it is `*`.
-fn field(text: &str, bounds: &Bounds) -> Result<(u64, bool), String> {
+fn field(text: &str, bounds: &Bounds) -> Result<(u64, bool), ParseError> {
     let (mut bits, mut star) = (0, false);
     for part in text.split(',').filter(|part| !part.is_empty()) {
         let (values, is_star) = range(part, bounds)?;
@@ -107,7 +107,7 @@ fn field(text: &str, bounds: &Bounds) -> Result<(u64, bool), String> {
 }
 
 /// Parses `N` or `N-M` with an optional `/STEP`. `*` and `?` stand for the whole range.
-fn range(text: &str, bounds: &Bounds) -> Result<(u64, bool), String> {
+fn range(text: &str, bounds: &Bounds) -> Result<(u64, bool), ParseError> {
     let parts: Vec<&str> = text.split('/').collect();
     let span: Vec<&str> = parts[0].split('-').collect();
     let star = matches!(span[0], "*" | "?");
@@ -115,7 +115,7 @@ fn range(text: &str, bounds: &Bounds) -> Result<(u64, bool), String> {
         _ if star => (bounds.min, bounds.max),
         [one] => (value(one, bounds)?, value(one, bounds)?),
         [start, end] => (value(start, bounds)?, value(end, bounds)?),
-        _ => return Err(format!("too many hyphens: {text}")),
+        _ => return Err(ParseError::TooManyHyphens(text.to_owned())),
     };
     let step = match parts.as_slice() {
         [_] => 1,
@@ -126,48 +126,40 @@ fn range(text: &str, bounds: &Bounds) -> Result<(u64, bool), String> {
             }
             number(step)?
         }
-        _ => return Err(format!("too many slashes: {text}")),
+        _ => return Err(ParseError::TooManySlashes(text.to_owned())),
     };
-    let (min, max) = (bounds.min, bounds.max);
+    let (min, max, range) = (bounds.min, bounds.max, text.to_owned());
     if start < min {
-        return Err(format!(
-            "beginning of range ({start}) below minimum ({min}): {text}"
-        ));
+        return Err(ParseError::BelowMinimum { start, min, range });
     }
     if end > max {
-        return Err(format!("end of range ({end}) above maximum ({max}): {text}"));
+        return Err(ParseError::AboveMaximum { end, max, range });
     }
     if start > end {
-        return Err(format!(
-            "beginning of range ({start}) beyond end of range ({end}): {text}"
-        ));
+        return Err(ParseError::ReversedRange { start, end, range });
     }
-    let Some(stride) = usize::try_from(step).ok().filter(|&step| step > 0) else {
-        return Err(format!("step of range should be a positive number: {text}"));
-    };
-    let bits = (start..=end)
-        .step_by(stride)
-        .fold(0, |bits, value| bits | 1 << value);
-    Ok((bits, star && step == 1))
+    if step == 0 {
+        return Err(ParseError::ZeroStep(range));
+    }
+    let values = (start..=end).filter(|value| (value - start) % step == 0);
+    Ok((values.fold(0, |bits, value| bits | 1 << value), star && step == 1))
 }
 
-fn value(text: &str, bounds: &Bounds) -> Result<u32, String> {
+fn value(text: &str, bounds: &Bounds) -> Result<u64, ParseError> {
     let lower = text.to_lowercase();
-    match bounds.names.iter().position(|name| *name == lower) {
-        // Names are numbered from the lowest value of their field. There are at most twelve.
-        Some(position) => Ok(bounds.min + u32::try_from(position).unwrap_or(0)),
+    // Names are numbered from the lowest value of their field.
+    match (bounds.min..).zip(bounds.names).find(|(_, name)| **name == lower) {
+        Some((value, _)) => Ok(value),
         None => number(text),
     }
 }
 
-fn number(text: &str) -> Result<u32, String> {
-    match text.parse::<i64>() {
-        Ok(number) if number < 0 => Err(format!("negative number ({number}) not allowed: {text}")),
-        Ok(number) => Ok(u32::try_from(number).unwrap_or(u32::MAX)),
-        Err(_) => Err(format!(
-            "failed to parse int from {text}: strconv.Atoi: parsing {text:?}: invalid syntax"
-        )),
-    }
+fn number(text: &str) -> Result<u64, ParseError> {
+    let number = text.parse::<i64>().map_err(|error| match error.kind() {
+        IntErrorKind::PosOverflow | IntErrorKind::NegOverflow => ParseError::Overflow(text.to_owned()),
+        _ => ParseError::NotANumber(text.to_owned()),
+    })?;
+    u64::try_from(number).map_err(|_| ParseError::Negative(number, text.to_owned()))
 }
 
 #[cfg(test)]
@@ -176,8 +168,8 @@ mod tests {
     use jiff::tz::TimeZone;
 
     #[test]
-    fn schedules_are_judged_as_upstream() {
-        let judge = |text: &str| Schedule::parse(text, TimeZone::UTC).map(drop);
+    fn schedules_are_parsed_as_upstream() {
+        let parse = |text: &str| Schedule::parse(text, TimeZone::UTC).map(drop);
         for good in [
             "* * * * *",
             "*/5 0 1,15 * 1-5",
@@ -188,8 +180,9 @@ mod tests {
             "TZ=UTC 0 0 * * *",
             "CRON_TZ=Asia/Tokyo 0 0 * * *",
             "0-30/2 * * * *",
+            "*-5 * * * *",
         ] {
-            assert_eq!(judge(good), Ok(()), "{good}");
+            assert_eq!(parse(good), Ok(()), "{good}");
         }
         let bad = [
             ("", "empty spec string"),
@@ -206,6 +199,18 @@ mod tests {
                 "x * * * *",
                 "failed to parse int from x: strconv.Atoi: parsing \"x\": invalid syntax",
             ),
+            (" ", "expected exactly 5 fields, found 0: []"),
+            ("1-2-3 * * * *", "too many hyphens: 1-2-3"),
+            ("*/2/3 * * * *", "too many slashes: */2/3"),
+            ("*/-1 * * * *", "negative number (-1) not allowed: -1"),
+            (
+                "5000000000 * * * *",
+                "end of range (5000000000) above maximum (59): 5000000000",
+            ),
+            (
+                "@every 1d",
+                "failed to parse duration @every 1d: time: unknown unit \"d\" in duration \"1d\"",
+            ),
             ("@never", "unrecognized descriptor: @never"),
             (
                 "@every soon",
@@ -217,7 +222,7 @@ mod tests {
             ),
         ];
         for (text, why) in bad {
-            assert_eq!(judge(text), Err(why.to_owned()), "{text}");
+            assert_eq!(parse(text).expect_err(text).to_string(), why, "{text}");
         }
     }
 }
