@@ -1,119 +1,71 @@
 //! Converts between RFC 3339 and Unix time, for the two time types of the Kubernetes API.
+//!
+//! It uses civil times, because `jiff::Timestamp` ends 26 hours before the end of the year 9999. It checks the syntax
+//! itself, because jiff also accepts leap seconds and many forms of ISO 8601.
 
-const DAY: i64 = 86_400;
+use jiff::SignedDuration;
+use jiff::civil::DateTime;
+
+const EPOCH: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
 
 /// Parses an RFC 3339 time with any offset into seconds and nanoseconds since 1970. Returns `None` if it is invalid.
 pub fn parse_rfc3339(text: &str) -> Option<(i64, u32)> {
-    let bytes = text.as_bytes();
-    if bytes.len() < 20 || !text.is_ascii() {
+    let (civil, mut rest) = text.split_at_checked(19)?;
+    if !has_shape(civil, "0000-00-00T00:00:00") {
         return None;
     }
-    let number = |range: std::ops::Range<usize>| -> Option<i64> {
-        let part = text.get(range)?;
-        part.bytes()
-            .all(|b| b.is_ascii_digit())
-            .then(|| part.parse().ok())?
-    };
-    let punctuation = [(4, b'-'), (7, b'-'), (13, b':'), (16, b':')];
-    if punctuation.iter().any(|(i, b)| bytes[*i] != *b) || !matches!(bytes[10], b'T' | b't') {
-        return None;
-    }
-    let (year, month, day) = (number(0..4)?, number(5..7)?, number(8..10)?);
-    let (hour, minute, second) = (number(11..13)?, number(14..16)?, number(17..19)?);
-    if !(1..=12).contains(&month)
-        || day < 1
-        || day > days_in(year, month)
-        || hour > 23
-        || minute > 59
-        || second > 59
-    {
-        return None;
-    }
-    let mut at = 19;
+    let part = |at: usize| civil[at..at + 2].parse().ok();
+    let year = civil[..4].parse().ok()?;
+    let civil = DateTime::new(year, part(5)?, part(8)?, part(11)?, part(14)?, part(17)?, 0).ok()?;
     let mut nanos = 0;
-    if bytes[at] == b'.' {
-        let digits = text[at + 1..].bytes().take_while(u8::is_ascii_digit).count();
-        if digits == 0 {
-            return None;
-        }
-        let shown = digits.min(9);
-        let value = number(at + 1..at + 1 + shown)?;
-        nanos = u32::try_from(value * 10_i64.pow(9 - shown as u32)).ok()?;
-        at += 1 + digits;
+    if let Some(fraction) = rest.strip_prefix('.') {
+        rest = fraction.trim_start_matches(|c: char| c.is_ascii_digit());
+        let places = (fraction.len() - rest.len()).min(9);
+        nanos = fraction[..places].parse::<u32>().ok()? * 10_u32.pow(9 - places as u32);
     }
-    let offset = match text.get(at..)? {
-        "Z" | "z" => 0,
-        zone if zone.len() == 6 && &zone[3..4] == ":" => {
-            let sign = match &zone[..1] {
-                "+" => 1,
-                "-" => -1,
-                _ => return None,
-            };
-            let (hours, minutes) = (number(at + 1..at + 3)?, number(at + 4..at + 6)?);
-            if hours > 23 || minutes > 59 {
-                return None;
-            }
-            sign * (hours * 3600 + minutes * 60)
-        }
-        _ => return None,
-    };
-    let days = days_from_civil(year, month, day);
-    Some((days * DAY + hour * 3600 + minute * 60 + second - offset, nanos))
+    Some((
+        civil.duration_since(EPOCH).as_secs() - offset_seconds(rest)?,
+        nanos,
+    ))
 }
 
 /// Formats a time like `metav1.Time`: `2006-01-02T15:04:05Z`. Returns `None` for years outside 0–9999.
 pub fn format_seconds(seconds: i64) -> Option<String> {
-    let (days, rest) = (seconds.div_euclid(DAY), seconds.rem_euclid(DAY));
-    let (year, month, day) = civil_from_days(days);
-    if !(0..=9999).contains(&year) {
-        return None;
-    }
-    let (hour, minute, second) = (rest / 3600, rest / 60 % 60, rest % 60);
-    Some(format!(
-        "{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}Z"
-    ))
+    Some(format!("{}Z", civil(seconds)?))
 }
 
 /// Formats a time like `metav1.MicroTime`: `2006-01-02T15:04:05.000000Z`.
 pub fn format_micros(seconds: i64, nanos: u32) -> Option<String> {
-    let mut text = format_seconds(seconds)?;
-    text.pop();
-    Some(format!("{text}.{:06}Z", (nanos / 1000).min(999_999)))
+    Some(format!("{}.{:06}Z", civil(seconds)?, (nanos / 1000).min(999_999)))
 }
 
-fn leap(year: i64) -> bool {
-    year % 4 == 0 && (year % 100 != 0 || year % 400 == 0)
+fn civil(seconds: i64) -> Option<DateTime> {
+    let time = EPOCH.checked_add(SignedDuration::from_secs(seconds)).ok()?;
+    (time.year() >= 0).then_some(time)
 }
 
-fn days_in(year: i64, month: i64) -> i64 {
-    match month {
-        2 if leap(year) => 29,
-        2 => 28,
-        4 | 6 | 9 | 11 => 30,
-        _ => 31,
-    }
+/// Parses `Z`, or an offset such as `-08:00`.
+fn offset_seconds(text: &str) -> Option<i64> {
+    let (sign, offset) = match text.split_at_checked(1)? {
+        ("Z" | "z", "") => return Some(0),
+        ("+", offset) if has_shape(offset, "00:00") => (1, offset),
+        ("-", offset) if has_shape(offset, "00:00") => (-1, offset),
+        _ => return None,
+    };
+    let (hours, minutes): (i64, i64) = (offset[..2].parse().ok()?, offset[3..].parse().ok()?);
+    (hours < 24 && minutes < 60).then_some(sign * (hours * 3600 + minutes * 60))
 }
 
-/// Returns the days since 1970-01-01 in the proleptic Gregorian calendar. It counts in eras of 400 years, with years
-/// that start in March.
-fn days_from_civil(year: i64, month: i64, day: i64) -> i64 {
-    let year = if month <= 2 { year - 1 } else { year };
-    let era = year.div_euclid(400);
-    let of_era = year.rem_euclid(400);
-    let of_year = (153 * ((month + 9) % 12) + 2) / 5 + day - 1;
-    era * 146_097 + of_era * 365 + of_era / 4 - of_era / 100 + of_year - 719_468
-}
-
-fn civil_from_days(days: i64) -> (i64, i64, i64) {
-    let days = days.saturating_add(719_468);
-    let (era, of_era) = (days.div_euclid(146_097), days.rem_euclid(146_097));
-    let year_of_era = (of_era - of_era / 1460 + of_era / 36_524 - of_era / 146_096) / 365;
-    let of_year = of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-    let shifted = (5 * of_year + 2) / 153;
-    let day = of_year - (153 * shifted + 2) / 5 + 1;
-    let month = if shifted < 10 { shifted + 3 } else { shifted - 9 };
-    let year = year_of_era + era * 400 + i64::from(month <= 2);
-    (year, month, day)
+/// Whether `text` matches `shape`, in which `0` stands for any digit. Letters match in either case.
+fn has_shape(text: &str, shape: &str) -> bool {
+    text.len() == shape.len()
+        && text
+            .bytes()
+            .zip(shape.bytes())
+            .all(|(byte, expected)| match expected {
+                b'0' => byte.is_ascii_digit(),
+                _ => byte.eq_ignore_ascii_case(&expected),
+            })
 }
 
 #[cfg(test)]
@@ -127,6 +79,8 @@ mod tests {
             "2024-02-29T23:59:59Z",
             "1969-12-31T23:59:59Z",
             "0001-01-01T00:00:00Z",
+            "0000-01-01T00:00:00Z",
+            "9999-12-31T23:59:59Z",
         ] {
             let (seconds, _) = parse_rfc3339(text).expect(text);
             assert_eq!(format_seconds(seconds).as_deref(), Some(text));
@@ -145,8 +99,37 @@ mod tests {
             "2024-01-01 00:00:00Z",
             "2024-01-01T00:00:00",
             "2024-01-01T00:00:00.Z",
+            "2023-02-29T00:00:00Z",
+            "2016-12-31T23:59:60Z",
+            "2024-01-01T24:00:00Z",
+            "2024-01-01T00:00:00,5Z",
+            "2024-01-01T00:00:00+24:00",
+            "2024-01-01T00:00:00+01:60",
+            "2024-01-01T00:00:00+0100",
+            "2024-01-01T00:00:00Z[UTC]",
+            "2024-01-01T00:00:0éZ",
+            "2024-01-01T00:00:00é",
+            "+024-01-01T00:00:00Z",
         ] {
             assert_eq!(parse_rfc3339(bad), None, "{bad}");
+        }
+    }
+
+    #[test]
+    fn times_at_the_limits_are_parsed_but_only_four_digit_years_are_formatted() {
+        let (first, last) = (-62_167_219_200, 253_402_300_799);
+        for (text, parsed) in [
+            ("0000-01-01t00:00:00z", (first, 0)),
+            ("0000-01-01T00:00:00+23:59", (first - 86_340, 0)),
+            (
+                "9999-12-31T23:59:59.9999999999-23:59",
+                (last + 86_340, 999_999_999),
+            ),
+        ] {
+            assert_eq!(parse_rfc3339(text), Some(parsed), "{text}");
+        }
+        for seconds in [i64::MIN, first - 1, last + 1, i64::MAX] {
+            assert_eq!(format_seconds(seconds), None, "{seconds}");
         }
     }
 }
