@@ -3,6 +3,7 @@
 //! The JSON tree is encoded directly with gnostic's field numbers; fields that aren't listed here are omitted.
 //! Free-form values (`default`, extensions) must be YAML strings, and are written as JSON, which is valid YAML.
 
+use prost::encoding::{WireType, encode_key, encode_varint};
 use serde_json::{Map, Value};
 
 type Object = Map<String, Value>;
@@ -30,17 +31,9 @@ pub(super) fn encode(document: &Value) -> Vec<u8> {
     out
 }
 
-fn varint(out: &mut Vec<u8>, mut value: u64) {
-    while value >= 0x80 {
-        out.push((value as u8) | 0x80);
-        value >>= 7;
-    }
-    out.push(value as u8);
-}
-
 fn bytes(out: &mut Vec<u8>, number: u32, value: &[u8]) {
-    varint(out, u64::from(number) << 3 | 2);
-    varint(out, value.len() as u64);
+    encode_key(number, WireType::LengthDelimited, out);
+    encode_varint(value.len() as u64, out);
     out.extend_from_slice(value);
 }
 
@@ -70,21 +63,21 @@ fn texts(out: &mut Vec<u8>, number: u32, value: Option<&Value>) {
 
 fn flag(out: &mut Vec<u8>, number: u32, value: Option<&Value>) {
     if value.and_then(Value::as_bool) == Some(true) {
-        varint(out, u64::from(number) << 3);
+        encode_key(number, WireType::Varint, out);
         out.push(1);
     }
 }
 
 fn integer(out: &mut Vec<u8>, number: u32, value: Option<&Value>) {
     if let Some(value) = value.and_then(Value::as_i64) {
-        varint(out, u64::from(number) << 3);
-        varint(out, value as u64);
+        encode_key(number, WireType::Varint, out);
+        encode_varint(value as u64, out);
     }
 }
 
 fn float(out: &mut Vec<u8>, number: u32, value: Option<&Value>) {
     if let Some(value) = value.and_then(Value::as_f64) {
-        varint(out, u64::from(number) << 3 | 1);
+        encode_key(number, WireType::SixtyFourBit, out);
         out.extend_from_slice(&value.to_le_bytes());
     }
 }

@@ -86,18 +86,11 @@ impl<'b> Reader<'b> {
     }
 
     fn varint(&mut self) -> Result<u64, ProtobufError> {
-        let mut value = 0_u64;
-        for (i, byte) in self.bytes.iter().enumerate().take(10) {
-            value |= u64::from(byte & 0x7f) << (7 * i);
-            if byte & 0x80 == 0 {
-                self.bytes = &self.bytes[i + 1..];
-                return Ok(value);
-            }
-        }
-        Err(if self.bytes.len() >= 10 {
-            ProtobufError::Overflow
-        } else {
-            ProtobufError::Truncated
+        // A varint has at most ten bytes, so a shorter input can only be truncated.
+        let available = self.bytes.len();
+        prost::encoding::decode_varint(&mut self.bytes).map_err(|_| match available {
+            ..10 => ProtobufError::Truncated,
+            _ => ProtobufError::Overflow,
         })
     }
 

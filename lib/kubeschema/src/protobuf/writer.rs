@@ -1,26 +1,20 @@
 //! Writes protobuf tags and values.
 
-pub(super) fn varint(out: &mut Vec<u8>, mut value: u64) {
-    while value >= 0x80 {
-        out.push((value as u8) | 0x80);
-        value >>= 7;
-    }
-    out.push(value as u8);
-}
+use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint};
 
 pub(super) fn varint_field(out: &mut Vec<u8>, number: u32, value: u64) {
-    varint(out, u64::from(number) << 3);
-    varint(out, value);
+    encode_key(number, WireType::Varint, out);
+    encode_varint(value, out);
 }
 
 pub(super) fn fixed64_field(out: &mut Vec<u8>, number: u32, value: u64) {
-    varint(out, u64::from(number) << 3 | 1);
+    encode_key(number, WireType::SixtyFourBit, out);
     out.extend_from_slice(&value.to_le_bytes());
 }
 
 pub(super) fn bytes_field(out: &mut Vec<u8>, number: u32, value: &[u8]) {
-    varint(out, u64::from(number) << 3 | 2);
-    varint(out, value.len() as u64);
+    encode_key(number, WireType::LengthDelimited, out);
+    encode_varint(value.len() as u64, out);
     out.extend_from_slice(value);
 }
 
@@ -31,21 +25,12 @@ pub(super) fn message_field<E>(
     number: u32,
     body: impl FnOnce(&mut Vec<u8>) -> Result<(), E>,
 ) -> Result<(), E> {
-    varint(out, u64::from(number) << 3 | 2);
+    encode_key(number, WireType::LengthDelimited, out);
     let start = out.len();
     body(out)?;
-    let mut length = [0_u8; 10];
-    let mut value = out.len() - start;
-    let mut used = 0;
-    loop {
-        length[used] = (value & 0x7f) as u8;
-        value >>= 7;
-        if value == 0 {
-            break;
-        }
-        length[used] |= 0x80;
-        used += 1;
-    }
-    out.splice(start..start, length[..=used].iter().copied());
+    let length = (out.len() - start) as u64;
+    let mut prefix = [0; 10];
+    encode_varint(length, &mut &mut prefix[..]);
+    out.splice(start..start, prefix[..encoded_len_varint(length)].iter().copied());
     Ok(())
 }
