@@ -1,10 +1,6 @@
 //! The variables and functions that an expression can use.
 
-use crate::checker;
-use crate::cost::{CostEstimate, estimate};
 use crate::decl::Decl;
-use crate::error::CompileError;
-use crate::program::Program;
 use crate::types::Type;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -43,26 +39,6 @@ impl Env {
     pub fn mutations(mut self) -> Self {
         self.mutations = true;
         self
-    }
-
-    /// Parses and type-checks an expression.
-    ///
-    /// # Errors
-    /// Returns the first syntax error, or all type errors.
-    pub fn compile(&self, source: &str) -> Result<Program, CompileError> {
-        let mut root =
-            crate::parser::parse(source).map_err(|issue| CompileError::new(source, vec![issue]))?;
-        let issues = checker::check(self, &mut root, source.len());
-        if issues.is_empty() {
-            Ok(Program { root })
-        } else {
-            Err(CompileError::new(source, issues))
-        }
-    }
-
-    /// Estimates the cost of evaluating `program` from the declared sizes.
-    pub fn estimate(&self, program: &Program) -> CostEstimate {
-        estimate(self, &program.root)
     }
 
     pub(crate) fn variable_decl(&self, name: &str) -> Option<&Arc<Decl>> {

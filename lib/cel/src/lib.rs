@@ -21,6 +21,7 @@
 
 mod ast;
 mod checker;
+mod compile;
 mod cost;
 mod decl;
 mod device;
@@ -43,7 +44,6 @@ pub use decl::{Decl, DeclKind, ListKind, MAX_REQUEST_BYTES, escape};
 pub use device::{Attribute, Device, SELECTOR_BUDGET, device_env, is_version};
 pub use env::Env;
 pub use error::{CompileError, EvalError};
-pub use library::{Authorizer, Check, Decision, Format, Url};
 pub use program::{Program, Run};
 pub use types::Type;
-pub use value::{Key, List, MapValue, Object, Text, Value};
+pub use value::{Authorizer, Check, Decision, Format, Key, List, MapValue, Object, Text, Url, Value};

@@ -20,11 +20,8 @@ mod times;
 mod urls;
 mod versions;
 
-pub use authorization::{Authorizer, Check, Decision};
-pub use format::Format;
 pub(crate) use maps::{insert, insert_all};
 pub(crate) use strings::{compile as compile_pattern, search};
-pub use urls::Url;
 
 use crate::types::Type;
 use crate::value::{Outcome, Value};

@@ -3,12 +3,15 @@
 //! Values from an API object are borrowed from its JSON and examined only as far as an expression needs: a policy
 //! that reads one label of a large object costs one look-up.
 
+mod check;
 mod json;
 mod order;
 
+pub(crate) use check::CheckKind;
+pub use check::{Authorizer, Check, Decision};
+
 use crate::decl::{Decl, DeclKind, unescape};
 use crate::error::EvalError;
-use crate::library::{Check, Decision, Format, Url};
 use crate::types::Type;
 use jiff::Timestamp;
 use quantity::Quantity;
@@ -104,6 +107,25 @@ pub enum Key<'a> {
 pub struct Object<'a> {
     pub type_name: String,
     pub fields: BTreeMap<String, Value<'a>>,
+}
+
+/// A parsed absolute URL or absolute path.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Url {
+    pub(crate) scheme: String,
+    /// The host, including the port if there is one.
+    pub(crate) host: String,
+    pub(crate) path: String,
+    pub(crate) query: String,
+}
+
+/// A named string format with its validation function.
+#[derive(Debug)]
+pub struct Format {
+    pub name: &'static str,
+    /// The length of the equivalent regex, which determines the cost of validation.
+    pub(crate) pattern_size: u64,
+    pub(crate) check: fn(&str) -> Vec<String>,
 }
 
 impl<'a> List<'a> {

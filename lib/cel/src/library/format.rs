@@ -3,19 +3,10 @@
 use super::{Function, urls};
 use crate::error::EvalError;
 use crate::time;
-use crate::value::{Outcome, Value};
+use crate::value::{Format, Outcome, Value};
 use base64::Engine as _;
 use regex::Regex;
 use std::sync::OnceLock;
-
-/// A named string format with its validation function.
-#[derive(Debug)]
-pub struct Format {
-    pub name: &'static str,
-    /// The length of the equivalent regex, which determines the cost of validation.
-    pub(crate) pattern_size: u64,
-    check: fn(&str) -> Vec<String>,
-}
 
 const fn format(name: &'static str, pattern_size: u64, check: fn(&str) -> Vec<String>) -> Format {
     Format {

@@ -3,20 +3,10 @@
 use super::Function;
 use super::strings::one;
 use crate::error::EvalError;
-use crate::value::{Key, Outcome, Text, Value};
+use crate::value::{Key, Outcome, Text, Url, Value};
 use percent_encoding::percent_decode_str;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-
-/// A parsed absolute URL or absolute path.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Url {
-    scheme: String,
-    /// The host, including the port if there is one.
-    host: String,
-    path: String,
-    query: String,
-}
 
 pub(super) const FUNCTIONS: &[Function] = &[
     Function {
