@@ -7,7 +7,7 @@ use crate::decl::Decl;
 use crate::env::Env;
 use crate::types::Type;
 use crate::value::{Key, MapValue, Text, Value};
-use quantity::Quantity;
+use quantity::{ParseQuantityError, Quantity};
 use semver::Version;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -37,6 +37,15 @@ pub enum Attribute<'a> {
     String(&'a str),
     /// A semantic version.
     Version(&'a str),
+}
+
+/// A device has a value that can't be parsed. Each message is complete without a source.
+#[derive(Debug, thiserror::Error)]
+pub enum DeviceError {
+    #[error("attribute {0}: parse semantic version: {1}")]
+    Version(String, semver::Error),
+    #[error("capacity {0}: {1}")]
+    Capacity(String, ParseQuantityError),
 }
 
 /// Whether `text` is a semantic version, as version attributes require.
@@ -70,7 +79,7 @@ impl<'a> Device<'a> {
     ///
     /// # Errors
     /// Fails if a version attribute or a capacity can't be parsed.
-    pub fn value(&self) -> Result<Value<'a>, String> {
+    pub fn value(&self) -> Result<Value<'a>, DeviceError> {
         let mut attributes = Domains::new(self.driver);
         for (name, attribute) in &self.attributes {
             let value = match *attribute {
@@ -79,8 +88,7 @@ impl<'a> Device<'a> {
                 Attribute::String(text) => Value::borrowed(text),
                 Attribute::Version(text) => {
                     let version = Version::parse(text);
-                    let version = version
-                        .map_err(|error| format!("attribute {name}: parse semantic version: {error}"))?;
+                    let version = version.map_err(|error| DeviceError::Version((*name).to_owned(), error))?;
                     Value::Semver(Arc::new(version))
                 }
             };
@@ -91,7 +99,7 @@ impl<'a> Device<'a> {
             let amount: Quantity = amount
                 .trim()
                 .parse()
-                .map_err(|error| format!("capacity {name}: {error}"))?;
+                .map_err(|error| DeviceError::Capacity((*name).to_owned(), error))?;
             capacity.add(name, Value::Quantity(Arc::new(amount)));
         }
         let fields = [

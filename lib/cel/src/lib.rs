@@ -41,7 +41,7 @@ mod tests;
 
 pub use cost::{CostEstimate, PER_CALL_LIMIT};
 pub use decl::{Decl, DeclKind, ListKind, MAX_REQUEST_BYTES, escape};
-pub use device::{Attribute, Device, SELECTOR_BUDGET, device_env, is_version};
+pub use device::{Attribute, Device, DeviceError, SELECTOR_BUDGET, device_env, is_version};
 pub use env::Env;
 pub use error::{CompileError, EvalError};
 pub use program::{Program, Run};

@@ -8,6 +8,27 @@ use percent_encoding::percent_decode_str;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+/// Why a text isn't a URL. The messages are Go's.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum UrlError {
+    #[error("empty url")]
+    Empty,
+    #[error("net/url: invalid control character in URL")]
+    ControlCharacter,
+    #[error("invalid URI for request")]
+    Relative,
+    #[error("missing protocol scheme")]
+    MissingScheme,
+    #[error("invalid port {0:?} after host")]
+    Port(String),
+    #[error("missing ']' in host")]
+    MissingBracket,
+    #[error("invalid character {0:?} in host name")]
+    HostCharacter(String),
+    #[error("invalid URL escape {0:?}")]
+    Escape(String),
+}
+
 pub(super) const FUNCTIONS: &[Function] = &[
     Function {
         name: "url",
@@ -104,12 +125,12 @@ fn split_port(host: &str) -> (&str, Option<&str>) {
 }
 
 /// Parses a URL as Go's `ParseRequestURI` does, but strips the fragment as `Parse` does.
-pub(super) fn parse(text: &str) -> Result<Url, String> {
+pub(super) fn parse(text: &str) -> Result<Url, UrlError> {
     if text.is_empty() {
-        return Err("empty url".to_owned());
+        return Err(UrlError::Empty);
     }
     if text.bytes().any(|byte| byte < 0x20 || byte == 0x7f) {
-        return Err("net/url: invalid control character in URL".to_owned());
+        return Err(UrlError::ControlCharacter);
     }
     let text = text.split('#').next().unwrap_or_default();
     let (scheme, rest) = split_scheme(text)?;
@@ -122,7 +143,7 @@ pub(super) fn parse(text: &str) -> Result<Url, String> {
     if !rest.starts_with('/') {
         // An opaque URL such as `mailto:a@b` has neither a host nor a path.
         return if scheme.is_empty() {
-            Err("invalid URI for request".to_owned())
+            Err(UrlError::Relative)
         } else {
             Ok(url)
         };
@@ -142,12 +163,12 @@ pub(super) fn parse(text: &str) -> Result<Url, String> {
     Ok(url)
 }
 
-fn split_scheme(text: &str) -> Result<(&str, &str), String> {
+fn split_scheme(text: &str) -> Result<(&str, &str), UrlError> {
     for (at, c) in text.char_indices() {
         match c {
             'a'..='z' | 'A'..='Z' => {}
             '0'..='9' | '+' | '-' | '.' if at > 0 => {}
-            ':' if at == 0 => return Err("missing protocol scheme".to_owned()),
+            ':' if at == 0 => return Err(UrlError::MissingScheme),
             ':' => return Ok((&text[..at], &text[at + 1..])),
             _ => break,
         }
@@ -155,33 +176,32 @@ fn split_scheme(text: &str) -> Result<(&str, &str), String> {
     Ok(("", text))
 }
 
-fn check_host(host: &str) -> Result<(), String> {
+fn check_host(host: &str) -> Result<(), UrlError> {
     let (name, port) = split_port(host);
     if let Some(port) = port.filter(|port| !port.bytes().all(|byte| byte.is_ascii_digit())) {
-        return Err(format!("invalid port {:?} after host", format!(":{port}")));
+        return Err(UrlError::Port(format!(":{port}")));
     }
     if name.starts_with('[') {
         return if name.ends_with(']') {
             Ok(())
         } else {
-            Err("missing ']' in host".to_owned())
+            Err(UrlError::MissingBracket)
         };
     }
     if let Some(wrong) = name
         .chars()
         .find(|c| matches!(c, ' ' | '<' | '>' | '"' | '\\' | '^' | '`' | '{' | '|' | '}'))
     {
-        return Err(format!("invalid character {:?} in host name", wrong.to_string()));
+        return Err(UrlError::HostCharacter(wrong.to_string()));
     }
     check_escapes(name)
 }
 
-fn check_escapes(text: &str) -> Result<(), String> {
+fn check_escapes(text: &str) -> Result<(), UrlError> {
     for (at, _) in text.match_indices('%') {
         let code = text.get(at + 1..at + 3).unwrap_or_default();
         if code.len() != 2 || !code.bytes().all(|byte| byte.is_ascii_hexdigit()) {
-            let shown: String = text[at..].chars().take(3).collect();
-            return Err(format!("invalid URL escape {shown:?}"));
+            return Err(UrlError::Escape(text[at..].chars().take(3).collect()));
         }
     }
     Ok(())
