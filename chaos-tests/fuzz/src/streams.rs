@@ -1,19 +1,17 @@
-//! Fuzz targets for what clients and plugins send to the node agent.
+//! Fuzz targets for what clients and plugins send to the node agent and the store.
 
-/// Private modules of the agent.
+/// A private module of the agent.
 #[allow(dead_code, unused_imports, reason = "only the receiving side is used")]
 #[path = "../../../nodeagent/server/src"]
 mod agent {
-    #[path = "unix_server/authority.rs"]
-    pub mod authority;
     pub mod spdy;
 }
 
 use crate::Target;
 use agent::spdy::{Role, Session};
 use std::io::Cursor;
-use support::BoxedIo;
-use tokio::io::{AsyncWriteExt as _, copy, duplex, join, sink};
+use support::{AnyAuthority, BoxedIo};
+use tokio::io::{copy, join, sink};
 use tokio::task::JoinSet;
 
 pub const SPDY: Target = Target {
@@ -45,12 +43,8 @@ pub const SPDY: Target = Target {
 pub const HPACK: Target = Target {
     name: "hpack",
     run: |input| {
-        block_on(async {
-            let (near, mut server) = duplex(4096);
-            server.shutdown().await.ok()?;
-            tokio::spawn(async move { copy(&mut server, &mut sink()).await });
-            agent::authority::relay(connection(input), near).await.ok()
-        })
+        let mut stream = AnyAuthority::new(input);
+        block_on(copy(&mut stream, &mut sink())).ok().map(drop)
     },
     seeds: || {
         let frames: [&[u8]; 4] = [
@@ -60,7 +54,9 @@ pub const HPACK: Target = Target {
             b"\0\0\x03\x09\x04\0\0\0\x01\x44\x81\x1f",
             b"\0\0\x08\x01\x2c\0\0\0\x03\x01\0\0\0\0\x09\xbe\0",
         ];
-        vec![frames.concat()]
+        // An authority whose name and value are in Huffman's code.
+        let coded = b"\0\0\x0c\x01\x04\0\0\0\x01\x40\x88\xb8\x3b\x53\x39\xec\x32\x7d\x7f\x81\x63";
+        vec![frames.concat(), [frames[0], coded].concat()]
     },
 };
 

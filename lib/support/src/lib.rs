@@ -6,6 +6,7 @@
 //! - Monotonic time is `tokio::time::Instant`, which the simulation pauses and advances.
 //! - This crate knows no component, and nothing about Kubernetes.
 
+mod any_authority;
 mod backoff;
 mod clock;
 mod env;
@@ -22,6 +23,7 @@ pub mod telemetry;
 pub mod tls;
 pub mod traces;
 
+pub use any_authority::AnyAuthority;
 pub use backoff::Backoff;
 pub use clock::{SystemClock, WallClock};
 pub use env::Env;

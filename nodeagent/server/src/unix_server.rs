@@ -1,7 +1,5 @@
 //! gRPC services for other programs of the machine, on sockets like those of a kubelet.
 
-mod authority;
-
 use crate::context::Context;
 use crate::tasks::EXECUTOR;
 use hyper::body::Incoming;
@@ -12,15 +10,14 @@ use std::convert::Infallible;
 use std::io;
 use std::path::Path;
 use std::time::Duration;
-use support::panics;
-use tokio::io::duplex;
+use support::{AnyAuthority, panics};
 use tokio::time::sleep;
 use tonic::body::Body;
 use tonic::codegen::Service;
 use tower::ServiceExt as _;
 
-/// The size of the buffer between a client's connection and the service.
-const BUFFER: usize = 16 << 10;
+/// The size limit for one request's headers. Those of gRPC have a few hundred bytes.
+const MAX_HEADER_BYTES: u32 = 8 << 10;
 const RETRY: Duration = Duration::from_secs(1);
 
 /// Serves `kubelet.sock` in `dir` until dropped. Other sockets there are removed first, which tells their plugins to
@@ -38,7 +35,11 @@ where
             Err(error) => Err(error),
         };
         if let Err(error) = served {
-            tracing::warn!(%error, "failed to serve kubelet.sock in {}; retrying", dir.display());
+            tracing::warn!(
+                error = &error as &dyn std::error::Error,
+                "failed to serve kubelet.sock in {}; retrying",
+                dir.display()
+            );
         }
         sleep(RETRY).await;
     }
@@ -57,18 +58,14 @@ where
         .await?;
     loop {
         let (client, _) = listener.accept().await?;
-        let (near, far) = duplex(BUFFER);
-        panics::spawn("connection", async move {
-            if let Err(error) = authority::relay(client, far).await {
-                tracing::debug!(%error, "a connection on a unix socket ended with an error");
-            }
-        });
         let service = service.clone();
         let service = service_fn(move |request: http::Request<Incoming>| {
             service.clone().oneshot(request.map(Body::new))
         });
         // Use hyper directly, because tonic's server spawns tasks whose panics we can't contain.
-        let served = http2::Builder::new(EXECUTOR).serve_connection(TokioIo::new(near), service);
+        let served = http2::Builder::new(EXECUTOR)
+            .max_header_list_size(MAX_HEADER_BYTES)
+            .serve_connection(TokioIo::new(AnyAuthority::new(client)), service);
         panics::spawn("connection", served);
     }
 }

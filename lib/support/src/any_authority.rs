@@ -1,21 +1,17 @@
 //! Accepts clients whose HTTP/2 `:authority` header is invalid.
 //!
-//! Clients of etcd up to 3.4 send a member's whole URL as the authority when they address a single member (`etcdctl
-//! --endpoints http://a:2379 endpoint status`, `defrag`, `move-leader`; `clientv3/client.go`, `Dial`). Some send the
-//! path of a socket. grpc-go ignores the authority, but `h2` ends the stream with PROTOCOL_ERROR. This module changes
-//! the bytes of such clients before `h2` sees them.
+//! Clients of etcd up to 3.4 send a member's whole URL as the authority when they address a single member
+//! (`clientv3/client.go`, `Dial`). On unix sockets, gRPC clients send the socket's path. grpc-go ignores the authority,
+//! but `h2` resets the stream. This module changes the bytes of such clients before `h2` sees them.
 //!
-//! - An authority is replaced by one of the same length, for example `http://a:2379` by `http---a-2379`, because the
-//!   header tables (RFC 7541) must have the same size on both sides.
-//! - The first HEADERS frame decides: if its authority is valid, the rest of the connection is passed on unchecked.
-//! - Anything that isn't understood is left unchanged, for `h2` to reject. That includes an authority in a CONTINUATION
-//!   frame, under a literal name, or with characters other than printable ASCII.
+//! - The first header block decides: if its authority is valid, the rest of the connection is passed on unchecked.
+//! - Only the authority is changed. `h2` keeps the header table, and enforces all limits.
+//! - Anything that isn't understood is left unchanged, for `h2` to reject.
+//! - A connection holds at most one header block, of up to [`MAX_FRAME`] bytes.
 
 mod header_block;
-mod huffman;
 
 use bytes::{Buf as _, BufMut as _, BytesMut};
-use header_block::Authority;
 use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -24,11 +20,18 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 /// The connection preface of HTTP/2 (RFC 9113, section 3.4).
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 const FRAME_HEAD: usize = 9;
-/// The default frame size limit of `h2`, which isn't changed here.
-const LARGEST_FRAME: usize = 16 << 10;
+/// The default limit of `h2` for a frame, and of hyper for the headers of a request.
+const MAX_FRAME: usize = 16 << 10;
+/// How many frames a header block may have. `h2` allows no more.
+const MAX_FRAGMENTS: usize = 7;
+
 const HEADERS: u8 = 1;
+const CONTINUATION: u8 = 9;
+const END_STREAM: u8 = 0x1;
+const END_HEADERS: u8 = 0x4;
 const PADDED: u8 = 0x8;
 const PRIORITY: u8 = 0x20;
+
 /// Bytes to read at a time while the stream is inspected.
 const CHUNK: usize = 4 << 10;
 
@@ -104,12 +107,12 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for AnyAuthority<S> {
 /// The position of the parser in the client's stream.
 #[derive(Default)]
 struct Scan {
-    /// Received bytes that don't form a complete preface or frame yet.
+    /// Received bytes that don't form a complete preface or header block yet.
     held: BytesMut,
     begun: bool,
-    /// The remaining bytes of the current frame, if it isn't a HEADERS frame.
+    /// The remaining bytes of the current frame, if it isn't part of a header block.
     rest: usize,
-    /// Whether an authority has been replaced. If so, later frames are inspected too.
+    /// Whether an authority has been replaced. If so, later header blocks are inspected too.
     replacing: bool,
 }
 
@@ -132,28 +135,28 @@ impl Scan {
             let rest = self.rest.min(self.held.len());
             seen.unsplit(self.held.split_to(rest));
             self.rest -= rest;
-            if self.held.len() < FRAME_HEAD {
+            let Some(head) = Head::read(&self.held) else {
                 return true;
-            }
-            let length = (&self.held[..3]).get_uint(3) as usize;
-            let frame = FRAME_HEAD + length;
-            if self.held[3] != HEADERS {
-                self.rest = frame;
+            };
+            if head.kind != HEADERS {
+                self.rest = FRAME_HEAD + head.length;
                 continue;
             }
-            if length > LARGEST_FRAME {
-                return false;
-            }
-            if self.held.len() < frame {
-                return true;
-            }
-            let frame = self.held.split_to(frame);
-            match replaced(&frame) {
-                Some(frame) => {
+            let (block, length) = match assemble(&self.held, head.stream) {
+                Ok(assembled) => assembled,
+                Err(NoBlock::Incomplete) => return true,
+                Err(NoBlock::Invalid) => return false,
+            };
+            let frames = self.held.split_to(length);
+            match header_block::with_valid_authority(&block).filter(|block| block.len() <= MAX_FRAME) {
+                Some(block) => {
                     self.replacing = true;
-                    seen.extend_from_slice(&frame);
+                    seen.put_uint(block.len() as u64, 3);
+                    seen.put_slice(&[HEADERS, head.flags & END_STREAM | END_HEADERS]);
+                    seen.put_u32(head.stream);
+                    seen.put_slice(&block);
                 }
-                None => seen.unsplit(frame),
+                None => seen.unsplit(frames),
             }
             if !self.replacing {
                 return false;
@@ -162,42 +165,63 @@ impl Scan {
     }
 }
 
-/// The HEADERS frame with a replaced authority, if its own is invalid.
-fn replaced(frame: &[u8]) -> Option<BytesMut> {
-    let (head, payload) = frame.split_at(FRAME_HEAD);
-    let flags = head[4];
-    let (mut before, mut padding) = (0, 0);
-    if flags & PADDED != 0 {
-        padding = usize::from(*payload.first()?);
-        before += 1;
-    }
-    if flags & PRIORITY != 0 {
-        before += 5;
-    }
-    let block = payload.get(before..payload.len().checked_sub(padding)?)?;
-    let Authority { value, span } = header_block::authority(block)?;
-    if http::uri::Authority::try_from(&value[..]).is_ok() {
-        return None;
-    }
-    let replacement: Vec<u8> = value.iter().map(|byte| harmless(*byte)).collect();
-    let mut changed = BytesMut::from(frame);
-    changed.truncate(FRAME_HEAD + before + span.start);
-    header_block::put_string(&mut changed, &replacement);
-    changed.extend_from_slice(&payload[before + span.end..]);
-    let length = changed.len() - FRAME_HEAD;
-    if length > LARGEST_FRAME {
-        return None;
-    }
-    (&mut changed[..3]).put_uint(length as u64, 3);
-    Some(changed)
+/// The fixed part of a frame (RFC 9113, section 4.1).
+struct Head {
+    length: usize,
+    kind: u8,
+    flags: u8,
+    stream: u32,
 }
 
-/// Keeps a byte that is valid anywhere in an authority, and replaces any other by `-`.
-fn harmless(byte: u8) -> u8 {
-    match byte {
-        b'.' | b'0'..=b'9' | b'a'..=b'z' | b'A'..=b'Z' => byte,
-        _ => b'-',
+impl Head {
+    fn read(bytes: &[u8]) -> Option<Self> {
+        let mut bytes = bytes.get(..FRAME_HEAD)?;
+        Some(Self {
+            length: bytes.get_uint(3) as usize,
+            kind: bytes.get_u8(),
+            flags: bytes.get_u8(),
+            stream: bytes.get_u32(),
+        })
     }
+}
+
+enum NoBlock {
+    Incomplete,
+    /// The frames are malformed or exceed a limit.
+    Invalid,
+}
+
+/// Joins the HEADERS frame at the start of `bytes` with its CONTINUATION frames. Returns the header block, and the
+/// length of these frames.
+fn assemble(bytes: &[u8], stream: u32) -> Result<(Vec<u8>, usize), NoBlock> {
+    let (mut block, mut end) = (Vec::new(), 0);
+    for number in 0..MAX_FRAGMENTS {
+        let head = Head::read(&bytes[end..]).ok_or(NoBlock::Incomplete)?;
+        let kind = if number == 0 { HEADERS } else { CONTINUATION };
+        if head.kind != kind || head.stream != stream || block.len() + head.length > MAX_FRAME {
+            return Err(NoBlock::Invalid);
+        }
+        let start = end + FRAME_HEAD;
+        end = start + head.length;
+        let mut payload = bytes.get(start..end).ok_or(NoBlock::Incomplete)?;
+        if kind == HEADERS {
+            payload = fragment(payload, head.flags).ok_or(NoBlock::Invalid)?;
+        }
+        block.extend_from_slice(payload);
+        if head.flags & END_HEADERS != 0 {
+            return Ok((block, end));
+        }
+    }
+    Err(NoBlock::Invalid)
+}
+
+/// The payload of a HEADERS frame without its padding and priority.
+fn fragment(mut payload: &[u8], flags: u8) -> Option<&[u8]> {
+    if flags & PADDED != 0 {
+        let (padding, rest) = payload.split_first()?;
+        payload = &rest[..rest.len().checked_sub(usize::from(*padding))?];
+    }
+    payload.get(if flags & PRIORITY != 0 { 5 } else { 0 }..)
 }
 
 #[cfg(test)]
