@@ -12,7 +12,6 @@
 pub mod custom;
 mod discovery;
 pub mod json;
-mod parse;
 pub mod protobuf;
 mod schema;
 mod startup;
@@ -21,10 +20,9 @@ pub mod time;
 pub use discovery::{
     Discovery, DiscoveryGroup, DiscoveryResource, DiscoverySubresource, DiscoveryVersion, discovery,
 };
-pub use parse::builtin;
 pub use schema::{
     AnyKind, Field, GroupVersionKind, ListKind, Name, ObjectRef, Presence, Scalar, Schema, Shape, Strategy,
-    Table, Type, TypeDef, TypeId, Wire, WireTarget,
+    Table, Type, TypeDef, TypeId, Wire, WireTarget, builtin,
 };
 pub use startup::{startup_objects, startup_objects_of};
 

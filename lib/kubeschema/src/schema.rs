@@ -6,6 +6,10 @@
 //! Invariants: `TypeDef::fields` is sorted by JSON name and holds the JSON view (inlined messages are flattened);
 //! `TypeDef::wire` is sorted by number and holds the protobuf view.
 
+mod parse;
+
+pub use parse::builtin;
+
 use serde_json::Value;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -332,7 +336,7 @@ impl<'t> Schema<'t> {
                 })
             }
             Type::Builtin { id, atomic } => {
-                let table = crate::builtin();
+                let table = builtin();
                 let def = table.def(*id);
                 Shape::Object(ObjectRef {
                     table,

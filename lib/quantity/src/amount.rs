@@ -1,7 +1,5 @@
 //! The value of a quantity, with its arithmetic, ordering and rounding.
 
-use crate::ParseQuantityError;
-use serde_json::Value;
 use std::cmp::Ordering;
 use std::ops::{Add, Sub};
 
@@ -38,18 +36,6 @@ impl Quantity {
         Self {
             nanos: i128::from(value) * (NANO / 1000),
             format: Format::DecimalSi,
-        }
-    }
-
-    /// Parses a JSON string or number. Whitespace around a string is ignored.
-    ///
-    /// # Errors
-    /// When the value isn't a quantity.
-    pub fn from_value(value: &Value) -> Result<Self, ParseQuantityError> {
-        match value {
-            Value::String(text) => text.trim().parse(),
-            Value::Number(number) => number.to_string().parse(),
-            _ => Err(ParseQuantityError::Format),
         }
     }
 

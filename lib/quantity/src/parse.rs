@@ -3,6 +3,7 @@
 //! Upstream reads a text without digits (`Gi`, `.`) as zero. Here, it is an error.
 
 use crate::amount::{Format, NANO, Quantity};
+use serde_json::Value;
 use std::str::FromStr;
 
 /// Why a text isn't a quantity.
@@ -12,6 +13,20 @@ pub enum ParseQuantityError {
     Format,
     #[error("unable to parse quantity's suffix")]
     Suffix,
+}
+
+impl Quantity {
+    /// Parses a JSON string or number. Whitespace around a string is ignored.
+    ///
+    /// # Errors
+    /// When the value isn't a quantity.
+    pub fn from_value(value: &Value) -> Result<Self, ParseQuantityError> {
+        match value {
+            Value::String(text) => text.trim().parse(),
+            Value::Number(number) => number.to_string().parse(),
+            _ => Err(ParseQuantityError::Format),
+        }
+    }
 }
 
 impl FromStr for Quantity {

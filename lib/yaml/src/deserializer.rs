@@ -1,6 +1,6 @@
 //! Deserializes a YAML tree into typed structures. Null is the zero value of a string, list or map, as in Go.
 
-use crate::{Content, Error, Node, Object, Scalar};
+use crate::{Content, Error, Node, Scalar};
 use serde::de::value::StrDeserializer;
 use serde::de::{DeserializeOwned, DeserializeSeed, Deserializer, MapAccess, SeqAccess, Visitor};
 use std::cell::RefCell;
@@ -13,6 +13,14 @@ pub(crate) enum Strings {
     Coerced,
     /// Only scalars for which [`Scalar::as_str`] returns a string.
     Exact,
+}
+
+/// A Kubernetes object from a file.
+#[derive(Debug)]
+pub struct Object<T> {
+    pub value: T,
+    /// The ignored parts, which deserve a warning: unknown fields, duplicate keys and further documents.
+    pub ignored: Vec<Error>,
 }
 
 pub(crate) fn deserialize<T: DeserializeOwned>(root: &Node, strings: Strings) -> Result<Object<T>, Error> {

@@ -1,26 +1,8 @@
 //! The functions that read a YAML text. They differ in how strict they are.
 
-use crate::deserializer::{Strings, deserialize};
-use crate::{Error, Node, decode, syntax};
+use crate::deserializer::{Object, Strings, deserialize};
+use crate::{Document, Error, Node, decode, syntax};
 use serde::de::DeserializeOwned;
-
-/// The first document of a text.
-pub struct Document {
-    pub root: Node,
-    /// The duplicate keys, each printed like `line 3: key "a" already set in map`. Overriding a merged key doesn't
-    /// count.
-    pub repeated_keys: Vec<Error>,
-    /// The line at which further content follows the first document. Empty documents don't count.
-    pub unread_line: Option<usize>,
-}
-
-/// A Kubernetes object from a file.
-#[derive(Debug)]
-pub struct Object<T> {
-    pub value: T,
-    /// The ignored parts, which deserve a warning: unknown fields, duplicate keys and further documents.
-    pub ignored: Vec<Error>,
-}
 
 /// Reads a file as upstream's `Unmarshal` does. A string field takes any scalar, and null is the same as an absent key.
 ///

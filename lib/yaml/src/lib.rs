@@ -23,9 +23,10 @@ mod syntax;
 mod tests;
 mod writer;
 
-pub use document::{Document, Object, from_slice, from_slice_strict, object_from_slice};
+pub use deserializer::Object;
+pub use document::{from_slice, from_slice_strict, object_from_slice};
 pub use encoding::decode;
 pub use error::Error;
-pub use node::{Content, Map, Node};
+pub use node::{Content, Document, Map, Node};
 pub use scalar::Scalar;
 pub use writer::to_string;

@@ -5,6 +5,16 @@ use serde_json::Value;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
+/// The first document of a text.
+pub struct Document {
+    pub root: Node,
+    /// The duplicate keys, each printed like `line 3: key "a" already set in map`. Overriding a merged key doesn't
+    /// count.
+    pub repeated_keys: Vec<Error>,
+    /// The line at which further content follows the first document. Empty documents don't count.
+    pub unread_line: Option<usize>,
+}
+
 /// A value in a document. Use it when keys and types come from a table of flags; otherwise deserialize into a struct.
 #[derive(Clone)]
 pub struct Node {

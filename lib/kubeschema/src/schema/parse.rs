@@ -15,7 +15,7 @@
 //! any JSON, `A`/`B`/`S` a JSON schema or array/bool/strings, `w` wrapped list of strings, `[]T`, `{}T`,
 //! or a message name. Marks: `?` optional, `!` always written.
 
-use crate::schema::{
+use super::{
     AnyKind, Field, GroupVersionKind, ListKind, Name, Presence, Scalar, Strategy, Table, Type, TypeDef,
     TypeId, Wire, WireTarget,
 };
