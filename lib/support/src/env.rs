@@ -11,7 +11,7 @@ pub struct Env {
     pub random: Random,
     pub clock: Arc<dyn WallClock>,
     /// Always [`InjectedBug::NONE`], except in a simulation that has to find a bug.
-    pub sabotage: InjectedBug,
+    pub injected_bug: InjectedBug,
 }
 
 impl Env {
@@ -21,7 +21,7 @@ impl Env {
             net: Arc::new(TokioNetwork),
             random: Random::from_os(),
             clock: Arc::new(SystemClock),
-            sabotage: InjectedBug::NONE,
+            injected_bug: InjectedBug::NONE,
         }
     }
 }

@@ -29,6 +29,6 @@ pub fn sim_env(seed: u64, trace: &Trace) -> Env {
         net: Arc::new(SimNetwork::new(trace.clone())),
         random: Random::seeded(seed),
         clock: Arc::new(SimClock::default()),
-        sabotage: InjectedBug::NONE,
+        injected_bug: InjectedBug::NONE,
     }
 }

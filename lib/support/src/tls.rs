@@ -5,8 +5,7 @@
 //! - A client or server that is configured with files checks them before every handshake and reloads them after a
 //!   change. An invalid file changes nothing and is logged.
 
-mod authorities;
-mod authority;
+mod ca;
 mod check;
 mod connection;
 mod der;
@@ -20,9 +19,10 @@ mod signing_request;
 mod subject;
 #[cfg(test)]
 mod tests;
+mod trusted_cas;
 mod version1;
 
-pub use authority::{CertificateAuthority, CertificateRequest, Identity, Terms, Usage, self_signed};
+pub use ca::{CertificateAuthority, CertificateRequest, Identity, Terms, Usage, self_signed};
 pub use connection::{ClientTls, PeerIdentity, ServerTls, peer_identity};
 pub use failure::{handshake_failure, is_from_another_ca};
 pub use files::{IdentityFiles, TlsFiles, Trust};

@@ -1,9 +1,9 @@
 //! Requirements for a peer's certificate in addition to a trusted signature: allowed names, and not revoked.
 
-use super::authorities::{Purpose, TrustedCas};
 use super::peer_identity;
 use super::policy::Allowed;
 use super::revocation::Revoked;
+use super::trusted_cas::{Purpose, TrustedCas};
 use super::version1::{Version1, readable};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::verify_server_name;

@@ -1,11 +1,11 @@
 //! Both ends of a TLS connection over any byte stream.
 
-use super::authorities::TrustedCas;
 use super::check::{ClientCheck, Conditions, ServerCheck};
 use super::files::TlsFiles;
 use super::pem_text::parse;
 use super::policy::TlsPolicy;
 use super::reload::Reloading;
+use super::trusted_cas::TrustedCas;
 use super::version1::readable;
 use super::{Identity, Subject, TlsError};
 use crate::BoxedIo;
@@ -354,10 +354,8 @@ mod tests {
             cert_pem: format!("{}{}{vouched}", plain.cert_pem, new.cert_pem()),
             key_pem: plain.key_pem,
         };
-        for authority in [&old, &new] {
-            handshake(client(authority), server(&chain))
-                .await
-                .expect("a handshake");
+        for ca in [&old, &new] {
+            handshake(client(ca), server(&chain)).await.expect("a handshake");
         }
     }
 
