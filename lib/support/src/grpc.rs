@@ -191,7 +191,7 @@ pub fn incoming(
     incoming_with(
         listener,
         security,
-        |remote, error| tracing::debug!(%remote, %error, "a client's TLS handshake failed"),
+        |remote, error| tracing::debug!(%remote, %error, "failed to complete a client's TLS handshake"),
     )
 }
 

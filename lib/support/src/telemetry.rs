@@ -29,7 +29,6 @@ const NEVER_LOGGED: [&str; 4] = ["kube_client", "kube_core", "kube_runtime", "tu
 pub enum Format {
     #[default]
     Text,
-    Json,
     /// JSON with etcd's keys: `level`, `ts`, `caller`, `msg`, then the event's own.
     Etcd,
 }
@@ -87,7 +86,6 @@ pub fn init_with(logging: &Logging) -> io::Result<()> {
     // An error means that a subscriber already exists, which is fine.
     let _already_set = match logging.format {
         Format::Text => builder.finish().with(discreet).try_init(),
-        Format::Json => builder.json().finish().with(discreet).try_init(),
         Format::Etcd => builder
             .event_format(EtcdFormat)
             .finish()

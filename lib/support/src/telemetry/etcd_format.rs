@@ -101,7 +101,9 @@ impl Visit for Fields {
         self.put(field, value.into());
     }
     fn record_error(&mut self, field: &Field, value: &(dyn Error + 'static)) {
-        self.put(field, value.to_string().into());
+        let chain = std::iter::successors(Some(value), |&error| error.source());
+        let chain: Vec<String> = chain.map(ToString::to_string).collect();
+        self.put(field, chain.join(": ").into());
     }
     fn record_debug(&mut self, field: &Field, value: &dyn Debug) {
         self.put(field, format!("{value:?}").into());
@@ -144,7 +146,9 @@ mod tests {
             .event_format(EtcdFormat)
             .finish();
         tracing::subscriber::with_default(subscriber, || {
-            tracing::warn!(name = "m\"1", count = 3, "ready to serve client requests");
+            let (path, source) = ("ca.crt".to_owned(), io::Error::other("no disk"));
+            let error: &dyn std::error::Error = &crate::tls::TlsError::File { path, source };
+            tracing::warn!(name = "m\"1", count = 3, error, "ready to serve client requests");
         });
         let text = String::from_utf8(lines.0.lock().expect("not poisoned").clone()).expect("text");
         assert!(text.starts_with(r#"{"level":"warn","ts":""#), "{text}");
@@ -153,6 +157,7 @@ mod tests {
         assert_eq!(line["msg"], "ready to serve client requests");
         assert_eq!(line["name"], "m\"1");
         assert_eq!(line["count"], 3);
+        assert_eq!(line["error"], "open ca.crt: no disk");
         let caller = line["caller"].as_str().expect("a text");
         assert!(caller.starts_with("telemetry/etcd_format.rs:"), "{caller}");
     }

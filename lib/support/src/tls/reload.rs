@@ -88,7 +88,8 @@ impl<C> Reloading<C> {
                 self.replace(config);
             }
             Err(error) => {
-                tracing::warn!(files = ?source.files, %error, "failed to reload the changed TLS files; the old ones stay in use");
+                let error: &dyn std::error::Error = &error;
+                tracing::warn!(files = ?source.files, error, "failed to reload the changed TLS files; the old ones stay in use");
             }
         }
     }
