@@ -1,6 +1,6 @@
 //! Values of flags, in the syntax of Go's `flag`, `strconv` and `time` packages.
 
-use crate::url::Url;
+use crate::url::{Url, UrlError};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -107,7 +107,7 @@ pub fn words(text: &str) -> Vec<String> {
 }
 
 /// Parses comma-separated URLs, sorts them and removes duplicates (etcd `flags.UniqueURLs`).
-pub fn urls(text: &str) -> Result<Vec<Url>, String> {
+pub fn urls(text: &str) -> Result<Vec<Url>, UrlError> {
     if text.is_empty() {
         return Ok(Vec::new());
     }
