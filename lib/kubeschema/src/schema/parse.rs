@@ -23,7 +23,7 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::OnceLock;
 
-static SCHEMA: &str = include_str!("../data/schema.txt");
+static SCHEMA: &str = include_str!("../../data/schema.txt");
 
 /// The table of the built-in kinds.
 pub fn builtin() -> &'static Table {
