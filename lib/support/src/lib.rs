@@ -6,15 +6,16 @@
 //! - Monotonic time is `tokio::time::Instant`, which the simulation pauses and advances.
 //! - This crate knows no component, and nothing about Kubernetes.
 
+mod any_authority;
 mod backoff;
 mod clock;
 mod env;
 mod grpc;
+mod injected_bug;
 mod net;
 pub mod panics;
 mod private_directory;
 mod random;
-mod sabotage;
 #[cfg(feature = "simulation")]
 pub mod sim;
 mod stopping;
@@ -22,12 +23,13 @@ pub mod telemetry;
 pub mod tls;
 pub mod traces;
 
+pub use any_authority::AnyAuthority;
 pub use backoff::Backoff;
 pub use clock::{SystemClock, WallClock};
 pub use env::Env;
 pub use grpc::{ConnectInfo, Incoming, Security, grpc_channel, incoming, incoming_with, upload_channel};
+pub use injected_bug::{Bug, InjectedBug};
 pub use net::{BlackholeNetwork, BoxedIo, Io, Listener, Network, TokioNetwork};
 pub use private_directory::private_directory;
 pub use random::Random;
-pub use sabotage::{Bug, InjectedBug};
 pub use stopping::shutdown_signal;

@@ -15,7 +15,7 @@
 //! any JSON, `A`/`B`/`S` a JSON schema or array/bool/strings, `w` wrapped list of strings, `[]T`, `{}T`,
 //! or a message name. Marks: `?` optional, `!` always written.
 
-use crate::schema::{
+use super::{
     AnyKind, Field, GroupVersionKind, ListKind, Name, Presence, Scalar, Strategy, Table, Type, TypeDef,
     TypeId, Wire, WireTarget,
 };
@@ -23,7 +23,7 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::OnceLock;
 
-static SCHEMA: &str = include_str!("../data/schema.txt");
+static SCHEMA: &str = include_str!("../../data/schema.txt");
 
 /// The table of the built-in kinds.
 pub fn builtin() -> &'static Table {
