@@ -20,6 +20,8 @@ mod typed;
 mod updater;
 
 use kubeschema::{Presence, Scalar, Schema, Shape};
+use kubeview::meta_v1::ObjectMeta;
+use kubeview::{Object, View};
 use quantity::Quantity;
 use serde_json::{Map, Value, json};
 
@@ -31,6 +33,7 @@ use crate::tree;
 
 pub use field_set::{FieldSet, PathElement};
 use managed_fields::{ManagedFields, ManagerKey};
+pub use typed::SchemaMismatch;
 use updater::{Conflicting, Outcome};
 
 /// The field manager of a write, and the request's attributes that go into `managedFields`.
@@ -76,21 +79,30 @@ pub fn track_update(schema: Option<Schema<'_>>, live: Option<&Value>, new: &mut 
     managed.write(new);
 }
 
+/// The reason why [`merged`] rejects a configuration. The messages are upstream's.
+#[derive(Debug, thiserror::Error)]
+pub enum MergeError {
+    #[error("failed to convert patch object to typed object: {0}")]
+    Schema(SchemaMismatch),
+    #[error("invalid ApplyConfiguration: may not mutate atomic arrays, maps or structs: {}", .0.join(", "))]
+    Atomic(Vec<String>),
+}
+
 /// Merges `configuration` into a copy of `object` as server-side apply does, but ignores field ownership.
 ///
 /// # Errors
 /// Fails if the configuration doesn't match the schema, or sets an atomic list, map or struct, which would be replaced
 /// as a whole.
-pub fn merged(schema: Option<Schema<'_>>, object: &Value, configuration: &Value) -> Result<Value, String> {
+pub fn merged(
+    schema: Option<Schema<'_>>,
+    object: &Value,
+    configuration: &Value,
+) -> Result<Value, MergeError> {
     if let Some(schema) = schema {
-        typed::check(configuration, schema, &mut String::new())
-            .map_err(|why| format!("failed to convert patch object to typed object: {why}"))?;
+        typed::check(configuration, schema, &mut String::new()).map_err(MergeError::Schema)?;
         let atomics = atomic::atomics(configuration, schema);
         if !atomics.is_empty() {
-            return Err(format!(
-                "invalid ApplyConfiguration: may not mutate atomic arrays, maps or structs: {}",
-                atomics.join(", ")
-            ));
+            return Err(MergeError::Atomic(atomics));
         }
     }
     let merged = merge::merge(Some(object), Some(configuration), typed::Node::new(schema));
@@ -106,7 +118,7 @@ fn decode_live_or_new(live: Option<&Value>, new: &Value, writer: &Writer<'_>) ->
     if !writer.subresource.is_empty() {
         return of_live();
     }
-    let given = tree::list(new, &["metadata", "managedFields"]);
+    let given = Object::new(new).metadata().managed_fields().as_slice();
     if let [only] = given
         && only.as_object().is_some_and(Map::is_empty)
     {
@@ -119,7 +131,7 @@ fn decode_live_or_new(live: Option<&Value>, new: &Value, writer: &Writer<'_>) ->
 }
 
 fn take_managed_fields(object: &mut Value) -> Option<Value> {
-    tree::remove(object, &["metadata", "managedFields"])
+    Object::edit(object).metadata().remove(ObjectMeta::MANAGED_FIELDS)
 }
 
 fn empty_object(of: &Value) -> Value {
@@ -312,7 +324,7 @@ fn check_configuration(
             text("kind")
         )));
     }
-    if tree::at(config, &["metadata", "managedFields"]).is_some() {
+    if Object::new(config).metadata().has(ObjectMeta::MANAGED_FIELDS) {
         return Err(ApiError::bad_request("metadata.managedFields must be nil"));
     }
     if let Some(schema) = schema {

@@ -18,6 +18,23 @@ pub struct ContinueToken {
     pub start_key: String,
 }
 
+/// The reason why a token is invalid. The messages are upstream's, and go to clients with their causes.
+#[derive(Debug, thiserror::Error)]
+pub enum InvalidToken {
+    #[error("continue key is not valid: {0}")]
+    Base64(base64::DecodeError),
+    #[error("continue key is not valid: {0}")]
+    Json(serde_json::Error),
+    #[error("continue key is not valid: server does not recognize this encoded version {0:?}")]
+    UnknownVersion(String),
+    #[error("continue key is not valid: incorrect encoded start resourceVersion (version meta.k8s.io/v1)")]
+    NoResourceVersion,
+    #[error("continue key is not valid: encoded start key empty (version meta.k8s.io/v1)")]
+    NoStartKey,
+    #[error("invalid start key: {0}")]
+    OutsidePrefix(String),
+}
+
 #[derive(Serialize, Deserialize)]
 struct Document {
     #[serde(rename = "v", default)]
@@ -39,35 +56,24 @@ impl ContinueToken {
     }
 
     /// # Errors
-    /// Returns the message for a 400 response if the token is invalid.
-    pub fn decode(token: &str) -> Result<Self, String> {
-        let bytes = URL_SAFE_NO_PAD
-            .decode(token)
-            .map_err(|error| format!("continue key is not valid: {error}"))?;
-        let document: Document =
-            serde_json::from_slice(&bytes).map_err(|error| format!("continue key is not valid: {error}"))?;
+    /// Fails if the token is invalid.
+    pub fn decode(token: &str) -> Result<Self, InvalidToken> {
+        let bytes = URL_SAFE_NO_PAD.decode(token).map_err(InvalidToken::Base64)?;
+        let document: Document = serde_json::from_slice(&bytes).map_err(InvalidToken::Json)?;
         if document.version != VERSION {
-            return Err(
-                "continue key is not valid: server does not recognize this encoded version".to_owned()
-                    + &format!(" {:?}", document.version),
-            );
+            return Err(InvalidToken::UnknownVersion(document.version));
         }
         if document.resource_version == 0 {
-            return Err(
-                "continue key is not valid: incorrect encoded start resourceVersion (version meta.k8s.io/v1)"
-                    .to_owned(),
-            );
+            return Err(InvalidToken::NoResourceVersion);
         }
         if document.start.is_empty() {
-            return Err(
-                "continue key is not valid: encoded start key empty (version meta.k8s.io/v1)".to_owned(),
-            );
+            return Err(InvalidToken::NoStartKey);
         }
         // The client could have altered the token, so make sure that the key stays within the listed prefix.
         if document.start.split('/').any(|part| part == ".." || part == ".")
             || document.start.starts_with('/')
         {
-            return Err(format!("invalid start key: {}", document.start));
+            return Err(InvalidToken::OutsidePrefix(document.start));
         }
         Ok(Self {
             resource_version: document.resource_version,
@@ -86,7 +92,7 @@ mod tests {
             resource_version: 42,
             start_key: "default/pod-1\0".to_owned(),
         };
-        assert_eq!(ContinueToken::decode(&token.encode()), Ok(token));
+        assert_eq!(ContinueToken::decode(&token.encode()).unwrap(), token);
     }
 
     #[test]
@@ -106,6 +112,7 @@ mod tests {
         assert!(
             ContinueToken::decode("%%%")
                 .unwrap_err()
+                .to_string()
                 .starts_with("continue key is not valid: ")
         );
     }

@@ -12,19 +12,28 @@ mod service;
 mod storage;
 mod workload;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use kubeview::core_v1::{
+    LimitRange, LimitRangeItem, Namespace, Node, NodeStatus, PersistentVolumeClaim, PodTemplate,
+    ResourceQuota, ResourceQuotaSpec, ResourceQuotaStatus, Secret,
+};
+use kubeview::meta_v1::ObjectMeta;
+use kubeview::rbac_v1::{RoleBinding, RoleRef, Subject};
+use kubeview::resource_v1::{ResourceClaim, ResourceClaimTemplate};
+use kubeview::scheduling_v1::PriorityClass;
+use kubeview::{Edit, Field, Map, View};
 use quantity::Quantity;
-use serde_json::{Value, json};
-
-use crate::tree;
+use serde_json::Value;
 
 pub(crate) use devices::set_taint_times;
-pub use pod::pod_spec;
+pub(crate) use service::is_externally_accessible;
 
 /// Fills in the defaults of a built-in resource.
 pub fn apply(group: &str, plural: &str, object: &mut Value) {
     match (group, plural) {
         ("", "pods") => pod::pod(object),
-        ("", "podtemplates") => pod::template(object, &["template"]),
+        ("", "podtemplates") => pod::template(PodTemplate::edit(object).template()),
         ("", "replicationcontrollers") => workload::replication_controller(object),
         ("", "services") => service::service(object),
         ("", "endpoints") => service::endpoints(object),
@@ -32,13 +41,9 @@ pub fn apply(group: &str, plural: &str, object: &mut Value) {
         ("", "namespaces") => namespace(object),
         ("", "nodes") => node(object),
         ("", "persistentvolumes") => storage::volume(object),
-        ("", "persistentvolumeclaims") => storage::claim(object),
+        ("", "persistentvolumeclaims") => storage::claim(&mut PersistentVolumeClaim::edit(object)),
         ("", "limitranges") => limit_range(object),
-        ("", "resourcequotas") => {
-            for side in [["spec", "hard"], ["status", "hard"], ["status", "used"]] {
-                canonical_quantities(object, &side);
-            }
-        }
+        ("", "resourcequotas") => resource_quota(object),
         ("apps", "deployments") => workload::deployment(object),
         ("apps", "replicasets") => workload::replica_set(object),
         ("apps", "statefulsets") => workload::stateful_set(object),
@@ -51,10 +56,12 @@ pub fn apply(group: &str, plural: &str, object: &mut Value) {
         ("networking.k8s.io", "ingressclasses") => networking::ingress_class(object),
         ("rbac.authorization.k8s.io", "rolebindings" | "clusterrolebindings") => role_binding(object),
         ("scheduling.k8s.io", "priorityclasses") => {
-            tree::set_default_text(object, "preemptionPolicy", "PreemptLowerPriority");
+            PriorityClass::edit(object).set_if_zero(PriorityClass::PREEMPTION_POLICY, "PreemptLowerPriority");
         }
-        ("resource.k8s.io", "resourceclaims") => devices::claim_spec(object, &["spec"]),
-        ("resource.k8s.io", "resourceclaimtemplates") => devices::claim_spec(object, &["spec", "spec"]),
+        ("resource.k8s.io", "resourceclaims") => devices::claim_spec(ResourceClaim::edit(object).spec()),
+        ("resource.k8s.io", "resourceclaimtemplates") => {
+            devices::claim_spec(ResourceClaimTemplate::edit(object).spec().spec());
+        }
         ("storage.k8s.io", "storageclasses") => storage::class(object),
         ("storage.k8s.io", "csidrivers") => storage::csi_driver(object),
         ("admissionregistration.k8s.io", _) => extension::admission(plural, object),
@@ -66,93 +73,112 @@ pub fn apply(group: &str, plural: &str, object: &mut Value) {
     }
 }
 
-/// Rewrites every quantity of a map in its canonical form (`0.5` → `500m`). Invalid ones stay for validation.
-fn canonical_quantities(object: &mut Value, path: &[&str]) {
-    let Some(map) = tree::at_mut(object, path).and_then(Value::as_object_mut) else {
-        return;
+/// Rewrites the quantities in `fields` in their canonical form (`0.5` → `500m`). A field holds one quantity or a map of
+/// them. Invalid ones stay for validation.
+fn canonicalize<V: View<'static>>(holder: &mut Edit<'_, V>, fields: &[Field<V>]) {
+    let rewrite = |value: &mut Value| {
+        if let Ok(quantity) = Quantity::from_value(value) {
+            *value = quantity.to_string().into();
+        }
     };
-    for value in map.values_mut() {
-        canonical_quantity(value);
+    for field in fields {
+        match holder.raw_mut(*field) {
+            Some(Value::Object(quantities)) => quantities.values_mut().for_each(rewrite),
+            Some(quantity) => rewrite(quantity),
+            None => {}
+        }
     }
 }
 
-fn canonical_quantity(value: &mut Value) {
-    if let Ok(quantity) = Quantity::from_value(value) {
-        *value = json!(quantity.to_string());
+/// Copies the entries of the map `from` that the map `to` lacks.
+fn add_missing<V: View<'static>>(holder: &mut Edit<'_, V>, to: Field<V>, from: Field<V>) {
+    let [target, source] = [to, from].map(|field| {
+        let map = holder.view().raw().and_then(|holder| holder.get(field.name()));
+        <Map<&Value> as kubeview::Read>::read(map)
+    });
+    let missing = source.iter().filter(|(name, _)| !target.contains_key(name));
+    let missing: Vec<_> = missing
+        .map(|(name, value)| (name.to_owned(), value.clone()))
+        .collect();
+    if !missing.is_empty() {
+        holder.map_mut(to).extend(missing);
     }
+}
+
+/// Returns a copy of a template's labels if it has some and `current`, which defaults to them, is empty.
+fn inherited(labels: Map<'_, &str>, current: Map<'_, &str>) -> Option<Value> {
+    labels
+        .raw()
+        .filter(|_| current.is_empty() && !labels.is_empty())
+        .cloned()
 }
 
 /// Defaults a Secret, and moves the write-only `stringData` into `data` as base64.
 fn secret(object: &mut Value) {
-    use base64::Engine;
-    tree::set_default_text(object, "type", "Opaque");
-    let Some(Value::Object(texts)) = tree::remove(object, &["stringData"]) else {
-        return;
-    };
-    if texts.is_empty() {
-        return;
-    }
-    let data = tree::ensure_map(object, &["data"]);
-    for (key, text) in texts {
-        let encoded = base64::engine::general_purpose::STANDARD.encode(text.as_str().unwrap_or(""));
-        data.insert(key, json!(encoded));
+    let mut secret = Secret::edit(object);
+    secret.set_if_zero(Secret::TYPE, "Opaque");
+    if let Some(Value::Object(texts)) = secret.remove(Secret::STRING_DATA) {
+        for (key, text) in texts {
+            let encoded = STANDARD.encode(text.as_str().unwrap_or(""));
+            secret.map_mut(Secret::DATA).insert(key, encoded.into());
+        }
     }
 }
 
 fn namespace(object: &mut Value) {
-    let name = tree::name(object).to_owned();
+    let mut namespace = Namespace::edit(object);
+    let mut metadata = namespace.metadata();
+    let name = metadata.view().name().to_owned();
     if !name.is_empty() {
         // Replaces any existing value, because selectors rely on this label to identify namespaces.
-        let labels = tree::ensure_map(object, &["metadata", "labels"]);
-        labels.insert("kubernetes.io/metadata.name".to_owned(), json!(name));
+        let labels = metadata.map_mut(ObjectMeta::LABELS);
+        labels.insert("kubernetes.io/metadata.name".to_owned(), name.into());
     }
 }
 
 fn node(object: &mut Value) {
-    canonical_quantities(object, &["status", "capacity"]);
-    canonical_quantities(object, &["status", "allocatable"]);
-    if tree::at(object, &["status", "allocatable"]).is_none()
-        && let Some(capacity) = tree::at(object, &["status", "capacity"]).cloned()
-    {
-        tree::set(object, &["status", "allocatable"], capacity);
+    let mut node = Node::edit(object);
+    let mut status = node.status();
+    canonicalize(&mut status, &[NodeStatus::CAPACITY, NodeStatus::ALLOCATABLE]);
+    if !status.view().has(NodeStatus::ALLOCATABLE) {
+        add_missing(&mut status, NodeStatus::ALLOCATABLE, NodeStatus::CAPACITY);
     }
+}
+
+fn resource_quota(object: &mut Value) {
+    let mut quota = ResourceQuota::edit(object);
+    canonicalize(&mut quota.spec(), &[ResourceQuotaSpec::HARD]);
+    canonicalize(
+        &mut quota.status(),
+        &[ResourceQuotaStatus::HARD, ResourceQuotaStatus::USED],
+    );
 }
 
 /// For containers, `default` defaults to `max`, and `defaultRequest` to `default` or else `min`
 /// (`SetDefaults_LimitRangeItem`).
 fn limit_range(object: &mut Value) {
-    for item in tree::list_mut(object, &["spec", "limits"]) {
-        for field in ["max", "min", "default", "defaultRequest", "maxLimitRequestRatio"] {
-            canonical_quantities(item, &[field]);
-        }
-        if tree::text(item, &["type"]) != "Container" {
-            continue;
-        }
-        for (to, from) in [
-            ("default", "max"),
-            ("defaultRequest", "default"),
-            ("defaultRequest", "min"),
-        ] {
-            let source = tree::map(item, &[from]).cloned().unwrap_or_default();
-            if source.is_empty() {
-                continue;
-            }
-            let target = tree::ensure_map(item, &[to]);
-            for (name, amount) in source {
-                target.entry(name).or_insert(amount);
-            }
+    use LimitRangeItem as Item;
+    for mut item in LimitRange::edit(object).spec().limits() {
+        canonicalize(&mut item, &[Item::MAX, Item::MIN, Item::MAX_LIMIT_REQUEST_RATIO]);
+        canonicalize(&mut item, &[Item::DEFAULT, Item::DEFAULT_REQUEST]);
+        if item.view().type_() == "Container" {
+            add_missing(&mut item, Item::DEFAULT, Item::MAX);
+            add_missing(&mut item, Item::DEFAULT_REQUEST, Item::DEFAULT);
+            add_missing(&mut item, Item::DEFAULT_REQUEST, Item::MIN);
         }
     }
 }
 
+/// Defaults a RoleBinding or a ClusterRoleBinding, which have the same fields.
 fn role_binding(object: &mut Value) {
     const GROUP: &str = "rbac.authorization.k8s.io";
-    if let Some(role) = tree::at_mut(object, &["roleRef"]) {
-        tree::set_default_text(role, "apiGroup", GROUP);
+    let mut binding = RoleBinding::edit(object);
+    if let Some(mut role) = binding.role_ref().present() {
+        role.set_if_zero(RoleRef::API_GROUP, GROUP);
     }
-    for subject in tree::list_mut(object, &["subjects"]) {
-        if matches!(tree::text(subject, &["kind"]), "User" | "Group") {
-            tree::set_default_text(subject, "apiGroup", GROUP);
+    for mut subject in binding.subjects() {
+        if matches!(subject.view().kind(), "User" | "Group") {
+            subject.set_if_zero(Subject::API_GROUP, GROUP);
         }
     }
 }

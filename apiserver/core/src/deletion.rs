@@ -4,7 +4,10 @@
 //! object's revision. Follows `apiserver/pkg/registry/generic/registry/store.go` (`Delete`,
 //! `deletionFinalizersForGarbageCollection`), `rest/delete.go` and `pod/strategy.go` (1.36).
 
-use serde_json::{Value, json};
+use kubeview::core_v1::{Namespace, NamespaceStatus, Pod};
+use kubeview::meta_v1::ObjectMeta;
+use kubeview::{Object, View};
+use serde_json::Value;
 
 use crate::options::{DeleteOptions, PropagationPolicy};
 use crate::resource::Resource;
@@ -43,96 +46,87 @@ pub fn delete(
 ) -> Result<DeletionOutcome, ApiError> {
     check_preconditions(object, resource, options)?;
     let style = resource.strategy.delete_style();
-    let deleting = tree::at(object, &["metadata", "deletionTimestamp"]).is_some();
-    let mut new = object.clone();
-
-    if style == DeleteStyle::Namespace && deleting && !tree::list(object, &["spec", "finalizers"]).is_empty()
-    {
+    let deleting = Object::new(object).metadata().deletion_timestamp().is_some();
+    if deleting && has_contents(object, style) {
         // The namespace controller is already deleting its contents.
         return Ok(DeletionOutcome::AlreadyDeleting);
     }
-
+    let mut new = object.clone();
     if !deleting {
         resource.strategy.prepare_for_deletion(&mut new, &rfc3339(now));
     }
     let finalizers_changed = set_propagation_finalizers(&mut new, resource, options);
     let grace = match style {
-        DeleteStyle::Pod => pod_grace(object, options),
+        DeleteStyle::Pod => pod_grace(Pod::new(object), options),
         DeleteStyle::Immediate | DeleteStyle::Namespace => 0,
     };
     if deleting {
-        return Ok(delete_again(
-            new,
-            object,
-            style,
-            grace,
-            options,
-            finalizers_changed,
-            now,
-        ));
-    }
-    let has_finalizers = !tree::list(&new, &["metadata", "finalizers"]).is_empty()
-        || (style == DeleteStyle::Namespace && !tree::list(&new, &["spec", "finalizers"]).is_empty());
-    let style_waits = style == DeleteStyle::Pod && grace > 0;
-    if !has_finalizers && !style_waits {
-        mark(&mut new, now, grace);
-        return Ok(DeletionOutcome::Remove(new));
+        let may_shorten = style == DeleteStyle::Pod && (options.grace_period_seconds.is_some() || grace == 0);
+        let shortened = may_shorten && shorten(&mut new, now, grace);
+        let remaining = Object::new(&new).metadata().deletion_grace_period_seconds();
+        let waits = style == DeleteStyle::Pod && remaining > Some(0);
+        return Ok(if !has_finalizers(&new) && !waits {
+            DeletionOutcome::Remove(new)
+        } else if shortened || finalizers_changed {
+            DeletionOutcome::Update(new)
+        } else {
+            DeletionOutcome::AlreadyDeleting
+        });
     }
     mark(&mut new, now, grace);
+    if !has_finalizers(&new) && !has_contents(&new, style) && grace == 0 {
+        return Ok(DeletionOutcome::Remove(new));
+    }
     if style == DeleteStyle::Namespace {
-        tree::set(&mut new, &["status", "phase"], "Terminating");
+        Namespace::edit(&mut new)
+            .status()
+            .set(NamespaceStatus::PHASE, "Terminating");
     }
     Ok(DeletionOutcome::Update(new))
 }
 
-fn delete_again(
-    mut new: Value,
-    object: &Value,
-    style: DeleteStyle,
-    grace: i64,
-    options: &DeleteOptions,
-    finalizers_changed: bool,
-    now: jiff::Timestamp,
-) -> DeletionOutcome {
-    let has_finalizers = !tree::list(&new, &["metadata", "finalizers"]).is_empty();
-    let current = tree::int(object, &["metadata", "deletionGracePeriodSeconds"]).unwrap_or(0);
-    // A grace period can only become shorter.
-    let shortened = style == DeleteStyle::Pod
-        && current > 0
-        && (options.grace_period_seconds.is_some() || grace == 0)
-        && grace < current;
-    if shortened {
-        if let Ok(started) = tree::text(object, &["metadata", "deletionTimestamp"]).parse::<jiff::Timestamp>()
-        {
-            let began = started.as_second() - current.min(MAX_GRACE_SECONDS);
-            let ends = (began + grace.min(MAX_GRACE_SECONDS)).max(now.as_second());
-            if let Ok(ends) = jiff::Timestamp::from_second(ends) {
-                tree::set(&mut new, &["metadata", "deletionTimestamp"], rfc3339(ends));
-            }
+fn has_finalizers(object: &Value) -> bool {
+    !Object::new(object).metadata().finalizers().is_empty()
+}
+
+/// Whether the object is a namespace that the namespace controller hasn't emptied yet.
+fn has_contents(object: &Value, style: DeleteStyle) -> bool {
+    style == DeleteStyle::Namespace && !Namespace::new(object).spec().finalizers().is_empty()
+}
+
+/// Sets the grace period of a terminating object to `grace` if that is shorter. Returns whether it is.
+fn shorten(object: &mut Value, now: jiff::Timestamp, grace: i64) -> bool {
+    let mut object = Object::edit(object);
+    let mut metadata = object.metadata();
+    let current = metadata.view().deletion_grace_period_seconds().unwrap_or(0);
+    if grace >= current {
+        return false;
+    }
+    if let Some(Ok(deadline)) = metadata
+        .view()
+        .deletion_timestamp()
+        .map(str::parse::<jiff::Timestamp>)
+    {
+        let began = deadline.as_second() - current.min(MAX_GRACE_SECONDS);
+        let ends = (began + grace.min(MAX_GRACE_SECONDS)).max(now.as_second());
+        if let Ok(ends) = jiff::Timestamp::from_second(ends) {
+            metadata.set(ObjectMeta::DELETION_TIMESTAMP, rfc3339(ends));
         }
-        tree::set(&mut new, &["metadata", "deletionGracePeriodSeconds"], grace);
     }
-    let remaining = if shortened { grace } else { current };
-    let waits = style == DeleteStyle::Pod && remaining > 0;
-    if !has_finalizers && !waits {
-        return DeletionOutcome::Remove(new);
-    }
-    if shortened || finalizers_changed {
-        DeletionOutcome::Update(new)
-    } else {
-        DeletionOutcome::AlreadyDeleting
-    }
+    metadata.set(ObjectMeta::DELETION_GRACE_PERIOD_SECONDS, grace);
+    true
 }
 
 fn mark(object: &mut Value, now: jiff::Timestamp, grace: i64) {
     let ends = jiff::Timestamp::from_second(now.as_second() + grace.min(MAX_GRACE_SECONDS)).unwrap_or(now);
-    tree::set(object, &["metadata", "deletionTimestamp"], rfc3339(ends));
-    tree::set(object, &["metadata", "deletionGracePeriodSeconds"], grace);
+    let mut object = Object::edit(object);
+    let mut metadata = object.metadata();
+    metadata.set(ObjectMeta::DELETION_TIMESTAMP, rfc3339(ends));
+    metadata.set(ObjectMeta::DELETION_GRACE_PERIOD_SECONDS, grace);
     // Upstream increments the generation on deletion, for resources that have one.
-    if let Some(generation) =
-        tree::int(object, &["metadata", "generation"]).filter(|generation| *generation > 0)
-    {
-        tree::set(object, &["metadata", "generation"], generation.saturating_add(1));
+    let generation = metadata.view().generation();
+    if generation > 0 {
+        metadata.set(ObjectMeta::GENERATION, generation.saturating_add(1));
     }
 }
 
@@ -143,25 +137,18 @@ pub fn rfc3339(time: jiff::Timestamp) -> String {
 }
 
 /// Returns the grace period of the request, or else the pod's own. It is zero for unscheduled and finished pods.
-fn pod_grace(pod: &Value, options: &DeleteOptions) -> i64 {
-    let mut grace = options
-        .grace_period_seconds
-        .or_else(|| tree::int(pod, &["spec", "terminationGracePeriodSeconds"]))
-        .unwrap_or(30);
-    if grace < 0 {
-        grace = 1;
+fn pod_grace(pod: Pod<'_>, options: &DeleteOptions) -> i64 {
+    if pod.spec().node_name().is_empty() || matches!(pod.status().phase(), "Failed" | "Succeeded") {
+        return 0;
     }
-    let unscheduled = tree::text(pod, &["spec", "nodeName"]).is_empty();
-    let ended = matches!(tree::text(pod, &["status", "phase"]), "Failed" | "Succeeded");
-    if unscheduled || ended { 0 } else { grace }
+    let own = pod.spec().termination_grace_period_seconds();
+    let grace = options.grace_period_seconds.or(own).unwrap_or(30);
+    if grace < 0 { 1 } else { grace }
 }
 
 fn set_propagation_finalizers(object: &mut Value, resource: &Resource, options: &DeleteOptions) -> bool {
-    let has = |name: &str| {
-        tree::list(object, &["metadata", "finalizers"])
-            .iter()
-            .any(|known| known == name)
-    };
+    let before = Object::new(object).metadata().finalizers();
+    let has = |name| before.contains(name);
     let orphan = match (options.orphan_dependents, options.propagation_policy) {
         (Some(orphan), _) => orphan,
         (None, Some(policy)) => policy == PropagationPolicy::Orphan,
@@ -176,26 +163,17 @@ fn set_propagation_finalizers(object: &mut Value, resource: &Resource, options: 
         (None, Some(policy)) => policy == PropagationPolicy::Foreground,
         (None, None) => has(FOREGROUND_FINALIZER),
     };
-    let before = tree::list(object, &["metadata", "finalizers"]).to_vec();
-    let mut after: Vec<Value> = before
-        .iter()
-        .filter(|name| **name != ORPHAN_FINALIZER && **name != FOREGROUND_FINALIZER)
-        .cloned()
-        .collect();
-    if orphan {
-        after.push(json!(ORPHAN_FINALIZER));
-    }
-    if foreground {
-        after.push(json!(FOREGROUND_FINALIZER));
-    }
-    let same = before.len() == after.len() && before.iter().all(|name| after.contains(name));
-    if same {
+    let mut after = before.to_vec();
+    after.retain(|name| ![ORPHAN_FINALIZER, FOREGROUND_FINALIZER].contains(name));
+    after.extend(orphan.then_some(ORPHAN_FINALIZER));
+    after.extend(foreground.then_some(FOREGROUND_FINALIZER));
+    if before.len() == after.len() && before.iter().all(|name| after.contains(&name)) {
         return false;
     }
-    if after.is_empty() {
-        tree::remove(object, &["metadata", "finalizers"]);
-    } else {
-        tree::set(object, &["metadata", "finalizers"], after);
+    let after = (!after.is_empty()).then(|| Value::from(after));
+    match after {
+        Some(after) => Object::edit(object).metadata().set(ObjectMeta::FINALIZERS, after),
+        None => drop(Object::edit(object).metadata().remove(ObjectMeta::FINALIZERS)),
     }
     true
 }
@@ -229,14 +207,13 @@ fn check_preconditions(object: &Value, resource: &Resource, options: &DeleteOpti
 
 /// Whether a terminating object has no finalizers or grace period left after an update, and must be removed now.
 pub fn is_released(object: &Value, resource: &Resource) -> bool {
-    if tree::at(object, &["metadata", "deletionTimestamp"]).is_none()
-        || !tree::list(object, &["metadata", "finalizers"]).is_empty()
-    {
+    let metadata = Object::new(object).metadata();
+    if metadata.deletion_timestamp().is_none() || has_finalizers(object) {
         return false;
     }
     match resource.strategy.delete_style() {
-        DeleteStyle::Namespace => tree::list(object, &["spec", "finalizers"]).is_empty(),
-        _ => tree::int(object, &["metadata", "deletionGracePeriodSeconds"]).unwrap_or(0) == 0,
+        style @ DeleteStyle::Namespace => !has_contents(object, style),
+        _ => metadata.deletion_grace_period_seconds().unwrap_or(0) == 0,
     }
 }
 
@@ -244,6 +221,7 @@ pub fn is_released(object: &Value, resource: &Resource) -> bool {
 mod tests {
     use super::*;
     use crate::registry::test_resource;
+    use serde_json::json;
 
     fn now() -> jiff::Timestamp {
         "2026-01-01T00:00:00Z".parse().unwrap()

@@ -3,6 +3,9 @@
 //! The grammar follows `apimachinery/pkg/fields/selector.go`; which fields a resource has follows the label
 //! conversion functions of each group (`pkg/apis/*/v1/conversion.go`, 1.36).
 
+use kubeview::View;
+use kubeview::batch_v1::Job;
+use kubeview::core_v1::{Event, Node, Pod, ReplicationController};
 use serde_json::Value;
 
 use crate::status::ApiError;
@@ -44,16 +47,29 @@ impl FieldSelector {
     }
 }
 
+/// A field selector is malformed. The messages are upstream's.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum ParseError {
+    #[error("invalid selector: '{selector}'; can't understand '{term}'")]
+    NoOperator { selector: String, term: String },
+    #[error("invalid field selector: invalid escape sequence: \\{0}")]
+    InvalidEscape(String),
+    #[error("invalid field selector: unescaped character in value: {0}")]
+    Unescaped(char),
+}
+
 /// # Errors
-/// Returns upstream's message for a 400 response if the selector is malformed.
-pub fn parse(text: &str) -> Result<FieldSelector, String> {
+/// Fails if the selector is malformed.
+pub fn parse(text: &str) -> Result<FieldSelector, ParseError> {
     let mut requirements = Vec::new();
     for term in split_terms(text) {
         if term.is_empty() {
             continue;
         }
-        let (field, negated, value) = split_term(term)
-            .ok_or_else(|| format!("invalid selector: '{text}'; can't understand '{term}'"))?;
+        let (field, negated, value) = split_term(term).ok_or_else(|| ParseError::NoOperator {
+            selector: text.to_owned(),
+            term: term.to_owned(),
+        })?;
         let value = unescape(value)?;
         requirements.push(FieldRequirement {
             field: field.to_owned(),
@@ -95,21 +111,16 @@ fn split_term(term: &str) -> Option<(&str, bool, &str)> {
     None
 }
 
-fn unescape(value: &str) -> Result<String, String> {
+fn unescape(value: &str) -> Result<String, ParseError> {
     let mut text = String::with_capacity(value.len());
     let mut chars = value.chars();
     while let Some(c) = chars.next() {
         match c {
             '\\' => match chars.next() {
                 Some(c @ ('\\' | ',' | '=')) => text.push(c),
-                Some(c) => return Err(format!("invalid field selector: invalid escape sequence: \\{c}")),
-                None => return Err("invalid field selector: invalid escape sequence: \\".to_owned()),
+                other => return Err(ParseError::InvalidEscape(other.into_iter().collect())),
             },
-            ',' | '=' => {
-                return Err(format!(
-                    "invalid field selector: unescaped character in value: {c}"
-                ));
-            }
+            ',' | '=' => return Err(ParseError::Unescaped(c)),
             c => text.push(c),
         }
     }
@@ -240,22 +251,17 @@ impl FieldRule {
             "metadata.name" => return tree::name(object).to_owned(),
             "metadata.namespace" => return tree::namespace(object).to_owned(),
             // Upstream exposes the first pod IP as both `status.podIP` and `status.podIPs`.
-            "status.podIPs" => return tree::text(object, &["status", "podIP"]).to_owned(),
-            "status.successful" => return number(object, &["status", "succeeded"]),
-            "status.replicas" => return number(object, &["status", "replicas"]),
+            "status.podIPs" => return Pod::new(object).status().pod_ip().to_owned(),
+            "status.successful" => return Job::new(object).status().succeeded().to_string(),
+            "status.replicas" => return ReplicationController::new(object).status().replicas().to_string(),
             "source" => {
-                let source = tree::text(object, &["source", "component"]);
-                let source = if source.is_empty() {
-                    tree::text(object, &["reportingComponent"])
-                } else {
-                    source
+                return match Event::new(object).source().component() {
+                    "" => Event::new(object).reporting_component().to_owned(),
+                    component => component.to_owned(),
                 };
-                return source.to_owned();
             }
-            "spec.unschedulable" | "spec.hostNetwork" => {
-                let path: Vec<&str> = field.split('.').collect();
-                return tree::flag(object, &path).to_string();
-            }
+            "spec.unschedulable" => return Node::new(object).spec().unschedulable().to_string(),
+            "spec.hostNetwork" => return Pod::new(object).spec().host_network().to_string(),
             _ => {}
         }
         let Some((_, path)) = self.extra.iter().find(|(known, _)| known == field) else {
@@ -269,10 +275,6 @@ impl FieldRule {
             _ => String::new(),
         }
     }
-}
-
-fn number(object: &Value, path: &[&str]) -> String {
-    tree::int(object, path).unwrap_or(0).to_string()
 }
 
 #[cfg(test)]
@@ -292,7 +294,12 @@ mod tests {
         assert!(!matches("spec.nodeName=m"));
         assert!(matches("metadata.name==a"));
         assert!(matches("spec.hostNetwork=false"));
-        assert!(parse("a").unwrap_err().contains("can't understand 'a'"));
+        assert!(
+            parse("a")
+                .unwrap_err()
+                .to_string()
+                .contains("can't understand 'a'")
+        );
         assert_eq!(parse(r"a=b\,c").unwrap().exact("a"), Some("b,c"));
 
         let refused = rule.check(&parse("foo=bar").unwrap()).unwrap_err();

@@ -101,19 +101,22 @@ fn decode_protobuf(body: &[u8], target: Target<'_>) -> Result<Decoded, ApiError>
 /// Normalizes the object, and reports the parser's `problems` according to `fieldValidation`.
 fn finish(mut value: Value, problems: &[String], target: Target<'_>) -> Result<Decoded, ApiError> {
     if let Some(schema) = target.schema {
-        normalize(&mut value, schema).map_err(|e| cannot_be_handled(target.kind, &e.to_string()))?;
+        normalize(&mut value, schema).map_err(|e| cannot_be_handled(target.kind, e))?;
     }
     let warnings =
-        report_problems(problems, target.validation).map_err(|why| cannot_be_handled(target.kind, &why))?;
+        report_problems(problems, target.validation).map_err(|why| cannot_be_handled(target.kind, why))?;
     Ok(Decoded { value, warnings })
 }
 
+/// An object has unknown or duplicate fields, and field validation is strict.
+#[derive(Debug, thiserror::Error)]
+#[error("strict decoding error: {}", .0.join(", "))]
+pub struct StrictError(Vec<String>);
+
 /// Turns unknown and duplicate fields into warnings or an error, according to `validation`.
-pub fn report_problems(problems: &[String], validation: FieldValidation) -> Result<Vec<String>, String> {
+pub fn report_problems(problems: &[String], validation: FieldValidation) -> Result<Vec<String>, StrictError> {
     match validation {
-        FieldValidation::Strict if !problems.is_empty() => {
-            Err(format!("strict decoding error: {}", problems.join(", ")))
-        }
+        FieldValidation::Strict if !problems.is_empty() => Err(StrictError(problems.to_vec())),
         FieldValidation::Warn => Ok(problems.iter().flat_map(|problem| warnings(problem)).collect()),
         _ => Ok(Vec::new()),
     }
@@ -159,7 +162,7 @@ fn complete_kind(value: &mut Value, expected: &GroupVersionKind) -> Result<(), A
     Ok(())
 }
 
-fn cannot_be_handled(kind: &GroupVersionKind, why: &str) -> ApiError {
+fn cannot_be_handled(kind: &GroupVersionKind, why: impl std::fmt::Display) -> ApiError {
     ApiError::bad_request(format!(
         "{} in version {} cannot be handled as a {}: {why}",
         kind.kind,

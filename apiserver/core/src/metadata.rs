@@ -5,7 +5,9 @@
 
 mod validation;
 
-use serde_json::{Value, json};
+use kubeview::meta_v1::{ManagedFieldsEntry, ObjectMeta};
+use kubeview::{Object, View};
+use serde_json::Value;
 
 use crate::field_error::ErrorList;
 use crate::resource::Resource;
@@ -38,30 +40,31 @@ pub fn begin_create(
     creation: &Creation<'_>,
 ) -> Result<(), ApiError> {
     check_namespace(object, resource, creation.namespace)?;
-    let metadata = tree::ensure_map(object, &["metadata"]);
+    let mut edit = Object::edit(object);
+    let mut metadata = edit.metadata();
     for field in [
-        "deletionTimestamp",
-        "deletionGracePeriodSeconds",
-        "selfLink",
-        "resourceVersion",
-        "generation",
+        ObjectMeta::DELETION_TIMESTAMP,
+        ObjectMeta::DELETION_GRACE_PERIOD_SECONDS,
+        ObjectMeta::SELF_LINK,
+        ObjectMeta::RESOURCE_VERSION,
+        ObjectMeta::GENERATION,
     ] {
         metadata.remove(field);
     }
-    metadata.insert("uid".to_owned(), json!(creation.uid));
-    metadata.insert("creationTimestamp".to_owned(), json!(creation.now));
+    metadata.set(ObjectMeta::UID, creation.uid);
+    metadata.set(ObjectMeta::CREATION_TIMESTAMP, creation.now);
     generate_name(object, creation.random);
     Ok(())
 }
 
 /// Sets the name from `generateName` if there is no name. Returns whether it did.
 pub fn generate_name(object: &mut Value, random: [u8; 5]) -> bool {
-    let base = tree::text(object, &["metadata", "generateName"]);
+    let base = Object::new(object).metadata().generate_name();
     if base.is_empty() || !tree::name(object).is_empty() {
         return false;
     }
     let name = names::generate(base, random);
-    tree::set(object, &["metadata", "name"], name);
+    Object::edit(object).metadata().set(ObjectMeta::NAME, name);
     true
 }
 
@@ -70,7 +73,7 @@ pub fn generate_name(object: &mut Value, random: [u8; 5]) -> bool {
 /// # Errors
 /// Returns 400 if the object names another namespace.
 pub fn check_namespace(object: &mut Value, resource: &Resource, namespace: &str) -> Result<(), ApiError> {
-    let given = tree::namespace(object).to_owned();
+    let given = tree::namespace(object);
     if !resource.namespaced {
         // As in upstream, a namespace on a cluster-scoped object is left for validation, which rejects it with 422.
         return Ok(());
@@ -80,7 +83,9 @@ pub fn check_namespace(object: &mut Value, resource: &Resource, namespace: &str)
             "the namespace of the provided object does not match the namespace sent on the request",
         ));
     }
-    tree::set(object, &["metadata", "namespace"], namespace);
+    Object::edit(object)
+        .metadata()
+        .set(ObjectMeta::NAMESPACE, namespace);
     Ok(())
 }
 
@@ -103,7 +108,7 @@ pub fn fail_if_any(object: &Value, resource: &Resource, errors: ErrorList) -> Re
         return Ok(());
     }
     let name = match tree::name(object) {
-        "" => tree::text(object, &["metadata", "generateName"]),
+        "" => Object::new(object).metadata().generate_name(),
         name => name,
     };
     Err(ApiError::invalid(
@@ -132,7 +137,7 @@ pub fn begin_update(new: &mut Value, old: &Value, resource: &Resource) -> Result
         )));
     }
     let group_resource = resource.group_resource();
-    let uid = tree::uid(new).to_owned();
+    let uid = tree::uid(new);
     if !uid.is_empty() && uid != tree::uid(old) {
         return Err(ApiError::conflict(
             &group_resource,
@@ -158,17 +163,19 @@ pub fn begin_update(new: &mut Value, old: &Value, resource: &Resource) -> Result
     } else if version != tree::resource_version(old) {
         return Err(ApiError::modified(&group_resource, &name));
     }
+    let mut new = Object::edit(new);
+    let mut metadata = new.metadata();
     for field in [
-        "uid",
-        "creationTimestamp",
-        "deletionTimestamp",
-        "deletionGracePeriodSeconds",
-        "generation",
+        ObjectMeta::UID,
+        ObjectMeta::CREATION_TIMESTAMP,
+        ObjectMeta::DELETION_TIMESTAMP,
+        ObjectMeta::DELETION_GRACE_PERIOD_SECONDS,
+        ObjectMeta::GENERATION,
+        ObjectMeta::GENERATE_NAME,
     ] {
-        tree::restore(new, old, &["metadata", field]);
+        metadata.copy_from(Object::new(old).metadata(), field);
     }
-    tree::remove(new, &["metadata", "selfLink"]);
-    tree::restore(new, old, &["metadata", "generateName"]);
+    metadata.remove(ObjectMeta::SELF_LINK);
     Ok(())
 }
 
@@ -197,16 +204,16 @@ pub fn validate_change(
 
 /// Sets `metadata.generation` at creation.
 pub fn first_generation(object: &mut Value) {
-    tree::set(object, &["metadata", "generation"], 1);
+    Object::edit(object).metadata().set(ObjectMeta::GENERATION, 1);
 }
 
 /// Adds one to the generation if `changed`.
 pub fn count_generation(new: &mut Value, old: &Value, changed: bool) {
-    let generation = tree::int(old, &["metadata", "generation"]).unwrap_or(0);
-    if changed {
-        tree::set(new, &["metadata", "generation"], generation + 1);
-    } else if generation > 0 {
-        tree::set(new, &["metadata", "generation"], generation);
+    let generation = Object::new(old).metadata().generation() + i64::from(changed);
+    if changed || generation > 0 {
+        Object::edit(new)
+            .metadata()
+            .set(ObjectMeta::GENERATION, generation);
     }
 }
 
@@ -214,9 +221,10 @@ pub fn count_generation(new: &mut Value, old: &Value, changed: bool) {
 pub fn is_same(new: &Value, old: &Value) -> bool {
     let strip = |object: &Value| {
         let mut object = object.clone();
-        tree::remove(&mut object, &["metadata", "resourceVersion"]);
-        for entry in tree::list_mut(&mut object, &["metadata", "managedFields"]) {
-            tree::remove(entry, &["time"]);
+        let mut edit = Object::edit(&mut object);
+        edit.metadata().remove(ObjectMeta::RESOURCE_VERSION);
+        for mut entry in edit.metadata().managed_fields() {
+            entry.remove(ManagedFieldsEntry::TIME);
         }
         object
     };

@@ -2,6 +2,8 @@
 //!
 //! Follows `apimachinery/pkg/apis/meta/{v1,internalversion}/validation/validation.go` (1.36).
 
+use kubeview::View;
+use kubeview::meta_v1::{DeleteOptions as Body, Preconditions};
 use serde_json::{Value, json};
 
 use crate::field_error::{ErrorList, FieldError, FieldPath};
@@ -9,7 +11,6 @@ use crate::field_selector::{self, FieldSelector};
 use crate::label_selector::{self, LabelSelector};
 use crate::request_info::{query_pairs, truthy};
 use crate::status::ApiError;
-use crate::tree;
 
 /// The `resourceVersionMatch` option of a list request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -296,27 +297,23 @@ impl DeleteOptions {
         let mut policy = String::new();
         let mut dry_run = Vec::new();
         if let Some(body) = body.filter(|body| !body.is_null()) {
-            let kind = tree::text(body, &["kind"]);
+            let body = Body::new(body);
+            let kind = body.kind();
             if !kind.is_empty() && kind != "DeleteOptions" {
                 return Err(ApiError::bad_request(format!(
                     "decoded object cannot be converted to DeleteOptions: unexpected kind {kind:?}"
                 )));
             }
-            options.grace_period_seconds = tree::int(body, &["gracePeriodSeconds"]);
-            options.orphan_dependents = tree::at(body, &["orphanDependents"]).and_then(Value::as_bool);
-            options.ignore_read_errors = tree::flag(body, &[IGNORE_READ_ERRORS]);
-            policy = tree::text(body, &["propagationPolicy"]).to_owned();
-            dry_run = tree::list(body, &["dryRun"])
-                .iter()
-                .map(|value| value.as_str().unwrap_or("").to_owned())
-                .collect();
-            let precondition = |field| {
-                tree::at(body, &["preconditions", field])
-                    .and_then(Value::as_str)
-                    .map(str::to_owned)
-            };
-            options.precondition_uid = precondition("uid");
-            options.precondition_resource_version = precondition("resourceVersion");
+            // The body's types aren't checked, and a grace period that isn't a number must not read as zero.
+            options.grace_period_seconds = body.get(Body::GRACE_PERIOD_SECONDS).and_then(Value::as_i64);
+            options.orphan_dependents = body.get(Body::ORPHAN_DEPENDENTS).and_then(Value::as_bool);
+            options.ignore_read_errors =
+                body.ignore_store_read_error_with_cluster_breaking_potential() == Some(true);
+            policy = body.propagation_policy().unwrap_or_default().to_owned();
+            dry_run = body.dry_run().iter().map(str::to_owned).collect();
+            let precondition = |field| Some(body.preconditions().get(field)?.as_str()?.to_owned());
+            options.precondition_uid = precondition(Preconditions::UID);
+            options.precondition_resource_version = precondition(Preconditions::RESOURCE_VERSION);
         } else {
             for (key, value) in query_pairs(query) {
                 match key.as_str() {

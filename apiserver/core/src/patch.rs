@@ -109,7 +109,8 @@ pub fn patch(
     if let Some(schema) = target.schema {
         normalize(&mut patched, schema).map_err(|e| not_valid(&shown, &e.to_string()))?;
     }
-    let warnings = report_problems(&problems, target.validation).map_err(|why| not_valid(&shown, &why))?;
+    let warnings =
+        report_problems(&problems, target.validation).map_err(|why| not_valid(&shown, &why.to_string()))?;
     Ok(Decoded {
         value: patched,
         warnings,

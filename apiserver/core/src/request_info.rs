@@ -34,6 +34,11 @@ pub struct RequestInfo {
     pub below_namespace: bool,
 }
 
+/// The path of a request ends where a resource must follow.
+#[derive(Debug, thiserror::Error)]
+#[error("unable to determine kind and namespace from url, {0}")]
+pub struct MissingResource(String);
+
 const LIST_PARAMETERS: [&str; 4] = ["command", "dryRun", "exclude", "ports"];
 const NAMESPACE_SUBRESOURCES: [&str; 2] = ["status", "finalize"];
 
@@ -41,8 +46,8 @@ impl RequestInfo {
     /// Parses a request. `query` is the raw query string without `?`, and may be empty.
     ///
     /// # Errors
-    /// Returns the message for a 400 response if `/watch` or `/proxy` isn't followed by a resource.
-    pub fn read(method: &str, path: &str, query: &str) -> Result<Self, String> {
+    /// Fails if `/watch` or `/proxy` isn't followed by a resource.
+    pub fn read(method: &str, path: &str, query: &str) -> Result<Self, MissingResource> {
         let mut info = Self {
             path: path.to_owned(),
             verb: method.to_ascii_lowercase(),
@@ -68,7 +73,7 @@ impl RequestInfo {
 
         if matches!(parts[0].as_str(), "proxy" | "watch") {
             if parts.len() < 2 {
-                return Err(format!("unable to determine kind and namespace from url, {path}"));
+                return Err(MissingResource(path.to_owned()));
             }
             info.deprecated_watch = parts[0] == "watch";
             info.verb = parts[0].clone();

@@ -260,8 +260,8 @@ impl ApiError {
         Self::new(401, Reason::Unauthorized, "Unauthorized")
     }
 
-    pub fn bad_request(message: impl Into<String>) -> Self {
-        Self::new(400, Reason::BadRequest, message)
+    pub fn bad_request(message: impl fmt::Display) -> Self {
+        Self::new(400, Reason::BadRequest, message.to_string())
     }
 
     pub fn gone(message: impl Into<String>) -> Self {

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use jiff::{SignedDuration, Timestamp};
+use kubeview::{Object, View};
 use serde_json::{Value, json};
 
 use crate::tree;
@@ -133,7 +134,7 @@ impl Reading {
         if !tree::namespace(of).is_empty() {
             metadata["namespace"] = tree::namespace(of).into();
         }
-        if let Some(labels) = tree::at(of, &["metadata", "labels"]) {
+        if let Some(labels) = Object::new(of).metadata().labels().raw() {
             metadata["labels"] = labels.clone();
         }
         json!({"kind": kind, "apiVersion": format!("{GROUP}/{VERSION}"), "metadata": metadata, "timestamp": at,

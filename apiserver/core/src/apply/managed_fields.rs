@@ -4,11 +4,12 @@
 
 use std::collections::BTreeMap;
 
+use kubeview::meta_v1::ObjectMeta;
+use kubeview::{Object, View};
 use serde_json::{Map, Value};
 
 use super::Writer;
 use super::field_set::FieldSet;
-use crate::tree;
 
 /// Update managers beyond this number are merged into one entry (`DefaultMaxUpdateManagers`).
 const MAX_UPDATE_MANAGERS: usize = 10;
@@ -67,54 +68,54 @@ pub(super) struct ManagedFields {
     pub entries: BTreeMap<ManagerKey, ManagerEntry>,
 }
 
+/// The reason why an entry of `managedFields` can't be parsed. The messages are upstream's.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum InvalidEntry {
+    #[error("operation must be `Apply` or `Update`")]
+    Operation,
+    #[error("apiVersion must not be empty")]
+    NoApiVersion,
+    #[error("missing fieldsType in managed fields entry {0}")]
+    NoFieldsType(usize),
+    #[error("invalid fieldsType {1:?} in managed fields entry {0}")]
+    FieldsType(usize, String),
+    #[error("error decoding set of managed fields entry {0}")]
+    Fields(usize),
+}
+
 impl ManagedFields {
     pub(super) fn is_empty(&self) -> bool {
         self.entries.is_empty()
     }
 
     /// Parses the object's `metadata.managedFields`.
-    pub(super) fn read(object: &Value) -> Result<Self, String> {
+    pub(super) fn read(object: &Value) -> Result<Self, InvalidEntry> {
         let mut managed = Self::default();
-        for (i, entry) in tree::list(object, &["metadata", "managedFields"])
-            .iter()
-            .enumerate()
-        {
-            let text = |field: &str| tree::text(entry, &[field]).to_owned();
-            let operation = text("operation");
-            if !["Apply", "Update"].contains(&operation.as_str()) {
-                return Err("operation must be `Apply` or `Update`".to_owned());
+        for (i, entry) in Object::new(object).metadata().managed_fields().iter().enumerate() {
+            let version_in_key = match entry.operation() {
+                "Apply" => "",
+                "Update" => entry.api_version(),
+                _ => return Err(InvalidEntry::Operation),
+            };
+            if entry.api_version().is_empty() {
+                return Err(InvalidEntry::NoApiVersion);
             }
-            let api_version = text("apiVersion");
-            if api_version.is_empty() {
-                return Err("apiVersion must not be empty".to_owned());
-            }
-            match text("fieldsType").as_str() {
+            match entry.fields_type() {
                 "FieldsV1" => {}
-                "" => return Err(format!("missing fieldsType in managed fields entry {i}")),
-                other => {
-                    return Err(format!(
-                        "invalid fieldsType {other:?} in managed fields entry {i}"
-                    ));
-                }
+                "" => return Err(InvalidEntry::NoFieldsType(i)),
+                other => return Err(InvalidEntry::FieldsType(i, other.to_owned())),
             }
-            let set = match entry.get("fieldsV1") {
-                None | Some(Value::Null) => FieldSet::default(),
-                Some(fields) => FieldSet::from_value(fields)
-                    .ok_or_else(|| format!("error decoding set of managed fields entry {i}"))?,
+            let set = match entry.fields_v1() {
+                None => FieldSet::default(),
+                Some(fields) => FieldSet::from_value(fields).ok_or(InvalidEntry::Fields(i))?,
             };
             let key = ManagerKey {
-                manager: text("manager"),
-                api_version: if operation == "Apply" {
-                    String::new()
-                } else {
-                    api_version.clone()
-                },
-                operation,
-                subresource: text("subresource"),
+                manager: entry.manager().to_owned(),
+                operation: entry.operation().to_owned(),
+                api_version: version_in_key.to_owned(),
+                subresource: entry.subresource().to_owned(),
             };
-            let time = tree::at(entry, &["time"])
-                .and_then(Value::as_str)
-                .map(str::to_owned);
+            let (api_version, time) = (entry.api_version().to_owned(), entry.time().map(str::to_owned));
             managed.entries.insert(
                 key,
                 ManagerEntry {
@@ -130,7 +131,7 @@ impl ManagedFields {
     /// Writes the entries to `metadata.managedFields`: `Apply` entries first, then sorted by time and name.
     pub(super) fn write(&self, object: &mut Value) {
         if self.entries.is_empty() {
-            tree::remove(object, &["metadata", "managedFields"]);
+            super::take_managed_fields(object);
             return;
         }
         let mut entries: Vec<(&ManagerKey, &ManagerEntry)> = self.entries.iter().collect();
@@ -146,7 +147,9 @@ impl ManagedFields {
             .into_iter()
             .map(|(key, owned)| entry(key, owned))
             .collect();
-        tree::set(object, &["metadata", "managedFields"], list);
+        Object::edit(object)
+            .metadata()
+            .set(ObjectMeta::MANAGED_FIELDS, list);
     }
 
     /// Sets an entry's timestamp if the object changed or the entry is new.

@@ -99,18 +99,37 @@ fn any(schema: Schema<'_>, kind: AnyKind) -> Node<'static> {
     }
 }
 
+/// The reason why an item of a set or a keyed list can't be identified.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum InvalidItem {
+    #[error("associative list without keys has an element that's a map type")]
+    MapInSet,
+    #[error("not supported: associative list with lists as elements")]
+    ListInSet,
+    #[error("associative list without keys has an element that's an explicit null")]
+    NullInSet,
+    #[error("associative list with keys may not have {0}")]
+    NotAMap(&'static str),
+    #[error(
+        "associative list with keys has an element that omits all key fields {0:?} (and doesn't have default \
+         values for any key fields)"
+    )]
+    NoKeys(Vec<Name>),
+}
+
+/// A configuration doesn't match its schema. The message is upstream's, and begins with the field's path.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct SchemaMismatch(String);
+
 impl ListRule<'_> {
     /// Returns the path element that identifies a list item.
-    pub(super) fn element(&self, item: &Value) -> Result<PathElement, String> {
+    pub(super) fn element(&self, item: &Value) -> Result<PathElement, InvalidItem> {
         if self.keys.is_empty() {
             return match item {
-                Value::Object(_) => {
-                    Err("associative list without keys has an element that's a map type".into())
-                }
-                Value::Array(_) => Err("not supported: associative list with lists as elements".into()),
-                Value::Null => {
-                    Err("associative list without keys has an element that's an explicit null".into())
-                }
+                Value::Object(_) => Err(InvalidItem::MapInSet),
+                Value::Array(_) => Err(InvalidItem::ListInSet),
+                Value::Null => Err(InvalidItem::NullInSet),
                 scalar => Ok(PathElement::Value(scalar.to_string())),
             };
         }
@@ -120,7 +139,7 @@ impl ListRule<'_> {
             } else {
                 "non-map elements"
             };
-            return Err(format!("associative list with keys may not have {what}"));
+            return Err(InvalidItem::NotAMap(what));
         };
         let mut found: BTreeMap<&str, &Value> = BTreeMap::new();
         for key in self.keys {
@@ -130,11 +149,7 @@ impl ListRule<'_> {
             }
         }
         if found.is_empty() {
-            return Err(format!(
-                "associative list with keys has an element that omits all key fields {:?} (and doesn't have default \
-                 values for any key fields)",
-                self.keys
-            ));
+            return Err(InvalidItem::NoKeys(self.keys.to_vec()));
         }
         let object: serde_json::Map<String, Value> = found
             .into_iter()
@@ -191,9 +206,13 @@ fn collect(value: &Value, node: Node<'_>, path: &mut Vec<PathElement>, set: &mut
 }
 
 /// Checks a configuration for unknown fields, wrong types and duplicate list items, as `ObjectToTyped` does.
-pub(super) fn check(value: &Value, schema: Schema<'_>, path: &mut String) -> Result<(), String> {
-    let wrong =
-        |path: &str, expected: &str| Err(format!("{path}: expected {expected}, got {}", go_value(value)));
+pub(super) fn check(value: &Value, schema: Schema<'_>, path: &mut String) -> Result<(), SchemaMismatch> {
+    let wrong = |path: &str, expected: &str| {
+        Err(SchemaMismatch(format!(
+            "{path}: expected {expected}, got {}",
+            go_value(value)
+        )))
+    };
     let length = path.len();
     match (schema.shape(), value) {
         (_, Value::Null) | (Shape::Any(_), _) => Ok(()),
@@ -203,7 +222,7 @@ pub(super) fn check(value: &Value, schema: Schema<'_>, path: &mut String) -> Res
                 match object.field(key) {
                     Some((_, schema)) => check(below, schema, path)?,
                     None if object.def.preserve_unknown => {}
-                    None => return Err(format!("{path}: field not declared in schema")),
+                    None => return Err(SchemaMismatch(format!("{path}: field not declared in schema"))),
                 }
                 path.truncate(length);
             }
@@ -228,10 +247,12 @@ pub(super) fn check(value: &Value, schema: Schema<'_>, path: &mut String) -> Res
                     ListKind::Atomic => PathElement::Index(i as i64),
                     _ => rule
                         .element(below)
-                        .map_err(|why| format!("{path}: element {i}: {why}"))?,
+                        .map_err(|why| SchemaMismatch(format!("{path}: element {i}: {why}")))?,
                 };
                 if !seen.insert(shown.clone()) {
-                    return Err(format!("{path}: duplicate entries for key {shown}"));
+                    return Err(SchemaMismatch(format!(
+                        "{path}: duplicate entries for key {shown}"
+                    )));
                 }
                 path.push_str(&shown.to_string());
                 check(below, item, path)?;

@@ -5,6 +5,8 @@
 
 use crate::field_error::{FieldError, FieldPath};
 use crate::tree;
+use kubeview::View;
+use kubeview::resource_v1::{AllocatedDeviceStatus, ResourceClaim, ResourceClaimStatus as Status};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -32,11 +34,14 @@ pub struct ClaimPermission<'a> {
 
 impl<'a> ClaimStatusChange<'a> {
     pub fn required_permissions(self) -> Vec<ClaimPermission<'a>> {
-        let (new, old) = (&self.new["status"], &self.old["status"]);
-        let changes = |field: &str| !tree::same(new.get(field), old.get(field));
-        let allocated = |status: &Value| !status["allocation"].is_null();
+        let (new, old) = (
+            ResourceClaim::new(self.new).status(),
+            ResourceClaim::new(self.old).status(),
+        );
+        let changes = |field| !tree::same(new.get(field), old.get(field));
+        let allocated = |status: Status<'_>| status.allocation().is_set();
         let mut permissions = Vec::new();
-        if allocated(new) != allocated(old) || changes("allocation") || changes("reservedFor") {
+        if allocated(new) != allocated(old) || changes(Status::ALLOCATION) || changes(Status::RESERVED_FOR) {
             permissions.push(self.binding());
         }
         // When the claim is deallocated, the drivers' device statuses can be removed without their permissions.
@@ -86,36 +91,32 @@ impl<'a> ClaimStatusChange<'a> {
 }
 
 /// Returns the drivers whose entries in `status.devices` were added, changed or removed.
-fn changed_drivers<'a>(new: &'a Value, old: &'a Value) -> BTreeSet<&'a str> {
-    let key =
-        |entry: &'a Value| ["driver", "pool", "device", "shareID"].map(|field| tree::text(entry, &[field]));
-    let before = tree::list(old, &["devices"]).iter();
-    let mut before: BTreeMap<_, _> = before.map(|entry| (key(entry), entry)).collect();
-    let mut changed: Vec<&Value> = tree::list(new, &["devices"]).iter().collect();
-    changed.retain(|&entry| !tree::same(before.remove(&key(entry)), Some(entry)));
+fn changed_drivers<'a>(new: Status<'a>, old: Status<'a>) -> BTreeSet<&'a str> {
+    let key = |entry: AllocatedDeviceStatus<'a>| {
+        [
+            entry.driver(),
+            entry.pool(),
+            entry.device(),
+            entry.share_id().unwrap_or_default(),
+        ]
+    };
+    let mut before: BTreeMap<_, _> = old.devices().iter().map(|entry| (key(entry), entry)).collect();
+    let mut changed = new.devices().to_vec();
+    changed.retain(|&entry| !tree::same(before.remove(&key(entry)).and_then(View::raw), entry.raw()));
     changed.extend(before.into_values());
-    changed
-        .into_iter()
-        .map(|entry| tree::text(entry, &["driver"]))
-        .collect()
+    changed.into_iter().map(AllocatedDeviceStatus::driver).collect()
 }
 
 /// Returns the node name if the claim's allocation selects exactly one node by name.
 fn allocated_node(claim: &Value) -> Option<&str> {
-    let [term] = tree::list(
-        claim,
-        &["status", "allocation", "nodeSelector", "nodeSelectorTerms"],
-    ) else {
+    let allocation = ResourceClaim::new(claim).status().allocation();
+    let [term] = allocation.node_selector().node_selector_terms().to_vec()[..] else {
         return None;
     };
-    let ([], [field]) = (
-        tree::list(term, &["matchExpressions"]),
-        tree::list(term, &["matchFields"]),
-    ) else {
+    let [field] = term.match_fields().to_vec()[..] else {
         return None;
     };
-    match tree::list(field, &["values"]) {
-        [name] if field["key"] == "metadata.name" && field["operator"] == "In" => name.as_str(),
-        _ => None,
-    }
+    let is_by_name = field.key() == "metadata.name" && field.operator() == "In";
+    let is_one_node = is_by_name && field.values().len() == 1 && term.match_expressions().is_empty();
+    field.values().first().filter(|_| is_one_node)
 }

@@ -41,21 +41,28 @@ impl NodeAuthorizer {
         };
         match outcome {
             Some(Ok(())) => Decision::Allow(String::new()),
-            Some(Err(reason)) => Decision::NoOpinion(reason),
+            Some(Err(NotAllowed(reason))) => Decision::NoOpinion(reason),
             None if self.rules.iter().any(|rule| rule.allows(attributes)) => Decision::Allow(String::new()),
             None => Decision::NoOpinion(String::new()),
         }
     }
 }
 
+/// The reason why a node may not make a request, in upstream's words.
+struct NotAllowed(String);
+
+fn not_allowed(reason: impl Into<String>) -> Result<(), NotAllowed> {
+    Err(NotAllowed(reason.into()))
+}
+
 /// Authorizes access to resources that have node-specific rules. Returns `None` for all other resources.
-fn guarded(node: &str, a: &Attributes<'_>, graph: &NodeGraph) -> Option<Result<(), String>> {
+fn guarded(node: &str, a: &Attributes<'_>, graph: &NodeGraph) -> Option<Result<(), NotAllowed>> {
     let outcome = match (a.api_group, a.resource) {
         ("", "secrets") => readable(node, a, graph.pods_use_secret(node, a.namespace, a.name)),
         ("", "configmaps") => readable(node, a, graph.pods_use_config_map(node, a.namespace, a.name)),
         ("", "persistentvolumeclaims") if a.subresource == "status" => match a.verb {
             "update" | "patch" => related(node, a, graph.pods_use_claim(node, a.namespace, a.name)),
-            _ => Err("can only update or patch the status of this type".to_owned()),
+            _ => not_allowed("can only update or patch the status of this type"),
         },
         ("", "persistentvolumeclaims") => gettable(node, a, graph.pods_use_claim(node, a.namespace, a.name)),
         ("", "persistentvolumes") => gettable(node, a, graph.pods_use_volume(node, a.name)),
@@ -74,83 +81,83 @@ fn guarded(node: &str, a: &Attributes<'_>, graph: &NodeGraph) -> Option<Result<(
     Some(outcome)
 }
 
-fn related(node: &str, a: &Attributes<'_>, found: bool) -> Result<(), String> {
+fn related(node: &str, a: &Attributes<'_>, found: bool) -> Result<(), NotAllowed> {
     if a.name.is_empty() {
-        return Err("No Object name found".to_owned());
+        return not_allowed("No Object name found");
     }
     if found {
         return Ok(());
     }
-    Err(format!(
+    not_allowed(format!(
         "no relationship found between node '{node}' and this object"
     ))
 }
 
-fn readable(node: &str, a: &Attributes<'_>, found: bool) -> Result<(), String> {
+fn readable(node: &str, a: &Attributes<'_>, found: bool) -> Result<(), NotAllowed> {
     if !matches!(a.verb, "get" | "list" | "watch") {
-        return Err("can only read resources of this type".to_owned());
+        return not_allowed("can only read resources of this type");
     }
     if !a.subresource.is_empty() {
-        return Err("cannot read subresource".to_owned());
+        return not_allowed("cannot read subresource");
     }
     if a.namespace.is_empty() {
-        return Err("can only read namespaced object of this type".to_owned());
+        return not_allowed("can only read namespaced object of this type");
     }
     related(node, a, found)
 }
 
-fn gettable(node: &str, a: &Attributes<'_>, found: bool) -> Result<(), String> {
+fn gettable(node: &str, a: &Attributes<'_>, found: bool) -> Result<(), NotAllowed> {
     if a.verb != "get" {
-        return Err("can only get individual resources of this type".to_owned());
+        return not_allowed("can only get individual resources of this type");
     }
     if !a.subresource.is_empty() {
-        return Err("cannot get subresource".to_owned());
+        return not_allowed("cannot get subresource");
     }
     related(node, a, found)
 }
 
-fn token(node: &str, a: &Attributes<'_>, graph: &NodeGraph) -> Result<(), String> {
+fn token(node: &str, a: &Attributes<'_>, graph: &NodeGraph) -> Result<(), NotAllowed> {
     match (a.verb, a.subresource) {
         ("create", "token") => related(node, a, graph.pods_use_account(node, a.namespace, a.name)),
         ("get", "") => related(node, a, graph.pods_use_account(node, a.namespace, a.name)),
-        _ => Err("can only create tokens for individual service accounts".to_owned()),
+        _ => not_allowed("can only create tokens for individual service accounts"),
     }
 }
 
-fn lease(node: &str, a: &Attributes<'_>) -> Result<(), String> {
+fn lease(node: &str, a: &Attributes<'_>) -> Result<(), NotAllowed> {
     if !matches!(a.verb, "get" | "create" | "update" | "patch" | "delete") {
-        return Err("can only get, create, update, patch, or delete a node lease".to_owned());
+        return not_allowed("can only get, create, update, patch, or delete a node lease");
     }
     if a.namespace != NODE_LEASE_NAMESPACE {
-        return Err(format!(
+        return not_allowed(format!(
             "can only access leases in the \"{NODE_LEASE_NAMESPACE}\" system namespace"
         ));
     }
     // A create has no name yet; admission checks the one in the body.
     if a.verb != "create" && a.name != node {
-        return Err("can only access node lease with the same name as the requesting node".to_owned());
+        return not_allowed("can only access node lease with the same name as the requesting node");
     }
     Ok(())
 }
 
-fn own_object(node: &str, a: &Attributes<'_>, kind: &str) -> Result<(), String> {
+fn own_object(node: &str, a: &Attributes<'_>, kind: &str) -> Result<(), NotAllowed> {
     if !matches!(a.verb, "get" | "create" | "update" | "patch" | "delete") {
-        return Err(format!("can only get, create, update, patch, or delete a {kind}"));
+        return not_allowed(format!("can only get, create, update, patch, or delete a {kind}"));
     }
     if !a.subresource.is_empty() {
-        return Err(format!("cannot authorize {kind} subresources"));
+        return not_allowed(format!("cannot authorize {kind} subresources"));
     }
     if a.verb != "create" && a.name != node {
-        return Err(format!(
+        return not_allowed(format!(
             "can only access {kind} with the same name as the requesting node"
         ));
     }
     Ok(())
 }
 
-fn slices(node: &str, a: &Attributes<'_>, graph: &NodeGraph) -> Result<(), String> {
+fn slices(node: &str, a: &Attributes<'_>, graph: &NodeGraph) -> Result<(), NotAllowed> {
     if !a.subresource.is_empty() {
-        return Err("cannot authorize ResourceSlice subresources".to_owned());
+        return not_allowed("cannot authorize ResourceSlice subresources");
     }
     let selects_own = a
         .field_equals
@@ -161,21 +168,19 @@ fn slices(node: &str, a: &Attributes<'_>, graph: &NodeGraph) -> Result<(), Strin
         "create" => Ok(()),
         "get" | "update" | "patch" | "delete" => related(node, a, graph.has_slice(node, a.name)),
         "list" | "watch" | "deletecollection" if selects_own => Ok(()),
-        _ => {
-            Err("can only list/watch/deletecollection resourceslices with nodeName field selector".to_owned())
-        }
+        _ => not_allowed("can only list/watch/deletecollection resourceslices with nodeName field selector"),
     }
 }
 
-fn node_object(node: &str, a: &Attributes<'_>) -> Result<(), String> {
+fn node_object(node: &str, a: &Attributes<'_>) -> Result<(), NotAllowed> {
     match (a.subresource, a.verb) {
         ("", "create") => Ok(()),
         ("", "get" | "list" | "watch") | ("" | "status", "update" | "patch") if a.name == node => Ok(()),
-        _ => Err(format!("node '{node}' cannot read or write this node")),
+        _ => not_allowed(format!("node '{node}' cannot read or write this node")),
     }
 }
 
-fn pod(node: &str, a: &Attributes<'_>, graph: &NodeGraph) -> Result<(), String> {
+fn pod(node: &str, a: &Attributes<'_>, graph: &NodeGraph) -> Result<(), NotAllowed> {
     let selects_own = a
         .field_equals
         .iter()
@@ -186,7 +191,7 @@ fn pod(node: &str, a: &Attributes<'_>, graph: &NodeGraph) -> Result<(), String> 
         ("", "list" | "watch") => related(node, a, graph.runs_pod(node, a.namespace, a.name)),
         // NodeRestriction admission checks that a new pod is a mirror pod, and that other pods belong to this node.
         ("", "create" | "delete") | ("status", "update" | "patch") | ("eviction", "create") => Ok(()),
-        _ => Err(format!("node '{node}' cannot {} {}", a.verb, a.full_resource())),
+        _ => not_allowed(format!("node '{node}' cannot {} {}", a.verb, a.full_resource())),
     }
 }
 

@@ -8,6 +8,8 @@ pub use rule::{Rule, RuleSet, rules_of};
 
 use super::{Attributes, Decision, Subject};
 use crate::tree;
+use kubeview::View;
+use kubeview::rbac_v1::RoleBinding;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -131,15 +133,16 @@ impl RbacIndex {
 
 impl Binding {
     fn read(object: &Value) -> Self {
-        let subjects = tree::list(object, &["subjects"])
+        let subjects = RoleBinding::new(object)
+            .subjects()
             .iter()
             .filter_map(|subject| {
-                let name = tree::text(subject, &["name"]).to_owned();
-                match tree::text(subject, &["kind"]) {
+                let name = subject.name().to_owned();
+                match subject.kind() {
                     "User" => Some(BindingSubject::User(name)),
                     "Group" => Some(BindingSubject::Group(name)),
                     "ServiceAccount" => {
-                        let namespace = tree::text(subject, &["namespace"]).to_owned();
+                        let namespace = subject.namespace().to_owned();
                         Some(BindingSubject::ServiceAccount { namespace, name })
                     }
                     _ => None,
@@ -173,8 +176,9 @@ impl Binding {
 impl RoleRef {
     /// The `roleRef` of a binding.
     pub fn read(binding: &Value) -> Self {
-        let name = tree::text(binding, &["roleRef", "name"]).to_owned();
-        match tree::text(binding, &["roleRef", "kind"]) {
+        let role = RoleBinding::new(binding).role_ref();
+        let name = role.name().to_owned();
+        match role.kind() {
             "Role" => Self::Role(name),
             _ => Self::ClusterRole(name),
         }

@@ -3,6 +3,12 @@
 
 use std::collections::BTreeSet;
 
+use kubeview::apiextensions_v1::{
+    CustomResourceDefinition as Crd, CustomResourceDefinitionCondition as Condition,
+    CustomResourceDefinitionNames as Names, CustomResourceDefinitionStatus as Status,
+};
+use kubeview::meta_v1::ObjectMeta;
+use kubeview::{Object, View};
 use serde_json::{Value, json};
 
 use crate::field_error::{aggregate, quote};
@@ -23,46 +29,46 @@ pub struct Claimed {
 /// Updates a CRD's status: accepts the names that are free, and marks the CRD as established once all are accepted. The
 /// function is idempotent. `now` is in RFC 3339 format.
 pub fn settle(crd: &mut Value, claimed: &Claimed, now: &str) {
-    let null = Value::Null;
-    let requested = crd.pointer("/spec/names").unwrap_or(&null).clone();
-    let accepted = crd
-        .pointer("/status/acceptedNames")
-        .cloned()
-        .unwrap_or_else(|| json!({}));
-    let mut names = accepted.clone();
+    let (requested, accepted) = (
+        Crd::new(crd).spec().names(),
+        Crd::new(crd).status().accepted_names(),
+    );
+    let mut result = accepted.raw().cloned().unwrap_or_default();
+    let mut names = Names::edit(&mut result);
     let mut conflict: Option<(&str, String)> = None;
     let single = [
-        ("plural", "PluralConflict", &claimed.resources),
-        ("singular", "SingularConflict", &claimed.resources),
-        ("kind", "KindConflict", &claimed.kinds),
-        ("listKind", "ListKindConflict", &claimed.kinds),
+        (Names::PLURAL, "PluralConflict", &claimed.resources),
+        (Names::SINGULAR, "SingularConflict", &claimed.resources),
+        (Names::KIND, "KindConflict", &claimed.kinds),
+        (Names::LIST_KIND, "ListKindConflict", &claimed.kinds),
     ];
     for (field, reason, used) in single {
-        let wanted = tree::text(&requested, &[field]);
-        if wanted == tree::text(&accepted, &[field]) || !used.contains(wanted) {
-            tree::set(&mut names, &[field], wanted);
+        let wanted: &str = requested.get_as(field);
+        if wanted == accepted.get_as::<&str>(field) || !used.contains(wanted) {
+            names.set(field, wanted);
         } else {
             conflict = Some((reason, in_use(wanted)));
         }
     }
-    let taken: Vec<String> = tree::list(&requested, &["shortNames"])
+    let is_taken = |name: &&str| !accepted.short_names().contains(name) && claimed.resources.contains(*name);
+    let taken: Vec<String> = requested
+        .short_names()
         .iter()
-        .filter(|name| !tree::list(&accepted, &["shortNames"]).contains(name))
-        .filter_map(Value::as_str)
-        .filter(|name| claimed.resources.contains(*name))
+        .filter(is_taken)
         .map(in_use)
         .collect();
     if taken.is_empty() {
-        tree::restore(&mut names, &requested, &["shortNames"]);
+        names.copy_from(requested, Names::SHORT_NAMES);
     } else {
         conflict = Some(("ShortNamesConflict", aggregate(&taken)));
     }
-    tree::restore(&mut names, &requested, &["categories"]);
-    tree::set(crd, &["status", "acceptedNames"], names);
+    names.copy_from(requested, Names::CATEGORIES);
+    names.ensure();
+    Crd::edit(crd).status().set(Status::ACCEPTED_NAMES, result);
     match conflict {
         Some((reason, message)) => {
             set_condition(crd, "NamesAccepted", "False", reason, &message, now);
-            if condition(crd, "Established").is_none() {
+            if !condition(crd, "Established").is_set() {
                 let message = "not all names are accepted";
                 set_condition(crd, "Established", "False", "NotAccepted", message, now);
             }
@@ -70,7 +76,7 @@ pub fn settle(crd: &mut Value, claimed: &Claimed, now: &str) {
         None => {
             let message = "no conflicts found";
             set_condition(crd, "NamesAccepted", "True", "NoConflicts", message, now);
-            if condition(crd, "Established").is_none_or(|status| status != "True") {
+            if condition(crd, "Established").status() != "True" {
                 let message = "the initial names have been accepted";
                 set_condition(crd, "Established", "True", "InitialNamesAccepted", message, now);
             }
@@ -92,7 +98,7 @@ pub(super) fn is_protected(group: &str) -> bool {
 }
 
 fn approval(crd: &mut Value, now: &str) {
-    if !is_protected(tree::text(crd, &["spec", "group"])) {
+    if !is_protected(Crd::new(crd).spec().group()) {
         return;
     }
     let annotation = tree::annotation(crd, APPROVAL).unwrap_or_default().to_owned();
@@ -112,39 +118,39 @@ fn approval(crd: &mut Value, now: &str) {
     set_condition(crd, kind, status, reason, &message, now);
 }
 
-fn condition<'a>(crd: &'a Value, kind: &str) -> Option<&'a str> {
-    tree::list(crd, &["status", "conditions"])
-        .iter()
-        .find(|condition| tree::text(condition, &["type"]) == kind)
-        .map(|condition| tree::text(condition, &["status"]))
+fn condition<'a>(crd: &'a Value, kind: &str) -> Condition<'a> {
+    let mut conditions = Crd::new(crd).status().conditions().iter();
+    conditions
+        .find(|condition| condition.type_() == kind)
+        .unwrap_or_default()
 }
 
-/// Sets a status condition. `lastTransitionTime` changes only if the status does.
+/// Sets a status condition of a CRD or an APIService. `lastTransitionTime` changes only if the status does.
 pub fn set_condition(crd: &mut Value, kind: &str, status: &str, reason: &str, message: &str, now: &str) {
-    let mut conditions = tree::list(crd, &["status", "conditions"]).to_vec();
-    let known = conditions
-        .iter()
-        .position(|condition| tree::text(condition, &["type"]) == kind);
-    let since = known
-        .map(|at| &conditions[at])
-        .filter(|condition| tree::text(condition, &["status"]) == status)
-        .map(|condition| tree::text(condition, &["lastTransitionTime"]).to_owned())
-        .unwrap_or_else(|| now.to_owned());
+    let old = Some(condition(crd, kind)).filter(|old| old.status() == status);
+    let since = old.and_then(Condition::last_transition_time).unwrap_or(now);
     let new = json!({"type": kind, "status": status, "lastTransitionTime": since, "reason": reason,
         "message": message});
-    match known {
-        Some(at) => conditions[at] = new,
+    let mut crd = Crd::edit(crd);
+    let mut status = crd.status();
+    let conditions = status.list_mut(Status::CONDITIONS);
+    match conditions
+        .iter_mut()
+        .find(|known| Condition::new(known).type_() == kind)
+    {
+        Some(known) => *known = new,
         None => conditions.push(new),
     }
-    tree::set(crd, &["status", "conditions"], conditions);
 }
 
 /// Marks a CRD as terminating and adds the cleanup finalizer, so that its custom resources are deleted first.
 pub(super) fn begin_deletion(crd: &mut Value, now: &str) {
-    let mut finalizers = tree::list(crd, &["metadata", "finalizers"]).to_vec();
-    if !finalizers.iter().any(|name| name == CLEANUP_FINALIZER) {
-        finalizers.push(json!(CLEANUP_FINALIZER));
-        tree::set(crd, &["metadata", "finalizers"], finalizers);
+    let mut object = Object::edit(crd);
+    let mut metadata = object.metadata();
+    if !metadata.view().finalizers().contains(CLEANUP_FINALIZER) {
+        metadata
+            .list_mut(ObjectMeta::FINALIZERS)
+            .push(CLEANUP_FINALIZER.into());
     }
     let message = "CustomResourceDefinition marked for deletion; CustomResource deletion will begin soon";
     set_condition(
@@ -159,28 +165,25 @@ pub(super) fn begin_deletion(crd: &mut Value, now: &str) {
 
 /// Removes the cleanup finalizer from a CRD whose custom resources have been deleted.
 pub fn finish_deletion(crd: &mut Value) {
-    let finalizers: Vec<Value> = tree::list(crd, &["metadata", "finalizers"])
-        .iter()
-        .filter(|name| *name != CLEANUP_FINALIZER)
-        .cloned()
-        .collect();
+    let mut crd = Object::edit(crd);
+    let mut metadata = crd.metadata();
+    let finalizers = metadata.list_mut(ObjectMeta::FINALIZERS);
+    finalizers.retain(|name| name != CLEANUP_FINALIZER);
     if finalizers.is_empty() {
-        tree::remove(crd, &["metadata", "finalizers"]);
-    } else {
-        tree::set(crd, &["metadata", "finalizers"], finalizers);
+        metadata.remove(ObjectMeta::FINALIZERS);
     }
 }
 
 /// Adds the current storage version to `status.storedVersions`.
 pub(super) fn remember_storage_version(crd: &mut Value) {
-    let versions = tree::list(crd, &["spec", "versions"]);
-    let Some(storage) = versions.iter().find(|version| tree::flag(version, &["storage"])) else {
-        return;
-    };
-    let name = storage.get("name").cloned().unwrap_or_default();
-    let mut stored = tree::list(crd, &["status", "storedVersions"]).to_vec();
-    if !stored.contains(&name) {
-        stored.push(name);
-        tree::set(crd, &["status", "storedVersions"], stored);
+    let given = Crd::new(crd);
+    if let Some(storage) = given.spec().versions().iter().find(|version| version.storage())
+        && !given.status().stored_versions().contains(storage.name())
+    {
+        let name = storage.name().into();
+        Crd::edit(crd)
+            .status()
+            .list_mut(Status::STORED_VERSIONS)
+            .push(name);
     }
 }

@@ -1,13 +1,14 @@
 //! Compiles and evaluates the CEL validation rules of CRDs, `x-kubernetes-validations`
 //! (`pkg/apiserver/schema/cel/validation.go`, 1.36).
 
-use apiserver_cel::{Decl, Env, Program, Run, Type, Value as CelValue};
+use apiserver_cel::{CompileError, Decl, Env, Program, Run, Type, Value as CelValue};
+use kubeview::View;
+use kubeview::apiextensions_v1::{JSONSchemaProps as Props, ValidationRule};
 use serde_json::Value;
 
-use super::schema::{ListType, Node};
+use super::schema::{ListType, Node, subschema};
 use super::validation::same_item;
 use crate::field_error::{ErrorList, FieldError, FieldPath};
-use crate::tree;
 
 /// The cost limit of all rules for one object (`celconfig.RuntimeCELCostBudget`).
 const BUDGET: u64 = 10_000_000;
@@ -32,7 +33,7 @@ struct Rule {
     reason: String,
     field_path: String,
     /// The compiled rule, or its compile error.
-    program: Result<Program, String>,
+    program: Result<Program, CompileError>,
     /// Whether this is a transition rule, which refers to `oldSelf`.
     is_transition: bool,
     /// Whether the rule is also evaluated when there is no old value (`optionalOldSelf`).
@@ -41,15 +42,15 @@ struct Rule {
 
 impl Rules {
     /// Compiles the rules of `schema`. `resource` is true if the schema describes a whole API object.
-    pub(super) fn compile(schema: &Value, resource: bool) -> Option<Self> {
-        let rules = tree::list(schema, &["x-kubernetes-validations"]);
+    pub(super) fn compile(schema: Props<'_>, resource: bool) -> Option<Self> {
+        let rules = schema.x_kubernetes_validations();
         if rules.is_empty() {
             return None;
         }
-        let decl = Decl::from_schema(schema, "selfType", resource)?;
+        let decl = Decl::from_schema(schema.raw()?, "selfType", resource)?;
         Some(Self {
             rules: rules.iter().map(|rule| compile(rule, &decl)).collect(),
-            is_scalar: !matches!(tree::text(schema, &["type"]), "object" | "array"),
+            is_scalar: !matches!(schema.type_(), "object" | "array"),
             decl,
         })
     }
@@ -65,29 +66,28 @@ fn environment(decl: &Decl, with_old: bool, optional_old: bool) -> Env {
     }
 }
 
-fn compile(rule: &Value, decl: &Decl) -> Rule {
-    let text = |field: &str| tree::text(rule, &[field]).trim().to_owned();
-    let optional_old = tree::flag(rule, &["optionalOldSelf"]);
-    let expression = text("rule");
-    let plain = environment(decl, false, false).compile(&expression);
+fn compile(rule: ValidationRule<'_>, decl: &Decl) -> Rule {
+    let optional_old = rule.optional_old_self() == Some(true);
+    let expression = rule.rule().trim();
+    let plain = environment(decl, false, false).compile(expression);
     let with_old = environment(decl, true, optional_old);
     let (program, is_transition) = match plain {
         Ok(program) => (Ok(program), false),
-        Err(error) => match with_old.compile(&expression) {
+        Err(error) => match with_old.compile(expression) {
             Ok(program) => (Ok(program), true),
-            Err(_) => (Err(format!("compilation failed: {error}")), false),
+            Err(_) => (Err(error), false),
         },
     };
     let message_env = environment(decl, is_transition, optional_old);
-    let message_expression = text("messageExpression");
+    let message_expression = rule.message_expression().trim();
     Rule {
-        message: text("message"),
+        message: rule.message().trim().to_owned(),
         message_expression: (!message_expression.is_empty())
-            .then(|| message_env.compile(&message_expression).ok())
+            .then(|| message_env.compile(message_expression).ok())
             .flatten(),
-        reason: text("reason"),
-        field_path: text("fieldPath").trim_start_matches('.').to_owned(),
-        text: expression,
+        reason: rule.reason().unwrap_or_default().trim().to_owned(),
+        field_path: rule.field_path().trim().trim_start_matches('.').to_owned(),
+        text: expression.to_owned(),
         program,
         is_transition,
         optional_old,
@@ -100,7 +100,7 @@ pub(crate) fn check(schema: &Value, path: &FieldPath) -> ErrorList {
         errors: ErrorList::new(),
         total: 0,
     };
-    check.schema(schema, true, 1, path);
+    check.schema(Props::new(schema), true, 1, path);
     if check.total > TOTAL_COST {
         let why = too_costly(
             "x-kubernetes-validations estimated rule cost total for entire OpenAPIv3 schema",
@@ -140,10 +140,12 @@ struct Check {
 
 impl Check {
     /// Checks the rules of a schema node. `times` is the most occurrences of this node that an object can have.
-    fn schema(&mut self, schema: &Value, resource: bool, times: u64, path: &FieldPath) {
-        let rules = tree::list(schema, &["x-kubernetes-validations"]);
+    fn schema(&mut self, schema: Props<'_>, resource: bool, times: u64, path: &FieldPath) {
+        let rules = schema.x_kubernetes_validations();
         if !rules.is_empty()
-            && let Some(decl) = Decl::from_schema(schema, "selfType", resource)
+            && let Some(decl) = schema
+                .raw()
+                .and_then(|raw| Decl::from_schema(raw, "selfType", resource))
         {
             for (index, rule) in rules.iter().enumerate() {
                 self.rule(
@@ -154,20 +156,22 @@ impl Check {
                 );
             }
         }
-        for (name, property) in tree::map(schema, &["properties"]).into_iter().flatten() {
+        for (name, property) in schema.properties().iter() {
             self.schema(property, false, times, &path.child("properties").key(name));
         }
-        for (field, most) in [("additionalProperties", "maxProperties"), ("items", "maxItems")] {
-            if let Some(below) = tree::at(schema, &[field]).filter(|below| below.is_object()) {
-                let most = schema.get(most).and_then(Value::as_u64).unwrap_or(1).max(1);
+        for (field, most) in [
+            (Props::ADDITIONAL_PROPERTIES, schema.max_properties()),
+            (Props::ITEMS, schema.max_items()),
+        ] {
+            if let Some(below) = subschema(schema, field) {
+                let most = most.unwrap_or(1).max(1).unsigned_abs();
                 self.schema(below, false, times.saturating_mul(most), &path.child(field));
             }
         }
     }
 
-    fn rule(&mut self, rule: &Value, decl: &Decl, times: u64, path: &FieldPath) {
-        let text = tree::text(rule, &["rule"]);
-        let message = tree::text(rule, &["message"]);
+    fn rule(&mut self, rule: ValidationRule<'_>, decl: &Decl, times: u64, path: &FieldPath) {
+        let (text, message) = (rule.rule(), rule.message());
         if text.trim().is_empty() {
             let why = "rule is not specified";
             return self.errors.push(FieldError::required(&path.child("rule"), why));
@@ -186,13 +190,13 @@ impl Check {
         match &compiled.program {
             Err(why) => self.errors.push(FieldError::invalid(
                 &path.child("rule"),
-                rule.clone(),
-                why.as_str(),
+                rule.raw().cloned(),
+                format!("compilation failed: {why}"),
             )),
             Ok(program) if program.ty() != &Type::Bool => {
                 let why = "must evaluate to a bool";
                 self.errors
-                    .push(FieldError::invalid(&path.child("rule"), rule.clone(), why));
+                    .push(FieldError::invalid(&path.child("rule"), rule.raw().cloned(), why));
             }
             Ok(program) => {
                 let cost = env.estimate(program).max.saturating_mul(times);
@@ -203,16 +207,18 @@ impl Check {
                 self.total = self.total.saturating_add(cost);
             }
         }
-        let expression = tree::text(rule, &["messageExpression"]);
+        let expression = rule.message_expression();
         let at = path.child("messageExpression");
         if !expression.is_empty() {
             match env.compile(expression) {
-                Err(error) => self
-                    .errors
-                    .push(FieldError::invalid(&at, rule.clone(), error.to_string())),
+                Err(error) => {
+                    self.errors
+                        .push(FieldError::invalid(&at, rule.raw().cloned(), error.to_string()))
+                }
                 Ok(program) if program.ty() != &Type::String => {
                     let why = "messageExpression must evaluate to a string";
-                    self.errors.push(FieldError::invalid(&at, rule.clone(), why));
+                    self.errors
+                        .push(FieldError::invalid(&at, rule.raw().cloned(), why));
                 }
                 Ok(_) => {}
             }
@@ -280,7 +286,7 @@ impl Evaluator {
     fn rule(&mut self, rules: &Rules, rule: &Rule, new: &Value, old: Option<&Value>, path: &FieldPath) {
         let program = match &rule.program {
             Ok(program) => program,
-            Err(why) => return self.fail(path, format!("rule compile error: {why}")),
+            Err(why) => return self.fail(path, format!("rule compile error: compilation failed: {why}")),
         };
         if rule.is_transition && old.is_none() && !rule.optional_old {
             return;

@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
+use kubeview::apiextensions_v1::JSONSchemaProps as Props;
+use kubeview::{Field, List, View};
 use regex::Regex;
 use serde_json::Value;
 
 use super::rules::Rules;
-use crate::tree;
 
 /// The schema of one value.
 #[derive(Debug, Default)]
@@ -90,6 +91,7 @@ impl Pattern {
 impl Node {
     /// Compiles an `openAPIV3Schema`.
     pub(super) fn compile(schema: &Value) -> Self {
+        let schema = Props::new(schema);
         let mut node = Compiler::default().node(schema);
         // Rules at the root can also access `apiVersion`, `kind` and the object's name.
         node.rules = Rules::compile(schema, true).map(Box::new);
@@ -116,36 +118,30 @@ struct Compiler {
 }
 
 impl Compiler {
-    fn node(&mut self, schema: &Value) -> Node {
-        let flag = |name: &str| tree::flag(schema, &[name]);
-        let properties: Vec<(String, Node)> = tree::map(schema, &["properties"])
-            .into_iter()
-            .flatten()
-            .map(|(name, property)| (name.clone(), self.node(property)))
-            .collect();
-        let mut properties = properties;
-        properties.sort_by(|(a, _), (b, _)| a.cmp(b));
-        let mut below_schema = |field: &str| {
-            tree::at(schema, &[field])
-                .filter(|value| value.is_object())
-                .map(|value| Box::new(self.node(value)))
-        };
-        let (additional, items) = (below_schema("additionalProperties"), below_schema("items"));
-        let list = match tree::text(schema, &["x-kubernetes-list-type"]) {
-            "set" => ListType::Set,
-            "map" => ListType::Map(texts(schema, "x-kubernetes-list-map-keys")),
+    fn node(&mut self, schema: Props<'_>) -> Node {
+        let properties = schema.properties().iter();
+        let properties = properties.map(|(name, property)| (name.to_owned(), self.node(property)));
+        let properties = properties.collect();
+        let mut below_schema = |field| Some(Box::new(self.node(subschema(schema, field)?)));
+        let (additional, items) = (
+            below_schema(Props::ADDITIONAL_PROPERTIES),
+            below_schema(Props::ITEMS),
+        );
+        let list = match schema.x_kubernetes_list_type() {
+            Some("set") => ListType::Set,
+            Some("map") => ListType::Map(texts(schema.x_kubernetes_list_map_keys())),
             _ => ListType::Atomic,
         };
         let mut node = Node {
-            types: if flag("x-kubernetes-int-or-string") {
+            types: if schema.x_kubernetes_int_or_string() {
                 &["integer", "string"]
             } else {
-                types(tree::text(schema, &["type"]))
+                types(schema.type_())
             },
-            format: tree::text(schema, &["format"]).to_owned(),
-            nullable: flag("nullable"),
-            embedded: flag("x-kubernetes-embedded-resource"),
-            default: schema.get("default").filter(|value| !value.is_null()).cloned(),
+            format: schema.format().to_owned(),
+            nullable: schema.nullable(),
+            embedded: schema.x_kubernetes_embedded_resource(),
+            default: schema.get(Props::DEFAULT).cloned(),
             properties,
             additional,
             items,
@@ -176,37 +172,35 @@ impl Compiler {
         node
     }
 
-    fn checks(&mut self, schema: &Value) -> Option<Box<Checks>> {
-        const KEYWORDS: [&str; 19] = [
-            "enum",
-            "maximum",
-            "exclusiveMaximum",
-            "minimum",
-            "exclusiveMinimum",
-            "multipleOf",
-            "maxLength",
-            "minLength",
-            "pattern",
-            "maxItems",
-            "minItems",
-            "uniqueItems",
-            "maxProperties",
-            "minProperties",
-            "required",
-            "allOf",
-            "anyOf",
-            "oneOf",
-            "not",
+    fn checks(&mut self, schema: Props<'_>) -> Option<Box<Checks>> {
+        const KEYWORDS: [Field<Props>; 19] = [
+            Props::ENUM,
+            Props::MAXIMUM,
+            Props::EXCLUSIVE_MAXIMUM,
+            Props::MINIMUM,
+            Props::EXCLUSIVE_MINIMUM,
+            Props::MULTIPLE_OF,
+            Props::MAX_LENGTH,
+            Props::MIN_LENGTH,
+            Props::PATTERN,
+            Props::MAX_ITEMS,
+            Props::MIN_ITEMS,
+            Props::UNIQUE_ITEMS,
+            Props::MAX_PROPERTIES,
+            Props::MIN_PROPERTIES,
+            Props::REQUIRED,
+            Props::ALL_OF,
+            Props::ANY_OF,
+            Props::ONE_OF,
+            Props::NOT,
         ];
-        if !KEYWORDS.iter().any(|keyword| schema.get(*keyword).is_some()) {
+        if !KEYWORDS.into_iter().any(|keyword| schema.has(keyword)) {
             return None;
         }
-        let number = |name: &str| schema.get(name).and_then(Value::as_f64);
-        let size = |name: &str| {
-            let number = schema.get(name).and_then(Value::as_u64)?;
-            usize::try_from(number).ok()
-        };
-        let pattern = tree::text(schema, &["pattern"]);
+        // Decoding doesn't check the types below `items`, so a limit that isn't a number must not read as zero.
+        let number = |field| schema.get(field)?.as_f64();
+        let size = |field| usize::try_from(schema.get(field)?.as_u64()?).ok();
+        let pattern = schema.pattern();
         let pattern = (!pattern.is_empty()).then(|| {
             let known = self.patterns.entry(pattern.to_owned()).or_insert_with(|| {
                 Arc::new(Pattern {
@@ -216,39 +210,36 @@ impl Compiler {
             });
             Arc::clone(known)
         });
-        let mut alternatives = |name: &str| -> Vec<Node> {
-            tree::list(schema, &[name])
-                .iter()
-                .map(|alternative| self.node(alternative))
-                .collect()
-        };
-        let (all_of, any_of, one_of) = (
-            alternatives("allOf"),
-            alternatives("anyOf"),
-            alternatives("oneOf"),
-        );
         Some(Box::new(Checks {
-            one_of_values: tree::list(schema, &["enum"]).to_vec(),
-            maximum: number("maximum"),
-            exclusive_maximum: tree::flag(schema, &["exclusiveMaximum"]),
-            minimum: number("minimum"),
-            exclusive_minimum: tree::flag(schema, &["exclusiveMinimum"]),
-            multiple_of: number("multipleOf"),
-            max_length: size("maxLength"),
-            min_length: size("minLength"),
+            one_of_values: schema.enum_().as_slice().to_vec(),
+            maximum: number(Props::MAXIMUM),
+            exclusive_maximum: schema.exclusive_maximum(),
+            minimum: number(Props::MINIMUM),
+            exclusive_minimum: schema.exclusive_minimum(),
+            multiple_of: number(Props::MULTIPLE_OF),
+            max_length: size(Props::MAX_LENGTH),
+            min_length: size(Props::MIN_LENGTH),
             pattern,
-            max_items: size("maxItems"),
-            min_items: size("minItems"),
-            unique_items: tree::flag(schema, &["uniqueItems"]),
-            max_properties: size("maxProperties"),
-            min_properties: size("minProperties"),
-            required: texts(schema, "required"),
-            all_of,
-            any_of,
-            one_of,
-            not: tree::at(schema, &["not"]).map(|value| Box::new(self.node(value))),
+            max_items: size(Props::MAX_ITEMS),
+            min_items: size(Props::MIN_ITEMS),
+            unique_items: schema.unique_items(),
+            max_properties: size(Props::MAX_PROPERTIES),
+            min_properties: size(Props::MIN_PROPERTIES),
+            required: texts(schema.required()),
+            all_of: schema.all_of().iter().map(|part| self.node(part)).collect(),
+            any_of: schema.any_of().iter().map(|part| self.node(part)).collect(),
+            one_of: schema.one_of().iter().map(|part| self.node(part)).collect(),
+            not: schema.not().present().map(|part| Box::new(self.node(part))),
         }))
     }
+}
+
+/// Returns the schema in `items` or `additionalProperties`, which may also hold a list or a boolean.
+pub(super) fn subschema<'a>(schema: Props<'a>, field: Field<Props<'a>>) -> Option<Props<'a>> {
+    schema
+        .get(field)
+        .filter(|value| value.is_object())
+        .map(Props::new)
 }
 
 fn types(text: &str) -> &'static [&'static str] {
@@ -263,8 +254,8 @@ fn types(text: &str) -> &'static [&'static str] {
     }
 }
 
-fn texts(schema: &Value, field: &str) -> Vec<String> {
-    tree::list(schema, &[field])
+fn texts(list: List<'_, &str>) -> Vec<String> {
+    list.as_slice()
         .iter()
         .filter_map(|value| value.as_str().map(str::to_owned))
         .collect()

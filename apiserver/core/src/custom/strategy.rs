@@ -3,6 +3,8 @@
 
 use std::sync::Arc;
 
+use kubeview::meta_v1::ObjectMeta;
+use kubeview::{Object, View};
 use serde_json::Value;
 
 use super::conditions::{begin_deletion, remember_storage_version};
@@ -101,17 +103,14 @@ impl Strategy for CustomStrategy {
         if subresource != "status" {
             return self.prepare_for_update(new, old);
         }
-        let status = new.get("status").cloned();
-        let managed = tree::at(new, &["metadata", "managedFields"]).cloned();
-        *new = old.clone();
-        match status {
-            Some(status) => tree::set(new, &["status"], status),
+        let sent = std::mem::replace(new, old.clone());
+        match sent.get("status") {
+            Some(status) => tree::set(new, &["status"], status.clone()),
             None => drop(tree::remove(new, &["status"])),
         }
-        match managed {
-            Some(managed) => tree::set(new, &["metadata", "managedFields"], managed),
-            None => drop(tree::remove(new, &["metadata", "managedFields"])),
-        }
+        Object::edit(new)
+            .metadata()
+            .copy_from(Object::new(&sent).metadata(), ObjectMeta::MANAGED_FIELDS);
     }
 
     fn validate(&self, object: &Value) -> ErrorList {
@@ -148,11 +147,10 @@ impl Strategy for CustomStrategy {
     }
 
     fn warnings(&self, new: &Value, old: Option<&Value>) -> Vec<String> {
-        let finalizers = |object| tree::list(object, &["metadata", "finalizers"]);
-        let before = old.map(finalizers).unwrap_or_default();
-        let added = finalizers(new).iter().filter(|name| !before.contains(name));
-        added
-            .filter_map(Value::as_str)
+        let before = old.map(Object::new).unwrap_or_default().metadata().finalizers();
+        let finalizers = Object::new(new).metadata().finalizers().iter();
+        finalizers
+            .filter(|name| !before.contains(name))
             .flat_map(finalizer_warnings)
             .collect()
     }

@@ -1,54 +1,53 @@
 //! Defaults of jobs (`pkg/apis/batch/v1/defaults.go`, 1.36).
 
+use kubeview::View;
+use kubeview::batch_v1::{CronJob, CronJobSpec, Job, JobSpec, PodFailurePolicyOnPodConditionsPattern};
+use kubeview::meta_v1::ObjectMeta;
 use serde_json::Value;
 
-use super::pod;
-use crate::tree;
+use super::{inherited, pod};
 
 pub(super) fn job(object: &mut Value) {
-    pod::template(object, &["spec", "template"]);
-    let labels = tree::at(object, &["spec", "template", "metadata", "labels"]).cloned();
-    if let Some(labels) = labels.filter(|labels| !tree::is_empty(labels))
-        && tree::at(object, &["metadata", "labels"]).is_none_or(tree::is_empty)
-    {
-        tree::set(object, &["metadata", "labels"], labels);
+    let mut job = Job::edit(object);
+    let labels = job.view().spec().template().metadata().labels();
+    if let Some(labels) = inherited(labels, job.view().metadata().labels()) {
+        job.metadata().set(ObjectMeta::LABELS, labels);
     }
-    let Some(spec) = tree::at_mut(object, &["spec"]) else {
+    let Some(mut spec) = job.spec().present() else {
         return;
     };
-    if tree::at(spec, &["completions"]).is_none() && tree::at(spec, &["parallelism"]).is_none() {
-        tree::set(spec, &["completions"], 1);
+    pod::template(spec.template());
+    if spec.view().parallelism().is_none() {
+        spec.set_default(JobSpec::COMPLETIONS, 1);
+        spec.set(JobSpec::PARALLELISM, 1);
     }
-    tree::set_default(spec, "parallelism", 1);
-    let limit = if tree::at(spec, &["backoffLimitPerIndex"]).is_some() {
-        i32::MAX
-    } else {
-        6
-    };
-    tree::set_default(spec, "backoffLimit", limit);
-    tree::set_default_text(spec, "completionMode", "NonIndexed");
-    tree::set_default(spec, "suspend", false);
-    tree::set_default(spec, "manualSelector", false);
-    let replacement = if tree::at(spec, &["podFailurePolicy"]).is_some() {
+    let is_per_index = spec.view().backoff_limit_per_index().is_some();
+    spec.set_default(JobSpec::BACKOFF_LIMIT, if is_per_index { i32::MAX } else { 6 });
+    spec.set_if_zero(JobSpec::COMPLETION_MODE, "NonIndexed");
+    spec.set_default(JobSpec::SUSPEND, false);
+    spec.set_default(JobSpec::MANUAL_SELECTOR, false);
+    let has_policy = spec.view().pod_failure_policy().is_set();
+    let replacement = if has_policy {
         "Failed"
     } else {
         "TerminatingOrFailed"
     };
-    tree::set_default_text(spec, "podReplacementPolicy", replacement);
-    for rule in tree::list_mut(spec, &["podFailurePolicy", "rules"]) {
-        for condition in tree::list_mut(rule, &["onPodConditions"]) {
-            tree::set_default_text(condition, "status", "True");
+    spec.set_if_zero(JobSpec::POD_REPLACEMENT_POLICY, replacement);
+    for mut rule in spec.pod_failure_policy().rules() {
+        for mut condition in rule.on_pod_conditions() {
+            condition.set_if_zero(PodFailurePolicyOnPodConditionsPattern::STATUS, "True");
         }
     }
 }
 
 pub(super) fn cron_job(object: &mut Value) {
-    pod::template(object, &["spec", "jobTemplate", "spec", "template"]);
-    let Some(spec) = tree::at_mut(object, &["spec"]) else {
+    let mut job = CronJob::edit(object);
+    let Some(mut spec) = job.spec().present() else {
         return;
     };
-    tree::set_default_text(spec, "concurrencyPolicy", "Allow");
-    tree::set_default(spec, "suspend", false);
-    tree::set_default(spec, "successfulJobsHistoryLimit", 3);
-    tree::set_default(spec, "failedJobsHistoryLimit", 1);
+    pod::template(spec.job_template().spec().template());
+    spec.set_if_zero(CronJobSpec::CONCURRENCY_POLICY, "Allow");
+    spec.set_default(CronJobSpec::SUSPEND, false);
+    spec.set_default(CronJobSpec::SUCCESSFUL_JOBS_HISTORY_LIMIT, 3);
+    spec.set_default(CronJobSpec::FAILED_JOBS_HISTORY_LIMIT, 1);
 }

@@ -1,108 +1,121 @@
 //! Defaults of webhook configurations, admission policies, CRDs, APIServices and flow control
 //! (`pkg/apis/admissionregistration/v1/defaults.go` and siblings, 1.36).
 
+use kubeview::admissionregistration_v1::{
+    MatchResources, MutatingWebhook, MutatingWebhookConfiguration, NamedRuleWithOperations, ParamRef,
+    RuleWithOperations, ServiceReference, ValidatingAdmissionPolicy, ValidatingAdmissionPolicyBinding,
+    ValidatingAdmissionPolicySpec,
+};
+use kubeview::apiextensions_v1::{
+    CustomResourceDefinition, CustomResourceDefinitionNames, CustomResourceDefinitionSpec,
+};
+use kubeview::apiregistration_v1::APIService;
+use kubeview::flowcontrol_v1::{
+    ExemptPriorityLevelConfiguration, FlowSchema, FlowSchemaSpec, LimitedPriorityLevelConfiguration,
+    PriorityLevelConfiguration, QueuingConfiguration,
+};
+use kubeview::{Edit, View};
 use serde_json::{Value, json};
 
-use crate::tree;
-
+/// Defaults a kind of `admissionregistration.k8s.io`. The mutating and validating kinds share the fields used here.
 pub(super) fn admission(plural: &str, object: &mut Value) {
     match plural {
         "mutatingwebhookconfigurations" | "validatingwebhookconfigurations" => {
-            for webhook in tree::list_mut(object, &["webhooks"]) {
-                tree::set_default_text(webhook, "failurePolicy", "Fail");
-                tree::set_default(webhook, "timeoutSeconds", 10);
+            for mut webhook in MutatingWebhookConfiguration::edit(object).webhooks() {
+                webhook.set_if_zero(MutatingWebhook::FAILURE_POLICY, "Fail");
+                webhook.set_default(MutatingWebhook::TIMEOUT_SECONDS, 10);
                 if plural.starts_with("mutating") {
-                    tree::set_default_text(webhook, "reinvocationPolicy", "Never");
+                    webhook.set_if_zero(MutatingWebhook::REINVOCATION_POLICY, "Never");
                 }
-                matching(webhook);
-                rules(webhook, "rules");
-                if let Some(service) = tree::at_mut(webhook, &["clientConfig", "service"]) {
-                    tree::set_default(service, "port", 443);
+                for mut rule in webhook.rules() {
+                    rule.set_if_zero(RuleWithOperations::SCOPE, "*");
                 }
+                service_port(webhook.client_config().service());
+                match_resources(webhook.cast());
             }
         }
         "validatingadmissionpolicies" | "mutatingadmissionpolicies" => {
-            let Some(spec) = tree::at_mut(object, &["spec"]) else {
+            let mut policy = ValidatingAdmissionPolicy::edit(object);
+            let Some(mut spec) = policy.spec().present() else {
                 return;
             };
-            tree::set_default_text(spec, "failurePolicy", "Fail");
-            if let Some(constraints) = tree::at_mut(spec, &["matchConstraints"]) {
-                match_resources(constraints);
-            }
+            spec.set_if_zero(ValidatingAdmissionPolicySpec::FAILURE_POLICY, "Fail");
+            match_resources(spec.match_constraints());
         }
         _ => {
-            if let Some(resources) = tree::at_mut(object, &["spec", "matchResources"]) {
-                match_resources(resources);
-            }
-            if let Some(param) = tree::at_mut(object, &["spec", "paramRef"]) {
-                tree::set_default_text(param, "parameterNotFoundAction", "Deny");
+            let mut binding = ValidatingAdmissionPolicyBinding::edit(object);
+            match_resources(binding.spec().match_resources());
+            if let Some(mut param) = binding.spec().param_ref().present() {
+                param.set_if_zero(ParamRef::PARAMETER_NOT_FOUND_ACTION, "Deny");
             }
         }
     }
 }
 
-fn match_resources(resources: &mut Value) {
-    matching(resources);
-    rules(resources, "resourceRules");
-    rules(resources, "excludeResourceRules");
+fn match_resources(resources: Edit<'_, MatchResources<'static>>) {
+    let Some(mut resources) = resources.present() else {
+        return;
+    };
+    resources.set_if_zero(MatchResources::MATCH_POLICY, "Equivalent");
+    resources.namespace_selector().ensure();
+    resources.object_selector().ensure();
+    for mut rule in resources.resource_rules() {
+        rule.set_if_zero(NamedRuleWithOperations::SCOPE, "*");
+    }
+    for mut rule in resources.exclude_resource_rules() {
+        rule.set_if_zero(NamedRuleWithOperations::SCOPE, "*");
+    }
 }
 
-fn matching(holder: &mut Value) {
-    tree::set_default_text(holder, "matchPolicy", "Equivalent");
-    tree::set_default(holder, "namespaceSelector", json!({}));
-    tree::set_default(holder, "objectSelector", json!({}));
-}
-
-fn rules(holder: &mut Value, field: &str) {
-    for rule in tree::list_mut(holder, &[field]) {
-        tree::set_default_text(rule, "scope", "*");
+fn service_port(service: Edit<'_, ServiceReference<'static>>) {
+    if let Some(mut service) = service.present() {
+        service.set_default(ServiceReference::PORT, 443);
     }
 }
 
 pub(super) fn crd(object: &mut Value) {
-    let Some(spec) = tree::at_mut(object, &["spec"]) else {
+    let mut crd = CustomResourceDefinition::edit(object);
+    let Some(mut spec) = crd.spec().present() else {
         return;
     };
-    let kind = tree::text(spec, &["names", "kind"]).to_owned();
-    if let Some(names) = tree::at_mut(spec, &["names"]).filter(|_| !kind.is_empty()) {
-        tree::set_default_text(names, "singular", &kind.to_lowercase());
-        tree::set_default_text(names, "listKind", &format!("{kind}List"));
+    let mut names = spec.names();
+    let kind = names.view().kind().to_owned();
+    if !kind.is_empty() {
+        names.set_if_zero(CustomResourceDefinitionNames::SINGULAR, kind.to_lowercase());
+        names.set_if_zero(CustomResourceDefinitionNames::LIST_KIND, kind + "List");
     }
-    tree::set_default(spec, "conversion", json!({"strategy": "None"}));
-    if let Some(service) = tree::at_mut(spec, &["conversion", "webhook", "clientConfig", "service"]) {
-        tree::set_default(service, "port", 443);
-    }
+    spec.set_default(
+        CustomResourceDefinitionSpec::CONVERSION,
+        json!({"strategy": "None"}),
+    );
+    service_port(spec.conversion().webhook().client_config().service().cast());
 }
 
 pub(super) fn api_service(object: &mut Value) {
-    if let Some(service) = tree::at_mut(object, &["spec", "service"]) {
-        tree::set_default(service, "port", 443);
-    }
+    service_port(APIService::edit(object).spec().service().cast());
 }
 
 pub(super) fn flow_schema(object: &mut Value) {
-    if let Some(spec) = tree::at_mut(object, &["spec"])
-        && tree::int(spec, &["matchingPrecedence"]).unwrap_or(0) == 0
-    {
-        tree::set(spec, &["matchingPrecedence"], 1000);
-    }
+    let mut schema = FlowSchema::edit(object);
+    let Some(mut spec) = schema.spec().present() else {
+        return;
+    };
+    spec.set_if_zero(FlowSchemaSpec::MATCHING_PRECEDENCE, 1000);
 }
 
 pub(super) fn priority_level(object: &mut Value) {
-    if let Some(exempt) = tree::at_mut(object, &["spec", "exempt"]) {
-        tree::set_default(exempt, "nominalConcurrencyShares", 0);
-        tree::set_default(exempt, "lendablePercent", 0);
+    let mut level = PriorityLevelConfiguration::edit(object);
+    if let Some(mut exempt) = level.spec().exempt().present() {
+        exempt.set_default(ExemptPriorityLevelConfiguration::NOMINAL_CONCURRENCY_SHARES, 0);
+        exempt.set_default(ExemptPriorityLevelConfiguration::LENDABLE_PERCENT, 0);
     }
-    let Some(limited) = tree::at_mut(object, &["spec", "limited"]) else {
-        return;
-    };
-    tree::set_default(limited, "nominalConcurrencyShares", 30);
-    tree::set_default(limited, "lendablePercent", 0);
-    if let Some(queuing) = tree::at_mut(limited, &["limitResponse", "queuing"]) {
-        for (field, number) in [("handSize", 8), ("queues", 64), ("queueLengthLimit", 50)] {
-            if tree::int(queuing, &[field]).unwrap_or(0) == 0 {
-                tree::set(queuing, &[field], number);
-            }
+    if let Some(mut limited) = level.spec().limited().present() {
+        limited.set_default(LimitedPriorityLevelConfiguration::NOMINAL_CONCURRENCY_SHARES, 30);
+        limited.set_default(LimitedPriorityLevelConfiguration::LENDABLE_PERCENT, 0);
+        if let Some(mut queuing) = limited.limit_response().queuing().present() {
+            queuing.set_if_zero(QueuingConfiguration::HAND_SIZE, 8);
+            queuing.set_if_zero(QueuingConfiguration::QUEUES, 64);
+            queuing.set_if_zero(QueuingConfiguration::QUEUE_LENGTH_LIMIT, 50);
         }
     }
 }

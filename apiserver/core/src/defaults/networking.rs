@@ -1,31 +1,35 @@
 //! Defaults of network policies and ingress classes (`pkg/apis/networking/v1/defaults.go`, 1.36).
 
-use serde_json::{Value, json};
-
-use crate::tree;
+use kubeview::View;
+use kubeview::networking_v1::{
+    IngressClass, IngressClassParametersReference, NetworkPolicy, NetworkPolicyPort, NetworkPolicySpec,
+};
+use serde_json::Value;
 
 pub(super) fn network_policy(object: &mut Value) {
-    let Some(spec) = tree::at_mut(object, &["spec"]) else {
+    let mut policy = NetworkPolicy::edit(object);
+    let Some(mut spec) = policy.spec().present() else {
         return;
     };
-    for direction in ["ingress", "egress"] {
-        for rule in tree::list_mut(spec, &[direction]) {
-            for port in tree::list_mut(rule, &["ports"]) {
-                tree::set_default_text(port, "protocol", "TCP");
-            }
+    for mut rule in spec.ingress() {
+        for mut port in rule.ports() {
+            port.set_if_zero(NetworkPolicyPort::PROTOCOL, "TCP");
         }
     }
-    if tree::list(spec, &["policyTypes"]).is_empty() {
-        let mut types = vec![json!("Ingress")];
-        if !tree::list(spec, &["egress"]).is_empty() {
-            types.push(json!("Egress"));
+    for mut rule in spec.egress() {
+        for mut port in rule.ports() {
+            port.set_if_zero(NetworkPolicyPort::PROTOCOL, "TCP");
         }
-        tree::set(spec, &["policyTypes"], types);
+    }
+    if spec.view().policy_types().is_empty() {
+        let egress = (!spec.view().egress().is_empty()).then_some("Egress");
+        let types: Value = ["Ingress"].into_iter().chain(egress).collect();
+        spec.set(NetworkPolicySpec::POLICY_TYPES, types);
     }
 }
 
 pub(super) fn ingress_class(object: &mut Value) {
-    if let Some(parameters) = tree::at_mut(object, &["spec", "parameters"]) {
-        tree::set_default_text(parameters, "scope", "Cluster");
+    if let Some(mut parameters) = IngressClass::edit(object).spec().parameters().present() {
+        parameters.set_if_zero(IngressClassParametersReference::SCOPE, "Cluster");
     }
 }

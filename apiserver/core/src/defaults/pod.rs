@@ -1,133 +1,104 @@
 //! Defaults of pods and of everything with a pod template (`pkg/apis/core/v1/defaults.go`, 1.36).
 
-use serde_json::{Value, json};
+use kubeview::core_v1::{
+    Container, ContainerPort, DownwardAPIVolumeFile, EmptyDirVolumeSource, GRPCAction, HTTPGetAction,
+    ImageVolumeSource, ObjectFieldSelector, Pod, PodSpec, PodTemplateSpec, Probe, ResourceFieldSelector,
+    ResourceRequirements, SecretVolumeSource, ServiceAccountTokenProjection, Volume,
+};
+use kubeview::{Edit, View};
+use serde_json::Value;
 
-use super::{canonical_quantities, canonical_quantity};
-use crate::tree;
+use super::{add_missing, canonicalize, storage};
 
-/// Defaults that apply to pods but not to templates.
+/// Defaults a pod, which has more defaults than a template.
 pub(super) fn pod(object: &mut Value) {
-    let Some(spec) = tree::at_mut(object, &["spec"]) else {
+    let mut pod = Pod::edit(object);
+    let Some(mut spec) = pod.spec().present() else {
         return;
     };
-    pod_spec(spec);
-    tree::set_default(spec, "enableServiceLinks", true);
-    for list in ["containers", "initContainers"] {
-        for container in tree::list_mut(spec, &[list]) {
-            requests_from_limits(container);
-        }
-    }
-    if !tree::is_empty(spec.get("resources").unwrap_or(&Value::Null)) {
-        requests_from_limits(spec);
-    }
-    if tree::flag(spec, &["hostNetwork"]) {
-        host_ports(spec);
-    }
-}
-
-/// With `hostNetwork`, the host port is the container port. Not for templates: otherwise, ports that the user never wrote
-/// would remain after `hostNetwork` is turned off.
-fn host_ports(spec: &mut Value) {
-    for list in ["initContainers", "containers"] {
-        for container in tree::list_mut(spec, &[list]) {
-            for port in tree::list_mut(container, &["ports"]) {
-                if tree::int(port, &["hostPort"]).unwrap_or(0) == 0
-                    && let Some(number) = tree::int(port, &["containerPort"])
-                {
-                    tree::set(port, &["hostPort"], number);
-                }
+    pod_spec(&mut spec);
+    spec.set_default(PodSpec::ENABLE_SERVICE_LINKS, true);
+    let host_network = spec.view().host_network();
+    let finish = |mut container: Edit<'_, Container<'static>>| {
+        requests_from_limits(container.resources());
+        // Templates don't get this default. Otherwise, the host ports would remain after `hostNetwork` is turned off.
+        for mut port in container.ports().filter(|_| host_network) {
+            if let Some(number) = port.view().get_as::<Option<i64>>(ContainerPort::CONTAINER_PORT) {
+                port.set_if_zero(ContainerPort::HOST_PORT, number);
             }
         }
-    }
+    };
+    spec.init_containers().for_each(finish);
+    spec.containers().for_each(finish);
+    requests_from_limits(spec.resources());
 }
 
 /// Resources with a limit but without a request get the limit as request.
-fn requests_from_limits(holder: &mut Value) {
-    let limits = tree::map(holder, &["resources", "limits"])
-        .cloned()
-        .unwrap_or_default();
-    if limits.is_empty() {
-        return;
-    }
-    let requests = tree::ensure_map(holder, &["resources", "requests"]);
-    for (name, amount) in limits {
-        requests.entry(name).or_insert(amount);
-    }
+fn requests_from_limits(mut resources: Edit<'_, ResourceRequirements<'static>>) {
+    add_missing(
+        &mut resources,
+        ResourceRequirements::REQUESTS,
+        ResourceRequirements::LIMITS,
+    );
 }
 
-/// Defaults the pod template at `path`.
-pub(super) fn template(object: &mut Value, path: &[&str]) {
-    if let Some(spec) = tree::at_mut(object, path).and_then(|template| template.get_mut("spec")) {
-        pod_spec(spec);
-    }
+pub(super) fn template(mut template: Edit<'_, PodTemplateSpec<'static>>) {
+    let Some(mut spec) = template.spec().present() else {
+        return;
+    };
+    pod_spec(&mut spec);
 }
 
 /// Applies the defaults that pods and pod templates share.
-pub fn pod_spec(spec: &mut Value) {
-    if !spec.is_object() {
-        return;
-    }
-    tree::set_default_text(spec, "dnsPolicy", "ClusterFirst");
-    tree::set_default_text(spec, "restartPolicy", "Always");
-    tree::set_default(spec, "securityContext", json!({}));
-    tree::set_default(spec, "terminationGracePeriodSeconds", 30);
-    tree::set_default_text(spec, "schedulerName", "default-scheduler");
+fn pod_spec(spec: &mut Edit<'_, PodSpec<'static>>) {
+    spec.set_if_zero(PodSpec::DNS_POLICY, "ClusterFirst");
+    spec.set_if_zero(PodSpec::RESTART_POLICY, "Always");
+    spec.security_context().ensure();
+    spec.set_default(PodSpec::TERMINATION_GRACE_PERIOD_SECONDS, 30);
+    spec.set_if_zero(PodSpec::SCHEDULER_NAME, "default-scheduler");
     // `serviceAccount` is a deprecated alias of `serviceAccountName`; set both.
-    let account = [
-        tree::text(spec, &["serviceAccountName"]),
-        tree::text(spec, &["serviceAccount"]),
-    ]
-    .into_iter()
-    .find(|name| !name.is_empty())
-    .map(str::to_owned);
-    if let Some(account) = account {
-        tree::set(spec, &["serviceAccountName"], account.as_str());
-        tree::set(spec, &["serviceAccount"], account);
+    let (name, alias) = (spec.view().service_account_name(), spec.view().service_account());
+    if name != alias {
+        let account = if name.is_empty() { alias } else { name }.to_owned();
+        spec.set(PodSpec::SERVICE_ACCOUNT_NAME, account.as_str());
+        spec.set(PodSpec::SERVICE_ACCOUNT, account);
     }
-    for list in ["initContainers", "containers", "ephemeralContainers"] {
-        for item in tree::list_mut(spec, &[list]) {
-            container(item);
-        }
-    }
-    canonical_quantities(spec, &["resources", "limits"]);
-    canonical_quantities(spec, &["resources", "requests"]);
-    canonical_quantities(spec, &["overhead"]);
-    for item in tree::list_mut(spec, &["volumes"]) {
-        volume(item);
-    }
+    spec.init_containers().for_each(container);
+    spec.containers().for_each(container);
+    spec.ephemeral_containers().map(Edit::cast).for_each(container);
+    resources(spec.resources());
+    canonicalize(spec, &[PodSpec::OVERHEAD]);
+    spec.volumes().for_each(volume);
 }
 
-fn container(container: &mut Value) {
-    if !container.is_object() {
-        return;
+fn resources(mut resources: Edit<'_, ResourceRequirements<'static>>) {
+    canonicalize(
+        &mut resources,
+        &[ResourceRequirements::LIMITS, ResourceRequirements::REQUESTS],
+    );
+}
+
+fn container(mut container: Edit<'_, Container<'static>>) {
+    let policy = pull_policy(container.view().image());
+    container.set_if_zero(Container::IMAGE_PULL_POLICY, policy);
+    container.set_if_zero(Container::TERMINATION_MESSAGE_PATH, "/dev/termination-log");
+    container.set_if_zero(Container::TERMINATION_MESSAGE_POLICY, "File");
+    container.resources().ensure();
+    resources(container.resources());
+    for mut port in container.ports() {
+        port.set_if_zero(ContainerPort::PROTOCOL, "TCP");
     }
-    let policy = pull_policy(tree::text(container, &["image"]));
-    tree::set_default_text(container, "imagePullPolicy", policy);
-    tree::set_default_text(container, "terminationMessagePath", "/dev/termination-log");
-    tree::set_default_text(container, "terminationMessagePolicy", "File");
-    tree::set_default(container, "resources", json!({}));
-    canonical_quantities(container, &["resources", "limits"]);
-    canonical_quantities(container, &["resources", "requests"]);
-    for port in tree::list_mut(container, &["ports"]) {
-        tree::set_default_text(port, "protocol", "TCP");
-    }
-    for variable in tree::list_mut(container, &["env"]) {
-        if let Some(field) = tree::at_mut(variable, &["valueFrom", "fieldRef"]) {
-            tree::set_default_text(field, "apiVersion", "v1");
-        }
-        if let Some(field) = tree::at_mut(variable, &["valueFrom", "resourceFieldRef"]) {
-            divisor(field);
-        }
-    }
-    for name in ["livenessProbe", "readinessProbe", "startupProbe"] {
-        if let Some(item) = tree::at_mut(container, &[name]) {
-            probe(item);
+    for mut variable in container.env() {
+        if variable.view().value_from().is_set() {
+            field_selectors(variable.value_from().cast());
         }
     }
-    for hook in ["postStart", "preStop"] {
-        if let Some(get) = tree::at_mut(container, &["lifecycle", hook, "httpGet"]) {
-            http_get(get);
-        }
+    probe(container.liveness_probe());
+    probe(container.readiness_probe());
+    probe(container.startup_probe());
+    if let Some(mut lifecycle) = container.lifecycle().present() {
+        http_get(lifecycle.post_start().http_get());
+        http_get(lifecycle.pre_stop().http_get());
     }
 }
 
@@ -144,105 +115,70 @@ fn pull_policy(image: &str) -> &'static str {
     }
 }
 
-fn probe(probe: &mut Value) {
-    for (field, number) in [
-        ("timeoutSeconds", 1),
-        ("periodSeconds", 10),
-        ("successThreshold", 1),
-        ("failureThreshold", 3),
-    ] {
-        if tree::int(probe, &[field]).unwrap_or(0) == 0 {
-            tree::set(probe, &[field], number);
-        }
-    }
-    if let Some(get) = tree::at_mut(probe, &["httpGet"]) {
-        http_get(get);
-    }
-    if let Some(grpc) = tree::at_mut(probe, &["grpc"]) {
-        tree::set_default(grpc, "service", "");
+fn probe(probe: Edit<'_, Probe<'static>>) {
+    let Some(mut probe) = probe.present() else {
+        return;
+    };
+    probe.set_if_zero(Probe::TIMEOUT_SECONDS, 1);
+    probe.set_if_zero(Probe::PERIOD_SECONDS, 10);
+    probe.set_if_zero(Probe::SUCCESS_THRESHOLD, 1);
+    probe.set_if_zero(Probe::FAILURE_THRESHOLD, 3);
+    http_get(probe.http_get());
+    if let Some(mut grpc) = probe.grpc().present() {
+        grpc.set_default(GRPCAction::SERVICE, "");
     }
 }
 
-fn http_get(get: &mut Value) {
-    tree::set_default_text(get, "path", "/");
-    tree::set_default_text(get, "scheme", "HTTP");
-}
-
-fn divisor(field: &mut Value) {
-    tree::set_default(field, "divisor", "0");
-    if let Some(value) = field.get_mut("divisor") {
-        canonical_quantity(value);
+fn http_get(get: Edit<'_, HTTPGetAction<'static>>) {
+    if let Some(mut get) = get.present() {
+        get.set_if_zero(HTTPGetAction::PATH, "/");
+        get.set_if_zero(HTTPGetAction::SCHEME, "HTTP");
     }
 }
 
-const FILE_MODE: i32 = 0o644;
+/// Defaults the selectors of a downward API file, or those of an environment variable's source.
+fn field_selectors(mut holder: Edit<'_, DownwardAPIVolumeFile<'static>>) {
+    if let Some(mut field) = holder.field_ref().present() {
+        field.set_if_zero(ObjectFieldSelector::API_VERSION, "v1");
+    }
+    if let Some(mut field) = holder.resource_field_ref().present() {
+        field.set_default(ResourceFieldSelector::DIVISOR, "0");
+        canonicalize(&mut field, &[ResourceFieldSelector::DIVISOR]);
+    }
+}
 
 /// Defaults a pod's volume. A volume without a source becomes an `emptyDir`.
-pub(super) fn volume(volume: &mut Value) {
-    let Some(map) = volume.as_object_mut() else { return };
-    if map
-        .iter()
-        .all(|(field, value)| field == "name" || value.is_null())
+fn volume(mut volume: Edit<'_, Volume<'static>>) {
+    let mut fields = volume.ensure().iter();
+    if fields.all(|(field, value)| field == Volume::NAME.name() || value.is_null()) {
+        volume.empty_dir().ensure();
+    }
+    for source in [
+        Volume::SECRET,
+        Volume::CONFIG_MAP,
+        Volume::DOWNWARD_API,
+        Volume::PROJECTED,
+    ] {
+        if let Some(source) = volume.raw_mut(source) {
+            SecretVolumeSource::edit(source).set_default(SecretVolumeSource::DEFAULT_MODE, 0o644);
+        }
+    }
+    canonicalize(&mut volume.empty_dir(), &[EmptyDirVolumeSource::SIZE_LIMIT]);
+    if let Some(mut ephemeral) = volume.ephemeral().present()
+        && let Some(mut template) = ephemeral.volume_claim_template().present()
     {
-        map.insert("emptyDir".to_owned(), json!({}));
+        storage::claim_spec(template.spec());
     }
-    for source in ["secret", "configMap", "downwardAPI", "projected"] {
-        if let Some(source) = tree::at_mut(volume, &[source]) {
-            tree::set_default(source, "defaultMode", FILE_MODE);
+    if let Some(mut image) = volume.image().present() {
+        let policy = pull_policy(image.view().reference());
+        image.set_if_zero(ImageVolumeSource::PULL_POLICY, policy);
+    }
+    volume.downward_api().items().for_each(field_selectors);
+    for mut source in volume.projected().sources() {
+        if let Some(mut token) = source.service_account_token().present() {
+            token.set_default(ServiceAccountTokenProjection::EXPIRATION_SECONDS, 3600);
         }
+        source.downward_api().items().for_each(field_selectors);
     }
-    if let Some(size) = tree::at_mut(volume, &["emptyDir", "sizeLimit"]) {
-        canonical_quantity(size);
-    }
-    if let Some(host) = tree::at_mut(volume, &["hostPath"]) {
-        tree::set_default(host, "type", "");
-    }
-    if let Some(claim) = tree::at_mut(volume, &["ephemeral", "volumeClaimTemplate", "spec"]) {
-        super::storage::claim_spec(claim);
-    }
-    if let Some(image) = tree::at_mut(volume, &["image"]) {
-        let policy = pull_policy(tree::text(image, &["reference"]));
-        tree::set_default_text(image, "pullPolicy", policy);
-    }
-    downward_items(volume, &["downwardAPI", "items"]);
-    for source in tree::list_mut(volume, &["projected", "sources"]) {
-        if let Some(token) = tree::at_mut(source, &["serviceAccountToken"]) {
-            tree::set_default(token, "expirationSeconds", 3600);
-        }
-        downward_items(source, &["downwardAPI", "items"]);
-    }
-    legacy_volume(volume);
-}
-
-fn downward_items(holder: &mut Value, path: &[&str]) {
-    for item in tree::list_mut(holder, path) {
-        if let Some(field) = tree::at_mut(item, &["fieldRef"]) {
-            tree::set_default_text(field, "apiVersion", "v1");
-        }
-        if let Some(field) = tree::at_mut(item, &["resourceFieldRef"]) {
-            divisor(field);
-        }
-    }
-}
-
-/// Defaults the legacy in-tree volume sources of a pod's volume or a PersistentVolume.
-pub(super) fn legacy_volume(source: &mut Value) {
-    if let Some(iscsi) = tree::at_mut(source, &["iscsi"]) {
-        tree::set_default_text(iscsi, "iscsiInterface", "default");
-    }
-    if let Some(rbd) = tree::at_mut(source, &["rbd"]) {
-        tree::set_default_text(rbd, "pool", "rbd");
-        tree::set_default_text(rbd, "user", "admin");
-        tree::set_default_text(rbd, "keyring", "/etc/ceph/keyring");
-    }
-    if let Some(disk) = tree::at_mut(source, &["azureDisk"]) {
-        tree::set_default_text(disk, "cachingMode", "ReadWrite");
-        tree::set_default_text(disk, "kind", "Shared");
-        tree::set_default_text(disk, "fsType", "ext4");
-        tree::set_default(disk, "readOnly", false);
-    }
-    if let Some(scale) = tree::at_mut(source, &["scaleIO"]) {
-        tree::set_default_text(scale, "storageMode", "ThinProvisioned");
-        tree::set_default_text(scale, "fsType", "xfs");
-    }
+    storage::volume_source(volume.cast());
 }

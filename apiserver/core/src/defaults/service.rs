@@ -1,61 +1,64 @@
 //! Defaults of Services and EndpointSlices (`pkg/apis/core/v1/defaults.go`, 1.36).
 
-use serde_json::{Value, json};
-
-use crate::tree;
+use kubeview::View;
+use kubeview::core_v1::{ClientIPConfig, EndpointPort, Endpoints, Service, ServicePort, ServiceSpec};
+use kubeview::discovery_v1::{self, EndpointSlice};
+use serde_json::Value;
 
 pub(super) fn service(object: &mut Value) {
-    let Some(spec) = tree::at_mut(object, &["spec"]) else {
+    let mut service = Service::edit(object);
+    let Some(mut spec) = service.spec().present() else {
         return;
     };
-    tree::set_default_text(spec, "sessionAffinity", "None");
-    tree::set_default_text(spec, "type", "ClusterIP");
-    if tree::text(spec, &["sessionAffinity"]) == "None" {
-        tree::remove(spec, &["sessionAffinityConfig"]);
-    } else if tree::text(spec, &["sessionAffinity"]) == "ClientIP"
-        && tree::int(spec, &["sessionAffinityConfig", "clientIP", "timeoutSeconds"]).is_none()
-    {
-        tree::set(
-            spec,
-            &["sessionAffinityConfig", "clientIP", "timeoutSeconds"],
-            10800,
-        );
+    spec.set_if_zero(ServiceSpec::SESSION_AFFINITY, "None");
+    spec.set_if_zero(ServiceSpec::TYPE, "ClusterIP");
+    match spec.view().session_affinity() {
+        "None" => drop(spec.remove(ServiceSpec::SESSION_AFFINITY_CONFIG)),
+        "ClientIP" => {
+            let mut config = spec.session_affinity_config();
+            config
+                .client_ip()
+                .set_default(ClientIPConfig::TIMEOUT_SECONDS, 10800);
+        }
+        _ => {}
     }
-    for port in tree::list_mut(spec, &["ports"]) {
-        tree::set_default_text(port, "protocol", "TCP");
-        let unset = matches!(port.get("targetPort"), None | Some(Value::Null))
-            || port
-                .get("targetPort")
-                .is_some_and(|target| *target == json!(0) || *target == json!(""));
-        if unset && let Some(number) = port.get("port").cloned() {
-            tree::set(port, &["targetPort"], number);
+    for mut port in spec.ports() {
+        port.set_if_zero(ServicePort::PROTOCOL, "TCP");
+        if let Some(number) = port.view().get(ServicePort::PORT).cloned() {
+            port.set_if_zero(ServicePort::TARGET_PORT, number);
         }
     }
-    let kind = tree::text(spec, &["type"]).to_owned();
-    let external = matches!(kind.as_str(), "NodePort" | "LoadBalancer")
-        || (kind == "ClusterIP" && !tree::list(spec, &["externalIPs"]).is_empty());
-    if external {
-        tree::set_default_text(spec, "externalTrafficPolicy", "Cluster");
+    if is_externally_accessible(spec.view()) {
+        spec.set_if_zero(ServiceSpec::EXTERNAL_TRAFFIC_POLICY, "Cluster");
     }
-    if kind != "ExternalName" {
-        tree::set_default_text(spec, "internalTrafficPolicy", "Cluster");
+    if spec.view().type_() != "ExternalName" {
+        spec.set_if_zero(ServiceSpec::INTERNAL_TRAFFIC_POLICY, "Cluster");
     }
-    if kind == "LoadBalancer" {
-        tree::set_default(spec, "allocateLoadBalancerNodePorts", true);
+    if spec.view().type_() == "LoadBalancer" {
+        spec.set_default(ServiceSpec::ALLOCATE_LOAD_BALANCER_NODE_PORTS, true);
+    }
+}
+
+/// Whether the Service can receive traffic from outside the cluster (`ExternallyAccessible`).
+pub(crate) fn is_externally_accessible(spec: ServiceSpec<'_>) -> bool {
+    match spec.type_() {
+        "NodePort" | "LoadBalancer" => true,
+        "ClusterIP" | "" => !spec.external_ips().is_empty(),
+        _ => false,
     }
 }
 
 pub(super) fn endpoints(object: &mut Value) {
-    for subset in tree::list_mut(object, &["subsets"]) {
-        for port in tree::list_mut(subset, &["ports"]) {
-            tree::set_default_text(port, "protocol", "TCP");
+    for mut subset in Endpoints::edit(object).subsets() {
+        for mut port in subset.ports() {
+            port.set_if_zero(EndpointPort::PROTOCOL, "TCP");
         }
     }
 }
 
 pub(super) fn endpoint_slice(object: &mut Value) {
-    for port in tree::list_mut(object, &["ports"]) {
-        tree::set_default(port, "name", "");
-        tree::set_default_text(port, "protocol", "TCP");
+    for mut port in EndpointSlice::edit(object).ports() {
+        port.set_default(discovery_v1::EndpointPort::NAME, "");
+        port.set_if_zero(discovery_v1::EndpointPort::PROTOCOL, "TCP");
     }
 }

@@ -1,52 +1,85 @@
 //! Defaults of PersistentVolumes, PVCs, StorageClasses and CSIDrivers (`pkg/apis/{core,storage}/v1/defaults.go`, 1.36).
 
-use serde_json::{Value, json};
+use kubeview::core_v1::{
+    AzureDiskVolumeSource, HostPathVolumeSource, ISCSIVolumeSource, PersistentVolume, PersistentVolumeClaim,
+    PersistentVolumeClaimSpec, PersistentVolumeClaimStatus, PersistentVolumeSpec, RBDVolumeSource,
+    ScaleIOVolumeSource, VolumeResourceRequirements, VolumeSource,
+};
+use kubeview::storage_v1::{CSIDriver, CSIDriverSpec, StorageClass};
+use kubeview::{Edit, View};
+use serde_json::Value;
 
-use super::{canonical_quantities, pod};
-use crate::tree;
+use super::canonicalize;
 
 pub(super) fn volume(object: &mut Value) {
-    if let Some(spec) = tree::at_mut(object, &["spec"]) {
-        tree::set_default_text(spec, "persistentVolumeReclaimPolicy", "Retain");
-        tree::set_default_text(spec, "volumeMode", "Filesystem");
-        canonical_quantities(spec, &["capacity"]);
-        if let Some(host) = tree::at_mut(spec, &["hostPath"]) {
-            tree::set_default(host, "type", "");
-        }
-        pod::legacy_volume(spec);
+    let mut volume = PersistentVolume::edit(object);
+    let Some(mut spec) = volume.spec().present() else {
+        return;
+    };
+    spec.set_if_zero(PersistentVolumeSpec::PERSISTENT_VOLUME_RECLAIM_POLICY, "Retain");
+    spec.set_if_zero(PersistentVolumeSpec::VOLUME_MODE, "Filesystem");
+    canonicalize(&mut spec, &[PersistentVolumeSpec::CAPACITY]);
+    volume_source(spec.cast());
+}
+
+/// Defaults the sources that both a pod's volume and a PersistentVolume may have.
+pub(super) fn volume_source(mut source: Edit<'_, VolumeSource<'static>>) {
+    if let Some(mut host) = source.host_path().present() {
+        host.set_default(HostPathVolumeSource::TYPE, "");
+    }
+    if let Some(mut iscsi) = source.iscsi().present() {
+        iscsi.set_if_zero(ISCSIVolumeSource::ISCSI_INTERFACE, "default");
+    }
+    if let Some(mut rbd) = source.rbd().present() {
+        rbd.set_if_zero(RBDVolumeSource::POOL, "rbd");
+        rbd.set_if_zero(RBDVolumeSource::USER, "admin");
+        rbd.set_if_zero(RBDVolumeSource::KEYRING, "/etc/ceph/keyring");
+    }
+    if let Some(mut disk) = source.azure_disk().present() {
+        disk.set_if_zero(AzureDiskVolumeSource::CACHING_MODE, "ReadWrite");
+        disk.set_if_zero(AzureDiskVolumeSource::KIND, "Shared");
+        disk.set_if_zero(AzureDiskVolumeSource::FS_TYPE, "ext4");
+        disk.set_default(AzureDiskVolumeSource::READ_ONLY, false);
+    }
+    if let Some(mut scale) = source.scale_io().present() {
+        scale.set_if_zero(ScaleIOVolumeSource::STORAGE_MODE, "ThinProvisioned");
+        scale.set_if_zero(ScaleIOVolumeSource::FS_TYPE, "xfs");
     }
 }
 
-pub(super) fn claim(object: &mut Value) {
-    if let Some(spec) = tree::at_mut(object, &["spec"]) {
-        claim_spec(spec);
-    }
-    canonical_quantities(object, &["status", "capacity"]);
+pub(super) fn claim(claim: &mut Edit<'_, PersistentVolumeClaim<'static>>) {
+    claim_spec(claim.spec());
+    canonicalize(&mut claim.status(), &[PersistentVolumeClaimStatus::CAPACITY]);
 }
 
 /// Defaults a PVC spec, which may be inside a template.
-pub(super) fn claim_spec(spec: &mut Value) {
-    tree::set_default_text(spec, "volumeMode", "Filesystem");
-    canonical_quantities(spec, &["resources", "requests"]);
-    canonical_quantities(spec, &["resources", "limits"]);
+pub(super) fn claim_spec(spec: Edit<'_, PersistentVolumeClaimSpec<'static>>) {
+    use VolumeResourceRequirements as Resources;
+    let Some(mut spec) = spec.present() else {
+        return;
+    };
+    spec.set_if_zero(PersistentVolumeClaimSpec::VOLUME_MODE, "Filesystem");
+    canonicalize(&mut spec.resources(), &[Resources::REQUESTS, Resources::LIMITS]);
 }
 
 pub(super) fn class(object: &mut Value) {
-    tree::set_default_text(object, "reclaimPolicy", "Delete");
-    tree::set_default_text(object, "volumeBindingMode", "Immediate");
+    let mut class = StorageClass::edit(object);
+    class.set_if_zero(StorageClass::RECLAIM_POLICY, "Delete");
+    class.set_if_zero(StorageClass::VOLUME_BINDING_MODE, "Immediate");
 }
 
 pub(super) fn csi_driver(object: &mut Value) {
-    let Some(spec) = tree::at_mut(object, &["spec"]) else {
+    let mut driver = CSIDriver::edit(object);
+    let Some(mut spec) = driver.spec().present() else {
         return;
     };
-    tree::set_default(spec, "attachRequired", true);
-    tree::set_default(spec, "podInfoOnMount", false);
-    tree::set_default(spec, "storageCapacity", false);
-    tree::set_default(spec, "requiresRepublish", false);
-    tree::set_default(spec, "seLinuxMount", false);
-    tree::set_default_text(spec, "fsGroupPolicy", "ReadWriteOnceWithFSType");
-    if tree::list(spec, &["volumeLifecycleModes"]).is_empty() {
-        tree::set(spec, &["volumeLifecycleModes"], json!(["Persistent"]));
+    spec.set_default(CSIDriverSpec::ATTACH_REQUIRED, true);
+    spec.set_default(CSIDriverSpec::POD_INFO_ON_MOUNT, false);
+    spec.set_default(CSIDriverSpec::STORAGE_CAPACITY, false);
+    spec.set_default(CSIDriverSpec::REQUIRES_REPUBLISH, false);
+    spec.set_default(CSIDriverSpec::SE_LINUX_MOUNT, false);
+    spec.set_if_zero(CSIDriverSpec::FS_GROUP_POLICY, "ReadWriteOnceWithFSType");
+    if spec.view().volume_lifecycle_modes().is_empty() {
+        spec.set(CSIDriverSpec::VOLUME_LIFECYCLE_MODES, ["Persistent"]);
     }
 }

@@ -1,4 +1,5 @@
-use super::*;
+use super::apply;
+use serde_json::{Value, json};
 
 fn defaulted(group: &str, plural: &str, mut object: Value) -> Value {
     apply(group, plural, &mut object);

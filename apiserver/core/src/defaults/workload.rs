@@ -1,141 +1,142 @@
 //! Defaults of workloads (`pkg/apis/apps/v1/defaults.go`, `pkg/apis/autoscaling/v2/defaults.go`, 1.36).
 
+use kubeview::apps_v1::{
+    DaemonSet, DaemonSetSpec, DaemonSetUpdateStrategy, Deployment, DeploymentSpec, DeploymentStrategy,
+    ReplicaSet, ReplicaSetSpec, RollingUpdateDaemonSet, RollingUpdateDeployment,
+    RollingUpdateStatefulSetStrategy, StatefulSet,
+    StatefulSetPersistentVolumeClaimRetentionPolicy as RetentionPolicy, StatefulSetSpec,
+    StatefulSetUpdateStrategy,
+};
+use kubeview::autoscaling_v2::{HPAScalingRules, HorizontalPodAutoscaler, HorizontalPodAutoscalerSpec};
+use kubeview::core_v1::{PersistentVolumeClaim, ReplicationController, ReplicationControllerSpec};
+use kubeview::meta_v1::ObjectMeta;
+use kubeview::{Edit, View};
 use serde_json::{Value, json};
 
-use super::pod;
-use crate::tree;
-
-const TEMPLATE: [&str; 2] = ["spec", "template"];
+use super::{inherited, pod, storage};
 
 pub(super) fn deployment(object: &mut Value) {
-    pod::template(object, &TEMPLATE);
-    let Some(spec) = tree::at_mut(object, &["spec"]) else {
+    let mut deployment = Deployment::edit(object);
+    let Some(mut spec) = deployment.spec().present() else {
         return;
     };
-    tree::set_default(spec, "replicas", 1);
-    tree::set_default(spec, "revisionHistoryLimit", 10);
-    tree::set_default(spec, "progressDeadlineSeconds", 600);
-    tree::set_default(spec, "strategy", json!({}));
-    if let Some(strategy) = tree::at_mut(spec, &["strategy"]) {
-        tree::set_default_text(strategy, "type", "RollingUpdate");
-        if tree::text(strategy, &["type"]) == "RollingUpdate" {
-            tree::set_default(strategy, "rollingUpdate", json!({}));
-            if let Some(rolling) = tree::at_mut(strategy, &["rollingUpdate"]) {
-                tree::set_default(rolling, "maxUnavailable", "25%");
-                tree::set_default(rolling, "maxSurge", "25%");
-            }
-        }
+    pod::template(spec.template());
+    spec.set_default(DeploymentSpec::REPLICAS, 1);
+    spec.set_default(DeploymentSpec::REVISION_HISTORY_LIMIT, 10);
+    spec.set_default(DeploymentSpec::PROGRESS_DEADLINE_SECONDS, 600);
+    let mut strategy = spec.strategy();
+    strategy.set_if_zero(DeploymentStrategy::TYPE, "RollingUpdate");
+    if strategy.view().type_() == "RollingUpdate" {
+        let mut rolling = strategy.rolling_update();
+        rolling.set_default(RollingUpdateDeployment::MAX_UNAVAILABLE, "25%");
+        rolling.set_default(RollingUpdateDeployment::MAX_SURGE, "25%");
     }
 }
 
 pub(super) fn replica_set(object: &mut Value) {
-    pod::template(object, &TEMPLATE);
-    if let Some(spec) = tree::at_mut(object, &["spec"]) {
-        tree::set_default(spec, "replicas", 1);
-    }
+    let mut set = ReplicaSet::edit(object);
+    let Some(mut spec) = set.spec().present() else {
+        return;
+    };
+    pod::template(spec.template());
+    spec.set_default(ReplicaSetSpec::REPLICAS, 1);
 }
 
 pub(super) fn replication_controller(object: &mut Value) {
-    pod::template(object, &TEMPLATE);
-    let labels = tree::at(object, &["spec", "template", "metadata", "labels"]).cloned();
-    if let Some(labels) = labels.filter(|labels| !tree::is_empty(labels)) {
-        if tree::at(object, &["spec", "selector"]).is_none_or(tree::is_empty) {
-            tree::set(object, &["spec", "selector"], labels.clone());
-        }
-        if tree::at(object, &["metadata", "labels"]).is_none_or(tree::is_empty) {
-            tree::set(object, &["metadata", "labels"], labels);
-        }
+    let mut controller = ReplicationController::edit(object);
+    let given = controller.view();
+    let labels = given.spec().template().metadata().labels();
+    let selector = inherited(labels, given.spec().selector());
+    if let Some(labels) = inherited(labels, given.metadata().labels()) {
+        controller.metadata().set(ObjectMeta::LABELS, labels);
     }
-    if let Some(spec) = tree::at_mut(object, &["spec"]) {
-        tree::set_default(spec, "replicas", 1);
+    let Some(mut spec) = controller.spec().present() else {
+        return;
+    };
+    if let Some(selector) = selector {
+        spec.set(ReplicationControllerSpec::SELECTOR, selector);
     }
+    if let Some(template) = spec.template().present() {
+        pod::template(template);
+    }
+    spec.set_default(ReplicationControllerSpec::REPLICAS, 1);
 }
 
 pub(super) fn stateful_set(object: &mut Value) {
-    pod::template(object, &TEMPLATE);
-    let Some(spec) = tree::at_mut(object, &["spec"]) else {
+    let mut set = StatefulSet::edit(object);
+    let Some(mut spec) = set.spec().present() else {
         return;
     };
-    tree::set_default(spec, "replicas", 1);
-    tree::set_default(spec, "revisionHistoryLimit", 10);
-    tree::set_default_text(spec, "podManagementPolicy", "OrderedReady");
-    tree::set_default(spec, "updateStrategy", json!({}));
-    if let Some(strategy) = tree::at_mut(spec, &["updateStrategy"]) {
-        tree::set_default_text(strategy, "type", "RollingUpdate");
-        if tree::text(strategy, &["type"]) == "RollingUpdate" {
-            tree::set_default(strategy, "rollingUpdate", json!({}));
-            if let Some(rolling) = tree::at_mut(strategy, &["rollingUpdate"]) {
-                tree::set_default(rolling, "partition", 0);
-            }
-        }
+    pod::template(spec.template());
+    spec.set_default(StatefulSetSpec::REPLICAS, 1);
+    spec.set_default(StatefulSetSpec::REVISION_HISTORY_LIMIT, 10);
+    spec.set_if_zero(StatefulSetSpec::POD_MANAGEMENT_POLICY, "OrderedReady");
+    let mut strategy = spec.update_strategy();
+    strategy.set_if_zero(StatefulSetUpdateStrategy::TYPE, "RollingUpdate");
+    if strategy.view().type_() == "RollingUpdate" {
+        let mut rolling = strategy.rolling_update();
+        rolling.set_default(RollingUpdateStatefulSetStrategy::PARTITION, 0);
     }
-    tree::set_default(spec, "persistentVolumeClaimRetentionPolicy", json!({}));
-    if let Some(policy) = tree::at_mut(spec, &["persistentVolumeClaimRetentionPolicy"]) {
-        tree::set_default_text(policy, "whenDeleted", "Retain");
-        tree::set_default_text(policy, "whenScaled", "Retain");
-    }
-    for claim in tree::list_mut(spec, &["volumeClaimTemplates"]) {
-        super::storage::claim(claim);
+    let mut retention = spec.persistent_volume_claim_retention_policy();
+    retention.set_if_zero(RetentionPolicy::WHEN_DELETED, "Retain");
+    retention.set_if_zero(RetentionPolicy::WHEN_SCALED, "Retain");
+    for mut claim in spec.volume_claim_templates() {
+        storage::claim(&mut claim);
         // As in upstream, stored claim templates have a `kind` and an `apiVersion`.
-        tree::set_default_text(claim, "kind", "PersistentVolumeClaim");
-        tree::set_default_text(claim, "apiVersion", "v1");
-        tree::set_default(claim, "status", json!({"phase": "Pending"}));
+        claim.set_if_zero(PersistentVolumeClaim::KIND, "PersistentVolumeClaim");
+        claim.set_if_zero(PersistentVolumeClaim::API_VERSION, "v1");
+        claim.set_default(PersistentVolumeClaim::STATUS, json!({"phase": "Pending"}));
     }
 }
 
 pub(super) fn daemon_set(object: &mut Value) {
-    pod::template(object, &TEMPLATE);
-    let Some(spec) = tree::at_mut(object, &["spec"]) else {
+    let mut set = DaemonSet::edit(object);
+    let Some(mut spec) = set.spec().present() else {
         return;
     };
-    tree::set_default(spec, "revisionHistoryLimit", 10);
-    tree::set_default(spec, "updateStrategy", json!({}));
-    if let Some(strategy) = tree::at_mut(spec, &["updateStrategy"]) {
-        tree::set_default_text(strategy, "type", "RollingUpdate");
-        if tree::text(strategy, &["type"]) == "RollingUpdate" {
-            tree::set_default(strategy, "rollingUpdate", json!({}));
-            if let Some(rolling) = tree::at_mut(strategy, &["rollingUpdate"]) {
-                tree::set_default(rolling, "maxUnavailable", 1);
-                tree::set_default(rolling, "maxSurge", 0);
-            }
-        }
+    pod::template(spec.template());
+    spec.set_default(DaemonSetSpec::REVISION_HISTORY_LIMIT, 10);
+    let mut strategy = spec.update_strategy();
+    strategy.set_if_zero(DaemonSetUpdateStrategy::TYPE, "RollingUpdate");
+    if strategy.view().type_() == "RollingUpdate" {
+        let mut rolling = strategy.rolling_update();
+        rolling.set_default(RollingUpdateDaemonSet::MAX_UNAVAILABLE, 1);
+        rolling.set_default(RollingUpdateDaemonSet::MAX_SURGE, 0);
     }
 }
 
 /// Defaults an HPA in v1 or v2. Only v2 has metrics; conversion fills in v1's `targetCPUUtilizationPercentage`.
 pub(super) fn autoscaler(object: &mut Value) {
-    let v1 = tree::text(object, &["apiVersion"]) == "autoscaling/v1";
-    let Some(spec) = tree::at_mut(object, &["spec"]) else {
+    let mut autoscaler = HorizontalPodAutoscaler::edit(object);
+    let is_v1 = autoscaler.view().api_version() == "autoscaling/v1";
+    let Some(mut spec) = autoscaler.spec().present() else {
         return;
     };
-    tree::set_default(spec, "minReplicas", 1);
-    if v1 {
+    spec.set_default(HorizontalPodAutoscalerSpec::MIN_REPLICAS, 1);
+    if is_v1 {
         return;
     }
-    if tree::list(spec, &["metrics"]).is_empty() {
-        tree::set(
-            spec,
-            &["metrics"],
-            json!([{"type": "Resource", "resource": {"name": "cpu",
-                "target": {"type": "Utilization", "averageUtilization": 80}}}]),
+    if spec.view().metrics().is_empty() {
+        let target = json!({"type": "Utilization", "averageUtilization": 80});
+        let metrics = json!([{"type": "Resource", "resource": {"name": "cpu", "target": target}}]);
+        spec.set(HorizontalPodAutoscalerSpec::METRICS, metrics);
+    }
+    if let Some(mut behavior) = spec.behavior().present() {
+        let mut up = behavior.scale_up();
+        up.set_default(HPAScalingRules::STABILIZATION_WINDOW_SECONDS, 0);
+        scaling_rules(up, &[("Pods", 4), ("Percent", 100)]);
+        scaling_rules(behavior.scale_down(), &[("Percent", 100)]);
+    }
+}
+
+/// Defaults one direction of an HPA's behavior. `policies` has the type and value of each default policy.
+fn scaling_rules(mut rules: Edit<'_, HPAScalingRules<'static>>, policies: &[(&str, i32)]) {
+    rules.set_if_zero(HPAScalingRules::SELECT_POLICY, "Max");
+    if rules.view().policies().is_empty() {
+        let policy = |(kind, value): &(&str, i32)| json!({"type": kind, "value": value, "periodSeconds": 15});
+        rules.set(
+            HPAScalingRules::POLICIES,
+            Value::from_iter(policies.iter().map(policy)),
         );
-    }
-    let Some(behavior) = tree::at_mut(spec, &["behavior"]) else {
-        return;
-    };
-    let up = json!([{"type": "Pods", "value": 4, "periodSeconds": 15}, {"type": "Percent", "value": 100, "periodSeconds": 15}]);
-    let down = json!([{"type": "Percent", "value": 100, "periodSeconds": 15}]);
-    for (direction, policies) in [("scaleUp", up), ("scaleDown", down)] {
-        tree::set_default(behavior, direction, json!({}));
-        let Some(rules) = tree::at_mut(behavior, &[direction]) else {
-            continue;
-        };
-        tree::set_default_text(rules, "selectPolicy", "Max");
-        if direction == "scaleUp" {
-            tree::set_default(rules, "stabilizationWindowSeconds", 0);
-        }
-        if tree::list(rules, &["policies"]).is_empty() {
-            tree::set(rules, &["policies"], policies);
-        }
     }
 }

@@ -5,6 +5,10 @@
 //! its own queues, which rarely include all queues of another flow. The least served queue is dispatched first.
 
 use crate::tree;
+use kubeview::View;
+use kubeview::flowcontrol_v1::{
+    PriorityLevelConfiguration, PriorityLevelConfigurationSpec, QueuingConfiguration,
+};
 use serde_json::Value;
 use std::collections::{BTreeMap, VecDeque};
 
@@ -69,18 +73,20 @@ impl PriorityLevels {
 
     /// Applies a new configuration. Running and waiting requests are kept, and a removed level is drained.
     pub fn configure(&mut self, configurations: &[Value]) {
-        let shares = |object: &Value, default: i64| {
-            let side = if is_exempt(object) { "exempt" } else { "limited" };
-            let shares = tree::int(object, &["spec", side, "nominalConcurrencyShares"]).unwrap_or(default);
+        let share_of = |object: &Value| {
+            let spec = PriorityLevelConfiguration::new(object).spec();
+            let shares = match spec.type_() {
+                "Exempt" => spec.exempt().nominal_concurrency_shares().unwrap_or(0),
+                _ => spec.limited().nominal_concurrency_shares().unwrap_or(30),
+            };
             usize::try_from(shares).unwrap_or(0)
         };
-        let share_of = |object: &Value| shares(object, if is_exempt(object) { 0 } else { 30 });
         let sum = configurations.iter().map(share_of).sum::<usize>().max(1);
         let mut before = std::mem::take(&mut self.levels);
         for object in configurations {
             let old = before.remove(tree::name(object)).unwrap_or_default();
             let nominal = self.total.saturating_mul(share_of(object)).div_ceil(sum);
-            let level = Level::configured(object, nominal, old);
+            let level = Level::configured(PriorityLevelConfiguration::new(object).spec(), nominal, old);
             self.levels.insert(tree::name(object).to_owned(), level);
         }
         for (name, mut level) in before {
@@ -200,36 +206,29 @@ impl PriorityLevels {
     }
 }
 
-fn is_exempt(object: &Value) -> bool {
-    tree::text(object, &["spec", "type"]) == "Exempt"
-}
-
 impl Level {
-    fn configured(object: &Value, nominal: usize, old: Self) -> Self {
-        let limited = tree::at(object, &["spec", "limited"]).unwrap_or(&Value::Null);
-        let percent = |field: &str| {
-            let percent = usize::try_from(tree::int(limited, &[field])?).ok()?;
-            Some(nominal.saturating_mul(percent).div_ceil(100))
+    fn configured(spec: PriorityLevelConfigurationSpec<'_>, nominal: usize, old: Self) -> Self {
+        let percent =
+            |percent: Option<i64>| Some(nominal.saturating_mul(percent?.try_into().ok()?).div_ceil(100));
+        let queuing = spec.limited().limit_response().queuing();
+        let number = |field, default: usize| {
+            let value = queuing.get_as::<Option<i64>>(field);
+            value.and_then(|value| value.try_into().ok()).unwrap_or(default)
         };
-        let queuing = tree::at(limited, &["limitResponse", "queuing"]);
-        let number = |field: &str, default: usize| {
-            let value = queuing.and_then(|queuing| tree::int(queuing, &[field]));
-            value.map_or(default, |value| usize::try_from(value).unwrap_or(default))
-        };
-        let queues = if queuing.is_some() {
-            number("queues", 64).clamp(1, MAX_QUEUES)
+        let queues = if queuing.is_set() {
+            number(QueuingConfiguration::QUEUES, 64).clamp(1, MAX_QUEUES)
         } else {
             0
         };
         let mut level = Self {
-            exempt: is_exempt(object),
+            exempt: spec.type_() == "Exempt",
             nominal,
-            lendable: percent("lendablePercent").unwrap_or(0),
-            borrows: percent("borrowingLimitPercent"),
+            lendable: percent(spec.limited().lendable_percent()).unwrap_or(0),
+            borrows: percent(spec.limited().borrowing_limit_percent()),
             running: old.running,
             queues: vec![Queue::default(); queues],
-            hand: number("handSize", 8).clamp(1, queues.clamp(1, MAX_HAND)),
-            queue_limit: number("queueLengthLimit", 50),
+            hand: number(QueuingConfiguration::HAND_SIZE, 8).clamp(1, queues.clamp(1, MAX_HAND)),
+            queue_limit: number(QueuingConfiguration::QUEUE_LENGTH_LIMIT, 50),
             virtual_time: 0,
         };
         if old.queues.len() == queues {

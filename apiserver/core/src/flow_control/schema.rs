@@ -3,6 +3,10 @@
 use crate::authorization::Subject;
 use crate::request_info::RequestInfo;
 use crate::tree;
+use kubeview::flowcontrol_v1::{
+    self, FlowSchema, FlowSchemaSpec, PolicyRulesWithSubjects, ResourcePolicyRule,
+};
+use kubeview::{List, View};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
@@ -43,12 +47,17 @@ impl FlowSchemas {
     pub fn new(mut schemas: Vec<Value>, levels: &[Value]) -> Self {
         // Ignore a schema whose priority level doesn't exist. Otherwise all of its requests would be rejected.
         schemas.retain(|schema| {
-            let wanted = tree::text(schema, &["spec", "priorityLevelConfiguration", "name"]);
+            let wanted = FlowSchema::new(schema)
+                .spec()
+                .priority_level_configuration()
+                .name();
             levels.iter().any(|level| tree::name(level) == wanted)
         });
         schemas.sort_by_key(|schema| {
-            let precedence = tree::int(schema, &["spec", "matchingPrecedence"]).unwrap_or(1000);
-            (precedence, tree::name(schema).to_owned())
+            let precedence: Option<i64> = FlowSchema::new(schema)
+                .spec()
+                .get_as(FlowSchemaSpec::MATCHING_PRECEDENCE);
+            (precedence.unwrap_or(1000), tree::name(schema).to_owned())
         });
         let uid = |level| (tree::name(level).to_owned(), tree::uid(level).to_owned());
         Self {
@@ -58,20 +67,18 @@ impl FlowSchemas {
     }
 
     pub fn classify(&self, request: &FlowRequest<'_>) -> Flow {
-        let found = self.schemas.iter().find(|schema| {
-            let rules = tree::list(schema, &["spec", "rules"]);
-            rules.iter().any(|rule| matches(rule, request))
+        let mut schemas = self.schemas.iter().map(FlowSchema::new);
+        let found = schemas.find(|schema| schema.spec().rules().iter().any(|rule| matches(rule, request)));
+        let (name, level) = found.map_or((CATCH_ALL, CATCH_ALL), |schema| {
+            (
+                schema.metadata().name(),
+                schema.spec().priority_level_configuration().name(),
+            )
         });
-        let name = found.map_or(CATCH_ALL, |schema| tree::name(schema));
-        let by = found.map_or("", |schema| {
-            tree::text(schema, &["spec", "distinguisherMethod", "type"])
-        });
-        let level = found.map_or(CATCH_ALL, |schema| {
-            tree::text(schema, &["spec", "priorityLevelConfiguration", "name"])
-        });
+        let schema = found.unwrap_or_default();
         let mut hash = DefaultHasher::new();
         name.hash(&mut hash);
-        match by {
+        match schema.spec().distinguisher_method().type_() {
             "ByUser" => request.user.name.hash(&mut hash),
             "ByNamespace" => request.info.namespace.hash(&mut hash),
             _ => {}
@@ -79,77 +86,72 @@ impl FlowSchemas {
         Flow {
             schema: name.to_owned(),
             level: level.to_owned(),
-            schema_uid: found.map_or("", tree::uid).to_owned(),
+            schema_uid: schema.metadata().uid().to_owned(),
             level_uid: self.level_uids.get(level).cloned().unwrap_or_default(),
             hash: hash.finish(),
         }
     }
 }
 
-fn matches(rule: &Value, request: &FlowRequest<'_>) -> bool {
-    let subjects = tree::list(rule, &["subjects"]);
-    if !subjects
+fn matches(rule: PolicyRulesWithSubjects<'_>, &FlowRequest { user, info }: &FlowRequest<'_>) -> bool {
+    if !rule
+        .subjects()
         .iter()
-        .any(|subject| matches_subject(subject, request.user))
+        .any(|subject| matches_subject(subject, user))
     {
         return false;
     }
-    if request.info.is_resource_request {
-        let rules = tree::list(rule, &["resourceRules"]);
-        rules.iter().any(|rule| matches_resource(rule, request.info))
-    } else {
-        let rules = tree::list(rule, &["nonResourceRules"]);
-        rules.iter().any(|rule| {
-            let urls = tree::list(rule, &["nonResourceURLs"]).iter();
-            has(rule, "verbs", &request.info.verb)
-                && urls
-                    .filter_map(Value::as_str)
-                    .any(|url| matches_path(url, &request.info.path))
-        })
+    if info.is_resource_request {
+        return rule
+            .resource_rules()
+            .iter()
+            .any(|rule| matches_resource(rule, info));
     }
+    rule.non_resource_rules().iter().any(|rule| {
+        has(rule.verbs(), &info.verb)
+            && rule
+                .non_resource_urls()
+                .iter()
+                .any(|url| matches_path(url, &info.path))
+    })
 }
 
-fn matches_subject(subject: &Value, user: Subject<'_>) -> bool {
+fn matches_subject(subject: flowcontrol_v1::Subject<'_>, user: Subject<'_>) -> bool {
     let is = |wanted: &str, name: &str| wanted == "*" || wanted == name;
-    match tree::text(subject, &["kind"]) {
-        "User" => is(tree::text(subject, &["user", "name"]), user.name),
-        "Group" => {
-            let wanted = tree::text(subject, &["group", "name"]);
-            wanted == "*" || user.in_group(wanted)
-        }
+    match subject.kind() {
+        "User" => is(subject.user().name(), user.name),
+        "Group" => subject.group().name() == "*" || user.in_group(subject.group().name()),
         "ServiceAccount" => {
-            let account = user.name.strip_prefix(ACCOUNT);
+            let wanted = subject.service_account();
+            let account = user
+                .name
+                .strip_prefix(ACCOUNT)
+                .and_then(|rest| rest.split_once(':'));
             account
-                .and_then(|account| account.split_once(':'))
-                .is_some_and(|(namespace, name)| {
-                    namespace == tree::text(subject, &["serviceAccount", "namespace"])
-                        && is(tree::text(subject, &["serviceAccount", "name"]), name)
-                })
+                .is_some_and(|(namespace, name)| namespace == wanted.namespace() && is(wanted.name(), name))
         }
         _ => false,
     }
 }
 
-/// Whether the rule's `list` contains `value` or `*`.
-fn has(rule: &Value, list: &str, value: &str) -> bool {
-    let mut items = tree::list(rule, &[list]).iter().filter_map(Value::as_str);
-    items.any(|item| item == "*" || item == value)
+/// Whether `list` contains `value` or `*`.
+fn has(list: List<'_, &str>, value: &str) -> bool {
+    list.iter().any(|item| item == "*" || item == value)
 }
 
-fn matches_resource(rule: &Value, info: &RequestInfo) -> bool {
+fn matches_resource(rule: ResourcePolicyRule<'_>, info: &RequestInfo) -> bool {
     let resource = match info.subresource.as_str() {
         "" => info.resource.clone(),
         subresource => format!("{}/{subresource}", info.resource),
     };
-    let in_scope = if info.namespace.is_empty() {
-        tree::flag(rule, &["clusterScope"])
-    } else {
-        has(rule, "namespaces", &info.namespace)
+    let in_scope = match info.namespace.as_str() {
+        "" => rule.cluster_scope(),
+        namespace => has(rule.namespaces(), namespace),
     };
     in_scope
-        && has(rule, "verbs", &info.verb)
-        && has(rule, "apiGroups", &info.api_group)
-        && has(rule, "resources", &resource)
+        && has(rule.verbs(), &info.verb)
+        && has(rule.api_groups(), &info.api_group)
+        && has(rule.resources(), &resource)
 }
 
 fn matches_path(pattern: &str, path: &str) -> bool {

@@ -1,10 +1,12 @@
 //! Validates object metadata (`apimachinery/pkg/api/validation/objectmeta.go`, 1.36).
 
+use kubeview::meta_v1::ObjectMeta;
+use kubeview::{List, Map, Object, View};
 use serde_json::Value;
 
 use crate::field_error::{ErrorList, FieldError, FieldPath};
+use crate::names;
 use crate::resource::Resource;
-use crate::{names, tree};
 
 /// The maximum total size of all annotation keys and values, in bytes.
 const ANNOTATIONS_MAX: usize = 256 * 1024;
@@ -13,13 +15,14 @@ const ANNOTATIONS_MAX: usize = 256 * 1024;
 pub fn validate(object: &Value, resource: &Resource) -> ErrorList {
     let path = FieldPath::new("metadata");
     let mut errors = ErrorList::new();
-    let base = tree::text(object, &["metadata", "generateName"]);
+    let metadata = Object::new(object).metadata();
+    let base = metadata.generate_name();
     if !base.is_empty() {
         for reason in resource.strategy.validate_name(base, true) {
             errors.push(FieldError::invalid(&path.child("generateName"), base, reason));
         }
     }
-    let name = tree::name(object);
+    let name = metadata.name();
     if name.is_empty() {
         errors.push(FieldError::required(
             &path.child("name"),
@@ -30,7 +33,7 @@ pub fn validate(object: &Value, resource: &Resource) -> ErrorList {
             errors.push(FieldError::invalid(&path.child("name"), name, reason));
         }
     }
-    let namespace = tree::namespace(object);
+    let namespace = metadata.namespace();
     if resource.namespaced {
         if namespace.is_empty() {
             errors.push(FieldError::required(&path.child("namespace"), ""));
@@ -45,39 +48,37 @@ pub fn validate(object: &Value, resource: &Resource) -> ErrorList {
             "not allowed on this type",
         ));
     }
-    errors.extend(validate_common(object, &path));
+    errors.extend(validate_common(metadata, &path));
     errors
 }
 
-fn validate_common(object: &Value, path: &FieldPath) -> ErrorList {
+fn validate_common(metadata: ObjectMeta<'_>, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
-    if tree::int(object, &["metadata", "generation"]).is_some_and(|generation| generation < 0) {
-        let value = tree::int(object, &["metadata", "generation"]);
+    if metadata.generation() < 0 {
+        let why = "must be greater than or equal to 0";
         errors.push(FieldError::invalid(
             &path.child("generation"),
-            value,
-            "must be greater than or equal to 0",
+            metadata.generation(),
+            why,
         ));
     }
-    errors.extend(validate_labels(
-        object,
-        &["metadata", "labels"],
-        &path.child("labels"),
-    ));
+    errors.extend(validate_labels(metadata.labels(), &path.child("labels")));
     errors.extend(validate_annotations(
-        object,
-        &["metadata", "annotations"],
+        metadata.annotations(),
         &path.child("annotations"),
     ));
-    errors.extend(validate_owners(object, &path.child("ownerReferences")));
-    errors.extend(validate_finalizers(object, &path.child("finalizers")));
+    errors.extend(validate_owners(metadata, &path.child("ownerReferences")));
+    errors.extend(validate_finalizers(
+        metadata.finalizers(),
+        &path.child("finalizers"),
+    ));
     errors
 }
 
-/// Checks the map of labels at a path of an object.
-pub fn validate_labels(object: &Value, at: &[&str], path: &FieldPath) -> ErrorList {
+/// Checks the keys and values of labels.
+pub fn validate_labels(labels: Map<'_, &str>, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
-    for (key, value) in tree::strings(object, at) {
+    for (key, value) in labels.iter() {
         for reason in names::qualified_name(key) {
             errors.push(FieldError::invalid(path, key, reason));
         }
@@ -88,11 +89,11 @@ pub fn validate_labels(object: &Value, at: &[&str], path: &FieldPath) -> ErrorLi
     errors
 }
 
-/// Checks the map of annotations at a path of an object.
-pub fn validate_annotations(object: &Value, at: &[&str], path: &FieldPath) -> ErrorList {
+/// Checks the keys and the total size of annotations.
+pub fn validate_annotations(annotations: Map<'_, &str>, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
     let mut size = 0;
-    for (key, value) in tree::strings(object, at) {
+    for (key, value) in annotations.iter() {
         // The case of annotation keys does not matter.
         for reason in names::qualified_name(&key.to_lowercase()) {
             errors.push(FieldError::invalid(path, key, reason));
@@ -105,15 +106,12 @@ pub fn validate_annotations(object: &Value, at: &[&str], path: &FieldPath) -> Er
     errors
 }
 
-fn validate_owners(object: &Value, path: &FieldPath) -> ErrorList {
+fn validate_owners(metadata: ObjectMeta<'_>, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
     let mut controller: Option<&str> = None;
-    for (i, owner) in tree::list(object, &["metadata", "ownerReferences"])
-        .iter()
-        .enumerate()
-    {
+    for (i, owner) in metadata.owner_references().iter().enumerate() {
         let path = path.index(i);
-        let (api_version, kind) = (tree::text(owner, &["apiVersion"]), tree::text(owner, &["kind"]));
+        let (api_version, kind, name) = (owner.api_version(), owner.kind(), owner.name());
         if api_version.is_empty() || api_version.matches('/').count() > 1 {
             errors.push(FieldError::invalid(
                 &path.child("apiVersion"),
@@ -121,11 +119,7 @@ fn validate_owners(object: &Value, path: &FieldPath) -> ErrorList {
                 "version must not be empty",
             ));
         }
-        for (field, text) in [
-            ("kind", kind),
-            ("name", tree::text(owner, &["name"])),
-            ("uid", tree::text(owner, &["uid"])),
-        ] {
+        for (field, text) in [("kind", kind), ("name", name), ("uid", owner.uid())] {
             if text.is_empty() {
                 errors.push(FieldError::invalid(&path.child(field), text, "must not be empty"));
             }
@@ -137,8 +131,7 @@ fn validate_owners(object: &Value, path: &FieldPath) -> ErrorList {
                 "v1, Kind=Event is disallowed from being an owner",
             ));
         }
-        if tree::flag(owner, &["controller"]) {
-            let name = tree::text(owner, &["name"]);
+        if owner.controller() == Some(true) {
             if let Some(first) = controller {
                 let text = format!(
                     "Only one reference can have Controller set to true. Found \"true\" in references for {first} and {name}"
@@ -152,63 +145,54 @@ fn validate_owners(object: &Value, path: &FieldPath) -> ErrorList {
     errors
 }
 
-fn validate_finalizers(object: &Value, path: &FieldPath) -> ErrorList {
+fn validate_finalizers(finalizers: List<'_, &str>, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
-    let finalizers = tree::list(object, &["metadata", "finalizers"]);
-    let has = |name: &str| finalizers.iter().any(|finalizer| finalizer == name);
     for (i, finalizer) in finalizers.iter().enumerate() {
-        let text = finalizer.as_str().unwrap_or("");
-        for reason in names::qualified_name(text) {
-            errors.push(FieldError::invalid(&path.index(i), text, reason));
+        for reason in names::qualified_name(finalizer) {
+            errors.push(FieldError::invalid(&path.index(i), finalizer, reason));
         }
     }
-    if has("orphan") && has("foregroundDeletion") {
+    if finalizers.contains("orphan") && finalizers.contains("foregroundDeletion") {
         let text = "finalizer orphan and foregroundDeletion cannot be both set";
-        errors.push(FieldError::invalid(path, Value::Array(finalizers.to_vec()), text));
+        errors.push(FieldError::invalid(path, finalizers.to_vec(), text));
     }
     errors
 }
 
 /// Checks the metadata of a changed object against the old one.
 pub fn validate_update(new: &Value, old: &Value) -> ErrorList {
+    let (new, old) = (Object::new(new).metadata(), Object::new(old).metadata());
     let path = FieldPath::new("metadata");
     let mut errors = ErrorList::new();
     for field in [
-        "name",
-        "namespace",
-        "uid",
-        "creationTimestamp",
-        "deletionTimestamp",
-        "deletionGracePeriodSeconds",
+        ObjectMeta::NAME,
+        ObjectMeta::NAMESPACE,
+        ObjectMeta::UID,
+        ObjectMeta::CREATION_TIMESTAMP,
+        ObjectMeta::DELETION_TIMESTAMP,
+        ObjectMeta::DELETION_GRACE_PERIOD_SECONDS,
     ] {
-        let (now, before) = (
-            tree::at(new, &["metadata", field]),
-            tree::at(old, &["metadata", field]),
-        );
-        if now != before {
+        if new.get(field) != old.get(field) {
+            let value = new.get(field).cloned();
             errors.push(FieldError::invalid(
                 &path.child(field),
-                now.cloned().unwrap_or(Value::Null),
+                value,
                 "field is immutable",
             ));
         }
     }
-    if tree::at(old, &["metadata", "deletionTimestamp"]).is_some() {
-        let before = tree::list(old, &["metadata", "finalizers"]);
-        let added: Vec<Value> = tree::list(new, &["metadata", "finalizers"])
+    if old.deletion_timestamp().is_some() {
+        let added = new
+            .finalizers()
             .iter()
-            .filter(|finalizer| !before.contains(finalizer))
-            .cloned()
-            .collect();
+            .filter(|name| !old.finalizers().contains(name));
+        let added: Vec<String> = added.map(|name| format!("{name:?}")).collect();
         if !added.is_empty() {
-            let names: Vec<&str> = added.iter().filter_map(Value::as_str).collect();
-            errors.push(FieldError::forbidden(
-                &path.child("finalizers"),
-                format!(
-                    "no new finalizers can be added if the object is being deleted, found new finalizers []string{{{}}}",
-                    names.iter().map(|name| format!("{name:?}")).collect::<Vec<_>>().join(", ")
-                ),
-            ));
+            let why = format!(
+                "no new finalizers can be added if the object is being deleted, found new finalizers []string{{{}}}",
+                added.join(", ")
+            );
+            errors.push(FieldError::forbidden(&path.child("finalizers"), why));
         }
     }
     errors.extend(validate_common(new, &path));

@@ -26,7 +26,7 @@ pub(super) fn apply(current: &Value, patch: Value, schema: Schema<'_>) -> Result
     merge_map(current, patch, Some(schema)).map(Value::Object)
 }
 
-fn bad(text: impl Into<String>) -> ApiError {
+fn bad(text: impl std::fmt::Display) -> ApiError {
     ApiError::bad_request(text)
 }
 

@@ -4,8 +4,10 @@
 //! can't reference anything that would grant access. An unknown volume source counts as a reference.
 //! Follows `VisitPodSecretNames` and `HasAPIObjectReference` in `pkg/api/pod/util.go` of Kubernetes 1.36.
 
-use super::CONTAINER_LISTS;
-use crate::tree;
+use kubeview::core_v1::{
+    Container, Pod, PodSpec, ProjectedVolumeSource, RBDVolumeSource, Volume, VolumeProjection,
+};
+use kubeview::{Field, List, View};
 use serde_json::Value;
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -43,7 +45,7 @@ pub(crate) enum Location<'a> {
     PullSecret {
         index: usize,
     },
-    /// In a container's environment. `list` is one of [`CONTAINER_LISTS`], and `variable` is `None` for `envFrom`.
+    /// In a container's environment. `list` names the field with the container, and `variable` is `None` for `envFrom`.
     Environment {
         list: &'static str,
         container: &'a str,
@@ -57,42 +59,57 @@ pub(crate) enum Location<'a> {
 }
 
 /// Volume sources that reference no API objects.
-const SELF_CONTAINED: [&str; 15] = [
-    "awsElasticBlockStore",
-    "azureDisk",
-    "downwardAPI",
-    "emptyDir",
-    "fc",
-    "flocker",
-    "gcePersistentDisk",
-    "gitRepo",
-    "hostPath",
-    "image",
-    "nfs",
-    "photonPersistentDisk",
-    "portworxVolume",
-    "quobyte",
-    "vsphereVolume",
+const SELF_CONTAINED: [Field<Volume>; 15] = [
+    Volume::AWS_ELASTIC_BLOCK_STORE,
+    Volume::AZURE_DISK,
+    Volume::DOWNWARD_API,
+    Volume::EMPTY_DIR,
+    Volume::FC,
+    Volume::FLOCKER,
+    Volume::GCE_PERSISTENT_DISK,
+    Volume::GIT_REPO,
+    Volume::HOST_PATH,
+    Volume::IMAGE,
+    Volume::NFS,
+    Volume::PHOTON_PERSISTENT_DISK,
+    Volume::PORTWORX_VOLUME,
+    Volume::QUOBYTE,
+    Volume::VSPHERE_VOLUME,
+];
+
+/// Volume sources whose only reference is an optional `secretRef`.
+const WITH_SECRET: [Field<Volume>; 7] = [
+    Volume::CEPHFS,
+    Volume::CINDER,
+    Volume::FLEX_VOLUME,
+    Volume::ISCSI,
+    Volume::RBD,
+    Volume::SCALE_IO,
+    Volume::STORAGEOS,
 ];
 
 pub(crate) fn references(pod: &Value) -> Vec<Reference<'_>> {
-    let mut found = Collector::default();
-    let account = tree::text(pod, &["spec", "serviceAccountName"]);
-    found.add_if_named(Kind::ServiceAccount, account, Location::Elsewhere);
-    for volume in tree::list(pod, &["spec", "volumes"]) {
+    let (pod, mut found) = (Pod::new(pod), Collector::default());
+    let spec = pod.spec();
+    found.add_if_named(
+        Kind::ServiceAccount,
+        spec.service_account_name(),
+        Location::Elsewhere,
+    );
+    for volume in spec.volumes() {
         found.volume(pod, volume);
     }
-    for list in CONTAINER_LISTS {
-        for container in tree::list(pod, &["spec", list]) {
-            found.environment(list, container);
+    for list in [
+        PodSpec::INIT_CONTAINERS,
+        PodSpec::CONTAINERS,
+        PodSpec::EPHEMERAL_CONTAINERS,
+    ] {
+        for container in spec.get_as::<List<Container>>(list) {
+            found.environment(list.name(), container);
         }
     }
-    for (index, secret) in tree::list(pod, &["spec", "imagePullSecrets"]).iter().enumerate() {
-        found.add_if_named(
-            Kind::Secret,
-            tree::text(secret, &["name"]),
-            Location::PullSecret { index },
-        );
+    for (index, secret) in spec.image_pull_secrets().iter().enumerate() {
+        found.add_if_named(Kind::Secret, secret.name(), Location::PullSecret { index });
     }
     found.resource_claims(pod);
     found.0
@@ -113,72 +130,93 @@ impl<'a> Collector<'a> {
         }
     }
 
-    fn environment(&mut self, list: &'static str, container: &'a Value) {
+    fn environment(&mut self, list: &'static str, container: Container<'a>) {
         let location = |variable| Location::Environment {
             list,
-            container: tree::text(container, &["name"]),
+            container: container.name(),
             variable,
         };
-        for variable in tree::list(container, &["env"]) {
-            let location = location(Some(tree::text(variable, &["name"])));
-            for (kind, field) in [
-                (Kind::Secret, "secretKeyRef"),
-                (Kind::ConfigMap, "configMapKeyRef"),
-            ] {
-                self.add_if_named(
-                    kind,
-                    tree::text(variable, &["valueFrom", field, "name"]),
-                    location,
-                );
-            }
+        for variable in container.env() {
+            let (source, location) = (variable.value_from(), location(Some(variable.name())));
+            self.add_if_named(Kind::Secret, source.secret_key_ref().name(), location);
+            self.add_if_named(Kind::ConfigMap, source.config_map_key_ref().name(), location);
         }
-        for source in tree::list(container, &["envFrom"]) {
-            for (kind, field) in [(Kind::Secret, "secretRef"), (Kind::ConfigMap, "configMapRef")] {
-                self.add_if_named(kind, tree::text(source, &[field, "name"]), location(None));
-            }
+        for source in container.env_from() {
+            self.add_if_named(Kind::Secret, source.secret_ref().name(), location(None));
+            self.add_if_named(Kind::ConfigMap, source.config_map_ref().name(), location(None));
         }
     }
 
-    fn volume(&mut self, pod: &Value, volume: &'a Value) {
-        let name = tree::text(volume, &["name"]);
+    fn volume(&mut self, pod: Pod<'_>, volume: Volume<'a>) {
         for (source, settings) in sources(volume) {
             let location = Location::Volume { source };
-            let text = |path: &[&str]| tree::text(settings, path);
-            match source {
-                "secret" | "azureFile" => self.add(Kind::Secret, text(&["secretName"]), location),
-                "configMap" => self.add(Kind::ConfigMap, text(&["name"]), location),
-                "persistentVolumeClaim" => self.add(Kind::VolumeClaim, text(&["claimName"]), location),
-                "ephemeral" => self.add(Kind::VolumeClaim, ephemeral_claim(pod, name), location),
-                "glusterfs" => self.add(Kind::Endpoints, text(&["endpoints"]), location),
-                "csi" => {
-                    self.add(Kind::CsiDriver, text(&["driver"]), location);
-                    self.add_if_named(Kind::Secret, text(&["nodePublishSecretRef", "name"]), location);
-                }
-                "cephfs" | "cinder" | "flexVolume" | "iscsi" | "rbd" | "scaleIO" | "storageos" => {
-                    self.add_if_named(Kind::Secret, text(&["secretRef", "name"]), location);
-                }
-                "projected" => self.projected(name, settings, location),
-                _ if SELF_CONTAINED.contains(&source) => {}
-                _ => self.add(Kind::UnknownVolume, name, location),
+            let is = |field: Field<Volume>| field.name() == source;
+            let named = [
+                (Volume::SECRET, Kind::Secret, volume.secret().secret_name()),
+                (
+                    Volume::AZURE_FILE,
+                    Kind::Secret,
+                    volume.azure_file().secret_name(),
+                ),
+                (Volume::CONFIG_MAP, Kind::ConfigMap, volume.config_map().name()),
+                (
+                    Volume::PERSISTENT_VOLUME_CLAIM,
+                    Kind::VolumeClaim,
+                    volume.persistent_volume_claim().claim_name(),
+                ),
+                (Volume::GLUSTERFS, Kind::Endpoints, volume.glusterfs().endpoints()),
+            ];
+            if let Some((_, kind, name)) = named.into_iter().find(|(field, ..)| is(*field)) {
+                self.add(kind, name, location);
+            } else if is(Volume::EPHEMERAL) {
+                // The pod's name is truncated, because admission sees unvalidated pods.
+                let claim = format!("{:.253}-{}", pod.metadata().name(), volume.name());
+                self.add(Kind::VolumeClaim, claim, location);
+            } else if is(Volume::CSI) {
+                self.add(Kind::CsiDriver, volume.csi().driver(), location);
+                self.add_if_named(
+                    Kind::Secret,
+                    volume.csi().node_publish_secret_ref().name(),
+                    location,
+                );
+            } else if is(Volume::PROJECTED) {
+                self.projected(volume.name(), volume.projected(), location);
+            } else if WITH_SECRET.into_iter().any(is) {
+                let secret = RBDVolumeSource::new(settings).secret_ref();
+                self.add_if_named(Kind::Secret, secret.name(), location);
+            } else if !SELF_CONTAINED.into_iter().any(is) {
+                self.add(Kind::UnknownVolume, volume.name(), location);
             }
         }
     }
 
-    fn projected(&mut self, volume: &'a str, projected: &'a Value, location: Location<'a>) {
-        for projection in tree::list(projected, &["sources"]) {
-            if sources(projection).next().is_none() {
+    fn projected(&mut self, volume: &'a str, projected: ProjectedVolumeSource<'a>, location: Location<'a>) {
+        use VolumeProjection as Projection;
+        for part in projected.sources() {
+            if sources(part).next().is_none() {
                 self.add(Kind::UnknownVolume, volume, location);
             }
-            for (source, settings) in sources(projection) {
-                let text = |field: &str| tree::text(settings, &[field]);
-                match source {
-                    "secret" => self.add(Kind::Secret, text("name"), location),
-                    "configMap" => self.add(Kind::ConfigMap, text("name"), location),
-                    "serviceAccountToken" => self.add(Kind::Token, text("audience"), location),
-                    "clusterTrustBundle" => self.add(Kind::TrustBundle, text("name"), location),
-                    "podCertificate" => self.add(Kind::CertificateSigner, text("signerName"), location),
-                    "downwardAPI" => {}
-                    _ => self.add(Kind::UnknownVolume, volume, location),
+            let bundle = part.cluster_trust_bundle().name().unwrap_or_default();
+            let named = [
+                (Projection::SECRET, Kind::Secret, part.secret().name()),
+                (Projection::CONFIG_MAP, Kind::ConfigMap, part.config_map().name()),
+                (
+                    Projection::SERVICE_ACCOUNT_TOKEN,
+                    Kind::Token,
+                    part.service_account_token().audience(),
+                ),
+                (Projection::CLUSTER_TRUST_BUNDLE, Kind::TrustBundle, bundle),
+                (
+                    Projection::POD_CERTIFICATE,
+                    Kind::CertificateSigner,
+                    part.pod_certificate().signer_name(),
+                ),
+            ];
+            for (source, _) in sources(part).filter(|(source, _)| *source != Projection::DOWNWARD_API.name())
+            {
+                match named.iter().find(|(field, ..)| field.name() == source) {
+                    Some(&(_, kind, name)) => self.add(kind, name, location),
+                    None => self.add(Kind::UnknownVolume, volume, location),
                 }
             }
         }
@@ -186,42 +224,40 @@ impl<'a> Collector<'a> {
 
     /// Collects the pod's ResourceClaims. A generated claim in the status counts only if the spec has a template for
     /// it.
-    fn resource_claims(&mut self, pod: &'a Value) {
+    fn resource_claims(&mut self, pod: Pod<'a>) {
         let location = Location::Elsewhere;
         let mut generated = BTreeSet::new();
-        for claim in tree::list(pod, &["spec", "resourceClaims"]) {
-            match tree::text(claim, &["resourceClaimName"]) {
+        for claim in pod.spec().resource_claims() {
+            match claim.resource_claim_name().unwrap_or_default() {
                 "" => {
-                    generated.insert(tree::text(claim, &["name"]));
-                    let template = tree::text(claim, &["resourceClaimTemplateName"]);
+                    generated.insert(claim.name());
+                    let template = claim.resource_claim_template_name().unwrap_or_default();
                     self.add(Kind::ResourceClaimTemplate, template, location);
                 }
                 name => self.add(Kind::ResourceClaim, name, location),
             }
         }
-        let statuses = tree::list(pod, &["status", "resourceClaimStatuses"]).iter();
-        let statuses = statuses.filter(|status| generated.remove(tree::text(status, &["name"])));
-        for status in statuses.chain(tree::at(pod, &["status", "extendedResourceClaimStatus"])) {
-            self.add_if_named(
-                Kind::ResourceClaim,
-                tree::text(status, &["resourceClaimName"]),
-                location,
-            );
+        let statuses = pod.status().resource_claim_statuses().iter();
+        let statuses = statuses.filter(|status| generated.remove(status.name()));
+        let extended = pod
+            .status()
+            .extended_resource_claim_status()
+            .resource_claim_name();
+        for name in statuses
+            .filter_map(|status| status.resource_claim_name())
+            .chain([extended])
+        {
+            self.add_if_named(Kind::ResourceClaim, name, location);
         }
     }
 }
 
 /// Returns the source fields that are set in a volume or projection. A valid one has exactly one.
-fn sources(holder: &Value) -> impl Iterator<Item = (&str, &Value)> {
-    let fields = holder.as_object().into_iter().flatten();
+fn sources<'a>(holder: impl View<'a>) -> impl Iterator<Item = (&'a str, &'a Value)> {
+    let fields = holder.raw().and_then(Value::as_object).into_iter().flatten();
     fields
         .filter(|(_, value)| value.is_object())
         .map(|(field, value)| (field.as_str(), value))
-}
-
-/// Returns the PVC name of an ephemeral volume. The pod's name is truncated, because admission sees unvalidated pods.
-fn ephemeral_claim(pod: &Value, volume: &str) -> String {
-    format!("{:.253}-{volume}", tree::name(pod))
 }
 
 #[cfg(test)]

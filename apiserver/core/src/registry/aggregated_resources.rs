@@ -2,39 +2,41 @@
 
 use std::sync::Arc;
 
+use kubeview::meta_v1::{APIResource, APIResourceList};
+use kubeview::{List, View};
 use serde_json::Value;
 
+use crate::GroupVersionKind;
 use crate::field_selector::FieldRule;
 use crate::group_resource::GroupVersionResource;
 use crate::resource::{Resource, Subresource};
 use crate::strategy::Plain;
-use crate::{GroupVersionKind, tree};
 
 /// The resources in an `APIResourceList`.
 pub fn aggregated_resources(group: &str, version: &str, list: &Value) -> Vec<Resource> {
     let mut resources: Vec<Resource> = Vec::new();
-    let entries = tree::list(list, &["resources"]);
+    let entries = APIResourceList::new(list).resources();
     // A subresource has a slash in its name and may come before its resource.
-    for entry in entries.iter().filter(|entry| !name(entry).contains('/')) {
-        let kind = tree::text(entry, &["kind"]);
+    for entry in entries.iter().filter(|entry| !entry.name().contains('/')) {
+        let kind = entry.kind();
         let subresources = entries
             .iter()
-            .filter_map(|other| Some((other, name(other).strip_prefix(name(entry))?.strip_prefix('/')?)))
+            .filter_map(|other| Some((other, other.name().strip_prefix(entry.name())?.strip_prefix('/')?)))
             .map(|(other, name)| Subresource {
                 name: name.to_owned(),
                 kind: kind_of(other, group, version),
-                verbs: texts(other, "verbs"),
+                verbs: texts(other.verbs()),
             })
             .collect();
         resources.push(Resource {
-            gvr: GroupVersionResource::new(group, version, name(entry)),
+            gvr: GroupVersionResource::new(group, version, entry.name()),
             kind: kind.to_owned(),
             list_kind: format!("{kind}List"),
-            singular: tree::text(entry, &["singularName"]).to_owned(),
-            namespaced: tree::flag(entry, &["namespaced"]),
-            verbs: texts(entry, "verbs"),
-            short_names: texts(entry, "shortNames"),
-            categories: texts(entry, "categories"),
+            singular: entry.singular_name().to_owned(),
+            namespaced: entry.namespaced(),
+            verbs: texts(entry.verbs()),
+            short_names: texts(entry.short_names()),
+            categories: texts(entry.categories()),
             subresources,
             storage_prefix: String::new(),
             storage_kind: kind_of(entry, group, version),
@@ -48,24 +50,17 @@ pub fn aggregated_resources(group: &str, version: &str, list: &Value) -> Vec<Res
     resources
 }
 
-fn name(entry: &Value) -> &str {
-    tree::text(entry, &["name"])
-}
-
 /// Returns an entry's kind. Its group and version default to those of the list.
-fn kind_of(entry: &Value, group: &str, version: &str) -> GroupVersionKind {
-    let kind = tree::text(entry, &["kind"]);
-    match tree::text(entry, &["version"]) {
+fn kind_of(entry: APIResource<'_>, group: &str, version: &str) -> GroupVersionKind {
+    let kind = entry.kind();
+    match entry.version() {
         "" => GroupVersionKind::new(group, version, kind),
-        own => GroupVersionKind::new(tree::text(entry, &["group"]), own, kind),
+        own => GroupVersionKind::new(entry.group(), own, kind),
     }
 }
 
-fn texts(entry: &Value, field: &str) -> Vec<String> {
-    tree::list(entry, &[field])
-        .iter()
-        .filter_map(|value| value.as_str().map(str::to_owned))
-        .collect()
+fn texts(list: List<'_, &str>) -> Vec<String> {
+    list.iter().map(str::to_owned).collect()
 }
 
 #[cfg(test)]

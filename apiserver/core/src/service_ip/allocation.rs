@@ -5,11 +5,12 @@ use std::net::IpAddr;
 use std::ops::RangeInclusive;
 
 use ipnet::IpNet;
-use serde_json::{Value, json};
+use kubeview::core_v1::{Service, ServicePort, ServiceSpec};
+use kubeview::{Edit, View};
+use serde_json::Value;
 
 use super::{pick_ip, pick_port};
 use crate::field_error::{ErrorList, FieldError, FieldPath};
-use crate::tree;
 
 /// Reports which cluster IPs and node ports other Services use.
 pub trait Taken {
@@ -35,48 +36,38 @@ pub struct ServiceAllocator {
     pub node_ports: RangeInclusive<u16>,
 }
 
-fn kind(service: &Value) -> &str {
-    tree::text(service, &["spec", "type"])
+fn family(ip: IpAddr) -> &'static str {
+    if ip.is_ipv4() { "IPv4" } else { "IPv6" }
 }
 
-fn is_external_name(service: &Value) -> bool {
-    kind(service) == "ExternalName"
-}
-
-fn family(network: &IpNet) -> &'static str {
-    if network.addr().is_ipv4() { "IPv4" } else { "IPv6" }
-}
-
-fn ips_of(service: &Value) -> Vec<IpAddr> {
-    if is_external_name(service) {
-        return Vec::new();
-    }
-    tree::list(service, &["spec", "clusterIPs"])
+fn ips_of(spec: ServiceSpec<'_>) -> Vec<IpAddr> {
+    let ips = spec
+        .cluster_ips()
         .iter()
-        .filter_map(|ip| ip.as_str()?.parse().ok())
-        .collect()
+        .filter(|_| spec.type_() != "ExternalName");
+    ips.filter_map(|ip| ip.parse().ok()).collect()
 }
 
-fn ports_of(service: &Value) -> BTreeSet<u16> {
-    let mut ports: BTreeSet<u16> = tree::list(service, &["spec", "ports"])
-        .iter()
-        .filter_map(|port| u16::try_from(tree::int(port, &["nodePort"])?).ok())
-        .filter(|port| *port != 0)
-        .collect();
-    ports.extend(
-        tree::int(service, &["spec", "healthCheckNodePort"])
-            .and_then(|port| u16::try_from(port).ok())
-            .filter(|port| *port != 0),
-    );
+/// Returns a node port's number, unless it is unset or too large for a port.
+fn port_number(number: i64) -> Option<u16> {
+    u16::try_from(number).ok().filter(|port| *port != 0)
+}
+
+fn ports_of(spec: ServiceSpec<'_>) -> BTreeSet<u16> {
+    let ports = spec.ports().iter().map(ServicePort::node_port);
     ports
+        .chain([spec.health_check_node_port()])
+        .filter_map(port_number)
+        .collect()
 }
 
 /// The allocations that an update or a deletion (without `new`) releases.
 pub fn released(new: Option<&Value>, old: &Value) -> Allocated {
-    let (kept_ips, kept_ports) = match new {
-        Some(new) => (ips_of(new), ports_of(new)),
-        None => (Vec::new(), BTreeSet::new()),
-    };
+    let (new, old) = (
+        new.map(Service::new).unwrap_or_default().spec(),
+        Service::new(old).spec(),
+    );
+    let (kept_ips, kept_ports) = (ips_of(new), ports_of(new));
     Allocated {
         ips: ips_of(old)
             .into_iter()
@@ -101,18 +92,22 @@ impl ServiceAllocator {
     ) -> Result<Allocated, ErrorList> {
         let mut errors = ErrorList::new();
         let mut allocated = Allocated::default();
-        if is_external_name(service) {
-            for field in ["ipFamilies", "ipFamilyPolicy"] {
-                tree::remove(service, &["spec", field]);
-            }
+        let (mut service, old) = (
+            Service::edit(service),
+            old.map(Service::new).unwrap_or_default().spec(),
+        );
+        let spec = &mut service.spec();
+        if spec.view().type_() == "ExternalName" {
+            spec.remove(ServiceSpec::IP_FAMILIES);
+            spec.remove(ServiceSpec::IP_FAMILY_POLICY);
         } else {
-            self.families(service, &mut errors);
+            self.families(spec, &mut errors);
             if errors.is_empty() {
-                allocated.ips = self.addresses(service, old, taken, random, &mut errors);
+                allocated.ips = self.addresses(spec, old, taken, random, &mut errors);
             }
         }
         if errors.is_empty() {
-            allocated.ports = self.ports(service, old, taken, random, &mut errors);
+            allocated.ports = self.ports(spec, old, taken, random, &mut errors);
         }
         if errors.is_empty() {
             Ok(allocated)
@@ -122,49 +117,37 @@ impl ServiceAllocator {
     }
 
     /// Defaults and checks `ipFamilyPolicy` and `ipFamilies` (`defaultOnReadService`, `initIPFamilyFields`).
-    fn families(&self, service: &mut Value, errors: &mut ErrorList) {
-        let cluster: Vec<&str> = self.networks.iter().map(family).collect();
-        let headless = tree::text(service, &["spec", "clusterIP"]) == "None"
-            || tree::list(service, &["spec", "clusterIPs"])
-                .first()
-                .is_some_and(|ip| ip == "None");
-        let no_selector = tree::at(service, &["spec", "selector"]).is_none_or(tree::is_empty);
-        let given: Vec<String> = tree::list(service, &["spec", "ipFamilies"])
+    fn families(&self, edit: &mut Edit<'_, ServiceSpec<'static>>, errors: &mut ErrorList) {
+        let spec = edit.view();
+        let cluster: Vec<&str> = self
+            .networks
             .iter()
-            .filter_map(|family| family.as_str().map(str::to_owned))
+            .map(|network| family(network.addr()))
             .collect();
-        if tree::at(service, &["spec", "ipFamilyPolicy"]).is_none() {
-            let dual = (headless && no_selector && given.is_empty())
-                || given.len() == 2
-                || tree::list(service, &["spec", "clusterIPs"]).len() == 2;
-            let policy = if dual { "RequireDualStack" } else { "SingleStack" };
-            tree::set(service, &["spec", "ipFamilyPolicy"], policy);
-        }
-        let policy = tree::text(service, &["spec", "ipFamilyPolicy"]).to_owned();
-        let mut families = given.clone();
+        let headless = spec.cluster_ip() == "None" || spec.cluster_ips().first() == Some("None");
+        let unchecked = headless && spec.selector().is_empty();
+        let given = spec.ip_families();
+        let dual = (unchecked && given.is_empty()) || given.len() == 2 || spec.cluster_ips().len() == 2;
+        let default_policy = if dual { "RequireDualStack" } else { "SingleStack" };
+        let policy = spec.ip_family_policy().unwrap_or(default_policy);
+        let mut families = given.to_vec();
+        let family_of = |ip: &str| ip.parse().ok().map(family);
         if families.is_empty() {
-            families = tree::list(service, &["spec", "clusterIPs"])
-                .iter()
-                .filter_map(|ip| ip.as_str()?.parse::<IpAddr>().ok())
-                .map(|ip| if ip.is_ipv4() { "IPv4" } else { "IPv6" }.to_owned())
-                .collect();
+            families.extend(spec.cluster_ips().iter().filter_map(family_of));
         }
-        if families.is_empty()
-            && let Ok(ip) = tree::text(service, &["spec", "clusterIP"]).parse::<IpAddr>()
-        {
-            families.push(if ip.is_ipv4() { "IPv4" } else { "IPv6" }.to_owned());
+        if families.is_empty() {
+            families.extend(family_of(spec.cluster_ip()));
         }
-        let unchecked = headless && no_selector;
-        let wanted = match policy.as_str() {
+        let wanted = match policy {
             "SingleStack" => 1,
             "PreferDualStack" if !unchecked => cluster.len().min(2),
             _ => 2,
         };
         let path = FieldPath::new("spec.ipFamilies");
         for (i, family) in families.iter().enumerate() {
-            if !unchecked && !cluster.contains(&family.as_str()) {
+            if !unchecked && !cluster.contains(family) {
                 let why = "not configured on this cluster";
-                errors.push(FieldError::invalid(&path.index(i), family.as_str(), why));
+                errors.push(FieldError::invalid(&path.index(i), *family, why));
             }
         }
         if policy == "RequireDualStack" && !unchecked && cluster.len() < 2 {
@@ -177,51 +160,46 @@ impl ServiceAllocator {
             return;
         }
         for family in cluster.iter().copied().chain(["IPv4", "IPv6"]) {
-            if families.len() < wanted && !families.iter().any(|known| known == family) {
-                families.push(family.to_owned());
+            if families.len() < wanted && !families.contains(&family) {
+                families.push(family);
             }
         }
         if policy == "SingleStack" && given.is_empty() {
             families.truncate(1);
         }
-        tree::set(service, &["spec", "ipFamilies"], json!(families));
+        let families = Value::from(families);
+        edit.set(ServiceSpec::IP_FAMILIES, families);
+        edit.set_default(ServiceSpec::IP_FAMILY_POLICY, default_policy);
     }
 
     fn addresses(
         &self,
-        service: &mut Value,
-        old: Option<&Value>,
+        spec: &mut Edit<'_, ServiceSpec<'static>>,
+        old: ServiceSpec<'_>,
         taken: &dyn Taken,
         random: u64,
         errors: &mut ErrorList,
     ) -> Vec<IpAddr> {
-        let mut ips: Vec<String> = tree::list(service, &["spec", "clusterIPs"])
-            .iter()
-            .filter_map(|ip| ip.as_str().map(str::to_owned))
-            .collect();
-        let primary = tree::text(service, &["spec", "clusterIP"]).to_owned();
+        let mut ips: Vec<String> = spec.view().cluster_ips().iter().map(str::to_owned).collect();
+        let primary = spec.view().cluster_ip().to_owned();
         if !primary.is_empty() && ips.is_empty() {
             ips.push(primary);
         }
         if ips.first().is_some_and(|ip| ip == "None") {
-            tree::set(service, &["spec", "clusterIP"], "None");
-            tree::set(service, &["spec", "clusterIPs"], json!(["None"]));
+            spec.set(ServiceSpec::CLUSTER_IP, "None");
+            spec.set(ServiceSpec::CLUSTER_IPS, ["None"]);
             return Vec::new();
         }
-        let had = old.map(ips_of).unwrap_or_default();
-        let families: Vec<String> = tree::list(service, &["spec", "ipFamilies"])
-            .iter()
-            .filter_map(|family| family.as_str().map(str::to_owned))
-            .collect();
+        let (had, families) = (ips_of(old), spec.view().ip_families());
         ips.truncate(families.len());
         let path = FieldPath::new("spec.clusterIPs");
         let mut given = Vec::new();
         for (i, wanted) in families.iter().enumerate() {
-            let Some(network) = self.networks.iter().find(|network| family(network) == wanted) else {
+            let is_wanted = |network: &&IpNet| family(network.addr()) == wanted;
+            let Some(network) = self.networks.iter().find(is_wanted) else {
                 continue;
             };
-            let more = self.more_networks.iter();
-            let mut ranges = std::iter::once(network).chain(more.filter(|network| family(network) == wanted));
+            let mut ranges = std::iter::once(network).chain(self.more_networks.iter().filter(is_wanted));
             match ips.get(i).map(|ip| ip.parse::<IpAddr>()) {
                 Some(Ok(ip)) if had.contains(&ip) => {}
                 Some(Ok(ip)) => {
@@ -234,7 +212,7 @@ impl ServiceAllocator {
                         continue;
                     };
                     let why = format!("failed to allocate IP {ip}: {why}");
-                    errors.push(FieldError::invalid(&path, json!(ips), why));
+                    errors.push(FieldError::invalid(&path, ips.clone(), why));
                 }
                 // Validation reports the malformed IP later.
                 Some(Err(_)) => {}
@@ -253,35 +231,31 @@ impl ServiceAllocator {
             }
         }
         if let Some(first) = ips.first() {
-            tree::set(service, &["spec", "clusterIP"], first.as_str());
+            spec.set(ServiceSpec::CLUSTER_IP, first.as_str());
         }
-        tree::set(service, &["spec", "clusterIPs"], json!(ips));
+        spec.set(ServiceSpec::CLUSTER_IPS, ips);
         given
     }
 
     fn ports(
         &self,
-        service: &mut Value,
-        old: Option<&Value>,
+        spec: &mut Edit<'_, ServiceSpec<'static>>,
+        old: ServiceSpec<'_>,
         taken: &dyn Taken,
         random: u64,
         errors: &mut ErrorList,
     ) -> Vec<u16> {
-        let load_balancer = kind(service) == "LoadBalancer";
-        let wants = kind(service) == "NodePort"
-            || (load_balancer
-                && tree::at(service, &["spec", "allocateLoadBalancerNodePorts"]) != Some(&json!(false)));
-        let had = old.map(ports_of).unwrap_or_default();
+        let load_balancer = spec.view().type_() == "LoadBalancer";
+        let wants = spec.view().type_() == "NodePort"
+            || (load_balancer && spec.view().allocate_load_balancer_node_ports() != Some(false));
+        let had = ports_of(old);
         let mut given: Vec<u16> = Vec::new();
         let mut by_port: Vec<(i64, String, u16)> = Vec::new();
         let range = format!("{}-{}", self.node_ports.start(), self.node_ports.end());
         let path = FieldPath::new("spec.ports");
-        for (i, port) in tree::list_mut(service, &["spec", "ports"]).iter_mut().enumerate() {
-            let number = tree::int(port, &["port"]).unwrap_or(0);
-            let protocol = tree::text(port, &["protocol"]).to_owned();
-            let asked = tree::int(port, &["nodePort"])
-                .and_then(|port| u16::try_from(port).ok())
-                .filter(|p| *p != 0);
+        for (i, mut port) in spec.ports().enumerate() {
+            let (number, protocol) = (port.view().port(), port.view().protocol().to_owned());
+            let asked = port_number(port.view().node_port());
             let path = path.index(i).child("nodePort");
             if let Some(asked) = asked {
                 if !had.contains(&asked) && !given.contains(&asked) {
@@ -314,7 +288,7 @@ impl ServiceAllocator {
                             given.push(picked);
                         }
                         by_port.push((number, protocol, picked));
-                        tree::set(port, &["nodePort"], picked);
+                        port.set(ServicePort::NODE_PORT, picked);
                     }
                     None => errors.push(FieldError::internal(
                         &path,
@@ -324,13 +298,13 @@ impl ServiceAllocator {
             }
         }
         if load_balancer
-            && tree::text(service, &["spec", "externalTrafficPolicy"]) == "Local"
-            && tree::int(service, &["spec", "healthCheckNodePort"]).unwrap_or(0) == 0
+            && spec.view().external_traffic_policy() == "Local"
+            && spec.view().health_check_node_port() == 0
         {
             let used = |port| taken.port(port) || had.contains(&port) || given.contains(&port);
             if let Some(port) = pick_port(&self.node_ports, used, random.rotate_left(17)) {
                 given.push(port);
-                tree::set(service, &["spec", "healthCheckNodePort"], port);
+                spec.set(ServiceSpec::HEALTH_CHECK_NODE_PORT, port);
             }
         }
         given
@@ -340,6 +314,7 @@ impl ServiceAllocator {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use serde_json::json;
 
     struct Some1;
 

@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use kubeview::meta_v1::ObjectMeta;
+use kubeview::{Object, View};
 use serde_json::Value;
 
 use super::hooks::{self, Prepare, PrepareUpdate};
@@ -164,13 +166,13 @@ impl BuiltIn {
         };
         let metadata_differs = |field| {
             !tree::same(
-                tree::at(new, &["metadata", field]),
-                tree::at(old, &["metadata", field]),
+                Object::new(new).metadata().get(field),
+                Object::new(old).metadata().get(field),
             )
         };
         !tree::same(Some(&intent(new)), Some(&intent(old)))
-            || (self.plural == "deployments" && metadata_differs("annotations"))
-            || (self.plural == "endpointslices" && metadata_differs("labels"))
+            || (self.plural == "deployments" && metadata_differs(ObjectMeta::ANNOTATIONS))
+            || (self.plural == "endpointslices" && metadata_differs(ObjectMeta::LABELS))
     }
 }
 

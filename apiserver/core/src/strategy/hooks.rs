@@ -1,5 +1,16 @@
 //! Resource-specific hooks that set, preserve and clear fields on create and update.
 
+use kubeview::batch_v1::Job;
+use kubeview::certificates_v1::{
+    CertificateSigningRequest as Csr, CertificateSigningRequestSpec as CsrSpec,
+    CertificateSigningRequestStatus as CsrStatus,
+};
+use kubeview::core_v1::{
+    Container, Namespace, NamespaceSpec, PersistentVolume, PersistentVolumeStatus, Pod, PodAffinity,
+    PodAffinityTerm, PodSpec, PodStatus, Service,
+};
+use kubeview::meta_v1::{LabelSelector, ObjectMeta};
+use kubeview::{Edit, Field, Items, List, Map, Object, View};
 use serde_json::{Value, json};
 
 use crate::pod::qos_class;
@@ -14,8 +25,8 @@ pub(super) type PrepareUpdate = fn(&mut Value, &Value);
 pub(super) fn for_resource(group: &str, plural: &str) -> (Prepare, PrepareUpdate) {
     match (group, plural) {
         ("", "pods") => (create_pod, keep),
-        ("", "namespaces") => (create_namespace, update_namespace),
-        ("", "persistentvolumes" | "persistentvolumeclaims") => (|object| set_phase(object, "Pending"), keep),
+        ("", "namespaces") => (create_namespace, copy_namespace_finalizers),
+        ("", "persistentvolumes" | "persistentvolumeclaims") => (create_volume, keep),
         ("", "services") => (create_service, super::service::prepare_update),
         ("batch", "jobs") => (create_job, keep),
         ("certificates.k8s.io", "certificatesigningrequests") => (create_csr, update_csr),
@@ -27,138 +38,120 @@ fn nothing(_object: &mut Value) {}
 
 fn keep(_new: &mut Value, _old: &Value) {}
 
-fn set_phase(object: &mut Value, phase: &str) {
-    tree::set(object, &["status"], json!({"phase": phase}));
+/// Makes a new PersistentVolume or PVC pending.
+fn create_volume(volume: &mut Value) {
+    PersistentVolume::edit(volume).set(PersistentVolume::STATUS, json!({"phase": "Pending"}));
 }
 
 /// `persistentvolume/strategy.go`: sets the time of the last phase transition, unless the request contains it.
 pub(super) fn set_phase_transition_time(new: &mut Value, old: Option<&Value>, now: &str) {
-    const SINCE: &[&str] = &["status", "lastPhaseTransitionTime"];
-    let of = |path: &[&str]| old.and_then(|old| tree::at(old, path)).cloned();
-    let (phase, since) = (tree::at(new, &["status", "phase"]), tree::at(new, SINCE));
-    if phase != of(&["status", "phase"]).as_ref() && (since.is_none() || since == of(SINCE).as_ref()) {
-        tree::set(new, SINCE, now);
+    let old = old.map(PersistentVolume::new).unwrap_or_default().status();
+    let mut volume = PersistentVolume::edit(new);
+    let mut status = volume.status();
+    let since = status.view().last_phase_transition_time();
+    if status.view().phase() != old.phase() && (since.is_none() || since == old.last_phase_transition_time())
+    {
+        status.set(PersistentVolumeStatus::LAST_PHASE_TRANSITION_TIME, now);
     }
 }
 
 /// Sets a new pod's phase, QoS class and scheduling gate condition, and applies `matchLabelKeys` (`pod/strategy.go`).
 fn create_pod(pod: &mut Value) {
     let class = qos_class(pod);
-    tree::set(pod, &["status"], json!({"phase": "Pending", "qosClass": class}));
-    if !tree::list(pod, &["spec", "schedulingGates"]).is_empty() {
+    let mut pod = Pod::edit(pod);
+    pod.set(Pod::STATUS, json!({"phase": "Pending", "qosClass": class}));
+    if !pod.view().spec().scheduling_gates().is_empty() {
         let gated = json!([{"type": "PodScheduled", "status": "False", "reason": "SchedulingGated",
             "message": "Scheduling is blocked due to non-empty scheduling gates"}]);
-        tree::set(pod, &["status", "conditions"], gated);
+        pod.status().set(PodStatus::CONDITIONS, gated);
     }
-    let labels = tree::at(pod, &["metadata", "labels"])
-        .cloned()
-        .unwrap_or_default();
-    for constraint in tree::list_mut(pod, &["spec", "topologySpreadConstraints"]) {
-        label_keys(constraint, &labels);
+    let labels = pod.view().metadata().labels().raw().cloned();
+    let labels = kubeview::Read::read(labels.as_ref());
+    let mut spec = pod.spec();
+    for constraint in spec.topology_spread_constraints() {
+        label_keys(constraint.cast(), labels);
     }
-    for affinity in ["podAffinity", "podAntiAffinity"] {
-        let path = ["spec", "affinity", affinity];
-        let Some(affinity) = tree::at_mut(pod, &path) else {
-            continue;
-        };
-        for term in tree::list_mut(affinity, &["requiredDuringSchedulingIgnoredDuringExecution"]) {
-            label_keys(term, &labels);
+    let affinity_terms = |mut affinity: Edit<'_, PodAffinity<'static>>| {
+        for term in affinity.required_during_scheduling_ignored_during_execution() {
+            label_keys(term, labels);
         }
-        for weighted in tree::list_mut(affinity, &["preferredDuringSchedulingIgnoredDuringExecution"]) {
-            if let Some(term) = tree::at_mut(weighted, &["podAffinityTerm"]) {
-                label_keys(term, &labels);
-            }
+        for mut weighted in affinity.preferred_during_scheduling_ignored_during_execution() {
+            label_keys(weighted.pod_affinity_term(), labels);
         }
-    }
+    };
+    affinity_terms(spec.affinity().pod_affinity());
+    affinity_terms(spec.affinity().pod_anti_affinity().cast());
 }
 
 /// Merges the label keys of an affinity term or spread constraint into its selector, with the pod's own label values
 /// (`applyMatchLabelKeysAndMismatchLabelKeys`). A missing selector stays missing, and matches no pod.
-fn label_keys(term: &mut Value, labels: &Value) {
-    for (field, operator) in [("matchLabelKeys", "In"), ("mismatchLabelKeys", "NotIn")] {
-        let added: Vec<Value> = tree::list(term, &[field])
-            .iter()
-            .filter_map(|key| {
-                let value = labels.get(key.as_str()?)?;
-                Some(json!({"key": key, "operator": operator, "values": [value]}))
-            })
-            .collect();
-        if added.is_empty() || tree::at(term, &["labelSelector"]).is_none() {
-            continue;
-        }
-        let selector = tree::ensure_map(term, &["labelSelector"]);
-        let expressions = selector.entry("matchExpressions").or_insert_with(|| json!([]));
-        if let Some(expressions) = expressions.as_array_mut() {
-            expressions.extend(added);
-        }
+fn label_keys(mut term: Edit<'_, PodAffinityTerm<'static>>, labels: Map<'_, &str>) {
+    let matching = term.view().match_label_keys().iter().map(|key| (key, "In"));
+    let differing = term.view().mismatch_label_keys().iter().map(|key| (key, "NotIn"));
+    let expression =
+        |(key, operator)| Some(json!({"key": key, "operator": operator, "values": [labels.get(key)?]}));
+    let added: Vec<Value> = matching.chain(differing).filter_map(expression).collect();
+    if let Some(mut selector) = term.label_selector().present().filter(|_| !added.is_empty()) {
+        selector.list_mut(LabelSelector::MATCH_EXPRESSIONS).extend(added);
     }
 }
 
 /// Makes a new namespace active and adds the `kubernetes` finalizer (`namespace/strategy.go`).
 fn create_namespace(namespace: &mut Value) {
-    set_phase(namespace, "Active");
-    let spec = tree::ensure_map(namespace, &["spec"]);
-    let finalizers = spec.entry("finalizers").or_insert_with(|| json!([]));
-    if let Some(list) = finalizers.as_array_mut()
-        && !list.iter().any(|name| name == "kubernetes")
-    {
-        list.push(json!("kubernetes"));
+    let mut namespace = Namespace::edit(namespace);
+    namespace.set(Namespace::STATUS, json!({"phase": "Active"}));
+    let mut spec = namespace.spec();
+    if !spec.view().finalizers().contains("kubernetes") {
+        spec.list_mut(NamespaceSpec::FINALIZERS).push("kubernetes".into());
     }
 }
 
-fn update_namespace(new: &mut Value, old: &Value) {
-    tree::restore(new, old, &["spec", "finalizers"]);
+fn copy_namespace_finalizers(to: &mut Value, from: &Value) {
+    let from = Namespace::new(from).spec();
+    Namespace::edit(to)
+        .spec()
+        .copy_from(from, NamespaceSpec::FINALIZERS);
 }
 
 fn create_service(service: &mut Value) {
-    tree::set(service, &["status"], json!({"loadBalancer": {}}));
+    Service::edit(service).set(Service::STATUS, json!({"loadBalancer": {}}));
 }
 
 /// Generates a Job's selector and pod labels from its UID (`generateSelector` in `job/strategy.go`).
 fn create_job(job: &mut Value) {
-    if tree::flag(job, &["spec", "manualSelector"]) {
+    let (uid, name) = (json!(tree::uid(job)), json!(tree::name(job)));
+    let mut job = Job::edit(job);
+    let mut spec = job.spec();
+    if spec.view().manual_selector() == Some(true) {
         return;
     }
-    let (uid, name) = (tree::uid(job).to_owned(), tree::name(job).to_owned());
-    let labels = tree::ensure_map(job, &["spec", "template", "metadata", "labels"]);
-    for (key, value) in [
+    let labels = [
         ("batch.kubernetes.io/controller-uid", &uid),
         ("controller-uid", &uid),
         ("batch.kubernetes.io/job-name", &name),
         ("job-name", &name),
-    ] {
-        labels.insert(key.to_owned(), json!(value));
-    }
-    let selector = tree::ensure_map(job, &["spec", "selector", "matchLabels"]);
-    selector.insert("batch.kubernetes.io/controller-uid".to_owned(), json!(uid));
+    ];
+    let labels = labels.map(|(key, value)| (key.to_owned(), value.clone()));
+    let selected = [labels[0].clone()];
+    spec.template()
+        .metadata()
+        .map_mut(ObjectMeta::LABELS)
+        .extend(labels);
+    spec.selector()
+        .map_mut(LabelSelector::MATCH_LABELS)
+        .extend(selected);
 }
 
 /// Clears the requester's identity in a new CSR, so that it can't be forged. The server then fills in `username`,
 /// `uid`, `groups` and `extra` from the authenticated user.
 fn create_csr(csr: &mut Value) {
-    for field in ["username", "uid", "groups", "extra"] {
-        tree::remove(csr, &["spec", field]);
+    for field in [CsrSpec::USERNAME, CsrSpec::UID, CsrSpec::GROUPS, CsrSpec::EXTRA] {
+        Csr::edit(csr).spec().remove(field);
     }
 }
 
 fn update_csr(new: &mut Value, old: &Value) {
-    tree::restore(new, old, &["spec"]);
-}
-
-/// Restores the `Approved` and `Denied` conditions, so that a signer can't edit them. Validation rejects adding or
-/// removing them.
-fn keep_decisions(new: &mut Value, old: &Value) {
-    let at = ["status", "conditions"];
-    for kind in ["Approved", "Denied"] {
-        let stored = tree::list(old, &at)
-            .iter()
-            .filter(|condition| condition["type"] == kind);
-        let sent = tree::list_mut(new, &at)
-            .iter_mut()
-            .filter(|condition| condition["type"] == kind);
-        sent.zip(stored)
-            .for_each(|(sent, stored)| sent.clone_from(stored));
-    }
+    Csr::edit(new).copy_from(Csr::new(old), Csr::SPEC);
 }
 
 /// Restores the fields that an update of a subresource may not change.
@@ -169,73 +162,110 @@ pub(super) fn prepare_subresource(
     old: &Value,
 ) {
     match (plural, subresource) {
-        ("certificatesigningrequests", "approval") => keep_only(new, old, &[&["status", "conditions"]]),
-        ("certificatesigningrequests", "status") => {
-            keep_only(new, old, &[&["status", "conditions"], &["status", "certificate"]]);
-            keep_decisions(new, old);
+        ("certificatesigningrequests", "approval" | "status") => {
+            let wanted = reset(new, old);
+            let (mut csr, wanted) = (Csr::edit(new), Csr::new(&wanted).status());
+            csr.status().copy_from(wanted, CsrStatus::CONDITIONS);
+            if subresource == "status" {
+                csr.status().copy_from(wanted, CsrStatus::CERTIFICATE);
+                keep_decisions(csr.status(), Csr::new(old).status());
+            }
         }
-        ("namespaces", "finalize") => keep_only(new, old, &[&["spec", "finalizers"]]),
-        ("pods", "ephemeralcontainers") => keep_only(new, old, &[&["spec", "ephemeralContainers"]]),
-        ("pods", "resize") => resize_pod(new, old),
-        ("pods", "status") => {
-            keep_only(new, old, &[&["status"]]);
-            tree::set(new, &["status", "qosClass"], qos_class(old));
+        ("namespaces", "finalize") => {
+            let wanted = reset(new, old);
+            copy_namespace_finalizers(new, &wanted);
+        }
+        ("pods", "ephemeralcontainers") => {
+            let wanted = reset(new, old);
+            let wanted = Pod::new(&wanted).spec();
+            Pod::edit(new)
+                .spec()
+                .copy_from(wanted, PodSpec::EPHEMERAL_CONTAINERS);
+        }
+        ("pods", "resize") => {
+            let wanted = reset(new, old);
+            let (mut pod, wanted) = (Pod::edit(new), Pod::new(&wanted).spec());
+            resize(pod.spec().containers(), wanted.containers());
+            resize(pod.spec().init_containers(), wanted.init_containers());
+            pod.spec().copy_from(wanted, PodSpec::RESOURCES);
         }
         // A bound pod no longer needs its nominated node.
-        ("pods", "binding") => drop(tree::remove(new, &["status", "nominatedNodeName"])),
-        (_, "status") => keep_only(new, old, &[&["status"]]),
+        ("pods", "binding") => drop(Pod::edit(new).status().remove(PodStatus::NOMINATED_NODE_NAME)),
+        (_, "status") => {
+            let wanted = reset(new, old);
+            tree::restore(new, &wanted, &["status"]);
+            if plural == "pods" {
+                Pod::edit(new).status().set(PodStatus::QOS_CLASS, qos_class(old));
+            }
+        }
         _ => {}
     }
     for field in kept_metadata(group, plural, subresource) {
-        tree::restore(new, old, &["metadata", field]);
+        Object::edit(new)
+            .metadata()
+            .copy_from(Object::new(old).metadata(), *field);
+    }
+}
+
+/// Replaces all of `new` but its metadata with `old`, and returns what was replaced.
+fn reset(new: &mut Value, old: &Value) -> Value {
+    let mut wanted = std::mem::replace(new, old.clone());
+    if let Some(metadata) = Object::edit(&mut wanted).remove(Object::METADATA) {
+        Object::edit(new).set(Object::METADATA, metadata);
+    }
+    wanted
+}
+
+/// Restores the `Approved` and `Denied` conditions, so that a signer can't edit them. Validation rejects adding or
+/// removing them.
+fn keep_decisions(mut new: Edit<'_, CsrStatus<'static>>, old: CsrStatus<'_>) {
+    for kind in ["Approved", "Denied"] {
+        let stored = old
+            .conditions()
+            .iter()
+            .filter(|condition| condition.type_() == kind);
+        let sent = new
+            .conditions()
+            .filter(|condition| condition.view().type_() == kind);
+        for (mut sent, stored) in sent.zip(stored.filter_map(|stored| stored.raw()?.as_object())) {
+            sent.ensure().clone_from(stored);
+        }
+    }
+}
+
+/// Gives each container the resources and the resize policy of the container of the same name in `wanted`.
+fn resize(containers: Items<'_, Container<'static>>, wanted: List<'_, Container<'_>>) {
+    for mut container in containers {
+        if let Some(wanted) = wanted
+            .iter()
+            .find(|wanted| wanted.name() == container.view().name())
+        {
+            container.copy_from(wanted, Container::RESOURCES);
+            container.copy_from(wanted, Container::RESIZE_POLICY);
+        }
     }
 }
 
 /// Returns the metadata fields that an update of a subresource may not change. Most kinds have none: agents, CSI
 /// drivers and cloud controllers label nodes through `status`. Follows `PrepareForUpdate` of the status strategies, and
 /// `ResetObjectMetaForStatus`.
-fn kept_metadata(group: &str, plural: &str, subresource: &str) -> &'static [&'static str] {
-    const ALL: &[&str] = &["labels", "annotations", "finalizers", "ownerReferences"];
+fn kept_metadata(group: &str, plural: &str, subresource: &str) -> &'static [Field<ObjectMeta<'static>>] {
+    const ALL: &[Field<ObjectMeta>] = &[
+        ObjectMeta::LABELS,
+        ObjectMeta::ANNOTATIONS,
+        ObjectMeta::FINALIZERS,
+        ObjectMeta::OWNER_REFERENCES,
+    ];
     match (group, plural, subresource) {
-        ("", "pods", "status") => &["ownerReferences"],
+        ("", "pods", "status") => &[ObjectMeta::OWNER_REFERENCES],
         ("", "pods", "ephemeralcontainers" | "resize") => ALL,
-        ("apps", "deployments", "status") => &["labels"],
+        ("apps", "deployments", "status") => &[ObjectMeta::LABELS],
         ("admissionregistration.k8s.io" | "flowcontrol.apiserver.k8s.io", _, "status")
         | ("apiextensions.k8s.io" | "apiregistration.k8s.io", _, "status")
         | ("networking.k8s.io", "servicecidrs", "status")
         | ("resource.k8s.io" | "storage.k8s.io", _, "status") => ALL,
         _ => &[],
     }
-}
-
-/// Keeps the metadata and `paths` of the new object, and restores everything else from the old one.
-fn keep_only(new: &mut Value, old: &Value, paths: &[&[&str]]) {
-    let wanted = new.clone();
-    let metadata = wanted.get("metadata").cloned();
-    *new = old.clone();
-    if let Some(metadata) = metadata {
-        tree::set(new, &["metadata"], metadata);
-    }
-    for path in paths {
-        tree::restore(new, &wanted, path);
-    }
-}
-
-/// Keeps only the changes that a resize may make: container resources, resize policies and pod-level resources.
-fn resize_pod(new: &mut Value, old: &Value) {
-    let wanted = new.clone();
-    keep_only(new, old, &[]);
-    for list in ["containers", "initContainers"] {
-        let asked = tree::list(&wanted, &["spec", list]).to_vec();
-        for container in tree::list_mut(new, &["spec", list]) {
-            let name = tree::text(container, &["name"]).to_owned();
-            if let Some(asked) = asked.iter().find(|asked| tree::text(asked, &["name"]) == name) {
-                tree::restore(container, asked, &["resources"]);
-                tree::restore(container, asked, &["resizePolicy"]);
-            }
-        }
-    }
-    tree::restore(new, &wanted, &["spec", "resources"]);
 }
 
 #[cfg(test)]

@@ -1,117 +1,108 @@
 //! Keeps the allocated addresses and ports in an update of a Service (`service/storage/alloc.go`,
 //! `patchAllocatedValues`, and `service/strategy.go`, `dropTypeDependentFields`, 1.36).
 
-use serde_json::Value;
+use kubeview::core_v1::{Service, ServicePort, ServiceSpec, ServiceStatus};
+use kubeview::{Edit, Field, View};
+use serde_json::{Value, json};
 
-use crate::tree;
-
-fn kind(service: &Value) -> &str {
-    match tree::text(service, &["spec", "type"]) {
-        "" => "ClusterIP",
-        kind => kind,
-    }
-}
-
-fn has_cluster_ip(service: &Value) -> bool {
-    kind(service) != "ExternalName"
-}
-
-/// Whether the Service can receive traffic from outside the cluster (`ExternallyAccessible`).
-fn is_externally_accessible(service: &Value) -> bool {
-    has_node_port(service)
-        || (kind(service) == "ClusterIP" && !tree::list(service, &["spec", "externalIPs"]).is_empty())
-}
-
-fn has_node_port(service: &Value) -> bool {
-    matches!(kind(service), "NodePort" | "LoadBalancer")
-}
+use crate::defaults::is_externally_accessible;
 
 /// Keeps the allocated IPs and ports, unless the user requests others or the new Service type doesn't use them.
 pub(super) fn prepare_update(new: &mut Value, old: &Value) {
-    keep_addresses(new, old);
-    keep_node_ports(new, old);
-    if tree::int(new, &["spec", "healthCheckNodePort"]).unwrap_or(0) == 0 && has_health_port(new) {
-        tree::restore(new, old, &["spec", "healthCheckNodePort"]);
+    let (mut service, old) = (Service::edit(new), Service::new(old).spec());
+    let mut spec = service.spec();
+    keep_addresses(&mut spec, old);
+    keep_node_ports(&mut spec, old);
+    if spec.view().health_check_node_port() == 0 && has_health_port(spec.view()) {
+        spec.copy_from(old, ServiceSpec::HEALTH_CHECK_NODE_PORT);
     }
-    drop_type_dependent_fields(new, old);
+    drop_type_dependent_fields(&mut spec, old);
+    if !is_load_balancer(spec.view()) {
+        service.status().set(ServiceStatus::LOAD_BALANCER, json!({}));
+    }
 }
 
-fn has_health_port(service: &Value) -> bool {
-    kind(service) == "LoadBalancer" && tree::text(service, &["spec", "externalTrafficPolicy"]) == "Local"
+fn has_cluster_ip(spec: ServiceSpec<'_>) -> bool {
+    spec.type_() != "ExternalName"
 }
 
-/// A predicate for whether a field applies to a Service of this type.
-type Has = fn(&Value) -> bool;
+fn has_node_port(spec: ServiceSpec<'_>) -> bool {
+    matches!(spec.type_(), "NodePort" | "LoadBalancer")
+}
+
+fn is_load_balancer(spec: ServiceSpec<'_>) -> bool {
+    spec.type_() == "LoadBalancer"
+}
+
+fn has_health_port(spec: ServiceSpec<'_>) -> bool {
+    is_load_balancer(spec) && spec.external_traffic_policy() == "Local"
+}
 
 /// Removes a field if the new type doesn't have it, the old one did, and the user didn't change it. The server has
 /// set most of these fields, so manifests can't remove them.
-fn drop_type_dependent_fields(new: &mut Value, old: &Value) {
-    let balanced = |service: &Value| kind(service) == "LoadBalancer";
-    let fields: [(&str, Has); 4] = [
-        ("healthCheckNodePort", has_health_port),
-        ("allocateLoadBalancerNodePorts", balanced),
-        ("loadBalancerClass", balanced),
-        ("externalTrafficPolicy", is_externally_accessible),
-    ];
+fn drop_type_dependent_fields(spec: &mut Edit<'_, ServiceSpec<'static>>, old: ServiceSpec<'_>) {
     // Decided for all fields before any is removed, because the health check port depends on the traffic policy.
-    let gone = fields.map(|(field, has)| {
-        let path = ["spec", field];
-        let same = tree::at(new, &path) == tree::at(old, &path);
-        (field, has(old) && !has(new) && same)
-    });
-    for (field, _) in gone.into_iter().filter(|(_, gone)| *gone) {
-        tree::remove(new, &["spec", field]);
-    }
-    if !balanced(new) {
-        tree::set(new, &["status", "loadBalancer"], serde_json::json!({}));
-    }
-}
-
-fn keep_addresses(new: &mut Value, old: &Value) {
-    if has_cluster_ip(new) && has_cluster_ip(old) {
-        if tree::text(new, &["spec", "clusterIP"]).is_empty() {
-            tree::restore(new, old, &["spec", "clusterIP"]);
-        }
-        if tree::list(new, &["spec", "clusterIPs"]).is_empty()
-            && tree::text(new, &["spec", "clusterIP"]) == tree::text(old, &["spec", "clusterIP"])
-        {
-            tree::restore(new, old, &["spec", "clusterIPs"]);
-        }
-        for field in ["ipFamilies", "ipFamilyPolicy"] {
-            if tree::at(new, &["spec", field]).is_none() {
-                tree::restore(new, old, &["spec", field]);
-            }
-        }
-    } else if !has_cluster_ip(new) && has_cluster_ip(old) {
-        for field in ["clusterIP", "clusterIPs", "ipFamilies", "ipFamilyPolicy"] {
-            if tree::at(new, &["spec", field]) == tree::at(old, &["spec", field]) {
-                tree::remove(new, &["spec", field]);
-            }
-        }
+    let lost = |has: fn(ServiceSpec<'_>) -> bool| has(old) && !has(spec.view());
+    let fields = [
+        (ServiceSpec::HEALTH_CHECK_NODE_PORT, lost(has_health_port)),
+        (
+            ServiceSpec::ALLOCATE_LOAD_BALANCER_NODE_PORTS,
+            lost(is_load_balancer),
+        ),
+        (ServiceSpec::LOAD_BALANCER_CLASS, lost(is_load_balancer)),
+        (
+            ServiceSpec::EXTERNAL_TRAFFIC_POLICY,
+            lost(is_externally_accessible),
+        ),
+    ];
+    for (field, _) in fields.into_iter().filter(|(_, is_lost)| *is_lost) {
+        remove_if_unchanged(spec, old, field);
     }
 }
 
-fn keep_node_ports(new: &mut Value, old: &Value) {
-    let before = tree::list(old, &["spec", "ports"]);
-    let number = |port: &Value| tree::int(port, &["nodePort"]).filter(|number| *number != 0);
-    if has_node_port(new) && has_node_port(old) {
-        for port in tree::list_mut(new, &["spec", "ports"]) {
-            if number(port).is_some() {
-                continue;
-            }
-            let known = before.iter().find(|known| {
-                tree::int(known, &["port"]) == tree::int(port, &["port"])
-                    && tree::text(known, &["protocol"]) == tree::text(port, &["protocol"])
-            });
-            if let Some(number) = known.and_then(number) {
-                tree::set(port, &["nodePort"], number);
+fn remove_if_unchanged(
+    spec: &mut Edit<'_, ServiceSpec<'static>>,
+    old: ServiceSpec<'_>,
+    field: Field<ServiceSpec<'static>>,
+) {
+    if spec.view().get(field) == old.get(field) {
+        spec.remove(field);
+    }
+}
+
+fn keep_addresses(spec: &mut Edit<'_, ServiceSpec<'static>>, old: ServiceSpec<'_>) {
+    let addresses = [ServiceSpec::CLUSTER_IP, ServiceSpec::CLUSTER_IPS];
+    let families = [ServiceSpec::IP_FAMILIES, ServiceSpec::IP_FAMILY_POLICY];
+    if has_cluster_ip(old) && has_cluster_ip(spec.view()) {
+        if spec.view().cluster_ip().is_empty() {
+            spec.copy_from(old, ServiceSpec::CLUSTER_IP);
+        }
+        if spec.view().cluster_ips().is_empty() && spec.view().cluster_ip() == old.cluster_ip() {
+            spec.copy_from(old, ServiceSpec::CLUSTER_IPS);
+        }
+        for field in families {
+            if !spec.view().has(field) {
+                spec.copy_from(old, field);
             }
         }
-    } else if has_node_port(old) && !has_node_port(new) {
-        for port in tree::list_mut(new, &["spec", "ports"]) {
-            if number(port).is_some_and(|now| before.iter().any(|known| number(known) == Some(now))) {
-                tree::remove(port, &["nodePort"]);
+    } else if has_cluster_ip(old) {
+        for field in addresses.into_iter().chain(families) {
+            remove_if_unchanged(spec, old, field);
+        }
+    }
+}
+
+fn keep_node_ports(spec: &mut Edit<'_, ServiceSpec<'static>>, old: ServiceSpec<'_>) {
+    let still_has_them = has_node_port(spec.view());
+    for mut port in spec.ports().filter(|_| has_node_port(old)) {
+        let (new, mut before) = (port.view(), old.ports().iter());
+        if still_has_them && new.node_port() == 0 {
+            let known = before.find(|known| (known.port(), known.protocol()) == (new.port(), new.protocol()));
+            if let Some(known) = known.filter(|known| known.node_port() != 0) {
+                port.copy_from(known, ServicePort::NODE_PORT);
             }
+        } else if !still_has_them && before.any(|known| known.node_port() == new.node_port()) {
+            port.remove(ServicePort::NODE_PORT);
         }
     }
 }
@@ -119,7 +110,6 @@ fn keep_node_ports(new: &mut Value, old: &Value) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
 
     /// Tools such as Helm can't remove fields that the server filled in, so the server has to.
     #[test]

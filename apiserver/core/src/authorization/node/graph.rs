@@ -2,6 +2,10 @@
 
 use crate::pod::{self, Kind};
 use crate::tree;
+use kubeview::View;
+use kubeview::core_v1::{PersistentVolume, Pod, RBDPersistentVolumeSource};
+use kubeview::resource_v1::ResourceSlice;
+use kubeview::storage_v1::VolumeAttachment;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -58,35 +62,24 @@ impl NodeGraph {
     }
 
     pub fn upsert_volume(&mut self, volume: &Value) {
-        let claim = tree::at(volume, &["spec", "claimRef"]).unwrap_or(&Value::Null);
-        let claim = (
-            tree::text(claim, &["namespace"]).to_owned(),
-            tree::text(claim, &["name"]).to_owned(),
-        );
-        let mut secrets = BTreeSet::new();
-        for source in tree::map(volume, &["spec"])
-            .into_iter()
-            .flatten()
-            .map(|(_, source)| source)
-        {
-            for field in [
-                "secretRef",
-                "nodePublishSecretRef",
-                "nodeStageSecretRef",
-                "nodeExpandSecretRef",
-            ] {
-                let name = tree::text(source, &[field, "name"]);
-                if !name.is_empty() {
-                    let namespace = tree::text(source, &[field, "namespace"]);
-                    let namespace = if namespace.is_empty() {
-                        claim.0.as_str()
-                    } else {
-                        namespace
-                    };
-                    secrets.insert((namespace.to_owned(), name.to_owned()));
-                }
-            }
-        }
+        let spec = PersistentVolume::new(volume).spec();
+        let (claim, csi) = (spec.claim_ref(), spec.csi());
+        // Several in-tree sources have a `secretRef` like that of RBD.
+        let sources = spec.raw().and_then(Value::as_object).into_iter().flatten();
+        let secrets = sources
+            .map(|(_, source)| RBDPersistentVolumeSource::new(source).secret_ref())
+            .chain([
+                csi.node_publish_secret_ref(),
+                csi.node_stage_secret_ref(),
+                csi.node_expand_secret_ref(),
+            ])
+            .filter(|secret| !secret.name().is_empty())
+            .map(|secret| match secret.namespace() {
+                "" => (claim.namespace().to_owned(), secret.name().to_owned()),
+                namespace => (namespace.to_owned(), secret.name().to_owned()),
+            })
+            .collect();
+        let claim = (claim.namespace().to_owned(), claim.name().to_owned());
         self.volumes
             .insert(tree::name(volume).to_owned(), Volume { claim, secrets });
     }
@@ -96,7 +89,7 @@ impl NodeGraph {
     }
 
     pub fn upsert_attachment(&mut self, attachment: &Value) {
-        let node = tree::text(attachment, &["spec", "nodeName"]).to_owned();
+        let node = VolumeAttachment::new(attachment).spec().node_name().to_owned();
         self.attachments.insert(tree::name(attachment).to_owned(), node);
     }
 
@@ -105,7 +98,11 @@ impl NodeGraph {
     }
 
     pub fn upsert_slice(&mut self, slice: &Value) {
-        let node = tree::text(slice, &["spec", "nodeName"]).to_owned();
+        let node = ResourceSlice::new(slice)
+            .spec()
+            .node_name()
+            .unwrap_or_default()
+            .to_owned();
         self.slices.insert(tree::name(slice).to_owned(), node);
     }
 
@@ -181,7 +178,7 @@ impl PodRefs {
             .into_iter()
             .map(|found| (found.kind, found.name.into_owned()));
         Self {
-            node: tree::text(pod, &["spec", "nodeName"]).to_owned(),
+            node: Pod::new(pod).spec().node_name().to_owned(),
             objects: objects.collect::<BTreeSet<_>>().into_iter().collect(),
         }
     }

@@ -1,7 +1,8 @@
 //! An RBAC `PolicyRule`, and the requests that it allows.
 
 use crate::authorization::Attributes;
-use crate::tree;
+use kubeview::rbac_v1::{PolicyRule, Role};
+use kubeview::{List, View};
 use serde_json::{Value, json};
 
 const ALL: &str = "*";
@@ -48,23 +49,18 @@ impl RuleSet {
 
 /// The rules of a Role or ClusterRole object.
 pub fn rules_of(role: &Value) -> Vec<Rule> {
-    tree::list(role, &["rules"]).iter().map(Rule::read).collect()
+    Role::new(role).rules().iter().map(Rule::read).collect()
 }
 
 impl Rule {
-    pub fn read(rule: &Value) -> Self {
-        let texts = |field: &str| -> Vec<String> {
-            tree::list(rule, &[field])
-                .iter()
-                .filter_map(|v| v.as_str().map(str::to_owned))
-                .collect()
-        };
+    fn read(rule: PolicyRule<'_>) -> Self {
+        let texts = |list: List<'_, &str>| list.iter().map(str::to_owned).collect();
         Self {
-            verbs: texts("verbs"),
-            api_groups: texts("apiGroups"),
-            resources: texts("resources"),
-            resource_names: texts("resourceNames"),
-            non_resource_urls: texts("nonResourceURLs"),
+            verbs: texts(rule.verbs()),
+            api_groups: texts(rule.api_groups()),
+            resources: texts(rule.resources()),
+            resource_names: texts(rule.resource_names()),
+            non_resource_urls: texts(rule.non_resource_urls()),
         }
     }
 
