@@ -13,8 +13,6 @@
 //!
 //! Follows `apiserver/pkg/endpoints/discovery` and `apiserver/pkg/endpoints/installer.go` (1.36).
 
-mod version_order;
-
 use std::sync::Arc;
 
 use base64::Engine as _;
@@ -26,7 +24,7 @@ use crate::GroupVersionKind;
 use crate::registry::Registry;
 use crate::resource::Resource;
 
-pub use version_order::compare_versions;
+use crate::version_order::compare_versions;
 
 /// A version of the aggregated discovery API.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

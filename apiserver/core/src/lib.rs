@@ -8,6 +8,7 @@ pub mod admission;
 pub mod apply;
 pub mod audit;
 pub mod authorization;
+mod built_in_strategy;
 pub mod continue_token;
 pub mod conversion;
 pub mod custom;
@@ -39,6 +40,7 @@ pub mod table;
 pub mod tree;
 pub mod usage;
 pub mod validation;
+mod version_order;
 
 pub use field_error::{ErrorList, FieldError, FieldErrorKind, FieldPath};
 pub use group_resource::{GroupResource, GroupVersionResource};

@@ -202,21 +202,6 @@ pub fn validate_change(
     fail_if_any(new, resource, errors)
 }
 
-/// Sets `metadata.generation` at creation.
-pub fn first_generation(object: &mut Value) {
-    Object::edit(object).metadata().set(ObjectMeta::GENERATION, 1);
-}
-
-/// Adds one to the generation if `changed`.
-pub fn count_generation(new: &mut Value, old: &Value, changed: bool) {
-    let generation = Object::new(old).metadata().generation() + i64::from(changed);
-    if changed || generation > 0 {
-        Object::edit(new)
-            .metadata()
-            .set(ObjectMeta::GENERATION, generation);
-    }
-}
-
 /// Whether a write is a no-op: the objects differ at most in resource version and `managedFields` timestamps.
 pub fn is_same(new: &Value, old: &Value) -> bool {
     let strip = |object: &Value| {

@@ -1,5 +1,7 @@
 //! The description of a served API resource: its names, verbs, schema, storage keys and strategy.
 
+mod custom_resources;
+
 use std::fmt;
 use std::sync::Arc;
 

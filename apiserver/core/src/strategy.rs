@@ -4,15 +4,11 @@
 //! `prepare_for_update`, admission and `validate_update`. Subresources such as `status` have their own hooks. Follows
 //! the strategies in `pkg/registry/*/*/strategy.go` (1.36).
 
-mod built_in;
-mod hooks;
-mod service;
-
+use kubeview::meta_v1::ObjectMeta;
+use kubeview::{Object, View};
 use serde_json::Value;
 
 use crate::field_error::ErrorList;
-
-pub use built_in::built_in;
 
 /// How the objects of a resource are deleted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -98,3 +94,18 @@ pub trait Strategy: Send + Sync {
 pub struct Plain;
 
 impl Strategy for Plain {}
+
+/// Sets `metadata.generation` at creation.
+pub(crate) fn first_generation(object: &mut Value) {
+    Object::edit(object).metadata().set(ObjectMeta::GENERATION, 1);
+}
+
+/// Adds one to the generation if `changed`.
+pub(crate) fn count_generation(new: &mut Value, old: &Value, changed: bool) {
+    let generation = Object::new(old).metadata().generation() + i64::from(changed);
+    if changed || generation > 0 {
+        Object::edit(new)
+            .metadata()
+            .set(ObjectMeta::GENERATION, generation);
+    }
+}

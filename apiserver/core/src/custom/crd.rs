@@ -14,11 +14,10 @@ use super::scale::ScalePaths;
 use super::schema::Node;
 use super::strategy::CustomStrategy;
 use crate::GroupVersionKind;
-use crate::discovery::compare_versions;
 use crate::field_selector::FieldRule;
-use crate::group_resource::GroupVersionResource;
-use crate::resource::{Resource, Subresource};
+use crate::strategy::Strategy;
 use crate::table::{TableOptions, table_with};
+use crate::version_order::compare_versions;
 
 /// The JSON of a CRD, shared without copying.
 pub type Source = Arc<dyn AsRef<[u8]> + Send + Sync>;
@@ -101,13 +100,13 @@ struct Status {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-struct Names {
-    plural: String,
-    singular: String,
-    kind: String,
-    list_kind: String,
-    short_names: Vec<String>,
-    categories: Vec<String>,
+pub(crate) struct Names {
+    pub plural: String,
+    pub singular: String,
+    pub kind: String,
+    pub list_kind: String,
+    pub short_names: Vec<String>,
+    pub categories: Vec<String>,
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -187,7 +186,7 @@ impl Definition {
         self.header.metadata.deletion_timestamp.is_some()
     }
 
-    fn condition(&self, kind: &str) -> bool {
+    pub(crate) fn condition(&self, kind: &str) -> bool {
         let conditions = &self.header.status.conditions;
         conditions
             .iter()
@@ -217,15 +216,6 @@ impl Definition {
         claimed
             .kinds
             .extend([names.kind.clone(), names.list_kind.clone()]);
-    }
-
-    /// Returns the resource of the storage version, even if it isn't served, or `None` until the CRD is established.
-    pub fn storage_resource(self: &Arc<Self>) -> Option<Resource> {
-        let version = CustomVersion {
-            definition: Arc::clone(self),
-            at: self.storage_version(),
-        };
-        self.is_established().then(|| version.resource())
     }
 
     /// Returns an identifier that changes whenever the CRD's spec changes.
@@ -263,21 +253,21 @@ impl Definition {
         versions.iter().position(|version| version.storage).unwrap_or(0)
     }
 
-    /// Returns one resource for each served version, or none until the CRD is established.
-    pub fn resources(self: &Arc<Self>) -> Vec<Resource> {
-        if !self.is_established() {
-            return Vec::new();
-        }
-        (0..self.header.spec.versions.len())
-            .filter(|at| self.header.spec.versions[*at].served)
-            .map(|at| {
-                CustomVersion {
-                    definition: Arc::clone(self),
-                    at,
-                }
-                .resource()
-            })
-            .collect()
+    pub(crate) fn names(&self) -> &Names {
+        &self.header.status.accepted_names
+    }
+
+    pub(crate) fn is_namespaced(&self) -> bool {
+        self.header.spec.scope == "Namespaced"
+    }
+
+    /// Returns the versions, or none until the CRD is established.
+    pub(crate) fn established_versions(self: &Arc<Self>) -> impl Iterator<Item = CustomVersion> {
+        let all = (0..self.header.spec.versions.len()).filter(|_| self.is_established());
+        all.map(|at| CustomVersion {
+            definition: Arc::clone(self),
+            at,
+        })
     }
 
     /// Parses the OpenAPI schemas of all versions from the CRD's JSON. The result isn't cached.
@@ -313,7 +303,7 @@ impl Definition {
             .collect();
         fields.sort();
         fields.dedup();
-        FieldRule::custom(spec.scope == "Namespaced", fields)
+        FieldRule::custom(self.is_namespaced(), fields)
     }
 
     /// Prunes and defaults an object read from the store by the current schema, and sets the storage version unless a
@@ -367,7 +357,7 @@ impl CustomVersion {
         &self.definition.compiled(self.at).root
     }
 
-    pub(super) fn has_status(&self) -> bool {
+    pub(crate) fn has_status(&self) -> bool {
         self.version().subresources.status.is_some()
     }
 
@@ -378,7 +368,7 @@ impl CustomVersion {
 
     /// Returns the schema used for pruning, strict field validation and server-side apply.
     pub fn schema(&self) -> Option<Schema<'_>> {
-        let kind = self.definition.kind(&self.version().name);
+        let kind = self.kind();
         let table = &self.definition.compiled(self.at).table;
         table.schema_for(&kind.group, &kind.version, &kind.kind)
     }
@@ -430,65 +420,26 @@ impl CustomVersion {
         Some(format!("{group}/{} {kind} is deprecated{instead}", version.name))
     }
 
-    fn resource(self) -> Resource {
-        let definition = Arc::clone(&self.definition);
-        let (spec, names) = (&definition.header.spec, &definition.header.status.accepted_names);
-        let version = &spec.versions[self.at];
-        let kind = definition.kind(&version.name);
-        let namespaced = spec.scope == "Namespaced";
-        // While the CRD is terminating, only `create` is disabled: clients must still be able to remove finalizers.
-        let verbs = [
-            "delete",
-            "deletecollection",
-            "get",
-            "list",
-            "patch",
-            "create",
-            "update",
-            "watch",
-        ];
-        let verbs = verbs
-            .into_iter()
-            .filter(|verb| *verb != "create" || !definition.condition("Terminating"))
-            .map(str::to_owned)
-            .collect();
-        let subresource = |name: &str, kind: GroupVersionKind| Subresource {
-            name: name.to_owned(),
-            kind,
-            verbs: ["get", "patch", "update"].map(str::to_owned).into(),
-        };
-        let mut subresources = Vec::new();
-        if version.subresources.status.is_some() {
-            subresources.push(subresource("status", kind.clone()));
-        }
-        if version.subresources.scale.is_some() {
-            subresources.push(subresource(
-                "scale",
-                GroupVersionKind::new("autoscaling", "v1", "Scale"),
-            ));
-        }
-        let storage = &spec.versions[definition.storage_version()];
-        let fields = version.selectable_fields.iter();
-        let fields = fields
-            .map(|field| field.json_path.trim_start_matches('.').to_owned())
-            .collect();
-        Resource {
-            gvr: GroupVersionResource::new(&spec.group, &version.name, &names.plural),
-            kind: names.kind.clone(),
-            list_kind: names.list_kind.clone(),
-            singular: names.singular.clone(),
-            namespaced,
-            verbs,
-            short_names: names.short_names.clone(),
-            categories: names.categories.clone(),
-            subresources,
-            storage_prefix: definition.storage_prefix(),
-            storage_kind: definition.kind(&storage.name),
-            field_rule: FieldRule::custom(namespaced, fields),
-            strategy: Arc::new(CustomStrategy::new(self.clone())),
-            custom: true,
-            defined_by: Some(self),
-            aggregated: false,
-        }
+    pub(crate) fn is_served(&self) -> bool {
+        self.version().served
+    }
+
+    pub(crate) fn kind(&self) -> GroupVersionKind {
+        self.definition.kind(&self.version().name)
+    }
+
+    pub(crate) fn storage_kind(&self) -> GroupVersionKind {
+        let crd = &self.definition;
+        crd.kind(&crd.header.spec.versions[crd.storage_version()].name)
+    }
+
+    pub(crate) fn field_rule(&self) -> FieldRule {
+        let fields = self.version().selectable_fields.iter();
+        let fields = fields.map(|field| field.json_path.trim_start_matches('.').to_owned());
+        FieldRule::custom(self.definition.is_namespaced(), fields.collect())
+    }
+
+    pub(crate) fn strategy(&self) -> Arc<dyn Strategy> {
+        Arc::new(CustomStrategy::new(self.clone()))
     }
 }

@@ -11,8 +11,8 @@ use super::conditions::{begin_deletion, remember_storage_version};
 use super::crd::CustomVersion;
 use super::{lists, rules, validation};
 use crate::field_error::{ErrorList, FieldError, FieldErrorKind, FieldPath, quote};
-use crate::strategy::{DefaultPropagation, DeleteStyle, Strategy};
-use crate::{metadata, names, tree};
+use crate::strategy::{DefaultPropagation, DeleteStyle, Strategy, count_generation, first_generation};
+use crate::{names, tree};
 
 /// The strategy for one version of a custom resource.
 pub(super) struct CustomStrategy {
@@ -85,7 +85,7 @@ impl Strategy for CustomStrategy {
         if self.version.has_status() {
             tree::remove(object, &["status"]);
         }
-        metadata::first_generation(object);
+        first_generation(object);
     }
 
     fn prepare_for_update(&self, new: &mut Value, old: &Value) {
@@ -96,7 +96,7 @@ impl Strategy for CustomStrategy {
             }
         }
         let changed = !tree::same(Some(&without_metadata(new)), Some(&without_metadata(old)));
-        metadata::count_generation(new, old, changed);
+        count_generation(new, old, changed);
     }
 
     fn prepare_for_subresource_update(&self, subresource: &str, new: &mut Value, old: &Value) {

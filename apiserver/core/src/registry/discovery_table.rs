@@ -5,11 +5,12 @@ use std::sync::Arc;
 use kubeschema::{DiscoveryResource, discovery};
 
 use crate::GroupVersionKind;
+use crate::built_in_strategy::built_in;
 use crate::custom::crd_strategy;
 use crate::field_selector::FieldRule;
 use crate::group_resource::GroupVersionResource;
 use crate::resource::{Resource, Subresource};
-use crate::strategy::{Strategy, built_in};
+use crate::strategy::Strategy;
 
 /// Every resource that is served by default.
 pub fn built_in_resources() -> Vec<Resource> {

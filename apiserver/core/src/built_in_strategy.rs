@@ -1,15 +1,18 @@
 //! The strategies of the built-in resources, defined by per-resource flags and hooks.
 
+mod hooks;
+mod service;
+
 use std::sync::Arc;
 
 use kubeview::meta_v1::ObjectMeta;
 use kubeview::{Object, View};
 use serde_json::Value;
 
-use super::hooks::{self, Prepare, PrepareUpdate};
-use super::{DefaultPropagation, DeleteStyle, Strategy};
+use self::hooks::{self, Prepare, PrepareUpdate};
 use crate::field_error::ErrorList;
-use crate::{defaults, metadata, names, tree, validation};
+use crate::strategy::{DefaultPropagation, DeleteStyle, Strategy, count_generation, first_generation};
+use crate::{defaults, names, tree, validation};
 
 /// The format that a resource requires for object names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -186,7 +189,7 @@ impl Strategy for BuiltIn {
             tree::remove(object, &["status"]);
         }
         if self.generation {
-            metadata::first_generation(object);
+            first_generation(object);
         }
         (self.prepare_create)(object);
     }
@@ -198,7 +201,7 @@ impl Strategy for BuiltIn {
         (self.prepare_update)(new, old);
         if self.generation {
             let changed = self.spec_changed(new, old);
-            metadata::count_generation(new, old, changed);
+            count_generation(new, old, changed);
         }
     }
 
@@ -207,7 +210,7 @@ impl Strategy for BuiltIn {
         if self.generation {
             // Binding a pod sets `spec.nodeName`, but doesn't increment its generation.
             let changed = !matches!(subresource, "status" | "binding") && self.spec_changed(new, old);
-            metadata::count_generation(new, old, changed);
+            count_generation(new, old, changed);
         }
     }
 
