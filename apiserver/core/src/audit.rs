@@ -41,7 +41,7 @@ pub const STAGES: [&str; 4] = ["RequestReceived", "ResponseStarted", "ResponseCo
 
 /// The audit level and omissions that the policy selects for a request.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Wanted {
+pub struct RequestAuditConfig {
     pub level: Level,
     pub omit_stages: Vec<String>,
     pub omit_managed_fields: bool,
@@ -71,11 +71,11 @@ impl Policy {
         Ok(policy)
     }
 
-    pub fn wanted(&self, user: Subject<'_>, info: &RequestInfo) -> Wanted {
+    pub fn evaluate(&self, user: Subject<'_>, info: &RequestInfo) -> RequestAuditConfig {
         let Some(rule) = self.rules.iter().find(|rule| rule.matches(user, info)) else {
-            return Wanted::default();
+            return RequestAuditConfig::default();
         };
-        Wanted {
+        RequestAuditConfig {
             level: rule.level,
             omit_stages: self
                 .omit_stages
@@ -142,7 +142,7 @@ rules:
                 name: user,
                 groups: &people,
             };
-            assert_eq!(policy.wanted(subject, &info).level, level, "{user} {path}");
+            assert_eq!(policy.evaluate(subject, &info).level, level, "{user} {path}");
         }
         let info =
             RequestInfo::read("GET", "/api/v1/namespaces/kube-system/services", "").expect("a request");
@@ -151,11 +151,11 @@ rules:
             groups: &[],
         };
         assert_eq!(
-            policy.wanted(nobody, &info).omit_stages,
+            policy.evaluate(nobody, &info).omit_stages,
             ["RequestReceived", "ResponseStarted"]
         );
         let nodes = RequestInfo::read("GET", "/api/v1/nodes", "").expect("a request");
-        assert_eq!(policy.wanted(nobody, &nodes).level, Level::None);
+        assert_eq!(policy.evaluate(nobody, &nodes).level, Level::None);
     }
 
     #[test]
@@ -191,7 +191,7 @@ rules:
     fn level(rules: &str, name: &str, method: &str, path: &str) -> Level {
         let policy = Policy::parse(&with_rules(rules)).expect("a policy").value;
         let info = RequestInfo::read(method, path, "").expect("a request");
-        policy.wanted(Subject { name, groups: &[] }, &info).level
+        policy.evaluate(Subject { name, groups: &[] }, &info).level
     }
 
     #[test]

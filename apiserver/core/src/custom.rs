@@ -1,6 +1,6 @@
 //! Custom resources and their CustomResourceDefinitions (CRDs).
 //!
-//! * [`Definition`]: a parsed CRD, for discovery, routing and its status. Schemas are compiled when the first object is
+//! * [`Crd`]: a parsed CRD, for discovery, routing and its status. Schemas are compiled when the first object is
 //!   written or read, and cached until the CRD's spec changes. An unused CRD costs only the memory of its JSON.
 //! * [`CustomVersion`]: one version of a CRD, which a [`crate::Resource`] refers to. Its strategy defaults and
 //!   validates by the schema, so that custom resources take the same write pipeline as built-in ones.
@@ -23,7 +23,7 @@ mod strategy;
 mod tests;
 mod validation;
 
-pub use crd::{CustomVersion, Definition, Source};
+pub use crd::{Crd, CustomVersion, Source};
 pub(crate) use rules::check as check_rules;
 pub use scale::ScalePaths;
 pub use strategy::crd_strategy;

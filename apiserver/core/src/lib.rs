@@ -5,6 +5,7 @@
 //! objects are arguments.
 
 pub mod admission;
+mod admission_env;
 pub mod apply;
 pub mod audit;
 pub mod authorization;

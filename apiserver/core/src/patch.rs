@@ -41,7 +41,7 @@ impl PatchType {
     ///
     /// # Errors
     /// 415 if the resource doesn't accept it.
-    pub fn of_request(media_type: &str, resource: &Resource) -> Result<Self, ApiError> {
+    pub fn from_media_type(media_type: &str, resource: &Resource) -> Result<Self, ApiError> {
         let accepted = Self::accepted_by(resource);
         let found = accepted.iter().find(|kind| kind.media_type() == media_type);
         found.copied().ok_or_else(|| unsupported(accepted))

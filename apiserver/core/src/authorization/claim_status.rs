@@ -29,7 +29,7 @@ pub struct ClaimPermission<'a> {
     pub namespace: &'a str,
     pub name: &'a str,
     /// The error to return if the requester lacks this permission.
-    pub refusal: FieldError,
+    pub rejection: FieldError,
 }
 
 impl<'a> ClaimStatusChange<'a> {
@@ -66,7 +66,7 @@ impl<'a> ClaimStatusChange<'a> {
             subresource: "binding",
             namespace: "",
             name: "",
-            refusal: FieldError::forbidden(&FieldPath::new("status.allocation"), why),
+            rejection: FieldError::forbidden(&FieldPath::new("status.allocation"), why),
         }
     }
 
@@ -85,7 +85,7 @@ impl<'a> ClaimStatusChange<'a> {
             subresource: "driver",
             namespace: tree::namespace(self.new),
             name,
-            refusal: FieldError::forbidden(&FieldPath::new("status.devices"), why),
+            rejection: FieldError::forbidden(&FieldPath::new("status.devices"), why),
         }
     }
 }

@@ -21,14 +21,14 @@ const APPROVAL: &str = "api-approved.kubernetes.io";
 
 /// The resource and kind names that CRDs of one API group already use.
 #[derive(Debug, Default)]
-pub struct Claimed {
+pub struct UsedNames {
     pub(super) resources: BTreeSet<String>,
     pub(super) kinds: BTreeSet<String>,
 }
 
 /// Updates a CRD's status: accepts the names that are free, and marks the CRD as established once all are accepted. The
 /// function is idempotent. `now` is in RFC 3339 format.
-pub fn settle(crd: &mut Value, claimed: &Claimed, now: &str) {
+pub fn update_status(crd: &mut Value, claimed: &UsedNames, now: &str) {
     let (requested, accepted) = (
         Crd::new(crd).spec().names(),
         Crd::new(crd).status().accepted_names(),

@@ -8,7 +8,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use super::columns::{ColumnDefinition, Columns};
-use super::conditions::{Claimed, is_protected};
+use super::conditions::{UsedNames, is_protected};
 use super::pruning::{fill_defaults, prune, prune_nulls};
 use super::scale::ScalePaths;
 use super::schema::Node;
@@ -142,25 +142,23 @@ struct Compiled {
 }
 
 /// A parsed CustomResourceDefinition.
-pub struct Definition {
+pub struct Crd {
     header: Header,
     source: Source,
     /// The lazily compiled schema of each version, shared with later revisions of the CRD that have the same spec.
     compiled: Arc<[OnceLock<Compiled>]>,
 }
 
-impl fmt::Debug for Definition {
+impl fmt::Debug for Crd {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Definition")
-            .field(&self.header.metadata.name)
-            .finish()
+        f.debug_tuple("Crd").field(&self.header.metadata.name).finish()
     }
 }
 
-impl Definition {
+impl Crd {
     /// Parses a CRD, and reuses the compiled schemas of its previous revision `before` if the spec is unchanged.
     /// Returns `None` if `source` isn't a CRD.
-    pub fn read(source: Source, before: Option<&Definition>) -> Option<Self> {
+    pub fn read(source: Source, before: Option<&Crd>) -> Option<Self> {
         let header: Header = serde_json::from_slice((*source).as_ref()).ok()?;
         let compiled = match before.filter(|before| before.spec_id() == header.spec_id()) {
             Some(before) => Arc::clone(&before.compiled),
@@ -207,7 +205,7 @@ impl Definition {
     }
 
     /// Adds the CRD's accepted names to `claimed`.
-    pub fn claim(&self, claimed: &mut Claimed) {
+    pub fn claim(&self, claimed: &mut UsedNames) {
         let names = &self.header.status.accepted_names;
         claimed
             .resources
@@ -344,7 +342,7 @@ impl Definition {
 /// One version of a CRD.
 #[derive(Clone, Debug)]
 pub struct CustomVersion {
-    pub definition: Arc<Definition>,
+    pub definition: Arc<Crd>,
     at: usize,
 }
 

@@ -3,7 +3,7 @@ use std::sync::Arc;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
-use super::conditions::{self, Claimed};
+use super::conditions::{self, UsedNames};
 use super::json_path::JsonPath;
 use super::*;
 use crate::resource::Resource;
@@ -11,9 +11,9 @@ use crate::table::{IncludeObject, TableOptions};
 
 const NOW: &str = "2026-01-02T03:04:05Z";
 
-fn read(value: &Value) -> Arc<Definition> {
+fn read(value: &Value) -> Arc<Crd> {
     let source: Source = Arc::new(value.to_string().into_bytes());
-    Arc::new(Definition::read(source, None).expect("a definition"))
+    Arc::new(Crd::read(source, None).expect("a definition"))
 }
 
 fn toys_value() -> Value {
@@ -53,15 +53,15 @@ fn toys_value() -> Value {
 }
 
 /// Returns an established CRD for toys, with two versions.
-pub(crate) fn toys() -> Arc<Definition> {
+pub(crate) fn toys() -> Arc<Crd> {
     toys_with(|_| {})
 }
 
 /// Returns the CRD for toys, with `change` applied before it was established.
-pub(crate) fn toys_with(change: impl FnOnce(&mut Value)) -> Arc<Definition> {
+pub(crate) fn toys_with(change: impl FnOnce(&mut Value)) -> Arc<Crd> {
     let mut value = toys_value();
     change(&mut value);
-    conditions::settle(&mut value, &Claimed::default(), NOW);
+    conditions::update_status(&mut value, &UsedNames::default(), NOW);
     read(&value)
 }
 
@@ -101,12 +101,12 @@ fn an_established_definition_serves_its_versions() {
 
 #[test]
 fn names_that_others_have_are_rejected() {
-    let mut claimed = Claimed::default();
+    let mut claimed = UsedNames::default();
     toys().claim(&mut claimed);
     let mut other = toys_value();
     other["spec"]["names"]["plural"] = json!("games");
     other["spec"]["names"]["singular"] = json!("game");
-    conditions::settle(&mut other, &claimed, NOW);
+    conditions::update_status(&mut other, &claimed, NOW);
     assert_eq!(
         other["status"]["acceptedNames"],
         json!({"plural": "games", "singular": "game"})

@@ -22,10 +22,10 @@ const MAX_HAND: usize = 15;
 pub enum Admission {
     /// The request is exempt: it takes no seat and releases none.
     Exempt,
-    Runs,
-    Waits,
+    Execute,
+    Queued,
     /// The request is rejected, because no seat is free and its queues are full.
-    Refused,
+    Rejected,
 }
 
 #[derive(Debug, Clone, Default)]
@@ -102,14 +102,14 @@ impl PriorityLevels {
     pub fn enter(&mut self, name: &str, flow: u64, ticket: u64) -> Admission {
         let has_seat = self.has_seat(name);
         let Some(level) = self.levels.get_mut(name) else {
-            return Admission::Refused;
+            return Admission::Rejected;
         };
         if level.exempt {
             return Admission::Exempt;
         }
         if has_seat && level.waiting() == 0 {
             level.running += 1;
-            return Admission::Runs;
+            return Admission::Execute;
         }
         let queue = level
             .hand_of(flow)
@@ -122,9 +122,9 @@ impl PriorityLevels {
                     queue.served = queue.served.max(virtual_time);
                 }
                 queue.waiting.push_back((ticket, flow));
-                Admission::Waits
+                Admission::Queued
             }
-            _ => Admission::Refused,
+            _ => Admission::Rejected,
         }
     }
 
@@ -148,7 +148,7 @@ impl PriorityLevels {
     }
 
     /// Removes a waiting request. Returns `false` if it isn't waiting, because it is already being executed.
-    pub fn give_up(&mut self, name: &str, ticket: u64) -> bool {
+    pub fn cancel(&mut self, name: &str, ticket: u64) -> bool {
         let Some(level) = self.levels.get_mut(name) else {
             return false;
         };
@@ -162,7 +162,7 @@ impl PriorityLevels {
     }
 
     /// Returns each level's name, running requests, waiting requests and nominal seats.
-    pub fn figures(&self) -> impl Iterator<Item = (&str, usize, usize, usize)> {
+    pub fn stats(&self) -> impl Iterator<Item = (&str, usize, usize, usize)> {
         self.levels
             .iter()
             .map(|(name, level)| (name.as_str(), level.running, level.waiting(), level.nominal))

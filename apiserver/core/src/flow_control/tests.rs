@@ -95,10 +95,7 @@ fn level(name: &str, shares: i64, lendable: i64, queuing: Option<Value>) -> Valu
 #[test]
 fn seats_are_shared_out_as_upstream_does() {
     let levels = PriorityLevels::new(600, &defaults("prioritylevelconfigurations"));
-    let seats: Vec<(&str, usize)> = levels
-        .figures()
-        .map(|(name, _, _, seats)| (name, seats))
-        .collect();
+    let seats: Vec<(&str, usize)> = levels.stats().map(|(name, _, _, seats)| (name, seats)).collect();
     assert_eq!(
         seats,
         [
@@ -118,18 +115,18 @@ fn seats_are_shared_out_as_upstream_does() {
 fn a_flood_waits_in_line_and_others_go_before_it() {
     let queuing = json!({"queues": 64, "handSize": 2, "queueLengthLimit": 3});
     let mut levels = PriorityLevels::new(1, &[level("a", 1, 0, Some(queuing))]);
-    assert_eq!(levels.enter("a", 1, 0), Admission::Runs);
+    assert_eq!(levels.enter("a", 1, 0), Admission::Execute);
     // The flow's hand has two queues, each with room for three requests.
     let flood: Vec<Admission> = (1..=8).map(|ticket| levels.enter("a", 1, ticket)).collect();
     assert_eq!(
         flood
             .iter()
-            .filter(|verdict| **verdict == Admission::Waits)
+            .filter(|verdict| **verdict == Admission::Queued)
             .count(),
         6
     );
-    assert_eq!(flood[6..], [Admission::Refused; 2]);
-    assert_eq!(levels.enter("a", 7_000_003, 100), Admission::Waits);
+    assert_eq!(flood[6..], [Admission::Rejected; 2]);
+    assert_eq!(levels.enter("a", 7_000_003, 100), Admission::Queued);
     let mut order = Vec::new();
     while let [next] = levels.leave("a")[..] {
         order.push(next);
@@ -137,7 +134,7 @@ fn a_flood_waits_in_line_and_others_go_before_it() {
     assert_eq!(order.len(), 7);
     let position = order.iter().position(|ticket| *ticket == 100).expect("served");
     assert!(position <= 2, "{order:?}");
-    assert_eq!(levels.figures().next(), Some(("a", 0, 0, 1)));
+    assert_eq!(levels.stats().next(), Some(("a", 0, 0, 1)));
 }
 
 #[test]
@@ -146,17 +143,17 @@ fn a_level_borrows_idle_seats_and_the_lender_is_still_served_at_once() {
     let configurations = [level("a", 1, 50, Some(one)), level("b", 1, 0, None)];
     let mut levels = PriorityLevels::new(4, &configurations);
     for ticket in 0..3 {
-        assert_eq!(levels.enter("b", 0, ticket), Admission::Runs, "{ticket}");
+        assert_eq!(levels.enter("b", 0, ticket), Admission::Execute, "{ticket}");
     }
-    assert_eq!(levels.enter("b", 0, 3), Admission::Refused);
-    assert_eq!(levels.enter("a", 0, 4), Admission::Runs);
-    assert_eq!(levels.enter("a", 0, 5), Admission::Runs);
-    assert_eq!(levels.enter("a", 0, 6), Admission::Waits);
-    assert!(levels.give_up("a", 6));
-    assert!(!levels.give_up("a", 6));
+    assert_eq!(levels.enter("b", 0, 3), Admission::Rejected);
+    assert_eq!(levels.enter("a", 0, 4), Admission::Execute);
+    assert_eq!(levels.enter("a", 0, 5), Admission::Execute);
+    assert_eq!(levels.enter("a", 0, 6), Admission::Queued);
+    assert!(levels.cancel("a", 6));
+    assert!(!levels.cancel("a", 6));
     // Running requests of a removed level continue.
     levels.configure(&configurations[1..]);
-    assert_eq!(levels.enter("a", 0, 7), Admission::Refused);
+    assert_eq!(levels.enter("a", 0, 7), Admission::Rejected);
     assert!(levels.leave("a").is_empty());
 }
 
@@ -167,8 +164,8 @@ fn a_stored_level_with_extreme_numbers_works() {
         let level = json!({"metadata": {"name": "l"}, "spec": {"type": "Limited", "limited": {
             "lendablePercent": number, "borrowingLimitPercent": number, "limitResponse": {"queuing": queuing}}}});
         let mut levels = PriorityLevels::new(1, &[level]);
-        assert_eq!(levels.enter("l", 7, 1), Admission::Runs);
-        assert_eq!(levels.enter("l", 7, 2), Admission::Waits);
+        assert_eq!(levels.enter("l", 7, 1), Admission::Execute);
+        assert_eq!(levels.enter("l", 7, 2), Admission::Queued);
         assert_eq!(levels.leave("l"), [2]);
     }
 }

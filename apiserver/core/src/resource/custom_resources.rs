@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use super::{Resource, Subresource};
 use crate::GroupVersionKind;
-use crate::custom::{CustomVersion, Definition};
+use crate::custom::{Crd, CustomVersion};
 use crate::group_resource::GroupVersionResource;
 
-impl Definition {
+impl Crd {
     /// Returns one resource for each served version, or none until the CRD is established.
     pub fn resources(self: &Arc<Self>) -> Vec<Resource> {
         self.established_versions()

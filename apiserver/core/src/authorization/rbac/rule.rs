@@ -26,7 +26,7 @@ pub struct RuleSet {
 }
 
 impl RuleSet {
-    pub fn of(rules: &[Rule]) -> Self {
+    pub fn from_rules(rules: &[Rule]) -> Self {
         let mut set = Self::default();
         for rule in rules {
             if !rule.resources.is_empty() {
