@@ -5,14 +5,15 @@ mod service;
 
 use std::sync::Arc;
 
+use kubeschema::ObjectRef;
 use kubeview::meta_v1::ObjectMeta;
 use kubeview::{Object, View};
 use serde_json::Value;
 
-use self::hooks::{self, Prepare, PrepareUpdate};
+use self::hooks::{Prepare, PrepareUpdate};
 use crate::field_error::ErrorList;
 use crate::strategy::{DefaultPropagation, DeleteStyle, Strategy, count_generation, first_generation};
-use crate::{defaults, names, tree, validation};
+use crate::{defaults, names, tree, validation, zero_values};
 
 /// The format that a resource requires for object names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,6 +29,8 @@ enum NameForm {
 struct BuiltIn {
     group: String,
     plural: String,
+    /// The schema of the first served version. Kinds with a generation have no other.
+    schema: Option<ObjectRef<'static>>,
     name_form: NameForm,
     /// Whether only the status subresource may write `status`. It is then cleared on create and preserved on update.
     status: bool,
@@ -47,6 +50,7 @@ pub fn built_in(group: &str, plural: &str) -> Arc<dyn Strategy> {
     Arc::new(BuiltIn {
         group: group.to_owned(),
         plural: plural.to_owned(),
+        schema: schema(group, plural),
         name_form: name_form(group, plural),
         status: has_status(group, plural),
         generation: counts_generation(group, plural),
@@ -68,6 +72,13 @@ pub fn built_in(group: &str, plural: &str) -> Arc<dyn Strategy> {
 
 const ADMISSION: &str = "admissionregistration.k8s.io";
 const RBAC: &str = "rbac.authorization.k8s.io";
+
+fn schema(group: &str, plural: &str) -> Option<ObjectRef<'static>> {
+    let mut resources = kubeschema::discovery().resources();
+    let (_, version, resource) =
+        resources.find(|(known, _, found)| *known == group && found.name == plural)?;
+    kubeschema::schema_for(group, version, &resource.kind)?.object()
+}
 
 fn name_form(group: &str, plural: &str) -> NameForm {
     match (group, plural) {
@@ -109,7 +120,7 @@ fn has_status(group: &str, plural: &str) -> bool {
 fn counts_generation(group: &str, plural: &str) -> bool {
     matches!(
         (group, plural),
-        ("", "pods" | "replicationcontrollers")
+        ("", "pods" | "podtemplates" | "replicationcontrollers")
             | (ADMISSION, _)
             | (
                 "apps",
@@ -122,7 +133,7 @@ fn counts_generation(group: &str, plural: &str) -> bool {
                 "ingresses" | "networkpolicies" | "ingressclasses"
             )
             | ("discovery.k8s.io", "endpointslices")
-            | ("scheduling.k8s.io", "priorityclasses")
+            | ("storage.k8s.io", "csidrivers")
             | ("apiextensions.k8s.io", "customresourcedefinitions")
             | ("flowcontrol.apiserver.k8s.io", _)
             | ("resource.k8s.io", "resourceslices" | "deviceclasses")
@@ -160,20 +171,17 @@ impl BuiltIn {
     /// Whether anything besides metadata and status changed. For Deployments, annotations count too
     /// (`deployment/strategy.go`), and for EndpointSlices, labels.
     fn spec_changed(&self, new: &Value, old: &Value) -> bool {
-        let intent = |object: &Value| {
-            let mut object = object.clone();
-            for field in ["metadata", "status", "kind", "apiVersion"] {
-                tree::remove(&mut object, &[field]);
-            }
-            object
-        };
+        let ignored = ["metadata", "status", "kind", "apiVersion"];
+        let is_same = self
+            .schema
+            .is_some_and(|schema| zero_values::same_structs(Some(new), Some(old), schema, &ignored));
         let metadata_differs = |field| {
             !tree::same(
                 Object::new(new).metadata().get(field),
                 Object::new(old).metadata().get(field),
             )
         };
-        !tree::same(Some(&intent(new)), Some(&intent(old)))
+        !is_same
             || (self.plural == "deployments" && metadata_differs(ObjectMeta::ANNOTATIONS))
             || (self.plural == "endpointslices" && metadata_differs(ObjectMeta::LABELS))
     }
@@ -188,10 +196,12 @@ impl Strategy for BuiltIn {
         if self.status {
             tree::remove(object, &["status"]);
         }
-        if self.generation {
+        // As in upstream, a CSIDriver starts without a generation, and that of a PriorityClass never rises.
+        if (self.generation && self.plural != "csidrivers") || self.plural == "priorityclasses" {
             first_generation(object);
         }
         (self.prepare_create)(object);
+        zero_values::add_structs(object);
     }
 
     fn prepare_for_update(&self, new: &mut Value, old: &Value) {

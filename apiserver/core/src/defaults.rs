@@ -1,7 +1,6 @@
 //! Defaulting: sets the fields that the user left unset.
 //!
-//! Follows `pkg/apis/*/*/defaults.go` (1.36). Each function is idempotent. Objects read from the store are defaulted
-//! again, so that a default added by a newer release appears on old objects.
+//! Follows `pkg/apis/*/*/defaults.go` (1.36). Each function is idempotent.
 
 mod batch;
 mod devices;
@@ -22,14 +21,33 @@ use kubeview::meta_v1::ObjectMeta;
 use kubeview::rbac_v1::{RoleBinding, RoleRef, Subject};
 use kubeview::resource_v1::{ResourceClaim, ResourceClaimTemplate};
 use kubeview::scheduling_v1::PriorityClass;
-use kubeview::{Edit, Field, Map, View};
+use kubeview::{Edit, Field, Map, Object, View};
 use quantity::Quantity;
 use serde_json::Value;
+
+use crate::{GroupVersionKind, zero_values};
 
 pub(crate) use devices::set_taint_times;
 pub(crate) use service::is_externally_accessible;
 
-/// Fills in the defaults of a built-in resource.
+/// Adds the empty structs that a stored object of a built-in kind lacks, and the defaults in them. Earlier releases
+/// stored objects without them. Returns whether the object changed.
+pub fn complete(object: &mut Value) -> bool {
+    if !zero_values::add_structs(object) {
+        return false;
+    }
+    let given = Object::new(object);
+    let kind = GroupVersionKind::from_api_version(given.api_version(), given.kind());
+    let mut resources = kubeschema::discovery().resources();
+    if let Some((group, _, resource)) =
+        resources.find(|(group, _, found)| *group == kind.group && found.kind == kind.kind)
+    {
+        apply(group, &resource.name, object);
+    }
+    true
+}
+
+/// Fills in the defaults of a built-in resource, and the structs that always exist.
 pub fn apply(group: &str, plural: &str, object: &mut Value) {
     match (group, plural) {
         ("", "pods") => pod::pod(object),
@@ -71,6 +89,7 @@ pub fn apply(group: &str, plural: &str, object: &mut Value) {
         ("flowcontrol.apiserver.k8s.io", "prioritylevelconfigurations") => extension::priority_level(object),
         _ => {}
     }
+    zero_values::add_structs(object);
 }
 
 /// Rewrites the quantities in `fields` in their canonical form (`0.5` → `500m`). A field holds one quantity or a map of
@@ -173,9 +192,7 @@ fn limit_range(object: &mut Value) {
 fn role_binding(object: &mut Value) {
     const GROUP: &str = "rbac.authorization.k8s.io";
     let mut binding = RoleBinding::edit(object);
-    if let Some(mut role) = binding.role_ref().present() {
-        role.set_if_zero(RoleRef::API_GROUP, GROUP);
-    }
+    binding.role_ref().set_if_zero(RoleRef::API_GROUP, GROUP);
     for mut subject in binding.subjects() {
         if matches!(subject.view().kind(), "User" | "Group") {
             subject.set_if_zero(Subject::API_GROUP, GROUP);

@@ -42,6 +42,7 @@ pub mod tree;
 pub mod usage;
 pub mod validation;
 mod version_order;
+pub mod zero_values;
 
 pub use field_error::{ErrorList, FieldError, FieldErrorKind, FieldPath};
 pub use group_resource::{GroupResource, GroupVersionResource};

@@ -30,7 +30,7 @@ pub enum DefaultPropagation {
 
 /// The resource-specific hooks for writes. The default methods suit a resource without special behaviour.
 pub trait Strategy: Send + Sync {
-    /// Sets default values. It also runs on objects read from the store.
+    /// Sets default values.
     fn default(&self, _object: &mut Value) {}
 
     /// Clears the fields that a user may not set on create, and sets the first generation.

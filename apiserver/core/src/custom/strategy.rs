@@ -69,11 +69,10 @@ fn has_blocking_error(errors: &[FieldError]) -> bool {
     })
 }
 
-/// Returns a copy of the object without its metadata.
-fn without_metadata(object: &Value) -> Value {
-    let mut object = object.clone();
-    tree::remove(&mut object, &["metadata"]);
-    object
+/// Returns the fields of an object other than its metadata.
+fn contents(object: &Value) -> impl Iterator<Item = (&String, &Value)> {
+    let fields = object.as_object().into_iter().flatten();
+    fields.filter(|(name, _)| *name != "metadata")
 }
 
 impl Strategy for CustomStrategy {
@@ -95,7 +94,7 @@ impl Strategy for CustomStrategy {
                 None => drop(tree::remove(new, &["status"])),
             }
         }
-        let changed = !tree::same(Some(&without_metadata(new)), Some(&without_metadata(old)));
+        let changed = contents(new).ne(contents(old));
         count_generation(new, old, changed);
     }
 

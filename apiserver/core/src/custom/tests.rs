@@ -366,3 +366,11 @@ fn a_definition_with_a_rule_that_cannot_be_read_is_rejected() {
         ]
     );
 }
+
+#[test]
+fn adding_an_empty_object_raises_the_generation() {
+    let old = json!({"metadata": {"generation": 1}, "spec": {}});
+    let mut new = json!({"metadata": {"generation": 1}, "spec": {"tls": {}}});
+    toys().resources()[0].strategy.prepare_for_update(&mut new, &old);
+    assert_eq!(new["metadata"]["generation"], 2);
+}

@@ -13,9 +13,7 @@ pub(super) fn job(object: &mut Value) {
     if let Some(labels) = inherited(labels, job.view().metadata().labels()) {
         job.metadata().set(ObjectMeta::LABELS, labels);
     }
-    let Some(mut spec) = job.spec().present() else {
-        return;
-    };
+    let mut spec = job.spec();
     pod::template(spec.template());
     if spec.view().parallelism().is_none() {
         spec.set_default(JobSpec::COMPLETIONS, 1);
@@ -42,9 +40,7 @@ pub(super) fn job(object: &mut Value) {
 
 pub(super) fn cron_job(object: &mut Value) {
     let mut job = CronJob::edit(object);
-    let Some(mut spec) = job.spec().present() else {
-        return;
-    };
+    let mut spec = job.spec();
     pod::template(spec.job_template().spec().template());
     spec.set_if_zero(CronJobSpec::CONCURRENCY_POLICY, "Allow");
     spec.set_default(CronJobSpec::SUSPEND, false);

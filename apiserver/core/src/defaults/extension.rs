@@ -36,9 +36,7 @@ pub(super) fn admission(plural: &str, object: &mut Value) {
         }
         "validatingadmissionpolicies" | "mutatingadmissionpolicies" => {
             let mut policy = ValidatingAdmissionPolicy::edit(object);
-            let Some(mut spec) = policy.spec().present() else {
-                return;
-            };
+            let mut spec = policy.spec();
             spec.set_if_zero(ValidatingAdmissionPolicySpec::FAILURE_POLICY, "Fail");
             match_resources(spec.match_constraints());
         }
@@ -75,9 +73,7 @@ fn service_port(service: Edit<'_, ServiceReference<'static>>) {
 
 pub(super) fn crd(object: &mut Value) {
     let mut crd = CustomResourceDefinition::edit(object);
-    let Some(mut spec) = crd.spec().present() else {
-        return;
-    };
+    let mut spec = crd.spec();
     let mut names = spec.names();
     let kind = names.view().kind().to_owned();
     if !kind.is_empty() {
@@ -97,9 +93,7 @@ pub(super) fn api_service(object: &mut Value) {
 
 pub(super) fn flow_schema(object: &mut Value) {
     let mut schema = FlowSchema::edit(object);
-    let Some(mut spec) = schema.spec().present() else {
-        return;
-    };
+    let mut spec = schema.spec();
     spec.set_if_zero(FlowSchemaSpec::MATCHING_PRECEDENCE, 1000);
 }
 

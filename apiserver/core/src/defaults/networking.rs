@@ -8,9 +8,7 @@ use serde_json::Value;
 
 pub(super) fn network_policy(object: &mut Value) {
     let mut policy = NetworkPolicy::edit(object);
-    let Some(mut spec) = policy.spec().present() else {
-        return;
-    };
+    let mut spec = policy.spec();
     for mut rule in spec.ingress() {
         for mut port in rule.ports() {
             port.set_if_zero(NetworkPolicyPort::PROTOCOL, "TCP");

@@ -13,9 +13,7 @@ use super::{add_missing, canonicalize, storage};
 /// Defaults a pod, which has more defaults than a template.
 pub(super) fn pod(object: &mut Value) {
     let mut pod = Pod::edit(object);
-    let Some(mut spec) = pod.spec().present() else {
-        return;
-    };
+    let mut spec = pod.spec();
     pod_spec(&mut spec);
     spec.set_default(PodSpec::ENABLE_SERVICE_LINKS, true);
     let host_network = spec.view().host_network();
@@ -43,9 +41,7 @@ fn requests_from_limits(mut resources: Edit<'_, ResourceRequirements<'static>>) 
 }
 
 pub(super) fn template(mut template: Edit<'_, PodTemplateSpec<'static>>) {
-    let Some(mut spec) = template.spec().present() else {
-        return;
-    };
+    let mut spec = template.spec();
     pod_spec(&mut spec);
 }
 

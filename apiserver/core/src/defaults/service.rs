@@ -7,9 +7,7 @@ use serde_json::Value;
 
 pub(super) fn service(object: &mut Value) {
     let mut service = Service::edit(object);
-    let Some(mut spec) = service.spec().present() else {
-        return;
-    };
+    let mut spec = service.spec();
     spec.set_if_zero(ServiceSpec::SESSION_AFFINITY, "None");
     spec.set_if_zero(ServiceSpec::TYPE, "ClusterIP");
     match spec.view().session_affinity() {

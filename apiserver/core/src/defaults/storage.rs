@@ -13,9 +13,7 @@ use super::canonicalize;
 
 pub(super) fn volume(object: &mut Value) {
     let mut volume = PersistentVolume::edit(object);
-    let Some(mut spec) = volume.spec().present() else {
-        return;
-    };
+    let mut spec = volume.spec();
     spec.set_if_zero(PersistentVolumeSpec::PERSISTENT_VOLUME_RECLAIM_POLICY, "Retain");
     spec.set_if_zero(PersistentVolumeSpec::VOLUME_MODE, "Filesystem");
     canonicalize(&mut spec, &[PersistentVolumeSpec::CAPACITY]);
@@ -53,11 +51,8 @@ pub(super) fn claim(claim: &mut Edit<'_, PersistentVolumeClaim<'static>>) {
 }
 
 /// Defaults a PVC spec, which may be inside a template.
-pub(super) fn claim_spec(spec: Edit<'_, PersistentVolumeClaimSpec<'static>>) {
+pub(super) fn claim_spec(mut spec: Edit<'_, PersistentVolumeClaimSpec<'static>>) {
     use VolumeResourceRequirements as Resources;
-    let Some(mut spec) = spec.present() else {
-        return;
-    };
     spec.set_if_zero(PersistentVolumeClaimSpec::VOLUME_MODE, "Filesystem");
     canonicalize(&mut spec.resources(), &[Resources::REQUESTS, Resources::LIMITS]);
 }
@@ -70,9 +65,7 @@ pub(super) fn class(object: &mut Value) {
 
 pub(super) fn csi_driver(object: &mut Value) {
     let mut driver = CSIDriver::edit(object);
-    let Some(mut spec) = driver.spec().present() else {
-        return;
-    };
+    let mut spec = driver.spec();
     spec.set_default(CSIDriverSpec::ATTACH_REQUIRED, true);
     spec.set_default(CSIDriverSpec::POD_INFO_ON_MOUNT, false);
     spec.set_default(CSIDriverSpec::STORAGE_CAPACITY, false);

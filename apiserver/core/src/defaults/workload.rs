@@ -17,9 +17,7 @@ use super::{inherited, pod, storage};
 
 pub(super) fn deployment(object: &mut Value) {
     let mut deployment = Deployment::edit(object);
-    let Some(mut spec) = deployment.spec().present() else {
-        return;
-    };
+    let mut spec = deployment.spec();
     pod::template(spec.template());
     spec.set_default(DeploymentSpec::REPLICAS, 1);
     spec.set_default(DeploymentSpec::REVISION_HISTORY_LIMIT, 10);
@@ -35,9 +33,7 @@ pub(super) fn deployment(object: &mut Value) {
 
 pub(super) fn replica_set(object: &mut Value) {
     let mut set = ReplicaSet::edit(object);
-    let Some(mut spec) = set.spec().present() else {
-        return;
-    };
+    let mut spec = set.spec();
     pod::template(spec.template());
     spec.set_default(ReplicaSetSpec::REPLICAS, 1);
 }
@@ -50,9 +46,7 @@ pub(super) fn replication_controller(object: &mut Value) {
     if let Some(labels) = inherited(labels, given.metadata().labels()) {
         controller.metadata().set(ObjectMeta::LABELS, labels);
     }
-    let Some(mut spec) = controller.spec().present() else {
-        return;
-    };
+    let mut spec = controller.spec();
     if let Some(selector) = selector {
         spec.set(ReplicationControllerSpec::SELECTOR, selector);
     }
@@ -64,9 +58,7 @@ pub(super) fn replication_controller(object: &mut Value) {
 
 pub(super) fn stateful_set(object: &mut Value) {
     let mut set = StatefulSet::edit(object);
-    let Some(mut spec) = set.spec().present() else {
-        return;
-    };
+    let mut spec = set.spec();
     pod::template(spec.template());
     spec.set_default(StatefulSetSpec::REPLICAS, 1);
     spec.set_default(StatefulSetSpec::REVISION_HISTORY_LIMIT, 10);
@@ -91,9 +83,7 @@ pub(super) fn stateful_set(object: &mut Value) {
 
 pub(super) fn daemon_set(object: &mut Value) {
     let mut set = DaemonSet::edit(object);
-    let Some(mut spec) = set.spec().present() else {
-        return;
-    };
+    let mut spec = set.spec();
     pod::template(spec.template());
     spec.set_default(DaemonSetSpec::REVISION_HISTORY_LIMIT, 10);
     let mut strategy = spec.update_strategy();
@@ -109,9 +99,7 @@ pub(super) fn daemon_set(object: &mut Value) {
 pub(super) fn autoscaler(object: &mut Value) {
     let mut autoscaler = HorizontalPodAutoscaler::edit(object);
     let is_v1 = autoscaler.view().api_version() == "autoscaling/v1";
-    let Some(mut spec) = autoscaler.spec().present() else {
-        return;
-    };
+    let mut spec = autoscaler.spec();
     spec.set_default(HorizontalPodAutoscalerSpec::MIN_REPLICAS, 1);
     if is_v1 {
         return;
