@@ -5,9 +5,11 @@
 //! objects are arguments.
 
 pub mod admission;
+mod admission_env;
 pub mod apply;
 pub mod audit;
 pub mod authorization;
+mod built_in_strategy;
 pub mod continue_token;
 pub mod conversion;
 pub mod custom;
@@ -39,6 +41,8 @@ pub mod table;
 pub mod tree;
 pub mod usage;
 pub mod validation;
+mod version_order;
+pub mod zero_values;
 
 pub use field_error::{ErrorList, FieldError, FieldErrorKind, FieldPath};
 pub use group_resource::{GroupResource, GroupVersionResource};

@@ -41,7 +41,7 @@ impl PatchType {
     ///
     /// # Errors
     /// 415 if the resource doesn't accept it.
-    pub fn of_request(media_type: &str, resource: &Resource) -> Result<Self, ApiError> {
+    pub fn from_media_type(media_type: &str, resource: &Resource) -> Result<Self, ApiError> {
         let accepted = Self::accepted_by(resource);
         let found = accepted.iter().find(|kind| kind.media_type() == media_type);
         found.copied().ok_or_else(|| unsupported(accepted))
@@ -109,7 +109,8 @@ pub fn patch(
     if let Some(schema) = target.schema {
         normalize(&mut patched, schema).map_err(|e| not_valid(&shown, &e.to_string()))?;
     }
-    let warnings = report_problems(&problems, target.validation).map_err(|why| not_valid(&shown, &why))?;
+    let warnings =
+        report_problems(&problems, target.validation).map_err(|why| not_valid(&shown, &why.to_string()))?;
     Ok(Decoded {
         value: patched,
         warnings,

@@ -4,15 +4,11 @@
 //! `prepare_for_update`, admission and `validate_update`. Subresources such as `status` have their own hooks. Follows
 //! the strategies in `pkg/registry/*/*/strategy.go` (1.36).
 
-mod built_in;
-mod hooks;
-mod service;
-
+use kubeview::meta_v1::ObjectMeta;
+use kubeview::{Object, View};
 use serde_json::Value;
 
 use crate::field_error::ErrorList;
-
-pub use built_in::built_in;
 
 /// How the objects of a resource are deleted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,7 +30,7 @@ pub enum DefaultPropagation {
 
 /// The resource-specific hooks for writes. The default methods suit a resource without special behaviour.
 pub trait Strategy: Send + Sync {
-    /// Sets default values. It also runs on objects read from the store.
+    /// Sets default values.
     fn default(&self, _object: &mut Value) {}
 
     /// Clears the fields that a user may not set on create, and sets the first generation.
@@ -98,3 +94,18 @@ pub trait Strategy: Send + Sync {
 pub struct Plain;
 
 impl Strategy for Plain {}
+
+/// Sets `metadata.generation` at creation.
+pub(crate) fn first_generation(object: &mut Value) {
+    Object::edit(object).metadata().set(ObjectMeta::GENERATION, 1);
+}
+
+/// Adds one to the generation if `changed`.
+pub(crate) fn count_generation(new: &mut Value, old: &Value, changed: bool) {
+    let generation = Object::new(old).metadata().generation() + i64::from(changed);
+    if changed || generation > 0 {
+        Object::edit(new)
+            .metadata()
+            .set(ObjectMeta::GENERATION, generation);
+    }
+}

@@ -3,14 +3,16 @@
 
 use std::sync::Arc;
 
+use kubeview::meta_v1::ObjectMeta;
+use kubeview::{Object, View};
 use serde_json::Value;
 
 use super::conditions::{begin_deletion, remember_storage_version};
 use super::crd::CustomVersion;
 use super::{lists, rules, validation};
 use crate::field_error::{ErrorList, FieldError, FieldErrorKind, FieldPath, quote};
-use crate::strategy::{DefaultPropagation, DeleteStyle, Strategy};
-use crate::{metadata, names, tree};
+use crate::strategy::{DefaultPropagation, DeleteStyle, Strategy, count_generation, first_generation};
+use crate::{names, tree};
 
 /// The strategy for one version of a custom resource.
 pub(super) struct CustomStrategy {
@@ -67,11 +69,10 @@ fn has_blocking_error(errors: &[FieldError]) -> bool {
     })
 }
 
-/// Returns a copy of the object without its metadata.
-fn without_metadata(object: &Value) -> Value {
-    let mut object = object.clone();
-    tree::remove(&mut object, &["metadata"]);
-    object
+/// Returns the fields of an object other than its metadata.
+fn contents(object: &Value) -> impl Iterator<Item = (&String, &Value)> {
+    let fields = object.as_object().into_iter().flatten();
+    fields.filter(|(name, _)| *name != "metadata")
 }
 
 impl Strategy for CustomStrategy {
@@ -83,7 +84,7 @@ impl Strategy for CustomStrategy {
         if self.version.has_status() {
             tree::remove(object, &["status"]);
         }
-        metadata::first_generation(object);
+        first_generation(object);
     }
 
     fn prepare_for_update(&self, new: &mut Value, old: &Value) {
@@ -93,25 +94,22 @@ impl Strategy for CustomStrategy {
                 None => drop(tree::remove(new, &["status"])),
             }
         }
-        let changed = !tree::same(Some(&without_metadata(new)), Some(&without_metadata(old)));
-        metadata::count_generation(new, old, changed);
+        let changed = contents(new).ne(contents(old));
+        count_generation(new, old, changed);
     }
 
     fn prepare_for_subresource_update(&self, subresource: &str, new: &mut Value, old: &Value) {
         if subresource != "status" {
             return self.prepare_for_update(new, old);
         }
-        let status = new.get("status").cloned();
-        let managed = tree::at(new, &["metadata", "managedFields"]).cloned();
-        *new = old.clone();
-        match status {
-            Some(status) => tree::set(new, &["status"], status),
+        let sent = std::mem::replace(new, old.clone());
+        match sent.get("status") {
+            Some(status) => tree::set(new, &["status"], status.clone()),
             None => drop(tree::remove(new, &["status"])),
         }
-        match managed {
-            Some(managed) => tree::set(new, &["metadata", "managedFields"], managed),
-            None => drop(tree::remove(new, &["metadata", "managedFields"])),
-        }
+        Object::edit(new)
+            .metadata()
+            .copy_from(Object::new(&sent).metadata(), ObjectMeta::MANAGED_FIELDS);
     }
 
     fn validate(&self, object: &Value) -> ErrorList {
@@ -148,11 +146,10 @@ impl Strategy for CustomStrategy {
     }
 
     fn warnings(&self, new: &Value, old: Option<&Value>) -> Vec<String> {
-        let finalizers = |object| tree::list(object, &["metadata", "finalizers"]);
-        let before = old.map(finalizers).unwrap_or_default();
-        let added = finalizers(new).iter().filter(|name| !before.contains(name));
-        added
-            .filter_map(Value::as_str)
+        let before = old.map(Object::new).unwrap_or_default().metadata().finalizers();
+        let finalizers = Object::new(new).metadata().finalizers().iter();
+        finalizers
+            .filter(|name| !before.contains(name))
             .flat_map(finalizer_warnings)
             .collect()
     }

@@ -1,0 +1,167 @@
+//! Keeps the allocated addresses and ports in an update of a Service (`service/storage/alloc.go`,
+//! `patchAllocatedValues`, and `service/strategy.go`, `dropTypeDependentFields`, 1.36).
+
+use kubeview::core_v1::{Service, ServicePort, ServiceSpec, ServiceStatus};
+use kubeview::{Edit, Field, View};
+use serde_json::{Value, json};
+
+use crate::defaults::is_externally_accessible;
+
+/// Keeps the allocated IPs and ports, unless the user requests others or the new Service type doesn't use them.
+pub(super) fn prepare_update(new: &mut Value, old: &Value) {
+    let (mut service, old) = (Service::edit(new), Service::new(old).spec());
+    let mut spec = service.spec();
+    keep_addresses(&mut spec, old);
+    keep_node_ports(&mut spec, old);
+    if spec.view().health_check_node_port() == 0 && has_health_port(spec.view()) {
+        spec.copy_from(old, ServiceSpec::HEALTH_CHECK_NODE_PORT);
+    }
+    drop_type_dependent_fields(&mut spec, old);
+    if !is_load_balancer(spec.view()) {
+        service.status().set(ServiceStatus::LOAD_BALANCER, json!({}));
+    }
+}
+
+fn has_cluster_ip(spec: ServiceSpec<'_>) -> bool {
+    spec.type_() != "ExternalName"
+}
+
+fn has_node_port(spec: ServiceSpec<'_>) -> bool {
+    matches!(spec.type_(), "NodePort" | "LoadBalancer")
+}
+
+fn is_load_balancer(spec: ServiceSpec<'_>) -> bool {
+    spec.type_() == "LoadBalancer"
+}
+
+fn has_health_port(spec: ServiceSpec<'_>) -> bool {
+    is_load_balancer(spec) && spec.external_traffic_policy() == "Local"
+}
+
+/// Removes a field if the new type doesn't have it, the old one did, and the user didn't change it. The server has
+/// set most of these fields, so manifests can't remove them.
+fn drop_type_dependent_fields(spec: &mut Edit<'_, ServiceSpec<'static>>, old: ServiceSpec<'_>) {
+    // Decided for all fields before any is removed, because the health check port depends on the traffic policy.
+    let lost = |has: fn(ServiceSpec<'_>) -> bool| has(old) && !has(spec.view());
+    let fields = [
+        (ServiceSpec::HEALTH_CHECK_NODE_PORT, lost(has_health_port)),
+        (
+            ServiceSpec::ALLOCATE_LOAD_BALANCER_NODE_PORTS,
+            lost(is_load_balancer),
+        ),
+        (ServiceSpec::LOAD_BALANCER_CLASS, lost(is_load_balancer)),
+        (
+            ServiceSpec::EXTERNAL_TRAFFIC_POLICY,
+            lost(is_externally_accessible),
+        ),
+    ];
+    for (field, _) in fields.into_iter().filter(|(_, is_lost)| *is_lost) {
+        remove_if_unchanged(spec, old, field);
+    }
+}
+
+fn remove_if_unchanged(
+    spec: &mut Edit<'_, ServiceSpec<'static>>,
+    old: ServiceSpec<'_>,
+    field: Field<ServiceSpec<'static>>,
+) {
+    if spec.view().get(field) == old.get(field) {
+        spec.remove(field);
+    }
+}
+
+fn keep_addresses(spec: &mut Edit<'_, ServiceSpec<'static>>, old: ServiceSpec<'_>) {
+    let addresses = [ServiceSpec::CLUSTER_IP, ServiceSpec::CLUSTER_IPS];
+    let families = [ServiceSpec::IP_FAMILIES, ServiceSpec::IP_FAMILY_POLICY];
+    if has_cluster_ip(old) && has_cluster_ip(spec.view()) {
+        if spec.view().cluster_ip().is_empty() {
+            spec.copy_from(old, ServiceSpec::CLUSTER_IP);
+        }
+        if spec.view().cluster_ips().is_empty() && spec.view().cluster_ip() == old.cluster_ip() {
+            spec.copy_from(old, ServiceSpec::CLUSTER_IPS);
+        }
+        for field in families {
+            if !spec.view().has(field) {
+                spec.copy_from(old, field);
+            }
+        }
+    } else if has_cluster_ip(old) {
+        for field in addresses.into_iter().chain(families) {
+            remove_if_unchanged(spec, old, field);
+        }
+    }
+}
+
+fn keep_node_ports(spec: &mut Edit<'_, ServiceSpec<'static>>, old: ServiceSpec<'_>) {
+    let still_has_them = has_node_port(spec.view());
+    for mut port in spec.ports().filter(|_| has_node_port(old)) {
+        let (new, mut before) = (port.view(), old.ports().iter());
+        if still_has_them && new.node_port() == 0 {
+            let known = before.find(|known| (known.port(), known.protocol()) == (new.port(), new.protocol()));
+            if let Some(known) = known.filter(|known| known.node_port() != 0) {
+                port.copy_from(known, ServicePort::NODE_PORT);
+            }
+        } else if !still_has_them && before.any(|known| known.node_port() == new.node_port()) {
+            port.remove(ServicePort::NODE_PORT);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Tools such as Helm can't remove fields that the server filled in, so the server has to.
+    #[test]
+    fn a_service_changes_to_any_type_and_back() {
+        let ports = json!([{"port": 80, "protocol": "TCP", "targetPort": 80}]);
+        let of = |kind: &str| {
+            let mut service = json!({"metadata": {"name": "s", "namespace": "n"}, "spec": {"type": kind,
+                "ports": ports, "clusterIP": "10.0.0.5", "clusterIPs": ["10.0.0.5"]}});
+            crate::defaults::apply("", "services", &mut service);
+            let spec = &mut service["spec"];
+            spec["ipFamilies"] = json!(["IPv4"]);
+            spec["ipFamilyPolicy"] = json!("SingleStack");
+            if kind != "ClusterIP" {
+                spec["ports"][0]["nodePort"] = json!(30001);
+            }
+            service
+        };
+        for from in ["NodePort", "LoadBalancer"] {
+            for to in ["ClusterIP", "NodePort", "LoadBalancer", "ExternalName"] {
+                let old = of(from);
+                let mut new = old.clone();
+                new["spec"]["type"] = json!(to);
+                if to == "ExternalName" {
+                    new["spec"]["externalName"] = json!("example.com");
+                }
+                crate::defaults::apply("", "services", &mut new);
+                prepare_update(&mut new, &old);
+                let errors = crate::validation::validate_update("", "services", &new, &old);
+                assert!(errors.is_empty(), "{from} to {to}: {errors:?}");
+            }
+        }
+        let old = json!({"spec": {"type": "ClusterIP", "externalIPs": ["192.0.2.1"], "externalTrafficPolicy": "Local"}});
+        let mut new = json!({"spec": {"type": "ClusterIP", "externalTrafficPolicy": "Local"}});
+        prepare_update(&mut new, &old);
+        assert!(new["spec"].get("externalTrafficPolicy").is_none());
+    }
+
+    #[test]
+    fn a_service_keeps_its_address_and_ports() {
+        let old = json!({"spec": {"type": "NodePort", "clusterIP": "10.0.0.5", "clusterIPs": ["10.0.0.5"],
+            "ports": [{"port": 80, "protocol": "TCP", "nodePort": 30001}]}});
+        let mut new = json!({"spec": {"type": "NodePort", "ports": [{"port": 80, "protocol": "TCP"}]}});
+        prepare_update(&mut new, &old);
+        assert_eq!(new["spec"], old["spec"]);
+        let mut plain = old.clone();
+        plain["spec"]["type"] = json!("ClusterIP");
+        prepare_update(&mut plain, &old);
+        assert!(plain["spec"]["ports"][0].get("nodePort").is_none());
+        assert_eq!(plain["spec"]["clusterIP"], "10.0.0.5");
+        let mut external = old.clone();
+        external["spec"]["type"] = json!("ExternalName");
+        prepare_update(&mut external, &old);
+        assert!(external["spec"].get("clusterIP").is_none());
+    }
+}
