@@ -63,7 +63,7 @@ pub trait Params {
 }
 
 /// The dependencies that admission policies need besides the request.
-pub struct Surroundings<'a> {
+pub struct PolicyContext<'a> {
     pub equivalents: Equivalents<'a>,
     pub params: &'a dyn Params,
     pub authorizer: &'a dyn Authorizer,
@@ -71,9 +71,9 @@ pub struct Surroundings<'a> {
     pub convert: &'a dyn Fn(&Value, &GroupVersionKind) -> Result<Value, String>,
 }
 
-impl std::fmt::Debug for Surroundings<'_> {
+impl std::fmt::Debug for PolicyContext<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("Surroundings")
+        f.write_str("PolicyContext")
     }
 }
 
@@ -127,7 +127,7 @@ impl Policy {
     }
 
     /// Whether the policy's own rules match the request.
-    fn selects(&self, review: &Review<'_>, context: &Surroundings<'_>) -> Result<Option<Matched>, ApiError> {
+    fn selects(&self, review: &Review<'_>, context: &PolicyContext<'_>) -> Result<Option<Matched>, ApiError> {
         if is_exempt(review.kind) {
             return Ok(None);
         }
@@ -139,7 +139,7 @@ impl Policy {
         &self,
         binding: &Binding,
         review: &Review<'_>,
-        context: &Surroundings<'_>,
+        context: &PolicyContext<'_>,
     ) -> Result<Vec<Option<Arc<Value>>>, String> {
         let (Some(kind), Some(reference)) = (&self.params, &binding.params) else {
             return Ok(vec![None]);
@@ -184,7 +184,7 @@ struct VersionedObjects<'a> {
 impl<'a> VersionedObjects<'a> {
     /// # Errors
     /// Fails if an object can't be converted.
-    fn new(review: &Review<'a>, matched: &Matched, context: &Surroundings<'_>) -> Result<Self, String> {
+    fn new(review: &Review<'a>, matched: &Matched, context: &PolicyContext<'_>) -> Result<Self, String> {
         let shown = |object: Option<&'a Value>| {
             let shown = object.map(|object| {
                 if matched.kind == *review.kind {

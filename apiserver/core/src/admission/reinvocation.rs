@@ -33,7 +33,7 @@ impl Reinvocation {
     }
 
     /// Whether the webhook or policy `key` should be invoked in this round.
-    pub fn asks(&self, key: &str) -> bool {
+    pub fn should_invoke(&self, key: &str) -> bool {
         !self.second_round || self.to_reinvoke.contains(key)
     }
 
@@ -42,13 +42,13 @@ impl Reinvocation {
     }
 
     /// Records an invocation. `interested` is true if its `reinvocationPolicy` is `IfNeeded`.
-    pub fn asked(&mut self, key: &str, interested: bool) {
+    pub fn invoked(&mut self, key: &str, interested: bool) {
         if interested {
             self.invoked.insert(key.to_owned());
         }
     }
 
-    pub fn leave(&mut self, object: Option<&Value>) {
+    pub fn set_output(&mut self, object: Option<&Value>) {
         self.last_output = object.cloned();
     }
 }
@@ -59,24 +59,29 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn only_those_before_a_change_are_asked_again() {
+    fn only_those_before_a_change_are_reinvoked() {
         let mut order = Reinvocation::default();
-        order.asked("a", true);
-        order.asked("b", false);
+        order.invoked("a", true);
+        order.invoked("b", false);
         order.changed();
-        order.asked("c", true);
+        order.invoked("c", true);
         let object = json!({"a": 1});
-        order.leave(Some(&object));
+        order.set_output(Some(&object));
         order.second_round(Some(&object));
-        assert!(order.asks("a") && !order.asks("b") && !order.asks("c") && !order.asks("new"));
+        assert!(
+            order.should_invoke("a")
+                && !order.should_invoke("b")
+                && !order.should_invoke("c")
+                && !order.should_invoke("new")
+        );
     }
 
     #[test]
     fn a_change_by_a_plugin_calls_all_earlier_webhooks_again() {
         let mut order = Reinvocation::default();
-        order.asked("a", true);
-        order.leave(Some(&json!({"a": 1})));
+        order.invoked("a", true);
+        order.set_output(Some(&json!({"a": 1})));
         order.second_round(Some(&json!({"a": 2})));
-        assert!(order.asks("a"));
+        assert!(order.should_invoke("a"));
     }
 }

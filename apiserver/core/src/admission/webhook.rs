@@ -98,10 +98,10 @@ impl Webhook {
     ///
     /// # Errors
     /// Fails if the webhook doesn't support dry runs and this is one, or accepts no known `AdmissionReview` version.
-    pub fn question(&self, review: &Review<'_>, matched: &Matched, uid: &str) -> Result<Value, Failure> {
+    pub fn build_review(&self, review: &Review<'_>, matched: &Matched, uid: &str) -> Result<Value, Failure> {
         if review.dry_run && !self.dry_run {
             let why = format!("admission webhook {:?} does not support dry run", self.name);
-            return Err(Failure::Refused(ApiError::bad_request(why)));
+            return Err(Failure::Rejected(ApiError::bad_request(why)));
         }
         let version = self.version.ok_or_else(|| {
             Failure::Call(
@@ -185,7 +185,7 @@ impl Webhook {
             .filter_map(Value::as_str);
         let annotations = tree::strings(response, &["auditAnnotations"]);
         Ok(Verdict {
-            refusal: (!allowed).then(|| self.denial_error(response.get("status").unwrap_or(&Value::Null))),
+            rejection: (!allowed).then(|| self.denial_error(response.get("status").unwrap_or(&Value::Null))),
             patch: patch.filter(|patch| patch.as_slice() != b"[]"),
             warnings: warnings.map(str::to_owned).collect(),
             annotations: annotations
@@ -236,7 +236,7 @@ pub enum Failure {
     /// The call failed or the response was invalid. The failure policy applies.
     Call(String),
     /// The request is rejected regardless of the failure policy.
-    Refused(ApiError),
+    Rejected(ApiError),
 }
 
 impl Failure {
@@ -244,7 +244,7 @@ impl Failure {
     pub fn into_error(self, webhook: &str) -> ApiError {
         match self {
             Self::Call(why) => ApiError::internal(format!("failed calling webhook {webhook:?}: {why}")),
-            Self::Refused(error) => error,
+            Self::Rejected(error) => error,
         }
     }
 }
@@ -253,7 +253,7 @@ impl Failure {
 #[derive(Debug, Clone, PartialEq)]
 pub struct Verdict {
     /// The error for the client if the webhook denied the request.
-    pub refusal: Option<ApiError>,
+    pub rejection: Option<ApiError>,
     /// A JSON patch of the object that was sent.
     pub patch: Option<Vec<u8>>,
     pub warnings: Vec<String>,

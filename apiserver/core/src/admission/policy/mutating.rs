@@ -1,6 +1,6 @@
 //! `MutatingAdmissionPolicy`: changes objects with patches that CEL expressions produce.
 
-use super::{Policy, Surroundings, VersionedObjects};
+use super::{Policy, PolicyContext, VersionedObjects};
 use crate::admission::expressions::{Expression, Inputs, env_with_patches};
 use crate::admission::reinvocation::Reinvocation;
 use crate::admission::review::{Matched, Review};
@@ -86,7 +86,7 @@ impl Mutation {
 pub fn mutate(
     policies: &[MutatingPolicy],
     review: &Review<'_>,
-    context: &Surroundings<'_>,
+    context: &PolicyContext<'_>,
     schema: Option<Schema<'_>>,
     object: &mut Value,
     order: &mut Reinvocation,
@@ -144,7 +144,7 @@ pub fn mutate(
                     binding.name,
                     param.map_or("", tree::uid)
                 );
-                if !order.asks(&key) {
+                if !order.should_invoke(&key) {
                     continue;
                 }
                 match invoke(policy, review, &matched, context, schema, object, param) {
@@ -157,7 +157,7 @@ pub fn mutate(
                     Ok(Some(_)) => {}
                     Err(why) => apply_failure_policy(policy, &binding.name, review, &why)?,
                 }
-                order.asked(&key, policy.reinvoked);
+                order.invoked(&key, policy.reinvoked);
             }
         }
     }
@@ -169,7 +169,7 @@ fn invoke(
     policy: &MutatingPolicy,
     review: &Review<'_>,
     matched: &Matched,
-    context: &Surroundings<'_>,
+    context: &PolicyContext<'_>,
     schema: Option<Schema<'_>>,
     object: &Value,
     param: Option<&Value>,

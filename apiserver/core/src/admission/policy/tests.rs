@@ -1,5 +1,5 @@
 use super::mutating::{MutatingPolicy, mutate};
-use super::validating::{Evaluation, ValidatingPolicy, judge};
+use super::validating::{Evaluation, ValidatingPolicy, evaluate};
 use super::*;
 use crate::admission::{Operation, Reinvocation, User};
 use crate::registry::test_resource;
@@ -32,7 +32,7 @@ impl Authorizer for World {
     }
 }
 
-fn with<T>(object: &Value, work: impl FnOnce(&Review<'_>, &Surroundings<'_>) -> T) -> T {
+fn with<T>(object: &Value, work: impl FnOnce(&Review<'_>, &PolicyContext<'_>) -> T) -> T {
     let resource = test_resource("deployments");
     let namespace = json!({"metadata": {"name": "shop", "labels": {"env": "prod"}}});
     let review = Review {
@@ -54,7 +54,7 @@ fn with<T>(object: &Value, work: impl FnOnce(&Review<'_>, &Surroundings<'_>) -> 
         dry_run: false,
         namespace_object: Some(&namespace),
     };
-    let context = Surroundings {
+    let context = PolicyContext {
         equivalents: &Vec::new,
         params: &World,
         authorizer: &World,
@@ -80,7 +80,7 @@ fn evaluated(spec: &Value, actions: &[&str]) -> Evaluation {
     policy["spec"]["matchConstraints"] = constraints();
     let policies = [ValidatingPolicy::read(&policy, &[binding(actions)])];
     let object = json!({"metadata": {"name": "web", "namespace": "shop"}, "spec": {"replicas": 5}});
-    with(&object, |review, context| judge(&policies, review, context))
+    with(&object, |review, context| evaluate(&policies, review, context))
 }
 
 #[test]
@@ -93,10 +93,10 @@ fn a_policy_checks_with_parameters_variables_and_the_authorizer() {
             "messageExpression": "'at most ' + string(variables.max) + ' in ' + namespaceObject.metadata.labels.env"}],
         "auditAnnotations": [{"key": "replicas", "valueExpression": "string(object.spec.replicas)"}]});
     let evaluation = evaluated(&spec, &["Deny", "Audit"]);
-    let refusal = evaluation.refusal.expect("rejected");
-    assert_eq!((refusal.code, refusal.reason), (422, crate::Reason::Invalid));
+    let rejection = evaluation.rejection.expect("rejected");
+    assert_eq!((rejection.code, rejection.reason), (422, crate::Reason::Invalid));
     assert_eq!(
-        refusal.message,
+        rejection.message,
         "deployments.apps \"web\" is forbidden: ValidatingAdmissionPolicy 'p' with binding 'b' denied request: at most 3 in prod"
     );
     assert_eq!(
@@ -110,7 +110,7 @@ fn a_policy_checks_with_parameters_variables_and_the_authorizer() {
 fn bindings_say_what_a_failure_means() {
     let spec = json!({"validations": [{"expression": "object.spec.replicas < 5", "message": "too many"}]});
     let evaluation = evaluated(&spec, &["Warn"]);
-    assert!(evaluation.refusal.is_none());
+    assert!(evaluation.rejection.is_none());
     assert_eq!(
         evaluation.warnings,
         ["Validation failed for ValidatingAdmissionPolicy 'p' with binding 'b': too many"]
@@ -120,22 +120,22 @@ fn bindings_say_what_a_failure_means() {
 #[test]
 fn an_expression_without_a_value_fails_the_request_unless_failures_are_ignored() {
     let mut spec = json!({"validations": [{"expression": "object.spec.missing == 1"}]});
-    let refusal = evaluated(&spec, &["Deny"]).refusal.expect("rejected");
+    let rejection = evaluated(&spec, &["Deny"]).rejection.expect("rejected");
     assert!(
-        refusal
+        rejection
             .message
             .ends_with("resulted in error: no such key: missing"),
-        "{refusal}"
+        "{rejection}"
     );
     spec["failurePolicy"] = json!("Ignore");
-    assert!(evaluated(&spec, &["Deny"]).refusal.is_none());
+    assert!(evaluated(&spec, &["Deny"]).rejection.is_none());
 }
 
 #[test]
 fn conditions_keep_a_policy_out() {
     let spec = json!({"validations": [{"expression": "false"}],
         "matchConditions": [{"name": "others", "expression": "request.userInfo.username != 'jane'"}]});
-    assert!(evaluated(&spec, &["Deny"]).refusal.is_none());
+    assert!(evaluated(&spec, &["Deny"]).rejection.is_none());
 }
 
 #[test]

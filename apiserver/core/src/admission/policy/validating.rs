@@ -1,6 +1,6 @@
 //! `ValidatingAdmissionPolicy`: checks that an object satisfies CEL expressions.
 
-use super::{Binding, Policy, Surroundings, VersionedObjects};
+use super::{Binding, Policy, PolicyContext, VersionedObjects};
 use crate::admission::expressions::{Expression, Inputs};
 use crate::admission::review::Review;
 use crate::status::{ApiError, Cause, Reason};
@@ -34,7 +34,7 @@ struct Validation {
 /// The result of all policies for a request.
 #[derive(Debug, Default)]
 pub struct Evaluation {
-    pub refusal: Option<ApiError>,
+    pub rejection: Option<ApiError>,
     pub warnings: Vec<String>,
     pub annotations: Vec<(String, String)>,
     /// The policy, binding and action of each failed check, for metrics.
@@ -154,7 +154,11 @@ impl Validation {
 }
 
 /// Evaluates all validating policies against a request.
-pub fn judge(policies: &[ValidatingPolicy], review: &Review<'_>, context: &Surroundings<'_>) -> Evaluation {
+pub fn evaluate(
+    policies: &[ValidatingPolicy],
+    review: &Review<'_>,
+    context: &PolicyContext<'_>,
+) -> Evaluation {
     let mut evaluation = Evaluation::default();
     for policy in policies {
         let matched = match policy.policy.selects(review, context) {
@@ -288,7 +292,7 @@ impl Evaluation {
 
     /// Rejects the request. Only the first rejection is reported to the client.
     fn reject(&mut self, review: &Review<'_>, message: String, reason: Reason) {
-        if self.refusal.is_some() {
+        if self.rejection.is_some() {
             return;
         }
         let mut error = ApiError::forbidden(&review.resource.group_resource(), review.name, &message);
@@ -299,7 +303,7 @@ impl Evaluation {
             Reason::RequestEntityTooLarge => 413,
             _ => 422,
         };
-        self.refusal = Some(error.with_cause(Cause {
+        self.rejection = Some(error.with_cause(Cause {
             message,
             ..Cause::default()
         }));

@@ -123,13 +123,13 @@ fn a_request_by_another_version_is_caught_too() {
 fn the_review_tells_everything_about_the_request() {
     let hook = hook(&json!({}));
     let object = json!({"metadata": {"name": "web", "namespace": "shop"}});
-    let asked = with(&test_resource("deployments"), &object, None, |review| {
-        hook.question(review, &review.own(), "id1").expect("a question")
+    let sent = with(&test_resource("deployments"), &object, None, |review| {
+        hook.build_review(review, &review.own(), "id1").expect("a review")
     });
     let kind = json!({"group": "apps", "version": "v1", "kind": "Deployment"});
     let resource = json!({"group": "apps", "version": "v1", "resource": "deployments"});
     assert_eq!(
-        asked,
+        sent,
         json!({"kind": "AdmissionReview", "apiVersion": "admission.k8s.io/v1", "request": {
             "uid": "id1", "kind": kind, "requestKind": kind, "resource": resource, "requestResource": resource,
             "name": "web", "namespace": "shop", "operation": "CREATE", "dryRun": false,
@@ -164,7 +164,7 @@ fn responses_are_held_to_the_protocol() {
         "status": {"code": 403, "reason": "Forbidden", "message": "no"}}),
     );
     let verdict = hook.verdict(&denied, "id1", true).expect("a verdict");
-    let error = verdict.refusal.expect("a refusal");
+    let error = verdict.rejection.expect("a rejection");
     assert_eq!((error.code, error.reason), (403, Reason::Forbidden));
     assert_eq!(
         error.message,
@@ -179,8 +179,8 @@ fn responses_are_held_to_the_protocol() {
     let error = hook
         .verdict(&silent, "id1", true)
         .expect("a verdict")
-        .refusal
-        .expect("a refusal");
+        .rejection
+        .expect("a rejection");
     assert_eq!(error.code, 400);
     assert!(error.message.ends_with("denied the request without explanation"));
 }
