@@ -7,6 +7,8 @@ use crate::status::ApiError;
 use crate::tree;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use kubeview::View;
+use kubeview::certificates_v1::{CertificateSigningRequest, CertificateSigningRequestStatus as Status};
 use serde_json::Value;
 use x509_parser::certification_request::X509CertificationRequest;
 use x509_parser::pem::parse_x509_pem;
@@ -27,10 +29,11 @@ pub(super) fn validate_subject(
     let Some(object) = object.filter(|_| request.is(GROUP, REQUESTS)) else {
         return Ok(());
     };
-    if tree::text(object, &["spec", "signerName"]) != CLIENT_SIGNER {
+    let spec = CertificateSigningRequest::new(object).spec();
+    if spec.signer_name() != CLIENT_SIGNER {
         return Ok(());
     }
-    let subject = requested_subject(tree::text(object, &["spec", "request"]))
+    let subject = requested_subject(spec.request())
         .ok_or_else(|| request.forbidden("failed to parse CSR: not a PEM-encoded PKCS#10 request"))?;
     if subject.organizations.iter().any(|name| name == MASTERS) {
         return Err(request.forbidden(format!(
@@ -68,13 +71,7 @@ pub(super) fn validate_approval(
     if request.subresource != "approval" || request.operation != Operation::Update {
         return Ok(());
     }
-    permitted(
-        request,
-        object,
-        context,
-        "approve",
-        "user not permitted to approve requests with signerName",
-    )
+    permitted(request, object, context, "approve")
 }
 
 pub(super) fn validate_signing(
@@ -89,36 +86,29 @@ pub(super) fn validate_signing(
         return Ok(());
     };
     // Only changes to the certificate or the conditions need the permission to sign.
-    let path = ["status", "certificate"];
-    let conditions = ["status", "conditions"];
-    if tree::same(tree::at(new, &path), tree::at(old, &path))
-        && tree::same(tree::at(new, &conditions), tree::at(old, &conditions))
+    let [new, old] = [new, old].map(|csr| CertificateSigningRequest::new(csr).status());
+    let signed = [Status::CERTIFICATE, Status::CONDITIONS];
+    if signed
+        .into_iter()
+        .all(|field| tree::same(new.get(field), old.get(field)))
     {
         return Ok(());
     }
-    permitted(
-        request,
-        object,
-        context,
-        "sign",
-        "user not permitted to sign requests with signerName",
-    )
+    permitted(request, object, context, "sign")
 }
 
+/// Checks that the user may `verb` for the CSR's signer, or for all signers of its domain.
 fn permitted(
     request: &Request<'_>,
     object: Option<&Value>,
     context: &mut Context<'_>,
     verb: &str,
-    message: &str,
 ) -> Result<(), ApiError> {
     if !request.concerns(GROUP, REQUESTS) {
         return Ok(());
     }
-    let signer = tree::text(
-        request.old.or(object).unwrap_or(&Value::Null),
-        &["spec", "signerName"],
-    );
+    let csr = CertificateSigningRequest::new(request.old.or(object).unwrap_or(&Value::Null));
+    let signer = csr.spec().signer_name();
     let domain = signer.split_once('/').map_or(signer, |(domain, _)| domain);
     let any = format!("{domain}/*");
     let allowed = [signer, any.as_str()].into_iter().any(|name| {
@@ -138,7 +128,9 @@ fn permitted(
     if allowed {
         Ok(())
     } else {
-        Err(request.forbidden(format!("{message} \"{signer}\"")))
+        Err(request.forbidden(format!(
+            "user not permitted to {verb} requests with signerName \"{signer}\""
+        )))
     }
 }
 

@@ -2,7 +2,8 @@
 
 use super::{Context, Request};
 use crate::status::ApiError;
-use crate::tree;
+use kubeview::View;
+use kubeview::networking_v1::{Ingress, IngressClass, IngressSpec};
 use serde_json::Value;
 
 const DEFAULT_CLASS: &str = "ingressclass.kubernetes.io/is-default-class";
@@ -12,19 +13,26 @@ pub(super) fn ingress_class(
     ingress: &mut Value,
     context: &mut Context<'_>,
 ) -> Result<(), ApiError> {
+    let given = Ingress::new(ingress);
     if !request.creates("networking.k8s.io", "ingresses")
-        || tree::at(ingress, &["spec", "ingressClassName"]).is_some()
-        || tree::annotation(ingress, "kubernetes.io/ingress.class").is_some()
+        || given.spec().ingress_class_name().is_some()
+        || given
+            .metadata()
+            .annotations()
+            .contains_key("kubernetes.io/ingress.class")
     {
         return Ok(());
     }
     let classes = context.objects.list("networking.k8s.io", "ingressclasses", "");
     let newest = classes
         .iter()
-        .filter(|class| tree::annotation(class, DEFAULT_CLASS) == Some("true"))
-        .max_by_key(|class| tree::text(class, &["metadata", "creationTimestamp"]).to_owned());
+        .map(|class| IngressClass::new(class).metadata())
+        .filter(|class| class.annotations().get(DEFAULT_CLASS) == Some("true"))
+        .max_by_key(|class| class.creation_timestamp());
     if let Some(class) = newest {
-        tree::set(ingress, &["spec", "ingressClassName"], tree::name(class));
+        Ingress::edit(ingress)
+            .spec()
+            .set(IngressSpec::INGRESS_CLASS_NAME, class.name());
     }
     Ok(())
 }

@@ -5,6 +5,8 @@ use super::{Context, Request};
 use crate::field_error::{FieldError, FieldPath};
 use crate::status::ApiError;
 use crate::tree;
+use kubeview::View;
+use kubeview::resource_v1::{ResourceClaim, ResourceClaimSpec, ResourceClaimTemplate};
 use serde_json::Value;
 
 const ADMIN_ACCESS_LABEL: &str = "resource.kubernetes.io/admin-access";
@@ -14,26 +16,26 @@ pub(super) fn validate(
     object: Option<&Value>,
     context: &mut Context<'_>,
 ) -> Result<(), ApiError> {
-    let spec: &[&str] = match request.resource.gvr.resource.as_str() {
-        "resourceclaims" => &["spec", "devices", "requests"],
-        "resourceclaimtemplates" => &["spec", "spec", "devices", "requests"],
-        _ => return Ok(()),
+    let gvr = &request.resource.gvr;
+    let Some(object) = object.filter(|_| gvr.group == "resource.k8s.io") else {
+        return Ok(());
     };
-    if request.resource.gvr.group != "resource.k8s.io" {
-        return Ok(());
-    }
-    let Some(object) = object else {
-        return Ok(());
+    let (spec, spec_path) = match gvr.resource.as_str() {
+        "resourceclaims" => (ResourceClaim::new(object).spec(), "spec"),
+        "resourceclaimtemplates" => (ResourceClaimTemplate::new(object).spec().spec(), "spec.spec"),
+        _ => return Ok(()),
     };
     // The spec is immutable, and an allocation can only be added or removed, so only new ones need a check.
     let requested = match request.subresource {
-        "" if request.old.is_none() => first_flagged(object, spec, &["exactly", "adminAccess"]),
-        "status" => {
-            let results = ["status", "allocation", "devices", "results"];
-            let had = request
+        "" if request.old.is_none() => admin_request(spec, spec_path),
+        "status"
+            if request
                 .old
-                .and_then(|old| first_flagged(old, &results, &["adminAccess"]));
-            first_flagged(object, &results, &["adminAccess"]).filter(|_| had.is_none())
+                .map(ResourceClaim::new)
+                .and_then(admin_result)
+                .is_none() =>
+        {
+            admin_result(ResourceClaim::new(object))
         }
         _ => None,
     };
@@ -47,15 +49,21 @@ pub(super) fn validate(
     let why = format!(
         "admin access to devices requires the `{ADMIN_ACCESS_LABEL}: true` label on the containing namespace"
     );
-    let error = FieldError::forbidden(&path, why);
-    let (group, kind) = (&request.resource.gvr.group, &request.resource.kind);
+    let error = FieldError::forbidden(&path.child("adminAccess"), why);
+    let (group, kind) = (&gvr.group, &request.resource.kind);
     Err(ApiError::invalid(group, kind, request.name, &[error]))
 }
 
-/// Returns the `adminAccess` path of the first item of `list` in which `flag` is true.
-fn first_flagged(object: &Value, list: &[&str], flag: &[&str]) -> Option<FieldPath> {
-    let mut items = tree::list(object, list).iter();
-    let index = items.position(|item| tree::flag(item, flag))?;
-    let path = FieldPath::new(&list.join(".")).index(index);
-    Some(path.child("adminAccess"))
+/// Returns the path of the first device request with admin access.
+fn admin_request(spec: ResourceClaimSpec<'_>, path: &str) -> Option<FieldPath> {
+    let mut requests = spec.devices().requests().iter();
+    let index = requests.position(|request| request.exactly().admin_access() == Some(true))?;
+    Some(FieldPath::new(path).child("devices.requests").index(index))
+}
+
+/// Returns the path of the first allocated device with admin access.
+fn admin_result(claim: ResourceClaim<'_>) -> Option<FieldPath> {
+    let mut results = claim.status().allocation().devices().results().iter();
+    let index = results.position(|result| result.admin_access() == Some(true))?;
+    Some(FieldPath::new("status.allocation.devices.results").index(index))
 }

@@ -4,8 +4,11 @@
 //! `k8s.io/apiserver` 1.36.
 
 use super::review::{Matched, Review};
-use crate::tree;
-use apiserver_cel::{Authorizer, Check, Decl, Env, EvalError, Program, Run, Type, Value as CelValue};
+use apiserver_cel::{
+    Authorizer, Check, CompileError, Decl, Env, EvalError, Program, Run, Type, Value as CelValue,
+};
+use kubeview::List;
+use kubeview::admissionregistration_v1::MatchCondition;
 use serde_json::Value;
 use std::sync::{Arc, OnceLock};
 
@@ -188,12 +191,25 @@ impl std::fmt::Debug for Inputs<'_> {
     }
 }
 
+/// The reason why an expression has no value. The messages are upstream's.
+#[derive(Debug, Clone, thiserror::Error)]
+pub(super) enum ExpressionError {
+    #[error("compilation error: compilation failed: {0}")]
+    Compile(CompileError),
+    #[error("validation failed due to running out of cost budget, no further validation rules will be run")]
+    CostBudget,
+    #[error("expression '{text}' resulted in error: {error}")]
+    Evaluate { text: String, error: EvalError },
+    #[error("[{}]", .0.iter().map(Self::to_string).collect::<Vec<_>>().join(", "))]
+    Several(Vec<Self>),
+}
+
 /// A compiled CEL expression and its source text, which error messages quote.
 #[derive(Debug, Clone)]
 pub(super) struct Expression {
     pub text: String,
     /// The compiled expression, or its error.
-    pub program: Result<Arc<Program>, String>,
+    pub program: Result<Arc<Program>, ExpressionError>,
 }
 
 impl Expression {
@@ -201,26 +217,21 @@ impl Expression {
         let program = env.compile(text);
         Self {
             text: text.to_owned(),
-            program: program
-                .map(Arc::new)
-                .map_err(|error| format!("compilation error: compilation failed: {error}")),
+            program: program.map(Arc::new).map_err(ExpressionError::Compile),
         }
     }
 
     /// # Errors
-    /// Returns upstream's message if the expression failed to compile or to evaluate.
-    pub(super) fn evaluate<'a>(&'a self, run: &mut Run<'a>) -> Result<CelValue<'a>, String> {
-        let program = self.program.as_ref().map_err(String::clone)?;
-        run.evaluate(program).map_err(|error| self.failed(&error))
-    }
-
-    fn failed(&self, error: &EvalError) -> String {
-        if error.is_cost() {
-            "validation failed due to running out of cost budget, no further validation rules will be run"
-                .to_owned()
-        } else {
-            format!("expression '{}' resulted in error: {error}", self.text)
-        }
+    /// Fails if the expression doesn't compile or can't be evaluated.
+    pub(super) fn evaluate<'a>(&'a self, run: &mut Run<'a>) -> Result<CelValue<'a>, ExpressionError> {
+        let program = self.program.as_ref().map_err(Clone::clone)?;
+        run.evaluate(program).map_err(|error| {
+            if error.is_cost() {
+                return ExpressionError::CostBudget;
+            }
+            let text = self.text.clone();
+            ExpressionError::Evaluate { text, error }
+        })
     }
 }
 
@@ -232,13 +243,18 @@ pub(super) struct MatchConditions {
 }
 
 impl MatchConditions {
-    pub(super) fn read(holder: &Value, env: &Env) -> Self {
-        let conditions = tree::list(holder, &["matchConditions"]).iter();
+    pub(super) fn compile<'a>(
+        conditions: List<'a, MatchCondition<'a>>,
+        ignore_failure: bool,
+        env: &Env,
+    ) -> Self {
+        let expressions = conditions
+            .iter()
+            .map(|condition| Expression::compile(env, condition.expression()))
+            .collect();
         Self {
-            expressions: conditions
-                .map(|condition| Expression::compile(env, tree::text(condition, &["expression"])))
-                .collect(),
-            ignore_failure: tree::text(holder, &["failurePolicy"]) == "Ignore",
+            expressions,
+            ignore_failure,
         }
     }
 
@@ -250,7 +266,7 @@ impl MatchConditions {
     ///
     /// # Errors
     /// Fails if a condition can't be evaluated and the failure policy isn't `Ignore`.
-    pub(super) fn evaluate(&self, run: Run<'_>) -> Result<bool, String> {
+    pub(super) fn evaluate(&self, run: Run<'_>) -> Result<bool, ExpressionError> {
         // Rebind `run` to shorten its lifetime to that of the expressions.
         let mut run = run;
         let mut failed = Vec::new();
@@ -265,7 +281,7 @@ impl MatchConditions {
             [] => Ok(true),
             _ if self.ignore_failure => Ok(false),
             [only] => Err(only.clone()),
-            several => Err(format!("[{}]", several.join(", "))),
+            _ => Err(ExpressionError::Several(failed)),
         }
     }
 }

@@ -5,32 +5,30 @@
 use super::Request;
 use crate::pod::{self, Kind, Location};
 use crate::status::ApiError;
-use crate::tree;
+use kubeview::core_v1::{PodSpec, ServiceAccount, Volume};
 use serde_json::Value;
 use std::collections::BTreeSet;
 
 const ENFORCE: &str = "kubernetes.io/enforce-mountable-secrets";
+const INIT_CONTAINERS: &str = PodSpec::INIT_CONTAINERS.name();
+const EPHEMERAL_CONTAINERS: &str = PodSpec::EPHEMERAL_CONTAINERS.name();
+const SECRET_VOLUME: &str = Volume::SECRET.name();
 
 /// Checks a new pod, or only the ephemeral containers of an existing one.
-pub(super) fn check(request: &Request<'_>, pod: &Value, account: &Value) -> Result<(), ApiError> {
+pub(super) fn check(request: &Request<'_>, pod: &Value, account: ServiceAccount<'_>) -> Result<(), ApiError> {
     if !matches!(
-        tree::annotation(account, ENFORCE),
+        account.metadata().annotations().get(ENFORCE),
         Some("1" | "t" | "T" | "true" | "True" | "TRUE")
     ) {
         return Ok(());
     }
-    let listed = |field: &str| -> BTreeSet<&str> {
-        tree::list(account, &[field])
-            .iter()
-            .map(|secret| tree::text(secret, &["name"]))
-            .collect()
-    };
-    let (mountable, for_images) = (listed("secrets"), listed("imagePullSecrets"));
+    let mountable = BTreeSet::from_iter(account.secrets().iter().map(|secret| secret.name()));
+    let for_images = BTreeSet::from_iter(account.image_pull_secrets().iter().map(|secret| secret.name()));
     for reference in pod::references(pod) {
         let is_ephemeral = matches!(
             reference.location,
             Location::Environment {
-                list: "ephemeralContainers",
+                list: EPHEMERAL_CONTAINERS,
                 ..
             }
         );
@@ -42,17 +40,17 @@ pub(super) fn check(request: &Request<'_>, pod: &Value, account: &Value) -> Resu
             Location::PullSecret { index } if !for_images.contains(name) => {
                 (format!("imagePullSecrets[{index}].name"), "imagePullSecret")
             }
-            Location::Volume { source: "secret" } if !mountable.contains(name) => {
-                ("volume with secret.secretName".to_owned(), "secret")
-            }
+            Location::Volume {
+                source: SECRET_VOLUME,
+            } if !mountable.contains(name) => ("volume with secret.secretName".to_owned(), "secret"),
             Location::Environment {
                 list,
                 container,
                 variable,
             } if !mountable.contains(name) => {
                 let kind = match list {
-                    "initContainers" => "init container",
-                    "ephemeralContainers" => "ephemeral container",
+                    INIT_CONTAINERS => "init container",
+                    EPHEMERAL_CONTAINERS => "ephemeral container",
                     _ => "container",
                 };
                 let by = variable.map_or_else(|| "envFrom".to_owned(), |name| format!("envVar {name}"));
@@ -65,7 +63,7 @@ pub(super) fn check(request: &Request<'_>, pod: &Value, account: &Value) -> Resu
         };
         return Err(request.forbidden(format!(
             "{field}=\"{name}\" is not allowed because service account {} does not reference that {what}",
-            tree::name(account)
+            account.metadata().name()
         )));
     }
     Ok(())

@@ -3,7 +3,8 @@
 use super::{Objects, Operation, Request};
 use crate::group_resource::GroupResource;
 use crate::status::{ApiError, Cause};
-use crate::tree;
+use kubeview::View;
+use kubeview::core_v1::Namespace;
 
 const IMMORTAL: [&str; 3] = ["default", "kube-system", "kube-public"];
 
@@ -25,7 +26,11 @@ pub(super) fn check(request: &Request<'_>, objects: &dyn Objects) -> Result<(), 
             request.namespace,
         ));
     };
-    if tree::at(&namespace, &["metadata", "deletionTimestamp"]).is_none() {
+    if Namespace::new(&namespace)
+        .metadata()
+        .deletion_timestamp()
+        .is_none()
+    {
         return Ok(());
     }
     let why = format!(

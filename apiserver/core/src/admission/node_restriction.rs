@@ -10,6 +10,11 @@ use crate::authorization::{NODE_LEASE_NAMESPACE, node_name_of};
 use crate::group_resource::GroupResource;
 use crate::status::ApiError;
 use crate::tree;
+use kubeview::View;
+use kubeview::certificates_v1::CertificateSigningRequest;
+use kubeview::core_v1::{PersistentVolumeClaim as Claim, PersistentVolumeClaimStatus as ClaimStatus, Pod};
+use kubeview::meta_v1::ObjectMeta;
+use kubeview::resource_v1::ResourceSlice;
 use serde_json::Value;
 use std::fmt::Display;
 use std::sync::Arc;
@@ -20,12 +25,15 @@ const NODE_SIGNERS: [&str; 2] = [
 ];
 /// The fields of a PVC that a node may change when it reports a volume expansion.
 const EXPANSION_FIELDS: [[&str; 2]; 6] = [
-    ["metadata", "resourceVersion"],
-    ["metadata", "managedFields"],
-    ["status", "capacity"],
-    ["status", "conditions"],
-    ["status", "allocatedResources"],
-    ["status", "allocatedResourceStatuses"],
+    [Claim::METADATA.name(), ObjectMeta::RESOURCE_VERSION.name()],
+    [Claim::METADATA.name(), ObjectMeta::MANAGED_FIELDS.name()],
+    [Claim::STATUS.name(), ClaimStatus::CAPACITY.name()],
+    [Claim::STATUS.name(), ClaimStatus::CONDITIONS.name()],
+    [Claim::STATUS.name(), ClaimStatus::ALLOCATED_RESOURCES.name()],
+    [
+        Claim::STATUS.name(),
+        ClaimStatus::ALLOCATED_RESOURCE_STATUSES.name(),
+    ],
 ];
 
 /// A write request made by a node. `new` is null for a delete, and `old` is null for a create.
@@ -89,12 +97,8 @@ impl Write<'_> {
         Err(self.request.forbidden(format!("node \"{}\" {why}", self.node)))
     }
 
-    fn changes(&self, path: &[&str]) -> bool {
-        !tree::same(tree::at(self.new, path), tree::at(self.old, path))
-    }
-
-    fn is_own(&self, object: &Value) -> bool {
-        tree::text(object, &["spec", "nodeName"]) == self.node
+    fn is_own(&self, pod: Pod<'_>) -> bool {
+        pod.spec().node_name() == self.node
     }
 
     /// Looks up an object of the core group. Returns 404 if it doesn't exist.
@@ -105,10 +109,7 @@ impl Write<'_> {
 }
 
 fn unexpected(operation: Operation) -> String {
-    format!(
-        "unexpected operation \"{}\"",
-        format!("{operation:?}").to_uppercase()
-    )
+    format!("unexpected operation \"{}\"", operation.as_str())
 }
 
 fn volume_claim(write: &Write<'_>) -> Result<(), ApiError> {
@@ -129,7 +130,7 @@ fn slice(write: &Write<'_>) -> Result<(), ApiError> {
         Operation::Delete => (write.old, "delete"),
         Operation::Update | Operation::Connect => return Ok(()),
     };
-    if write.is_own(slice) {
+    if ResourceSlice::new(slice).spec().node_name() == Some(write.node) {
         return Ok(());
     }
     Err(write.request.forbidden(format!(
@@ -150,12 +151,12 @@ fn named(write: &Write<'_>, kind: &str) -> Result<(), ApiError> {
 /// they use.
 fn signing_request(write: &Write<'_>) -> Result<(), ApiError> {
     let request = write.request;
-    let signer = tree::text(write.new, &["spec", "signerName"]);
-    if request.operation != Operation::Create || !NODE_SIGNERS.contains(&signer) {
+    let spec = CertificateSigningRequest::new(write.new).spec();
+    if request.operation != Operation::Create || !NODE_SIGNERS.contains(&spec.signer_name()) {
         return Ok(());
     }
     let user = request.user.name;
-    match certificates::requested_subject(tree::text(write.new, &["spec", "request"])) {
+    match certificates::requested_subject(spec.request()) {
         Some(subject) if subject.common_names == [user] => Ok(()),
         Some(_) => Err(request.forbidden(format!("can only create a node CSR with CN={user}"))),
         None => Err(request.forbidden("unable to parse csr: not a PEM-encoded PKCS#10 request")),

@@ -8,6 +8,8 @@ use super::{Context, Operation, Request};
 use crate::pod::template_path;
 use crate::status::ApiError;
 use crate::tree;
+use kubeview::View;
+use kubeview::core_v1::{Container, Pod, PodTemplateSpec};
 use policy::{Level, Policy};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
@@ -39,7 +41,11 @@ pub(super) fn validate(
         Some(template) => template,
         None => return Ok(()),
     };
-    if is_pod && request.old.is_some_and(|old| !is_significant(object, old)) {
+    if is_pod
+        && request
+            .old
+            .is_some_and(|old| !is_significant(Pod::new(object), Pod::new(old)))
+    {
         return Ok(());
     }
     let Some(namespace) = context.objects.get("", "namespaces", "", request.namespace) else {
@@ -65,21 +71,20 @@ pub(super) fn validate(
 
 /// Whether an update changes the pod's containers or images. Other updates, such as of labels or finalizers, aren't
 /// checked (`isSignificantPodUpdate`).
-fn is_significant(new: &Value, old: &Value) -> bool {
-    let images = |pod: &Value, list: &str| -> BTreeMap<String, String> {
-        let containers = tree::list(pod, &["spec", list]).iter();
+fn is_significant(new: Pod<'_>, old: Pod<'_>) -> bool {
+    fn images<'a>(containers: impl Iterator<Item = Container<'a>>) -> BTreeMap<&'a str, &'a str> {
         containers
-            .map(|container| {
-                (
-                    tree::text(container, &["name"]).to_owned(),
-                    tree::text(container, &["image"]).to_owned(),
-                )
-            })
+            .map(|container| (container.name(), container.image()))
             .collect()
-    };
-    ["containers", "initContainers", "ephemeralContainers"]
-        .into_iter()
-        .any(|list| images(new, list) != images(old, list))
+    }
+    let [new, old] = [new.spec(), old.spec()].map(|spec| {
+        [
+            images(spec.containers().iter()),
+            images(spec.init_containers().iter()),
+            images(spec.ephemeral_containers().iter().map(View::cast)),
+        ]
+    });
+    new != old
 }
 
 /// Rejects invalid pod security labels. If the level gets stricter, warns about existing pods that violate it.
@@ -107,13 +112,13 @@ fn namespace(request: &Request<'_>, new: &Value, context: &mut Context<'_>) -> R
 fn existing(namespace: &str, pods: Vec<Arc<Value>>, policy: Policy) -> Vec<String> {
     let mut controllers = BTreeSet::new();
     let (first, rest): (Vec<_>, Vec<_>) = pods.iter().partition(|pod| {
-        let owners = tree::list(pod, &["metadata", "ownerReferences"]);
-        let controller = owners.iter().find(|owner| tree::flag(owner, &["controller"]));
-        controller.is_none_or(|owner| controllers.insert(tree::text(owner, &["uid"]).to_owned()))
+        let mut owners = Pod::new(pod).metadata().owner_references().iter();
+        let controller = owners.find(|owner| owner.controller() == Some(true));
+        controller.is_none_or(|owner| controllers.insert(owner.uid().to_owned()))
     });
     let mut found: BTreeMap<String, (&str, usize)> = BTreeMap::new();
     for pod in first.into_iter().chain(rest).take(MAX_PODS) {
-        let violations = checks::violations(pod, policy);
+        let violations = checks::violations(PodTemplateSpec::new(pod), policy);
         if violations.is_empty() {
             continue;
         }
@@ -148,7 +153,7 @@ fn existing(namespace: &str, pods: Vec<Arc<Value>>, policy: Policy) -> Vec<Strin
 }
 
 fn violations(pod: &Value, policy: Policy) -> Option<String> {
-    let found = checks::violations(pod, policy);
+    let found = checks::violations(PodTemplateSpec::new(pod), policy);
     let listed: Vec<String> = found
         .into_iter()
         .map(|violation| format!("{} ({})", violation.name, violation.detail))

@@ -7,13 +7,15 @@ pub mod mutating;
 pub mod type_checking;
 pub mod validating;
 
-use super::expressions::{BUDGET, Expression, Inputs, MatchConditions, env};
+use super::expressions::{BUDGET, Expression, ExpressionError, Inputs, MatchConditions, env};
 use super::review::{Matched, Review};
 use super::selection::{Equivalents, Matcher, is_exempt};
+use crate::GroupVersionKind;
 use crate::label_selector::LabelSelector;
 use crate::status::ApiError;
-use crate::{GroupVersionKind, tree};
-use apiserver_cel::{Authorizer, Env, Run};
+use apiserver_cel::{Authorizer, Env, EvalError, Run};
+use kubeview::View;
+use kubeview::admissionregistration_v1::{ValidatingAdmissionPolicy, ValidatingAdmissionPolicyBinding};
 use serde_json::Value;
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -77,18 +79,41 @@ impl std::fmt::Debug for PolicyContext<'_> {
     }
 }
 
+/// A failure of a policy, to which its failure policy applies. The messages are upstream's.
+#[derive(Debug, thiserror::Error)]
+enum PolicyError {
+    #[error(transparent)]
+    Expression(#[from] ExpressionError),
+    #[error(transparent)]
+    Api(#[from] ApiError),
+    /// The server failed to find parameters or to convert a mutated object.
+    #[error("{0}")]
+    Server(String),
+    #[error("no params found for policy binding with `Deny` parameterNotFoundAction")]
+    NoParams,
+    #[error("failed to convert object version: {0}")]
+    Conversion(String),
+    #[error(transparent)]
+    NotJson(EvalError),
+    #[error("error applying patch: {0}")]
+    Merge(Box<dyn std::error::Error>),
+    #[error(
+        "valueExpression '{text}' resulted in unsupported return type: {ty}. Return type must be either string or null."
+    )]
+    AnnotationType { text: String, ty: String },
+}
+
 impl Policy {
     /// Parses a policy and picks its own bindings from `bindings`. Also returns the CEL environment with its variables.
-    fn read(policy: &Value, bindings: &[Arc<Value>]) -> (Self, Env) {
-        let spec = policy.get("spec").unwrap_or(&Value::Null);
-        let params = tree::at(spec, &["paramKind"]).map(|kind| {
-            GroupVersionKind::from_api_version(tree::text(kind, &["apiVersion"]), tree::text(kind, &["kind"]))
-        });
+    /// A mutating policy has the same fields as far as this reads them.
+    fn read(policy: ValidatingAdmissionPolicy<'_>, bindings: &[Arc<Value>]) -> (Self, Env) {
+        let spec = policy.spec();
+        let params = param_kind(policy);
         let mut env = env(params.is_some());
         let mut variables = Vec::new();
-        for variable in tree::list(spec, &["variables"]) {
-            let name = tree::text(variable, &["name"]);
-            let expression = Expression::compile(&env, tree::text(variable, &["expression"]));
+        for variable in spec.variables() {
+            let name = variable.name();
+            let expression = Expression::compile(&env, variable.expression());
             let ty = expression
                 .program
                 .as_ref()
@@ -96,19 +121,20 @@ impl Policy {
             env.computed(name, ty);
             variables.push((name.to_owned(), expression));
         }
-        let name = tree::name(policy);
-        let of_it = bindings
+        let name = policy.metadata().name();
+        let bindings = bindings
             .iter()
-            .filter(|binding| tree::text(binding, &["spec", "policyName"]) == name);
-        let constraints = spec.get("matchConstraints").unwrap_or(&Value::Null);
+            .map(|binding| ValidatingAdmissionPolicyBinding::new(binding))
+            .filter(|binding| binding.spec().policy_name() == name);
+        let ignore_failure = spec.failure_policy() == Some("Ignore");
         let read = Self {
             name: name.to_owned(),
             params,
-            ignore_failure: tree::text(spec, &["failurePolicy"]) == "Ignore",
-            matcher: Matcher::read(constraints, "resourceRules", true),
-            conditions: MatchConditions::read(spec, &env),
+            ignore_failure,
+            matcher: Matcher::for_policy(spec.match_constraints()),
+            conditions: MatchConditions::compile(spec.match_conditions(), ignore_failure, &env),
             variables,
-            bindings: of_it.map(|binding| Binding::read(binding)).collect(),
+            bindings: bindings.map(Binding::read).collect(),
         };
         (read, env)
     }
@@ -117,10 +143,10 @@ impl Policy {
     ///
     /// # Errors
     /// Fails if one of the variables doesn't compile.
-    fn run<'a>(&'a self, inputs: &Inputs<'a>) -> Result<Run<'a>, String> {
+    fn run<'a>(&'a self, inputs: &Inputs<'a>) -> Result<Run<'a>, ExpressionError> {
         let mut run = inputs.run(BUDGET);
         for (name, expression) in &self.variables {
-            let program = expression.program.as_ref().map_err(String::clone)?;
+            let program = expression.program.as_ref().map_err(Clone::clone)?;
             run.compute(name, program);
         }
         Ok(run)
@@ -140,36 +166,46 @@ impl Policy {
         binding: &Binding,
         review: &Review<'_>,
         context: &PolicyContext<'_>,
-    ) -> Result<Vec<Option<Arc<Value>>>, String> {
+    ) -> Result<Vec<Option<Arc<Value>>>, PolicyError> {
         let (Some(kind), Some(reference)) = (&self.params, &binding.params) else {
             return Ok(vec![None]);
         };
-        let found = context.params.find(kind, reference, review.namespace)?;
+        let found = context
+            .params
+            .find(kind, reference, review.namespace)
+            .map_err(PolicyError::Server)?;
         if found.is_empty() && reference.required {
-            return Err("no params found for policy binding with `Deny` parameterNotFoundAction".to_owned());
+            return Err(PolicyError::NoParams);
         }
         Ok(found.into_iter().map(Some).collect())
     }
 }
 
+fn param_kind(policy: ValidatingAdmissionPolicy<'_>) -> Option<GroupVersionKind> {
+    let kind = policy.spec().param_kind().present()?;
+    Some(GroupVersionKind::from_api_version(
+        kind.api_version(),
+        kind.kind(),
+    ))
+}
+
 impl Binding {
-    fn read(binding: &Value) -> Self {
-        let spec = binding.get("spec").unwrap_or(&Value::Null);
-        let resources = spec.get("matchResources").unwrap_or(&Value::Null);
-        let actions = tree::list(spec, &["validationActions"])
-            .iter()
-            .filter_map(Value::as_str);
+    /// Parses a binding. That of a mutating policy has the same fields, except for `validationActions`.
+    fn read(binding: ValidatingAdmissionPolicyBinding<'_>) -> Self {
+        let spec = binding.spec();
         Self {
-            name: tree::name(binding).to_owned(),
-            matcher: Matcher::read(resources, "resourceRules", true),
-            params: tree::at(spec, &["paramRef"]).map(|reference| ParamRef {
-                name: tree::text(reference, &["name"]).to_owned(),
-                namespace: tree::text(reference, &["namespace"]).to_owned(),
-                selector: tree::at(reference, &["selector"])
-                    .map(|selector| LabelSelector::from_object(Some(selector))),
-                required: tree::text(reference, &["parameterNotFoundAction"]) != "Allow",
+            name: binding.metadata().name().to_owned(),
+            matcher: Matcher::for_policy(spec.match_resources()),
+            params: spec.param_ref().present().map(|reference| ParamRef {
+                name: reference.name().to_owned(),
+                namespace: reference.namespace().to_owned(),
+                selector: reference
+                    .selector()
+                    .present()
+                    .map(|selector| LabelSelector::from_object(selector.raw())),
+                required: reference.parameter_not_found_action() != Some("Allow"),
             }),
-            actions: actions.map(str::to_owned).collect(),
+            actions: spec.validation_actions().iter().map(str::to_owned).collect(),
         }
     }
 }
@@ -184,22 +220,20 @@ struct VersionedObjects<'a> {
 impl<'a> VersionedObjects<'a> {
     /// # Errors
     /// Fails if an object can't be converted.
-    fn new(review: &Review<'a>, matched: &Matched, context: &PolicyContext<'_>) -> Result<Self, String> {
-        let shown = |object: Option<&'a Value>| {
-            let shown = object.map(|object| {
+    fn new(review: &Review<'a>, matched: &Matched, context: &PolicyContext<'_>) -> Result<Self, PolicyError> {
+        let converted = |object: Option<&'a Value>| {
+            let converted = object.map(|object| {
                 if matched.kind == *review.kind {
                     Ok(Cow::Borrowed(object))
                 } else {
                     (context.convert)(object, &matched.kind).map(Cow::Owned)
                 }
             });
-            shown.transpose()
+            converted.transpose().map_err(PolicyError::Conversion)
         };
-        let (object, old) = (shown(review.object), shown(review.old));
-        let failed = |why: String| format!("failed to convert object version: {why}");
         Ok(Self {
-            object: object.map_err(failed)?,
-            old: old.map_err(failed)?,
+            object: converted(review.object)?,
+            old: converted(review.old)?,
             request: Value::Object(review.request(matched)),
         })
     }

@@ -2,7 +2,9 @@
 
 use super::{Context, Operation, Request};
 use crate::status::ApiError;
-use crate::tree;
+use kubeview::View;
+use kubeview::core_v1::{Pod, PodSpec};
+use kubeview::scheduling_v1::PriorityClass;
 use serde_json::Value;
 
 const GROUP: &str = "scheduling.k8s.io";
@@ -16,7 +18,9 @@ pub(super) fn mutate(
     if !request.creates("", "pods") {
         return Ok(());
     }
-    let named = tree::text(pod, &["spec", "priorityClassName"]).to_owned();
+    let mut pod = Pod::edit(pod);
+    let mut spec = pod.spec();
+    let named = spec.view().priority_class_name().to_owned();
     let class = if named.is_empty() {
         default_class(context)
     } else {
@@ -26,14 +30,9 @@ pub(super) fn mutate(
                 .ok_or_else(|| request.forbidden(format!("no PriorityClass with name {named} was found")))?,
         )
     };
-    let (value, policy) = match &class {
-        Some(class) => (
-            tree::int(class, &["value"]).unwrap_or(0),
-            tree::text(class, &["preemptionPolicy"]),
-        ),
-        None => (0, ""),
-    };
-    if let Some(given) = tree::int(pod, &["spec", "priority"])
+    let class = class.as_deref().map(PriorityClass::new).unwrap_or_default();
+    let value = class.value();
+    if let Some(given) = spec.view().priority()
         && given != value
     {
         return Err(request.forbidden(format!(
@@ -41,19 +40,14 @@ pub(super) fn mutate(
              controller computed {value} from the given PriorityClass name"
         )));
     }
-    if named.is_empty()
-        && let Some(class) = &class
-    {
-        tree::set(pod, &["spec", "priorityClassName"], tree::name(class));
+    if named.is_empty() && class.is_set() {
+        spec.set(PodSpec::PRIORITY_CLASS_NAME, class.metadata().name());
     }
-    tree::set(pod, &["spec", "priority"], value);
-    let policy = if policy.is_empty() {
-        "PreemptLowerPriority"
-    } else {
-        policy
-    };
-    match tree::text(pod, &["spec", "preemptionPolicy"]) {
-        "" => tree::set(pod, &["spec", "preemptionPolicy"], policy),
+    spec.set(PodSpec::PRIORITY, value);
+    let policy = class.preemption_policy().filter(|policy| !policy.is_empty());
+    let policy = policy.unwrap_or("PreemptLowerPriority");
+    match spec.view().preemption_policy().unwrap_or_default() {
+        "" => spec.set(PodSpec::PREEMPTION_POLICY, policy),
         given if given != policy => {
             return Err(request.forbidden(format!(
                 "the string value of PreemptionPolicy ({given}) must not be provided in pod spec; priority \
@@ -74,18 +68,20 @@ pub(super) fn validate(
     else {
         return Ok(());
     };
-    if !tree::flag(class, &["globalDefault"]) {
+    let class = PriorityClass::new(class);
+    if !class.global_default() {
         return Ok(());
     }
     let others = context.objects.list(GROUP, CLASSES, "");
     match others
         .iter()
-        .find(|c| tree::flag(c, &["globalDefault"]) && tree::name(c) != tree::name(class))
+        .map(|other| PriorityClass::new(other))
+        .find(|other| other.global_default() && other.metadata().name() != class.metadata().name())
     {
         None => Ok(()),
         Some(other) => Err(request.forbidden(format!(
             "PriorityClass {} is already marked as default. Only one default can exist",
-            tree::name(other)
+            other.metadata().name()
         ))),
     }
 }
@@ -95,6 +91,6 @@ fn default_class(context: &Context<'_>) -> Option<std::sync::Arc<Value>> {
     let classes = context.objects.list(GROUP, CLASSES, "");
     classes
         .into_iter()
-        .filter(|class| tree::flag(class, &["globalDefault"]))
-        .min_by_key(|class| tree::int(class, &["value"]).unwrap_or(0))
+        .filter(|class| PriorityClass::new(class).global_default())
+        .min_by_key(|class| PriorityClass::new(class).value())
 }

@@ -1,9 +1,12 @@
 //! The attributes of a write request that webhooks and policies receive.
 
 use super::Operation;
+use crate::GroupVersionKind;
 use crate::group_resource::GroupVersionResource;
 use crate::resource::Resource;
-use crate::{GroupVersionKind, tree};
+use kubeview::admission_v1::AdmissionRequest;
+use kubeview::authentication_v1::UserInfo;
+use kubeview::{Object, View};
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -84,7 +87,7 @@ impl<'a> Review<'a> {
             _ if self.namespace.is_empty() => return None,
             _ => self.namespace_object?,
         };
-        Some(tree::at(holder, &["metadata", "labels"]))
+        Some(Object::new(holder).metadata().labels().raw())
     }
 
     /// The `AdmissionRequest` without `uid`, `object` and `oldObject`: a part of what webhooks receive, and the
@@ -92,40 +95,42 @@ impl<'a> Review<'a> {
     pub fn request(&self, matched: &Matched) -> Map<String, Value> {
         let kind = |kind: &GroupVersionKind| json!({"group": kind.group, "version": kind.version, "kind": kind.kind});
         let resource = |resource: &GroupVersionResource| json!({"group": resource.group, "version": resource.version, "resource": resource.resource});
-        let mut user = Map::new();
-        let mut request = Map::new();
-        let texts = [("username", self.user.name), ("uid", self.user.uid)];
-        for (field, text) in texts.into_iter().filter(|(_, text)| !text.is_empty()) {
-            user.insert(field.to_owned(), text.into());
-        }
-        if !self.user.groups.is_empty() {
-            user.insert("groups".to_owned(), self.user.groups.into());
-        }
-        if !self.user.extra.is_empty() {
-            user.insert("extra".to_owned(), json!(self.user.extra));
-        }
-        for (field, value) in [
-            ("kind", kind(&matched.kind)),
-            ("resource", resource(&matched.resource)),
-            ("requestKind", kind(self.kind)),
-            ("requestResource", resource(&self.resource.gvr)),
-            ("operation", self.operation.as_str().into()),
-            ("userInfo", Value::Object(user)),
-            ("dryRun", self.dry_run.into()),
-            ("options", self.options.clone()),
-        ] {
-            request.insert(field.to_owned(), value);
-        }
+        let mut tree = json!({
+            "kind": kind(&matched.kind),
+            "resource": resource(&matched.resource),
+            "requestKind": kind(self.kind),
+            "requestResource": resource(&self.resource.gvr),
+            "operation": self.operation.as_str(),
+            "userInfo": {},
+            "dryRun": self.dry_run,
+            "options": self.options,
+        });
+        let mut request = AdmissionRequest::edit(&mut tree);
         for (field, text) in [
-            ("subResource", self.subresource),
-            ("requestSubResource", self.subresource),
-            ("name", self.name),
-            ("namespace", self.namespace),
+            (AdmissionRequest::SUB_RESOURCE, self.subresource),
+            (AdmissionRequest::REQUEST_SUB_RESOURCE, self.subresource),
+            (AdmissionRequest::NAME, self.name),
+            (AdmissionRequest::NAMESPACE, self.namespace),
         ] {
             if !text.is_empty() {
-                request.insert(field.to_owned(), text.into());
+                request.set(field, text);
             }
         }
-        request
+        let mut user = request.user_info();
+        for (field, text) in [
+            (UserInfo::USERNAME, self.user.name),
+            (UserInfo::UID, self.user.uid),
+        ] {
+            if !text.is_empty() {
+                user.set(field, text);
+            }
+        }
+        if !self.user.groups.is_empty() {
+            user.set(UserInfo::GROUPS, self.user.groups);
+        }
+        if !self.user.extra.is_empty() {
+            user.set(UserInfo::EXTRA, json!(self.user.extra));
+        }
+        std::mem::take(request.ensure())
     }
 }

@@ -1,16 +1,15 @@
 //! Applies the overhead and the scheduling constraints of a pod's RuntimeClass.
 //! Follows `plugin/pkg/admission/runtimeclass/admission.go`.
 
-use super::pod_resources::amounts;
-use super::service_account::push;
 use super::{Context, Request};
 use crate::status::ApiError;
-use crate::tree;
+use kubeview::core_v1::{Pod, PodSpec};
+use kubeview::node_v1::RuntimeClass;
+use kubeview::{Map, View};
+use quantity::Quantity;
 use serde_json::Value;
+use std::collections::BTreeMap;
 use std::sync::Arc;
-
-const OF_POD: [&str; 2] = ["spec", "overhead"];
-const OF_CLASS: [&str; 2] = ["overhead", "podFixed"];
 
 pub(super) fn mutate(
     request: &Request<'_>,
@@ -20,29 +19,33 @@ pub(super) fn mutate(
     if !request.creates("", "pods") {
         return Ok(());
     }
-    let Some(class) = class_of(request, pod, context)? else {
+    let mut pod = Pod::edit(pod);
+    let mut spec = pod.spec();
+    let Some(class) = class_of(request, spec.view(), context)? else {
         return Ok(());
     };
-    if tree::at(pod, &OF_POD).is_none_or(tree::is_empty)
-        && let Some(overhead) = tree::at(&class, &OF_CLASS)
+    let class = RuntimeClass::new(&class);
+    if spec.view().overhead().is_empty()
+        && let Some(overhead) = class.overhead().pod_fixed().raw()
     {
-        tree::set(pod, &OF_POD, overhead.clone());
+        spec.set(PodSpec::OVERHEAD, overhead.clone());
     }
-    for (key, value) in tree::strings(&class, &["scheduling", "nodeSelector"]) {
-        match tree::at(pod, &["spec", "nodeSelector", key]).and_then(Value::as_str) {
+    for (key, value) in class.scheduling().node_selector().iter() {
+        match spec.view().node_selector().get(key) {
             Some(given) if given != value => {
                 return Err(request.forbidden(format!(
                     "conflict: runtimeClass.scheduling.nodeSelector[{key}] = {value}; pod.spec.nodeSelector[{key}] = {given}"
                 )));
             }
-            _ => tree::set(pod, &["spec", "nodeSelector", key], value),
-        }
+            _ => spec
+                .map_mut(PodSpec::NODE_SELECTOR)
+                .insert(key.to_owned(), value.into()),
+        };
     }
-    for toleration in tree::list(&class, &["scheduling", "tolerations"]) {
-        if !tree::list(pod, &["spec", "tolerations"]).contains(toleration)
-            && let Some(spec) = tree::at_mut(pod, &["spec"])
-        {
-            push(spec, "tolerations", toleration.clone());
+    for toleration in class.scheduling().tolerations().as_slice() {
+        let tolerations = spec.list_mut(PodSpec::TOLERATIONS);
+        if !tolerations.contains(toleration) {
+            tolerations.push(toleration.clone());
         }
     }
     Ok(())
@@ -57,9 +60,11 @@ pub(super) fn validate(
     let Some(pod) = object.filter(|_| request.creates("", "pods")) else {
         return Ok(());
     };
-    let class = class_of(request, pod, context)?;
-    let defined = class.map(|class| amounts(&class, &OF_CLASS)).unwrap_or_default();
-    if amounts(pod, &OF_POD) == defined {
+    let spec = Pod::new(pod).spec();
+    let class = class_of(request, spec, context)?;
+    let class = class.as_deref().map(RuntimeClass::new).unwrap_or_default();
+    let defined = quantities(class.overhead().pod_fixed());
+    if quantities(spec.overhead()) == defined {
         return Ok(());
     }
     Err(request.forbidden(if defined.is_empty() {
@@ -69,13 +74,18 @@ pub(super) fn validate(
     }))
 }
 
+fn quantities<'a>(overhead: Map<'a, &'a Value>) -> BTreeMap<&'a str, Quantity> {
+    let parse = |(name, amount)| Some((name, Quantity::from_value(amount).ok()?));
+    overhead.iter().filter_map(parse).collect()
+}
+
 /// Looks up the pod's RuntimeClass. Returns `None` if the pod names none.
 fn class_of(
     request: &Request<'_>,
-    pod: &Value,
+    spec: PodSpec<'_>,
     context: &Context<'_>,
 ) -> Result<Option<Arc<Value>>, ApiError> {
-    let name = tree::text(pod, &["spec", "runtimeClassName"]);
+    let name = spec.runtime_class_name().unwrap_or_default();
     if name.is_empty() {
         return Ok(None);
     }

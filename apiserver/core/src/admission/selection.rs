@@ -8,7 +8,9 @@ use super::review::{Matched, Review};
 use crate::label_selector::LabelSelector;
 use crate::resource::Resource;
 use crate::status::ApiError;
-use crate::{GroupResource, GroupVersionKind, tree};
+use crate::{GroupResource, GroupVersionKind};
+use kubeview::admissionregistration_v1::{MatchResources, MutatingWebhook, NamedRuleWithOperations};
+use kubeview::{List, View};
 use serde_json::Value;
 use std::sync::Arc;
 
@@ -41,26 +43,32 @@ struct Rule {
 }
 
 impl Matcher {
-    /// Parses the rules and selectors of `holder`. `rules` is the name of the field that contains the rules.
-    pub(super) fn read(holder: &Value, rules: &str, match_all: bool) -> Self {
-        let read = |field: &str| {
-            tree::list(holder, &[field])
-                .iter()
-                .map(Rule::read)
-                .collect::<Vec<_>>()
-        };
-        let selector = |field: &str| match tree::at(holder, &[field]) {
-            Some(selector) => LabelSelector::from_object(Some(selector)),
+    /// Parses the rules and selectors of a policy or a binding.
+    pub(super) fn for_policy(resources: MatchResources<'_>) -> Self {
+        let selector = |selector: Option<&Value>| match selector {
+            Some(_) => LabelSelector::from_object(selector),
             None => LabelSelector::everything(),
         };
-        let rules = read(rules);
         Self {
-            match_all: match_all && rules.is_empty(),
-            rules,
-            excluded: read("excludeResourceRules"),
-            equivalent: tree::text(holder, &["matchPolicy"]) != "Exact",
-            namespaces: selector("namespaceSelector"),
-            objects: selector("objectSelector"),
+            rules: resources.resource_rules().iter().map(Rule::read).collect(),
+            excluded: resources
+                .exclude_resource_rules()
+                .iter()
+                .map(Rule::read)
+                .collect(),
+            match_all: resources.resource_rules().is_empty(),
+            equivalent: resources.match_policy() != Some("Exact"),
+            namespaces: selector(resources.namespace_selector().raw()),
+            objects: selector(resources.object_selector().raw()),
+        }
+    }
+
+    /// Parses the rules and selectors of a webhook, whose selectors and `matchPolicy` are those of a policy.
+    pub(super) fn for_webhook(hook: MutatingWebhook<'_>) -> Self {
+        Self {
+            rules: hook.rules().iter().map(|rule| Rule::read(rule.cast())).collect(),
+            match_all: false,
+            ..Self::for_policy(hook.cast())
         }
     }
 
@@ -138,26 +146,24 @@ impl Matcher {
 }
 
 impl Rule {
-    fn read(rule: &Value) -> Self {
-        let list = |field: &str| {
-            let values = tree::list(rule, &[field]).iter().filter_map(Value::as_str);
-            values.map(str::to_owned).collect::<Vec<_>>()
-        };
+    fn read<'a>(rule: NamedRuleWithOperations<'a>) -> Self {
+        let owned = |list: List<'a, &'a str>| list.iter().map(str::to_owned).collect();
         Self {
-            operations: list("operations"),
-            groups: list("apiGroups"),
-            versions: list("apiVersions"),
-            resources: list("resources")
+            operations: owned(rule.operations()),
+            groups: owned(rule.api_groups()),
+            versions: owned(rule.api_versions()),
+            resources: rule
+                .resources()
                 .iter()
-                .map(|text| text.split_once('/').unwrap_or((text.as_str(), "")))
+                .map(|text| text.split_once('/').unwrap_or((text, "")))
                 .map(|(resource, subresource)| (resource.to_owned(), subresource.to_owned()))
                 .collect(),
-            namespaced: match tree::text(rule, &["scope"]) {
-                "Namespaced" => Some(true),
-                "Cluster" => Some(false),
+            namespaced: match rule.scope() {
+                Some("Namespaced") => Some(true),
+                Some("Cluster") => Some(false),
                 _ => None,
             },
-            names: list("resourceNames"),
+            names: owned(rule.resource_names()),
         }
     }
 

@@ -4,7 +4,8 @@
 use super::{Context, Request, mountable_secrets};
 use crate::pod::{self, Kind};
 use crate::status::ApiError;
-use crate::tree;
+use kubeview::core_v1::{Container, Pod, PodSpec, ServiceAccount};
+use kubeview::{Edit, View};
 use serde_json::{Value, json};
 use std::sync::Arc;
 
@@ -24,24 +25,23 @@ pub(super) fn mutate(
     if pod::is_mirror(pod) {
         return mirror(request, pod);
     }
-    if tree::text(pod, &["spec", "serviceAccountName"]).is_empty() {
-        tree::set(pod, &["spec", "serviceAccountName"], "default");
+    let mut pod = Pod::edit(pod);
+    let mut spec = pod.spec();
+    spec.set_if_zero(PodSpec::SERVICE_ACCOUNT_NAME, "default");
+    let name = spec.view().service_account_name().to_owned();
+    spec.set(PodSpec::SERVICE_ACCOUNT, name);
+    let account = account_of(request, spec.view(), context)?;
+    let account = ServiceAccount::new(&account);
+    let automount = spec.view().automount_service_account_token();
+    if automount
+        .or(account.automount_service_account_token())
+        .unwrap_or(true)
+    {
+        mount_token(spec.reborrow(), context);
     }
-    let name = tree::text(pod, &["spec", "serviceAccountName"]).to_owned();
-    tree::set(pod, &["spec", "serviceAccount"], name.as_str());
-    let account = account_of(request, pod, context)?;
-    let automount = |object: &Value, path: &[&str]| tree::at(object, path).and_then(Value::as_bool);
-    let wanted = automount(pod, &["spec", "automountServiceAccountToken"])
-        .or_else(|| automount(&account, &["automountServiceAccountToken"]))
-        .unwrap_or(true);
-    if wanted {
-        mount_token(pod, context);
-    }
-    if tree::list(pod, &["spec", "imagePullSecrets"]).is_empty() {
-        let secrets = tree::list(&account, &["imagePullSecrets"]);
-        if !secrets.is_empty() {
-            tree::set(pod, &["spec", "imagePullSecrets"], secrets.to_vec());
-        }
+    let secrets = account.image_pull_secrets();
+    if spec.view().image_pull_secrets().is_empty() && !secrets.is_empty() {
+        spec.set(PodSpec::IMAGE_PULL_SECRETS, secrets.as_slice());
     }
     Ok(())
 }
@@ -58,15 +58,16 @@ pub(super) fn validate(
     if pod::is_mirror(pod) {
         return mirror(request, pod);
     }
-    let account = account_of(request, pod, context)?;
-    mountable_secrets::check(request, pod, &account)
+    let account = account_of(request, Pod::new(pod).spec(), context)?;
+    mountable_secrets::check(request, pod, ServiceAccount::new(&account))
 }
 
-fn account_of(request: &Request<'_>, pod: &Value, context: &Context<'_>) -> Result<Arc<Value>, ApiError> {
-    let (namespace, name) = (
-        request.namespace,
-        tree::text(pod, &["spec", "serviceAccountName"]),
-    );
+fn account_of(
+    request: &Request<'_>,
+    spec: PodSpec<'_>,
+    context: &Context<'_>,
+) -> Result<Arc<Value>, ApiError> {
+    let (namespace, name) = (request.namespace, spec.service_account_name());
     context
         .objects
         .get("", "serviceaccounts", namespace, name)
@@ -92,35 +93,29 @@ fn mirror(request: &Request<'_>, pod: &Value) -> Result<(), ApiError> {
     })
 }
 
-fn mount_token(pod: &mut Value, context: &mut Context<'_>) {
-    let existing = tree::list(pod, &["spec", "volumes"])
+fn mount_token(mut spec: Edit<'_, PodSpec<'static>>, context: &mut Context<'_>) {
+    let existing = spec
+        .view()
+        .volumes()
         .iter()
-        .map(|volume| tree::text(volume, &["name"]))
+        .map(|volume| volume.name())
         .find(|name| name.starts_with(VOLUME_PREFIX))
         .map(str::to_owned);
     let adds_volume = existing.is_none();
     let volume = existing.unwrap_or_else(|| format!("{VOLUME_PREFIX}{}", (context.suffix)()));
     let mut mounted = false;
-    for list in ["initContainers", "containers"] {
-        for container in tree::list_mut(pod, &["spec", list]) {
-            let has = tree::list(container, &["volumeMounts"])
-                .iter()
-                .any(|mount| tree::text(mount, &["mountPath"]) == MOUNT_PATH);
-            if !has {
-                push(
-                    container,
-                    "volumeMounts",
-                    json!({"name": volume, "readOnly": true, "mountPath": MOUNT_PATH}),
-                );
-                mounted = true;
-            }
+    let mut add_mount = |mut container: Edit<'_, Container<'static>>| {
+        let mounts = container.view().volume_mounts();
+        if !mounts.iter().any(|mount| mount.mount_path() == MOUNT_PATH) {
+            let mount = json!({"name": volume, "readOnly": true, "mountPath": MOUNT_PATH});
+            container.list_mut(Container::VOLUME_MOUNTS).push(mount);
+            mounted = true;
         }
-    }
-    if mounted
-        && adds_volume
-        && let Some(spec) = tree::at_mut(pod, &["spec"])
-    {
-        push(spec, "volumes", token_volume(&volume));
+    };
+    spec.init_containers().for_each(&mut add_mount);
+    spec.containers().for_each(&mut add_mount);
+    if mounted && adds_volume {
+        spec.list_mut(PodSpec::VOLUMES).push(token_volume(&volume));
     }
 }
 
@@ -131,11 +126,4 @@ fn token_volume(name: &str) -> Value {
         {"downwardAPI": {"items": [
             {"path": "namespace", "fieldRef": {"apiVersion": "v1", "fieldPath": "metadata.namespace"}}]}},
     ]}})
-}
-
-pub(super) fn push(object: &mut Value, field: &str, item: Value) {
-    match object.get_mut(field).and_then(Value::as_array_mut) {
-        Some(items) => items.push(item),
-        None => object[field] = json!([item]),
-    }
 }

@@ -1,12 +1,15 @@
 //! Assigns the default StorageClass to PVCs, adds protection finalizers, and allows expansion only if the class does.
 //! Follows `plugin/pkg/admission/storage`.
 
-use super::service_account::push;
 use super::{Context, Operation, Request};
 use crate::status::ApiError;
-use crate::tree;
+use kubeview::core_v1::{PersistentVolumeClaim, PersistentVolumeClaimSpec};
+use kubeview::meta_v1::ObjectMeta;
+use kubeview::storage_v1::StorageClass;
+use kubeview::{Object, View};
 use quantity::Quantity;
-use serde_json::{Value, json};
+use serde_json::Value;
+use std::cmp::Reverse;
 
 const GROUP: &str = "storage.k8s.io";
 const CLASSES: &str = "storageclasses";
@@ -18,9 +21,10 @@ pub(super) fn default_class(
     claim: &mut Value,
     context: &mut Context<'_>,
 ) -> Result<(), ApiError> {
+    let given = PersistentVolumeClaim::new(claim);
     if !request.creates("", "persistentvolumeclaims")
-        || tree::at(claim, &["spec", "storageClassName"]).is_some()
-        || tree::annotation(claim, CLASS_ANNOTATION).is_some()
+        || given.spec().storage_class_name().is_some()
+        || given.metadata().annotations().contains_key(CLASS_ANNOTATION)
     {
         return Ok(());
     }
@@ -28,15 +32,13 @@ pub(super) fn default_class(
     // The newest default class wins; ties go to the first name.
     let newest = classes
         .iter()
-        .filter(|class| tree::annotation(class, DEFAULT_CLASS) == Some("true"))
-        .min_by(|a, b| {
-            let created = |class: &Value| tree::text(class, &["metadata", "creationTimestamp"]).to_owned();
-            created(b)
-                .cmp(&created(a))
-                .then_with(|| tree::name(a).cmp(tree::name(b)))
-        });
+        .map(|class| StorageClass::new(class).metadata())
+        .filter(|class| class.annotations().get(DEFAULT_CLASS) == Some("true"))
+        .min_by_key(|class| (Reverse(class.creation_timestamp()), class.name()));
     if let Some(class) = newest {
-        tree::set(claim, &["spec", "storageClassName"], tree::name(class));
+        PersistentVolumeClaim::edit(claim)
+            .spec()
+            .set(PersistentVolumeClaimSpec::STORAGE_CLASS_NAME, class.name());
     }
     Ok(())
 }
@@ -53,14 +55,11 @@ pub(super) fn protect_in_use(
     } else {
         return Ok(());
     };
-    tree::ensure_map(object, &["metadata"]);
-    if let Some(metadata) = tree::at_mut(object, &["metadata"]) {
-        let there = tree::list(metadata, &["finalizers"])
-            .iter()
-            .any(|f| f.as_str() == Some(finalizer));
-        if !there {
-            push(metadata, "finalizers", json!(finalizer));
-        }
+    if !Object::new(object).metadata().finalizers().contains(finalizer) {
+        Object::edit(object)
+            .metadata()
+            .list_mut(ObjectMeta::FINALIZERS)
+            .push(finalizer.into());
     }
     Ok(())
 }
@@ -76,20 +75,21 @@ pub(super) fn validate_resize(
     let (Some(new), Some(old)) = (object, request.old) else {
         return Ok(());
     };
-    let size = |claim: &Value| {
-        let size = tree::at(claim, &["spec", "resources", "requests", "storage"])?;
+    let [new, old] = [new, old].map(PersistentVolumeClaim::new);
+    let size = |claim: PersistentVolumeClaim<'_>| {
+        let size = claim.spec().resources().requests().get("storage")?;
         Quantity::from_value(size).ok()
     };
     let grows = matches!((size(old), size(new)), (Some(old), Some(new)) if new > old);
     if !grows {
         return Ok(());
     }
-    if tree::text(old, &["status", "phase"]) != "Bound" {
+    if old.status().phase() != "Bound" {
         return Err(request.forbidden("Only bound persistent volume claims can be expanded"));
     }
-    let class = tree::text(new, &["spec", "storageClassName"]);
+    let class = new.spec().storage_class_name().unwrap_or_default();
     let class = context.objects.get(GROUP, CLASSES, "", class);
-    if class.is_some_and(|class| tree::flag(&class, &["allowVolumeExpansion"])) {
+    if class.is_some_and(|class| StorageClass::new(&class).allow_volume_expansion() == Some(true)) {
         return Ok(());
     }
     Err(request.forbidden(

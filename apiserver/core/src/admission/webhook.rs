@@ -5,9 +5,13 @@
 use super::expressions::{CONDITIONS_BUDGET, Inputs, MatchConditions, env};
 use super::review::{Matched, Review};
 use super::selection::{Equivalents, Matcher, is_exempt};
+use crate::GroupVersionKind;
 use crate::status::{ApiError, Cause, Details, Reason};
-use crate::{GroupVersionKind, tree};
 use base64::Engine as _;
+use kubeview::View;
+use kubeview::admission_v1::{AdmissionRequest, AdmissionResponse, AdmissionReview};
+use kubeview::admissionregistration_v1::MutatingWebhookConfiguration;
+use kubeview::meta_v1::{Status, StatusDetails};
 use serde_json::{Value, json};
 use std::time::Duration;
 
@@ -37,32 +41,30 @@ pub struct Webhook {
 impl Webhook {
     /// The webhooks of a `MutatingWebhookConfiguration` or `ValidatingWebhookConfiguration`, in their order.
     pub fn read_all(configuration: &Value) -> Vec<Self> {
-        let hooks = tree::list(configuration, &["webhooks"]).iter();
+        // A validating configuration has the same fields, except for `reinvocationPolicy`.
+        let configuration = MutatingWebhookConfiguration::new(configuration);
         let env = env(false);
-        hooks
-            .map(|hook| Self {
-                configuration: tree::name(configuration).to_owned(),
-                name: tree::text(hook, &["name"]).to_owned(),
-                client: hook.get("clientConfig").cloned().unwrap_or_default(),
-                timeout: Duration::from_secs(
-                    tree::int(hook, &["timeoutSeconds"])
-                        .and_then(|seconds| u64::try_from(seconds).ok())
-                        .unwrap_or(DEFAULT_TIMEOUT_SECONDS),
-                ),
-                ignore_failure: tree::text(hook, &["failurePolicy"]) == "Ignore",
-                reinvoked: tree::text(hook, &["reinvocationPolicy"]) == "IfNeeded",
-                dry_run: matches!(tree::text(hook, &["sideEffects"]), "None" | "NoneOnDryRun"),
-                version: tree::list(hook, &["admissionReviewVersions"])
-                    .iter()
-                    .find_map(|version| match version.as_str()? {
-                        "v1" => Some("v1"),
-                        "v1beta1" => Some("v1beta1"),
-                        _ => None,
-                    }),
-                matcher: Matcher::read(hook, "rules", false),
-                conditions: MatchConditions::read(hook, &env),
-            })
-            .collect()
+        let hooks = configuration.webhooks().iter().map(|hook| {
+            let seconds = hook
+                .timeout_seconds()
+                .and_then(|seconds| u64::try_from(seconds).ok());
+            let ignore_failure = hook.failure_policy() == Some("Ignore");
+            let mut versions = hook.admission_review_versions().iter();
+            Self {
+                configuration: configuration.metadata().name().to_owned(),
+                name: hook.name().to_owned(),
+                client: hook.client_config().raw().cloned().unwrap_or_default(),
+                timeout: Duration::from_secs(seconds.unwrap_or(DEFAULT_TIMEOUT_SECONDS)),
+                ignore_failure,
+                reinvoked: hook.reinvocation_policy() == Some("IfNeeded"),
+                dry_run: matches!(hook.side_effects(), Some("None" | "NoneOnDryRun")),
+                version: versions
+                    .find_map(|version| ["v1", "v1beta1"].into_iter().find(|known| *known == version)),
+                matcher: Matcher::for_webhook(hook),
+                conditions: MatchConditions::compile(hook.match_conditions(), ignore_failure, &env),
+            }
+        });
+        hooks.collect()
     }
 
     /// Whether its rules and selectors match the request.
@@ -109,11 +111,11 @@ impl Webhook {
                     .to_owned(),
             )
         })?;
-        let mut request = review.request(matched);
-        request.insert("uid".to_owned(), uid.into());
-        let object = |object: Option<&Value>| object.cloned().unwrap_or_default();
-        request.insert("object".to_owned(), object(review.object));
-        request.insert("oldObject".to_owned(), object(review.old));
+        let mut request = Value::Object(review.request(matched));
+        let mut fields = AdmissionRequest::edit(&mut request);
+        fields.set(AdmissionRequest::UID, uid);
+        fields.set(AdmissionRequest::OBJECT, review.object.cloned());
+        fields.set(AdmissionRequest::OLD_OBJECT, review.old.cloned());
         Ok(
             json!({"kind": "AdmissionReview", "apiVersion": format!("admission.k8s.io/{version}"), "request": request}),
         )
@@ -124,21 +126,27 @@ impl Webhook {
     /// # Errors
     /// Fails if it isn't a valid response to the review with this `uid`.
     pub fn verdict(&self, body: &Value, uid: &str, mutating: bool) -> Result<Verdict, Failure> {
-        let wrong = |why: String| Failure::Call(format!("received invalid webhook response: {why}"));
-        let response =
-            tree::at(body, &["response"]).ok_or_else(|| wrong("webhook response was absent".to_owned()))?;
+        let wrong = |why: &str| Failure::Call(format!("received invalid webhook response: {why}"));
+        let body = AdmissionReview::new(body);
+        let response = body
+            .response()
+            .present()
+            .ok_or_else(|| wrong("webhook response was absent"))?;
         let strict = self.version == Some("v1");
-        let patch = tree::text(response, &["patch"]);
-        let patch_type = tree::at(response, &["patchType"]).and_then(Value::as_str);
+        let patch = response.patch();
+        // No schema has checked the response, so a value may have the wrong type.
+        let patch_type = response
+            .get(AdmissionResponse::PATCH_TYPE)
+            .and_then(Value::as_str);
         if strict {
-            let given = tree::text(response, &["uid"]);
+            let given = response.uid();
             if given != uid {
-                return Err(wrong(format!("expected response.uid={uid:?}, got {given:?}")));
+                return Err(wrong(&format!("expected response.uid={uid:?}, got {given:?}")));
             }
-            let (version, kind) = (tree::text(body, &["apiVersion"]), tree::text(body, &["kind"]));
+            let (version, kind) = (body.api_version(), body.kind());
             if (version, kind) != ("admission.k8s.io/v1", "AdmissionReview") {
                 let shown = GroupVersionKind::from_api_version(version, kind);
-                return Err(wrong(format!(
+                return Err(wrong(&format!(
                     "expected webhook response of admission.k8s.io/v1, Kind=AdmissionReview, got {}, Kind={}",
                     shown.api_version(),
                     shown.kind
@@ -147,28 +155,24 @@ impl Webhook {
             match (mutating, patch.is_empty(), patch_type) {
                 (true, false, None) => {
                     return Err(wrong(
-                        "webhook returned response.patch but not response.patchType".to_owned(),
+                        "webhook returned response.patch but not response.patchType",
                     ));
                 }
                 (true, true, Some(_)) => {
                     return Err(wrong(
-                        "webhook returned response.patchType but not response.patch".to_owned(),
+                        "webhook returned response.patchType but not response.patch",
                     ));
                 }
                 (false, false, _) => {
-                    return Err(wrong(
-                        "validating webhook may not return response.patch".to_owned(),
-                    ));
+                    return Err(wrong("validating webhook may not return response.patch"));
                 }
                 (false, _, Some(_)) => {
-                    return Err(wrong(
-                        "validating webhook may not return response.patchType".to_owned(),
-                    ));
+                    return Err(wrong("validating webhook may not return response.patchType"));
                 }
                 _ => {}
             }
         }
-        let allowed = tree::flag(response, &["allowed"]);
+        let allowed = response.allowed();
         let patch = if patch.is_empty() || !mutating || !allowed {
             None
         } else if strict && patch_type != Some("JSONPatch") {
@@ -180,12 +184,10 @@ impl Webhook {
                 Failure::Call(format!("received undecodable patch in webhook response: {error}"))
             })?)
         };
-        let warnings = tree::list(response, &["warnings"])
-            .iter()
-            .filter_map(Value::as_str);
-        let annotations = tree::strings(response, &["auditAnnotations"]);
+        let warnings = response.warnings().as_slice().iter().filter_map(Value::as_str);
+        let annotations = response.audit_annotations().iter();
         Ok(Verdict {
-            rejection: (!allowed).then(|| self.denial_error(response.get("status").unwrap_or(&Value::Null))),
+            rejection: (!allowed).then(|| self.denial_error(response.status())),
             patch: patch.filter(|patch| patch.as_slice() != b"[]"),
             warnings: warnings.map(str::to_owned).collect(),
             annotations: annotations
@@ -195,38 +197,38 @@ impl Webhook {
     }
 
     /// Converts the status of a webhook's denial to the error for the client. Follows `webhook/errors/statuserror.go`.
-    fn denial_error(&self, status: &Value) -> ApiError {
+    fn denial_error(&self, status: Status<'_>) -> ApiError {
         let denied = format!("admission webhook {:?} denied the request", self.name);
-        let (message, reason) = (tree::text(status, &["message"]), tree::text(status, &["reason"]));
+        let (message, reason) = (status.message(), status.reason());
         let message = match (message, reason) {
             ("", "") => format!("{denied} without explanation"),
             ("", reason) => format!("{denied}: {reason}"),
             (message, _) => format!("{denied}: {message}"),
         };
-        let code = tree::int(status, &["code"]).and_then(|code| u16::try_from(code).ok());
+        let code = u16::try_from(status.code()).ok();
         let code = code.filter(|code| (400..600).contains(code)).unwrap_or(400);
         let mut error = ApiError::new(code, Reason::from_text(reason), message);
-        error.details = status.get("details").map(|details| Box::new(details_of(details)));
+        error.details = status
+            .details()
+            .present()
+            .map(|details| Box::new(details_of(details)));
         error
     }
 }
 
-fn details_of(details: &Value) -> Details {
-    let text = |field: &str| tree::text(details, &[field]).to_owned();
-    let causes = tree::list(details, &["causes"]).iter().map(|cause| Cause {
-        reason: tree::text(cause, &["reason"]).to_owned(),
-        message: tree::text(cause, &["message"]).to_owned(),
-        field: tree::text(cause, &["field"]).to_owned(),
+fn details_of(details: StatusDetails<'_>) -> Details {
+    let causes = details.causes().iter().map(|cause| Cause {
+        reason: cause.reason().to_owned(),
+        message: cause.message().to_owned(),
+        field: cause.field().to_owned(),
     });
     Details {
-        name: text("name"),
-        group: text("group"),
-        kind: text("kind"),
-        uid: text("uid"),
+        name: details.name().to_owned(),
+        group: details.group().to_owned(),
+        kind: details.kind().to_owned(),
+        uid: details.uid().to_owned(),
         causes: causes.collect(),
-        retry_after_seconds: tree::int(details, &["retryAfterSeconds"])
-            .and_then(|seconds| u32::try_from(seconds).ok())
-            .unwrap_or(0),
+        retry_after_seconds: u32::try_from(details.retry_after_seconds()).unwrap_or(0),
     }
 }
 

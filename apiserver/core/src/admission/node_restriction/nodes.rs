@@ -4,7 +4,8 @@ use super::Write;
 use crate::admission::Operation;
 use crate::status::ApiError;
 use crate::tree;
-use serde_json::Value;
+use kubeview::core_v1::Node;
+use kubeview::{Map, View};
 
 /// Only administrators may set labels under this domain.
 const RESTRICTED_DOMAIN: &str = "node-restriction.kubernetes.io";
@@ -35,16 +36,21 @@ pub(super) fn check(write: &Write<'_>) -> Result<(), ApiError> {
         Operation::Update => "modify labels",
         Operation::Delete | Operation::Connect => return Ok(()),
     };
-    let source = ["spec", "configSource"];
-    if tree::at(write.new, &source).is_some() && write.changes(&source) {
+    let (new, old) = (Node::new(write.new), Node::new(write.old));
+    let source = new.spec().config_source();
+    if source.is_set() && !tree::same(source.raw(), old.spec().config_source().raw()) {
         return write.deny("is not allowed to set a new non-nil configSource");
     }
-    for path @ [_, field] in [["spec", "taints"], ["metadata", "ownerReferences"]] {
-        if write.request.operation == Operation::Update && write.changes(&path) {
-            return write.deny(format!("is not allowed to modify {field}"));
+    if write.request.operation == Operation::Update {
+        if !tree::same(new.spec().taints().raw(), old.spec().taints().raw()) {
+            return write.deny("is not allowed to modify taints");
+        }
+        let [new_owners, old_owners] = [new, old].map(|node| node.metadata().owner_references().raw());
+        if !tree::same(new_owners, old_owners) {
+            return write.deny("is not allowed to modify ownerReferences");
         }
     }
-    let mut labels = changed_labels(write.new, write.old);
+    let mut labels = changed_labels(new.metadata().labels(), old.metadata().labels());
     labels.retain(|label| is_restricted(label));
     if labels.is_empty() {
         return Ok(());
@@ -52,13 +58,9 @@ pub(super) fn check(write: &Write<'_>) -> Result<(), ApiError> {
     write.deny(format!("is not allowed to {action}: {}", labels.join(", ")))
 }
 
-fn changed_labels<'a>(new: &'a Value, old: &'a Value) -> Vec<&'a str> {
-    let labels = ["metadata", "labels"];
-    let mut changed: Vec<&str> = tree::strings(new, &labels)
-        .filter(|(key, value)| tree::label(old, key) != Some(value))
-        .chain(tree::strings(old, &labels).filter(|(key, _)| tree::label(new, key).is_none()))
-        .map(|(key, _)| key)
-        .collect();
+fn changed_labels<'a>(new: Map<'a, &'a str>, old: Map<'a, &'a str>) -> Vec<&'a str> {
+    let keys = new.keys().chain(old.keys());
+    let mut changed: Vec<&str> = keys.filter(|key| new.get(key) != old.get(key)).collect();
     changed.sort_unstable();
     changed.dedup();
     changed

@@ -6,42 +6,26 @@ use crate::admission::Operation;
 use crate::pod::{self, Kind, Location, MIRROR, Reference};
 use crate::status::ApiError;
 use crate::tree;
-use serde_json::Value;
+use kubeview::View;
+use kubeview::core_v1::{Pod, Volume};
+use kubeview::meta_v1::OwnerReference;
 
-/// Fields that a node can't change in a pod status update. Labels would add the pod to Services and policies, and claim
-/// statuses would let the node read the named claims.
-const IMMUTABLE_IN_STATUS_UPDATE: [([&str; 2], &str); 3] = [
-    (["metadata", "labels"], "labels through pod status"),
-    (["status", "resourceClaimStatuses"], "resource claim statuses"),
-    (
-        ["status", "extendedResourceClaimStatus"],
-        "extended resource claim status",
-    ),
-];
+const EPHEMERAL_VOLUME: &str = Volume::EPHEMERAL.name();
 
 pub(super) fn check(write: &Write<'_>) -> Result<(), ApiError> {
     let request = write.request;
     match (request.subresource, request.operation) {
         ("", Operation::Create) => mirror(write),
-        ("", Operation::Delete) => own(write, write.old, "delete"),
+        ("", Operation::Delete) => own(write, Pod::new(write.old), "delete"),
         ("", operation) => Err(request.forbidden(format!(
             "{}, node \"{}\" can only create and delete mirror pods",
             unexpected(operation),
             write.node
         ))),
-        ("status", Operation::Update) => {
-            own(write, write.old, "update pod status for")?;
-            match IMMUTABLE_IN_STATUS_UPDATE
-                .iter()
-                .find(|(path, _)| write.changes(path))
-            {
-                Some((_, what)) => write.deny(format!("cannot update {what}")),
-                None => Ok(()),
-            }
-        }
+        ("status", Operation::Update) => status(write),
         ("eviction", Operation::Create) => {
             let pod = write.existing("pods", request.namespace, request.name)?;
-            own(write, &pod, "evict")
+            own(write, Pod::new(&pod), "evict")
         }
         ("status" | "eviction", operation) => Err(request.forbidden(unexpected(operation))),
         (other, _) => Err(request.forbidden(format!(
@@ -50,7 +34,27 @@ pub(super) fn check(write: &Write<'_>) -> Result<(), ApiError> {
     }
 }
 
-fn own(write: &Write<'_>, pod: &Value, action: &str) -> Result<(), ApiError> {
+/// Rejects changes of labels, which would add the pod to Services and policies, and of claim statuses, which would let
+/// the node read the named claims.
+fn status(write: &Write<'_>) -> Result<(), ApiError> {
+    let pods @ [_, old] = [write.new, write.old].map(Pod::new);
+    own(write, old, "update pod status for")?;
+    let labels = pods.map(|pod| pod.metadata().labels().raw());
+    let claims = pods.map(|pod| pod.status().resource_claim_statuses().raw());
+    let extended_claim = pods.map(|pod| pod.status().extended_resource_claim_status().raw());
+    for ([new, old], what) in [
+        (labels, "labels through pod status"),
+        (claims, "resource claim statuses"),
+        (extended_claim, "extended resource claim status"),
+    ] {
+        if !tree::same(new, old) {
+            return write.deny(format!("cannot update {what}"));
+        }
+    }
+    Ok(())
+}
+
+fn own(write: &Write<'_>, pod: Pod<'_>, action: &str) -> Result<(), ApiError> {
     if write.is_own(pod) {
         return Ok(());
     }
@@ -64,7 +68,7 @@ fn mirror(write: &Write<'_>) -> Result<(), ApiError> {
             write.node
         )));
     }
-    own(write, write.new, "create")?;
+    own(write, Pod::new(write.new), "create")?;
     owner(write)?;
     match pod::references(write.new)
         .iter()
@@ -83,20 +87,20 @@ fn mirror(write: &Write<'_>) -> Result<(), ApiError> {
 fn owner(write: &Write<'_>) -> Result<(), ApiError> {
     let node = write.node;
     let is_node =
-        |owner: &Value| owner["apiVersion"] == "v1" && owner["kind"] == "Node" && owner["name"] == node;
-    let owner = match tree::list(write.new, &["metadata", "ownerReferences"]) {
+        |owner: OwnerReference<'_>| (owner.api_version(), owner.kind(), owner.name()) == ("v1", "Node", node);
+    let owner = match Pod::new(write.new).metadata().owner_references().to_vec()[..] {
         [owner] if is_node(owner) => owner,
         [] | [_] => return write.deny("can only create pods with an owner reference set to itself"),
         _ => return write.deny("can only create pods with a single owner reference set to itself"),
     };
-    if !tree::flag(owner, &["controller"]) {
+    if owner.controller() != Some(true) {
         return write.deny("can only create pods with a controller owner reference set to itself");
     }
-    if tree::flag(owner, &["blockOwnerDeletion"]) {
+    if owner.block_owner_deletion() == Some(true) {
         return write.deny("must not set blockOwnerDeletion on an owner reference");
     }
     let stored = write.existing("nodes", "", node)?;
-    let (given, stored) = (tree::text(owner, &["uid"]), tree::uid(&stored));
+    let (given, stored) = (owner.uid(), tree::uid(&stored));
     if given != stored {
         let why = format!("node {node} UID mismatch: expected {given} got {stored}");
         return Err(write.request.forbidden(why));
@@ -110,9 +114,12 @@ fn describe(reference: &Reference<'_>) -> &'static str {
         (Kind::Secret, _) => "secrets",
         (Kind::ConfigMap, _) => "configmaps",
         (Kind::ResourceClaim | Kind::ResourceClaimTemplate, _) => "resourceclaims",
-        (Kind::VolumeClaim, Location::Volume { source: "ephemeral" }) => {
-            "persistentvolumeclaims (via ephemeral volumes)"
-        }
+        (
+            Kind::VolumeClaim,
+            Location::Volume {
+                source: EPHEMERAL_VOLUME,
+            },
+        ) => "persistentvolumeclaims (via ephemeral volumes)",
         (Kind::VolumeClaim, _) => "persistentvolumeclaims",
         (Kind::CsiDriver, _) => "csidrivers (via CSI volumes)",
         (Kind::Endpoints, _) => "endpoints (via glusterFS volumes)",

@@ -5,41 +5,46 @@ use crate::authorization::Attributes;
 use crate::pod::{self, Kind};
 use crate::status::ApiError;
 use crate::tree;
+use kubeview::authentication_v1::TokenRequest;
+use kubeview::core_v1::{PersistentVolume, PersistentVolumeClaim, Pod, Volume};
+use kubeview::storage_v1::CSIDriver;
+use kubeview::{Field, View};
 use serde_json::Value;
 
 /// The RBAC verb that grants further audiences. A rule gives the audience as resource and the service account as name.
 const AUDIENCE_VERB: &str = "request-serviceaccounts-token-audience";
 /// The CSI drivers to which in-tree volume sources have been migrated (`k8s.io/csi-translation-lib`).
-const MIGRATED: [(&str, &str); 7] = [
-    ("awsElasticBlockStore", "ebs.csi.aws.com"),
-    ("azureDisk", "disk.csi.azure.com"),
-    ("azureFile", "file.csi.azure.com"),
-    ("cinder", "cinder.csi.openstack.org"),
-    ("gcePersistentDisk", "pd.csi.storage.gke.io"),
-    ("portworxVolume", "pxd.portworx.com"),
-    ("vsphereVolume", "csi.vsphere.vmware.com"),
+const MIGRATED: [(Field<Volume>, &str); 7] = [
+    (Volume::AWS_ELASTIC_BLOCK_STORE, "ebs.csi.aws.com"),
+    (Volume::AZURE_DISK, "disk.csi.azure.com"),
+    (Volume::AZURE_FILE, "file.csi.azure.com"),
+    (Volume::CINDER, "cinder.csi.openstack.org"),
+    (Volume::GCE_PERSISTENT_DISK, "pd.csi.storage.gke.io"),
+    (Volume::PORTWORX_VOLUME, "pxd.portworx.com"),
+    (Volume::VSPHERE_VOLUME, "csi.vsphere.vmware.com"),
 ];
 
 pub(super) fn check(write: &Write<'_>) -> Result<(), ApiError> {
     let request = write.request;
-    let bound = |field: &str| tree::text(write.new, &["spec", "boundObjectRef", field]);
-    if bound("apiVersion") != "v1" || bound("kind") != "Pod" || bound("name").is_empty() {
+    let spec = TokenRequest::new(write.new).spec();
+    let bound = spec.bound_object_ref();
+    if bound.api_version() != "v1" || bound.kind() != "Pod" || bound.name().is_empty() {
         return Err(request.forbidden("node requested token not bound to a pod"));
     }
-    let uid = bound("uid");
+    let uid = bound.uid();
     if uid.is_empty() {
         return Err(request.forbidden("node requested token with a pod binding without a uid"));
     }
-    let pod = write.existing("pods", request.namespace, bound("name"))?;
+    let pod = write.existing("pods", request.namespace, bound.name())?;
     if tree::uid(&pod) != uid {
         return Err(request.forbidden(format!(
             "the UID in the bound object reference ({uid}) does not match the UID in record"
         )));
     }
-    if !write.is_own(&pod) {
+    if !write.is_own(Pod::new(&pod)) {
         return Err(request.forbidden("node requested token bound to a pod scheduled on a different node"));
     }
-    let audience = match tree::list(write.new, &["spec", "audiences"]) {
+    let audience = match spec.audiences().as_slice() {
         [] => "",
         [Value::String(one)] => one.as_str(),
         _ => return Err(request.forbidden("node may only request 0 or 1 audiences")),
@@ -62,12 +67,14 @@ fn is_needed(write: &Write<'_>, pod: &Value, audience: &str) -> bool {
     let requests_audience = |driver: &str| {
         let driver = write.objects.get("storage.k8s.io", "csidrivers", "", driver);
         driver.is_some_and(|driver| {
-            let mut requests = tree::list(&driver, &["spec", "tokenRequests"]).iter();
-            requests.any(|request| tree::text(request, &["audience"]) == audience)
+            let mut requests = CSIDriver::new(&driver).spec().token_requests().iter();
+            requests.any(|request| request.audience() == audience)
         })
     };
     named(Kind::Token).any(|projected| projected == audience)
-        || tree::list(pod, &["spec", "volumes"])
+        || Pod::new(pod)
+            .spec()
+            .volumes()
             .iter()
             .filter_map(driver_of)
             .any(requests_audience)
@@ -76,23 +83,26 @@ fn is_needed(write: &Write<'_>, pod: &Value, audience: &str) -> bool {
             .any(|driver| requests_audience(&driver))
 }
 
-/// Returns the CSI driver of a pod's volume or of a PersistentVolume's spec.
-fn driver_of(volume: &Value) -> Option<&str> {
-    let migrated = MIGRATED
-        .into_iter()
-        .find(|&(source, _)| tree::at(volume, &[source]).is_some());
-    volume["csi"]["driver"]
-        .as_str()
-        .or(migrated.map(|(_, driver)| driver))
+/// Returns the CSI driver of a volume.
+fn driver_of(volume: Volume<'_>) -> Option<&str> {
+    if let Some(csi) = volume.csi().present() {
+        return Some(csi.driver());
+    }
+    let migrated = MIGRATED.into_iter().find(|&(source, _)| volume.has(source));
+    migrated.map(|(_, driver)| driver)
 }
 
 fn driver_of_claim(write: &Write<'_>, claim: &str) -> Option<String> {
     let claim = write
         .objects
         .get("", "persistentvolumeclaims", write.request.namespace, claim)?;
-    let volume = claim["spec"]["volumeName"].as_str()?;
+    let volume = PersistentVolumeClaim::new(&claim).spec().volume_name();
+    if volume.is_empty() {
+        return None;
+    }
     let volume = write.objects.get("", "persistentvolumes", "", volume)?;
-    driver_of(&volume["spec"]).map(str::to_owned)
+    // A PersistentVolume names these sources as a pod's volume does.
+    driver_of(PersistentVolume::new(&volume).spec().cast()).map(str::to_owned)
 }
 
 fn is_granted(write: &Write<'_>, audience: &str) -> bool {

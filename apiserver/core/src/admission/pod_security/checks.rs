@@ -4,7 +4,8 @@
 //! Names, order and texts are upstream's (`policy/check_*.go`), because users search the documentation for them.
 
 use super::policy::{LATEST, Level, Policy};
-use crate::tree;
+use kubeview::core_v1::{Container, LifecycleHandler, PodSpec, PodTemplateSpec, SecurityContext, Volume};
+use kubeview::{Field, Map, View};
 use serde_json::Value;
 use std::collections::BTreeSet;
 
@@ -18,7 +19,8 @@ pub(super) struct Violation {
 /// A pod or pod template, with the level and the minor version of the standard to check it against.
 #[derive(Clone, Copy)]
 struct Subject<'a> {
-    pod: &'a Value,
+    annotations: Map<'a, &'a str>,
+    spec: PodSpec<'a>,
     minor: u32,
     level: Level,
 }
@@ -79,16 +81,16 @@ const SAFE_SYSCTLS: [(u32, &str); 12] = [
     (32, "net.ipv4.tcp_rmem"),
     (32, "net.ipv4.tcp_wmem"),
 ];
-const VOLUME_KINDS: [&str; 9] = [
-    "configMap",
-    "csi",
-    "downwardAPI",
-    "emptyDir",
-    "ephemeral",
-    "image",
-    "persistentVolumeClaim",
-    "projected",
-    "secret",
+const VOLUME_KINDS: [Field<Volume>; 9] = [
+    Volume::CONFIG_MAP,
+    Volume::CSI,
+    Volume::DOWNWARD_API,
+    Volume::EMPTY_DIR,
+    Volume::EPHEMERAL,
+    Volume::IMAGE,
+    Volume::PERSISTENT_VOLUME_CLAIM,
+    Volume::PROJECTED,
+    Volume::SECRET,
 ];
 const SE_LINUX_TYPES: [(u32, &str); 5] = [
     (0, ""),
@@ -102,9 +104,10 @@ const SECCOMP_ANNOTATION: &str = "seccomp.security.alpha.kubernetes.io/pod";
 const SECCOMP_CONTAINER_ANNOTATION: &str = "container.seccomp.security.alpha.kubernetes.io/";
 
 /// Returns all violations of `policy` in `pod`.
-pub(super) fn violations(pod: &Value, policy: Policy) -> Vec<Violation> {
+pub(super) fn violations(pod: PodTemplateSpec<'_>, policy: Policy) -> Vec<Violation> {
     let subject = Subject {
-        pod,
+        annotations: pod.metadata().annotations(),
+        spec: pod.spec(),
         minor: policy.minor.unwrap_or(LATEST),
         level: policy.level,
     };
@@ -119,41 +122,29 @@ pub(super) fn violations(pod: &Value, policy: Policy) -> Vec<Violation> {
 }
 
 impl<'a> Subject<'a> {
-    fn containers(&self) -> impl Iterator<Item = &'a Value> + use<'a> {
-        let pod = self.pod;
-        ["initContainers", "containers", "ephemeralContainers"]
-            .into_iter()
-            .flat_map(move |list| tree::list(pod, &["spec", list]))
-    }
-
-    fn spec(&self) -> &'a Value {
-        self.pod.get("spec").unwrap_or(&Value::Null)
-    }
-
     /// Formats the names of the containers for which `fails` is true: `container "a"` or `containers "a", "b"`.
-    fn failing(&self, mut fails: impl FnMut(&Value) -> bool) -> Option<String> {
-        let failing = self.containers().filter(|container| fails(container));
-        let names: Vec<&str> = failing
-            .map(|container| tree::text(container, &["name"]))
-            .collect();
+    fn failing(&self, mut fails: impl FnMut(Container<'a>) -> bool) -> Option<String> {
+        let failing = self.spec.all_containers().filter(|container| fails(*container));
+        let names: Vec<&str> = failing.map(|container| container.name()).collect();
         (!names.is_empty()).then(|| format!("{} {}", plural("container", names.len()), quoted(&names)))
     }
 
     /// Like [`Subject::failing`], but also checks the pod's own security context: `pod and container "a"`.
-    fn setters(&self, mut sets: impl FnMut(&Value) -> bool) -> Option<String> {
-        let pod = sets(self.spec()).then(|| "pod".to_owned());
-        let containers = self.failing(sets);
+    /// `sets` may read only the fields that the security contexts of pods and containers share.
+    fn setters(&self, mut sets: impl FnMut(SecurityContext<'a>) -> bool) -> Option<String> {
+        let pod = sets(self.spec.security_context().cast()).then(|| "pod".to_owned());
+        let containers = self.failing(|container| sets(container.security_context()));
         let setters: Vec<String> = pod.into_iter().chain(containers).collect();
         (!setters.is_empty()).then(|| setters.join(" and "))
     }
 
     fn is_windows(&self) -> bool {
-        self.minor >= 25 && tree::text(self.spec(), &["os", "name"]) == "windows"
+        self.minor >= 25 && self.spec.os().name() == "windows"
     }
 
     /// Whether the pod runs in a user namespace, where root has no privileges on the host.
     fn uses_user_namespace(&self) -> bool {
-        self.minor >= 35 && tree::at(self.spec(), &["hostUsers"]) == Some(&Value::Bool(false))
+        self.minor >= 35 && self.spec.host_users() == Some(false)
     }
 }
 
@@ -179,15 +170,17 @@ fn violation(name: impl Into<String>, detail: impl Into<String>) -> Option<Viola
 
 fn app_armor(subject: &Subject<'_>) -> Option<Violation> {
     let mut bad = BTreeSet::new();
-    let setters = subject.setters(|at| {
-        let kind = tree::text(at, &["securityContext", "appArmorProfile", "type"]);
+    let setters = subject.setters(|context| {
+        let kind = context.app_armor_profile().type_();
         let allowed = matches!(kind, "" | "RuntimeDefault" | "Localhost");
         if !allowed {
             bad.insert(kind.to_owned());
         }
         !allowed
     });
-    let annotations: Vec<String> = tree::strings(subject.pod, &["metadata", "annotations"])
+    let annotations: Vec<String> = subject
+        .annotations
+        .iter()
         .filter(|(key, value)| {
             key.starts_with(APP_ARMOR_ANNOTATION)
                 && !(value.is_empty() || *value == "runtime/default" || value.starts_with("localhost/"))
@@ -226,12 +219,8 @@ fn added_capabilities(subject: &Subject<'_>) -> Option<Violation> {
 fn capabilities_beyond(subject: &Subject<'_>, allowed: &[&str]) -> Option<(String, String)> {
     let mut bad = BTreeSet::new();
     let who = subject.failing(|container| {
-        let added = tree::list(container, &["securityContext", "capabilities", "add"]);
-        let forbidden = added
-            .iter()
-            .filter_map(Value::as_str)
-            .filter(|name| !allowed.contains(name));
-        let forbidden: Vec<String> = forbidden.map(str::to_owned).collect();
+        let added = container.security_context().capabilities().add().iter();
+        let forbidden: Vec<&str> = added.filter(|name| !allowed.contains(name)).collect();
         let fails = !forbidden.is_empty();
         bad.extend(forbidden);
         fails
@@ -240,9 +229,9 @@ fn capabilities_beyond(subject: &Subject<'_>, allowed: &[&str]) -> Option<(Strin
 }
 
 fn host_namespaces(subject: &Subject<'_>) -> Option<Violation> {
-    let used: Vec<String> = ["hostNetwork", "hostPID", "hostIPC"]
+    let used: Vec<String> = [PodSpec::HOST_NETWORK, PodSpec::HOST_PID, PodSpec::HOST_IPC]
         .into_iter()
-        .filter(|field| tree::flag(subject.spec(), &[field]))
+        .filter(|field| subject.spec.get_as::<bool>(*field))
         .map(|field| format!("{field}=true"))
         .collect();
     if used.is_empty() {
@@ -256,10 +245,12 @@ fn host_paths(subject: &Subject<'_>) -> Option<Violation> {
     if subject.level == Level::Restricted {
         return None;
     }
-    let names: Vec<&str> = tree::list(subject.spec(), &["volumes"])
+    let names: Vec<&str> = subject
+        .spec
+        .volumes()
         .iter()
-        .filter(|volume| tree::at(volume, &["hostPath"]).is_some())
-        .map(|volume| tree::text(volume, &["name"]))
+        .filter(|volume| volume.host_path().is_set())
+        .map(|volume| volume.name())
         .collect();
     if names.is_empty() {
         return None;
@@ -274,9 +265,10 @@ fn host_ports(subject: &Subject<'_>) -> Option<Violation> {
     let mut ports = BTreeSet::new();
     let mut count = 0;
     let who = subject.failing(|container| {
-        let used: Vec<String> = tree::list(container, &["ports"])
+        let used: Vec<String> = container
+            .ports()
             .iter()
-            .filter_map(|port| tree::int(port, &["hostPort"]))
+            .map(|port| port.host_port())
             .filter(|port| *port != 0)
             .map(|port| port.to_string())
             .collect();
@@ -290,26 +282,24 @@ fn host_ports(subject: &Subject<'_>) -> Option<Violation> {
     violation("hostPort", format!("{who} {uses} {word} {}", ports.join(", ")))
 }
 
-const HANDLERS: [&[&str]; 5] = [
-    &["livenessProbe"],
-    &["readinessProbe"],
-    &["startupProbe"],
-    &["lifecycle", "postStart"],
-    &["lifecycle", "preStop"],
-];
-
 fn probe_hosts(subject: &Subject<'_>) -> Option<Violation> {
     if subject.minor < 34 {
         return None;
     }
     let (mut hosts, mut names) = (BTreeSet::new(), BTreeSet::new());
-    for container in subject.containers() {
-        for handler in HANDLERS.iter().filter_map(|path| tree::at(container, path)) {
-            for action in ["httpGet", "tcpSocket"] {
-                let host = tree::text(handler, &[action, "host"]);
+    for container in subject.spec.all_containers() {
+        let handlers: [LifecycleHandler<'_>; 5] = [
+            container.liveness_probe().cast(),
+            container.readiness_probe().cast(),
+            container.startup_probe().cast(),
+            container.lifecycle().post_start(),
+            container.lifecycle().pre_stop(),
+        ];
+        for handler in handlers {
+            for host in [handler.http_get().host(), handler.tcp_socket().host()] {
                 if !host.is_empty() {
-                    hosts.insert(host.to_owned());
-                    names.insert(tree::text(container, &["name"]).to_owned());
+                    hosts.insert(host);
+                    names.insert(container.name());
                 }
             }
         }
@@ -331,7 +321,7 @@ fn probe_hosts(subject: &Subject<'_>) -> Option<Violation> {
 }
 
 fn privileged(subject: &Subject<'_>) -> Option<Violation> {
-    let who = subject.failing(|container| tree::flag(container, &["securityContext", "privileged"]))?;
+    let who = subject.failing(|container| container.security_context().privileged() == Some(true))?;
     violation(
         "privileged",
         format!("{who} must not set securityContext.privileged=true"),
@@ -344,10 +334,10 @@ fn proc_mounts(subject: &Subject<'_>) -> Option<Violation> {
     }
     let mut bad = BTreeSet::new();
     let who = subject.failing(|container| {
-        let mount = tree::text(container, &["securityContext", "procMount"]);
+        let mount = container.security_context().proc_mount().unwrap_or_default();
         let fails = !matches!(mount, "" | "Default");
         if fails {
-            bad.insert(mount.to_owned());
+            bad.insert(mount);
         }
         fails
     })?;
@@ -359,20 +349,15 @@ fn proc_mounts(subject: &Subject<'_>) -> Option<Violation> {
 
 fn se_linux(subject: &Subject<'_>) -> Option<Violation> {
     let (mut types, mut user, mut role) = (BTreeSet::new(), false, false);
-    let setters = subject.setters(|at| {
-        let Some(options) = tree::at(at, &["securityContext", "seLinuxOptions"]) else {
-            return false;
-        };
-        let kind = tree::text(options, &["type"]);
+    let setters = subject.setters(|context| {
+        let options = context.se_linux_options();
+        let kind = options.type_();
         let known = SE_LINUX_TYPES
             .iter()
             .any(|(since, name)| *since <= subject.minor && *name == kind);
-        let (sets_user, sets_role) = (
-            !tree::text(options, &["user"]).is_empty(),
-            !tree::text(options, &["role"]).is_empty(),
-        );
+        let (sets_user, sets_role) = (!options.user().is_empty(), !options.role().is_empty());
         if !known {
-            types.insert(kind.to_owned());
+            types.insert(kind);
         }
         user |= sets_user;
         role |= sets_role;
@@ -409,14 +394,14 @@ fn seccomp_baseline(subject: &Subject<'_>) -> Option<Violation> {
 }
 
 fn seccomp_annotations(subject: &Subject<'_>) -> Option<Violation> {
-    let of_containers = subject.containers().map(|container| {
-        let name = tree::text(container, &["name"]);
+    let of_containers = subject.spec.all_containers().map(|container| {
+        let name = container.name();
         format!("{SECCOMP_CONTAINER_ANNOTATION}{name}")
     });
     let keys = std::iter::once(SECCOMP_ANNOTATION.to_owned()).chain(of_containers);
     let bad: BTreeSet<String> = keys
         .filter_map(|key| {
-            let value = tree::annotation(subject.pod, &key)?;
+            let value = subject.annotations.get(&key)?;
             let allowed =
                 matches!(value, "runtime/default" | "docker/default") || value.starts_with("localhost/");
             (!allowed).then(|| format!("{key}=\"{value}\""))
@@ -435,11 +420,11 @@ fn seccomp_annotations(subject: &Subject<'_>) -> Option<Violation> {
 /// Reports seccomp profile types that both the baseline and the restricted level forbid.
 fn seccomp_set(subject: &Subject<'_>) -> Option<Violation> {
     let mut bad = BTreeSet::new();
-    let setters = subject.setters(|at| {
-        let kind = tree::text(at, &["securityContext", "seccompProfile", "type"]);
+    let setters = subject.setters(|context| {
+        let kind = context.seccomp_profile().type_();
         let fails = !matches!(kind, "" | "RuntimeDefault" | "Localhost");
         if fails {
-            bad.insert(kind.to_owned());
+            bad.insert(kind);
         }
         fails
     })?;
@@ -458,9 +443,12 @@ fn sysctls(subject: &Subject<'_>) -> Option<Violation> {
             .iter()
             .any(|(since, known)| *since <= subject.minor && *known == name)
     };
-    let bad: Vec<&str> = tree::list(subject.spec(), &["securityContext", "sysctls"])
+    let bad: Vec<&str> = subject
+        .spec
+        .security_context()
+        .sysctls()
         .iter()
-        .map(|sysctl| tree::text(sysctl, &["name"]))
+        .map(|sysctl| sysctl.name())
         .filter(|name| !safe(name))
         .collect();
     if bad.is_empty() {
@@ -470,8 +458,7 @@ fn sysctls(subject: &Subject<'_>) -> Option<Violation> {
 }
 
 fn windows_host_process(subject: &Subject<'_>) -> Option<Violation> {
-    let path = ["securityContext", "windowsOptions", "hostProcess"];
-    let setters = subject.setters(|at| tree::flag(at, &path))?;
+    let setters = subject.setters(|context| context.windows_options().host_process() == Some(true))?;
     violation(
         "hostProcess",
         format!("{setters} must not set securityContext.windowsOptions.hostProcess=true"),
@@ -482,8 +469,8 @@ fn privilege_escalation(subject: &Subject<'_>) -> Option<Violation> {
     if subject.minor < 8 || subject.is_windows() {
         return None;
     }
-    let path = ["securityContext", "allowPrivilegeEscalation"];
-    let who = subject.failing(|container| tree::at(container, &path) != Some(&Value::Bool(false)))?;
+    let who = subject
+        .failing(|container| container.security_context().allow_privilege_escalation() != Some(false))?;
     violation(
         "allowPrivilegeEscalation != false",
         format!("{who} must set securityContext.allowPrivilegeEscalation=false"),
@@ -494,10 +481,8 @@ fn restricted_capabilities(subject: &Subject<'_>) -> Option<Violation> {
     if subject.minor < 22 || subject.is_windows() {
         return None;
     }
-    let keep_some = subject.failing(|container| {
-        let dropped = tree::list(container, &["securityContext", "capabilities", "drop"]);
-        !dropped.iter().any(|capability| capability == "ALL")
-    });
+    let keep_some =
+        subject.failing(|container| !container.security_context().capabilities().drop().contains("ALL"));
     let keep_some =
         keep_some.map(|who| format!("{who} must set securityContext.capabilities.drop=[\"ALL\"]"));
     let add_some = capabilities_beyond(subject, &["NET_BIND_SERVICE"])
@@ -511,12 +496,12 @@ fn restricted_capabilities(subject: &Subject<'_>) -> Option<Violation> {
 
 fn restricted_volumes(subject: &Subject<'_>) -> Option<Violation> {
     let (mut names, mut kinds) = (Vec::new(), BTreeSet::new());
-    for volume in tree::list(subject.spec(), &["volumes"]) {
-        let mut sources = volume.as_object().into_iter().flatten();
-        let source = sources.find(|(field, source)| *field != "name" && !source.is_null());
+    for volume in subject.spec.volumes() {
+        let mut sources = volume.raw().and_then(Value::as_object).into_iter().flatten();
+        let source = sources.find(|(field, source)| *field != Volume::NAME.name() && !source.is_null());
         let kind = source.map_or("unknown", |(field, _)| field.as_str());
-        if !VOLUME_KINDS.contains(&kind) {
-            names.push(tree::text(volume, &["name"]));
+        if !VOLUME_KINDS.iter().any(|allowed| allowed.name() == kind) {
+            names.push(volume.name());
             kinds.insert(kind);
         }
     }
@@ -540,17 +525,16 @@ fn run_as_non_root(subject: &Subject<'_>) -> Option<Violation> {
     if subject.uses_user_namespace() {
         return None;
     }
-    let path = ["securityContext", "runAsNonRoot"];
-    if let Some(setters) = subject.setters(|at| tree::at(at, &path) == Some(&Value::Bool(false))) {
+    if let Some(setters) = subject.setters(|context| context.run_as_non_root() == Some(false)) {
         return violation(
             "runAsNonRoot != true",
             format!("{setters} must not set securityContext.runAsNonRoot=false"),
         );
     }
-    if tree::flag(subject.spec(), &path) {
+    if subject.spec.security_context().run_as_non_root() == Some(true) {
         return None;
     }
-    let who = subject.failing(|container| !tree::flag(container, &path))?;
+    let who = subject.failing(|container| container.security_context().run_as_non_root() != Some(true))?;
     violation(
         "runAsNonRoot != true",
         format!("pod or {who} must set securityContext.runAsNonRoot=true"),
@@ -561,7 +545,7 @@ fn run_as_root_user(subject: &Subject<'_>) -> Option<Violation> {
     if subject.minor < 23 || subject.uses_user_namespace() {
         return None;
     }
-    let setters = subject.setters(|at| tree::int(at, &["securityContext", "runAsUser"]) == Some(0))?;
+    let setters = subject.setters(|context| context.run_as_user() == Some(0))?;
     violation("runAsUser=0", format!("{setters} must not set runAsUser=0"))
 }
 
@@ -572,11 +556,17 @@ fn seccomp_restricted(subject: &Subject<'_>) -> Option<Violation> {
     if let Some(violation) = seccomp_set(subject) {
         return Some(violation);
     }
-    let path = ["securityContext", "seccompProfile", "type"];
-    if !tree::text(subject.spec(), &path).is_empty() {
+    if !subject
+        .spec
+        .security_context()
+        .seccomp_profile()
+        .type_()
+        .is_empty()
+    {
         return None;
     }
-    let who = subject.failing(|container| tree::text(container, &path).is_empty())?;
+    let who =
+        subject.failing(|container| container.security_context().seccomp_profile().type_().is_empty())?;
     violation(
         "seccompProfile",
         format!(

@@ -1,7 +1,8 @@
 //! The policies that a namespace's labels specify (`api/helpers.go`, `PolicyToEvaluate`).
 
-use crate::tree;
 use crate::{FieldError, FieldPath};
+use kubeview::View;
+use kubeview::core_v1::Namespace;
 use serde_json::Value;
 
 /// The minor version of the standard that `latest` stands for.
@@ -73,11 +74,12 @@ fn version(text: &str) -> Option<Option<u32>> {
 /// Parses a namespace's pod security labels, and returns the policies and any errors. An invalid level means
 /// `restricted` for `enforce`, and `privileged` for `warn`.
 pub(super) fn from_namespace(namespace: &Value) -> (Policies, Vec<FieldError>) {
+    let labels = Namespace::new(namespace).metadata().labels();
     let mut errors = Vec::new();
     let mut read = |mode: &str| {
         let mut policy = NONE;
         let key = format!("{PREFIX}{mode}");
-        let level = tree::label(namespace, &key);
+        let level = labels.get(&key);
         if let Some(text) = level {
             policy.level = Level::read(text).unwrap_or_else(|| {
                 errors.push(error(
@@ -92,7 +94,7 @@ pub(super) fn from_namespace(namespace: &Value) -> (Policies, Vec<FieldError>) {
             });
         }
         let key = format!("{key}-version");
-        let given = tree::label(namespace, &key);
+        let given = labels.get(&key);
         if let Some(text) = given {
             policy.minor = version(text).unwrap_or_else(|| {
                 errors.push(error(&key, text, "must be \"latest\" or \"v1.x\""));

@@ -1,5 +1,7 @@
 use super::policy::{self, Level, Policy};
 use super::{existing, is_significant, violations};
+use kubeview::View;
+use kubeview::core_v1::Pod;
 use serde_json::{Value, json};
 use std::sync::Arc;
 
@@ -180,12 +182,12 @@ fn a_namespace_that_rejects_warns_too_and_its_labels_are_read_strictly() {
 fn a_running_pod_can_be_labelled_and_let_go_but_gets_no_new_image_unchecked() {
     let old = strict();
     let labelled = with(&["metadata", "labels"], json!({"a": "b"}));
-    assert!(!is_significant(&labelled, &old));
+    assert!(!is_significant(Pod::new(&labelled), Pod::new(&old)));
     let mut other = strict();
     other["spec"]["containers"][0]["image"] = json!("j");
-    assert!(is_significant(&other, &old));
+    assert!(is_significant(Pod::new(&other), Pod::new(&old)));
     let debugged = with(&["spec", "ephemeralContainers"], json!([{"name": "d"}]));
-    assert!(is_significant(&debugged, &old));
+    assert!(is_significant(Pod::new(&debugged), Pod::new(&old)));
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! `MutatingAdmissionPolicy`: changes objects with patches that CEL expressions produce.
 
-use super::{Policy, PolicyContext, VersionedObjects};
-use crate::admission::expressions::{Expression, Inputs, env_with_patches};
+use super::{Policy, PolicyContext, PolicyError, VersionedObjects};
+use crate::admission::expressions::{Expression, ExpressionError, Inputs, env_with_patches};
 use crate::admission::reinvocation::Reinvocation;
 use crate::admission::review::{Matched, Review};
 use crate::field_validation::Target;
@@ -10,6 +10,8 @@ use crate::patch::{PatchType, patch};
 use crate::status::{ApiError, Cause, Reason};
 use crate::{apply, tree};
 use kubeschema::Schema;
+use kubeview::View;
+use kubeview::admissionregistration_v1::MutatingAdmissionPolicy;
 use serde_json::Value;
 use std::sync::Arc;
 
@@ -30,28 +32,29 @@ struct Mutation {
 impl MutatingPolicy {
     /// Parses a policy and picks its own from `bindings`, the list of all `MutatingAdmissionPolicyBinding`s.
     pub fn read(policy: &Value, bindings: &[Arc<Value>]) -> Self {
-        let (common, env) = Policy::read(policy, bindings);
+        let policy = MutatingAdmissionPolicy::new(policy);
+        let (common, env) = Policy::read(policy.cast(), bindings);
         let env = env_with_patches(env);
-        let mutations = tree::list(policy, &["spec", "mutations"]).iter().map(|mutation| {
-            let json_patch = tree::text(mutation, &["patchType"]) == "JSONPatch";
-            let field = if json_patch {
-                "jsonPatch"
+        let mutations = policy.spec().mutations().iter().map(|mutation| {
+            let json_patch = mutation.patch_type() == "JSONPatch";
+            let text = if json_patch {
+                mutation.json_patch().expression()
             } else {
-                "applyConfiguration"
+                mutation.apply_configuration().expression()
             };
             Mutation {
-                expression: Expression::compile(&env, tree::text(mutation, &[field, "expression"])),
+                expression: Expression::compile(&env, text),
                 json_patch,
             }
         });
         Self {
             mutations: mutations.collect(),
-            reinvoked: tree::text(policy, &["spec", "reinvocationPolicy"]) == "IfNeeded",
+            reinvoked: policy.spec().reinvocation_policy() == "IfNeeded",
             policy: common,
         }
     }
 
-    fn applies<'a>(&'a self, inputs: &Inputs<'a>) -> Result<bool, String> {
+    fn applies<'a>(&'a self, inputs: &Inputs<'a>) -> Result<bool, ExpressionError> {
         self.policy.conditions.evaluate(self.policy.run(inputs)?)
     }
 }
@@ -64,18 +67,15 @@ impl Mutation {
         inputs: &Inputs<'a>,
         object: &Value,
         target: Target<'_>,
-    ) -> Result<Value, String> {
+    ) -> Result<Value, PolicyError> {
         let mut run = policy.run(inputs)?;
         let made = self.expression.evaluate(&mut run)?;
-        let made = made.to_json().map_err(|error| error.to_string())?;
+        let made = made.to_json().map_err(PolicyError::NotJson)?;
         if !self.json_patch {
             return apply::merged(target.schema, object, &made)
-                .map_err(|why| format!("error applying patch: {why}"));
+                .map_err(|error| PolicyError::Merge(Box::<dyn std::error::Error>::from(error)));
         }
-        let patched = patch(PatchType::Json, made.to_string().as_bytes(), object, target);
-        patched
-            .map(|decoded| decoded.value)
-            .map_err(|error| error.message)
+        Ok(patch(PatchType::Json, made.to_string().as_bytes(), object, target)?.value)
     }
 }
 
@@ -122,7 +122,7 @@ pub fn mutate(
             let params = match binding.matcher.matches(&now, context.equivalents) {
                 Ok(None) => continue,
                 Ok(Some(_)) => policy.policy.params_of(binding, &now, context),
-                Err(error) => Err(error.message),
+                Err(error) => Err(error.into()),
             };
             let params = match params {
                 Ok(params) => params,
@@ -155,7 +155,7 @@ pub fn mutate(
                         order.changed();
                     }
                     Ok(Some(_)) => {}
-                    Err(why) => apply_failure_policy(policy, &binding.name, review, &why)?,
+                    Err(why) => apply_failure_policy(policy, &binding.name, review, &why.to_string())?,
                 }
                 order.invoked(&key, policy.reinvoked);
             }
@@ -173,7 +173,7 @@ fn invoke(
     schema: Option<Schema<'_>>,
     object: &Value,
     param: Option<&Value>,
-) -> Result<Option<Value>, String> {
+) -> Result<Option<Value>, PolicyError> {
     let before = Review {
         object: Some(object),
         ..*review
@@ -205,7 +205,9 @@ fn invoke(
     }
     match changed {
         Some(new) if matched.kind != *review.kind && Some(&new) != view.object.as_deref() => {
-            (context.convert)(&new, review.kind).map(Some)
+            (context.convert)(&new, review.kind)
+                .map(Some)
+                .map_err(PolicyError::Server)
         }
         Some(new) if matched.kind == *review.kind => Ok(Some(new)),
         _ => Ok(Some(object.clone())),

@@ -3,6 +3,7 @@ use super::validating::{Evaluation, ValidatingPolicy, evaluate};
 use super::*;
 use crate::admission::{Operation, Reinvocation, User};
 use crate::registry::test_resource;
+use crate::tree;
 use apiserver_cel::{Check, Decision};
 use serde_json::json;
 use std::collections::BTreeMap;

@@ -3,11 +3,13 @@
 //! A policy also works without this, because the types of values are checked at run time. Follows
 //! `admission/plugin/policy/validating/typechecking.go` of `k8s.io/apiserver` 1.36.
 
+use crate::GroupVersionKind;
 use crate::admission::expressions::typed_env;
 use crate::registry::Registry;
-use crate::{GroupVersionKind, tree};
 use apiserver_cel::{Decl, Env, Type};
 use kubeschema::{Scalar, Schema, Shape};
+use kubeview::View;
+use kubeview::admissionregistration_v1::{MatchResources, ValidatingAdmissionPolicy, Validation};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
@@ -18,28 +20,27 @@ const MAX_DEPTH: u32 = 24;
 
 /// The `expressionWarnings` of a `ValidatingAdmissionPolicy`.
 pub fn warnings(policy: &Value, registry: &Registry) -> Vec<Value> {
-    let spec = policy.get("spec").unwrap_or(&Value::Null);
-    let param_kind = tree::at(spec, &["paramKind"]).map(|kind| {
-        GroupVersionKind::from_api_version(tree::text(kind, &["apiVersion"]), tree::text(kind, &["kind"]))
-    });
+    let policy = ValidatingAdmissionPolicy::new(policy);
+    let spec = policy.spec();
+    let param_kind = super::param_kind(policy);
     let params = param_kind.as_ref().and_then(|kind| decl_of(kind, registry));
-    let environments: Vec<(GroupVersionKind, Env)> = kinds(spec, registry)
+    let environments: Vec<(GroupVersionKind, Env)> = kinds(spec.match_constraints(), registry)
         .into_iter()
         .filter_map(|kind| {
             let object = decl_of(&kind, registry)?;
             let mut env = typed_env(&object, params.clone(), param_kind.is_some());
-            for variable in tree::list(spec, &["variables"]) {
-                let compiled = env.compile(tree::text(variable, &["expression"]));
+            for variable in spec.variables() {
+                let compiled = env.compile(variable.expression());
                 let ty = compiled.map_or(Type::Dyn, |program| program.ty().clone());
-                env.computed(tree::text(variable, &["name"]), ty);
+                env.computed(variable.name(), ty);
             }
             Some((kind, env))
         })
         .collect();
     let mut warnings = Vec::new();
-    for (i, validation) in tree::list(spec, &["validations"]).iter().enumerate() {
-        for field in ["expression", "messageExpression"] {
-            let text = tree::text(validation, &[field]);
+    for (i, validation) in spec.validations().iter().enumerate() {
+        for field in [Validation::EXPRESSION, Validation::MESSAGE_EXPRESSION] {
+            let text: &str = validation.get_as(field);
             if text.is_empty() {
                 continue;
             }
@@ -64,19 +65,17 @@ pub fn warnings(policy: &Value, registry: &Registry) -> Vec<Value> {
 }
 
 /// Returns the kinds that the policy's rules name. Wildcards are skipped, because they imply no type.
-fn kinds(spec: &Value, registry: &Registry) -> Vec<GroupVersionKind> {
+fn kinds(constraints: MatchResources<'_>, registry: &Registry) -> Vec<GroupVersionKind> {
     let mut found = Vec::new();
-    for rule in tree::list(spec, &["matchConstraints", "resourceRules"]) {
-        let list = |field: &str| {
-            let values: Vec<&str> = tree::list(rule, &[field])
-                .iter()
-                .filter_map(Value::as_str)
-                .collect();
-            if values.contains(&"*") { Vec::new() } else { values }
-        };
-        for group in list("apiGroups") {
-            for version in list("apiVersions") {
-                for resource in list("resources") {
+    for rule in constraints.resource_rules() {
+        let lists @ [groups, versions, resources] =
+            [rule.api_groups(), rule.api_versions(), rule.resources()];
+        if lists.iter().any(|list| list.contains("*")) {
+            continue;
+        }
+        for group in groups {
+            for version in versions {
+                for resource in resources {
                     let known = registry.lookup(group, version, resource);
                     found.extend(known.map(|resource| resource.gvk()));
                 }

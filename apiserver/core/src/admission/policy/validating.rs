@@ -1,11 +1,12 @@
 //! `ValidatingAdmissionPolicy`: checks that an object satisfies CEL expressions.
 
-use super::{Binding, Policy, PolicyContext, VersionedObjects};
+use super::{Binding, Policy, PolicyContext, PolicyError, VersionedObjects};
 use crate::admission::expressions::{Expression, Inputs};
 use crate::admission::review::Review;
 use crate::status::{ApiError, Cause, Reason};
-use crate::tree;
 use apiserver_cel::{Run, Value as CelValue};
+use kubeview::View;
+use kubeview::admissionregistration_v1::{self as api, ValidatingAdmissionPolicy};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -59,34 +60,35 @@ struct BindingResult {
 impl ValidatingPolicy {
     /// Parses a policy and picks its own from `bindings`, the list of all `ValidatingAdmissionPolicyBinding`s.
     pub fn read(policy: &Value, bindings: &[Arc<Value>]) -> Self {
+        let policy = ValidatingAdmissionPolicy::new(policy);
         let (common, env) = Policy::read(policy, bindings);
-        let list = |field: &str| tree::list(policy, &["spec", field]).iter();
-        let compile = |holder: &Value, field: &str| Expression::compile(&env, tree::text(holder, &[field]));
+        let compile = |text: &str| Expression::compile(&env, text);
+        let validations = policy.spec().validations().iter().map(|validation| Validation {
+            expression: compile(validation.expression()),
+            message: validation.message().trim().to_owned(),
+            message_expression: validation
+                .has(api::Validation::MESSAGE_EXPRESSION)
+                .then(|| compile(validation.message_expression())),
+            reason: match Reason::from_text(validation.reason().unwrap_or_default()) {
+                Reason::Unknown => Reason::Invalid,
+                reason => reason,
+            },
+        });
+        let annotations = policy.spec().audit_annotations().iter().map(|annotation| {
+            (
+                annotation.key().to_owned(),
+                compile(annotation.value_expression()),
+            )
+        });
         Self {
-            validations: list("validations")
-                .map(|validation| Validation {
-                    expression: compile(validation, "expression"),
-                    message: tree::text(validation, &["message"]).trim().to_owned(),
-                    message_expression: tree::at(validation, &["messageExpression"])
-                        .map(|_| compile(validation, "messageExpression")),
-                    reason: match Reason::from_text(tree::text(validation, &["reason"])) {
-                        Reason::Unknown => Reason::Invalid,
-                        reason => reason,
-                    },
-                })
-                .collect(),
-            annotations: list("auditAnnotations")
-                .map(|annotation| {
-                    let key = tree::text(annotation, &["key"]).to_owned();
-                    (key, compile(annotation, "valueExpression"))
-                })
-                .collect(),
+            validations: validations.collect(),
+            annotations: annotations.collect(),
             policy: common,
         }
     }
 
     /// Evaluates the policy for one binding and one parameter object.
-    fn check<'a>(&'a self, inputs: &Inputs<'a>) -> Result<BindingResult, String> {
+    fn check<'a>(&'a self, inputs: &Inputs<'a>) -> Result<BindingResult, PolicyError> {
         let policy = &self.policy;
         if !policy.conditions.evaluate(policy.run(inputs)?)? {
             return Ok(BindingResult::default());
@@ -101,9 +103,9 @@ impl ValidatingPolicy {
                     message: validation.explain(&mut run),
                     reason: validation.reason,
                 }),
-                Err(message) if !policy.ignore_failure => denials.push(Denial {
+                Err(error) if !policy.ignore_failure => denials.push(Denial {
                     index,
-                    message,
+                    message: error.to_string(),
                     reason: Reason::Invalid,
                 }),
                 Err(_) => {}
@@ -119,13 +121,12 @@ impl ValidatingPolicy {
                 }
                 Ok(CelValue::String(_) | CelValue::Null) => {}
                 Ok(other) => {
-                    return Err(format!(
-                        "valueExpression '{}' resulted in unsupported return type: {}. Return type must be either string or null.",
-                        expression.text,
-                        other.ty()
-                    ));
+                    return Err(PolicyError::AnnotationType {
+                        text: expression.text.clone(),
+                        ty: other.ty().to_string(),
+                    });
                 }
-                Err(error) if !policy.ignore_failure => return Err(error),
+                Err(error) if !policy.ignore_failure => return Err(error.into()),
                 Err(_) => {}
             }
         }
@@ -165,7 +166,7 @@ pub fn evaluate(
             Ok(Some(matched)) => matched,
             Ok(None) => continue,
             Err(error) => {
-                evaluation.misconfigured(policy, None, review, &error.message);
+                evaluation.misconfigured(policy, None, review, &error.into());
                 continue;
             }
         };
@@ -177,7 +178,7 @@ pub fn evaluate(
                 Ok(Some(_)) => {}
                 Ok(None) => continue,
                 Err(error) => {
-                    evaluation.misconfigured(policy, Some(binding), review, &error.message);
+                    evaluation.misconfigured(policy, Some(binding), review, &error.into());
                     continue;
                 }
             }
@@ -214,10 +215,10 @@ pub fn evaluate(
                         }
                     }
                     Err(_) if policy.policy.ignore_failure => {}
-                    Err(message) => {
+                    Err(error) => {
                         let denial = Denial {
                             index: 0,
-                            message,
+                            message: error.to_string(),
                             reason: Reason::Invalid,
                         };
                         evaluation.deny(policy, binding, review, &denial);
@@ -272,7 +273,7 @@ impl Evaluation {
         policy: &ValidatingPolicy,
         binding: Option<&Binding>,
         review: &Review<'_>,
-        why: &str,
+        why: &PolicyError,
     ) {
         if policy.policy.ignore_failure {
             return;

@@ -2,6 +2,7 @@ use super::*;
 use crate::admission::{Operation, User};
 use crate::registry::test_resource;
 use crate::resource::Resource;
+use crate::tree;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
