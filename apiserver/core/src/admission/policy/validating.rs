@@ -1,11 +1,12 @@
 //! `ValidatingAdmissionPolicy`: checks that an object satisfies CEL expressions.
 
-use super::{Binding, Policy, Surroundings, VersionedObjects};
+use super::{Binding, Policy, PolicyContext, PolicyError, VersionedObjects};
 use crate::admission::expressions::{Expression, Inputs};
 use crate::admission::review::Review;
 use crate::status::{ApiError, Cause, Reason};
-use crate::tree;
 use apiserver_cel::{Run, Value as CelValue};
+use kubeview::View;
+use kubeview::admissionregistration_v1::{self as api, ValidatingAdmissionPolicy};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -34,7 +35,7 @@ struct Validation {
 /// The result of all policies for a request.
 #[derive(Debug, Default)]
 pub struct Evaluation {
-    pub refusal: Option<ApiError>,
+    pub rejection: Option<ApiError>,
     pub warnings: Vec<String>,
     pub annotations: Vec<(String, String)>,
     /// The policy, binding and action of each failed check, for metrics.
@@ -59,34 +60,35 @@ struct BindingResult {
 impl ValidatingPolicy {
     /// Parses a policy and picks its own from `bindings`, the list of all `ValidatingAdmissionPolicyBinding`s.
     pub fn read(policy: &Value, bindings: &[Arc<Value>]) -> Self {
+        let policy = ValidatingAdmissionPolicy::new(policy);
         let (common, env) = Policy::read(policy, bindings);
-        let list = |field: &str| tree::list(policy, &["spec", field]).iter();
-        let compile = |holder: &Value, field: &str| Expression::compile(&env, tree::text(holder, &[field]));
+        let compile = |text: &str| Expression::compile(&env, text);
+        let validations = policy.spec().validations().iter().map(|validation| Validation {
+            expression: compile(validation.expression()),
+            message: validation.message().trim().to_owned(),
+            message_expression: validation
+                .has(api::Validation::MESSAGE_EXPRESSION)
+                .then(|| compile(validation.message_expression())),
+            reason: match Reason::from_text(validation.reason().unwrap_or_default()) {
+                Reason::Unknown => Reason::Invalid,
+                reason => reason,
+            },
+        });
+        let annotations = policy.spec().audit_annotations().iter().map(|annotation| {
+            (
+                annotation.key().to_owned(),
+                compile(annotation.value_expression()),
+            )
+        });
         Self {
-            validations: list("validations")
-                .map(|validation| Validation {
-                    expression: compile(validation, "expression"),
-                    message: tree::text(validation, &["message"]).trim().to_owned(),
-                    message_expression: tree::at(validation, &["messageExpression"])
-                        .map(|_| compile(validation, "messageExpression")),
-                    reason: match Reason::from_text(tree::text(validation, &["reason"])) {
-                        Reason::Unknown => Reason::Invalid,
-                        reason => reason,
-                    },
-                })
-                .collect(),
-            annotations: list("auditAnnotations")
-                .map(|annotation| {
-                    let key = tree::text(annotation, &["key"]).to_owned();
-                    (key, compile(annotation, "valueExpression"))
-                })
-                .collect(),
+            validations: validations.collect(),
+            annotations: annotations.collect(),
             policy: common,
         }
     }
 
     /// Evaluates the policy for one binding and one parameter object.
-    fn check<'a>(&'a self, inputs: &Inputs<'a>) -> Result<BindingResult, String> {
+    fn check<'a>(&'a self, inputs: &Inputs<'a>) -> Result<BindingResult, PolicyError> {
         let policy = &self.policy;
         if !policy.conditions.evaluate(policy.run(inputs)?)? {
             return Ok(BindingResult::default());
@@ -101,9 +103,9 @@ impl ValidatingPolicy {
                     message: validation.explain(&mut run),
                     reason: validation.reason,
                 }),
-                Err(message) if !policy.ignore_failure => denials.push(Denial {
+                Err(error) if !policy.ignore_failure => denials.push(Denial {
                     index,
-                    message,
+                    message: error.to_string(),
                     reason: Reason::Invalid,
                 }),
                 Err(_) => {}
@@ -119,13 +121,12 @@ impl ValidatingPolicy {
                 }
                 Ok(CelValue::String(_) | CelValue::Null) => {}
                 Ok(other) => {
-                    return Err(format!(
-                        "valueExpression '{}' resulted in unsupported return type: {}. Return type must be either string or null.",
-                        expression.text,
-                        other.ty()
-                    ));
+                    return Err(PolicyError::AnnotationType {
+                        text: expression.text.clone(),
+                        ty: other.ty().to_string(),
+                    });
                 }
-                Err(error) if !policy.ignore_failure => return Err(error),
+                Err(error) if !policy.ignore_failure => return Err(error.into()),
                 Err(_) => {}
             }
         }
@@ -154,14 +155,18 @@ impl Validation {
 }
 
 /// Evaluates all validating policies against a request.
-pub fn judge(policies: &[ValidatingPolicy], review: &Review<'_>, context: &Surroundings<'_>) -> Evaluation {
+pub fn evaluate(
+    policies: &[ValidatingPolicy],
+    review: &Review<'_>,
+    context: &PolicyContext<'_>,
+) -> Evaluation {
     let mut evaluation = Evaluation::default();
     for policy in policies {
         let matched = match policy.policy.selects(review, context) {
             Ok(Some(matched)) => matched,
             Ok(None) => continue,
             Err(error) => {
-                evaluation.misconfigured(policy, None, review, &error.message);
+                evaluation.misconfigured(policy, None, review, &error.into());
                 continue;
             }
         };
@@ -173,7 +178,7 @@ pub fn judge(policies: &[ValidatingPolicy], review: &Review<'_>, context: &Surro
                 Ok(Some(_)) => {}
                 Ok(None) => continue,
                 Err(error) => {
-                    evaluation.misconfigured(policy, Some(binding), review, &error.message);
+                    evaluation.misconfigured(policy, Some(binding), review, &error.into());
                     continue;
                 }
             }
@@ -210,10 +215,10 @@ pub fn judge(policies: &[ValidatingPolicy], review: &Review<'_>, context: &Surro
                         }
                     }
                     Err(_) if policy.policy.ignore_failure => {}
-                    Err(message) => {
+                    Err(error) => {
                         let denial = Denial {
                             index: 0,
-                            message,
+                            message: error.to_string(),
                             reason: Reason::Invalid,
                         };
                         evaluation.deny(policy, binding, review, &denial);
@@ -268,7 +273,7 @@ impl Evaluation {
         policy: &ValidatingPolicy,
         binding: Option<&Binding>,
         review: &Review<'_>,
-        why: &str,
+        why: &PolicyError,
     ) {
         if policy.policy.ignore_failure {
             return;
@@ -288,7 +293,7 @@ impl Evaluation {
 
     /// Rejects the request. Only the first rejection is reported to the client.
     fn reject(&mut self, review: &Review<'_>, message: String, reason: Reason) {
-        if self.refusal.is_some() {
+        if self.rejection.is_some() {
             return;
         }
         let mut error = ApiError::forbidden(&review.resource.group_resource(), review.name, &message);
@@ -299,7 +304,7 @@ impl Evaluation {
             Reason::RequestEntityTooLarge => 413,
             _ => 422,
         };
-        self.refusal = Some(error.with_cause(Cause {
+        self.rejection = Some(error.with_cause(Cause {
             message,
             ..Cause::default()
         }));
