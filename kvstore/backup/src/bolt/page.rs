@@ -1,5 +1,8 @@
 //! Pages and their contents.
 
+use fnv::FnvHasher;
+use std::hash::Hasher as _;
+
 /// The size of a page header: id (8), flags (2), count (2), overflow (4).
 pub const HEADER: usize = 16;
 /// The size of an element in a branch or leaf page.
@@ -112,7 +115,7 @@ fn array_at<const N: usize>(bytes: &[u8], at: usize) -> Option<[u8; N]> {
 
 /// FNV-1a, 64 bits: the checksum of meta pages.
 fn fnv1a(bytes: &[u8]) -> u64 {
-    bytes.iter().fold(0xcbf2_9ce4_8422_2325, |hash, byte| {
-        (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3)
-    })
+    let mut hasher = FnvHasher::default();
+    hasher.write(bytes);
+    hasher.finish()
 }
