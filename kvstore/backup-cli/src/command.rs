@@ -6,6 +6,7 @@ use crate::print::{self, WriteOut};
 use crate::restore::{self, RestoreError, RestoreOptions};
 use crate::save::{self, SaveError, SaveOptions};
 use clap::{Args, Subcommand};
+use kvstore_core::Revision;
 use std::path::PathBuf;
 use support::Env;
 
@@ -132,7 +133,7 @@ pub async fn run(command: Command, env: &Env) -> Result<(), CommandError> {
             print!("{}", print::status(&status, options.write_out));
         }
         Command::Hashkv(options) => {
-            let hash = inspect::history_hash(&options.file, options.rev)?;
+            let hash = inspect::history_hash(&options.file, Revision(options.rev))?;
             print!("{}", print::history_hash(&hash, options.write_out));
         }
         Command::Restore(options) => {
@@ -151,7 +152,7 @@ pub async fn run(command: Command, env: &Env) -> Result<(), CommandError> {
                 mark_compacted: options.mark_compacted,
             })?;
             println!(
-                "restored revision {} into {}: member {:x} of cluster {:x}",
+                "restored revision {} into {}: member {} of cluster {}",
                 restored.revision,
                 data_dir.display(),
                 restored.member,

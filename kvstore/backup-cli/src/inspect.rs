@@ -4,6 +4,7 @@ use kvstore_backup::{
     BackupStatus, ChecksumError, Database, FormatError, HashHistoryError, HistoryHash, StatusError,
     hash_history, status, verify,
 };
+use kvstore_core::Revision;
 use std::fs::File;
 use std::path::Path;
 
@@ -38,7 +39,7 @@ pub fn snapshot_status(path: &Path) -> Result<BackupStatus, InspectError> {
 ///
 /// # Errors
 /// When the file is damaged or isn't a backup, or doesn't contain the revision.
-pub fn history_hash(path: &Path, revision: i64) -> Result<HistoryHash, InspectError> {
+pub fn history_hash(path: &Path, revision: Revision) -> Result<HistoryHash, InspectError> {
     Ok(hash_history(&open(path)?, revision)?)
 }
 

@@ -40,7 +40,7 @@ pub fn status(status: &BackupStatus, out: WriteOut) -> String {
             }
             let value = Status {
                 hash: status.hash,
-                revision: status.revision,
+                revision: status.revision.0,
                 total_key: status.total_keys,
                 total_size: status.total_size,
                 version: &status.version,
@@ -66,8 +66,8 @@ pub fn history_hash(hash: &HistoryHash, out: WriteOut) -> String {
         WriteOut::Json => {
             let value = json!({
                 "hash": hash.hash,
-                "hashRevision": hash.revision,
-                "compactRevision": hash.compacted,
+                "hashRevision": hash.revision.0,
+                "compactRevision": hash.compacted.0,
             });
             format!("{value}\n")
         }
@@ -128,10 +128,11 @@ fn human_bytes(bytes: u64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use kvstore_core::Revision;
 
     const STATUS: BackupStatus = BackupStatus {
         hash: 0xfe01_cf57,
-        revision: 10,
+        revision: Revision(10),
         total_keys: 7,
         total_size: 2_100_000,
         version: String::new(),

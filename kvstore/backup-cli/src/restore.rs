@@ -7,7 +7,7 @@ use crate::save::sync_parent;
 use kvstore_backup::{
     Checked, ChecksumError, Database, FormatError, ImportError, RevisionBump, Target, import, verify,
 };
-use kvstore_core::{Batch, Read};
+use kvstore_core::{Batch, ClusterId, MemberId, Read, Revision};
 use kvstore_server::{BootstrapError, ClusterPeer, bootstrap_restored_cluster};
 use kvstore_storage::{Engine, RocksEngine, RocksOptions, StorageError, UNFINISHED_RESTORE, store_directory};
 use std::fs::File;
@@ -83,12 +83,12 @@ pub struct RestoreOptions {
 /// The restored member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Restored {
-    pub revision: i64,
+    pub revision: Revision,
     /// The number of events in the history.
     pub events: u64,
     pub leases: u64,
-    pub member: u64,
-    pub cluster: u64,
+    pub member: MemberId,
+    pub cluster: ClusterId,
 }
 
 /// Restores a backup. A member that is started on the directory with the same name, initial cluster and token belongs

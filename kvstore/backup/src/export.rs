@@ -2,7 +2,9 @@
 
 use crate::bolt::{BoltWriter, WriteError};
 use crate::schema::{self, LeaseMessage, RevisionKey};
-use kvstore_core::{Read, ReadError, StoredAuth, StoredEvent, StoredMeta, each_event, each_lease};
+use kvstore_core::{
+    MemberId, Read, ReadError, Revision, StoredAuth, StoredEvent, StoredMeta, each_event, each_lease,
+};
 use prost::Message as _;
 use proto::mvccpb::KeyValue;
 use std::io::{Seek, Write};
@@ -33,7 +35,7 @@ pub struct Origin {
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct OriginMember {
-    pub id: u64,
+    pub id: MemberId,
     pub name: String,
     pub peer_urls: Vec<String>,
     pub client_urls: Vec<String>,
@@ -75,7 +77,7 @@ pub fn export<W: Write + Seek>(view: &dyn Read, origin: &Origin, out: W) -> Resu
     file.bucket(schema::LEASE)?;
     each_lease(view, |record| {
         let value = LeaseMessage::encode_record(record);
-        file.put(&record.id.to_be_bytes(), &value)
+        file.put(&record.id.0.to_be_bytes(), &value)
             .map_err(ExportError::from)
     })?;
     file.bucket(schema::MEMBERS)?;
@@ -117,7 +119,7 @@ fn meta_records(meta: &StoredMeta, origin: &Origin) -> Vec<(&'static [u8], Vec<u
         .members
         .iter()
         .filter(|member| !member.is_learner)
-        .map(|member| member.id)
+        .map(|member| member.id.0)
         .collect();
     let mut records = Vec::new();
     if !voters.is_empty() {
@@ -127,8 +129,8 @@ fn meta_records(meta: &StoredMeta, origin: &Origin) -> Vec<(&'static [u8], Vec<u
     if origin.index > 0 {
         records.push((schema::CONSISTENT_INDEX, origin.index.to_be_bytes().to_vec()));
     }
-    if meta.compacted >= 0 {
-        if meta.compaction_done > 0 {
+    if meta.compacted > Revision::NOT_COMPACTED {
+        if meta.compaction_done > Revision::NONE {
             let done = RevisionKey::bound(meta.compaction_done).encode();
             records.push((schema::FINISHED_COMPACTION, done));
         }
@@ -145,7 +147,7 @@ fn meta_records(meta: &StoredMeta, origin: &Origin) -> Vec<(&'static [u8], Vec<u
 
 /// Encodes a member in etcd's JSON format (`server/etcdserver/api/membership/member.go`).
 fn member_record(member: &OriginMember) -> (String, Vec<u8>) {
-    let mut json = serde_json::json!({ "id": member.id, "peerURLs": member.peer_urls });
+    let mut json = serde_json::json!({ "id": member.id.0, "peerURLs": member.peer_urls });
     if member.is_learner {
         json["isLearner"] = true.into();
     }
@@ -155,5 +157,5 @@ fn member_record(member: &OriginMember) -> (String, Vec<u8>) {
     if !member.client_urls.is_empty() {
         json["clientURLs"] = member.client_urls.clone().into();
     }
-    (format!("{:x}", member.id), json.to_string().into_bytes())
+    (member.id.to_string(), json.to_string().into_bytes())
 }

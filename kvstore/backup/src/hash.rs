@@ -5,6 +5,7 @@ use crate::bolt::{Database, Source};
 use crate::fingerprint::Fingerprint;
 use crate::schema::{self, RevisionKey};
 use crate::status::StatusError;
+use kvstore_core::Revision;
 use prost::Message as _;
 use proto::mvccpb::KeyValue;
 use std::collections::BTreeMap;
@@ -17,9 +18,9 @@ type Visit<'a> = dyn FnMut(RevisionKey, &[u8], &[u8]) -> Result<(), StatusError>
 pub struct HistoryHash {
     pub hash: u32,
     /// The revision up to which the history was hashed.
-    pub revision: i64,
+    pub revision: Revision,
     /// The compacted revision; -1 if nothing is compacted.
-    pub compacted: i64,
+    pub compacted: Revision,
 }
 
 /// Hashes the history up to `revision` (0: all of it). It needs about 40 bytes of memory for each key.
@@ -28,10 +29,10 @@ pub struct HistoryHash {
 /// When the file is damaged, or `revision` isn't in it.
 pub fn hash_history<S: Source>(
     database: &Database<S>,
-    revision: i64,
+    revision: Revision,
 ) -> Result<HistoryHash, HashHistoryError> {
     let buckets = database.buckets()?;
-    let mut compacted = -1;
+    let mut compacted = Revision::NOT_COMPACTED;
     let mut history = None;
     for bucket in &buckets {
         if bucket.name == schema::KEY {
@@ -58,11 +59,11 @@ pub fn hash_history<S: Source>(
         Ok::<(), StatusError>(())
     };
     // First find the newest version of each key up to the revision. Of the compacted versions, only these are hashed.
-    let mut current = compacted.max(1);
+    let mut current = compacted.max(Revision::FIRST);
     let mut kept = BTreeMap::new();
     each(&mut |at, _, value| {
         current = current.max(at.main);
-        if revision > 0 && at.main > revision {
+        if revision > Revision::NONE && at.main > revision {
             return Ok(());
         }
         let kv = KeyValue::decode(value).map_err(|_| StatusError::Value(at.main))?;
@@ -75,7 +76,7 @@ pub fn hash_history<S: Source>(
         Ok(())
     })?;
     let revision = match revision {
-        0 => current,
+        Revision::NONE => current,
         revision if revision < compacted => return Err(HashHistoryError::Compacted(revision, compacted)),
         revision if revision > current => return Err(HashHistoryError::Future(revision, current)),
         revision => revision,
@@ -110,9 +111,9 @@ pub enum HashHistoryError {
     #[error("no bucket \"key\": not an etcd snapshot")]
     NoHistory,
     #[error("revision {0} is compacted: the oldest is {1}")]
-    Compacted(i64, i64),
+    Compacted(Revision, Revision),
     #[error("revision {0} is in the future: the newest is {1}")]
-    Future(i64, i64),
+    Future(Revision, Revision),
 }
 
 impl From<crate::bolt::FormatError> for HashHistoryError {

@@ -3,8 +3,8 @@
 use crate::bolt::{Bucket, Database, FormatError, Source};
 use crate::schema::{self, LeaseMessage, RevisionKey};
 use kvstore_core::{
-    AuthState, Batch, LeaseRecord, Read, ReadError, StoredAuth, StoredEvent, StoredMeta, restore_auth,
-    restore_derived, restore_event, restore_lease, restore_meta,
+    AuthState, Batch, LeaseId, LeaseRecord, Read, ReadError, Revision, StoredAuth, StoredEvent, StoredMeta,
+    restore_auth, restore_derived, restore_event, restore_lease, restore_meta,
 };
 use prost::Message as _;
 use proto::etcdserverpb::AlarmMember;
@@ -28,7 +28,7 @@ pub enum ImportError<T: std::error::Error> {
         what: &'static str,
     },
     #[error("revision {revision} can't be increased by {bump}")]
-    Bump { revision: i64, bump: u64 },
+    Bump { revision: Revision, bump: u64 },
     #[error("failed to read back the restored state")]
     Read(#[from] ReadError),
     #[error("failed to write the restored state")]
@@ -55,8 +55,8 @@ pub trait Target {
 /// The result of a restore.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Imported {
-    pub revision: i64,
-    pub compacted: i64,
+    pub revision: Revision,
+    pub compacted: Revision,
     pub events: u64,
     pub leases: u64,
 }
@@ -90,11 +90,11 @@ pub fn import<S: Source, T: Target>(
     } = buckets.events(&mut sink)?;
     let mut meta = buckets.meta::<T::Error>()?;
     meta.alarms = buckets.alarms::<T::Error>()?;
-    meta.revision = newest.max(meta.compacted).max(1);
+    meta.revision = newest.max(meta.compacted).max(Revision::FIRST);
     if let Some(RevisionBump(bump)) = bump {
         let raised = i64::try_from(bump)
             .ok()
-            .and_then(|bump| meta.revision.checked_add(bump));
+            .and_then(|bump| meta.revision.0.checked_add(bump).map(Revision));
         meta.revision = raised.ok_or(ImportError::Bump {
             revision: meta.revision,
             bump,
@@ -142,7 +142,7 @@ impl<T: Target> Sink<'_, T> {
 #[derive(Default)]
 struct Events {
     count: u64,
-    newest: i64,
+    newest: Revision,
     stored_bytes: u64,
 }
 
@@ -224,7 +224,7 @@ impl<S: Source> Buckets<'_, S> {
                 what: "not a lease",
             })?;
             let record = LeaseRecord {
-                id: lease.id,
+                id: LeaseId(lease.id),
                 ttl: lease.ttl,
             };
             restore_lease(&mut sink.batch, record);
@@ -240,14 +240,13 @@ impl<S: Source> Buckets<'_, S> {
         let mut events = Events::default();
         let mut entries = self.database.entries(bucket);
         while let Some((key, value)) = entries.next()? {
-            let damaged = |what| ImportError::Record { bucket: "key", what };
-            let at = RevisionKey::parse(key).ok_or_else(|| damaged("not a revision"))?;
+            let at = RevisionKey::parse(key).ok_or_else(|| damaged_event("not a revision"))?;
             events.newest = at.main;
             // etcd's own restore adds an empty record to raise the revision.
             if value.is_empty() {
                 continue;
             }
-            let event = event_of(at, value).map_err(damaged)?;
+            let event = event_of(at, value)?;
             events.stored_bytes += restore_event(&mut sink.batch, &event);
             sink.wrote(value.len() * 2)?;
             events.count += 1;
@@ -257,7 +256,7 @@ impl<S: Source> Buckets<'_, S> {
 
     /// Reads the scheduled and the finished compaction revision.
     fn meta<E: std::error::Error>(&self) -> Result<StoredMeta, ImportError<E>> {
-        let bound = |name: &[u8]| -> Result<Option<i64>, ImportError<E>> {
+        let bound = |name: &[u8]| -> Result<Option<Revision>, ImportError<E>> {
             match self.get(schema::META, name)? {
                 None => Ok(None),
                 Some(value) => {
@@ -273,9 +272,9 @@ impl<S: Source> Buckets<'_, S> {
         let finished = bound(schema::FINISHED_COMPACTION)?;
         let scheduled = bound(schema::SCHEDULED_COMPACTION)?;
         Ok(StoredMeta {
-            revision: 0,
-            compacted: finished.max(scheduled).unwrap_or(-1),
-            compaction_done: finished.unwrap_or(0),
+            revision: Revision::NONE,
+            compacted: finished.max(scheduled).unwrap_or(Revision::NOT_COMPACTED),
+            compaction_done: finished.unwrap_or(Revision::NONE),
             alarms: Vec::new(),
         })
     }
@@ -297,26 +296,32 @@ impl<S: Source> Buckets<'_, S> {
 }
 
 /// Decodes the event of a record, and checks that it is consistent with the record's key.
-fn event_of(at: RevisionKey, value: &[u8]) -> Result<StoredEvent, &'static str> {
-    let mut kv = KeyValue::decode(value).map_err(|_| "not a key-value pair")?;
+fn event_of<E: std::error::Error>(at: RevisionKey, value: &[u8]) -> Result<StoredEvent, ImportError<E>> {
+    let mut kv = KeyValue::decode(value).map_err(|_| damaged_event("not a key-value pair"))?;
     if kv.key.is_empty() {
-        return Err("an empty key");
+        return Err(damaged_event("an empty key"));
     }
     if at.tombstone {
         kv = KeyValue {
             key: kv.key,
-            mod_revision: at.main,
+            mod_revision: at.main.0,
             ..KeyValue::default()
         };
-    } else if kv.mod_revision != at.main {
-        return Err("the mod revision differs from the revision in the record's key");
-    } else if kv.create_revision <= 0 || kv.create_revision > at.main || kv.version <= 0 {
-        return Err("the create revision or version is invalid");
+    } else if kv.mod_revision != at.main.0 {
+        return Err(damaged_event(
+            "the mod revision differs from the revision in the record's key",
+        ));
+    } else if kv.create_revision <= 0 || kv.create_revision > at.main.0 || kv.version <= 0 {
+        return Err(damaged_event("the create revision or version is invalid"));
     }
     Ok(StoredEvent {
         revision: at.main,
-        sub: u32::try_from(at.sub).map_err(|_| "the sub-revision is too large")?,
+        sub: u32::try_from(at.sub).map_err(|_| damaged_event("the sub-revision is too large"))?,
         tombstone: at.tombstone,
         kv,
     })
+}
+
+fn damaged_event<E: std::error::Error>(what: &'static str) -> ImportError<E> {
+    ImportError::Record { bucket: "key", what }
 }

@@ -1,6 +1,6 @@
 //! The contents of etcd's buckets (etcd `server/storage/schema`, `server/storage/mvcc/revision.go`).
 
-use kvstore_core::LeaseRecord;
+use kvstore_core::{LeaseRecord, Revision};
 use prost::Message as _;
 
 /// The buckets, in the order of their names.
@@ -31,14 +31,14 @@ const TOMBSTONE: u8 = b't';
 /// A key of the bucket `key`: main revision (8 bytes, big endian), `_`, sub (8), and `t` for a tombstone.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct RevisionKey {
-    pub main: i64,
+    pub main: Revision,
     pub sub: i64,
     pub tombstone: bool,
 }
 
 impl RevisionKey {
     /// The key with which etcd stores the revision of a compaction.
-    pub const fn bound(main: i64) -> Self {
+    pub const fn bound(main: Revision) -> Self {
         Self {
             main,
             sub: 0,
@@ -48,7 +48,7 @@ impl RevisionKey {
 
     pub fn encode(self) -> Vec<u8> {
         let mut out = Vec::with_capacity(REVISION_BYTES + 1);
-        out.extend_from_slice(&self.main.to_be_bytes());
+        out.extend_from_slice(&self.main.0.to_be_bytes());
         out.push(SEPARATOR);
         out.extend_from_slice(&self.sub.to_be_bytes());
         if self.tombstone {
@@ -66,11 +66,11 @@ impl RevisionKey {
             _ => return None,
         };
         let key = Self {
-            main: i64::from_be_bytes(revision[..8].try_into().ok()?),
+            main: Revision(i64::from_be_bytes(revision[..8].try_into().ok()?)),
             sub: i64::from_be_bytes(revision[9..].try_into().ok()?),
             tombstone,
         };
-        (revision[8] == SEPARATOR && key.main >= 0 && key.sub >= 0).then_some(key)
+        (revision[8] == SEPARATOR && key.main.0 >= 0 && key.sub >= 0).then_some(key)
     }
 }
 
@@ -89,7 +89,7 @@ pub struct LeaseMessage {
 impl LeaseMessage {
     pub fn encode_record(record: LeaseRecord) -> Vec<u8> {
         Self {
-            id: record.id,
+            id: record.id.0,
             ttl: record.ttl,
             remaining_ttl: 0,
         }

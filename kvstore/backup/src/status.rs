@@ -3,6 +3,7 @@
 use crate::bolt::{Database, FormatError, Source};
 use crate::fingerprint::Fingerprint;
 use crate::schema::{self, RevisionKey};
+use kvstore_core::Revision;
 use prost::Message as _;
 use proto::mvccpb::KeyValue;
 use std::collections::BTreeSet;
@@ -15,7 +16,7 @@ pub enum StatusError {
     #[error("cannot parse revision key: {0:?}")]
     Revision(Vec<u8>),
     #[error("cannot unmarshal value of revision {0}")]
-    Value(i64),
+    Value(Revision),
 }
 
 /// The contents of a backup.
@@ -24,7 +25,7 @@ pub struct BackupStatus {
     /// CRC-32C of the names of all buckets, their keys and values.
     pub hash: u32,
     /// The newest revision with an event.
-    pub revision: i64,
+    pub revision: Revision,
     /// The number of keys that exist at that revision.
     pub total_keys: u64,
     /// The size of the database in bytes.
@@ -40,7 +41,7 @@ pub struct BackupStatus {
 pub fn status<S: Source>(database: &Database<S>) -> Result<BackupStatus, StatusError> {
     let mut found = BackupStatus {
         hash: 0,
-        revision: 0,
+        revision: Revision::NONE,
         total_keys: 0,
         total_size: database.size(),
         version: String::new(),

@@ -6,8 +6,8 @@ use kvstore_backup::{
     import, status,
 };
 use kvstore_core::{
-    Batch, Command, KeyRange, MIN_LEASE_TTL, Meta, Overlay, PageLimits, Read, ReadError, Space, StoredBytes,
-    StoredMeta, apply, compaction_step, each_event, event_bytes, history_page, range,
+    Batch, Command, KeyRange, MIN_LEASE_TTL, MemberId, Meta, Overlay, PageLimits, Read, ReadError, Revision,
+    Space, StoredBytes, StoredMeta, apply, compaction_step, each_event, event_bytes, history_page, range,
 };
 use kvstore_storage::{Engine, MemoryDisk, MemoryEngine, StorageError};
 use proptest::prelude::*;
@@ -53,7 +53,7 @@ impl State {
             index: 77,
             term: 3,
             members: vec![OriginMember {
-                id: 0xabc,
+                id: MemberId(0xabc),
                 name: "one".to_owned(),
                 peer_urls: vec!["http://127.0.0.1:2380".to_owned()],
                 client_urls: Vec::new(),
@@ -241,9 +241,9 @@ fn a_bump_raises_the_revision_and_compacts_everything_before() {
     state.run(&put_command(b"a", b"1", 0));
     state.run(&put_command(b"a", b"2", 0));
     let (restored, imported) = restore(state.file(), Some(RevisionBump(1_000))).expect("imports");
-    assert_eq!((imported.revision, imported.compacted), (1_003, 1_003));
+    assert_eq!((imported.revision.0, imported.compacted.0), (1_003, 1_003));
     let meta = Meta::read(&*restored.0.view()).expect("reads");
-    assert_eq!((meta.revision, meta.compacted), (1_003, 1_003));
+    assert_eq!((meta.revision.0, meta.compacted.0), (1_003, 1_003));
     while !restored.sweep(1) {}
     assert_eq!(
         restored.records(Space::History).len(),
@@ -256,13 +256,20 @@ fn a_bump_raises_the_revision_and_compacts_everything_before() {
         bytes: 1_000,
     };
     let all = KeyRange::new(Bytes::from_static(&[0]), Bytes::from_static(&[0]));
-    let page = history_page(&*restored.0.view(), &all, (1_003, 1_004), true, limits).expect("reads");
+    let page = history_page(
+        &*restored.0.view(),
+        &all,
+        Revision(1_003)..=Revision(1_004),
+        true,
+        limits,
+    )
+    .expect("reads");
     assert_eq!(page.events.len(), 1);
     let previous = page.events[0].prev_kv.clone().expect("kept");
     assert_eq!(previous.value.as_ref(), b"2");
 
     let (again, imported) = restore(restored.file(), None).expect("imports");
-    assert_eq!((imported.revision, imported.compacted), (1_004, 1_003));
+    assert_eq!((imported.revision.0, imported.compacted.0), (1_004, 1_003));
     assert_eq!(again.records(Space::Live), restored.records(Space::Live));
     assert!(matches!(
         restore(state.file(), Some(RevisionBump(u64::MAX))),
@@ -276,7 +283,7 @@ fn a_bumped_state_without_a_write_since_keeps_its_revision() {
     state.run(&put_command(b"a", b"1", 0));
     let (bumped, _) = restore(state.file(), Some(RevisionBump(50))).expect("imports");
     let (again, imported) = restore(bumped.file(), None).expect("imports");
-    assert_eq!((imported.revision, imported.compacted), (52, 52));
+    assert_eq!((imported.revision.0, imported.compacted.0), (52, 52));
     assert_eq!(
         Meta::read(&*again.0.view()).expect("reads"),
         Meta::read(&*bumped.0.view()).expect("reads")
@@ -287,7 +294,7 @@ fn a_bumped_state_without_a_write_since_keeps_its_revision() {
 fn status_tells_what_is_in_a_backup() {
     let state = State::empty();
     let empty = status(&Database::open(state.file()).expect("opens")).expect("reads");
-    assert_eq!((empty.revision, empty.total_keys), (0, 0));
+    assert_eq!((empty.revision.0, empty.total_keys), (0, 0));
     state.run(&grant_command(1, MIN_LEASE_TTL));
     state.run(&put_command(b"a", b"1", 1));
     state.run(&put_command(b"a", b"2", 0));
@@ -296,7 +303,7 @@ fn status_tells_what_is_in_a_backup() {
     let file = state.file();
     let length = file.len() as u64;
     let found = status(&Database::open(file).expect("opens")).expect("reads");
-    assert_eq!((found.revision, found.total_keys), (5, 1));
+    assert_eq!((found.revision.0, found.total_keys), (5, 1));
     assert_eq!(found.total_size, length);
     assert_eq!(found.version, "3.6.0");
     assert_ne!(found.hash, empty.hash);
@@ -313,14 +320,14 @@ fn the_history_hash_does_not_depend_on_when_a_compaction_is_done() {
     let hash = |state: &State, revision| {
         hash_history(&Database::open(state.file()).expect("opens"), revision).expect("hashes")
     };
-    let before = hash(&state, 0);
-    assert_eq!((before.revision, before.compacted), (8, -1));
+    let before = hash(&state, Revision::NONE);
+    assert_eq!((before.revision.0, before.compacted.0), (8, -1));
     state.run(&compact_command(5));
-    let planned = hash(&state, 0);
+    let planned = hash(&state, Revision::NONE);
     while !state.sweep(1) {}
-    assert_eq!(hash(&state, 0), planned);
-    assert_ne!(hash(&state, 6).hash, planned.hash);
+    assert_eq!(hash(&state, Revision::NONE), planned);
+    assert_ne!(hash(&state, Revision(6)).hash, planned.hash);
     let database = Database::open(state.file()).expect("opens");
-    hash_history(&database, 4).expect_err("compacted");
-    hash_history(&database, 9).expect_err("in the future");
+    hash_history(&database, Revision(4)).expect_err("compacted");
+    hash_history(&database, Revision(9)).expect_err("in the future");
 }

@@ -4,6 +4,7 @@
 //! continue. If it names no member (0), the whole cluster stops, as etcd does for every CORRUPT alarm. A NOSPACE alarm
 //! rejects requests that make the store grow, no matter which member raised it.
 
+use crate::ids::MemberId;
 use crate::meta;
 use crate::overlay::Overlay;
 use crate::read::{Read, ReadError};
@@ -16,10 +17,10 @@ pub const ALARM_NOSPACE: i32 = AlarmType::Nospace as i32;
 pub const ALARM_CORRUPT: i32 = AlarmType::Corrupt as i32;
 
 /// Whether the alarms in `raised` prevent `member` from serving.
-pub fn stops_member(raised: &[AlarmMember], member: u64) -> bool {
+pub fn stops_member(raised: &[AlarmMember], member: MemberId) -> bool {
     raised
         .iter()
-        .any(|alarm| alarm.alarm == ALARM_CORRUPT && (alarm.member_id == 0 || alarm.member_id == member))
+        .any(|alarm| alarm.alarm == ALARM_CORRUPT && (alarm.member_id == 0 || alarm.member_id == member.0))
 }
 
 /// All active alarms.

@@ -1,12 +1,14 @@
 //! Applying one command to the state.
 
 use crate::command::Command;
+use crate::ids::{LeaseId, MemberId};
 use crate::meta::Meta;
 use crate::mutation::{Mutation, revoke_lease};
 use crate::overlay::Overlay;
 use crate::read::ReadError;
 use crate::rejection::{Error, Rejection};
 use crate::response::Response;
+use crate::revision::Revision;
 use crate::{alarm, auth, compaction, lease, meta, removed_member, txn};
 use proto::etcdserverpb::{
     AlarmType, CompactionResponse, LeaseGrantResponse, LeaseRevokeResponse, RequestOp, request_op,
@@ -18,7 +20,7 @@ use proto::mvccpb::Event;
 pub struct Applied {
     pub reply: Result<Response, Rejection>,
     /// The revision after the command.
-    pub revision: i64,
+    pub revision: Revision,
     /// The events that the command caused, with their previous values. All belong to `revision`.
     pub events: Vec<Event>,
 }
@@ -59,7 +61,7 @@ fn run(state: &mut Overlay<'_>, command: &Command) -> Result<(Response, Vec<Even
         return Ok((Response::DeleteRange(response), mutation.finish().1));
     }
     if let Some(request) = &command.lease_grant {
-        let ttl = lease::grant(state, request.id, request.ttl)?;
+        let ttl = lease::grant(state, LeaseId(request.id), request.ttl)?;
         let response = LeaseGrantResponse {
             header: Some(txn::header(Meta::read(state)?.revision)),
             id: request.id,
@@ -69,14 +71,14 @@ fn run(state: &mut Overlay<'_>, command: &Command) -> Result<(Response, Vec<Even
         return Ok((Response::LeaseGrant(response), Vec::new()));
     }
     if let Some(request) = &command.lease_revoke {
-        let events = revoke_lease(state, request.id)?;
+        let events = revoke_lease(state, LeaseId(request.id))?;
         let response = LeaseRevokeResponse {
             header: Some(txn::header(Meta::read(state)?.revision)),
         };
         return Ok((Response::LeaseRevoke(response), events));
     }
     if let Some(request) = &command.compaction {
-        compaction::compact(state, request.revision)?;
+        compaction::compact(state, Revision(request.revision))?;
         let response = CompactionResponse {
             header: Some(txn::header(Meta::read(state)?.revision)),
         };
@@ -94,8 +96,8 @@ fn run(state: &mut Overlay<'_>, command: &Command) -> Result<(Response, Vec<Even
     if let Some(request) = &command.cluster_member_attr_set {
         let attributes = request.member_attributes.clone().unwrap_or_default();
         // A removed member's last attributes may arrive after its removal.
-        if !removed_member::is_removed_member(state, request.member_id)? {
-            meta::write_member_attributes(state, request.member_id, &attributes);
+        if !removed_member::is_removed_member(state, MemberId(request.member_id))? {
+            meta::write_member_attributes(state, MemberId(request.member_id), &attributes);
         }
         return Ok((Response::Done, Vec::new()));
     }

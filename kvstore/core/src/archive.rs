@@ -7,9 +7,11 @@
 
 use crate::count;
 use crate::encoding::{self, Kind, Position};
+use crate::ids::LeaseId;
 use crate::lease::{self, LeaseRecord};
 use crate::meta::{self, Meta};
 use crate::read::{Batch, Read, ReadError, Space};
+use crate::revision::Revision;
 use crate::usage::version_bytes;
 use bytes::Bytes;
 use prost::Message as _;
@@ -19,7 +21,7 @@ use proto::mvccpb::KeyValue;
 /// An event of the history.
 #[derive(Debug, Clone, PartialEq)]
 pub struct StoredEvent {
-    pub revision: i64,
+    pub revision: Revision,
     /// The position within its revision, starting at 0.
     pub sub: u32,
     /// Whether the key was deleted. In that case, `kv` only contains the key and the revision.
@@ -30,11 +32,11 @@ pub struct StoredEvent {
 /// The replicated metadata of a state: revisions and alarms.
 #[derive(Debug, Clone, PartialEq)]
 pub struct StoredMeta {
-    pub revision: i64,
+    pub revision: Revision,
     /// The oldest revision that can be read; -1 before the first compaction.
-    pub compacted: i64,
+    pub compacted: Revision,
     /// The revision up to which superseded versions have been removed; 0 if none have.
-    pub compaction_done: i64,
+    pub compaction_done: Revision,
     pub alarms: Vec<AlarmMember>,
 }
 
@@ -156,8 +158,8 @@ pub fn restore_derived<E: From<ReadError>>(
         counts.add(key, &mut batch);
         let kv = encoding::parse_kv(Space::Live, Bytes::copy_from_slice(value))?;
         // etcd also ignores a lease that doesn't exist when it starts (`lessor.Attach`).
-        if kv.lease != 0 && lease::lease(view, kv.lease)?.is_some() {
-            lease::attach_in(&mut batch, kv.lease, key);
+        if kv.lease != 0 && lease::lease(view, LeaseId(kv.lease))?.is_some() {
+            lease::attach_in(&mut batch, LeaseId(kv.lease), key);
         }
         if batch.0.len() >= batch_writes {
             write(std::mem::take(&mut batch))?;

@@ -9,10 +9,11 @@ use crate::meta::{self, Meta};
 use crate::overlay::Overlay;
 use crate::read::{Batch, Cursor, Read, ReadError, Space};
 use crate::rejection::{Error, Rejection};
+use crate::revision::Revision;
 use crate::usage;
 
 /// Sets the compacted revision. Reads before `revision` are rejected from now on.
-pub fn compact(state: &mut Overlay<'_>, revision: i64) -> Result<(), Error> {
+pub fn compact(state: &mut Overlay<'_>, revision: Revision) -> Result<(), Error> {
     let meta = Meta::read(state)?;
     if revision <= meta.compacted {
         return Err(Rejection::Compacted.into());
@@ -29,7 +30,7 @@ pub fn compact(state: &mut Overlay<'_>, revision: i64) -> Result<(), Error> {
 pub struct CompactionStep {
     pub batch: Batch,
     /// The revision up to which superseded versions are removed after this step.
-    pub reached: i64,
+    pub reached: Revision,
     /// Whether everything up to the compacted revision of this view has been removed.
     pub finished: bool,
     /// The total size freed by this and all earlier steps; see [`crate::StoredBytes`].
@@ -85,7 +86,7 @@ pub fn compaction_step(view: &dyn Read, max_events: usize) -> Result<CompactionS
             removal.tombstone(position, &kv.key, value);
         }
         // If a put created its key, only a tombstone can precede it, and that is removed when the loop visits it.
-        if kind == Kind::Tombstone || kv.create_revision < position.revision {
+        if kind == Kind::Tombstone || Revision(kv.create_revision) < position.revision {
             removal.versions_before(&kv.key, position.revision)?;
         }
         cursor.advance()?;
@@ -99,7 +100,7 @@ struct Removal<'a> {
     /// A single cursor for all keys, because creating one costs more than moving it.
     versions: Box<dyn Cursor + 'a>,
     /// The revision that earlier steps have reached.
-    done: i64,
+    done: Revision,
     batch: Batch,
     bytes: u64,
 }
@@ -113,7 +114,7 @@ impl Removal<'_> {
     }
 
     /// Deletes the remaining versions of `key` before `revision`.
-    fn versions_before(&mut self, key: &[u8], revision: i64) -> Result<(), ReadError> {
+    fn versions_before(&mut self, key: &[u8], revision: Revision) -> Result<(), ReadError> {
         let (_, end) = encoding::key_versions(key);
         self.versions.seek(&encoding::version_key(key, revision - 1))?;
         while let Some((found, value)) = self.versions.entry() {
@@ -138,7 +139,7 @@ impl Removal<'_> {
         Ok(())
     }
 
-    fn finish(mut self, reached: i64, finished: bool) -> CompactionStep {
+    fn finish(mut self, reached: Revision, finished: bool) -> CompactionStep {
         meta::write_compaction_done(&mut self.batch, reached, self.bytes);
         CompactionStep {
             batch: self.batch,

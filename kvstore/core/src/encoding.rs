@@ -8,6 +8,7 @@
 //! Escaping preserves the order of keys of any length: `00` becomes `00 ff`, and the end is `00 01`.
 
 use crate::read::{ReadError, Space};
+use crate::revision::Revision;
 use bytes::{BufMut as _, Bytes, BytesMut};
 use prost::Message as _;
 use proto::mvccpb::KeyValue;
@@ -18,7 +19,7 @@ const TOMBSTONE: u8 = 1;
 /// A position in the history.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Position {
-    pub revision: i64,
+    pub revision: Revision,
     pub sub: u32,
 }
 
@@ -48,7 +49,7 @@ impl Kind {
 
 pub fn history_key(position: Position) -> Bytes {
     let mut out = BytesMut::with_capacity(12);
-    out.put_i64(position.revision);
+    out.put_i64(position.revision.0);
     out.put_u32(position.sub);
     out.freeze()
 }
@@ -57,7 +58,7 @@ pub fn parse_history_key(key: &[u8]) -> Result<Position, ReadError> {
     let bad = || ReadError::corrupt(Space::History, format!("invalid key of {} bytes", key.len()));
     let (revision, sub) = key.split_at_checked(8).ok_or_else(bad)?;
     Ok(Position {
-        revision: i64::from_be_bytes(revision.try_into().map_err(|_| bad())?),
+        revision: Revision(i64::from_be_bytes(revision.try_into().map_err(|_| bad())?)),
         sub: u32::from_be_bytes(sub.try_into().map_err(|_| bad())?),
     })
 }
@@ -96,9 +97,9 @@ pub fn key_versions(key: &[u8]) -> (Vec<u8>, Vec<u8>) {
 }
 
 /// The position to seek for the newest entry of `key` at or before `revision`.
-pub fn version_key(key: &[u8], revision: i64) -> Vec<u8> {
+pub fn version_key(key: &[u8], revision: Revision) -> Vec<u8> {
     let (mut out, _) = key_versions(key);
-    out.extend((!revision).to_be_bytes());
+    out.extend((!revision.0).to_be_bytes());
     out
 }
 
@@ -115,7 +116,7 @@ pub fn escape(key: &[u8]) -> Vec<u8> {
 }
 
 /// The key and revision of an entry of `Keys`.
-pub fn parse_version_key(encoded: &[u8]) -> Result<(Vec<u8>, i64), ReadError> {
+pub fn parse_version_key(encoded: &[u8]) -> Result<(Vec<u8>, Revision), ReadError> {
     let bad = || ReadError::corrupt(Space::Keys, "unterminated key");
     let mut key = Vec::with_capacity(encoded.len());
     let mut bytes = encoded.iter().enumerate();
@@ -128,7 +129,7 @@ pub fn parse_version_key(encoded: &[u8]) -> Result<(Vec<u8>, i64), ReadError> {
             Some((_, 0xff)) => key.push(0),
             Some((at, 1)) => {
                 let revision = encoded[at + 1..].try_into().map_err(|_| bad())?;
-                return Ok((key, !i64::from_be_bytes(revision)));
+                return Ok((key, Revision(!i64::from_be_bytes(revision))));
             }
             _ => return Err(bad()),
         }
@@ -154,13 +155,14 @@ pub fn parse_version_value(value: &[u8]) -> Result<(Kind, u32), ReadError> {
 #[cfg(test)]
 mod tests {
     use super::{parse_version_key, version_key};
+    use crate::revision::Revision;
 
     #[test]
     fn versions_sort_by_key_then_by_revision_descending() {
         let keys: [&[u8]; 7] = [b"", b"\0", b"\0\0", b"\0\x01", b"\x01", b"a", b"a\0"];
         let mut encoded = Vec::new();
         for key in keys {
-            for revision in [9, 2, 1] {
+            for revision in [9, 2, 1].map(Revision) {
                 encoded.push(version_key(key, revision));
                 assert_eq!(
                     parse_version_key(encoded.last().expect("pushed")).expect("parses"),

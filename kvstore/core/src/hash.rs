@@ -7,6 +7,7 @@ use crate::encoding::{self, Kind, Position};
 use crate::meta::{self, Meta};
 use crate::read::{Cursor, Read, ReadError, Space};
 use crate::rejection::{Error, Rejection};
+use crate::revision::Revision;
 
 /// The version of the definition of [`state_hash`]. Hashes of different versions can't be compared.
 pub const STATE_HASH_DEFINITION: u32 = 1;
@@ -25,11 +26,11 @@ pub type OnSlice<'a> = &'a mut dyn FnMut() -> bool;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Crc {
     pub hash: u32,
-    pub compacted: i64,
+    pub compacted: Revision,
     /// The revision up to which events were hashed.
-    pub revision: i64,
+    pub revision: Revision,
     /// The store's current revision when the hash was computed.
-    pub current: i64,
+    pub current: Revision,
 }
 
 /// Hashes every event up to `revision` (0: the current one) that a compaction at that revision would keep, so that
@@ -39,9 +40,13 @@ pub struct Crc {
 ///
 /// # Errors
 /// [`Rejection::Compacted`], [`Rejection::FutureRevision`]; or when the store can't be read.
-pub fn hash_kv(view: &dyn Read, revision: i64, on_slice: OnSlice<'_>) -> Result<Option<Crc>, Error> {
+pub fn hash_kv(view: &dyn Read, revision: Revision, on_slice: OnSlice<'_>) -> Result<Option<Crc>, Error> {
     let meta = Meta::read(view)?;
-    let revision = if revision == 0 { meta.revision } else { revision };
+    let revision = if revision == Revision::NONE {
+        meta.revision
+    } else {
+        revision
+    };
     if revision < meta.compacted {
         return Err(Rejection::Compacted.into());
     }
@@ -141,9 +146,9 @@ fn add_space(view: &dyn Read, space: Space, sum: &mut Sum<'_>) -> Result<bool, R
 #[derive(Clone, Copy)]
 struct UpTo {
     /// Only events up to this revision are hashed.
-    revision: i64,
+    revision: Revision,
     /// Events that a compaction at this revision would remove are skipped.
-    compacted: i64,
+    compacted: Revision,
 }
 
 fn add_history(view: &dyn Read, up_to: UpTo, sum: &mut Sum<'_>) -> Result<bool, ReadError> {
@@ -170,7 +175,12 @@ fn add_history(view: &dyn Read, up_to: UpTo, sum: &mut Sum<'_>) -> Result<bool, 
 }
 
 /// Whether compaction keeps the event at `at`.
-fn is_kept(versions: &mut dyn Cursor, at: Position, value: &[u8], compacted: i64) -> Result<bool, ReadError> {
+fn is_kept(
+    versions: &mut dyn Cursor,
+    at: Position,
+    value: &[u8],
+    compacted: Revision,
+) -> Result<bool, ReadError> {
     if at.revision >= compacted {
         return Ok(true);
     }

@@ -5,14 +5,16 @@ use crate::key_range::KeyRange;
 use crate::meta::Meta;
 use crate::range::get_at;
 use crate::read::{Read, ReadError, Space};
+use crate::revision::Revision;
 use proto::mvccpb::{Event, event::EventType};
+use std::ops::RangeInclusive;
 
 /// Events of whole revisions, and the position to continue from.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct HistoryPage {
     pub events: Vec<Event>,
     /// The first revision that isn't included yet.
-    pub next_revision: i64,
+    pub next_revision: Revision,
 }
 
 /// The limits of a page.
@@ -24,26 +26,27 @@ pub struct PageLimits {
     pub bytes: usize,
 }
 
-/// Reads the events of `range` from revision `from` to `to` (both inclusive), in as many whole revisions as `limits`
+/// Reads the events of `range` in `revisions`, in as many whole revisions as `limits`
 /// allow. With `previous`, events include their previous values unless those are compacted.
 ///
-/// The caller has to make sure that `from` isn't compacted.
+/// The caller has to make sure that the first revision isn't compacted.
 ///
 /// # Errors
 /// When the store can't be read.
 pub fn history_page(
     view: &dyn Read,
     range: &KeyRange,
-    (from, to): (i64, i64),
+    revisions: RangeInclusive<Revision>,
     previous: bool,
     limits: PageLimits,
 ) -> Result<HistoryPage, ReadError> {
+    let (from, to) = revisions.into_inner();
     let mut page = HistoryPage {
         events: Vec::new(),
         next_revision: to + 1,
     };
     let compacted = Meta::read(view)?.compacted;
-    let (mut visited, mut bytes, mut current) = (0, 0, 0);
+    let (mut visited, mut bytes, mut current) = (0, 0, Revision::NONE);
     let mut cursor = view.cursor(Space::History);
     cursor.seek(&encoding::history_key(Position {
         revision: from,
@@ -65,7 +68,7 @@ pub fn history_page(
         let (kind, kv) = encoding::parse_history_value(value)?;
         if range.contains(&kv.key) {
             bytes += value.len();
-            let created = kind == Kind::Put && kv.create_revision == revision;
+            let created = kind == Kind::Put && kv.create_revision == revision.0;
             // Versions before the compacted revision are treated as gone, whether they have been removed yet or not.
             let prev_kv = if previous && !created && revision > compacted {
                 get_at(view, &kv.key, revision - 1)?

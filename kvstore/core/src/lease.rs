@@ -1,6 +1,7 @@
 //! Leases in the replicated state: grants and attached keys. The leader decides when a lease expires, with a clock that
 //! the core doesn't have.
 
+use crate::ids::LeaseId;
 use crate::overlay::Overlay;
 use crate::read::{Batch, Read, ReadError, Space};
 use crate::rejection::{Error, Rejection};
@@ -14,7 +15,7 @@ pub const MAX_LEASE_TTL: i64 = 9_000_000_000;
 /// A granted lease.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LeaseRecord {
-    pub id: i64,
+    pub id: LeaseId,
     /// The granted time to live in seconds.
     pub ttl: i64,
 }
@@ -26,9 +27,9 @@ pub fn effective_ttl(ttl: i64) -> i64 {
 
 /// # Errors
 /// When the store can't be read.
-pub fn lease(view: &dyn Read, id: i64) -> Result<Option<LeaseRecord>, ReadError> {
-    view.get(Space::Leases, &id.to_be_bytes())?
-        .map(|value| parse(&id.to_be_bytes(), &value))
+pub fn lease(view: &dyn Read, id: LeaseId) -> Result<Option<LeaseRecord>, ReadError> {
+    view.get(Space::Leases, &id.0.to_be_bytes())?
+        .map(|value| parse(&id.0.to_be_bytes(), &value))
         .transpose()
 }
 
@@ -51,8 +52,8 @@ pub fn leases(view: &dyn Read) -> Result<Vec<LeaseRecord>, ReadError> {
 ///
 /// # Errors
 /// When the store can't be read.
-pub fn lease_keys(view: &dyn Read, id: i64) -> Result<Vec<Bytes>, ReadError> {
-    let prefix = id.to_be_bytes();
+pub fn lease_keys(view: &dyn Read, id: LeaseId) -> Result<Vec<Bytes>, ReadError> {
+    let prefix = id.0.to_be_bytes();
     let mut found = Vec::new();
     let mut cursor = view.cursor(Space::LeaseKeys);
     cursor.seek(&prefix)?;
@@ -67,12 +68,12 @@ pub fn lease_keys(view: &dyn Read, id: i64) -> Result<Vec<Bytes>, ReadError> {
 }
 
 /// Grants a lease and returns its time to live.
-pub fn grant(state: &mut Overlay<'_>, id: i64, ttl: i64) -> Result<i64, Error> {
+pub fn grant(state: &mut Overlay<'_>, id: LeaseId, ttl: i64) -> Result<i64, Error> {
     if ttl > MAX_LEASE_TTL {
         return Err(Rejection::LeaseTtlTooLarge.into());
     }
     // A server chooses the id before it proposes the command, so zero never arrives here.
-    if id == 0 {
+    if id == LeaseId::NONE {
         return Err(Rejection::LeaseNotFound.into());
     }
     if lease(state, id)?.is_some() {
@@ -81,44 +82,44 @@ pub fn grant(state: &mut Overlay<'_>, id: i64, ttl: i64) -> Result<i64, Error> {
     let ttl = effective_ttl(ttl);
     state.put(
         Space::Leases,
-        id.to_be_bytes().to_vec(),
+        id.0.to_be_bytes().to_vec(),
         ttl.to_be_bytes().to_vec(),
     );
     Ok(ttl)
 }
 
 /// Deletes the record of a lease. Its keys must have been deleted.
-pub fn remove(state: &mut Overlay<'_>, id: i64) {
-    state.delete(Space::Leases, id.to_be_bytes().to_vec());
+pub fn remove(state: &mut Overlay<'_>, id: LeaseId) {
+    state.delete(Space::Leases, id.0.to_be_bytes().to_vec());
 }
 
-pub fn attach(state: &mut Overlay<'_>, id: i64, key: &[u8]) {
-    if id != 0 {
+pub fn attach(state: &mut Overlay<'_>, id: LeaseId, key: &[u8]) {
+    if id != LeaseId::NONE {
         state.put(Space::LeaseKeys, attachment(id, key), Bytes::new());
     }
 }
 
-pub fn detach(state: &mut Overlay<'_>, id: i64, key: &[u8]) {
-    if id != 0 {
+pub fn detach(state: &mut Overlay<'_>, id: LeaseId, key: &[u8]) {
+    if id != LeaseId::NONE {
         state.delete(Space::LeaseKeys, attachment(id, key));
     }
 }
 
-fn attachment(id: i64, key: &[u8]) -> Vec<u8> {
-    [&id.to_be_bytes()[..], key].concat()
+fn attachment(id: LeaseId, key: &[u8]) -> Vec<u8> {
+    [&id.0.to_be_bytes()[..], key].concat()
 }
 
 /// Adds a lease to a state that is being restored.
 pub fn write(batch: &mut Batch, record: LeaseRecord) {
     batch.put(
         Space::Leases,
-        record.id.to_be_bytes().to_vec(),
+        record.id.0.to_be_bytes().to_vec(),
         record.ttl.to_be_bytes().to_vec(),
     );
 }
 
 /// Attaches `key` to a lease in a state that is being restored.
-pub fn attach_in(batch: &mut Batch, id: i64, key: &[u8]) {
+pub fn attach_in(batch: &mut Batch, id: LeaseId, key: &[u8]) {
     batch.put(Space::LeaseKeys, attachment(id, key), Bytes::new());
 }
 
@@ -127,7 +128,7 @@ pub fn parse(mut key: &[u8], mut value: &[u8]) -> Result<LeaseRecord, ReadError>
         return Err(ReadError::corrupt(Space::Leases, "invalid lease record"));
     }
     Ok(LeaseRecord {
-        id: key.get_i64(),
+        id: LeaseId(key.get_i64()),
         ttl: value.get_i64(),
     })
 }

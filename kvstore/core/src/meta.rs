@@ -1,7 +1,9 @@
 //! Metadata of the replicated state: revisions, alarms and member attributes.
 
+use crate::ids::MemberId;
 use crate::overlay::Overlay;
 use crate::read::{Batch, Read, ReadError, Space};
+use crate::revision::Revision;
 use bytes::Bytes;
 use prost::Message as _;
 use proto::etcdserverpb::AlarmResponse;
@@ -30,9 +32,9 @@ pub type MemberAttributes = Attributes;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Meta {
     /// The revision of the newest write; 1 in an empty store.
-    pub revision: i64,
+    pub revision: Revision,
     /// The oldest revision that can be read; -1 before the first compaction.
-    pub compacted: i64,
+    pub compacted: Revision,
 }
 
 impl Meta {
@@ -40,22 +42,22 @@ impl Meta {
     /// When the store can't be read.
     pub fn read(view: &dyn Read) -> Result<Self, ReadError> {
         Ok(Self {
-            revision: read_i64(view, REVISION)?.unwrap_or(1),
-            compacted: read_i64(view, COMPACTED)?.unwrap_or(-1),
+            revision: read_i64(view, REVISION)?.map_or(Revision::FIRST, Revision),
+            compacted: read_i64(view, COMPACTED)?.map_or(Revision::NOT_COMPACTED, Revision),
         })
     }
 }
 
-pub fn set_revision(state: &mut Overlay<'_>, revision: i64) {
-    write_i64(state, REVISION, revision);
+pub fn set_revision(state: &mut Overlay<'_>, revision: Revision) {
+    write_i64(state, REVISION, revision.0);
 }
 
-pub fn set_compacted(state: &mut Overlay<'_>, revision: i64) {
-    write_i64(state, COMPACTED, revision);
+pub fn set_compacted(state: &mut Overlay<'_>, revision: Revision) {
+    write_i64(state, COMPACTED, revision.0);
 }
 
 /// Sets the current and the compacted revision to `revision`, so that every watcher has to list again.
-pub fn skip_to_revision(state: &mut Overlay<'_>, revision: i64) {
+pub fn skip_to_revision(state: &mut Overlay<'_>, revision: Revision) {
     set_revision(state, revision);
     set_compacted(state, revision);
 }
@@ -74,13 +76,13 @@ pub fn write_recovered_at(state: &mut Overlay<'_>, at: i64) {
 }
 
 /// The revision up to which superseded versions have been removed from disk.
-pub fn compaction_done(view: &dyn Read) -> Result<i64, ReadError> {
-    Ok(read_i64(view, COMPACTION_DONE)?.unwrap_or(0))
+pub fn compaction_done(view: &dyn Read) -> Result<Revision, ReadError> {
+    Ok(read_i64(view, COMPACTION_DONE)?.map_or(Revision::NONE, Revision))
 }
 
 /// Records how far superseded versions have been removed, and how many bytes were removed in total.
-pub fn write_compaction_done(batch: &mut Batch, revision: i64, bytes_removed: u64) {
-    batch.put(Space::Meta, COMPACTION_DONE, revision.to_be_bytes().to_vec());
+pub fn write_compaction_done(batch: &mut Batch, revision: Revision, bytes_removed: u64) {
+    batch.put(Space::Meta, COMPACTION_DONE, revision.0.to_be_bytes().to_vec());
     batch.put(Space::Meta, BYTES_REMOVED, bytes_removed.to_be_bytes().to_vec());
 }
 
@@ -111,7 +113,7 @@ pub fn write_alarms(state: &mut Overlay<'_>, alarms: &AlarmResponse) {
 ///
 /// # Errors
 /// When the store can't be read.
-pub fn member_attributes(view: &dyn Read) -> Result<Vec<(u64, MemberAttributes)>, ReadError> {
+pub fn member_attributes(view: &dyn Read) -> Result<Vec<(MemberId, MemberAttributes)>, ReadError> {
     let mut cursor = view.cursor(Space::Meta);
     let mut members = Vec::new();
     cursor.seek(MEMBER)?;
@@ -122,28 +124,28 @@ pub fn member_attributes(view: &dyn Read) -> Result<Vec<(u64, MemberAttributes)>
             .map_err(|_| ReadError::corrupt(Space::Meta, "invalid member id"))?;
         let attributes = MemberAttributes::decode(Bytes::copy_from_slice(value))
             .map_err(|error| ReadError::corrupt(Space::Meta, error))?;
-        members.push((u64::from_be_bytes(id), attributes));
+        members.push((MemberId(u64::from_be_bytes(id)), attributes));
         cursor.advance()?;
     }
     Ok(members)
 }
 
-pub fn write_member_attributes(state: &mut Overlay<'_>, id: u64, attributes: &MemberAttributes) {
+pub fn write_member_attributes(state: &mut Overlay<'_>, id: MemberId, attributes: &MemberAttributes) {
     state.put(
         Space::Meta,
-        [MEMBER, &id.to_be_bytes()].concat(),
+        [MEMBER, &id.0.to_be_bytes()].concat(),
         attributes.encode_to_vec(),
     );
 }
 
 /// Writes the revisions of a state that is being restored.
-pub fn restore(batch: &mut Batch, revision: i64, compacted: i64, compaction_done: i64) {
+pub fn restore(batch: &mut Batch, revision: Revision, compacted: Revision, compaction_done: Revision) {
     for (key, value) in [
         (REVISION, revision),
         (COMPACTED, compacted),
         (COMPACTION_DONE, compaction_done),
     ] {
-        batch.put(Space::Meta, key, value.to_be_bytes().to_vec());
+        batch.put(Space::Meta, key, value.0.to_be_bytes().to_vec());
     }
 }
 
@@ -155,8 +157,8 @@ pub fn restore_alarms(batch: &mut Batch, alarms: &AlarmResponse) {
     batch.put(Space::Meta, ALARMS, alarms.encode_to_vec());
 }
 
-pub fn delete_member_attributes(state: &mut Overlay<'_>, id: u64) {
-    state.delete(Space::Meta, [MEMBER, &id.to_be_bytes()].concat());
+pub fn delete_member_attributes(state: &mut Overlay<'_>, id: MemberId) {
+    state.delete(Space::Meta, [MEMBER, &id.0.to_be_bytes()].concat());
 }
 
 fn read_i64(view: &dyn Read, key: &'static [u8]) -> Result<Option<i64>, ReadError> {

@@ -1,10 +1,12 @@
 //! The writes of one revision: what puts and deletes change, and the events that they cause.
 
 use crate::encoding::{self, Kind, Position};
+use crate::ids::LeaseId;
 use crate::key_range::KeyRange;
 use crate::overlay::Overlay;
 use crate::read::{Read as _, ReadError, Space};
 use crate::rejection::{Error, Rejection};
+use crate::revision::Revision;
 use crate::{count, lease, meta};
 use bytes::Bytes;
 use proto::mvccpb::{Event, KeyValue, event::EventType};
@@ -12,7 +14,7 @@ use proto::mvccpb::{Event, KeyValue, event::EventType};
 /// All writes of a command. They share the revision after the current one.
 pub struct Mutation<'a, 'b> {
     pub state: &'a mut Overlay<'b>,
-    before: i64,
+    before: Revision,
     events: Vec<Event>,
 }
 
@@ -27,12 +29,12 @@ impl<'a, 'b> Mutation<'a, 'b> {
     }
 
     /// The revision that a read within this command sees: the new one after the first write.
-    pub fn revision(&self) -> i64 {
+    pub fn revision(&self) -> Revision {
         self.before + i64::from(!self.events.is_empty())
     }
 
     /// Stores the new revision if anything was written. Returns the events with their previous values.
-    pub fn finish(self) -> (i64, Vec<Event>) {
+    pub fn finish(self) -> (Revision, Vec<Event>) {
         let revision = self.revision();
         if !self.events.is_empty() {
             meta::set_revision(self.state, revision);
@@ -48,22 +50,24 @@ impl<'a, 'b> Mutation<'a, 'b> {
     }
 
     /// Writes `key` and returns its previous value. The lease must exist.
-    pub fn put(&mut self, key: Bytes, value: Bytes, lease: i64) -> Result<Option<KeyValue>, ReadError> {
+    pub fn put(&mut self, key: Bytes, value: Bytes, lease: LeaseId) -> Result<Option<KeyValue>, ReadError> {
         let previous = self.get(&key)?;
-        let revision = self.before + 1;
+        let Revision(revision) = self.before + 1;
         let kv = KeyValue {
             create_revision: previous.as_ref().map_or(revision, |p| p.create_revision),
             mod_revision: revision,
             version: previous.as_ref().map_or(1, |p| p.version + 1),
             key: key.clone(),
             value,
-            lease,
+            lease: lease.0,
         };
         let record = self.record(Kind::Put, &kv);
         self.state.put(Space::Live, key.clone(), record);
         match &previous {
             None => count::add(self.state, &key)?,
-            Some(previous) if previous.lease != lease => lease::detach(self.state, previous.lease, &key),
+            Some(previous) if previous.lease != lease.0 => {
+                lease::detach(self.state, LeaseId(previous.lease), &key)
+            }
             Some(_) => {}
         }
         lease::attach(self.state, lease, &key);
@@ -81,13 +85,13 @@ impl<'a, 'b> Mutation<'a, 'b> {
         for previous in &deleted {
             let tombstone = KeyValue {
                 key: previous.key.clone(),
-                mod_revision: self.before + 1,
+                mod_revision: self.before.0 + 1,
                 ..KeyValue::default()
             };
             self.record(Kind::Tombstone, &tombstone);
             self.state.delete(Space::Live, previous.key.clone());
             count::remove(self.state, &previous.key)?;
-            lease::detach(self.state, previous.lease, &previous.key);
+            lease::detach(self.state, LeaseId(previous.lease), &previous.key);
             self.events.push(Event {
                 r#type: EventType::Delete as i32,
                 kv: Some(tombstone),
@@ -118,7 +122,7 @@ impl<'a, 'b> Mutation<'a, 'b> {
     fn record(&mut self, kind: Kind, kv: &KeyValue) -> Bytes {
         // The size limit of requests keeps the number of events far below 2^32.
         let sub = u32::try_from(self.events.len()).unwrap_or(u32::MAX);
-        let revision = kv.mod_revision;
+        let revision = Revision(kv.mod_revision);
         let at = encoding::history_key(Position { revision, sub });
         let value = encoding::history_value(kind, kv);
         // Skip the first byte, which holds the kind of the event.
@@ -134,7 +138,7 @@ impl<'a, 'b> Mutation<'a, 'b> {
 }
 
 /// Deletes a lease and all its keys in one revision, in key order.
-pub fn revoke_lease(state: &mut Overlay<'_>, id: i64) -> Result<Vec<Event>, Error> {
+pub fn revoke_lease(state: &mut Overlay<'_>, id: LeaseId) -> Result<Vec<Event>, Error> {
     if lease::lease(state, id)?.is_none() {
         return Err(Rejection::LeaseNotFound.into());
     }

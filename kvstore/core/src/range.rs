@@ -6,6 +6,7 @@ use crate::key_range::KeyRange;
 use crate::meta::Meta;
 use crate::read::{Read, ReadError, Space};
 use crate::rejection::{Error, Rejection};
+use crate::revision::Revision;
 use bytes::{BufMut as _, Bytes, BytesMut};
 use proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use proto::etcdserverpb::{RangeRequest, RangeResponse, ResponseHeader};
@@ -41,7 +42,7 @@ pub fn range(view: &dyn Read, request: &RangeRequest) -> Result<RangeOutcome, Er
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct EncodedRange {
     /// The current revision.
-    pub revision: i64,
+    pub revision: Revision,
     /// Consecutive encoded `kvs` fields of an `etcdserverpb.RangeResponse`, in chunks of whole fields.
     pub kvs: Vec<Bytes>,
     pub more: bool,
@@ -127,11 +128,11 @@ impl Chunks {
 }
 
 /// The revision that `request` reads, if it is available.
-fn readable(request: &RangeRequest, meta: Meta, current: i64) -> Result<i64, Rejection> {
+fn readable(request: &RangeRequest, meta: Meta, current: Revision) -> Result<Revision, Rejection> {
     let revision = if request.revision <= 0 {
         current
     } else {
-        request.revision
+        Revision(request.revision)
     };
     if revision > current {
         return Err(Rejection::FutureRevision);
@@ -142,7 +143,12 @@ fn readable(request: &RangeRequest, meta: Meta, current: i64) -> Result<i64, Rej
     Ok(revision)
 }
 
-fn count_at(view: &dyn Read, range: &KeyRange, revision: i64, current: i64) -> Result<i64, ReadError> {
+fn count_at(
+    view: &dyn Read,
+    range: &KeyRange,
+    revision: Revision,
+    current: Revision,
+) -> Result<i64, ReadError> {
     let count = if revision == current {
         count::count(view, range)?
     } else {
@@ -156,13 +162,13 @@ pub fn range_at(
     view: &dyn Read,
     request: &RangeRequest,
     meta: Meta,
-    current: i64,
+    current: Revision,
 ) -> Result<RangeOutcome, Error> {
     let revision = readable(request, meta, current)?;
     let range = KeyRange::new(request.key.clone(), request.range_end.clone());
     let mut response = RangeResponse {
         header: Some(ResponseHeader {
-            revision: current,
+            revision: current.0,
             ..ResponseHeader::default()
         }),
         ..RangeResponse::default()
@@ -305,7 +311,7 @@ fn live(
 fn past(
     view: &dyn Read,
     range: &KeyRange,
-    revision: i64,
+    revision: Revision,
     take: usize,
     mut visit: impl FnMut(&[u8]) -> Result<(), ReadError>,
 ) -> Result<(), ReadError> {
@@ -318,10 +324,10 @@ fn past(
 }
 
 /// `key` at `revision`; `None` if it didn't exist or that version is compacted.
-pub fn get_at(view: &dyn Read, key: &[u8], revision: i64) -> Result<Option<KeyValue>, ReadError> {
+pub fn get_at(view: &dyn Read, key: &[u8], revision: Revision) -> Result<Option<KeyValue>, ReadError> {
     if let Some(live) = view.get(Space::Live, key)? {
         let kv = encoding::parse_kv(Space::Live, live)?;
-        if kv.mod_revision <= revision {
+        if kv.mod_revision <= revision.0 {
             return Ok(Some(kv));
         }
     }
@@ -346,7 +352,7 @@ pub fn get_at(view: &dyn Read, key: &[u8], revision: i64) -> Result<Option<KeyVa
 fn each_past_key(
     view: &dyn Read,
     range: &KeyRange,
-    revision: i64,
+    revision: Revision,
     mut visit: impl FnMut(Position) -> Result<bool, ReadError>,
 ) -> Result<(), ReadError> {
     let mut cursor = view.cursor(Space::Keys);
@@ -379,8 +385,13 @@ fn each_past_key(
 }
 
 /// The number of keys in `range` at `revision`. For a recent revision, it undoes later changes to the current count.
-fn count_past(view: &dyn Read, range: &KeyRange, revision: i64, current: i64) -> Result<u64, ReadError> {
-    if current - revision > MAX_UNDONE_REVISIONS {
+fn count_past(
+    view: &dyn Read,
+    range: &KeyRange,
+    revision: Revision,
+    current: Revision,
+) -> Result<u64, ReadError> {
+    if current.0 - revision.0 > MAX_UNDONE_REVISIONS {
         let mut count = 0;
         each_past_key(view, range, revision, |_| {
             count += 1;
@@ -399,7 +410,7 @@ fn count_past(view: &dyn Read, range: &KeyRange, revision: i64, current: i64) ->
     while let Some((_, value)) = cursor.entry() {
         let (kind, kv) = encoding::parse_history_value(value)?;
         if range.contains(&kv.key) {
-            let existed = kind == Kind::Tombstone || kv.create_revision <= revision;
+            let existed = kind == Kind::Tombstone || kv.create_revision <= revision.0;
             let exists = kind == Kind::Put;
             touched
                 .entry(kv.key)

@@ -1,6 +1,7 @@
 //! Members that were removed from the cluster. Their ids are never used again (etcd `server/etcdserver/api/membership`,
 //! bucket `members_removed`).
 
+use crate::ids::MemberId;
 use crate::meta;
 use crate::overlay::Overlay;
 use crate::read::{Read, ReadError, Space};
@@ -12,16 +13,16 @@ const REMOVED: &[u8] = b"removed_member/";
 ///
 /// # Errors
 /// When the store can't be read.
-pub fn is_removed_member(view: &dyn Read, id: u64) -> Result<bool, ReadError> {
+pub fn is_removed_member(view: &dyn Read, id: MemberId) -> Result<bool, ReadError> {
     Ok(view.get(Space::Meta, &key(id))?.is_some())
 }
 
 /// Records the removal of a member and deletes its attributes.
-pub fn remove_member(state: &mut Overlay<'_>, id: u64) {
+pub fn remove_member(state: &mut Overlay<'_>, id: MemberId) {
     state.put(Space::Meta, key(id), Bytes::new());
     meta::delete_member_attributes(state, id);
 }
 
-fn key(id: u64) -> Vec<u8> {
-    [REMOVED, &id.to_be_bytes()].concat()
+fn key(id: MemberId) -> Vec<u8> {
+    [REMOVED, &id.0.to_be_bytes()].concat()
 }

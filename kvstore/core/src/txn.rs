@@ -2,6 +2,7 @@
 //! `server/etcdserver/txn/txn.go`).
 
 use crate::compare;
+use crate::ids::LeaseId;
 use crate::key_range::KeyRange;
 use crate::lease;
 use crate::meta::Meta;
@@ -10,6 +11,7 @@ use crate::overlay::Overlay;
 use crate::range::{range, range_at};
 use crate::read::{Read, Space};
 use crate::rejection::{Error, Rejection};
+use crate::revision::Revision;
 use proto::etcdserverpb::{
     DeleteRangeRequest, DeleteRangeResponse, PutRequest, PutResponse, RangeRequest, RequestOp,
     ResponseHeader, ResponseOp, TxnRequest, TxnResponse, request_op, response_op,
@@ -73,7 +75,7 @@ pub fn check_put_state(view: &dyn Read, put: &PutRequest) -> Result<(), Error> {
 
 /// Checks that the lease of `put` exists, if it has one.
 pub fn check_lease(view: &dyn Read, put: &PutRequest) -> Result<(), Error> {
-    if put.lease != 0 && lease::lease(view, put.lease)?.is_none() {
+    if put.lease != 0 && lease::lease(view, LeaseId(put.lease))?.is_none() {
         return Err(Rejection::LeaseNotFound.into());
     }
     Ok(())
@@ -81,7 +83,7 @@ pub fn check_lease(view: &dyn Read, put: &PutRequest) -> Result<(), Error> {
 
 /// Executes a put that has passed its checks.
 pub fn put(mutation: &mut Mutation<'_, '_>, request: &PutRequest) -> Result<PutResponse, Error> {
-    let (mut value, mut lease) = (request.value.clone(), request.lease);
+    let (mut value, mut lease) = (request.value.clone(), LeaseId(request.lease));
     if (request.ignore_value || request.ignore_lease)
         && let Some(kept) = mutation.get(&request.key)?
     {
@@ -89,7 +91,7 @@ pub fn put(mutation: &mut Mutation<'_, '_>, request: &PutRequest) -> Result<PutR
             value = kept.value;
         }
         if request.ignore_lease {
-            lease = kept.lease;
+            lease = LeaseId(kept.lease);
         }
     }
     let previous = mutation.put(request.key.clone(), value, lease)?;
@@ -111,9 +113,9 @@ pub fn delete_range(
     })
 }
 
-pub fn header(revision: i64) -> ResponseHeader {
+pub fn header(revision: Revision) -> ResponseHeader {
     ResponseHeader {
-        revision,
+        revision: revision.0,
         ..ResponseHeader::default()
     }
 }
@@ -167,10 +169,10 @@ impl<'a> Branch<'a> {
         for op in self.ops {
             match &op.request {
                 Some(request_op::Request::RequestRange(RangeRequest { revision, .. })) => {
-                    if *revision > meta.revision {
+                    if *revision > meta.revision.0 {
                         return Err(Rejection::FutureRevision.into());
                     }
-                    if *revision != 0 && *revision < meta.compacted {
+                    if *revision != 0 && *revision < meta.compacted.0 {
                         return Err(Rejection::Compacted.into());
                     }
                 }

@@ -68,6 +68,7 @@ pub fn record_bytes(history_value: &[u8], version_key: &[u8]) -> u64 {
 mod tests {
     use super::{record_bytes, version_bytes};
     use crate::encoding::{Kind, history_value, version_key};
+    use crate::revision::Revision;
     use proto::mvccpb::KeyValue;
 
     #[test]
@@ -81,7 +82,7 @@ mod tests {
                 version: 7,
                 lease: 1,
             };
-            let (value, versions) = (history_value(Kind::Put, &kv), version_key(key, 300));
+            let (value, versions) = (history_value(Kind::Put, &kv), version_key(key, Revision(300)));
             assert_eq!(version_bytes(&kv), record_bytes(&value, &versions));
         }
     }

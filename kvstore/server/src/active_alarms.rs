@@ -1,6 +1,6 @@
 //! The active alarms, visible to every request.
 
-use kvstore_core::{ALARM_NOSPACE, Read, ReadError, alarms, stops_member};
+use kvstore_core::{ALARM_NOSPACE, MemberId, Read, ReadError, alarms, stops_member};
 use proto::etcdserverpb::AlarmMember;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::watch;
@@ -49,12 +49,12 @@ impl ActiveAlarms {
     }
 
     /// Whether `member` must not serve.
-    pub fn stops(&self, member: u64) -> bool {
+    pub fn stops(&self, member: MemberId) -> bool {
         self.any(|raised| stops_member(raised, member))
     }
 
     /// Returns when `member` must stop serving.
-    pub async fn stopped(&self, member: u64) {
+    pub async fn stopped(&self, member: MemberId) {
         let mut changes = self.changes();
         // This only fails if the sender is dropped, but `self` owns it.
         let _ = changes.wait_for(|raised| stops_member(raised, member)).await;

@@ -1,7 +1,7 @@
 //! Reads and writes the id of the last applied log entry and the membership, which are stored with the state.
 
 use bytes::Bytes;
-use kvstore_core::{APPLIED_KEY, Overlay, Space, remove_member};
+use kvstore_core::{APPLIED_KEY, MemberId, Overlay, Space, remove_member};
 use prost::Message as _;
 use proto::raftpb::{Applied, StoredMembership};
 use std::collections::BTreeSet;
@@ -15,12 +15,12 @@ pub fn write(state: &mut Overlay<'_>, applied: &Applied) {
 
 /// Records the members that are in `before` but not in `after` as permanently removed.
 pub fn record_removals(state: &mut Overlay<'_>, before: Option<&StoredMembership>, after: &StoredMembership) {
-    let ids = |stored: &StoredMembership| -> BTreeSet<u64> {
+    let ids = |stored: &StoredMembership| -> BTreeSet<MemberId> {
         let members = stored
             .membership
             .iter()
             .flat_map(|membership| &membership.members);
-        members.map(|member| member.id).collect()
+        members.map(|member| MemberId(member.id)).collect()
     };
     let before = before.map(ids).unwrap_or_default();
     for id in before.difference(&ids(after)) {

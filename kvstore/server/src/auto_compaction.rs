@@ -6,7 +6,7 @@
 use crate::config::AutoCompaction;
 use crate::consensus::Consensus;
 use crate::store::Store;
-use kvstore_core::{Command, Rejection};
+use kvstore_core::{Command, Rejection, Revision};
 use proto::etcdserverpb::CompactionRequest;
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -28,7 +28,7 @@ pub async fn run(mode: AutoCompaction, consensus: Consensus, store: Arc<Store>, 
         AutoCompaction::Periodic(period) => Plan::Periodic(Periodic::new(period, Instant::now())),
         AutoCompaction::Revisions(kept) => Plan::Revisions {
             kept: i64::try_from(kept).unwrap_or(i64::MAX),
-            last: 0,
+            last: Revision::NONE,
         },
     };
     loop {
@@ -46,7 +46,7 @@ pub async fn run(mode: AutoCompaction, consensus: Consensus, store: Arc<Store>, 
         };
         let command = Command {
             compaction: Some(CompactionRequest {
-                revision,
+                revision: revision.0,
                 physical: false,
             }),
             ..Command::default()
@@ -54,20 +54,22 @@ pub async fn run(mode: AutoCompaction, consensus: Consensus, store: Arc<Store>, 
         match consensus.propose(&command).await {
             // `Compacted` counts as success: a client has compacted this revision already.
             Ok(Ok(_) | Err(Rejection::Compacted)) => {
-                tracing::info!(revision, "automatic compaction finished");
+                tracing::info!(revision = revision.0, "automatic compaction finished");
                 plan.done(revision, Instant::now());
             }
             Ok(Err(rejection)) => {
-                tracing::warn!(%rejection, revision, "failed to compact the history automatically")
+                tracing::warn!(%rejection, revision = revision.0, "failed to compact the history automatically")
             }
-            Err(status) => tracing::warn!(%status, revision, "failed to compact the history automatically"),
+            Err(status) => {
+                tracing::warn!(%status, revision = revision.0, "failed to compact the history automatically")
+            }
         }
     }
 }
 
 enum Plan {
     Periodic(Periodic),
-    Revisions { kept: i64, last: i64 },
+    Revisions { kept: i64, last: Revision },
 }
 
 impl Plan {
@@ -78,23 +80,22 @@ impl Plan {
         }
     }
 
-    fn note(&mut self, revision: i64) {
+    fn note(&mut self, revision: Revision) {
         if let Self::Periodic(periodic) = self {
             periodic.note(revision);
         }
     }
 
     /// The revision to compact now, if any.
-    fn due_revision(&self, revision: i64, now: Instant) -> Option<i64> {
+    fn due_revision(&self, revision: Revision, now: Instant) -> Option<Revision> {
         match self {
             Self::Periodic(periodic) => periodic.due_revision(now),
-            Self::Revisions { kept, last } => {
-                Some(revision.saturating_sub(*kept)).filter(|target| *target > 0 && target != last)
-            }
+            Self::Revisions { kept, last } => Some(Revision(revision.0.saturating_sub(*kept)))
+                .filter(|target| *target > Revision::NONE && target != last),
         }
     }
 
-    fn done(&mut self, revision: i64, now: Instant) {
+    fn done(&mut self, revision: Revision, now: Instant) {
         match self {
             Self::Periodic(periodic) => periodic.done(revision, now),
             Self::Revisions { last, .. } => *last = revision,
@@ -106,8 +107,8 @@ impl Plan {
 /// once in each period (or hour). The first compaction happens after a whole period.
 struct Periodic {
     period: Duration,
-    noted: VecDeque<i64>,
-    last: i64,
+    noted: VecDeque<Revision>,
+    last: Revision,
     last_success: Instant,
     first: bool,
 }
@@ -117,7 +118,7 @@ impl Periodic {
         Self {
             period,
             noted: VecDeque::new(),
-            last: 0,
+            last: Revision::NONE,
             last_success: now,
             first: true,
         }
@@ -127,7 +128,7 @@ impl Periodic {
         self.period.min(HOUR) / SAMPLES
     }
 
-    fn note(&mut self, revision: i64) {
+    fn note(&mut self, revision: Revision) {
         self.noted.push_back(revision);
         let kept = self.period.as_nanos() / self.interval().as_nanos().max(1) + 1;
         while self.noted.len() as u128 > kept {
@@ -135,7 +136,7 @@ impl Periodic {
         }
     }
 
-    fn due_revision(&self, now: Instant) -> Option<i64> {
+    fn due_revision(&self, now: Instant) -> Option<Revision> {
         let wait = if self.first {
             self.period
         } else {
@@ -145,7 +146,7 @@ impl Periodic {
         (now - self.last_success >= wait && oldest != self.last).then_some(oldest)
     }
 
-    fn done(&mut self, revision: i64, now: Instant) {
+    fn done(&mut self, revision: Revision, now: Instant) {
         self.last = revision;
         self.last_success = now;
         self.first = false;
@@ -155,6 +156,7 @@ impl Periodic {
 #[cfg(test)]
 mod tests {
     use super::{Periodic, Plan};
+    use kvstore_core::Revision;
     use std::time::Duration;
     use tokio::time::Instant;
 
@@ -165,11 +167,11 @@ mod tests {
         let mut plan = Periodic::new(period, start);
         let mut compacted = Vec::new();
         for at in 0..intervals {
-            plan.note(i64::from(at) * 10 + 1);
+            plan.note(Revision(i64::from(at) * 10 + 1));
             let now = start + plan.interval() * (at + 1);
             if let Some(revision) = plan.due_revision(now) {
                 plan.done(revision, now);
-                compacted.push((at + 1, revision));
+                compacted.push((at + 1, revision.0));
             }
         }
         compacted
@@ -189,12 +191,15 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn the_newest_revisions_are_kept() {
-        let mut plan = Plan::Revisions { kept: 100, last: 0 };
+        let mut plan = Plan::Revisions {
+            kept: 100,
+            last: Revision::NONE,
+        };
         let now = Instant::now();
-        assert_eq!(plan.due_revision(100, now), None);
-        assert_eq!(plan.due_revision(150, now), Some(50));
-        plan.done(50, now);
-        assert_eq!(plan.due_revision(150, now), None, "nothing new");
-        assert_eq!(plan.due_revision(151, now), Some(51));
+        assert_eq!(plan.due_revision(Revision(100), now), None);
+        assert_eq!(plan.due_revision(Revision(150), now), Some(Revision(50)));
+        plan.done(Revision(50), now);
+        assert_eq!(plan.due_revision(Revision(150), now), None, "nothing new");
+        assert_eq!(plan.due_revision(Revision(151), now), Some(Revision(51)));
     }
 }

@@ -6,7 +6,7 @@ use crate::member_error::MemberError;
 use crate::raft::Raft;
 use crate::read_barrier::ReadBarrier;
 use crate::store::Store;
-use kvstore_core::{Command, member_attributes};
+use kvstore_core::{Command, MemberId, member_attributes};
 use kvstore_storage::StorageError;
 use openraft::async_runtime::WatchReceiver as _;
 use proto::membershippb::{Attributes, ClusterMemberAttrSetRequest};
@@ -26,7 +26,7 @@ const VOTER_RETRY: Duration = Duration::from_millis(20);
 /// Publishes this member's name and client addresses, if the cluster doesn't know them.
 pub async fn publish(
     config: MemberConfig,
-    id: u64,
+    id: MemberId,
     consensus: Consensus,
     store: Arc<Store>,
     cancel: CancellationToken,
@@ -41,7 +41,7 @@ pub async fn publish(
     }
     let command = Command {
         cluster_member_attr_set: Some(ClusterMemberAttrSetRequest {
-            member_id: id,
+            member_id: id.0,
             member_attributes: Some(attributes),
         }),
         ..Command::default()

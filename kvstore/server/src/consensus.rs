@@ -17,7 +17,7 @@ use crate::store::Store;
 use bytes::Bytes;
 use forwarded::Forwarded;
 use futures::StreamExt as _;
-use kvstore_core::{Command, Response};
+use kvstore_core::{ClusterId, Command, MemberId, MemberIds, Response, Revision};
 use openraft::async_runtime::WatchReceiver as _;
 use openraft::errors::ClientWriteError;
 use openraft::{RaftMetrics, ServerState};
@@ -46,7 +46,7 @@ const SILENCE: Duration = Duration::from_secs(2);
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LeaderView {
     pub term: u64,
-    pub leader: Option<u64>,
+    pub leader: Option<MemberId>,
     pub is_leader: bool,
     pub last_index: u64,
     pub committed_index: u64,
@@ -55,8 +55,8 @@ pub struct LeaderView {
 /// A handle to Raft; cheap to clone.
 #[derive(Clone)]
 pub struct Consensus {
-    pub id: u64,
-    pub cluster_id: u64,
+    pub id: MemberId,
+    pub cluster_id: ClusterId,
     raft: Raft,
     peers: Peers,
     forwarder: Forwarder,
@@ -70,7 +70,7 @@ pub struct Consensus {
 
 impl Consensus {
     pub fn new(
-        (id, cluster_id): (u64, u64),
+        MemberIds { cluster, member }: MemberIds,
         raft: Raft,
         peers: Peers,
         store: Arc<Store>,
@@ -79,8 +79,8 @@ impl Consensus {
         contact: Arc<Contact>,
     ) -> Self {
         Self {
-            id,
-            cluster_id,
+            id: member,
+            cluster_id: cluster,
             forwarder: Forwarder::new(raft.clone(), peers.clone(), Arc::clone(&store)),
             proposals: LocalProposals::start(raft.clone(), random.fork()),
             raft,
@@ -133,7 +133,7 @@ impl Consensus {
     /// The leader, while this member is in contact with it: a follower must hear from it, a leader from a quorum.
     /// Raft itself remembers a lost leader until there is another one. (etcd forgets it when it starts an election,
     /// or through `CheckQuorum` if it is the leader itself.)
-    pub fn connected_leader(&self) -> Option<u64> {
+    pub fn connected_leader(&self) -> Option<MemberId> {
         self.with_metrics(|metrics| {
             let in_touch = match metrics.state {
                 ServerState::Leader => {
@@ -158,7 +158,7 @@ impl Consensus {
     }
 
     /// The voters and learners that this member knows of.
-    pub fn members(&self) -> BTreeMap<u64, PeerNode> {
+    pub fn members(&self) -> BTreeMap<MemberId, PeerNode> {
         self.with_metrics(|metrics| {
             let nodes = metrics.membership_config.nodes();
             nodes.map(|(id, node)| (*id, node.clone())).collect()
@@ -166,22 +166,22 @@ impl Consensus {
     }
 
     /// A connection to ask a member for the hash of its data.
-    pub fn integrity_of(&self, id: u64) -> Option<IntegrityClient> {
+    pub fn integrity_of(&self, id: MemberId) -> Option<IntegrityClient> {
         let node = self.members().remove(&id)?;
         Some(self.peers.integrity(id, &node.peer_urls))
     }
 
     /// Drops the connection to a member that didn't respond.
-    pub fn reconnect(&self, id: u64) {
+    pub fn reconnect(&self, id: MemberId) {
         self.peers.reconnect(id);
     }
 
-    pub fn is_voter(&self, id: u64) -> bool {
+    pub fn is_voter(&self, id: MemberId) -> bool {
         self.with_metrics(|metrics| metrics.membership_config.voter_ids().any(|voter| voter == id))
     }
 
     /// The members that this one exchanges Raft messages with, and whether each has responded recently.
-    pub fn peers_heard(&self) -> Vec<(u64, bool)> {
+    pub fn peers_heard(&self) -> Vec<(MemberId, bool)> {
         self.with_metrics(|metrics| match &metrics.heartbeat {
             Some(heard) => {
                 let others = heard.keys().copied().filter(|id| *id != self.id);
@@ -195,12 +195,12 @@ impl Consensus {
     }
 
     /// The best successor of this leader: the responsive voter with the longest log. `None` without a quorum.
-    pub fn next_leader(&self) -> Option<u64> {
+    pub fn next_leader(&self) -> Option<MemberId> {
         self.connected_leader()?;
         self.with_metrics(|metrics| {
             let replication = metrics.replication.as_ref()?;
             let timeout = self.contact.timeout() + self.contact.round();
-            let responds = |id: &u64| {
+            let responds = |id: &MemberId| {
                 let silence = self.contact.silence_of(metrics.current_term, *id);
                 silence.is_some_and(|silence| silence <= timeout)
             };
@@ -219,7 +219,7 @@ impl Consensus {
     ///
     /// # Errors
     /// `Unavailable` if the target isn't the leader within `timeout` plus the time for an election.
-    pub async fn transfer_leader(&self, target: u64, timeout: Duration) -> Result<(), Status> {
+    pub async fn transfer_leader(&self, target: MemberId, timeout: Duration) -> Result<(), Status> {
         let is_close = || {
             self.with_metrics(|metrics| {
                 let replication = metrics.replication.as_ref()?;
@@ -245,7 +245,7 @@ impl Consensus {
     }
 
     /// The leader, if it is another member.
-    fn known_leader(&self) -> Option<(u64, PeerNode)> {
+    fn known_leader(&self) -> Option<(MemberId, PeerNode)> {
         self.with_metrics(|metrics| {
             let leader = metrics.current_leader.filter(|leader| *leader != self.id)?;
             let node = metrics.membership_config.membership().get_node(&leader)?;
@@ -260,13 +260,18 @@ impl Consensus {
     }
 
     /// A response header of this member with the given revision.
-    pub fn header(&self, revision: i64) -> ResponseHeader {
+    pub fn header(&self, revision: Revision) -> ResponseHeader {
         ResponseHeader {
-            cluster_id: self.cluster_id,
-            member_id: self.id,
-            revision,
+            cluster_id: self.cluster_id.0,
+            member_id: self.id.0,
+            revision: revision.0,
             raft_term: self.view().term,
         }
+    }
+
+    /// Adds the cluster id, member id and term to a header from the state machine, which only has the revision.
+    pub fn complete_header(&self, header: &mut Option<ResponseHeader>) {
+        *header = Some(self.header(Revision(header.unwrap_or_default().revision)));
     }
 
     /// Replicates `command` and returns its result once this member has applied it too.
@@ -426,7 +431,7 @@ impl Consensus {
     /// Waits for the response of leader `id`, but gives up once another leader has been elected.
     async fn unless_replaced<T>(
         &self,
-        id: u64,
+        id: MemberId,
         asked: impl Future<Output = Result<T, Status>>,
     ) -> Result<T, Status> {
         tokio::select! {

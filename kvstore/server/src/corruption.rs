@@ -12,7 +12,7 @@ use crate::consensus::{Consensus, LeaderClient};
 use crate::quota::propose_alarm;
 use crate::store::Store;
 use bytes::Bytes;
-use kvstore_core::{ALARM_CORRUPT, Command, STATE_HASH_DEFINITION, Verdict, compare_hashes};
+use kvstore_core::{ALARM_CORRUPT, Command, MemberId, STATE_HASH_DEFINITION, Verdict, compare_hashes};
 use openraft::async_runtime::WatchReceiver as _;
 use prost::Message as _;
 use proto::etcdserverpb::alarm_request::AlarmAction;
@@ -133,10 +133,10 @@ impl Checker {
                 return None;
             }
         };
-        let members: BTreeSet<u64> = self.consensus.members().into_keys().collect();
+        let members: BTreeSet<MemberId> = self.consensus.members().into_keys().collect();
         let asked = members.iter().map(|id| self.hash_of(*id, index));
         let responses = futures::future::join_all(asked).await;
-        let hashes: BTreeMap<u64, u32> = members
+        let hashes: BTreeMap<MemberId, u32> = members
             .iter()
             .zip(responses)
             .filter_map(|(id, hash)| Some((*id, hash?)))
@@ -152,7 +152,7 @@ impl Checker {
     }
 
     /// The hash of a member at the checkpoint; `None` if it has none or doesn't respond.
-    async fn hash_of(&self, id: u64, index: u64) -> Option<u32> {
+    async fn hash_of(&self, id: MemberId, index: u64) -> Option<u32> {
         let mut failures = 0;
         let began = Instant::now();
         while failures < FAILURES && began.elapsed() < HASH_TIMEOUT && self.consensus.view().is_leader {
@@ -172,7 +172,7 @@ impl Checker {
         None
     }
 
-    async fn ask(&self, id: u64, index: u64) -> Option<Checkpoint> {
+    async fn ask(&self, id: MemberId, index: u64) -> Option<Checkpoint> {
         let mut member = self.consensus.integrity_of(id)?;
         let response = member.state_hash(StateHashRequest { index });
         match tokio::time::timeout(RPC_TIMEOUT, response).await {
@@ -199,12 +199,10 @@ impl Checker {
         let named = match verdict {
             Verdict::Equal => return,
             Verdict::Corrupt(ids) => {
-                let ids: Vec<String> = ids.iter().map(|id| format!("{id:x}")).collect();
                 tracing::error!(?ids, "the data of these members differs from the majority's");
-                verdict_ids(verdict)
+                ids
             }
             Verdict::Suspects(ids) => {
-                let ids: Vec<String> = ids.iter().map(|id| format!("{id:x}")).collect();
                 tracing::error!(
                     ?ids,
                     wait,
@@ -213,12 +211,12 @@ impl Checker {
                 if wait {
                     return;
                 }
-                verdict_ids(verdict)
+                ids
             }
         };
         for id in named {
             let alarm = AlarmMember {
-                member_id: *id,
+                member_id: id.0,
                 alarm: ALARM_CORRUPT,
             };
             if self.store.alarms.changes().borrow().contains(&alarm) {
@@ -229,13 +227,6 @@ impl Checker {
                 tracing::warn!(%status, "failed to raise an alarm");
             }
         }
-    }
-}
-
-fn verdict_ids(verdict: &Verdict) -> &[u64] {
-    match verdict {
-        Verdict::Equal => &[],
-        Verdict::Corrupt(ids) | Verdict::Suspects(ids) => ids,
     }
 }
 
@@ -277,18 +268,18 @@ pub async fn avoid_leading_if_corrupt(consensus: Consensus, store: Arc<Store>, c
     let mut metrics = consensus.raft().server_metrics();
     let mut barred = false;
     loop {
-        let corrupt: BTreeSet<u64> = alarms
+        let corrupt: BTreeSet<MemberId> = alarms
             .borrow_and_update()
             .iter()
             .filter(|alarm| alarm.alarm == ALARM_CORRUPT)
-            .map(|alarm| alarm.member_id)
+            .map(|alarm| MemberId(alarm.member_id))
             .collect();
         let voters = consensus
             .members()
             .into_keys()
             .filter(|id| consensus.is_voter(*id));
-        let voters: BTreeSet<u64> = voters.collect();
-        let healthy: Vec<u64> = voters.difference(&corrupt).copied().collect();
+        let voters: BTreeSet<MemberId> = voters.collect();
+        let healthy: Vec<MemberId> = voters.difference(&corrupt).copied().collect();
         // If most members are suspects, one of them has to lead anyway, because an alarm is disarmed through the log.
         let now = corrupt.contains(&consensus.id) && healthy.len() * 2 > voters.len();
         if now != barred {

@@ -6,6 +6,7 @@ use crate::election::{Contact, Voters};
 use crate::peers::Peers;
 use crate::raft::{Raft, TypeConfig};
 use campaign::Campaign;
+use kvstore_core::{ClusterId, MemberId};
 use openraft::ServerState;
 use openraft::async_runtime::WatchReceiver as _;
 use openraft::errors::Fatal;
@@ -17,8 +18,8 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 pub struct Driver {
-    pub cluster: u64,
-    pub id: u64,
+    pub cluster: ClusterId,
+    pub id: MemberId,
     pub raft: Raft,
     pub contact: Arc<Contact>,
     pub peers: Peers,
@@ -59,7 +60,7 @@ impl Driver {
         }
     }
 
-    fn role(&self) -> (Role, u64, Vec<BTreeSet<u64>>) {
+    fn role(&self) -> (Role, u64, Vec<BTreeSet<MemberId>>) {
         let metrics = self.raft.server_metrics();
         let metrics = metrics.borrow_watched();
         let memberships = [&metrics.membership_config, &metrics.committed_membership_config];

@@ -8,6 +8,7 @@ use crate::raft::Raft;
 use crate::status;
 use crate::store::Store;
 use bytes::Bytes;
+use kvstore_core::MemberId;
 use openraft::async_runtime::WatchReceiver as _;
 use proto::raftpb::{ProposeManyRequest, ProposeResponse};
 use std::collections::BTreeMap;
@@ -24,7 +25,7 @@ const LAST_RESPONSES: Duration = Duration::from_millis(200);
 /// The presumed leader.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Target {
-    pub id: u64,
+    pub id: MemberId,
     pub urls: Vec<String>,
 }
 
@@ -167,7 +168,7 @@ impl ProposalSender {
 }
 
 /// Returns when a member other than `id` is the leader.
-pub async fn replaced(raft: &Raft, id: u64) {
+pub async fn replaced(raft: &Raft, id: MemberId) {
     let mut metrics = raft.server_metrics();
     loop {
         let leader = metrics.borrow_watched().current_leader;

@@ -7,7 +7,7 @@
 
 use crate::config::ClusterPeer;
 use bytes::Bytes;
-use kvstore_core::{Batch, ReadError, Space};
+use kvstore_core::{Batch, ClusterId, MemberId, ReadError, Space};
 use kvstore_storage::{Engine, StorageError};
 use prost::Message as _;
 use proto::raftpb::Identity;
@@ -17,7 +17,7 @@ const VERSION: u32 = 1;
 const IDENTITY: &[u8] = b"identity";
 
 /// The id of a member of a new cluster. Its name matters only if it has no peer URL.
-pub fn member_id(cluster_token: &str, peer: &ClusterPeer) -> u64 {
+pub fn member_id(cluster_token: &str, peer: &ClusterPeer) -> MemberId {
     let mut urls = peer.peer_urls.clone();
     urls.sort_unstable();
     let of = if urls.is_empty() {
@@ -25,18 +25,18 @@ pub fn member_id(cluster_token: &str, peer: &ClusterPeer) -> u64 {
     } else {
         urls.concat()
     };
-    hash(&[of.as_bytes(), cluster_token.as_bytes()])
+    MemberId(hash(&[of.as_bytes(), cluster_token.as_bytes()]))
 }
 
 /// The id of a cluster that is bootstrapped by these members.
-pub fn cluster_id(cluster_token: &str, initial: &[ClusterPeer]) -> u64 {
-    let mut ids: Vec<u64> = initial
+pub fn cluster_id(cluster_token: &str, initial: &[ClusterPeer]) -> ClusterId {
+    let mut ids: Vec<MemberId> = initial
         .iter()
         .map(|peer| member_id(cluster_token, peer))
         .collect();
     ids.sort_unstable();
-    let bytes: Vec<u8> = ids.into_iter().flat_map(u64::to_be_bytes).collect();
-    hash(&[&bytes])
+    let bytes: Vec<u8> = ids.into_iter().flat_map(|id| id.0.to_be_bytes()).collect();
+    ClusterId(hash(&[&bytes]))
 }
 
 /// The identity stored in the directory, if the directory was ever used.

@@ -4,7 +4,7 @@ use crate::consensus::Consensus;
 use crate::status;
 use crate::store::Store;
 use bytes::Bytes;
-use kvstore_core::{Command, ReadError, leases};
+use kvstore_core::{Command, LeaseId, ReadError, leases};
 use openraft::async_runtime::WatchReceiver as _;
 use prost::Message as _;
 use proto::etcdserverpb::{LeaseRevokeRequest, RequestHeader};
@@ -25,13 +25,6 @@ pub async fn run_lease_clock(
 ) {
     let mut metrics = consensus.raft().server_metrics();
     let mut leading_term = None;
-    let left = |ttl| {
-        if consensus.sabotage.is(support::Bug::LeaseCutByNewLeader) {
-            0
-        } else {
-            ttl
-        }
-    };
     loop {
         let view = consensus.view();
         let now = view.is_leader.then_some(view.term);
@@ -40,13 +33,11 @@ pub async fn run_lease_clock(
             if now.is_some() {
                 tracing::info!(term = view.term, "this member became the leader");
                 let load = || {
-                    let leases = leases(&*store.view())?;
-                    Ok::<_, ReadError>(
-                        leases
-                            .into_iter()
-                            .map(|lease| (lease.id, left(lease.ttl)))
-                            .collect(),
-                    )
+                    let mut leases = leases(&*store.view())?;
+                    if consensus.sabotage.is(support::Bug::LeaseCutByNewLeader) {
+                        leases.iter_mut().for_each(|lease| lease.ttl = 0);
+                    }
+                    Ok::<_, ReadError>(leases)
                 };
                 if let Err(error) = store.lessor.promote(extra, load) {
                     tracing::error!(%error, "failed to load the leases; they won't expire under this leader");
@@ -102,10 +93,10 @@ pub async fn expire_leases(consensus: Consensus, store: Arc<Store>, cancel: Canc
 
 /// Revokes an expired lease. The command is never forwarded, because a former leader's deadlines must not affect the
 /// new one.
-async fn revoke(consensus: &Consensus, id: i64, header: Option<RequestHeader>) -> bool {
+async fn revoke(consensus: &Consensus, id: LeaseId, header: Option<RequestHeader>) -> bool {
     let command = Command {
         header,
-        lease_revoke: Some(LeaseRevokeRequest { id }),
+        lease_revoke: Some(LeaseRevokeRequest { id: id.0 }),
         ..Command::default()
     };
     if consensus.sabotage.is(support::Bug::ExpiryByExLeader) {
@@ -117,12 +108,12 @@ async fn revoke(consensus: &Consensus, id: i64, header: Option<RequestHeader>) -
     {
         Ok((reply, _)) => {
             if let Err(rejection) = reply {
-                tracing::debug!(id, status = %status::rejected(rejection), "failed to revoke an expired lease");
+                tracing::debug!(%id, status = %status::rejected(rejection), "failed to revoke an expired lease");
             }
             true
         }
         Err(status) => {
-            tracing::debug!(id, %status, "failed to revoke an expired lease");
+            tracing::debug!(%id, %status, "failed to revoke an expired lease");
             false
         }
     }

@@ -3,6 +3,7 @@
 //! A new leader gives every lease its full time to live again. It can't know how much was left, and a lease that lives
 //! too long is safe, while one that expires too early isn't (etcd `server/lease/lessor.go`, `Promote`).
 
+use kvstore_core::{LeaseId, LeaseRecord};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -19,19 +20,19 @@ struct Running {
 
 #[derive(Default)]
 struct Clock {
-    leases: BTreeMap<i64, Running>,
-    deadlines: BTreeSet<(Instant, i64)>,
+    leases: BTreeMap<LeaseId, Running>,
+    deadlines: BTreeSet<(Instant, LeaseId)>,
 }
 
 impl Clock {
-    fn set(&mut self, id: i64, ttl: i64, extra: Duration) {
+    fn set(&mut self, id: LeaseId, ttl: i64, extra: Duration) {
         self.remove(id);
         let deadline = Instant::now() + seconds(ttl) + extra;
         self.leases.insert(id, Running { ttl, deadline });
         self.deadlines.insert((deadline, id));
     }
 
-    fn remove(&mut self, id: i64) {
+    fn remove(&mut self, id: LeaseId) {
         if let Some(running) = self.leases.remove(&id) {
             self.deadlines.remove(&(running.deadline, id));
         }
@@ -70,12 +71,12 @@ impl Lessor {
     pub fn promote<E>(
         &self,
         extra: Duration,
-        load: impl FnOnce() -> Result<Vec<(i64, i64)>, E>,
+        load: impl FnOnce() -> Result<Vec<LeaseRecord>, E>,
     ) -> Result<(), E> {
         // Load under the lock, so that a concurrent grant waits and is added afterwards.
         let mut clock = self.lock();
         let mut fresh = Clock::default();
-        for (id, ttl) in load()? {
+        for LeaseRecord { id, ttl } in load()? {
             fresh.set(id, ttl, extra);
         }
         *clock = Some(fresh);
@@ -90,21 +91,21 @@ impl Lessor {
         self.changed.notify_waiters();
     }
 
-    pub fn granted(&self, id: i64, ttl: i64) {
+    pub fn granted(&self, id: LeaseId, ttl: i64) {
         if let Some(clock) = self.lock().as_mut() {
             clock.set(id, ttl, Duration::ZERO);
         }
         self.changed.notify_waiters();
     }
 
-    pub fn revoked(&self, id: i64) {
+    pub fn revoked(&self, id: LeaseId) {
         if let Some(clock) = self.lock().as_mut() {
             clock.remove(id);
         }
         self.changed.notify_waiters();
     }
 
-    pub fn renew(&self, id: i64) -> Renewal {
+    pub fn renew(&self, id: LeaseId) -> Renewal {
         let mut clock = self.lock();
         let Some(clock) = clock.as_mut() else {
             return Renewal::NotLeader;
@@ -120,7 +121,7 @@ impl Lessor {
     }
 
     /// The remaining time of a lease; `Err` if this member isn't the leader.
-    pub fn remaining(&self, id: i64) -> Result<Option<Remaining>, Renewal> {
+    pub fn remaining(&self, id: LeaseId) -> Result<Option<Remaining>, Renewal> {
         let clock = self.lock();
         let clock = clock.as_ref().ok_or(Renewal::NotLeader)?;
         Ok(clock.leases.get(&id).map(|running| Remaining {
@@ -136,20 +137,20 @@ impl Lessor {
     }
 
     /// The leases in the order of their expiry; `None` if this member isn't the leader.
-    pub fn by_expiry(&self) -> Option<Vec<i64>> {
+    pub fn by_expiry(&self) -> Option<Vec<LeaseId>> {
         let clock = self.lock();
         let deadlines = clock.as_ref()?.deadlines.iter();
         Some(deadlines.map(|(_, id)| *id).collect())
     }
 
     /// Returns at most `limit` expired leases. If there are none, `Err` holds the next deadline, if any.
-    pub fn expired(&self, limit: usize) -> Result<Vec<i64>, Option<Instant>> {
+    pub fn expired(&self, limit: usize) -> Result<Vec<LeaseId>, Option<Instant>> {
         let clock = self.lock();
         let Some(clock) = clock.as_ref() else {
             return Err(None);
         };
         let now = Instant::now();
-        let expired: Vec<i64> = clock
+        let expired: Vec<LeaseId> = clock
             .deadlines
             .iter()
             .take_while(|(deadline, _)| *deadline <= now)

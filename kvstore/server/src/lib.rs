@@ -63,8 +63,9 @@ pub use config::{
     InitialState, ListenerSecurity, MemberConfig, MetricsListener, PeerListener, PeerTls, Serves,
 };
 pub use identity::{cluster_id, member_id};
+pub use kvstore_core::{ClusterId, MemberId, MemberIds, Revision};
 pub use member::{Member, runtime};
 pub use member_error::MemberError;
 pub use recovered::{Recovered, RecoveryError, Succession, recover};
-pub use restored::{BootstrapError, MemberIds, bootstrap_restored_cluster};
+pub use restored::{BootstrapError, bootstrap_restored_cluster};
 pub use services::ETCD_VERSION;

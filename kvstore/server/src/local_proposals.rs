@@ -6,6 +6,7 @@ use crate::reply::Reply;
 use crate::status;
 use bytes::Bytes;
 use futures::stream::{self, Stream, StreamExt as _};
+use kvstore_core::MemberId;
 use openraft::errors::{ClientWriteError, Fatal, ForwardToLeader};
 use openraft::raft::WriteResult;
 use support::Random;
@@ -18,7 +19,7 @@ const QUEUE: usize = 16 * 1024;
 /// Why this member couldn't handle a proposal or a read itself.
 pub enum LocalError {
     /// This member isn't the leader, and nothing was written. Contains the leader, if it is known.
-    Leader(Option<(u64, PeerNode)>),
+    Leader(Option<(MemberId, PeerNode)>),
     Failed(Status),
 }
 
@@ -100,7 +101,7 @@ async fn send_results(
 }
 
 /// The leader that openraft's error points to, if it knows one.
-pub fn leader_of(forward: ForwardToLeader<TypeConfig>) -> Option<(u64, PeerNode)> {
+pub fn leader_of(forward: ForwardToLeader<TypeConfig>) -> Option<(MemberId, PeerNode)> {
     Some((forward.leader_id?, forward.leader_node.unwrap_or_default()))
 }
 

@@ -1,6 +1,6 @@
 //! The progress of compaction on this disk, and the size of the store.
 
-use kvstore_core::{CompactionStep, Meta, Read, StoredBytes, compaction_done};
+use kvstore_core::{CompactionStep, Meta, Read, Revision, StoredBytes, compaction_done};
 use kvstore_storage::{Engine, StateView, StorageError};
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -19,9 +19,9 @@ pub struct MaintenanceState {
     added: AtomicU64,
     removed: AtomicU64,
     /// The revision up to which superseded versions have been removed from disk.
-    compacted: watch::Sender<i64>,
+    compacted: watch::Sender<Revision>,
     /// The revisions of the recent compactions, each with the revision of the compaction before it.
-    compactions: Mutex<VecDeque<(i64, i64)>>,
+    compactions: Mutex<VecDeque<(Revision, Revision)>>,
     /// Notified when there may be versions to remove from disk.
     pub wanted: Notify,
     /// The number of times that a snapshot has replaced the state. The lock is held during a replacement and while a
@@ -40,7 +40,7 @@ impl MaintenanceState {
         let maintenance = Self {
             added: AtomicU64::new(0),
             removed: AtomicU64::new(0),
-            compacted: watch::Sender::new(0),
+            compacted: watch::Sender::new(Revision::NONE),
             compactions: Mutex::default(),
             wanted: Notify::new(),
             replacements: Mutex::new(0),
@@ -56,7 +56,7 @@ impl MaintenanceState {
         let stored = match StoredBytes::read(view)? {
             Some(stored) => stored,
             // Older stores have no counters, so estimate them by the size of the files.
-            None if Meta::read(view)?.revision > 1 => StoredBytes {
+            None if Meta::read(view)?.revision > Revision::FIRST => StoredBytes {
                 added: engine.size(),
                 removed: 0,
             },
@@ -112,7 +112,7 @@ impl MaintenanceState {
     }
 
     /// Records a compaction at `revision`. `before` is the revision of the previous one.
-    pub fn compaction(&self, revision: i64, before: i64) {
+    pub fn compaction(&self, revision: Revision, before: Revision) {
         let mut compactions = self.compactions.lock().unwrap_or_else(PoisonError::into_inner);
         compactions.push_back((revision, before));
         if compactions.len() > REMEMBERED {
@@ -122,14 +122,14 @@ impl MaintenanceState {
 
     /// The revision of the previous compaction if the store was compacted at `revision` not long ago. etcd keeps the
     /// hash that it computes during a compaction, and that one is based on the previous compaction.
-    pub fn compaction_before(&self, revision: i64) -> Option<i64> {
+    pub fn compaction_before(&self, revision: Revision) -> Option<Revision> {
         let compactions = self.compactions.lock().unwrap_or_else(PoisonError::into_inner);
         let found = compactions.iter().find(|(at, _)| *at == revision);
         found.map(|(_, before)| *before)
     }
 
     /// Subscribes to the revision up to which superseded versions have been removed from disk.
-    pub fn compacted(&self) -> watch::Receiver<i64> {
+    pub fn compacted(&self) -> watch::Receiver<Revision> {
         self.compacted.subscribe()
     }
 

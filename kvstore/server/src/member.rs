@@ -36,6 +36,7 @@ use crate::services::{
 };
 use crate::store::Store;
 use futures::future::BoxFuture;
+use kvstore_core::{ClusterId, MemberId, MemberIds};
 use kvstore_storage::{Engine, LogBug, RaftLog, RocksEngine, StorageError};
 use openraft::errors::{InitializeError, RaftError};
 use proto::etcdserverpb::auth_server::AuthServer;
@@ -47,7 +48,7 @@ use proto::raftpb::integrity_server::IntegrityServer;
 use proto::raftpb::leader_server::LeaderServer;
 use proto::raftpb::members_server::MembersServer;
 use proto::raftpb::raft_server::RaftServer;
-use proto::raftpb::{Identity, Receiver, Standing};
+use proto::raftpb::{Identity, Standing};
 use proto::v3electionpb::election_server::ElectionServer;
 use proto::v3lockpb::lock_server::LockServer;
 use std::collections::BTreeMap;
@@ -137,13 +138,12 @@ impl Member {
             Standing::Removed => return Err(MemberError::Removed),
             Standing::Fresh => {
                 check_no_orphan_log(&log)?;
-                let (cluster, member) = initial_ids(&config)?;
-                identity_store.intend(cluster, member);
+                identity_store.intend(initial_ids(&config)?);
             }
             Standing::Founder | Standing::Admitted => {
                 check_vote_present(&**store.engine(), &log, env.sabotage)?;
                 if config.force_new_cluster {
-                    force_new_cluster(&**store.engine(), &log, identity.member)?;
+                    force_new_cluster(&**store.engine(), &log, MemberId(identity.member))?;
                 }
                 check_own_data(&config, &**store.engine(), &log, &identity)?;
             }
@@ -160,14 +160,14 @@ impl Member {
     }
 
     /// This member's id. With an empty data directory, it can still change when the member joins.
-    pub fn id(&self) -> u64 {
-        self.identity_store.identity().member
+    pub fn id(&self) -> MemberId {
+        MemberId(self.identity_store.identity().member)
     }
 
     /// The id of this member's cluster; `None` if it hasn't bootstrapped or joined one yet.
-    pub fn cluster(&self) -> Option<u64> {
+    pub fn cluster(&self) -> Option<ClusterId> {
         let identity = self.identity_store.identity();
-        (identity.standing() != Standing::Fresh).then_some(identity.cluster)
+        (identity.standing() != Standing::Fresh).then_some(ClusterId(identity.cluster))
     }
 
     /// A token that is cancelled once the member is ready: it has a leader and has caught up.
@@ -213,14 +213,15 @@ impl Member {
             }
             identity = self.identify(&peers) => identity?,
         };
-        let (cluster, id) = (identity.cluster, identity.member);
+        let (cluster, id) = (ClusterId(identity.cluster), MemberId(identity.member));
+        let ids = MemberIds { cluster, member: id };
         let contact = Arc::new(Contact::new(
             id,
             &self.config,
             self.log.clone(),
             self.env.sabotage,
         ));
-        let raft = self.start_raft(&identity, &peers, &contact).await?;
+        let raft = self.start_raft(ids, &peers, &contact).await?;
         let driver = Driver {
             cluster,
             id,
@@ -230,7 +231,7 @@ impl Member {
             random: self.env.random.fork(),
         };
         let consensus = Consensus::new(
-            (id, cluster),
+            ids,
             raft.clone(),
             peers,
             Arc::clone(&self.store),
@@ -262,7 +263,7 @@ impl Member {
             raft: raft.clone(),
             contact,
             store: Arc::clone(&self.store),
-            receiver: Receiver { cluster, member: id },
+            ids,
         });
         for clients in self.config.all_client_listeners() {
             let listener = self.listen(&clients.address).await?;
@@ -349,7 +350,7 @@ impl Member {
                     biased;
                     () = stop_tasks.cancelled() => {}
                     () = background_tasks::wait_until_caught_up(barrier) => {
-                        tracing::info!(name, id = format!("{id:x}"), "ready to serve client requests");
+                        tracing::info!(name, %id, "ready to serve client requests");
                         ready.cancel();
                     }
                 }
@@ -447,7 +448,7 @@ impl Member {
 
     async fn start_raft(
         &self,
-        identity: &Identity,
+        ids: MemberIds,
         peers: &Peers,
         contact: &Arc<Contact>,
     ) -> Result<Raft, MemberError> {
@@ -455,20 +456,19 @@ impl Member {
         let config = config.map_err(|error| MemberError::Config(error.to_string()))?;
         let engine = Arc::clone(self.store.engine());
         let metrics = &self.store.metrics;
-        let durations = (metrics.state.wal_write.clone(), metrics.state.wal_fsync.clone());
         let style = move || engine.sync_style();
-        let syncs = SyncQueue::start(self.log.clone(), style, durations, Arc::clone(contact));
+        let syncs = SyncQueue::start(self.log.clone(), style, &metrics.state, Arc::clone(contact));
         let syncs = syncs.map_err(|source| MemberError::Start {
             what: "the Raft log's sync thread",
             source,
         })?;
         let log = LogStore::new(self.log.clone(), syncs, metrics.state.wal_bytes.clone());
         Raft::new(
-            identity.member,
+            ids.member,
             Arc::new(config),
             RaftNetwork {
-                cluster: identity.cluster,
-                id: identity.member,
+                cluster: ids.cluster,
+                id: ids.member,
                 peers: peers.clone(),
                 contact: Arc::clone(contact),
                 log: self.log.clone(),
@@ -487,7 +487,7 @@ impl Member {
         if identity.standing() != Standing::Founder {
             return Ok(false);
         }
-        let members: BTreeMap<u64, PeerNode> = identity.initial.iter().cloned().map(node_in).collect();
+        let members: BTreeMap<MemberId, PeerNode> = identity.initial.iter().cloned().map(node_in).collect();
         match raft.initialize(members).await {
             Ok(()) => Ok(true),
             // A log exists already, from another initial member or from an earlier start.
@@ -672,10 +672,10 @@ fn check_own_data(
         config.peer_advertise.clone()
     };
     urls.sort_unstable();
-    let me = identity.member;
+    let me = MemberId(identity.member);
     match member_list.other_at(&urls, me) {
         Some(id) if !urls.is_empty() => Err(MemberError::Config(format!(
-            "the data directory belongs to member {me:x}, but the peer URLs {urls:?} belong to member {id:x}"
+            "the data directory belongs to member {me}, but the peer URLs {urls:?} belong to member {id}"
         ))),
         _ => Ok(()),
     }

@@ -3,7 +3,7 @@
 
 use crate::applied_state;
 use crate::raft::{PeerNode, membership_in};
-use kvstore_core::{MemberAttributes, Read, ReadError, member_attributes};
+use kvstore_core::{MemberAttributes, MemberId, Read, ReadError, member_attributes};
 use proto::{etcdserverpb, raftpb};
 use std::collections::BTreeMap;
 
@@ -26,7 +26,7 @@ impl MemberInfo {
 /// All members by id.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct MemberList {
-    pub members: BTreeMap<u64, MemberInfo>,
+    pub members: BTreeMap<MemberId, MemberInfo>,
 }
 
 impl MemberList {
@@ -41,7 +41,7 @@ impl MemberList {
     }
 
     /// Combines `membership` with the attributes that the members have published.
-    pub fn new(membership: raftpb::Membership, mut published: BTreeMap<u64, MemberAttributes>) -> Self {
+    pub fn new(membership: raftpb::Membership, mut published: BTreeMap<MemberId, MemberAttributes>) -> Self {
         let membership = membership_in(membership);
         // In a joint configuration, use the new set of voters.
         let voters = membership.get_joint_config().last().cloned().unwrap_or_default();
@@ -59,7 +59,7 @@ impl MemberList {
     }
 
     /// The member with exactly these peer URLs, which are sorted.
-    pub fn find(&self, peer_urls: &[String]) -> Option<(u64, &MemberInfo)> {
+    pub fn find(&self, peer_urls: &[String]) -> Option<(MemberId, &MemberInfo)> {
         self.members
             .iter()
             .find(|(_, member)| member.node.peer_urls == peer_urls)
@@ -68,7 +68,7 @@ impl MemberList {
 
     /// The member other than `id` that has these sorted peer URLs. `None` if the list doesn't contain `id` yet, because
     /// the URLs may then still belong to the member that it replaces.
-    pub fn other_at(&self, peer_urls: &[String], id: u64) -> Option<u64> {
+    pub fn other_at(&self, peer_urls: &[String], id: MemberId) -> Option<MemberId> {
         let (other, _) = self.find(peer_urls)?;
         (other != id && self.members.contains_key(&id)).then_some(other)
     }
@@ -76,7 +76,7 @@ impl MemberList {
     /// The members as etcd's clients see them.
     pub fn listed(&self) -> Vec<etcdserverpb::Member> {
         let listed = self.members.iter().map(|(id, member)| etcdserverpb::Member {
-            id: *id,
+            id: id.0,
             name: member.attributes.name.clone(),
             peer_ur_ls: member.node.peer_urls.clone(),
             client_ur_ls: member.attributes.client_urls.clone(),
@@ -90,7 +90,7 @@ impl MemberList {
 mod tests {
     use super::{MemberInfo, MemberList};
     use crate::raft::PeerNode;
-    use kvstore_core::MemberAttributes;
+    use kvstore_core::{MemberAttributes, MemberId};
 
     fn member_list(members: &[(u64, &str)]) -> MemberList {
         let members = members.iter().map(|(id, url)| {
@@ -102,7 +102,7 @@ mod tests {
                 votes: true,
                 attributes: MemberAttributes::default(),
             };
-            (*id, member)
+            (MemberId(*id), member)
         });
         MemberList {
             members: members.collect(),
@@ -113,9 +113,9 @@ mod tests {
     fn a_member_is_foreign_where_another_has_its_place_and_it_has_one_too() {
         let (one, two) = (["http://one".to_owned()], ["http://two".to_owned()]);
         let known = member_list(&[(1, "http://one"), (2, "http://two")]);
-        assert_eq!(known.other_at(&one, 1), None);
-        assert_eq!(known.other_at(&two, 1), Some(2));
+        assert_eq!(known.other_at(&one, MemberId(1)), None);
+        assert_eq!(known.other_at(&two, MemberId(1)), Some(MemberId(2)));
         // It was admitted in place of member 2 and crashed before it applied that change.
-        assert_eq!(known.other_at(&two, 3), None);
+        assert_eq!(known.other_at(&two, MemberId(3)), None);
     }
 }

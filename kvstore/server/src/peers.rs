@@ -5,6 +5,7 @@ mod link;
 pub use link::{CallError, Link};
 
 use crate::config::MemberConfig;
+use kvstore_core::MemberId;
 use proto::raftpb::integrity_client::IntegrityClient;
 use proto::raftpb::leader_client::LeaderClient;
 use proto::raftpb::members_client::MembersClient;
@@ -67,7 +68,7 @@ impl PeerState {
 pub struct Peers {
     env: Env,
     tls: Option<ClientTls>,
-    known: Arc<Mutex<BTreeMap<u64, PeerState>>>,
+    known: Arc<Mutex<BTreeMap<MemberId, PeerState>>>,
 }
 
 impl Peers {
@@ -80,7 +81,7 @@ impl Peers {
     }
 
     /// Updates the address of a member. A connection to a previous address is dropped.
-    pub fn learn(&self, id: u64, urls: &[String]) {
+    pub fn learn(&self, id: MemberId, urls: &[String]) {
         let mut known = self.lock();
         let member = known.entry(id).or_default();
         if !urls.is_empty() && member.urls != urls {
@@ -92,7 +93,7 @@ impl Peers {
     }
 
     /// The shared connection to member `id` for `lane`. It connects at the first call.
-    pub fn link(&self, id: u64, lane: Lane) -> Link {
+    pub fn link(&self, id: MemberId, lane: Lane) -> Link {
         let mut known = self.lock();
         let member = known.entry(id).or_default();
         let address = member.address();
@@ -113,19 +114,19 @@ impl Peers {
     }
 
     /// The shared connection to ask a member for the hash of its data.
-    pub fn integrity(&self, id: u64, urls: &[String]) -> IntegrityClient<Channel> {
+    pub fn integrity(&self, id: MemberId, urls: &[String]) -> IntegrityClient<Channel> {
         IntegrityClient::new(self.channel(id, urls))
     }
 
     /// The shared connection for requests to the leader.
-    pub fn leader(&self, id: u64, urls: &[String]) -> LeaderClient<Channel> {
+    pub fn leader(&self, id: MemberId, urls: &[String]) -> LeaderClient<Channel> {
         LeaderClient::new(self.channel(id, urls))
             .max_decoding_message_size(MAX_PEER_MESSAGE)
             .max_encoding_message_size(MAX_PEER_MESSAGE)
     }
 
     /// The shared connection for membership requests.
-    pub fn membership(&self, id: u64, urls: &[String]) -> MembersClient<Channel> {
+    pub fn membership(&self, id: MemberId, urls: &[String]) -> MembersClient<Channel> {
         MembersClient::new(self.channel(id, urls))
     }
 
@@ -156,7 +157,7 @@ impl Peers {
     }
 
     /// Drops the connection for requests after a failure, because it may be stuck.
-    pub fn reconnect(&self, id: u64) {
+    pub fn reconnect(&self, id: MemberId) {
         if let Some(member) = self.lock().get_mut(&id) {
             member.lanes.remove(&Lane::Requests);
             member.try_next_url();
@@ -164,7 +165,7 @@ impl Peers {
     }
 
     /// Switches to the next URL of a member after `address` has failed.
-    fn failed(&self, id: u64, address: &str) {
+    fn failed(&self, id: MemberId, address: &str) {
         // Another task may have switched already.
         if let Some(member) = self
             .lock()
@@ -175,7 +176,7 @@ impl Peers {
         }
     }
 
-    fn responded(&self, id: u64, lane: Lane) {
+    fn responded(&self, id: MemberId, lane: Lane) {
         if let Some(open) = self
             .lock()
             .get_mut(&id)
@@ -187,7 +188,7 @@ impl Peers {
 
     /// Replaces a connection that has received no response during `silence`. After an outage, TCP may wait minutes
     /// before it retransmits. Calls that still use the old connection continue.
-    fn renew_if_silent(&self, id: u64, lane: Lane, silence: Duration) {
+    fn renew_if_silent(&self, id: MemberId, lane: Lane, silence: Duration) {
         if let Some(member) = self.lock().get_mut(&id)
             && member
                 .lanes
@@ -198,7 +199,7 @@ impl Peers {
         }
     }
 
-    fn channel(&self, id: u64, urls: &[String]) -> Channel {
+    fn channel(&self, id: MemberId, urls: &[String]) -> Channel {
         self.learn(id, urls);
         self.link(id, Lane::Requests).channel
     }
@@ -207,7 +208,7 @@ impl Peers {
         support::grpc_channel(&self.env, address, self.tls.clone())
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, PeerState>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<MemberId, PeerState>> {
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

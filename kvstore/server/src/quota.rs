@@ -9,7 +9,7 @@
 use crate::consensus::Consensus;
 use crate::status;
 use crate::store::Store;
-use kvstore_core::{ALARM_NOSPACE, Command, Rejection};
+use kvstore_core::{ALARM_NOSPACE, Command, MemberId, Rejection};
 use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::{AlarmMember, AlarmRequest};
 use std::sync::Arc;
@@ -153,7 +153,7 @@ impl Quota {
     async fn clear(&self, alarm: AlarmMember) {
         match self.propose(alarm, AlarmAction::Deactivate).await {
             Ok(()) => tracing::info!(
-                member = format!("{:x}", alarm.member_id),
+                member = %MemberId(alarm.member_id),
                 in_use = self.store.maintenance.in_use(),
                 quota = self.limit,
                 "the store is below its quota again"
@@ -165,7 +165,7 @@ impl Quota {
 
     fn alarm(&self) -> AlarmMember {
         AlarmMember {
-            member_id: self.consensus.id,
+            member_id: self.consensus.id.0,
             alarm: ALARM_NOSPACE,
         }
     }

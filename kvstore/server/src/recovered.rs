@@ -13,8 +13,8 @@ use crate::config::{DataDir, MemberConfig};
 use crate::identity::{load_identity, save_identity};
 use crate::store::{Committed, Store};
 use kvstore_core::{
-    Command, Meta, Overlay, ReadError, Rejection, alarms, member_attributes, recovered_at, remove_member,
-    skip_to_revision, stops_member, write_recovered_at,
+    ClusterId, Command, MemberId, Meta, Overlay, ReadError, Rejection, Revision, alarms, member_attributes,
+    recovered_at, remove_member, skip_to_revision, stops_member, write_recovered_at,
 };
 use kvstore_storage::{Engine, RaftLog, RocksEngine, StorageError};
 use prost::Message as _;
@@ -34,16 +34,16 @@ const PAGE: usize = 4 << 20;
 /// The ids of the new cluster and of the one that it replaces.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Succession {
-    pub cluster: u64,
-    pub replaced: u64,
+    pub cluster: ClusterId,
+    pub replaced: ClusterId,
 }
 
 /// The only member of the new cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Recovered {
-    pub cluster: u64,
-    pub member: u64,
-    pub revision: i64,
+    pub cluster: ClusterId,
+    pub member: MemberId,
+    pub revision: Revision,
     /// Whether the member had a CORRUPT alarm. The recovery clears all alarms.
     pub was_corrupt: bool,
 }
@@ -101,11 +101,11 @@ pub fn recover(
             env.random.u64().max(1)
         }
     };
-    let (cluster, member) = (id(former.cluster), id(former.member));
+    let (cluster, member) = (ClusterId(id(former.cluster)), MemberId(id(former.member)));
     let mut peer_urls = myself.peer_urls.clone();
     peer_urls.sort_unstable();
     let node = raftpb::Member {
-        id: member,
+        id: member.0,
         name: config.name.clone(),
         peer_urls,
         ..raftpb::Member::default()
@@ -113,14 +113,14 @@ pub fn recover(
 
     let view = engine.view();
     let mut state = Overlay::new(&*view);
-    let was_corrupt = stops_member(&alarms(&state)?, former.member);
-    let replaced = former.cluster;
+    let was_corrupt = stops_member(&alarms(&state)?, MemberId(former.member));
+    let replaced = ClusterId(former.cluster);
     amend(&mut state, stamp(Succession { cluster, replaced }))?;
     let floor = next_revision(Meta::read(&state)?.revision, env.clock.now().as_microsecond());
     if !env.sabotage.is(Bug::RevisionsReused) {
         skip_to_revision(&mut state, floor);
     }
-    let at = floor.max(recovered_at(&state)?.saturating_add(1));
+    let at = floor.0.max(recovered_at(&state)?.saturating_add(1));
     write_recovered_at(&mut state, at);
     if !keeps_identity {
         for (id, _) in member_attributes(&state)? {
@@ -139,7 +139,7 @@ pub fn recover(
     log.set_vote(raftpb::Vote {
         leader: Some(raftpb::LeaderId {
             term: start.term,
-            node: member,
+            node: member.0,
         }),
         committed: false,
     })?;
@@ -147,8 +147,8 @@ pub fn recover(
     let identity = Identity {
         incarnation: former.incarnation,
         standing: Standing::Founder.into(),
-        cluster,
-        member,
+        cluster: cluster.0,
+        member: member.0,
         initial: vec![node],
         ..Identity::default()
     };
@@ -163,11 +163,11 @@ pub fn recover(
 
 /// The revision at which a recovered store continues: the time in microseconds. No store writes a million revisions a second,
 /// so a cluster that has started at or below its clock stays below it.
-fn next_revision(revision: i64, now_microseconds: i64) -> i64 {
-    if now_microseconds > revision {
-        now_microseconds
+fn next_revision(revision: Revision, now_microseconds: i64) -> Revision {
+    if now_microseconds > revision.0 {
+        Revision(now_microseconds)
     } else {
-        revision.saturating_add(BLIND_STEP)
+        Revision(revision.0.saturating_add(BLIND_STEP))
     }
 }
 
@@ -264,8 +264,8 @@ mod tests {
     use super::{Recovered, RecoveryError, next_revision, recover};
     use crate::config::{ClusterPeer, DataDir, MemberConfig};
     use crate::identity::load_identity;
-    use crate::restored::{MemberIds, bootstrap_restored_cluster};
-    use kvstore_core::{Command, Meta, recovered_at};
+    use crate::restored::bootstrap_restored_cluster;
+    use kvstore_core::{Command, MemberIds, Meta, Revision, recovered_at};
     use kvstore_storage::{Engine, MemoryDisk, RaftLog};
     use prost::Message as _;
     use proto::etcdserverpb::PutRequest;
@@ -326,11 +326,11 @@ mod tests {
         let identity = load_identity(&*engine).unwrap().unwrap();
         assert_eq!(
             (identity.standing(), identity.cluster),
-            (Standing::Founder, new.cluster)
+            (Standing::Founder, new.cluster.0)
         );
         let meta = Meta::read(&*engine.view()).unwrap();
         assert_eq!((meta.revision, meta.compacted), (new.revision, new.revision));
-        assert_eq!(recovered_at(&*engine.view()).unwrap(), new.revision);
+        assert_eq!(recovered_at(&*engine.view()).unwrap(), new.revision.0);
     }
 
     #[test]
@@ -342,8 +342,8 @@ mod tests {
 
     #[test]
     fn the_revision_rises_even_if_the_clock_is_behind() {
-        assert_eq!(next_revision(500, 7_000_000), 7_000_000);
-        assert_eq!(next_revision(7_000_000, 500), 1_007_000_000);
+        assert_eq!(next_revision(Revision(500), 7_000_000), Revision(7_000_000));
+        assert_eq!(next_revision(Revision(7_000_000), 500), Revision(1_007_000_000));
     }
 
     #[test]

@@ -6,7 +6,7 @@
 use crate::applied_state;
 use crate::config::ClusterPeer;
 use crate::identity::{cluster_id, member_id, save_identity};
-use kvstore_core::{Overlay, ReadError};
+use kvstore_core::{MemberIds, Overlay, ReadError};
 use kvstore_storage::{Engine, RaftLog, StorageError};
 use proto::raftpb;
 use std::sync::Arc;
@@ -25,13 +25,6 @@ pub enum BootstrapError {
     Storage(#[from] StorageError),
     #[error(transparent)]
     Read(#[from] ReadError),
-}
-
-/// The cluster id and the member id of a restored member.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct MemberIds {
-    pub cluster: u64,
-    pub member: u64,
 }
 
 /// Makes `engine`, which holds a state but no log, the member `name` of a new cluster. All members in `initial` must be
@@ -59,7 +52,7 @@ pub fn bootstrap_restored_cluster(
             let mut peer_urls = peer.peer_urls.clone();
             peer_urls.sort_unstable();
             raftpb::Member {
-                id: member_id(cluster_token, peer),
+                id: member_id(cluster_token, peer).0,
                 name: peer.name.clone(),
                 peer_urls,
                 ..raftpb::Member::default()
@@ -73,10 +66,10 @@ pub fn bootstrap_restored_cluster(
     }
     let identity = raftpb::Identity {
         // The incarnation doesn't matter for a restored member, so its id is reused.
-        incarnation: member_ids.member,
+        incarnation: member_ids.member.0,
         standing: raftpb::Standing::Founder.into(),
-        cluster: member_ids.cluster,
-        member: member_ids.member,
+        cluster: member_ids.cluster.0,
+        member: member_ids.member.0,
         initial: members.clone(),
         ..raftpb::Identity::default()
     };
@@ -106,7 +99,7 @@ pub fn bootstrap_restored_cluster(
     log.set_vote(raftpb::Vote {
         leader: Some(raftpb::LeaderId {
             term: START.term,
-            node: member_ids.member,
+            node: member_ids.member.0,
         }),
         committed: false,
     })?;

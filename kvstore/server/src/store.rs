@@ -16,7 +16,9 @@ use crate::metrics::Metrics;
 use crate::received_state::ReceivedState;
 use crate::reply::Reply;
 use crate::watch::{Published, WatchHub};
-use kvstore_core::{Applied, Command, CompactionStep, Meta, Overlay, Response, event_bytes, write_added};
+use kvstore_core::{
+    Applied, Command, CompactionStep, LeaseId, Meta, Overlay, Response, Revision, event_bytes, write_added,
+};
 use kvstore_storage::{Engine, StateCache, StateView, StorageError};
 use proto::raftpb;
 use reads::LongReads;
@@ -150,7 +152,7 @@ impl Store {
             };
             let compacted = match command.compaction {
                 Some(_) => Meta::read(&state)?.compacted,
-                None => 0,
+                None => Revision::NONE,
             };
             let started = Instant::now();
             let Applied {
@@ -163,12 +165,14 @@ impl Store {
                 .state
                 .applied(&command, &reply, &events, started.elapsed());
             match &reply {
-                Ok(Response::LeaseGrant(granted)) => lease_changes.push((granted.id, Some(granted.ttl))),
+                Ok(Response::LeaseGrant(granted)) => {
+                    lease_changes.push((LeaseId(granted.id), Some(granted.ttl)))
+                }
                 Ok(Response::LeaseRevoke(_)) => {
-                    lease_changes.extend(command.lease_revoke.map(|revoked| (revoked.id, None)));
+                    lease_changes.extend(command.lease_revoke.map(|revoked| (LeaseId(revoked.id), None)));
                 }
                 Ok(Response::Compaction(_)) => {
-                    let at = command.compaction.map(|compaction| compaction.revision);
+                    let at = command.compaction.map(|compaction| Revision(compaction.revision));
                     compactions.extend(at.map(|at| (at, compacted)));
                 }
                 Ok(Response::Alarm(_)) => alarmed = true,

@@ -2,9 +2,9 @@
 
 use bytes::Bytes;
 use kvstore_core::{
-    Command, Crc, EncodedRange, Meta, Overlay, PageLimits, Read, Rejection, Response, Space, StoredBytes,
-    apply, check_txn, compaction_step, encoded_range, event_bytes, hash_kv, history_page, lease_keys, leases,
-    range, state_hash, write_added,
+    Command, Crc, EncodedRange, LeaseId, Meta, Overlay, PageLimits, Read, Rejection, Response, Revision,
+    Space, StoredBytes, apply, check_txn, compaction_step, encoded_range, event_bytes, hash_kv, history_page,
+    lease_keys, leases, range, state_hash, write_added,
 };
 use kvstore_storage::{Engine, MemoryDisk};
 use proptest::prelude::*;
@@ -129,7 +129,7 @@ impl Write {
 fn hashes(engine: &dyn Engine) -> (Option<Crc>, Option<u32>) {
     let view = engine.view();
     (
-        hash_kv(&*view, 0, &mut || true).expect("readable"),
+        hash_kv(&*view, Revision::NONE, &mut || true).expect("readable"),
         state_hash(&*view, &mut || true).expect("readable"),
     )
 }
@@ -488,11 +488,14 @@ impl World {
 
     fn check(&self) {
         let view = self.engine.view();
-        assert_eq!(Meta::read(&*view).expect("readable").revision, self.revision());
+        assert_eq!(
+            Meta::read(&*view).expect("readable").revision,
+            Revision(self.revision())
+        );
         for revision in 1..=self.revision() {
             self.check_ranges(revision);
             let hashes = [&self.engine, &self.uncleaned]
-                .map(|engine| hash_kv(&*engine.view(), revision, &mut || true));
+                .map(|engine| hash_kv(&*engine.view(), Revision(revision), &mut || true));
             assert_eq!(hashes[0], hashes[1], "what is still on disk must not matter");
             if revision >= self.compacted {
                 self.check_events(revision);
@@ -500,11 +503,11 @@ impl World {
         }
         let granted: Vec<i64> = self.leases.iter().copied().collect();
         let found = leases(&*view).expect("readable");
-        assert_eq!(found.iter().map(|lease| lease.id).collect::<Vec<_>>(), granted);
+        assert_eq!(found.iter().map(|lease| lease.id.0).collect::<Vec<_>>(), granted);
         for id in 0..4 {
             let attached = self.now().values().filter(|kv| kv.lease == id && id != 0);
             let attached: Vec<Bytes> = attached.map(|kv| kv.key.clone()).collect();
-            assert_eq!(lease_keys(&*view, id).expect("readable"), attached);
+            assert_eq!(lease_keys(&*view, LeaseId(id)).expect("readable"), attached);
         }
     }
 
@@ -560,7 +563,7 @@ impl World {
             let decoded = RangeResponse::decode(kvs.concat().as_slice()).expect("fields of an answer");
             assert_eq!(
                 (at, &decoded.kvs, more, count),
-                (self.revision(), &answer.kvs, answer.more, answer.count)
+                (Revision(self.revision()), &answer.kvs, answer.more, answer.count)
             );
             let counted = range(
                 &*view,
@@ -583,11 +586,17 @@ impl World {
         };
         let (mut events, mut next) = (Vec::new(), from);
         while next <= self.revision() {
-            let page =
-                history_page(&*view, &everything, (next, self.revision()), true, limits).expect("readable");
-            assert!(page.next_revision > next, "every page gets further");
+            let page = history_page(
+                &*view,
+                &everything,
+                Revision(next)..=Revision(self.revision()),
+                true,
+                limits,
+            )
+            .expect("readable");
+            assert!(page.next_revision > Revision(next), "every page gets further");
             events.extend(page.events);
-            next = page.next_revision;
+            next = page.next_revision.0;
         }
         let mut expected: Vec<Event> = self.events[from as usize - 1..].concat();
         for event in &mut expected {

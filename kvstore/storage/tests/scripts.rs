@@ -16,8 +16,9 @@
 
 use bytes::Bytes;
 use kvstore_core::{
-    Command, Error, KeyRange, Meta, Overlay, PageLimits, Rejection, Response, Space, apply, check_delete,
-    check_put, check_range, check_txn, compaction_step, hash_kv, history_page, lease_keys, leases, range,
+    Command, Error, KeyRange, LeaseId, Meta, Overlay, PageLimits, Rejection, Response, Revision, Space,
+    apply, check_delete, check_put, check_range, check_txn, compaction_step, hash_kv, history_page,
+    lease_keys, leases, range,
 };
 use kvstore_storage::{Engine, MemoryDisk};
 use proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
@@ -101,11 +102,11 @@ impl Stage {
                 ))
             }
             "attached" => {
-                let found = lease_keys(&*self.engine.view(), words.number(1)).unwrap();
+                let found = lease_keys(&*self.engine.view(), LeaseId(words.number(1))).unwrap();
                 Ok(lines(found.iter().map(|key| text(key))))
             }
             "disk" => Ok(self.disk()),
-            "hash" => hash_kv(&*self.engine.view(), 0, &mut || true).map(|crc| {
+            "hash" => hash_kv(&*self.engine.view(), Revision::NONE, &mut || true).map(|crc| {
                 let crc = crc.unwrap();
                 format!(
                     "hash {:08x} to {} compacted {}",
@@ -185,7 +186,7 @@ impl Stage {
         let view = self.engine.view();
         let meta = Meta::read(&*view).unwrap();
         let mut next = words.value("from").unwrap();
-        if next < meta.compacted {
+        if next < meta.compacted.0 {
             return Err(Rejection::Compacted.into());
         }
         let watched = KeyRange::new(words.key(1), words.end());
@@ -194,9 +195,15 @@ impl Stage {
             bytes: 1 << 20,
         };
         let mut out = Vec::new();
-        while next <= meta.revision {
-            let page =
-                history_page(&*view, &watched, (next, meta.revision), words.has("prev"), limits).unwrap();
+        while next <= meta.revision.0 {
+            let page = history_page(
+                &*view,
+                &watched,
+                Revision(next)..=meta.revision,
+                words.has("prev"),
+                limits,
+            )
+            .unwrap();
             for event in page.events {
                 let kind = if event.r#type == 0 { "PUT" } else { "DELETE" };
                 let before = event
@@ -204,7 +211,7 @@ impl Stage {
                     .map_or(String::new(), |kv| format!(" before: {}", show(&kv)));
                 out.push(format!("{kind} {}{before}", show(&event.kv.unwrap())));
             }
-            next = page.next_revision;
+            next = page.next_revision.0;
         }
         Ok(lines(out))
     }

@@ -3,6 +3,7 @@
 use super::content::{Content, content, fill, write};
 use super::stores::{Etcd, Ours, command, etcdctl, runtime, wait_ready};
 use kvstore_backup_cli::{history_hash, snapshot_status};
+use kvstore_core::Revision;
 use std::path::Path;
 
 /// Fills an etcd and saves it with its own tool and with ours. Returns its contents.
@@ -32,7 +33,7 @@ async fn backed_up(dir: &Path, whole: bool) -> Content {
 }
 
 fn oldest(file: &Path) -> i64 {
-    history_hash(file, 0).unwrap().compacted
+    history_hash(file, Revision::NONE).unwrap().compacted.0
 }
 
 #[test]
@@ -84,13 +85,13 @@ fn status_and_hash_are_those_that_etcd_gives() {
         let theirs: Vec<&str> = theirs.trim().split(", ").collect();
         assert_eq!(theirs[0], format!("{:x}", ours.hash));
         assert_eq!(theirs[1], ours.revision.to_string());
-        let hash = history_hash(Path::new(file), 0).unwrap();
+        let hash = history_hash(Path::new(file), Revision::NONE).unwrap();
         let theirs = etcdctl(&["--endpoints", &etcd.address, "endpoint", "hashkv", "-w", "json"]);
         assert!(
             theirs.contains(&format!("\"hash\":{},", hash.hash)),
             "{theirs}: {hash:?}"
         );
-        let earlier = history_hash(Path::new(file), 100).unwrap();
+        let earlier = history_hash(Path::new(file), Revision(100)).unwrap();
         let theirs = etcdctl(&[
             "--endpoints",
             &etcd.address,

@@ -3,6 +3,7 @@
 use super::content::{all, content, fill, revision, write};
 use super::stores::{Ours, alone, channel, command, runtime, wait_ready};
 use kvstore_backup_cli::{history_hash, snapshot_status};
+use kvstore_core::Revision;
 use kvstore_server::{ClusterPeer, DataDir, MemberConfig};
 use kvstore_storage::{RocksEngine, RocksOptions, UNFINISHED_RESTORE};
 use proto::etcdserverpb::maintenance_client::MaintenanceClient;
@@ -76,7 +77,7 @@ fn three_members_restore_one_backup_and_serve_it() {
         for member in &members {
             wait_ready(&member.address).await;
         }
-        let before = snapshot_status(Path::new(&file)).unwrap().revision;
+        let before = snapshot_status(Path::new(&file)).unwrap().revision.0;
         let contents = [
             content(&members[0].address, 2).await,
             content(&members[1].address, 2).await,
@@ -109,7 +110,7 @@ fn an_empty_folder_is_restored_into_and_stays_the_same_one() {
         assert!(data.join("lost+found").exists());
         let member = Ours::alone(&data);
         wait_ready(&member.address).await;
-        let before = snapshot_status(Path::new(&file)).unwrap().revision;
+        let before = snapshot_status(Path::new(&file)).unwrap().revision.0;
         assert_eq!(revision(&member.address).await, before);
         let refused = command(&args).await.unwrap_err();
         assert!(refused.contains("not empty"), "{refused}");
@@ -162,7 +163,7 @@ fn a_bumped_restore_never_shows_an_old_revision_again() {
     runtime().block_on(async {
         let dir = tempfile::tempdir().unwrap();
         let file = backup(dir.path()).await;
-        let before = snapshot_status(Path::new(&file)).unwrap().revision;
+        let before = snapshot_status(Path::new(&file)).unwrap().revision.0;
         let data = dir.path().join("bumped");
         let data = data.to_str().unwrap();
         let args = ["restore", &file, "--data-dir", data, "--bump-revision", "1000000"];
@@ -269,7 +270,7 @@ fn an_empty_folder_is_taken() {
         wait_ready(&member.address).await;
         assert_eq!(
             revision(&member.address).await,
-            snapshot_status(Path::new(&file)).unwrap().revision
+            snapshot_status(Path::new(&file)).unwrap().revision.0
         );
     });
 }
@@ -303,12 +304,15 @@ fn a_backup_under_writes_is_of_one_revision() {
             let restored = Ours::alone(&data);
             wait_ready(&restored.address).await;
             let (theirs, ours) = (
-                all(&member.address, status.revision).await,
+                all(&member.address, status.revision.0).await,
                 all(&restored.address, 0).await,
             );
-            assert_eq!(ours.header.unwrap().revision, status.revision);
+            assert_eq!(ours.header.unwrap().revision, status.revision.0);
             assert_eq!(ours.kvs, theirs.kvs, "the state of revision {}", status.revision);
-            assert_eq!(history_hash(&file, 0).unwrap().revision, status.revision);
+            assert_eq!(
+                history_hash(&file, Revision::NONE).unwrap().revision,
+                status.revision
+            );
         }
         writer.abort();
     });

@@ -3,6 +3,7 @@
 use super::content::{content, fill, write};
 use super::stores::{Etcd, Ours, alone, command, etcdctl, runtime, wait_ready};
 use kvstore_backup_cli::{history_hash, snapshot_status};
+use kvstore_core::Revision;
 
 #[test]
 fn etcd_restores_a_backup_of_ours_with_every_key_lease_and_revision() {
@@ -38,8 +39,8 @@ fn etcd_restores_a_backup_of_ours_with_every_key_lease_and_revision() {
             ]);
             let etcd = Etcd::start(&data);
             wait_ready(&etcd.address).await;
-            let hash = history_hash(&ours, 0).unwrap();
-            let oldest = if whole { 2 } else { hash.compacted };
+            let hash = history_hash(&ours, Revision::NONE).unwrap();
+            let oldest = if whole { 2 } else { hash.compacted.0 };
             let (mut ours, theirs) = (
                 content(&member.address, oldest).await,
                 content(&etcd.address, oldest).await,

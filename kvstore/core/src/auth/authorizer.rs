@@ -3,6 +3,7 @@
 use super::permissions::Permissions;
 use super::record::AuthState;
 use crate::command::Command;
+use crate::ids::LeaseId;
 use crate::key_range::KeyRange;
 use crate::lease;
 use crate::read::Read;
@@ -125,7 +126,7 @@ impl Authorizer {
     /// As [`Authorizer::read`], or when the store can't be read.
     pub fn put(&self, view: &dyn Read, request: &PutRequest) -> Result<(), Error> {
         self.write(&request.key, &Bytes::new())?;
-        self.lease_writes(view, request.lease)?;
+        self.lease_writes(view, LeaseId(request.lease))?;
         if request.prev_kv {
             self.read(&request.key, &Bytes::new())?;
         }
@@ -171,7 +172,7 @@ impl Authorizer {
     ///
     /// # Errors
     /// As [`Authorizer::read`], or when the store can't be read.
-    pub fn lease_writes(&self, view: &dyn Read, id: i64) -> Result<(), Error> {
+    pub fn lease_writes(&self, view: &dyn Read, id: LeaseId) -> Result<(), Error> {
         self.lease_keys(view, id, Self::write)
     }
 
@@ -179,17 +180,17 @@ impl Authorizer {
     ///
     /// # Errors
     /// As [`Authorizer::read`], or when the store can't be read.
-    pub fn lease_reads(&self, view: &dyn Read, id: i64) -> Result<(), Error> {
+    pub fn lease_reads(&self, view: &dyn Read, id: LeaseId) -> Result<(), Error> {
         self.lease_keys(view, id, Self::read)
     }
 
     fn lease_keys(
         &self,
         view: &dyn Read,
-        id: i64,
+        id: LeaseId,
         check: impl Fn(&Self, &Bytes, &Bytes) -> Result<(), Rejection>,
     ) -> Result<(), Error> {
-        if id == 0 || self.admin().is_ok() {
+        if id == LeaseId::NONE || self.admin().is_ok() {
             return Ok(());
         }
         for key in lease::lease_keys(view, id)? {
@@ -210,7 +211,7 @@ impl Authorizer {
         } else if let Some(request) = &command.delete_range {
             self.delete(request)?;
         } else if let Some(request) = &command.lease_revoke {
-            self.lease_writes(view, request.id)?;
+            self.lease_writes(view, LeaseId(request.id))?;
         } else if needs_admin(command) {
             self.admin()?;
         }

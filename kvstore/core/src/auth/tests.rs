@@ -4,6 +4,7 @@
 use super::{Identity, PermissionCache, auth_state};
 use crate::command::Command;
 use crate::gate::Gate;
+use crate::ids::LeaseId;
 use crate::overlay::Overlay;
 use crate::read::{Cursor, Read, ReadError, Space};
 use crate::rejection::Error;
@@ -266,7 +267,7 @@ fn tell(story: &str) {
                 outcome(match words[0] {
                     "see-user" => authorizer.read_user(words[1]).map_err(Error::from),
                     "see-role" => authorizer.read_role(words[1]).map_err(Error::from),
-                    _ => authorizer.lease_reads(&state, words[1].parse().unwrap()),
+                    _ => authorizer.lease_reads(&state, LeaseId(words[1].parse().unwrap())),
                 })
             }
             _ => {

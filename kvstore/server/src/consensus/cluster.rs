@@ -5,6 +5,7 @@ use crate::member_list::MemberList;
 use crate::raft::PeerNode;
 use crate::status;
 use futures::FutureExt as _;
+use kvstore_core::MemberId;
 use openraft::ChangeMembers;
 use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
 use proto::raftpb::members_client::MembersClient;
@@ -30,10 +31,10 @@ pub struct ClusterStatus {
     /// Whether a change of the voters has begun but isn't complete.
     pub is_joint: bool,
     pub is_committed: bool,
-    pub nodes: BTreeMap<u64, PeerNode>,
-    pub voters: Vec<u64>,
+    pub nodes: BTreeMap<MemberId, PeerNode>,
+    pub voters: Vec<MemberId>,
     /// The progress of the other members, if this member is the leader.
-    pub progress: BTreeMap<u64, Progress>,
+    pub progress: BTreeMap<MemberId, Progress>,
 }
 
 impl Consensus {
@@ -46,7 +47,7 @@ impl Consensus {
     }
 
     /// Whether member `id` was added as a learner and hasn't been promoted.
-    pub fn is_learner(&self, id: u64) -> bool {
+    pub fn is_learner(&self, id: MemberId) -> bool {
         self.with_metrics(|metrics| {
             let membership = metrics.membership_config.membership();
             membership.get_node(&id).is_some_and(|node| node.learner)
@@ -88,7 +89,7 @@ impl Consensus {
     }
 
     /// A client of the membership service of member `id`.
-    pub fn membership_client(&self, id: u64) -> MembersClient<Channel> {
+    pub fn membership_client(&self, id: MemberId) -> MembersClient<Channel> {
         let node = self.members().remove(&id).unwrap_or_default();
         self.peers.membership(id, &node.peer_urls)
     }
@@ -99,7 +100,7 @@ impl Consensus {
     /// # Errors
     /// `FAILED_PRECONDITION`: this member isn't the leader (any more). The next leader completes a change that has
     /// begun.
-    pub async fn change_members(&self, changes: ChangeMembers<u64, PeerNode>) -> Result<u64, Status> {
+    pub async fn change_members(&self, changes: ChangeMembers<MemberId, PeerNode>) -> Result<u64, Status> {
         loop {
             let change = self.raft.change_membership(changes.clone(), false);
             // Box the future, because it is large and would inflate the futures of all callers.

@@ -11,7 +11,7 @@ use crate::raft::{PeerNode, log_id_out};
 use crate::reply::{Reply, decode_reply};
 use crate::status;
 use bytes::Bytes;
-use kvstore_core::Command;
+use kvstore_core::{Command, MemberId};
 use openraft::async_runtime::WatchReceiver as _;
 use prost::Message as _;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -52,7 +52,7 @@ impl Consensus {
     /// The leader's error, or an error if the result can't be determined any more.
     pub(super) async fn propose_at(
         &self,
-        (id, node): (u64, &PeerNode),
+        (id, node): (MemberId, &PeerNode),
         proposal: &Forwarded<'_>,
     ) -> Result<Option<Reply>, Status> {
         let to = Target {

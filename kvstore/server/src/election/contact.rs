@@ -5,6 +5,7 @@ use super::pace::Pace;
 use super::quorum::Voters;
 use super::voter::{Candidate, LONGEST_PROMISE, LogEnd, Voter};
 use crate::config::MemberConfig;
+use kvstore_core::MemberId;
 use kvstore_storage::RaftLog;
 use proto::raftpb::LogId;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -19,7 +20,7 @@ const TIMEOUTS_TO_GIVE_UP: u32 = 4;
 
 /// Tracks when this member last heard from its leader or its followers, and decides on votes and timeouts.
 pub struct Contact {
-    id: u64,
+    id: MemberId,
     log: RaftLog,
     /// The interval of heartbeats.
     pub heartbeat: Duration,
@@ -60,7 +61,7 @@ impl Drop for Ballot<'_> {
 }
 
 impl Contact {
-    pub fn new(id: u64, config: &MemberConfig, log: RaftLog, sabotage: InjectedBug) -> Self {
+    pub fn new(id: MemberId, config: &MemberConfig, log: RaftLog, sabotage: InjectedBug) -> Self {
         let now = Instant::now();
         let vote = log.vote().filter(|_| !sabotage.is(Bug::VoteRightAfterAStart));
         // After a restart, wait out any forgotten promise. A leader of an earlier release assumes one of a whole
@@ -102,7 +103,7 @@ impl Contact {
 
 /// Measurements, and the timeouts that follow from them.
 impl Contact {
-    pub fn record_round_trip(&self, member: u64, took: Duration) {
+    pub fn record_round_trip(&self, member: MemberId, took: Duration) {
         self.lock().pace.record_round_trip(member, took);
     }
 
@@ -125,7 +126,7 @@ impl Contact {
     }
 
     /// Forgets the measurements of members that have left.
-    pub fn retain(&self, is_member: impl Fn(u64) -> bool) {
+    pub fn retain(&self, is_member: impl Fn(MemberId) -> bool) {
         self.lock().pace.retain(is_member);
     }
 
@@ -236,7 +237,7 @@ impl Contact {
 impl Contact {
     /// Records that `member` has accepted a request that was sent at `sent`, and has promised not to vote for
     /// `promise`.
-    pub fn responded(&self, term: u64, member: u64, sent: Instant, promise: Duration) {
+    pub fn responded(&self, term: u64, member: MemberId, sent: Instant, promise: Duration) {
         let now = Instant::now();
         if let Some(followers) = self.lock().followers_in(term, now) {
             followers.record(member, sent, promise, now);
@@ -250,7 +251,7 @@ impl Contact {
     }
 
     /// The time since the last response of `member`, if there was one.
-    pub fn silence_of(&self, term: u64, member: u64) -> Option<Duration> {
+    pub fn silence_of(&self, term: u64, member: MemberId) -> Option<Duration> {
         let now = Instant::now();
         self.lock().followers_in(term, now)?.silence_of(member, now)
     }

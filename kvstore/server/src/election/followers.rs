@@ -2,6 +2,7 @@
 
 use super::quorum::Voters;
 use super::samples::Peak;
+use kvstore_core::MemberId;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -15,7 +16,7 @@ pub struct Followers {
     pub term: u64,
     /// When the first responses are due.
     due: Instant,
-    known: BTreeMap<u64, Follower>,
+    known: BTreeMap<MemberId, Follower>,
 }
 
 #[derive(Debug)]
@@ -38,7 +39,7 @@ impl Followers {
     }
 
     /// Records that `member` has accepted a request that was sent at `sent`.
-    pub fn record(&mut self, member: u64, sent: Instant, promise: Duration, now: Instant) {
+    pub fn record(&mut self, member: MemberId, sent: Instant, promise: Duration, now: Instant) {
         let follower = self.known.entry(member).or_insert_with(|| Follower {
             responded: now,
             response_times: Peak::default(),
@@ -55,13 +56,13 @@ impl Followers {
     }
 
     /// The time since the last response of `member`, if there was one.
-    pub fn silence_of(&self, member: u64, now: Instant) -> Option<Duration> {
+    pub fn silence_of(&self, member: MemberId, now: Instant) -> Option<Duration> {
         Some(now - self.known.get(&member)?.responded)
     }
 
     /// How long the responses of a quorum have been overdue. A follower with a slow disk responds in bursts, so each is
     /// allowed its recent response time.
-    pub fn overdue(&self, leader: u64, voters: Voters<'_>, now: Instant) -> Duration {
+    pub fn overdue(&self, leader: MemberId, voters: Voters<'_>, now: Instant) -> Duration {
         let due = voters.reached(|id| match self.known.get(&id) {
             _ if id == leader => now,
             Some(follower) => follower.responded + follower.response_times.get(now),
@@ -72,7 +73,7 @@ impl Followers {
 
     /// Whether no other leader had been elected at the time `asked`, provided that `leader` hadn't voted for one. A
     /// follower counts if it has accepted a later request (ReadIndex), or is still bound by its promise (the lease).
-    pub fn confirms(&self, leader: u64, voters: Voters<'_>, asked: Instant, now: Instant) -> bool {
+    pub fn confirms(&self, leader: MemberId, voters: Voters<'_>, asked: Instant, now: Instant) -> bool {
         // A leader that is being removed can't use its lease, because a sole remaining voter could elect itself.
         let stays = voters.0.iter().all(|set| set.contains(&leader));
         let confirms = |follower: &Follower| follower.accepted >= asked || stays && now < follower.promised;
@@ -83,6 +84,7 @@ impl Followers {
 #[cfg(test)]
 mod tests {
     use super::{Followers, Voters};
+    use kvstore_core::MemberId;
     use std::collections::BTreeSet;
     use std::time::Duration;
     use tokio::time::Instant;
@@ -93,36 +95,46 @@ mod tests {
 
     #[test]
     fn the_lease_ends_with_the_shortest_promise_of_a_quorum_counted_from_the_request() {
-        let (start, sets) = (Instant::now(), [BTreeSet::from([1, 2, 3, 4, 5])]);
+        let (start, sets) = (Instant::now(), [BTreeSet::from([1, 2, 3, 4, 5].map(MemberId))]);
         let mut followers = Followers::new(1, start);
-        let holds =
-            |followers: &Followers, at| followers.confirms(1, Voters(&sets), start + ms(at), start + ms(at));
-        followers.record(2, start, ms(720), start + ms(100));
+        let holds = |followers: &Followers, at| {
+            followers.confirms(MemberId(1), Voters(&sets), start + ms(at), start + ms(at))
+        };
+        followers.record(MemberId(2), start, ms(720), start + ms(100));
         // A follower of an earlier release states no promise.
-        followers.record(3, start, ms(0), start + ms(100));
+        followers.record(MemberId(3), start, ms(0), start + ms(100));
         assert!(!holds(&followers, 100));
-        followers.record(4, start, ms(400), start + ms(200));
+        followers.record(MemberId(4), start, ms(400), start + ms(200));
         assert!(holds(&followers, 299));
         assert!(!holds(&followers, 300));
     }
 
     #[test]
     fn a_response_confirms_only_reads_that_began_before_its_request() {
-        let (start, sets) = (Instant::now(), [BTreeSet::from([1, 2, 3])]);
+        let (start, sets) = (Instant::now(), [BTreeSet::from([1, 2, 3].map(MemberId))]);
         let (mut followers, now) = (Followers::new(1, start), start + ms(900));
-        followers.record(2, start + ms(10), ms(250), now);
-        assert!(followers.confirms(1, Voters(&sets), start + ms(10), now));
-        assert!(!followers.confirms(1, Voters(&sets), start + ms(11), now));
+        followers.record(MemberId(2), start + ms(10), ms(250), now);
+        assert!(followers.confirms(MemberId(1), Voters(&sets), start + ms(10), now));
+        assert!(!followers.confirms(MemberId(1), Voters(&sets), start + ms(11), now));
     }
 
     #[test]
     fn a_slow_follower_is_overdue_later_than_a_fast_one() {
-        let (start, sets) = (Instant::now(), [BTreeSet::from([1, 2, 3])]);
+        let (start, sets) = (Instant::now(), [BTreeSet::from([1, 2, 3].map(MemberId))]);
         let mut followers = Followers::new(1, start + ms(50));
-        assert_eq!(followers.overdue(1, Voters(&sets), start + ms(80)), ms(30));
-        followers.record(2, start + ms(399), ms(0), start + ms(400));
-        assert_eq!(followers.overdue(1, Voters(&sets), start + ms(900)), ms(499));
-        followers.record(3, start, ms(0), start + ms(400));
-        assert_eq!(followers.overdue(1, Voters(&sets), start + ms(900)), ms(100));
+        assert_eq!(
+            followers.overdue(MemberId(1), Voters(&sets), start + ms(80)),
+            ms(30)
+        );
+        followers.record(MemberId(2), start + ms(399), ms(0), start + ms(400));
+        assert_eq!(
+            followers.overdue(MemberId(1), Voters(&sets), start + ms(900)),
+            ms(499)
+        );
+        followers.record(MemberId(3), start, ms(0), start + ms(400));
+        assert_eq!(
+            followers.overdue(MemberId(1), Voters(&sets), start + ms(900)),
+            ms(100)
+        );
     }
 }

@@ -1,6 +1,7 @@
 //! Derives timeouts from measured round trips, syncs and delays of heartbeats.
 
 use super::samples::{Peak, Recent};
+use kvstore_core::MemberId;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -16,7 +17,7 @@ const LONGEST_SAMPLE: Duration = Duration::from_secs(3);
 pub struct Pace {
     /// The shortest election timeout.
     floor: Duration,
-    round_trips: BTreeMap<u64, Recent>,
+    round_trips: BTreeMap<MemberId, Recent>,
     syncs: Recent,
     gaps: Peak,
 }
@@ -31,7 +32,7 @@ impl Pace {
         }
     }
 
-    pub fn record_round_trip(&mut self, member: u64, took: Duration) {
+    pub fn record_round_trip(&mut self, member: MemberId, took: Duration) {
         self.round_trips
             .entry(member)
             .or_default()
@@ -51,7 +52,7 @@ impl Pace {
     }
 
     /// Forgets members that have left.
-    pub fn retain(&mut self, is_member: impl Fn(u64) -> bool) {
+    pub fn retain(&mut self, is_member: impl Fn(MemberId) -> bool) {
         self.round_trips.retain(|id, _| is_member(*id));
     }
 
@@ -91,6 +92,7 @@ impl Pace {
 #[cfg(test)]
 mod tests {
     use super::Pace;
+    use kvstore_core::MemberId;
     use std::time::Duration;
     use tokio::time::Instant;
 
@@ -101,12 +103,12 @@ mod tests {
     #[test]
     fn distance_lengthens_the_timeout_and_one_slow_probe_does_not() {
         let (mut pace, now) = (Pace::new(ms(250)), Instant::now());
-        pace.record_round_trip(1, ms(0));
-        pace.record_round_trip(1, ms(900));
+        pace.record_round_trip(MemberId(1), ms(0));
+        pace.record_round_trip(MemberId(1), ms(900));
         assert_eq!(pace.timeout(now), ms(250));
-        pace.record_round_trip(2, ms(300));
+        pace.record_round_trip(MemberId(2), ms(300));
         assert_eq!(pace.timeout(now), ms(550));
-        pace.retain(|id| id == 1);
+        pace.retain(|id| id == MemberId(1));
         assert_eq!(pace.timeout(now), ms(250));
     }
 
@@ -132,7 +134,7 @@ mod tests {
     #[test]
     fn a_configured_timeout_is_the_shortest() {
         let (mut pace, now) = (Pace::new(ms(3000)), Instant::now());
-        pace.record_round_trip(1, ms(300));
+        pace.record_round_trip(MemberId(1), ms(300));
         assert_eq!(pace.timeout(now), ms(3000));
         assert_eq!(Pace::new(ms(100)).timeout(now), ms(100));
     }

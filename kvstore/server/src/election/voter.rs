@@ -3,6 +3,7 @@
 //! Promises and [`Voter::lacks_committed`] are needed for safety. Everything else only avoids split votes, which cost
 //! seconds between regions: members that lose their leader at the same moment agree on one candidate in the pre-vote.
 
+use kvstore_core::MemberId;
 use proto::raftpb::LogId;
 use std::cmp::Reverse;
 use std::time::Duration;
@@ -32,11 +33,11 @@ impl From<LogId> for LogEnd {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Candidate {
     log: Option<LogEnd>,
-    id: Reverse<u64>,
+    id: Reverse<MemberId>,
 }
 
 impl Candidate {
-    pub fn new(id: u64, log: Option<LogId>) -> Self {
+    pub fn new(id: MemberId, log: Option<LogId>) -> Self {
         Self {
             log: log.map(LogEnd::from),
             id: Reverse(id),

@@ -5,13 +5,14 @@ use crate::election::{Contact, Voters};
 use crate::peers::{Lane, Peers};
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
+use kvstore_core::{ClusterId, MemberId};
 use proto::raftpb::{LeaderId, Receiver, Vote, VoteRequest};
 use std::collections::BTreeSet;
 use tokio::time::Instant;
 
 pub struct Campaign<'a> {
-    pub cluster: u64,
-    pub id: u64,
+    pub cluster: ClusterId,
+    pub id: MemberId,
     /// This member's current term.
     pub term: u64,
     pub voters: Voters<'a>,
@@ -23,7 +24,7 @@ impl Campaign<'_> {
     /// Whether a quorum agrees. Gives up when this member hears of a leader or a better candidate, or when the first
     /// responses have become too old to rely on.
     pub async fn pre_vote(&self) -> bool {
-        let others: BTreeSet<u64> = self.voters.0.iter().flatten().copied().collect();
+        let others: BTreeSet<MemberId> = self.voters.0.iter().flatten().copied().collect();
         let others = others.into_iter().filter(|id| *id != self.id);
         let mut asking: FuturesUnordered<_> = others.map(|id| self.persuade(id)).collect();
         let mut agreeing = BTreeSet::from([self.id]);
@@ -43,22 +44,22 @@ impl Campaign<'_> {
 
     /// Asks `member` for a pre-vote until it is granted, and returns the member's id. Retries are needed because its
     /// promise to the last leader may end a little later than this member's.
-    async fn persuade(&self, member: u64) -> u64 {
+    async fn persuade(&self, member: MemberId) -> MemberId {
         let mut term = self.term;
         loop {
             let request = VoteRequest {
                 vote: Some(Vote {
                     leader: Some(LeaderId {
                         term: term.saturating_add(1),
-                        node: self.id,
+                        node: self.id.0,
                     }),
                     committed: false,
                 }),
                 last_log: self.contact.last_log(),
                 leadership_transfer: false,
                 to: Some(Receiver {
-                    cluster: self.cluster,
-                    member,
+                    cluster: self.cluster.0,
+                    member: member.0,
                 }),
             };
             let link = self.peers.link(member, Lane::Control);

@@ -4,7 +4,7 @@ use super::{plain, respond};
 use crate::metrics::Snapshot;
 use crate::services::{self, ETCD_VERSION, STORAGE_VERSION, Shared};
 use http::{Response, StatusCode};
-use kvstore_core::{Meta, ReadError, alarms, range};
+use kvstore_core::{MemberId, Meta, ReadError, alarms, range};
 use proto::etcdserverpb::RangeRequest;
 use serde_json::json;
 use tonic::body::Body;
@@ -36,10 +36,10 @@ pub fn variables(shared: &Shared) -> Response<Body> {
         (false, None) => "StateCandidate",
     };
     let status = json!({
-        "id": format!("{:x}", shared.consensus.id),
+        "id": shared.consensus.id.to_string(),
         "term": view.term,
         "commit": view.committed_index,
-        "lead": format!("{:x}", leader.unwrap_or(0)),
+        "lead": leader.unwrap_or_default().to_string(),
         "raftState": state,
         "applied": shared.store.applied.get(),
     });
@@ -99,7 +99,7 @@ fn snapshot(shared: &Shared) -> Result<Snapshot, ReadError> {
         descriptors: descriptors(),
         alarms: raised
             .iter()
-            .map(|alarm| (alarm.member_id, alarm.alarm().as_str_name()))
+            .map(|alarm| (MemberId(alarm.member_id), alarm.alarm().as_str_name()))
             .collect(),
         members: consensus.members().into_keys().collect(),
         peers: consensus.peers_heard(),

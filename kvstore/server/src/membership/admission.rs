@@ -5,30 +5,30 @@
 //! no decision relies on the lost data.
 
 use crate::member_list::MemberList;
-use kvstore_core::Rejection;
+use kvstore_core::{MemberId, Rejection};
 use proto::raftpb::AdmitRequest;
 
 /// The leader's decision on a request for admission.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verdict {
     /// The member was admitted before but hasn't received the response. Contains its id.
-    AlreadyAdmitted(u64),
+    AlreadyAdmitted(MemberId),
     /// The member starts for the first time. Record the incarnation of its data directory.
-    First(u64),
+    First(MemberId),
     /// The member's previous directory is lost. Replace the member.
-    Replace(u64),
+    Replace(MemberId),
     /// A member with these peer URLs is still running. Reject the request for now.
-    Alive(u64),
+    Alive(MemberId),
 }
 
 /// What the leader knows about the members, in addition to the member list.
 #[derive(Clone, Copy)]
 pub struct JoinContext<'a> {
-    pub leader: u64,
+    pub leader: MemberId,
     /// Whether a member has ever responded to this leader.
-    pub met: &'a dyn Fn(u64) -> bool,
+    pub met: &'a dyn Fn(MemberId) -> bool,
     /// Whether a member is responding now.
-    pub alive: &'a dyn Fn(u64) -> bool,
+    pub alive: &'a dyn Fn(MemberId) -> bool,
 }
 
 /// Decides on a request for admission. Its peer URLs must be sorted.
@@ -74,8 +74,8 @@ mod tests {
         };
         MemberList {
             members: [
-                (1, member("http://a:1", 0, "a")),
-                (2, member("http://b:1", incarnation, name)),
+                (MemberId(1), member("http://a:1", 0, "a")),
+                (MemberId(2), member("http://b:1", incarnation, name)),
             ]
             .into(),
         }
@@ -83,7 +83,7 @@ mod tests {
 
     fn decided(member_list: &MemberList, met: bool, alive: bool, url: &str) -> Result<Verdict, Rejection> {
         let context = JoinContext {
-            leader: 1,
+            leader: MemberId(1),
             met: &|_| met,
             alive: &|_| alive,
         };
@@ -99,7 +99,7 @@ mod tests {
     fn the_first_folder_of_a_member_is_noted() {
         assert_eq!(
             decided(&member_list(0, ""), false, false, "http://b:1"),
-            Ok(Verdict::First(2))
+            Ok(Verdict::First(MemberId(2)))
         );
     }
 
@@ -107,15 +107,15 @@ mod tests {
     fn a_member_that_took_part_is_replaced() {
         assert_eq!(
             decided(&member_list(0, "b"), false, false, "http://b:1"),
-            Ok(Verdict::Replace(2))
+            Ok(Verdict::Replace(MemberId(2)))
         );
         assert_eq!(
             decided(&member_list(0, ""), true, false, "http://b:1"),
-            Ok(Verdict::Replace(2))
+            Ok(Verdict::Replace(MemberId(2)))
         );
         assert_eq!(
             decided(&member_list(4, ""), false, false, "http://b:1"),
-            Ok(Verdict::Replace(2))
+            Ok(Verdict::Replace(MemberId(2)))
         );
     }
 
@@ -123,7 +123,7 @@ mod tests {
     fn asking_twice_changes_nothing() {
         assert_eq!(
             decided(&member_list(5, "b"), true, true, "http://b:1"),
-            Ok(Verdict::AlreadyAdmitted(2))
+            Ok(Verdict::AlreadyAdmitted(MemberId(2)))
         );
     }
 
@@ -131,11 +131,11 @@ mod tests {
     fn a_living_member_is_not_replaced() {
         assert_eq!(
             decided(&member_list(0, "b"), true, true, "http://b:1"),
-            Ok(Verdict::Alive(2))
+            Ok(Verdict::Alive(MemberId(2)))
         );
         assert_eq!(
             decided(&member_list(0, "b"), false, false, "http://a:1"),
-            Ok(Verdict::Alive(1))
+            Ok(Verdict::Alive(MemberId(1)))
         );
     }
 

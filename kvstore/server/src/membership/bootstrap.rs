@@ -13,13 +13,14 @@
 //!
 //! A member that isn't running may be about to start, or may return with the cluster's data, so the others wait for it.
 
+use kvstore_core::{ClusterId, MemberId};
 use proto::raftpb::{DescribeResponse, Founder, Standing};
 
 /// A member with an empty data directory, which may bootstrap a cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BootstrapCandidate {
-    pub cluster: u64,
-    pub member: u64,
+    pub cluster: ClusterId,
+    pub member: MemberId,
     pub incarnation: u64,
     /// The number of members in the initial cluster, including this one.
     pub size: usize,
@@ -32,7 +33,7 @@ pub struct BootstrapCandidate {
 pub struct Others {
     pub responses: Vec<DescribeResponse>,
     /// The ids of the members that may be alive but didn't respond.
-    pub silent: Vec<u64>,
+    pub silent: Vec<MemberId>,
 }
 
 /// What a member with an empty data directory does next.
@@ -53,13 +54,13 @@ pub enum Step {
 /// Decides whether to bootstrap, to ask for admission or to wait.
 pub fn next_step(candidate: &BootstrapCandidate, others: &Others) -> Step {
     let me = Founder {
-        member: candidate.member,
+        member: candidate.member.0,
         incarnation: candidate.incarnation,
     };
     let responses = &others.responses;
     let is_fresh = |response: &&DescribeResponse| response.standing() == Standing::Fresh;
     let has_seen_me = |response: &&DescribeResponse| {
-        response.cluster == candidate.cluster
+        ClusterId(response.cluster) == candidate.cluster
             && response.standing() == Standing::Founder
             && response.founders.contains(&me)
     };
@@ -71,7 +72,7 @@ pub fn next_step(candidate: &BootstrapCandidate, others: &Others) -> Step {
     }
     let ready = responses
         .iter()
-        .filter(|response| response.cluster == candidate.cluster);
+        .filter(|response| ClusterId(response.cluster) == candidate.cluster);
     let ready: Vec<Founder> = ready
         .map(|response| Founder {
             member: response.member,
@@ -83,8 +84,8 @@ pub fn next_step(candidate: &BootstrapCandidate, others: &Others) -> Step {
     }
     // A member that was empty when this cluster was bootstrapped can't belong to another one.
     let founders = responses.iter().filter(has_seen_me);
-    let seen: Vec<u64> = founders
-        .flat_map(|response| response.founders.iter().map(|founder| founder.member))
+    let seen: Vec<MemberId> = founders
+        .flat_map(|response| response.founders.iter().map(|founder| MemberId(founder.member)))
         .collect();
     if others.silent.iter().any(|id| !seen.contains(id)) {
         return Step::WaitForSilent;
@@ -103,8 +104,8 @@ mod tests {
     use super::*;
 
     const THREE: BootstrapCandidate = BootstrapCandidate {
-        cluster: 7,
-        member: 1,
+        cluster: ClusterId(7),
+        member: MemberId(1),
         incarnation: 11,
         size: 3,
         wait_over: true,
@@ -173,7 +174,7 @@ mod tests {
         let fresh = response(2, Standing::Fresh, &[]);
         let silent = |responses: Vec<DescribeResponse>| Others {
             responses,
-            silent: vec![3],
+            silent: vec![MemberId(3)],
         };
         assert_eq!(next_step(&THREE, &silent(vec![fresh])), Step::WaitForSilent);
         // A silent member doesn't matter if it was empty when the cluster was bootstrapped.

@@ -1,6 +1,7 @@
 //! A requested change to the membership.
 
 use crate::raft::{PeerNode, node_in, node_out};
+use kvstore_core::MemberId;
 use proto::raftpb::{ChangeRequest, change_request};
 
 /// A change requested by a client.
@@ -8,19 +9,19 @@ use proto::raftpb::{ChangeRequest, change_request};
 pub enum Change {
     /// The id is chosen by the member that received the request, so that a retry doesn't add a second member.
     Add {
-        id: u64,
+        id: MemberId,
         peer_urls: Vec<String>,
         learner: bool,
     },
     Remove {
-        id: u64,
+        id: MemberId,
     },
     Update {
-        id: u64,
+        id: MemberId,
         peer_urls: Vec<String>,
     },
     Promote {
-        id: u64,
+        id: MemberId,
     },
 }
 
@@ -39,11 +40,11 @@ impl Change {
                     peer_urls,
                     learner,
                 } => change_request::Change::Add(node_out(*id, &node(peer_urls, *learner))),
-                Self::Remove { id } => change_request::Change::Remove(*id),
+                Self::Remove { id } => change_request::Change::Remove(id.0),
                 Self::Update { id, peer_urls } => {
                     change_request::Change::Update(node_out(*id, &node(peer_urls, false)))
                 }
-                Self::Promote { id } => change_request::Change::Promote(*id),
+                Self::Promote { id } => change_request::Change::Promote(id.0),
             }),
             repeated,
         }
@@ -60,7 +61,7 @@ impl Change {
                     learner: node.learner,
                 }
             }
-            change_request::Change::Remove(id) => Self::Remove { id },
+            change_request::Change::Remove(id) => Self::Remove { id: MemberId(id) },
             change_request::Change::Update(member) => {
                 let (id, node) = node_in(member);
                 Self::Update {
@@ -68,7 +69,7 @@ impl Change {
                     peer_urls: node.peer_urls,
                 }
             }
-            change_request::Change::Promote(id) => Self::Promote { id },
+            change_request::Change::Promote(id) => Self::Promote { id: MemberId(id) },
         })
     }
 }

@@ -9,7 +9,7 @@ use crate::member_list::{MemberInfo, MemberList};
 use crate::raft::PeerNode;
 use crate::status;
 use futures::FutureExt as _;
-use kvstore_core::{Rejection, is_removed_member};
+use kvstore_core::{MemberId, Rejection, is_removed_member};
 use openraft::ChangeMembers;
 use proto::raftpb::AdmitRequest;
 use std::collections::{BTreeMap, BTreeSet};
@@ -78,9 +78,9 @@ impl Changes {
     }
 
     /// A random id for a new member.
-    pub fn new_id(&self) -> u64 {
+    pub fn new_id(&self) -> MemberId {
         // Clear the top bit, so that the id is also positive as a signed number.
-        (self.random.u64() >> 1).max(1)
+        MemberId((self.random.u64() >> 1).max(1))
     }
 
     /// Sends a change to the leader, and waits until this member has applied it.
@@ -140,6 +140,7 @@ impl Changes {
     ///
     /// # Errors
     /// `FAILED_PRECONDITION` if this member isn't the leader.
+
     pub async fn execute(&self, change: &Change, repeated: bool) -> Changed<u64> {
         let _one = self.one_at_a_time.lock().await;
         // Wait for a read index, so that the member list includes all changes of earlier leaders.
@@ -177,10 +178,10 @@ impl Changes {
         change: &Change,
         repeated: bool,
         member_list: &MemberList,
-    ) -> Changed<Option<ChangeMembers<u64, PeerNode>>> {
+    ) -> Changed<Option<ChangeMembers<MemberId, PeerNode>>> {
         let cluster = self.consensus.cluster_status();
         let members = &member_list.members;
-        let taken = |urls: &[String], but: u64| {
+        let taken = |urls: &[String], but: MemberId| {
             let others = members.iter().filter(|(id, _)| **id != but);
             let mut theirs = others.flat_map(|(_, member)| &member.node.peer_urls);
             theirs.any(|url| urls.contains(url))
@@ -208,7 +209,7 @@ impl Changes {
                 {
                     return rejected(rejection);
                 }
-                if taken(peer_urls, 0) {
+                if taken(peer_urls, MemberId::NONE) {
                     return rejected(Rejection::PeerUrlExists);
                 }
                 let learners = members.values().filter(|member| member.node.learner).count();
@@ -298,7 +299,8 @@ impl Changes {
     ///
     /// # Errors
     /// `FAILED_PRECONDITION` if this member isn't the leader; `Unavailable` if the request should be retried later.
-    pub async fn admit(&self, request: &AdmitRequest) -> Changed<u64> {
+
+    pub async fn admit(&self, request: &AdmitRequest) -> Changed<MemberId> {
         let _one = self.one_at_a_time.lock().await;
         self.consensus.read_index_as_leader().await?;
         let member_list = self.consensus.member_list()?;
@@ -317,7 +319,7 @@ impl Changes {
             Ok(verdict) => verdict,
             Err(rejection) => return Ok(Err(rejection)),
         };
-        let node = |id: u64| PeerNode {
+        let node = |id: MemberId| PeerNode {
             name: request.name.clone(),
             peer_urls: request.peer_urls.clone(),
             learner: member_list
@@ -328,11 +330,11 @@ impl Changes {
         };
         match verdict {
             Verdict::AlreadyAdmitted(id) => Ok(Ok(id)),
-            Verdict::Alive(id) => Err(Status::unavailable(format!("member {id:x} is alive"))),
+            Verdict::Alive(id) => Err(Status::unavailable(format!("member {id} is alive"))),
             Verdict::First(id) => {
                 let noted = ChangeMembers::SetNodes([(id, node(id))].into());
                 self.consensus.change_members(noted).await?;
-                tracing::info!(id = format!("{id:x}"), "admitted a new member");
+                tracing::info!(%id, "admitted a new member");
                 Ok(Ok(id))
             }
             Verdict::Replace(old) => {
@@ -343,8 +345,8 @@ impl Changes {
                 ]);
                 self.consensus.change_members(replaced).await?;
                 tracing::warn!(
-                    old = format!("{old:x}"),
-                    new = format!("{id:x}"),
+                    %old,
+                    new = %id,
                     "replacing a member that lost its data directory"
                 );
                 Ok(Ok(id))
@@ -368,7 +370,7 @@ impl Changes {
             }
             return Ok(true);
         }
-        let waiting: Vec<u64> = waiting(&cluster.nodes, &cluster.voters);
+        let waiting: Vec<MemberId> = waiting(&cluster.nodes, &cluster.voters);
         for id in &waiting {
             if has_caught_up(&cluster, *id) {
                 self.give_vote(*id).await?;
@@ -377,17 +379,17 @@ impl Changes {
         Ok(!waiting.is_empty())
     }
 
-    async fn give_vote(&self, id: u64) -> Result<u64, Status> {
+    async fn give_vote(&self, id: MemberId) -> Result<u64, Status> {
         let index = self
             .consensus
             .change_members(ChangeMembers::AddVoterIds([id].into()))
             .await?;
-        tracing::info!(id = format!("{id:x}"), "learner promoted to voter");
+        tracing::info!(%id, "learner promoted to voter");
         Ok(index)
     }
 
     /// Makes a promoted member a voter if it catches up soon. Otherwise, the reconciler does that later.
-    async fn give_vote_soon(&self, id: u64, promoted: u64) -> Result<u64, Status> {
+    async fn give_vote_soon(&self, id: MemberId, promoted: u64) -> Result<u64, Status> {
         let level = async {
             while !has_caught_up(&self.consensus.cluster_status(), id) {
                 tokio::time::sleep(RETRY).await;
@@ -417,7 +419,7 @@ impl Changes {
     /// The current and pending voters, with their health.
     fn voters(&self, member_list: &MemberList, cluster: &ClusterStatus) -> Vec<Voter> {
         self.observe();
-        let voter = |(id, member): (&u64, &MemberInfo)| {
+        let voter = |(id, member): (&MemberId, &MemberInfo)| {
             let myself = *id == self.consensus.id;
             let active = myself || cluster.progress.get(id).copied().is_some_and(is_active);
             Voter {
@@ -434,7 +436,7 @@ impl Changes {
             .collect()
     }
 
-    fn is_removed(&self, id: u64) -> Result<bool, Status> {
+    fn is_removed(&self, id: MemberId) -> Result<bool, Status> {
         is_removed_member(&*self.consensus.store().view(), id).map_err(|error| status::unreadable(&error))
     }
 }
@@ -448,7 +450,7 @@ fn is_active(progress: Progress) -> bool {
     progress.silence.is_some_and(|silence| silence <= ACTIVE)
 }
 
-fn has_caught_up(cluster: &ClusterStatus, id: u64) -> bool {
+fn has_caught_up(cluster: &ClusterStatus, id: MemberId) -> bool {
     let Some(progress) = cluster.progress.get(&id) else {
         return false;
     };
@@ -457,7 +459,7 @@ fn has_caught_up(cluster: &ClusterStatus, id: u64) -> bool {
 }
 
 /// The pending voters: members that aren't learners but don't vote yet.
-fn waiting(nodes: &BTreeMap<u64, PeerNode>, voters: &[u64]) -> Vec<u64> {
+fn waiting(nodes: &BTreeMap<MemberId, PeerNode>, voters: &[MemberId]) -> Vec<MemberId> {
     let without = nodes.iter().filter(|(id, _)| !voters.contains(id));
     without
         .filter(|(_, node)| !node.learner)
@@ -465,7 +467,7 @@ fn waiting(nodes: &BTreeMap<u64, PeerNode>, voters: &[u64]) -> Vec<u64> {
         .collect()
 }
 
-fn removal(id: u64, cluster: &ClusterStatus) -> ChangeMembers<u64, PeerNode> {
+fn removal(id: MemberId, cluster: &ClusterStatus) -> ChangeMembers<MemberId, PeerNode> {
     if cluster.voters.contains(&id) {
         ChangeMembers::RemoveVoters([id].into())
     } else {

@@ -5,7 +5,7 @@ use super::changes::Changes;
 use crate::identity::{load_identity, save_identity};
 use crate::raft::node_out;
 use crate::status;
-use kvstore_core::{is_removed_member, recovered_at};
+use kvstore_core::{MemberId, MemberIds, is_removed_member, recovered_at};
 use kvstore_storage::{Engine, StorageError};
 use proto::raftpb::{
     AdmitRequest, AdmitResponse, ChangeRequest, ChangeResponse, DescribeRequest, DescribeResponse, Identity,
@@ -53,10 +53,10 @@ impl IdentityStore {
     }
 
     /// Sets the ids that this member will have if it bootstraps the cluster. They aren't stored yet.
-    pub fn intend(&self, cluster: u64, member: u64) {
+    pub fn intend(&self, ids: MemberIds) {
         let mut identity = self.lock();
-        identity.cluster = cluster;
-        identity.member = member;
+        identity.cluster = ids.cluster.0;
+        identity.member = ids.member.0;
     }
 
     /// Stores a new identity durably.
@@ -97,7 +97,7 @@ impl IdentityStore {
         self.identity.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn describe(&self, from: u64) -> Result<DescribeResponse, Status> {
+    fn describe(&self, from: MemberId) -> Result<DescribeResponse, Status> {
         let identity = self.identity();
         let mut response = DescribeResponse {
             cluster: identity.cluster,
@@ -113,7 +113,7 @@ impl IdentityStore {
             let member_list = consensus.member_list()?;
             let members = member_list.members.iter();
             response.members = members.map(|(id, member)| node_out(*id, &member.node)).collect();
-            response.leader = consensus.view().leader.unwrap_or(0);
+            response.leader = consensus.view().leader.unwrap_or_default().0;
             response.removed = is_removed_member(&*consensus.store().view(), from)
                 .map_err(|error| status::unreadable(&error))?;
         }
@@ -140,7 +140,7 @@ impl members_server::Members for MembershipService {
         request: Request<DescribeRequest>,
     ) -> Result<Response<DescribeResponse>, Status> {
         self.identity_store
-            .describe(request.into_inner().from)
+            .describe(MemberId(request.into_inner().from))
             .map(Response::new)
     }
 
@@ -151,8 +151,8 @@ impl members_server::Members for MembershipService {
         Ok(Response::new(match admitted {
             Ok(member) => AdmitResponse {
                 refusal: String::new(),
-                cluster: consensus.cluster_id,
-                member,
+                cluster: consensus.cluster_id.0,
+                member: member.0,
             },
             Err(rejection) => AdmitResponse {
                 refusal: rejection.to_string(),

@@ -9,7 +9,7 @@ use crate::identity::{cluster_id, member_id};
 use crate::member_error::MemberError;
 use crate::peers::Peers;
 use futures::future::join_all;
-use kvstore_core::Rejection;
+use kvstore_core::{ClusterId, MemberId, MemberIds, Rejection};
 use proto::raftpb::{
     AdmitRequest, AdmitResponse, DescribeRequest, DescribeResponse, Founder, Identity, Member, Standing,
 };
@@ -34,9 +34,9 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(5);
 
 /// This member and its initial cluster, as configured.
 struct LocalMember {
-    cluster: u64,
+    cluster: ClusterId,
     /// The id that this member gets if it bootstraps the cluster.
-    member: u64,
+    member: MemberId,
     name: String,
     /// This member's peer URLs, sorted.
     peer_urls: Vec<String>,
@@ -70,7 +70,7 @@ impl LocalMember {
                 peer_urls,
             };
             initial.push(Member {
-                id: member_id(&config.cluster_token, &peer),
+                id: member_id(&config.cluster_token, &peer).0,
                 name: peer.name,
                 peer_urls: peer.peer_urls,
                 ..Member::default()
@@ -90,7 +90,7 @@ impl LocalMember {
         }
         Ok(Self {
             cluster: cluster_id(&config.cluster_token, &config.initial_cluster),
-            member: myself.id,
+            member: MemberId(myself.id),
             name: name.clone(),
             peer_urls: myself.peer_urls.clone(),
             initial,
@@ -98,15 +98,17 @@ impl LocalMember {
     }
 
     fn others(&self) -> impl Iterator<Item = &Member> {
-        self.initial.iter().filter(|member| member.id != self.member)
+        self.initial
+            .iter()
+            .filter(|member| MemberId(member.id) != self.member)
     }
 
     fn founder(&self, founders: Vec<Founder>, incarnation: u64) -> Identity {
         Identity {
             incarnation,
             standing: Standing::Founder.into(),
-            cluster: self.cluster,
-            member: self.member,
+            cluster: self.cluster.0,
+            member: self.member.0,
             initial: self.initial.clone(),
             founders,
             ..Identity::default()
@@ -124,8 +126,11 @@ fn same_urls(urls: &[String], sorted: &[String]) -> bool {
 ///
 /// # Errors
 /// When the configuration contradicts itself.
-pub fn initial_ids(config: &MemberConfig) -> Result<(u64, u64), MemberError> {
-    LocalMember::from_config(config).map(|local| (local.cluster, local.member))
+pub fn initial_ids(config: &MemberConfig) -> Result<MemberIds, MemberError> {
+    LocalMember::from_config(config).map(|local| MemberIds {
+        cluster: local.cluster,
+        member: local.member,
+    })
 }
 
 /// Bootstraps or joins a cluster with an empty data directory. Returns the new identity once it is stored durably.
@@ -168,7 +173,7 @@ impl WaitReporter {
         let silent = local
             .initial
             .iter()
-            .filter(|member| others.silent.contains(&member.id));
+            .filter(|member| others.silent.contains(&MemberId(member.id)));
         for member in silent.clone() {
             for url in &member.peer_urls {
                 let untrusted =
@@ -318,8 +323,9 @@ fn matches_cluster(local: &LocalMember, members: &[Member]) -> Result<(), String
             .any(|initial| same_urls(&member.peer_urls, &initial.peer_urls));
         if !known {
             return Err(format!(
-                "PeerURLs: no match found for existing member ({:x}, {:?})",
-                member.id, member.peer_urls
+                "PeerURLs: no match found for existing member ({}, {:?})",
+                MemberId(member.id),
+                member.peer_urls
             ));
         }
     }
@@ -366,7 +372,7 @@ async fn ask_others(local: &LocalMember, peers: &Peers) -> Others {
         for url in &member.peer_urls {
             let refused = tokio::time::timeout(CONNECT_TIMEOUT, peers.is_refused_at(url)).await;
             if refused != Ok(true) {
-                return Err(Some(member.id));
+                return Err(Some(MemberId(member.id)));
             }
         }
         Err(None)

@@ -6,6 +6,7 @@
 //! election. Only a leader whose process has just started waits for the whole interval.
 
 use crate::consensus::ClusterStatus;
+use kvstore_core::MemberId;
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
@@ -24,7 +25,7 @@ pub struct PeerHealth {
 struct Seen {
     leads_since: Option<Instant>,
     /// When a member was last found silent.
-    silent: BTreeMap<u64, Instant>,
+    silent: BTreeMap<MemberId, Instant>,
 }
 
 impl PeerHealth {
@@ -62,7 +63,7 @@ impl PeerHealth {
 
     /// Whether member `id`, which responds now, has done so for the whole health interval. `timeout` is the delay with
     /// which silence is noticed.
-    pub fn is_steady(&self, id: u64, timeout: Duration) -> bool {
+    pub fn is_steady(&self, id: MemberId, timeout: Duration) -> bool {
         let enough = self.interval.saturating_sub(timeout);
         let seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
         let silent = seen.silent.get(&id);
@@ -90,18 +91,18 @@ mod tests {
             is_joint: false,
             is_committed: true,
             nodes: BTreeMap::new(),
-            voters: vec![1, 2],
-            progress: [(2, progress)].into(),
+            voters: vec![MemberId(1), MemberId(2)],
+            progress: [(MemberId(2), progress)].into(),
         }
     }
 
     #[tokio::test(start_paused = true)]
     async fn no_peer_is_steady_right_after_the_start() {
         let peer_health = PeerHealth::new(INTERVAL);
-        assert!(!peer_health.is_steady(2, PATIENCE));
+        assert!(!peer_health.is_steady(MemberId(2), PATIENCE));
         tokio::time::advance(INTERVAL).await;
-        assert!(peer_health.is_steady(2, PATIENCE));
-        assert!(PeerHealth::new(Duration::ZERO).is_steady(2, PATIENCE));
+        assert!(peer_health.is_steady(MemberId(2), PATIENCE));
+        assert!(PeerHealth::new(Duration::ZERO).is_steady(MemberId(2), PATIENCE));
     }
 
     #[tokio::test(start_paused = true)]
@@ -110,14 +111,14 @@ mod tests {
         tokio::time::advance(INTERVAL).await;
         peer_health.observe(&cluster(true, None), PATIENCE);
         assert!(
-            peer_health.is_steady(2, PATIENCE),
+            peer_health.is_steady(MemberId(2), PATIENCE),
             "a new leader was not answered yet"
         );
         tokio::time::advance(PATIENCE * 2).await;
         peer_health.observe(&cluster(true, Some(PATIENCE * 2)), PATIENCE);
-        assert!(!peer_health.is_steady(2, PATIENCE));
+        assert!(!peer_health.is_steady(MemberId(2), PATIENCE));
         tokio::time::advance(INTERVAL - PATIENCE).await;
         peer_health.observe(&cluster(true, Some(Duration::ZERO)), PATIENCE);
-        assert!(peer_health.is_steady(2, PATIENCE));
+        assert!(peer_health.is_steady(MemberId(2), PATIENCE));
     }
 }

@@ -15,7 +15,7 @@ use crate::member_error::MemberError;
 use crate::peers::{CallError, Lane};
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
-use kvstore_core::{is_removed_member, recovered_at};
+use kvstore_core::{ClusterId, MemberId, is_removed_member, recovered_at};
 use kvstore_storage::StorageError;
 use proto::raftpb::{DescribeRequest, DescribeResponse, Standing};
 use std::collections::BTreeSet;
@@ -35,7 +35,7 @@ const UNEXPECTED: Duration = Duration::from_secs(2);
 /// How the probing of a member has ended.
 enum End {
     /// The probed member has left the cluster.
-    Left(u64),
+    Left(MemberId),
     /// The probed member reports that this one was removed, or belongs to a cluster that has replaced ours.
     Removed,
 }
@@ -73,7 +73,7 @@ pub async fn probe_peers(
     Err(MemberError::Removed)
 }
 
-async fn probe(consensus: &Consensus, id: u64) -> End {
+async fn probe(consensus: &Consensus, id: MemberId) -> End {
     let mut successes = 0_u32;
     while let Some(node) = consensus.members().remove(&id) {
         consensus.peers().learn(id, &node.peer_urls);
@@ -84,13 +84,13 @@ async fn probe(consensus: &Consensus, id: u64) -> End {
             continue;
         };
         let took = asked.elapsed();
-        if description.removed && description.cluster == consensus.cluster_id {
+        if description.removed && ClusterId(description.cluster) == consensus.cluster_id {
             return End::Removed;
         }
         if is_successor(consensus, &description) {
             tracing::error!(
                 at = node.peer_urls.join(","),
-                cluster = format!("{:x}", description.cluster),
+                cluster = %ClusterId(description.cluster),
                 "the cluster was recovered without this member, which stops and keeps its data"
             );
             return End::Removed;
@@ -118,13 +118,13 @@ async fn probe(consensus: &Consensus, id: u64) -> End {
 /// Whether the response comes from a cluster that was recovered later than ours. A read error counts as no, because it
 /// stops the member anyway.
 fn is_successor(consensus: &Consensus, description: &DescribeResponse) -> bool {
-    description.cluster != consensus.cluster_id
+    ClusterId(description.cluster) != consensus.cluster_id
         && recovered_at(&*consensus.store().view()).is_ok_and(|own| description.recovered_at > own)
 }
 
-async fn describe(consensus: &Consensus, id: u64, lane: Lane) -> Result<DescribeResponse, CallError> {
+async fn describe(consensus: &Consensus, id: MemberId, lane: Lane) -> Result<DescribeResponse, CallError> {
     let link = consensus.peers().link(id, lane);
-    let request = DescribeRequest { from: consensus.id };
+    let request = DescribeRequest { from: consensus.id.0 };
     link.call(
         consensus.contact().rpc_timeout() + UNEXPECTED,
         link.members().describe(request),

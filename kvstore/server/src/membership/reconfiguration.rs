@@ -1,12 +1,12 @@
 //! Rejects membership changes that would endanger the quorum (etcd `server/etcdserver/server.go`, `mayAddMember` and
 //! similar functions; `api/membership/cluster.go`, `IsReadyTo…`).
 
-use kvstore_core::Rejection;
+use kvstore_core::{MemberId, Rejection};
 
 /// A voter, or a learner that is to become one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Voter {
-    pub id: u64,
+    pub id: MemberId,
     /// Whether the member has been started at least once.
     pub started: bool,
     /// Whether the member is the leader, or in contact with it.
@@ -38,7 +38,7 @@ pub fn may_add(voters: &[Voter], learner: bool) -> Result<(), Rejection> {
 }
 
 /// Whether this voter may be removed.
-pub fn may_remove(voters: &[Voter], id: u64) -> Result<(), Rejection> {
+pub fn may_remove(voters: &[Voter], id: MemberId) -> Result<(), Rejection> {
     let left: Vec<Voter> = voters.iter().filter(|voter| voter.id != id).copied().collect();
     if count(&left, |voter| voter.started) < quorum(left.len()) {
         return Err(Rejection::NotEnoughStarted);
@@ -73,7 +73,7 @@ mod tests {
     /// One letter for each voter: `a` active, `n` newly active, `d` down, `u` never started. Ids start at 1.
     fn voters(states: &str) -> Vec<Voter> {
         let voters = states.chars().zip(1..).map(|(state, id)| Voter {
-            id,
+            id: MemberId(id),
             started: state != 'u',
             active: matches!(state, 'a' | 'n'),
             steady: state == 'a',
@@ -103,15 +103,30 @@ mod tests {
 
     #[test]
     fn a_voter_is_removed_only_if_the_rest_goes_on() {
-        assert_eq!(may_remove(&voters("aaa"), 1), Ok(()));
-        assert_eq!(may_remove(&voters("aa"), 2), Ok(()));
-        assert_eq!(may_remove(&voters("a"), 1), Err(Rejection::NotEnoughStarted));
-        assert_eq!(may_remove(&voters("au"), 1), Err(Rejection::NotEnoughStarted));
-        assert_eq!(may_remove(&voters("au"), 2), Ok(()));
-        assert_eq!(may_remove(&voters("aad"), 1), Err(Rejection::UnhealthyCluster));
-        assert_eq!(may_remove(&voters("aad"), 3), Ok(()));
-        assert_eq!(may_remove(&voters("ann"), 3), Err(Rejection::UnhealthyCluster));
-        assert_eq!(may_remove(&voters("an"), 2), Err(Rejection::UnhealthyCluster));
+        assert_eq!(may_remove(&voters("aaa"), MemberId(1)), Ok(()));
+        assert_eq!(may_remove(&voters("aa"), MemberId(2)), Ok(()));
+        assert_eq!(
+            may_remove(&voters("a"), MemberId(1)),
+            Err(Rejection::NotEnoughStarted)
+        );
+        assert_eq!(
+            may_remove(&voters("au"), MemberId(1)),
+            Err(Rejection::NotEnoughStarted)
+        );
+        assert_eq!(may_remove(&voters("au"), MemberId(2)), Ok(()));
+        assert_eq!(
+            may_remove(&voters("aad"), MemberId(1)),
+            Err(Rejection::UnhealthyCluster)
+        );
+        assert_eq!(may_remove(&voters("aad"), MemberId(3)), Ok(()));
+        assert_eq!(
+            may_remove(&voters("ann"), MemberId(3)),
+            Err(Rejection::UnhealthyCluster)
+        );
+        assert_eq!(
+            may_remove(&voters("an"), MemberId(2)),
+            Err(Rejection::UnhealthyCluster)
+        );
     }
 
     #[test]

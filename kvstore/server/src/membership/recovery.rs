@@ -7,6 +7,7 @@ use crate::applied_state;
 use crate::member_error::MemberError;
 use crate::raft::PeerNode;
 use crate::raft::{membership_in, node_out};
+use kvstore_core::MemberId;
 use kvstore_storage::{Engine, RaftLog, StorageError};
 use proto::raftpb::{Entry, LogId, Membership, Voters, entry};
 
@@ -14,13 +15,13 @@ use proto::raftpb::{Entry, LogId, Membership, Voters, entry};
 ///
 /// # Errors
 /// When the directory doesn't belong to a member with this id, or the disk fails.
-pub fn force_new_cluster(engine: &dyn Engine, log: &RaftLog, member: u64) -> Result<(), MemberError> {
+pub fn force_new_cluster(engine: &dyn Engine, log: &RaftLog, member: MemberId) -> Result<(), MemberError> {
     let newest = newest_membership(engine, log)?;
     let last = log.last().or(log.purged()).unwrap_or_default();
     let known = membership_in(newest);
     let node: PeerNode = known.get_node(&member).cloned().ok_or_else(|| {
         MemberError::Config(format!(
-            "the membership in the data directory doesn't contain member {member:x}"
+            "the membership in the data directory doesn't contain member {member}"
         ))
     })?;
     let alone = known.nodes().count() == 1 && known.voter_ids().eq([member]);
@@ -41,7 +42,7 @@ pub fn force_new_cluster(engine: &dyn Engine, log: &RaftLog, member: u64) -> Res
             index: last.index + 1,
         }),
         payload: Some(entry::Payload::Membership(Membership {
-            configs: vec![Voters { ids: vec![member] }],
+            configs: vec![Voters { ids: vec![member.0] }],
             members: vec![node_out(member, &node)],
         })),
     }])?;

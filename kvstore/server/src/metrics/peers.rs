@@ -2,6 +2,7 @@
 
 use super::build::{Buckets, Builder};
 use super::slots::Slots;
+use kvstore_core::MemberId;
 use prometheus::{Histogram, HistogramVec, IntCounter, IntCounterVec, IntGauge, IntGaugeVec};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -133,7 +134,7 @@ impl SnapshotsMetrics {
 
 /// The metrics of all other members.
 pub struct PeersMetrics {
-    peers: Slots<u64, PeerMetrics, PEERS>,
+    peers: Slots<MemberId, PeerMetrics, PEERS>,
     sent_bytes: IntCounterVec,
     received_bytes: IntCounterVec,
     send_failures: IntCounterVec,
@@ -178,10 +179,10 @@ impl PeersMetrics {
         }
     }
 
-    /// The metrics of member `id`, which is written in hexadecimal, as in etcd.
-    pub fn for_member(&self, id: u64) -> &PeerMetrics {
+    /// The metrics of member `id`.
+    pub fn for_member(&self, id: MemberId) -> &PeerMetrics {
         self.peers.get(&id, |id| {
-            let name = id.map_or_else(|| "other".to_owned(), |id| format!("{id:x}"));
+            let name = id.map_or_else(|| "other".to_owned(), |id| id.to_string());
             let label = [name.as_str()];
             PeerMetrics {
                 sent_bytes: self.sent_bytes.with_label_values(&label),

@@ -1,13 +1,14 @@
 //! Metrics that are read from the state during a scrape.
 
 use super::build::Builder;
+use kvstore_core::{MemberId, Revision};
 use prometheus::process_collector::ProcessCollector;
 use prometheus::{IntGauge, IntGaugeVec};
 
 /// The state of a member at one moment.
 #[derive(Debug, Clone, Default)]
 pub struct Snapshot {
-    pub member_id: u64,
+    pub member_id: MemberId,
     pub server_version: &'static str,
     /// `None` until the first log entry has been applied.
     pub cluster_version: Option<&'static str>,
@@ -21,8 +22,8 @@ pub struct Snapshot {
     /// The quota in bytes; 0 if there is none.
     pub quota: u64,
     pub keys: i64,
-    pub revision: i64,
-    pub compact_revision: i64,
+    pub revision: Revision,
+    pub compact_revision: Revision,
     /// Open read views of the state.
     pub open_reads: u64,
     pub watchers: u64,
@@ -34,11 +35,11 @@ pub struct Snapshot {
     /// Open file descriptors of the process, and their limit.
     pub descriptors: (u64, u64),
     /// Members and the names of their alarms.
-    pub alarms: Vec<(u64, &'static str)>,
+    pub alarms: Vec<(MemberId, &'static str)>,
     /// The ids of all members.
-    pub members: Vec<u64>,
+    pub members: Vec<MemberId>,
     /// The members that this member's Raft contacts, and whether they respond.
-    pub peers: Vec<(u64, bool)>,
+    pub peers: Vec<(MemberId, bool)>,
 }
 
 /// The gauges that are set from a snapshot.
@@ -172,7 +173,7 @@ impl Gauges {
     }
 
     pub fn set(&self, now: &Snapshot) {
-        let local = format!("{:x}", now.member_id);
+        let local = now.member_id.to_string();
         self.server_id.with_label_values(&[&local]).set(1);
         self.server_version
             .with_label_values(&[now.server_version])
@@ -192,8 +193,8 @@ impl Gauges {
         unsigned(&self.db_size_in_use, now.db_size_in_use);
         unsigned(&self.quota, now.quota);
         self.keys.set(now.keys);
-        self.revision.set(now.revision);
-        self.compact_revision.set(now.compact_revision);
+        self.revision.set(now.revision.0);
+        self.compact_revision.set(now.compact_revision.0);
         unsigned(&self.open_reads, now.open_reads);
         unsigned(&self.watchers, now.watchers);
         unsigned(&self.watch_streams, now.watch_streams);
@@ -205,21 +206,21 @@ impl Gauges {
         self.alarms.reset();
         for (member, alarm) in &now.alarms {
             self.alarms
-                .with_label_values(&[format!("{member:x}").as_str(), *alarm])
+                .with_label_values(&[member.to_string().as_str(), *alarm])
                 .set(1);
         }
         self.active_peers.reset();
         self.known_peers.reset();
         for (peer, connected) in &now.peers {
             self.active_peers
-                .with_label_values(&[local.as_str(), &format!("{peer:x}")])
+                .with_label_values(&[local.as_str(), &peer.to_string()])
                 .set(i64::from(*connected));
         }
         // A member counts itself as known (etcd `server/etcdserver/api/membership/cluster.go`,
         // `buildMembershipMetric`).
         for member in &now.members {
             self.known_peers
-                .with_label_values(&[local.as_str(), &format!("{member:x}")])
+                .with_label_values(&[local.as_str(), &member.to_string()])
                 .set(1);
         }
     }

@@ -2,7 +2,7 @@
 
 use super::build::{Buckets, Builder, DISK};
 use crate::reply::Reply;
-use kvstore_core::Command;
+use kvstore_core::{Command, MemberId};
 use prometheus::{Histogram, IntCounter, IntGauge};
 use proto::mvccpb::Event;
 use proto::mvccpb::event::EventType;
@@ -307,8 +307,8 @@ impl StateMetrics {
     }
 
     /// Records the current leader. Called whenever the leader is looked up.
-    pub fn saw_leader(&self, leader: Option<u64>) {
-        if let Some(leader) = leader
+    pub fn saw_leader(&self, leader: Option<MemberId>) {
+        if let Some(MemberId(leader)) = leader
             && self.leader.swap(leader, Ordering::Relaxed) != leader
         {
             self.leader_changes.inc();

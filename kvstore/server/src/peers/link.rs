@@ -1,6 +1,7 @@
 //! Calls on one connection to a member.
 
 use super::{Lane, MAX_PEER_MESSAGE, Peers};
+use kvstore_core::MemberId;
 use proto::raftpb::members_client::MembersClient;
 use proto::raftpb::raft_client::RaftClient;
 use std::time::Duration;
@@ -11,7 +12,7 @@ use tonic::{Code, Response, Status};
 #[derive(Clone)]
 pub struct Link {
     pub(super) peers: Peers,
-    pub(super) id: u64,
+    pub(super) id: MemberId,
     pub(super) lane: Lane,
     pub(super) address: String,
     pub(super) channel: Channel,

@@ -1,6 +1,7 @@
 //! Conversions between openraft's types and our messages and records.
 
 use super::types::{CommandBytes, PeerNode, TypeConfig};
+use kvstore_core::MemberId;
 use openraft::alias::{EntryOf, LogIdOf, StoredMembershipOf, VoteOf};
 use openraft::{EntryPayload, Membership};
 use proto::raftpb;
@@ -21,7 +22,7 @@ pub fn vote_out(vote: &VoteOf<TypeConfig>) -> raftpb::Vote {
     raftpb::Vote {
         leader: Some(raftpb::LeaderId {
             term: vote.leader_id.term,
-            node: vote.leader_id.voted_for,
+            node: vote.leader_id.voted_for.0,
         }),
         committed: vote.committed,
     }
@@ -31,9 +32,9 @@ pub fn vote_in(vote: Option<raftpb::Vote>) -> VoteOf<TypeConfig> {
     let vote = vote.unwrap_or_default();
     let leader = vote.leader.unwrap_or_default();
     if vote.committed {
-        VoteOf::<TypeConfig>::new_committed(leader.term, leader.node)
+        VoteOf::<TypeConfig>::new_committed(leader.term, MemberId(leader.node))
     } else {
-        VoteOf::<TypeConfig>::new(leader.term, leader.node)
+        VoteOf::<TypeConfig>::new(leader.term, MemberId(leader.node))
     }
 }
 
@@ -61,22 +62,22 @@ pub fn entry_in(entry: raftpb::Entry) -> EntryOf<TypeConfig> {
     }
 }
 
-pub fn membership_out(membership: &Membership<u64, PeerNode>) -> raftpb::Membership {
+pub fn membership_out(membership: &Membership<MemberId, PeerNode>) -> raftpb::Membership {
     raftpb::Membership {
         configs: membership
             .get_joint_config()
             .iter()
             .map(|voters| raftpb::Voters {
-                ids: voters.iter().copied().collect(),
+                ids: voters.iter().map(|id| id.0).collect(),
             })
             .collect(),
         members: membership.nodes().map(|(id, node)| node_out(*id, node)).collect(),
     }
 }
 
-pub fn node_out(id: u64, node: &PeerNode) -> raftpb::Member {
+pub fn node_out(id: MemberId, node: &PeerNode) -> raftpb::Member {
     raftpb::Member {
-        id,
+        id: id.0,
         name: node.name.clone(),
         peer_address: String::new(),
         peer_urls: node.peer_urls.clone(),
@@ -85,7 +86,7 @@ pub fn node_out(id: u64, node: &PeerNode) -> raftpb::Member {
     }
 }
 
-pub fn node_in(member: raftpb::Member) -> (u64, PeerNode) {
+pub fn node_in(member: raftpb::Member) -> (MemberId, PeerNode) {
     let mut peer_urls = member.peer_urls;
     if peer_urls.is_empty() && !member.peer_address.is_empty() {
         peer_urls.push(format!("http://{}", member.peer_address));
@@ -96,16 +97,16 @@ pub fn node_in(member: raftpb::Member) -> (u64, PeerNode) {
         learner: member.learner,
         incarnation: member.incarnation,
     };
-    (member.id, node)
+    (MemberId(member.id), node)
 }
 
-pub fn membership_in(membership: raftpb::Membership) -> Membership<u64, PeerNode> {
+pub fn membership_in(membership: raftpb::Membership) -> Membership<MemberId, PeerNode> {
     let configs = membership
         .configs
         .into_iter()
-        .map(|voters| voters.ids.into_iter().collect::<BTreeSet<u64>>())
+        .map(|voters| voters.ids.into_iter().map(MemberId).collect::<BTreeSet<_>>())
         .collect();
-    let nodes: BTreeMap<u64, PeerNode> = membership.members.into_iter().map(node_in).collect();
+    let nodes: BTreeMap<MemberId, PeerNode> = membership.members.into_iter().map(node_in).collect();
     // Only a corrupt peer can send an invalid membership, and that must not stop this member.
     Membership::new(configs, nodes).unwrap_or_else(|error| {
         tracing::error!(%error, "invalid membership in the log");

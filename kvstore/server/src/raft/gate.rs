@@ -4,7 +4,7 @@ use super::types::Raft;
 use crate::election::Contact;
 use crate::status;
 use crate::store::Store;
-use kvstore_core::is_removed_member;
+use kvstore_core::{ClusterId, MemberId, MemberIds, is_removed_member};
 use openraft::async_runtime::WatchReceiver as _;
 use proto::raftpb::{Receiver, Vote};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -25,7 +25,7 @@ pub struct Inside {
     pub raft: Raft,
     pub contact: Arc<Contact>,
     pub store: Arc<Store>,
-    pub receiver: Receiver,
+    pub ids: MemberIds,
 }
 
 impl RaftGate {
@@ -42,17 +42,17 @@ impl RaftGate {
             .ok_or_else(|| Status::unavailable("this member doesn't take part yet"))?;
         let fits = |wanted: u64, is: u64| wanted == 0 || wanted == is;
         let to = to.unwrap_or_default();
-        if !fits(to.cluster, inside.receiver.cluster) || !fits(to.member, inside.receiver.member) {
+        if !fits(to.cluster, inside.ids.cluster.0) || !fits(to.member, inside.ids.member.0) {
             tracing::debug!(
-                cluster = format!("{:x}", to.cluster),
-                member = format!("{:x}", to.member),
+                cluster = %ClusterId(to.cluster),
+                member = %MemberId(to.member),
                 "received a Raft message for another member"
             );
             return Err(Status::unavailable("this is another member"));
         }
         let sender = vote.and_then(|vote| vote.leader).unwrap_or_default().node;
         if self.admitted.load(Ordering::Relaxed) != sender {
-            if inside.is_removed_sender(sender)? {
+            if inside.is_removed_sender(MemberId(sender))? {
                 return Err(Status::unavailable("the sender was removed from the cluster"));
             }
             self.admitted.store(sender, Ordering::Relaxed);
@@ -64,13 +64,13 @@ impl RaftGate {
 impl Inside {
     /// Whether `sender` was removed. After a forced new cluster, the former members can have a majority and a later
     /// term, and would overwrite the log. A sole voter rejects them even before it has applied their removal.
-    fn is_removed_sender(&self, sender: u64) -> Result<bool, Status> {
+    fn is_removed_sender(&self, sender: MemberId) -> Result<bool, Status> {
         let metrics = self.raft.server_metrics();
         let is_only_voter = metrics
             .borrow_watched()
             .membership_config
             .voter_ids()
-            .eq([self.receiver.member]);
+            .eq([self.ids.member]);
         let is_removed = is_removed_member(&*self.store.view(), sender);
         Ok(is_only_voter || is_removed.map_err(|error| status::unreadable(&error))?)
     }

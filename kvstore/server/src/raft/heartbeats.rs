@@ -81,18 +81,17 @@ impl Heartbeats {
     /// Logs once when the member becomes silent and once when it is back (etcd
     /// `server/etcdserver/api/rafthttp/peer_status.go`).
     fn report(&mut self, route: &Route, outcome: Result<&AppendResponse, &CallError>) {
-        let peer = || format!("{:x}", route.target);
         match outcome {
             Ok(response) => {
                 self.responded = Instant::now();
                 if std::mem::take(&mut self.inactive) {
-                    tracing::info!("peer-id" = peer(), "peer became active");
+                    tracing::info!("peer-id" = %route.target, "peer became active");
                 }
                 // A heartbeat refers to the last entry that the follower has acknowledged, so a conflict means that it
                 // has lost data.
                 if matches!(response.result, Some(append_response::Result::Conflict(_))) {
                     tracing::warn!(
-                        "peer-id" = peer(),
+                        "peer-id" = %route.target,
                         "peer has lost entries that it had acknowledged, as when a disk is restored from a copy; \
                          sending them again"
                     );
@@ -102,7 +101,7 @@ impl Heartbeats {
                 if !self.inactive && self.responded.elapsed() >= route.network.contact.rpc_timeout() =>
             {
                 self.inactive = true;
-                tracing::warn!("peer-id" = peer(), %error, "peer became inactive");
+                tracing::warn!("peer-id" = %route.target, %error, "peer became inactive");
             }
             Err(_) => {}
         }

@@ -13,6 +13,7 @@ use crate::metrics::Metrics;
 use crate::peers::{CallError, Lane, Link, Peers};
 use futures::future::BoxFuture;
 use futures::{FutureExt as _, Stream, StreamExt as _};
+use kvstore_core::{ClusterId, MemberId};
 use kvstore_storage::RaftLog;
 use openraft::alias::{SnapshotOf, VoteOf};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable};
@@ -37,8 +38,8 @@ const ELECTION_CALL_LIMIT: Duration = Duration::from_secs(30);
 /// Creates connections for openraft.
 #[derive(Clone)]
 pub struct RaftNetwork {
-    pub cluster: u64,
-    pub id: u64,
+    pub cluster: ClusterId,
+    pub id: MemberId,
     pub peers: Peers,
     pub contact: Arc<Contact>,
     pub log: RaftLog,
@@ -48,14 +49,14 @@ pub struct RaftNetwork {
 impl RaftNetworkFactory<TypeConfig> for RaftNetwork {
     type Network = Connection;
 
-    async fn new_heartbeat_client(&mut self, target: u64, node: &PeerNode) -> Connection {
+    async fn new_heartbeat_client(&mut self, target: MemberId, node: &PeerNode) -> Connection {
         Connection {
             heartbeats: Some(Heartbeats::new()),
             ..self.new_client(target, node).await
         }
     }
 
-    async fn new_client(&mut self, target: u64, node: &PeerNode) -> Connection {
+    async fn new_client(&mut self, target: MemberId, node: &PeerNode) -> Connection {
         self.peers.learn(target, &node.peer_urls);
         Connection {
             route: Route {
@@ -73,7 +74,7 @@ impl RaftNetworkFactory<TypeConfig> for RaftNetwork {
 #[derive(Clone)]
 pub(super) struct Route {
     pub network: RaftNetwork,
-    pub target: u64,
+    pub target: MemberId,
 }
 
 impl Route {
@@ -83,8 +84,8 @@ impl Route {
 
     fn receiver(&self) -> Option<raftpb::Receiver> {
         Some(raftpb::Receiver {
-            cluster: self.network.cluster,
-            member: self.target,
+            cluster: self.network.cluster.0,
+            member: self.target.0,
         })
     }
 
@@ -263,7 +264,7 @@ impl RaftNetworkV2<TypeConfig> for Connection {
     ) -> Result<TransferLeaderResponse<TypeConfig>, RPCError<TypeConfig>> {
         let message = raftpb::TransferLeaderRequest {
             from: Some(vote_out(request.from_leader())),
-            to: *request.to_node_id(),
+            to: request.to_node_id().0,
             last_log: request.last_log_id().map(log_id_out),
             receiver: self.route.receiver(),
         };

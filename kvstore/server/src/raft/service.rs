@@ -9,6 +9,7 @@ use crate::election::Candidate;
 use crate::metrics::Metrics;
 use futures::stream::BoxStream;
 use futures::{StreamExt as _, TryFutureExt as _, TryStreamExt as _};
+use kvstore_core::MemberId;
 use kvstore_storage::{Engine, check_state_format};
 use openraft::alias::{SnapshotMetaOf, SnapshotOf};
 use openraft::async_runtime::WatchReceiver as _;
@@ -68,7 +69,7 @@ fn term_of(vote: Option<raftpb::Vote>) -> u64 {
 
 fn candidate_of(request: &raftpb::VoteRequest) -> Candidate {
     let id = request.vote.and_then(|vote| vote.leader).unwrap_or_default().node;
-    Candidate::new(id, request.last_log)
+    Candidate::new(MemberId(id), request.last_log)
 }
 
 /// The response to a vote request that is decided without asking openraft.
@@ -94,7 +95,7 @@ fn hear(inside: &Inside, message: &raftpb::AppendRequest) -> Result<Duration, St
 
 fn append_in(metrics: &Metrics, message: raftpb::AppendRequest) -> AppendEntriesRequest<TypeConfig> {
     if let Some(leader) = message.vote.as_ref().and_then(|vote| vote.leader.as_ref()) {
-        let peer = metrics.peers.for_member(leader.node);
+        let peer = metrics.peers.for_member(MemberId(leader.node));
         peer.received_bytes.inc_by(message.encoded_len() as u64);
     }
     AppendEntriesRequest {
@@ -252,7 +253,12 @@ impl raft_server::Raft for RaftService {
             }));
         }
         let leader = first.vote.as_ref().and_then(|vote| vote.leader.as_ref());
-        let transfer = leader.map(|leader| self.metrics.peers.for_member(leader.node).receiving_snapshot());
+        let transfer = leader.map(|leader| {
+            self.metrics
+                .peers
+                .for_member(MemberId(leader.node))
+                .receiving_snapshot()
+        });
         let ReceivedSnapshot { vote, meta, state } = self.snapshots.receive(first, chunks).await?;
         if let Some(transfer) = transfer {
             transfer.succeeded();
@@ -280,13 +286,16 @@ impl raft_server::Raft for RaftService {
         let message = request.into_inner();
         let inside = self.gate.admit(message.from, message.receiver)?;
         let raft = &inside.raft;
-        let request =
-            TransferLeaderRequest::new(vote_in(message.from), message.to, message.last_log.map(log_id_in));
+        let request = TransferLeaderRequest::new(
+            vote_in(message.from),
+            MemberId(message.to),
+            message.last_log.map(log_id_in),
+        );
         let response = self
             .seeded(raft.handle_transfer_leader(request))
             .await
             .map_err(fatal)?;
-        if response.is_ok() && message.to == inside.receiver.member {
+        if response.is_ok() && MemberId(message.to) == inside.ids.member {
             inside.contact.stood();
         }
         Ok(Response::new(match response {

@@ -2,9 +2,9 @@
 
 use super::types::TypeConfig;
 use crate::election::Contact;
+use crate::metrics::StateMetrics;
 use kvstore_storage::{RaftLog, StorageError, SyncStyle};
 use openraft::storage::IOFlushed;
-use prometheus::Histogram;
 use std::io;
 use std::sync::Arc;
 use std::thread::JoinHandle;
@@ -46,14 +46,15 @@ impl Drop for Shared {
 }
 
 impl SyncQueue {
-    /// Starts the task that syncs the log. It runs until all handles are dropped. `writes` and `durations` record how
+    /// Starts the task that syncs the log. It runs until all handles are dropped. `metrics` records how
     /// long each write and each sync took. `contact` is told the time for both together.
     pub fn start(
         log: RaftLog,
         style: impl Fn() -> SyncStyle + Send + 'static,
-        (writes, durations): (Histogram, Histogram),
+        metrics: &StateMetrics,
         contact: Arc<Contact>,
     ) -> io::Result<Self> {
+        let (writes, durations) = (metrics.wal_write.clone(), metrics.wal_fsync.clone());
         let (sender, mut receiver) = mpsc::channel(QUEUE);
         let write = move |log: &RaftLog| {
             let begun = Instant::now();

@@ -3,6 +3,7 @@
 use super::state_machine::StateMachine;
 use crate::reply::Reply;
 use bytes::Bytes;
+use kvstore_core::MemberId;
 use openraft::impls::leader_id_std;
 use openraft_rt::deterministic_rng::DeterministicRng;
 use openraft_rt_tokio::TokioRuntime;
@@ -16,10 +17,10 @@ openraft::declare_raft_types!(
     pub TypeConfig:
         D = CommandBytes,
         R = Reply,
-        NodeId = u64,
+        NodeId = MemberId,
         Node = PeerNode,
         Term = u64,
-        LeaderId = leader_id_std::LeaderId<u64, u64>,
+        LeaderId = leader_id_std::LeaderId<u64, MemberId>,
         AsyncRuntime = Runtime,
 );
 

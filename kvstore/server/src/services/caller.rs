@@ -3,6 +3,7 @@
 use crate::local::Local;
 use bytes::Bytes;
 use futures::stream;
+use kvstore_core::{LeaseId, Revision};
 use proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use proto::etcdserverpb::kv_client::KvClient;
 use proto::etcdserverpb::lease_client::LeaseClient;
@@ -64,7 +65,8 @@ impl Caller {
     /// Runs the operations `done` if `key` was created at `revision` (0: if it doesn't exist), and `otherwise` if not.
     pub async fn if_created_at(
         &self,
-        (key, revision): (Bytes, i64),
+        key: Bytes,
+        revision: Revision,
         done: Vec<request_op::Request>,
         otherwise: Vec<request_op::Request>,
     ) -> Result<TxnResponse, Status> {
@@ -77,7 +79,7 @@ impl Caller {
                 result: CompareResult::Equal as i32,
                 target: CompareTarget::Create as i32,
                 key,
-                target_union: Some(TargetUnion::CreateRevision(revision)),
+                target_union: Some(TargetUnion::CreateRevision(revision.0)),
                 ..Compare::default()
             }],
             success: ops(done),
@@ -97,22 +99,24 @@ impl Caller {
     }
 
     /// Grants a lease of `ttl` seconds and returns its id.
-    pub async fn grant(&self, ttl: i64) -> Result<i64, Status> {
+    pub async fn grant(&self, ttl: i64) -> Result<LeaseId, Status> {
         let grant = LeaseGrantRequest { ttl, id: 0 };
         let mut leases = LeaseClient::new(self.services.clone());
         let granted = leases.lease_grant(self.request(grant)).await;
-        Ok(granted.map_err(plain)?.into_inner().id)
+        Ok(LeaseId(granted.map_err(plain)?.into_inner().id))
     }
 
-    pub async fn revoke(&self, id: i64) -> Result<(), Status> {
+    pub async fn revoke(&self, id: LeaseId) -> Result<(), Status> {
         let mut leases = LeaseClient::new(self.services.clone());
-        let revoked = leases.lease_revoke(self.request(LeaseRevokeRequest { id })).await;
+        let revoked = leases
+            .lease_revoke(self.request(LeaseRevokeRequest { id: id.0 }))
+            .await;
         revoked.map(|_| ()).map_err(plain)
     }
 
-    pub async fn renew(&self, id: i64) -> Result<(), Status> {
+    pub async fn renew(&self, id: LeaseId) -> Result<(), Status> {
         let mut leases = LeaseClient::new(self.services.clone());
-        let renewal = self.request(stream::iter([LeaseKeepAliveRequest { id }]));
+        let renewal = self.request(stream::iter([LeaseKeepAliveRequest { id: id.0 }]));
         let mut responses = leases.lease_keep_alive(renewal).await?.into_inner();
         responses.message().await.map(|_| ())
     }
@@ -186,10 +190,10 @@ pub fn first_created(prefix: &Bytes) -> RangeRequest {
 }
 
 /// A request for the newest key under `prefix` that was created before `revision`.
-pub fn last_created_before(prefix: &Bytes, revision: i64) -> RangeRequest {
+pub fn last_created_before(prefix: &Bytes, revision: Revision) -> RangeRequest {
     RangeRequest {
         sort_order: SortOrder::Descend as i32,
-        max_create_revision: revision - 1,
+        max_create_revision: revision.0 - 1,
         ..first_created(prefix)
     }
 }

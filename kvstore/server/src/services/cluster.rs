@@ -3,6 +3,7 @@
 use super::Shared;
 use crate::membership::{Change, Changes, parse_peer_urls};
 use crate::status;
+use kvstore_core::{MemberId, Revision};
 use proto::etcdserverpb::{
     Member, MemberAddRequest, MemberAddResponse, MemberListRequest, MemberListResponse, MemberPromoteRequest,
     MemberPromoteResponse, MemberRemoveRequest, MemberRemoveResponse, MemberUpdateRequest,
@@ -24,7 +25,7 @@ impl ClusterService {
 
     /// The response header. Its revision is 0, as in etcd's Cluster service.
     fn header(&self) -> Option<ResponseHeader> {
-        Some(self.shared.consensus.header(0))
+        Some(self.shared.consensus.header(Revision::NONE))
     }
 
     fn members(&self) -> Result<Vec<Member>, Status> {
@@ -63,13 +64,13 @@ impl cluster_server::Cluster for ClusterService {
         let request = request.into_inner();
         let peer_urls = parse_peer_urls(&request.peer_ur_ls).map_err(status::rejected)?;
         let member = Member {
-            id: self.changes.new_id(),
+            id: self.changes.new_id().0,
             peer_ur_ls: peer_urls.clone(),
             is_learner: request.is_learner,
             ..Member::default()
         };
         let change = Change::Add {
-            id: member.id,
+            id: MemberId(member.id),
             peer_urls,
             learner: request.is_learner,
         };
@@ -86,7 +87,7 @@ impl cluster_server::Cluster for ClusterService {
         request: Request<MemberRemoveRequest>,
     ) -> Result<Response<MemberRemoveResponse>, Status> {
         self.shared.access.require_admin(&request).await?;
-        let id = request.into_inner().id;
+        let id = MemberId(request.into_inner().id);
         let members = self.change(Change::Remove { id }).await?;
         Ok(Response::new(MemberRemoveResponse {
             header: self.header(),
@@ -102,7 +103,7 @@ impl cluster_server::Cluster for ClusterService {
         let request = request.into_inner();
         let peer_urls = parse_peer_urls(&request.peer_ur_ls).map_err(status::rejected)?;
         let change = Change::Update {
-            id: request.id,
+            id: MemberId(request.id),
             peer_urls,
         };
         let members = self.change(change).await?;
@@ -117,7 +118,7 @@ impl cluster_server::Cluster for ClusterService {
         request: Request<MemberPromoteRequest>,
     ) -> Result<Response<MemberPromoteResponse>, Status> {
         self.shared.access.require_admin(&request).await?;
-        let id = request.into_inner().id;
+        let id = MemberId(request.into_inner().id);
         let members = self.change(Change::Promote { id }).await?;
         Ok(Response::new(MemberPromoteResponse {
             header: self.header(),

@@ -7,6 +7,7 @@
 
 use super::{Shared, cluster_version};
 use crate::status;
+use kvstore_core::Revision;
 use proto::etcdserverpb::downgrade_request::DowngradeAction;
 use proto::etcdserverpb::{DowngradeRequest, DowngradeResponse};
 use tonic::Status;
@@ -27,7 +28,7 @@ pub async fn handle(shared: &Shared, request: &DowngradeRequest) -> Result<Downg
         return Err(status::downgrade_unsupported());
     }
     Ok(DowngradeResponse {
-        header: Some(shared.consensus.header(0)),
+        header: Some(shared.consensus.header(Revision::NONE)),
         version: cluster_version().to_owned(),
     })
 }

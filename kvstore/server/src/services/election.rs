@@ -5,6 +5,7 @@ use super::wait_queue::{self, Entry, prefix};
 use crate::local::Local;
 use crate::status;
 use bytes::Bytes;
+use kvstore_core::{LeaseId, Revision};
 use proto::etcdserverpb::{PutRequest, ResponseHeader, WatchCreateRequest, request_op};
 use proto::mvccpb::KeyValue;
 use proto::mvccpb::event::EventType;
@@ -38,17 +39,19 @@ impl ElectionService {
 /// Changes the value of a leader's key.
 async fn proclaim(
     caller: &Caller,
-    (key, revision, lease): (Bytes, i64, i64),
+    key: Bytes,
+    revision: Revision,
+    lease: LeaseId,
     value: Bytes,
 ) -> Result<Option<ResponseHeader>, Status> {
     let put = PutRequest {
         key: key.clone(),
         value,
-        lease,
+        lease: lease.0,
         ..PutRequest::default()
     };
     let put = vec![request_op::Request::RequestPut(put)];
-    let response = caller.if_created_at((key, revision), put, Vec::new()).await?;
+    let response = caller.if_created_at(key, revision, put, Vec::new()).await?;
     if !response.succeeded {
         return Err(status::not_elected());
     }
@@ -64,7 +67,7 @@ impl election_server::Election for ElectionService {
         let (caller, request) = Caller::from_request(&self.services, request);
         let entry = Entry {
             name: request.name.clone(),
-            lease: request.lease,
+            lease: LeaseId(request.lease),
             value: request.value.clone(),
         };
         let position = wait_queue::enter(&caller, entry).await?;
@@ -73,8 +76,10 @@ impl election_server::Election for ElectionService {
             .as_ref()
             .is_some_and(|value| *value != request.value)
         {
-            let key = (position.key.clone(), position.revision, position.lease);
-            if let Err(status) = proclaim(&caller, key, request.value).await {
+            let key = position.key.clone();
+            if let Err(status) =
+                proclaim(&caller, key, position.revision, position.lease, request.value).await
+            {
                 let _ = position.leave(&caller).await;
                 return Err(status);
             }
@@ -85,8 +90,8 @@ impl election_server::Election for ElectionService {
             leader: Some(LeaderKey {
                 name: request.name,
                 key: held.key,
-                rev: held.revision,
-                lease: held.lease,
+                rev: held.revision.0,
+                lease: held.lease.0,
             }),
         }))
     }
@@ -97,11 +102,11 @@ impl election_server::Election for ElectionService {
     ) -> Result<Response<ProclaimResponse>, Status> {
         let (caller, request) = Caller::from_request(&self.services, request);
         let leader = request.leader.ok_or_else(status::leader_key_missing)?;
-        let lease = match leader.lease {
-            0 => caller.grant(SESSION_TTL).await?,
+        let lease = match LeaseId(leader.lease) {
+            LeaseId::NONE => caller.grant(SESSION_TTL).await?,
             lease => lease,
         };
-        let header = proclaim(&caller, (leader.key, leader.rev, lease), request.value).await?;
+        let header = proclaim(&caller, leader.key, Revision(leader.rev), lease, request.value).await?;
         Ok(Response::new(ProclaimResponse { header }))
     }
 
@@ -143,7 +148,7 @@ impl election_server::Election for ElectionService {
     async fn resign(&self, request: Request<ResignRequest>) -> Result<Response<ResignResponse>, Status> {
         let (caller, request) = Caller::from_request(&self.services, request);
         let leader = request.leader.ok_or_else(status::leader_key_missing)?;
-        let header = wait_queue::resign(&caller, leader.key, leader.rev).await?;
+        let header = wait_queue::resign(&caller, leader.key, Revision(leader.rev)).await?;
         Ok(Response::new(ResignResponse { header }))
     }
 }
@@ -157,12 +162,12 @@ async fn observe(caller: &Caller, prefix: &Bytes, leaders: &Leaders) -> Result<(
         let header = found.header.unwrap_or_default();
         let (kv, header) = match found.kvs.into_iter().next() {
             Some(kv) => (kv, header),
-            None => match first_put(caller, prefix, header.revision).await? {
+            None => match first_put(caller, prefix, Revision(header.revision)).await? {
                 Some(leader) => leader,
                 None => continue,
             },
         };
-        let (key, revision) = (kv.key.clone(), header.revision);
+        let (key, revision) = (kv.key.clone(), Revision(header.revision));
         if !send(leaders, header, kv).await {
             return Ok(());
         }
@@ -182,12 +187,12 @@ async fn send(leaders: &Leaders, header: ResponseHeader, kv: KeyValue) -> bool {
 async fn first_put(
     caller: &Caller,
     prefix: &Bytes,
-    since: i64,
+    since: Revision,
 ) -> Result<Option<(KeyValue, ResponseHeader)>, Status> {
     let watched = WatchCreateRequest {
         key: prefix.clone(),
         range_end: prefix_end(prefix),
-        start_revision: since,
+        start_revision: since.0,
         ..WatchCreateRequest::default()
     };
     let mut events = caller.watch(vec![watched]).await?;
@@ -209,10 +214,10 @@ async fn first_put(
 }
 
 /// Sends the values of one leader until its key is deleted.
-async fn follow(caller: &Caller, key: Bytes, since: i64, leaders: &Leaders) -> Result<(), Status> {
+async fn follow(caller: &Caller, key: Bytes, since: Revision, leaders: &Leaders) -> Result<(), Status> {
     let watched = WatchCreateRequest {
         key,
-        start_revision: since,
+        start_revision: since.0,
         ..WatchCreateRequest::default()
     };
     let mut events = caller.watch(vec![watched]).await?;

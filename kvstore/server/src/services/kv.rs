@@ -6,12 +6,12 @@ use crate::reply::expect_response;
 use crate::status;
 use crate::store::read;
 use kvstore_core::{
-    Command, check_delete, check_put, check_range, check_txn, is_read_only, put_cost, range, read_only_txn,
-    txn_cost,
+    Command, Revision, check_delete, check_put, check_range, check_txn, is_read_only, put_cost, range,
+    read_only_txn, txn_cost,
 };
 use proto::etcdserverpb::{
     CompactionRequest, CompactionResponse, DeleteRangeRequest, DeleteRangeResponse, PutRequest, PutResponse,
-    RangeRequest, RangeResponse, RequestOp, ResponseHeader, TxnRequest, TxnResponse, kv_server, request_op,
+    RangeRequest, RangeResponse, RequestOp, TxnRequest, TxnResponse, kv_server, request_op,
 };
 use tokio::time::Instant;
 use tonic::{Request, Response, Status};
@@ -25,12 +25,6 @@ pub struct KvService {
 impl KvService {
     pub fn new(shared: Shared) -> Self {
         Self { shared }
-    }
-
-    /// Adds the cluster id, member id and term to a header from the state machine.
-    fn header(&self, header: &mut Option<ResponseHeader>) {
-        let revision = header.as_ref().map_or(0, |header| header.revision);
-        *header = Some(self.shared.consensus.header(revision));
     }
 
     /// # Errors
@@ -48,7 +42,7 @@ impl KvService {
             ..Command::default()
         };
         let mut response = expect_response!(self.shared.consensus.propose(&command).await?, Put);
-        self.header(&mut response.header);
+        self.shared.consensus.complete_header(&mut response.header);
         Ok(response)
     }
 
@@ -70,7 +64,7 @@ impl KvService {
             };
             expect_response!(self.shared.consensus.propose(&command).await?, Txn)
         };
-        self.header(&mut response.header);
+        self.shared.consensus.complete_header(&mut response.header);
         Ok(response)
     }
 }
@@ -136,7 +130,7 @@ impl kv_server::Kv for KvService {
     async fn range(&self, request: Request<RangeRequest>) -> Result<Response<RangeResponse>, Status> {
         let caller = admit_range(&self.shared, &request).await?;
         let mut response = handle_range(&self.shared, caller.as_ref(), request.get_ref()).await?;
-        self.header(&mut response.header);
+        self.shared.consensus.complete_header(&mut response.header);
         Ok(Response::new(response))
     }
 
@@ -171,7 +165,7 @@ impl kv_server::Kv for KvService {
             ..Command::default()
         };
         let mut response = expect_response!(self.shared.consensus.propose(&command).await?, DeleteRange);
-        self.header(&mut response.header);
+        self.shared.consensus.complete_header(&mut response.header);
         Ok(Response::new(response))
     }
 
@@ -195,10 +189,12 @@ impl kv_server::Kv for KvService {
         let mut response = expect_response!(self.shared.consensus.propose(&command).await?, Compaction);
         if request.physical {
             let mut compacted = self.shared.store.maintenance.compacted();
-            let done = compacted.wait_for(|done| *done >= request.revision).await;
+            let done = compacted
+                .wait_for(|done| *done >= Revision(request.revision))
+                .await;
             done.map_err(|_| status::stopped())?;
         }
-        self.header(&mut response.header);
+        self.shared.consensus.complete_header(&mut response.header);
         Ok(Response::new(response))
     }
 }

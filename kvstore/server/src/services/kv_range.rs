@@ -117,11 +117,11 @@ async fn find(shared: &Shared, request: Request<RangeRequest>) -> Result<Found, 
     let begun = Instant::now();
     let found = read(&shared.store, view, request, encoded_or_decoded).await;
     shared.store.metrics.state.range(found.is_ok(), begun.elapsed());
-    let header = |revision| Some(shared.consensus.header(revision));
+
     Ok(match found.map_err(|error| status::failed(&error))? {
         Range::Encoded(range) => Found {
             head: RangeResponse {
-                header: header(range.revision),
+                header: Some(shared.consensus.header(range.revision)),
                 ..RangeResponse::default()
             },
             kvs: range.kvs,
@@ -132,8 +132,7 @@ async fn find(shared: &Shared, request: Request<RangeRequest>) -> Result<Found, 
             },
         },
         Range::Decoded(mut range) => {
-            let revision = range.header.as_ref().map_or(0, |header| header.revision);
-            range.header = header(revision);
+            shared.consensus.complete_header(&mut range.header);
             Found {
                 head: range,
                 kvs: Vec::new(),

@@ -3,7 +3,7 @@
 use super::{Shared, kv};
 use crate::access::Caller;
 use crate::status;
-use kvstore_core::check_range;
+use kvstore_core::{Revision, check_range};
 use prost::Message as _;
 use proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use proto::etcdserverpb::{RangeRequest, RangeResponse, RangeStreamResponse};
@@ -64,11 +64,11 @@ pub async fn start(
     tokio::spawn(async move {
         let mut chunk = first;
         let total = chunk.count;
-        let revision = chunk.header.as_ref().map_or(0, |header| header.revision);
+        let revision = Revision(chunk.header.unwrap_or_default().revision);
         let mut keys = FIRST_CHUNK;
         let mut sent = 0;
         if page.revision <= 0 {
-            page.revision = revision;
+            page.revision = revision.0;
         }
         loop {
             sent += i64::try_from(chunk.kvs.len()).unwrap_or(i64::MAX);

@@ -4,7 +4,7 @@ use super::{Shared, lease};
 use crate::reply::encode_reply;
 use crate::status;
 use bytes::Bytes;
-use kvstore_core::Command;
+use kvstore_core::{Command, LeaseId};
 use prost::Message as _;
 use proto::raftpb::{
     CheckSoonRequest, CheckSoonResponse, LeaseRemainingRequest, LeaseRemainingResponse, LeaseRenewRequest,
@@ -86,7 +86,7 @@ impl leader_server::Leader for LeaderService {
         &self,
         request: Request<LeaseRenewRequest>,
     ) -> Result<Response<LeaseRenewResponse>, Status> {
-        let ttl = lease::renew_here(&self.shared, request.into_inner().id).await?;
+        let ttl = lease::renew_here(&self.shared, LeaseId(request.into_inner().id)).await?;
         Ok(Response::new(LeaseRenewResponse { ttl }))
     }
 
@@ -94,6 +94,6 @@ impl leader_server::Leader for LeaderService {
         &self,
         request: Request<LeaseRemainingRequest>,
     ) -> Result<Response<LeaseRemainingResponse>, Status> {
-        lease::remaining_here(&self.shared, request.into_inner().id).map(Response::new)
+        lease::remaining_here(&self.shared, LeaseId(request.into_inner().id)).map(Response::new)
     }
 }

@@ -7,7 +7,7 @@ use crate::consensus::LeaderClient;
 use crate::lessor::Renewal;
 use crate::reply::expect_response;
 use crate::status;
-use kvstore_core::{Command, LEASE_COST, MAX_LEASE_TTL, Rejection, lease_keys, leases};
+use kvstore_core::{Command, LEASE_COST, LeaseId, MAX_LEASE_TTL, Rejection, lease_keys, leases};
 use proto::etcdserverpb::{
     LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseLeasesRequest,
     LeaseLeasesResponse, LeaseRevokeRequest, LeaseRevokeResponse, LeaseStatus, LeaseTimeToLiveRequest,
@@ -42,7 +42,7 @@ impl LeaseService {
 /// A quorum must first confirm that this member leads: one that was replaced without noticing would promise time that
 /// the new leader's clock doesn't grant (etcd `server/etcdserver/v3_server.go`, `ensureLeadership`). The confirmation
 /// comes before the renewal, so that the clock of a leader elected in the meantime starts after the client's call.
-pub(super) async fn renew_here(shared: &Shared, id: i64) -> Result<i64, Status> {
+pub(super) async fn renew_here(shared: &Shared, id: LeaseId) -> Result<i64, Status> {
     if shared.consensus.sabotage.is(support::Bug::RenewalNotCounted) {
         return remaining_here(shared, id).map(|lease| lease.granted);
     }
@@ -63,7 +63,7 @@ pub(super) async fn renew_here(shared: &Shared, id: i64) -> Result<i64, Status> 
 }
 
 /// The remaining time of a lease; `FAILED_PRECONDITION` if this member isn't the leader.
-pub(super) fn remaining_here(shared: &Shared, id: i64) -> Result<LeaseRemainingResponse, Status> {
+pub(super) fn remaining_here(shared: &Shared, id: LeaseId) -> Result<LeaseRemainingResponse, Status> {
     let remaining = shared
         .store
         .lessor
@@ -86,9 +86,9 @@ fn least_ttl(election: Duration) -> i64 {
     i64::try_from(seconds).unwrap_or(i64::MAX)
 }
 
-async fn renew(shared: &Shared, id: i64) -> Result<i64, Status> {
+async fn renew(shared: &Shared, id: LeaseId) -> Result<i64, Status> {
     let there = |mut leader: LeaderClient| async move {
-        let response = leader.lease_renew(LeaseRenewRequest { id }).await?;
+        let response = leader.lease_renew(LeaseRenewRequest { id: id.0 }).await?;
         Ok(response.into_inner().ttl)
     };
     shared.consensus.at_leader(|| renew_here(shared, id), there).await
@@ -104,11 +104,11 @@ async fn keep_alive(
     while let Ok(Some(request)) = requests.message().await {
         // As in etcd, the header is taken before the renewal.
         let header = shared.consensus.header(shared.store.hub.revision());
-        check_renewal(shared, origin, request.id).await?;
+        check_renewal(shared, origin, LeaseId(request.id)).await?;
         let response = LeaseKeepAliveResponse {
             header: Some(header),
             id: request.id,
-            ttl: renew(shared, request.id).await?,
+            ttl: renew(shared, LeaseId(request.id)).await?,
         };
         if responses.send(Ok(response)).await.is_err() {
             break;
@@ -118,7 +118,7 @@ async fn keep_alive(
 }
 
 /// Checks that the client that renews a lease may write all its keys (etcd `checkLeaseRenew`).
-async fn check_renewal(shared: &Shared, origin: &Origin, id: i64) -> Result<(), Status> {
+async fn check_renewal(shared: &Shared, origin: &Origin, id: LeaseId) -> Result<(), Status> {
     let caller = shared.access.caller(origin).await?;
     let view = shared.store.view();
     let Some(authorizer) = shared.access.authorizer(&*view, caller.as_ref())? else {
@@ -155,8 +155,7 @@ impl lease_server::Lease for LeaseService {
             ..Command::default()
         };
         let mut response = expect_response!(self.shared.consensus.propose(&command).await?, LeaseGrant);
-        let revision = response.header.as_ref().map_or(0, |header| header.revision);
-        response.header = Some(self.shared.consensus.header(revision));
+        self.shared.consensus.complete_header(&mut response.header);
         Ok(Response::new(response))
     }
 
@@ -171,11 +170,9 @@ impl lease_server::Lease for LeaseService {
             lease_revoke: Some(request.into_inner()),
             ..Command::default()
         };
-        let response = expect_response!(self.shared.consensus.propose(&command).await?, LeaseRevoke);
-        let revision = response.header.as_ref().map_or(0, |header| header.revision);
-        Ok(Response::new(LeaseRevokeResponse {
-            header: Some(self.shared.consensus.header(revision)),
-        }))
+        let mut response = expect_response!(self.shared.consensus.propose(&command).await?, LeaseRevoke);
+        self.shared.consensus.complete_header(&mut response.header);
+        Ok(Response::new(response))
     }
 
     type LeaseKeepAliveStream = ReceiverStream<Result<LeaseKeepAliveResponse, Status>>;
@@ -216,16 +213,16 @@ impl lease_server::Lease for LeaseService {
         self.shared.access.require_user(&request).await?;
         let origin = Origin::from_request(&request);
         let request = request.into_inner();
-        let id = request.id;
+        let id = LeaseId(request.id);
         let there = |mut leader: LeaderClient| async move {
-            let reply = leader.lease_remaining(LeaseRemainingRequest { id }).await?;
+            let reply = leader.lease_remaining(LeaseRemainingRequest { id: id.0 }).await?;
             Ok(reply.into_inner())
         };
         let here = || async { remaining_here(&self.shared, id) };
         let lease = self.shared.consensus.at_leader(here, there).await?;
         let mut response = LeaseTimeToLiveResponse {
             header: Some(self.shared.consensus.header(self.shared.store.hub.revision())),
-            id,
+            id: id.0,
             ttl: -1,
             granted_ttl: 0,
             keys: Vec::new(),
@@ -257,7 +254,7 @@ impl lease_server::Lease for LeaseService {
         let caller = self.shared.access.caller_of(&request).await?;
         let view = self.shared.store.view();
         // The leader lists leases in the order of their expiry, as etcd does. Other members don't know that order.
-        let ids: Vec<i64> = match self.shared.store.lessor.by_expiry() {
+        let ids: Vec<LeaseId> = match self.shared.store.lessor.by_expiry() {
             Some(ids) => ids,
             None => leases(&*view)
                 .map_err(|error| status::unreadable(&error))?
@@ -274,7 +271,7 @@ impl lease_server::Lease for LeaseService {
         }
         Ok(Response::new(LeaseLeasesResponse {
             header: Some(self.shared.consensus.header(self.shared.store.hub.revision())),
-            leases: ids.into_iter().map(|id| LeaseStatus { id }).collect(),
+            leases: ids.into_iter().map(|id| LeaseStatus { id: id.0 }).collect(),
         }))
     }
 }

@@ -8,6 +8,7 @@ use super::wait_queue::{self, Entry};
 use crate::local::Local;
 use crate::status;
 use bytes::Bytes;
+use kvstore_core::LeaseId;
 use proto::v3lockpb::{LockRequest, LockResponse, UnlockRequest, UnlockResponse, lock_server};
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
@@ -31,7 +32,7 @@ impl lock_server::Lock for LockService {
         let (caller, request) = Caller::from_request(&self.services, request);
         let entry = Entry {
             name: request.name,
-            lease: request.lease,
+            lease: LeaseId(request.lease),
             value: Bytes::new(),
         };
         let position = wait_queue::enter(&caller, entry).await?;

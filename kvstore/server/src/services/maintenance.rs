@@ -4,7 +4,7 @@ use super::{ETCD_VERSION, STORAGE_VERSION, Shared, downgrade};
 use crate::background_read;
 use crate::reply::expect_response;
 use crate::status;
-use kvstore_core::{Command, Meta, ReadError, alarms, hash_kv, state_hash};
+use kvstore_core::{Command, MemberId, Meta, ReadError, Revision, alarms, hash_kv, state_hash};
 use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::{
     AlarmRequest, AlarmResponse, DefragmentRequest, DefragmentResponse, DowngradeInfo, DowngradeRequest,
@@ -60,8 +60,7 @@ impl maintenance_server::Maintenance for MaintenanceService {
             ..Command::default()
         };
         let mut response = expect_response!(self.shared.consensus.propose(&command).await?, Alarm);
-        let revision = response.header.as_ref().map_or(0, |header| header.revision);
-        response.header = Some(self.shared.consensus.header(revision));
+        self.shared.consensus.complete_header(&mut response.header);
         Ok(Response::new(response))
     }
 
@@ -94,7 +93,7 @@ impl maintenance_server::Maintenance for MaintenanceService {
             header: Some(self.shared.consensus.header(revision)),
             version: ETCD_VERSION.to_owned(),
             db_size: bytes(store.maintenance.file_bytes(&**store.engine())),
-            leader: leader.unwrap_or(0),
+            leader: leader.unwrap_or_default().0,
             raft_index: raft.committed_index,
             raft_term: raft.term,
             raft_applied_index: self.shared.store.applied.get(),
@@ -142,7 +141,7 @@ impl maintenance_server::Maintenance for MaintenanceService {
     async fn hash_kv(&self, request: Request<HashKvRequest>) -> Result<Response<HashKvResponse>, Status> {
         self.shared.access.require_admin(&request).await?;
         let begun = Instant::now();
-        let revision = request.into_inner().revision;
+        let revision = Revision(request.into_inner().revision);
         let mut work = background_read::start(self.shared.store.state(), move |view, on_slice| {
             hash_kv(view, revision, on_slice)
         });
@@ -155,8 +154,8 @@ impl maintenance_server::Maintenance for MaintenanceService {
         Ok(Response::new(HashKvResponse {
             header: Some(self.shared.consensus.header(crc.current)),
             hash: crc.hash,
-            compact_revision: before.unwrap_or(crc.compacted),
-            hash_revision: crc.revision,
+            compact_revision: before.unwrap_or(crc.compacted).0,
+            hash_revision: crc.revision.0,
         }))
     }
 
@@ -177,7 +176,7 @@ impl maintenance_server::Maintenance for MaintenanceService {
         request: Request<MoveLeaderRequest>,
     ) -> Result<Response<MoveLeaderResponse>, Status> {
         self.shared.access.require_admin(&request).await?;
-        let target = request.into_inner().target_id;
+        let target = MemberId(request.into_inner().target_id);
         let consensus = &self.shared.consensus;
         if !consensus.view().is_leader {
             return Err(status::not_leader());
@@ -191,7 +190,7 @@ impl maintenance_server::Maintenance for MaintenanceService {
                 .await?;
         }
         Ok(Response::new(MoveLeaderResponse {
-            header: Some(consensus.header(0)),
+            header: Some(consensus.header(Revision::NONE)),
         }))
     }
 

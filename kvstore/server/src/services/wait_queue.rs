@@ -8,6 +8,7 @@
 use super::caller::{Caller, first_created, last_created_before};
 use crate::status;
 use bytes::Bytes;
+use kvstore_core::{LeaseId, Revision};
 use proto::etcdserverpb::{
     DeleteRangeRequest, PutRequest, RangeRequest, ResponseHeader, WatchCreateRequest, request_op, response_op,
 };
@@ -25,8 +26,8 @@ const SESSION_RENEWAL: Duration = Duration::from_secs(20);
 /// The request of a candidate.
 pub struct Entry {
     pub name: Bytes,
-    /// The candidate's lease. With 0, a new one is granted.
-    pub lease: i64,
+    /// The candidate's lease. Without one, a new one is granted.
+    pub lease: LeaseId,
     pub value: Bytes,
 }
 
@@ -37,8 +38,8 @@ pub struct QueuePosition {
     pub prefix: Bytes,
     pub key: Bytes,
     /// The revision at which the candidate's key was created, which determines its position.
-    pub revision: i64,
-    pub lease: i64,
+    pub revision: Revision,
+    pub lease: LeaseId,
     /// Whether the lease was granted only for this candidate.
     own_lease: bool,
     /// The value of the key, if it existed already.
@@ -55,9 +56,9 @@ pub fn prefix(name: &Bytes) -> Bytes {
 
 /// Adds a candidate to the queue, or finds the position that its lease already has.
 pub async fn enter(caller: &Caller, entry: Entry) -> Result<QueuePosition, Status> {
-    let own_lease = entry.lease == 0;
+    let own_lease = entry.lease == LeaseId::NONE;
     let lease = match entry.lease {
-        0 => caller.grant(SESSION_TTL).await?,
+        LeaseId::NONE => caller.grant(SESSION_TTL).await?,
         lease => lease,
     };
     let entered = enqueue(caller, &entry, lease).await;
@@ -71,13 +72,13 @@ pub async fn enter(caller: &Caller, entry: Entry) -> Result<QueuePosition, Statu
     })
 }
 
-async fn enqueue(caller: &Caller, entry: &Entry, lease: i64) -> Result<QueuePosition, Status> {
+async fn enqueue(caller: &Caller, entry: &Entry, lease: LeaseId) -> Result<QueuePosition, Status> {
     let prefix = prefix(&entry.name);
-    let key = Bytes::from([&prefix[..], format!("{lease:x}").as_bytes()].concat());
+    let key = Bytes::from([&prefix[..], format!("{:x}", lease.0).as_bytes()].concat());
     let put = PutRequest {
         key: key.clone(),
         value: entry.value.clone(),
-        lease,
+        lease: lease.0,
         ..PutRequest::default()
     };
     let get = RangeRequest {
@@ -87,7 +88,9 @@ async fn enqueue(caller: &Caller, entry: &Entry, lease: i64) -> Result<QueuePosi
     let holder = || request_op::Request::RequestRange(first_created(&prefix));
     let done = vec![request_op::Request::RequestPut(put), holder()];
     let otherwise = vec![request_op::Request::RequestRange(get), holder()];
-    let reply = caller.if_created_at((key.clone(), 0), done, otherwise).await?;
+    let reply = caller
+        .if_created_at(key.clone(), Revision::NONE, done, otherwise)
+        .await?;
     let now = reply.header.as_ref().map_or(0, |header| header.revision);
     let mut found = reply
         .responses
@@ -101,7 +104,7 @@ async fn enqueue(caller: &Caller, entry: &Entry, lease: i64) -> Result<QueuePosi
     Ok(QueuePosition {
         prefix,
         key,
-        revision,
+        revision: Revision(revision),
         lease,
         own_lease: false,
         present: present.map(|kv| kv.value),
@@ -124,7 +127,7 @@ impl QueuePosition {
                 break;
             };
             let since = before.header.map_or(0, |header| header.revision);
-            if !self.wait_for_deletion(caller, kv.key, since).await? {
+            if !self.wait_for_deletion(caller, kv.key, Revision(since)).await? {
                 return Ok(false);
             }
         }
@@ -135,15 +138,15 @@ impl QueuePosition {
         };
         let own = caller.range(own).await?;
         self.header = own.header;
-        let still = |kv: &KeyValue| kv.create_revision == self.revision;
+        let still = |kv: &KeyValue| Revision(kv.create_revision) == self.revision;
         Ok(own.kvs.first().is_some_and(still))
     }
 
     /// Waits until `key` may have been deleted. Returns `false` if this candidate's own key was deleted instead.
-    async fn wait_for_deletion(&self, caller: &Caller, key: Bytes, since: i64) -> Result<bool, Status> {
+    async fn wait_for_deletion(&self, caller: &Caller, key: Bytes, since: Revision) -> Result<bool, Status> {
         let watched = [key, self.key.clone()].map(|key| WatchCreateRequest {
             key,
-            start_revision: since,
+            start_revision: since.0,
             ..WatchCreateRequest::default()
         });
         let mut events = caller.watch(watched.into()).await?;
@@ -179,13 +182,17 @@ impl QueuePosition {
 }
 
 /// Deletes `key`, if it is still the one created at `revision`.
-pub async fn resign(caller: &Caller, key: Bytes, revision: i64) -> Result<Option<ResponseHeader>, Status> {
+pub async fn resign(
+    caller: &Caller,
+    key: Bytes,
+    revision: Revision,
+) -> Result<Option<ResponseHeader>, Status> {
     let delete = DeleteRangeRequest {
         key: key.clone(),
         ..DeleteRangeRequest::default()
     };
     let delete = vec![request_op::Request::RequestDeleteRange(delete)];
-    let response = caller.if_created_at((key, revision), delete, Vec::new()).await?;
+    let response = caller.if_created_at(key, revision, delete, Vec::new()).await?;
     Ok(response.header)
 }
 

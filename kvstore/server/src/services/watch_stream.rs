@@ -8,11 +8,11 @@ use crate::status;
 use crate::store::Store;
 use crate::watch::event::{Behind, CatchUp, EncodedEvents, Interest, Message, Subscription};
 use bytes::Bytes;
-use kvstore_core::{KeyRange, Meta, PageLimits, Rejection, history_page};
+use kvstore_core::{KeyRange, Meta, PageLimits, Rejection, Revision, history_page};
 use prost::Message as _;
 use proto::etcdserverpb::watch_create_request::FilterType;
 use proto::etcdserverpb::watch_request::RequestUnion;
-use proto::etcdserverpb::{ResponseHeader, WatchCreateRequest, WatchRequest, WatchResponse};
+use proto::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchResponse};
 use proto::mvccpb::Event;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -276,7 +276,12 @@ impl WatchStream {
                     .is(support::Bug::PreviousValueMissing),
         };
         let hub = &self.options.store.hub;
-        let revision = hub.watch(self.subscription.id, watch_id, interest, create.start_revision);
+        let revision = hub.watch(
+            self.subscription.id,
+            watch_id,
+            interest,
+            Revision(create.start_revision),
+        );
         // The watcher's events are sent by this task too, so they can't overtake this response.
         let response = WatchResponse {
             watch_id,
@@ -297,7 +302,7 @@ impl WatchStream {
     }
 
     /// Rejects a watch with a response that is both `created` and `canceled`.
-    async fn reject(&self, revision: i64, reason: String) -> Result<(), Gone> {
+    async fn reject(&self, revision: Revision, reason: String) -> Result<(), Gone> {
         self.handle(WatchResponse {
             watch_id: -1,
             created: true,
@@ -328,7 +333,12 @@ impl WatchStream {
         }
     }
 
-    async fn send_events(&mut self, watch_id: i64, revision: i64, events: EncodedEvents) -> Result<(), Gone> {
+    async fn send_events(
+        &mut self,
+        watch_id: i64,
+        revision: Revision,
+        events: EncodedEvents,
+    ) -> Result<(), Gone> {
         let Some(watcher) = self.watchers.get(&watch_id) else {
             // The watch was cancelled while these events were queued.
             return Ok(());
@@ -396,8 +406,8 @@ impl WatchStream {
                 let response = WatchResponse {
                     watch_id,
                     canceled: true,
-                    compact_revision,
-                    ..self.response(0)
+                    compact_revision: compact_revision.0,
+                    ..self.response(Revision::NONE)
                 };
                 self.send(response).await?;
                 Ok(true)
@@ -426,7 +436,7 @@ impl WatchStream {
                 if event
                     .kv
                     .as_ref()
-                    .is_some_and(|kv| kv.mod_revision <= meta.compacted)
+                    .is_some_and(|kv| kv.mod_revision <= meta.compacted.0)
                 {
                     event.prev_kv = None;
                 }
@@ -439,7 +449,7 @@ impl WatchStream {
         let page = history_page(
             &*view,
             &work.interest.range,
-            (work.from, work.to),
+            work.from..=work.to,
             work.interest.previous,
             PAGE,
         )
@@ -451,12 +461,9 @@ impl WatchStream {
         })
     }
 
-    fn response(&self, revision: i64) -> WatchResponse {
+    fn response(&self, revision: Revision) -> WatchResponse {
         WatchResponse {
-            header: Some(ResponseHeader {
-                revision,
-                ..self.options.consensus.header(revision)
-            }),
+            header: Some(self.options.consensus.header(revision)),
             ..WatchResponse::default()
         }
     }
@@ -485,6 +492,6 @@ impl WatchStream {
 }
 
 enum Page {
-    Events { events: Vec<Event>, next: i64 },
-    Compacted(i64),
+    Events { events: Vec<Event>, next: Revision },
+    Compacted(Revision),
 }

@@ -3,7 +3,7 @@
 use super::{Committed, Store};
 use crate::received_state::ReceivedState;
 use crate::watch::event::{Behind, Interest, Message, Subscription};
-use kvstore_core::{Command, KeyRange, PageLimits, history_page};
+use kvstore_core::{Command, KeyRange, PageLimits, Revision, history_page};
 use kvstore_storage::{MemoryDisk, StagedState, StorageError, each_state_chunk};
 use prost::Message as _;
 use proto::etcdserverpb::{PutRequest, WatchResponse};
@@ -68,7 +68,7 @@ fn told(store: &Store, stream: &mut Subscription, delivered: &mut u64) -> Vec<i6
             Some(page) => page,
             None => {
                 let view = store.view();
-                history_page(&*view, &work.interest.range, (work.from, work.to), false, limits).unwrap()
+                history_page(&*view, &work.interest.range, work.from..=work.to, false, limits).unwrap()
             }
         };
         told.extend(revisions(&page.events));
@@ -91,14 +91,17 @@ fn snapshots_neither_repeat_nor_skip_what_watchers_are_told() {
         no_deletes: false,
         previous: false,
     };
-    assert_eq!(follower.hub.watch(stream.id, 0, interest, 0), 11);
+    assert_eq!(
+        follower.hub.watch(stream.id, 0, interest, Revision::NONE),
+        Revision(11)
+    );
     let mut delivered = 0;
     apply(&follower, 12);
     for to in [30, 31, 50] {
         apply(&leader, to);
         give(&leader, &follower);
         assert_eq!(follower.applied.get(), to);
-        assert_eq!(follower.hub.revision(), to as i64 + 1);
+        assert_eq!(follower.hub.revision(), Revision(to as i64 + 1));
     }
     apply(&follower, 52);
     assert_eq!(

@@ -1,7 +1,7 @@
 //! Messages between the hub and the streams.
 
 use bytes::{BufMut as _, Bytes, BytesMut};
-use kvstore_core::{HistoryPage, KeyRange};
+use kvstore_core::{HistoryPage, KeyRange, Revision};
 use prost::Message as _;
 use proto::mvccpb::event::EventType;
 use proto::mvccpb::{Event, KeyValue};
@@ -11,14 +11,14 @@ use tokio::sync::{Notify, mpsc};
 /// The events of one revision, with previous values.
 #[derive(Debug, Clone)]
 pub struct Published {
-    pub revision: i64,
+    pub revision: Revision,
     pub events: Arc<[Event]>,
     /// The approximate size of the events in memory.
     pub bytes: usize,
 }
 
 impl Published {
-    pub fn new(revision: i64, events: Vec<Event>) -> Self {
+    pub fn new(revision: Revision, events: Vec<Event>) -> Self {
         let size = |event: &Event| {
             let kv = |kv: &Option<KeyValue>| kv.as_ref().map_or(0, |kv| kv.key.len() + kv.value.len());
             kv(&event.kv) + kv(&event.prev_kv) + 64
@@ -136,13 +136,13 @@ pub enum Message {
     Events {
         watch_id: i64,
         /// Everything up to this revision has been processed.
-        revision: i64,
+        revision: Revision,
         events: EncodedEvents,
     },
     Progress {
         /// The watcher that is notified; -1 addresses all watchers of the stream.
         watch_id: i64,
-        revision: i64,
+        revision: Revision,
     },
 }
 
@@ -166,8 +166,8 @@ pub enum Behind {
 pub struct CatchUp {
     pub watch_id: i64,
     pub interest: Interest,
-    pub from: i64,
-    pub to: i64,
+    pub from: Revision,
+    pub to: Revision,
     /// The missed events if they are still in the ring buffer; `None` if they must be read from disk.
     pub recent: Option<HistoryPage>,
 }

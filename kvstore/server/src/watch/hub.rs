@@ -10,7 +10,7 @@
 //!   that everything before it has been sent (etcd issue 15220).
 
 use super::event::{Behind, CatchUp, EncodedEvents, Interest, Message, Published, Subscription};
-use kvstore_core::{HistoryPage, WatchIndex};
+use kvstore_core::{HistoryPage, Revision, WatchIndex};
 use proto::mvccpb::Event;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -31,7 +31,7 @@ enum SyncState {
     Synced,
     Behind {
         /// The next revision to process.
-        next: i64,
+        next: Revision,
         /// The number of queued messages that the stream must deliver first, because they contain older events.
         after: u64,
     },
@@ -41,9 +41,9 @@ struct Watcher {
     interest: Interest,
     sync_state: SyncState,
     /// The first requested revision. Only relevant if it is in the future.
-    first: i64,
+    first: Revision,
     /// The start revision in the client's request. 0 means from now on.
-    start_revision: i64,
+    start_revision: Revision,
 }
 
 /// The id of a stream and the id of a watcher in it.
@@ -52,7 +52,7 @@ type WatcherKey = (u64, i64);
 /// The synced watchers with the same properties, each with its first requested revision.
 #[derive(Default)]
 struct Group {
-    members: BTreeMap<WatcherKey, i64>,
+    members: BTreeMap<WatcherKey, Revision>,
 }
 
 /// The synced watchers in groups, so that an event is matched and encoded once for all watchers with the same
@@ -66,7 +66,7 @@ struct Synced {
 }
 
 impl Synced {
-    fn insert(&mut self, interest: &Interest, watcher: WatcherKey, first: i64) {
+    fn insert(&mut self, interest: &Interest, watcher: WatcherKey, first: Revision) {
         let id = match self.by_interest.get(interest) {
             Some(id) => *id,
             None => {
@@ -110,7 +110,7 @@ struct Stream {
 #[derive(Default)]
 struct State {
     /// The last published revision.
-    revision: i64,
+    revision: Revision,
     ring: VecDeque<Published>,
     ring_bytes: usize,
     synced: Synced,
@@ -120,7 +120,7 @@ struct State {
 
 impl State {
     /// The events in the ring buffer that match `interest`, from revision `from` on, up to the size of one message.
-    fn recent(&self, interest: &Interest, from: i64) -> HistoryPage {
+    fn recent(&self, interest: &Interest, from: Revision) -> HistoryPage {
         let start = self.ring.partition_point(|published| published.revision < from);
         let mut page = HistoryPage {
             events: Vec::new(),
@@ -149,7 +149,7 @@ impl State {
         };
         let state = self;
         // Collect the matching events of the whole batch for each group of watchers.
-        let mut hits: BTreeMap<u64, Vec<(i64, &Event)>> = BTreeMap::new();
+        let mut hits: BTreeMap<u64, Vec<(Revision, &Event)>> = BTreeMap::new();
         for published in &batch {
             for event in published.events.iter() {
                 let Some(kv) = &event.kv else { continue };
@@ -166,7 +166,7 @@ impl State {
             let Some((interest, group)) = state.synced.groups.get(&group) else {
                 continue;
             };
-            let since = |first: i64| events.iter().filter(move |(revision, _)| *revision >= first);
+            let since = |first: Revision| events.iter().filter(move |(revision, _)| *revision >= first);
             let encode = |first| EncodedEvents::new(since(first).map(|(_, event)| *event), interest.previous);
             let begin = events.first().map_or(last, |(revision, _)| *revision);
             let shared = encode(begin);
@@ -244,7 +244,7 @@ pub struct WatchHub {
 }
 
 impl WatchHub {
-    pub fn new(revision: i64) -> Self {
+    pub fn new(revision: Revision) -> Self {
         Self {
             state: Mutex::new(State {
                 revision,
@@ -260,7 +260,7 @@ impl WatchHub {
         self
     }
 
-    pub fn revision(&self) -> i64 {
+    pub fn revision(&self) -> Revision {
         self.lock().revision
     }
 
@@ -311,9 +311,15 @@ impl WatchHub {
 
     /// Adds a watcher for every event from `start_revision` on, or from now on if it is 0. Returns the last published
     /// revision.
-    pub fn watch(&self, stream: u64, watch_id: i64, interest: Interest, start_revision: i64) -> i64 {
+    pub fn watch(
+        &self,
+        stream: u64,
+        watch_id: i64,
+        interest: Interest,
+        start_revision: Revision,
+    ) -> Revision {
         let mut state = self.lock();
-        let first = if start_revision == 0 {
+        let first = if start_revision == Revision::NONE {
             state.revision + 1
         } else {
             start_revision
@@ -375,7 +381,7 @@ impl WatchHub {
     }
 
     /// Moves to `revision` after a snapshot has replaced the state. Every watcher then has to catch up from disk.
-    pub fn jump(&self, revision: i64) {
+    pub fn jump(&self, revision: Revision) {
         let mut state = self.lock();
         let state = &mut *state;
         let next = state.revision + 1;
@@ -443,7 +449,7 @@ impl WatchHub {
     }
 
     /// Records that a watcher has received all events before `next`. It becomes synced if no later ones were published.
-    pub fn caught_up(&self, stream: u64, watch_id: i64, next: i64) {
+    pub fn caught_up(&self, stream: u64, watch_id: i64, next: Revision) {
         let mut state = self.lock();
         let synced = next > state.revision;
         let state = &mut *state;

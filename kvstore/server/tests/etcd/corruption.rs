@@ -62,7 +62,7 @@ impl Cluster {
 
     fn id(&self, member: usize) -> u64 {
         let config = &self.configs[member];
-        member_id(&config.cluster_token, &config.initial_cluster[member])
+        member_id(&config.cluster_token, &config.initial_cluster[member]).0
     }
 
     async fn leader(&self) -> usize {

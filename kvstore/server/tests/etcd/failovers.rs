@@ -181,7 +181,7 @@ async fn a_leader_that_is_left_alone_stops_at_once() {
         let mut client = MaintenanceClient::new(channel(&configs[at].client_listen[0]));
         client.status(StatusRequest {}).await.unwrap().into_inner().leader
     };
-    let id = |at: usize| member_id(&configs[at].cluster_token, &configs[at].initial_cluster[at]);
+    let id = |at: usize| member_id(&configs[at].cluster_token, &configs[at].initial_cluster[at]).0;
     let known = leader_via(0).await;
     let leader = (0..3).find(|at| id(*at) == known).unwrap();
     for follower in (0..3).filter(|at| *at != leader) {

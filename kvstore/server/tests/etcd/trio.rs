@@ -74,7 +74,7 @@ impl Trio {
     pub async fn leader(&self, via: usize) -> usize {
         let deadline = Instant::now() + PATIENCE;
         let ids: Vec<u64> = (self.configs.iter().zip(0..))
-            .map(|(config, at)| member_id(&config.cluster_token, &config.initial_cluster[at]))
+            .map(|(config, at)| member_id(&config.cluster_token, &config.initial_cluster[at]).0)
             .collect();
         loop {
             if let Ok(status) = self.status(via).await

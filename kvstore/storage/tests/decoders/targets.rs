@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use kvstore_core::{
-    Batch, Command, KeyRange, Overlay, PageLimits, Space, alarms, apply, check_txn, compaction_step, hash_kv,
-    history_page, lease_keys, leases, member_attributes, range, state_hash,
+    Batch, Command, KeyRange, LeaseId, Overlay, PageLimits, Revision, Space, alarms, apply, check_txn,
+    compaction_step, hash_kv, history_page, lease_keys, leases, member_attributes, range, state_hash,
 };
 use kvstore_storage::{
     Engine, MemoryDisk, MemoryEngine, RaftLog, StagedState, StorageError, decode_entry, each_state_chunk,
@@ -174,14 +174,17 @@ pub fn state_record(bytes: &[u8]) {
         revisions: 100,
         bytes: 1 << 20,
     };
-    let _ = history_page(&*view, &everything(), (1, 10), true, limits);
+    let _ = history_page(&*view, &everything(), Revision(1)..=Revision(10), true, limits);
     let _ = (
         leases(&*view),
-        lease_keys(&*view, 5),
+        lease_keys(&*view, LeaseId(5)),
         alarms(&*view),
         member_attributes(&*view),
     );
-    let _ = (hash_kv(&*view, 0, &mut || true), state_hash(&*view, &mut || true));
+    let _ = (
+        hash_kv(&*view, Revision::NONE, &mut || true),
+        state_hash(&*view, &mut || true),
+    );
     for command in commands(
         PutRequest {
             key: "a".into(),

@@ -1,4 +1,5 @@
 use super::{Candidate, Voter};
+use kvstore_core::MemberId;
 use proto::raftpb::LogId;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -10,7 +11,7 @@ fn ms(count: u64) -> Duration {
 }
 
 fn member(id: u64, index: u64) -> Candidate {
-    Candidate::new(id, Some(LogId { term: 1, index }))
+    Candidate::new(MemberId(id), Some(LogId { term: 1, index }))
 }
 
 #[test]

@@ -3,7 +3,7 @@
 
 use super::WatchHub;
 use crate::watch::event::{Behind, Interest, Message, Published, Subscription};
-use kvstore_core::KeyRange;
+use kvstore_core::{KeyRange, Revision};
 use prost::Message as _;
 use proto::etcdserverpb::WatchResponse;
 use proto::mvccpb::{Event, KeyValue};
@@ -17,7 +17,7 @@ const STEPS: usize = 150;
 struct Expecting {
     interest: Interest,
     /// The first revision whose events the watcher hasn't completely received.
-    from: i64,
+    from: Revision,
 }
 
 impl Expecting {
@@ -67,7 +67,7 @@ impl Client {
                         if watch_id == -1 || watch_id == *id {
                             let owed = watcher.next(history).and_then(|event| event.kv);
                             assert!(
-                                owed.is_none_or(|kv| kv.mod_revision > revision),
+                                owed.is_none_or(|kv| kv.mod_revision > revision.0),
                                 "progress {revision} of {id}"
                             );
                         }
@@ -78,12 +78,12 @@ impl Client {
     }
 
     /// Checks that `events` are whole revisions, in order, and none is after `revision`.
-    fn told(&mut self, id: i64, revision: i64, events: &[Event], history: &[Published]) {
+    fn told(&mut self, id: i64, revision: Revision, events: &[Event], history: &[Published]) {
         let Some(watcher) = self.watchers.get_mut(&id) else {
             return;
         };
         assert!(!events.is_empty(), "a message without events");
-        let newest = events.last().unwrap().kv.as_ref().unwrap().mod_revision;
+        let newest = Revision(events.last().unwrap().kv.as_ref().unwrap().mod_revision);
         assert!(newest <= revision);
         let due = history
             .iter()
@@ -127,7 +127,7 @@ struct World {
 
 impl World {
     fn revision(&self) -> i64 {
-        self.history.last().map_or(1, |published| published.revision)
+        self.history.last().map_or(1, |published| published.revision.0)
     }
 
     fn below(&self, end: u64) -> u64 {
@@ -149,7 +149,7 @@ impl World {
                 kv: Some(kv),
             }
         });
-        let mut published = Published::new(revision, events.collect());
+        let mut published = Published::new(Revision(revision), events.collect());
         if self.below(4) == 0 {
             // Large, so that the ring forgets the oldest and messages are cut.
             published.bytes = 700 << 10;
@@ -223,7 +223,7 @@ impl World {
                 for _ in 0..self.below(20) {
                     self.write();
                 }
-                self.hub.jump(self.revision());
+                self.hub.jump(Revision(self.revision()));
             }
             _ if self.below(10) == 0 => {
                 self.hub.unsubscribe(self.clients[at].subscription.id);
@@ -246,10 +246,16 @@ impl World {
         };
         let interest = self.interest();
         let stream = self.clients[at].subscription.id;
-        let now = self.hub.watch(stream, id, interest.clone(), start);
+        let now = self.hub.watch(stream, id, interest.clone(), Revision(start)).0;
         assert_eq!(now, self.revision());
         let from = if start == 0 { now + 1 } else { start };
-        self.clients[at].watchers.insert(id, Expecting { interest, from });
+        self.clients[at].watchers.insert(
+            id,
+            Expecting {
+                interest,
+                from: Revision(from),
+            },
+        );
     }
 
     /// Lets all clients read to the end, and checks that no event is missing.
@@ -273,7 +279,7 @@ impl World {
 #[test]
 fn every_watcher_is_told_every_event_once_and_in_order() {
     for seed in 0..SEEDS {
-        let hub = WatchHub::new(1);
+        let hub = WatchHub::new(Revision(1));
         let mut world = World {
             clients: (0..3).map(|_| Client::new(&hub)).collect(),
             hub,

@@ -2,7 +2,7 @@
 
 use super::{STREAM_QUEUE, WatchHub};
 use crate::watch::event::{Behind, Interest, Message, Published, Subscription};
-use kvstore_core::KeyRange;
+use kvstore_core::{KeyRange, Revision};
 use prost::Message as _;
 use proto::etcdserverpb::WatchResponse;
 use proto::mvccpb::{Event, KeyValue};
@@ -27,7 +27,7 @@ fn published(revision: i64, key: &str) -> Published {
         kv: Some(kv),
         prev_kv: None,
     };
-    Published::new(revision, vec![event])
+    Published::new(Revision(revision), vec![event])
 }
 
 /// Takes everything out of a stream's queue: the revisions of events, and progress notifications.
@@ -40,7 +40,7 @@ fn drain(subscription: &mut Subscription) -> (Vec<i64>, Vec<i64>) {
                 let revisions = response.events.iter();
                 events.extend(revisions.map(|event| event.kv.as_ref().unwrap().mod_revision));
             }
-            Message::Progress { revision, .. } => progress.push(revision),
+            Message::Progress { revision, .. } => progress.push(revision.0),
         }
     }
     (events, progress)
@@ -48,9 +48,9 @@ fn drain(subscription: &mut Subscription) -> (Vec<i64>, Vec<i64>) {
 
 #[test]
 fn a_synced_watcher_is_given_matching_events_and_then_progress() {
-    let hub = WatchHub::new(5);
+    let hub = WatchHub::new(Revision(5));
     let mut stream = hub.subscribe();
-    hub.watch(stream.id, 0, interest(), 0);
+    hub.watch(stream.id, 0, interest(), Revision::NONE);
     hub.publish(vec![
         published(6, "a/x"),
         published(7, "b/x"),
@@ -65,9 +65,9 @@ fn a_synced_watcher_is_given_matching_events_and_then_progress() {
 
 #[test]
 fn a_watcher_of_the_future_hears_nothing_before_its_revision() {
-    let hub = WatchHub::new(5);
+    let hub = WatchHub::new(Revision(5));
     let mut stream = hub.subscribe();
-    hub.watch(stream.id, 0, interest(), 8);
+    hub.watch(stream.id, 0, interest(), Revision(8));
     hub.publish(vec![published(6, "a/x"), published(7, "a/x")]);
     hub.progress(stream.id, None);
     assert_eq!(drain(&mut stream), (vec![], vec![]));
@@ -78,9 +78,9 @@ fn a_watcher_of_the_future_hears_nothing_before_its_revision() {
 
 #[test]
 fn a_watcher_with_a_full_queue_is_caught_up_only_after_what_is_queued() {
-    let hub = WatchHub::new(1);
+    let hub = WatchHub::new(Revision(1));
     let mut stream = hub.subscribe();
-    hub.watch(stream.id, 0, interest(), 0);
+    hub.watch(stream.id, 0, interest(), Revision::NONE);
     let queued = STREAM_QUEUE as i64;
     for revision in 2..queued + 12 {
         hub.publish(vec![published(revision, "a/x")]);
@@ -92,9 +92,9 @@ fn a_watcher_with_a_full_queue_is_caught_up_only_after_what_is_queued() {
     let Behind::Now(work) = hub.catch_up(stream.id, -1, STREAM_QUEUE as u64) else {
         panic!("the watcher is behind");
     };
-    assert_eq!((work.from, work.to), (queued + 2, queued + 11));
+    assert_eq!((work.from.0, work.to.0), (queued + 2, queued + 11));
     let page = work.recent.unwrap();
-    assert_eq!((page.events.len(), page.next_revision), (10, queued + 12));
+    assert_eq!((page.events.len(), page.next_revision.0), (10, queued + 12));
     hub.caught_up(stream.id, 0, page.next_revision);
     assert!(matches!(
         hub.catch_up(stream.id, -1, STREAM_QUEUE as u64),
@@ -107,14 +107,14 @@ fn a_watcher_with_a_full_queue_is_caught_up_only_after_what_is_queued() {
 
 #[test]
 fn a_snapshot_sends_synced_watchers_to_the_disk() {
-    let hub = WatchHub::new(1);
+    let hub = WatchHub::new(Revision(1));
     let mut stream = hub.subscribe();
-    hub.watch(stream.id, 0, interest(), 0);
-    hub.jump(20);
+    hub.watch(stream.id, 0, interest(), Revision::NONE);
+    hub.jump(Revision(20));
     hub.progress(stream.id, None);
     assert_eq!(drain(&mut stream), (vec![], vec![]));
     let Behind::Now(work) = hub.catch_up(stream.id, -1, 0) else {
         panic!("the watcher is behind");
     };
-    assert_eq!((work.from, work.to, work.recent.is_none()), (2, 20, true));
+    assert_eq!((work.from.0, work.to.0, work.recent.is_none()), (2, 20, true));
 }
