@@ -26,6 +26,13 @@ pub enum Change {
 }
 
 impl Change {
+    /// The member that is changed.
+    pub fn member(&self) -> MemberId {
+        let (Self::Add { id, .. } | Self::Remove { id } | Self::Update { id, .. } | Self::Promote { id }) =
+            self;
+        *id
+    }
+
     /// The request to the leader. `repeated` means that an earlier one may have arrived.
     pub fn request(&self, repeated: bool) -> ChangeRequest {
         let node = |peer_urls: &Vec<String>, learner| PeerNode {

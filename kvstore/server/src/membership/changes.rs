@@ -18,6 +18,7 @@ use std::time::Duration;
 use support::Random;
 use tokio::sync::Mutex;
 use tonic::{Code, Status};
+use tracing::instrument;
 
 /// A member that has responded within this time is active.
 const ACTIVE: Duration = Duration::from_secs(1);
@@ -141,6 +142,7 @@ impl Changes {
     /// # Errors
     /// `FAILED_PRECONDITION` if this member isn't the leader.
 
+    #[instrument(name = "membership_change", skip_all, fields(member = %change.member()))]
     pub async fn execute(&self, change: &Change, repeated: bool) -> Changed<u64> {
         let _one = self.one_at_a_time.lock().await;
         // Wait for a read index, so that the member list includes all changes of earlier leaders.
@@ -300,6 +302,7 @@ impl Changes {
     /// # Errors
     /// `FAILED_PRECONDITION` if this member isn't the leader; `Unavailable` if the request should be retried later.
 
+    #[instrument(name = "admission", skip_all, fields(name = request.name))]
     pub async fn admit(&self, request: &AdmitRequest) -> Changed<MemberId> {
         let _one = self.one_at_a_time.lock().await;
         self.consensus.read_index_as_leader().await?;

@@ -85,13 +85,14 @@ impl Heartbeats {
             Ok(response) => {
                 self.responded = Instant::now();
                 if std::mem::take(&mut self.inactive) {
-                    tracing::info!("peer-id" = %route.target, "peer became active");
+                    tracing::info!(parent: &route.span, { "peer-id" = %route.target }, "peer became active");
                 }
                 // A heartbeat refers to the last entry that the follower has acknowledged, so a conflict means that it
                 // has lost data.
                 if matches!(response.result, Some(append_response::Result::Conflict(_))) {
                     tracing::warn!(
-                        "peer-id" = %route.target,
+                        parent: &route.span,
+                        { "peer-id" = %route.target },
                         "peer has lost entries that it had acknowledged, as when a disk is restored from a copy; \
                          sending them again"
                     );
@@ -101,7 +102,7 @@ impl Heartbeats {
                 if !self.inactive && self.responded.elapsed() >= route.network.contact.rpc_timeout() =>
             {
                 self.inactive = true;
-                tracing::warn!("peer-id" = %route.target, %error, "peer became inactive");
+                tracing::warn!(parent: &route.span, { "peer-id" = %route.target, %error }, "peer became inactive");
             }
             Err(_) => {}
         }

@@ -28,6 +28,7 @@ use proto::raftpb;
 use std::sync::Arc;
 use std::time::Duration;
 use tonic::Status;
+use tracing::{Span, instrument};
 
 /// How often an unreachable member is tried again, so that a restarted one is back within a heartbeat or two.
 const RETRY: Duration = Duration::from_millis(100);
@@ -62,6 +63,7 @@ impl RaftNetworkFactory<TypeConfig> for RaftNetwork {
             route: Route {
                 network: self.clone(),
                 target,
+                span: tracing::info_span!(parent: None, "replication", peer = %target),
             },
             heartbeats: None,
             search: Search::NotBegun,
@@ -75,6 +77,8 @@ impl RaftNetworkFactory<TypeConfig> for RaftNetwork {
 pub(super) struct Route {
     pub network: RaftNetwork,
     pub target: MemberId,
+    /// The parent of what is logged about this member. Appends don't enter it, so it costs them nothing.
+    pub span: Span,
 }
 
 impl Route {
@@ -127,6 +131,7 @@ impl Route {
 
     /// Converts a failed call to openraft's error type.
     pub fn error(&self, action: RPCTypes, error: CallError) -> RPCError<TypeConfig> {
+        tracing::debug!(parent: &self.span, %action, %error, "failed to call a peer");
         match error {
             // Report every failure as `Unreachable`, so that openraft backs off before it retries.
             CallError::Failed(status) => Unreachable::new(&status).into(),
@@ -225,6 +230,7 @@ impl RaftNetworkV2<TypeConfig> for Connection {
         })
     }
 
+    #[instrument(name = "send_snapshot", parent = &self.route.span, skip_all)]
     async fn full_snapshot(
         &mut self,
         vote: VoteOf<TypeConfig>,
@@ -252,6 +258,7 @@ impl RaftNetworkV2<TypeConfig> for Connection {
             response = send => {
                 let response = response.map_err(|error| self.route.error(RPCTypes::InstallSnapshot, error))?;
                 sending.succeeded();
+                tracing::info!("peer-id" = %self.route.target, "sent a snapshot");
                 Ok(SnapshotResponse::new(vote_in(response.vote)))
             }
         }

@@ -25,6 +25,7 @@ use std::time::Duration;
 use support::Random;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming};
+use tracing::{Span, field, instrument};
 
 /// Serves Raft messages.
 pub struct RaftService {
@@ -233,6 +234,7 @@ impl raft_server::Raft for RaftService {
         ))
     }
 
+    #[instrument(name = "receive_snapshot", skip_all, fields(leader))]
     async fn snapshot(
         &self,
         request: Request<Streaming<raftpb::SnapshotChunk>>,
@@ -252,17 +254,17 @@ impl raft_server::Raft for RaftService {
                 vote: Some(vote_out(&known)),
             }));
         }
-        let leader = first.vote.as_ref().and_then(|vote| vote.leader.as_ref());
-        let transfer = leader.map(|leader| {
-            self.metrics
-                .peers
-                .for_member(MemberId(leader.node))
-                .receiving_snapshot()
-        });
+        let leader = first
+            .vote
+            .and_then(|vote| vote.leader)
+            .map(|leader| MemberId(leader.node));
+        Span::current().record("leader", leader.map(field::display));
+        let transfer = leader.map(|leader| self.metrics.peers.for_member(leader).receiving_snapshot());
         let ReceivedSnapshot { vote, meta, state } = self.snapshots.receive(first, chunks).await?;
         if let Some(transfer) = transfer {
             transfer.succeeded();
         }
+        tracing::info!(index = meta.last_log.map(|id| id.index), "received a snapshot");
         let snapshot = SnapshotOf::<TypeConfig, SnapshotData> {
             meta: SnapshotMetaOf::<TypeConfig> {
                 last_log_id: meta.last_log.map(log_id_in),

@@ -75,8 +75,10 @@ fn snapshot_chunks(store: Arc<Store>, first: SnapshotChunk) -> ReceiverStream<Sn
         return ReceiverStream::new(receiver);
     }
     let (sender, receiver) = mpsc::channel(QUEUE);
+    let span = tracing::Span::current();
     // A blocking task is used because the runtime waits for it at shutdown, and it holds the database open.
     tokio::task::spawn_blocking(move || {
+        let _entered = span.enter();
         report(read(&store, first, |chunk| sender.blocking_send(chunk).is_ok()));
     });
     ReceiverStream::new(receiver)
