@@ -10,7 +10,7 @@ mod member;
 mod security;
 mod tuning;
 
-use crate::flag::{Flag, Kind, Support};
+use crate::flag::{Flag, FlagError, Kind, Support};
 use std::collections::BTreeMap;
 
 /// Flags under a heading of `--help`.
@@ -113,11 +113,11 @@ pub fn find(name: &str) -> Option<&'static Flag> {
 
 /// # Errors
 /// When a gate is unknown.
-pub fn check_gates(gates: &BTreeMap<String, bool>) -> Result<(), String> {
+pub fn check_gates(gates: &BTreeMap<String, bool>) -> Result<(), FlagError> {
     let known =
         |name: &str| matches!(name, "AllAlpha" | "AllBeta") || GATES.iter().any(|gate| gate.name == name);
     match gates.keys().find(|name| !known(name)) {
-        Some(name) => Err(format!("unrecognized feature gate: {name}")),
+        Some(name) => Err(FlagError::UnknownGate(name.clone())),
         None => Ok(()),
     }
 }
@@ -178,8 +178,10 @@ mod tests {
         assert!(!open("AllAlpha=true,CompactHashCheck=false", "CompactHashCheck"));
         assert!(!open("AllBeta=false", "FastLeaseKeepAlive"));
         assert_eq!(
-            check_gates(&gates("Nonsense=true").expect("gates")),
-            Err("unrecognized feature gate: Nonsense".to_owned())
+            check_gates(&gates("Nonsense=true").expect("gates"))
+                .expect_err("unknown")
+                .to_string(),
+            "unrecognized feature gate: Nonsense"
         );
     }
 }

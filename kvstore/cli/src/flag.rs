@@ -1,6 +1,7 @@
 //! A flag of etcd: its name, the syntax of its value, and its effect in this store.
 
-use crate::value::{self, Value};
+use crate::url::UrlError;
+use crate::value::{self, GateError, Value, ValueError};
 
 /// A flag as in `etcd --help`.
 #[derive(Debug, Clone, Copy)]
@@ -55,6 +56,23 @@ pub enum Support {
     Gate(&'static str),
 }
 
+/// Why the value of a flag is invalid. The messages are etcd's.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum FlagError {
+    #[error(transparent)]
+    Value(#[from] ValueError),
+    #[error("strconv.ParseUint: parsing {:?}: {}", .0, .1.long())]
+    Uint32(String, ValueError),
+    #[error(transparent)]
+    Url(#[from] UrlError),
+    #[error("invalid value")]
+    Choice,
+    #[error(transparent)]
+    Gate(#[from] GateError),
+    #[error("unrecognized feature gate: {0}")]
+    UnknownGate(String),
+}
+
 impl Flag {
     /// Whether the flag can be used without a value.
     pub fn stands_alone(&self) -> bool {
@@ -77,37 +95,31 @@ impl Kind {
     /// Parses a value.
     ///
     /// # Errors
-    /// When the value is invalid, with etcd's error message.
-    pub fn parse(self, text: &str) -> Result<Value, String> {
-        match self {
-            Self::Bool => value::boolean(text).map(Value::Bool),
-            Self::Text | Self::Ignored => Ok(Value::Text(text.to_owned())),
-            Self::Int => value::integer(text).map(Value::Int),
-            Self::Uint => value::unsigned(text, u64::MAX)
-                .map(Value::Uint)
-                .map_err(|fault| fault.short().to_owned()),
-            Self::Uint32 => value::unsigned(text, u64::from(u32::MAX))
-                .map(Value::Uint)
-                .map_err(|fault| format!("strconv.ParseUint: parsing {text:?}: {}", fault.long())),
-            Self::Duration => value::duration(text).map(Value::Duration),
-            Self::Urls => value::urls(text).map(Value::Urls),
-            Self::Origins if text == "*" || text.is_empty() => Ok(Value::List(vec![text.to_owned()])),
-            Self::Origins => {
-                let urls = value::urls(text)?;
-                Ok(Value::List(urls.iter().map(ToString::to_string).collect()))
+    /// When the value is invalid.
+    pub fn parse(self, text: &str) -> Result<Value, FlagError> {
+        Ok(match self {
+            Self::Bool => Value::Bool(value::boolean(text)?),
+            Self::Text | Self::Ignored => Value::Text(text.to_owned()),
+            Self::Int => Value::Int(value::integer(text)?),
+            Self::Uint => Value::Uint(value::unsigned(text, u64::MAX)?),
+            Self::Uint32 => {
+                let number = value::unsigned(text, u64::from(u32::MAX));
+                Value::Uint(number.map_err(|error| FlagError::Uint32(text.to_owned(), error))?)
             }
-            Self::List => Ok(Value::List(value::words(text))),
+            Self::Duration => Value::Duration(value::duration(text)?),
+            Self::Urls => Value::Urls(value::urls(text)?),
+            Self::Origins if text == "*" || text.is_empty() => Value::List(vec![text.to_owned()]),
+            Self::Origins => Value::List(value::urls(text)?.iter().map(ToString::to_string).collect()),
+            Self::List => Value::List(value::words(text)),
             Self::Set => {
                 let mut words = value::words(text);
                 words.sort();
                 words.dedup();
-                Ok(Value::List(words))
+                Value::List(words)
             }
-            Self::Choice(choices) => match choices.iter().find(|choice| **choice == text) {
-                Some(choice) => Ok(Value::Text((*choice).to_owned())),
-                None => Err("invalid value".to_owned()),
-            },
-            Self::Gates => value::gates(text).map(Value::Gates),
-        }
+            Self::Choice(choices) if choices.contains(&text) => Value::Text(text.to_owned()),
+            Self::Choice(_) => return Err(FlagError::Choice),
+            Self::Gates => Value::Gates(value::gates(text)?),
+        })
     }
 }

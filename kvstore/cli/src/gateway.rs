@@ -3,6 +3,7 @@
 //!
 //! Members are chosen round-robin. One that can't be reached is skipped for a while.
 
+use crate::options::ConfigError;
 use crate::value;
 use std::process::ExitCode;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -44,13 +45,13 @@ impl Default for Flags {
 
 impl Flags {
     /// Parses flags before and after the word `start`.
-    fn parse(arguments: &[String]) -> Result<Self, String> {
+    fn parse(arguments: &[String]) -> Result<Self, ConfigError> {
         let (mut flags, mut started) = (Self::default(), false);
         let mut words = arguments.iter();
         while let Some(word) = words.next() {
             let Some(flag) = word.strip_prefix("--") else {
                 if word != "start" || started {
-                    return Err(format!("unknown command {word:?} for \"{COMMAND}\""));
+                    return Err(ConfigError(format!("unknown command {word:?} for \"{COMMAND}\"")));
                 }
                 started = true;
                 continue;
@@ -61,7 +62,7 @@ impl Flags {
             };
             let mut value = || {
                 let given = value.or_else(|| words.next().map(String::as_str));
-                given.ok_or_else(|| format!("flag needs an argument: --{name}"))
+                given.ok_or_else(|| ConfigError(format!("flag needs an argument: --{name}")))
             };
             match name {
                 "listen-addr" => value()?.clone_into(&mut flags.listen),
@@ -72,21 +73,24 @@ impl Flags {
                 "retry-delay" => {
                     let text = value()?;
                     let delay = value::duration(text);
-                    let delay = delay.map_err(|_| format!("invalid duration {text:?} for --{name}"))?;
+                    let delay =
+                        delay.map_err(|_| ConfigError(format!("invalid duration {text:?} for --{name}")))?;
                     flags.retry = value::positive(delay);
                 }
                 "discovery-srv" | "discovery-srv-name" | "trusted-ca-file" | "insecure-discovery" => {
-                    return Err(format!(
+                    return Err(ConfigError(format!(
                         "--{name} is not supported: name the members with --endpoints"
-                    ));
+                    )));
                 }
-                _ => return Err(format!("unknown flag: --{name}")),
+                _ => return Err(ConfigError(format!("unknown flag: --{name}"))),
             }
         }
         match started {
-            true if flags.endpoints.is_empty() => Err("no endpoints found".to_owned()),
+            true if flags.endpoints.is_empty() => Err(ConfigError::new("no endpoints found")),
             true => Ok(flags),
-            false => Err(format!("\"{COMMAND}\" needs the subcommand \"start\"")),
+            false => Err(ConfigError(format!(
+                "\"{COMMAND}\" needs the subcommand \"start\""
+            ))),
         }
     }
 }
@@ -223,10 +227,10 @@ impl Member {
 
 #[cfg(test)]
 mod tests {
-    use super::Flags;
+    use super::{ConfigError, Flags};
     use std::time::Duration;
 
-    fn parse(words: &[&str]) -> Result<Flags, String> {
+    fn parse(words: &[&str]) -> Result<Flags, ConfigError> {
         let words: Vec<String> = words.iter().map(|word| (*word).to_owned()).collect();
         Flags::parse(&words)
     }
@@ -261,7 +265,7 @@ mod tests {
                 "--discovery-srv is not supported: name the members with --endpoints",
             ),
         ] {
-            assert_eq!(parse(words), Err(reason.to_owned()));
+            assert_eq!(parse(words), Err(ConfigError::new(reason)));
         }
     }
 }

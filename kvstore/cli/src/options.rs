@@ -166,7 +166,9 @@ fn expand_pki(settings: &mut Settings) -> Result<(), ConfigError> {
         if settings.is_set(name) {
             return Ok(());
         }
-        settings.set(flag, value, Source::Flag).map_err(ConfigError)
+        settings
+            .set(flag, value, Source::Flag)
+            .map_err(|error| ConfigError(error.to_string()))
     };
     for (name, file) in PKI_FILES {
         put(name, &dir.join(file).to_string_lossy())?;

@@ -1,7 +1,7 @@
 //! Values that have been set, with their sources. Everything else has etcd's default.
 
 use crate::catalogue;
-use crate::flag::{Flag, Support};
+use crate::flag::{Flag, FlagError, Support};
 use crate::value::{self, Value};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -27,7 +27,7 @@ impl Settings {
     ///
     /// # Errors
     /// When the value is invalid.
-    pub fn set(&mut self, flag: &'static Flag, text: &str, source: Source) -> Result<(), String> {
+    pub fn set(&mut self, flag: &'static Flag, text: &str, source: Source) -> Result<(), FlagError> {
         match flag.support {
             Support::Renamed(name) => {
                 let successor = catalogue::find(name).expect("a test checks that every alias names a flag");

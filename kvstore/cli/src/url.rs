@@ -22,19 +22,38 @@ pub struct Url {
     text: String,
 }
 
+/// Why a URL is invalid. The messages are those of etcd and of Go's `net/url`.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum UrlError {
+    #[error("parse {0:?}: missing protocol scheme")]
+    MissingScheme(String),
+    #[error("parse {0:?}: first path segment in URL cannot contain colon")]
+    Colon(String),
+    #[error("parse {url:?}: invalid port {port:?} after host")]
+    Port { url: String, port: String },
+    #[error("URL scheme must be http, https, unix, or unixs: {0}")]
+    Scheme(String),
+    #[error("URL address does not have the form \"host:port\": {0}")]
+    Address(String),
+    #[error("URL must not contain a path: {0}")]
+    Path(String),
+    #[error("expected IP in URL for binding ({0})")]
+    NotAnIp(Url),
+    #[error("unexpected empty host ({0})")]
+    EmptyHost(Url),
+}
+
 impl Url {
     /// # Errors
-    /// When the URL is invalid, with the message of etcd or of Go's `net/url`.
-    pub fn parse(text: &str) -> Result<Self, String> {
+    /// When the URL is invalid.
+    pub fn parse(text: &str) -> Result<Self, UrlError> {
         let (scheme, rest) = split_scheme(text)?;
         let scheme = match scheme.to_ascii_lowercase().as_str() {
             "http" => Scheme::Http,
             "https" => Scheme::Https,
             "unix" => Scheme::Unix,
             "unixs" => Scheme::Unixs,
-            _ => {
-                return Err(format!("URL scheme must be http, https, unix, or unixs: {text}"));
-            }
+            _ => return Err(UrlError::Scheme(text.to_owned())),
         };
         let authority = rest.strip_prefix("//");
         let host = match scheme {
@@ -45,14 +64,17 @@ impl Url {
                     Some(slash) => authority.split_at(slash),
                     None => (authority, ""),
                 };
-                check_port(host).map_err(|reason| format!("parse {text:?}: {reason}"))?;
+                if let Some(port) = invalid_port(host) {
+                    return Err(UrlError::Port {
+                        url: text.to_owned(),
+                        port: port.to_owned(),
+                    });
+                }
                 if split_host_port(host).is_none() {
-                    return Err(format!(
-                        "URL address does not have the form \"host:port\": {text}"
-                    ));
+                    return Err(UrlError::Address(text.to_owned()));
                 }
                 if !path.is_empty() {
-                    return Err(format!("URL must not contain a path: {text}"));
+                    return Err(UrlError::Path(text.to_owned()));
                 }
                 host.to_owned()
             }
@@ -117,18 +139,18 @@ impl Url {
 
     /// # Errors
     /// When the host is a name other than `localhost`, because a name can have several or changing addresses.
-    pub fn check_bind(&self) -> Result<(), String> {
+    pub fn check_bind(&self) -> Result<(), UrlError> {
         if self.is_socket() || self.hostname() == "localhost" || self.hostname().parse::<IpAddr>().is_ok() {
             return Ok(());
         }
-        Err(format!("expected IP in URL for binding ({self})"))
+        Err(UrlError::NotAnIp(self.clone()))
     }
 
     /// # Errors
     /// When the host is empty, so that clients can't connect to it.
-    pub fn check_host(&self) -> Result<(), String> {
+    pub fn check_host(&self) -> Result<(), UrlError> {
         if !self.is_socket() && self.hostname().is_empty() {
-            return Err(format!("unexpected empty host ({self})"));
+            return Err(UrlError::EmptyHost(self.clone()));
         }
         Ok(())
     }
@@ -153,37 +175,28 @@ impl Ord for Url {
 }
 
 /// The scheme, and what follows its colon.
-fn split_scheme(text: &str) -> Result<(&str, &str), String> {
-    let reject = |reason: &str| Err(format!("parse {text:?}: {reason}"));
+fn split_scheme(text: &str) -> Result<(&str, &str), UrlError> {
     for (at, character) in text.char_indices() {
         match character {
             'a'..='z' | 'A'..='Z' => {}
             '0'..='9' | '+' | '-' | '.' if at > 0 => {}
-            ':' if at == 0 => return reject("missing protocol scheme"),
+            ':' if at == 0 => return Err(UrlError::MissingScheme(text.to_owned())),
             ':' => return Ok((&text[..at], &text[at + 1..])),
             _ => break,
         }
     }
     let segment = text.split('/').next().unwrap_or_default();
     if segment.contains(':') {
-        return reject("first path segment in URL cannot contain colon");
+        return Err(UrlError::Colon(text.to_owned()));
     }
     Ok(("", text))
 }
 
-/// If there is a port, it must consist of digits.
-fn check_port(host: &str) -> Result<(), String> {
-    let after_brackets = host.rfind(']').map_or(0, |bracket| bracket + 1);
-    match host[after_brackets..].rfind(':') {
-        Some(colon) => {
-            let port = &host[after_brackets + colon..];
-            match port[1..].chars().all(|c| c.is_ascii_digit()) {
-                true => Ok(()),
-                false => Err(format!("invalid port {port:?} after host")),
-            }
-        }
-        None => Ok(()),
-    }
+/// The port of `host` with its colon, if it has one that doesn't consist of digits.
+fn invalid_port(host: &str) -> Option<&str> {
+    let rest = &host[host.rfind(']').map_or(0, |bracket| bracket + 1)..];
+    let port = &rest[rest.rfind(':')?..];
+    port[1..].contains(|c: char| !c.is_ascii_digit()).then_some(port)
 }
 
 /// `net.SplitHostPort`: the host without brackets, and the port; `None` for anything else.
@@ -201,7 +214,7 @@ mod tests {
     use super::Url;
 
     fn error(text: &str) -> String {
-        Url::parse(text).expect_err("not a URL for etcd")
+        Url::parse(text).expect_err("not a URL for etcd").to_string()
     }
 
     #[test]
@@ -253,10 +266,13 @@ mod tests {
         assert_eq!(check("http://0.0.0.0:2379"), Ok(()));
         assert_eq!(check("http://localhost:2379"), Ok(()));
         assert_eq!(
-            check("http://example.com:2379"),
-            Err("expected IP in URL for binding (http://example.com:2379)".to_owned())
+            check("http://example.com:2379").expect_err("a name").to_string(),
+            "expected IP in URL for binding (http://example.com:2379)"
         );
         let host = Url::parse("http://:2379").expect("a URL").check_host();
-        assert_eq!(host, Err("unexpected empty host (http://:2379)".to_owned()));
+        assert_eq!(
+            host.expect_err("no host").to_string(),
+            "unexpected empty host (http://:2379)"
+        );
     }
 }

@@ -23,7 +23,7 @@ pub fn validate(options: &Options) -> Result<(), ConfigError> {
         &options.listen_metrics,
     ];
     for url in listeners.into_iter().flatten() {
-        url.check_bind().map_err(ConfigError)?;
+        url.check_bind().map_err(|error| ConfigError(error.to_string()))?;
     }
     advertised(options)?;
     bootstrap_flags(settings)?;
@@ -293,13 +293,14 @@ fn matching(
     if unadvertised.is_empty() && unlisted.is_empty() {
         return Ok(());
     }
-    let addresses = |urls: &[Url]| -> Result<Vec<(Scheme, Vec<String>)>, String> {
+    let addresses = |urls: &[Url]| -> Result<Vec<(Scheme, Vec<String>)>, ConfigError> {
         let mut all = Vec::new();
         for url in urls {
             let found = if url.is_socket() {
                 vec![url.host().to_owned()]
             } else {
-                resolve(url.host()).map_err(|error| format!("failed to resolve {url} ({error})"))?
+                resolve(url.host())
+                    .map_err(|error| ConfigError(format!("failed to resolve {url} ({error})")))?
             };
             all.push((url.scheme(), found));
         }
@@ -309,7 +310,7 @@ fn matching(
     let reason = match (addresses(own), addresses(advertised)) {
         (Ok(own), Ok(advertised)) if own == advertised => return Ok(()),
         (Ok(_), Ok(_)) => "they resolve to different addresses".to_owned(),
-        (Err(reason), _) | (_, Err(reason)) => reason,
+        (Err(error), _) | (_, Err(error)) => error.to_string(),
     };
     if !unadvertised.is_empty() {
         let listed: Vec<String> = unadvertised.iter().map(|url| format!("{name}={url}")).collect();

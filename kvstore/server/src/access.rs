@@ -217,7 +217,9 @@ impl Access {
     /// When there's no key to sign with.
     pub fn token(&self, simple: String, username: &str, revision: u64) -> Result<String, Status> {
         match &self.settings.provider {
-            Provider::Jwt(jwt) => jwt.sign(username, revision).map_err(Status::unknown),
+            Provider::Jwt(jwt) => jwt
+                .sign(username, revision)
+                .map_err(|error| Status::unknown(error.to_string())),
             Provider::Simple | Provider::None => Ok(simple),
         }
     }

@@ -91,7 +91,7 @@ pub async fn watch_health(
         }
         let state = metrics.borrow_watched().running_state.clone();
         if let Err(fatal) = state {
-            return Err(MemberError::Raft(fatal.to_string()));
+            return Err(MemberError::Raft(fatal.into()));
         }
         tokio::select! {
             biased;

@@ -53,7 +53,7 @@ impl HttpEndpoints {
     /// Serves `request`. The gateway calls `services`.
     pub async fn handle(&self, request: Request<Body>, services: Local) -> Response<Body> {
         if let Err(rejection) = self.access.check_host(&request) {
-            return plain(StatusCode::MISDIRECTED_REQUEST, rejection);
+            return plain(StatusCode::MISDIRECTED_REQUEST, rejection.to_string());
         }
         let origin = access::origin(request.headers());
         let mut response = if request.method() == Method::OPTIONS {

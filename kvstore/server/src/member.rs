@@ -291,7 +291,7 @@ impl Member {
             raft.trigger()
                 .elect(false)
                 .await
-                .map_err(|error| MemberError::Raft(error.to_string()))?;
+                .map_err(|error| MemberError::Raft(error.into()))?;
         }
         let stop_tasks = services.clone();
         let (store, extra) = (Arc::clone(&self.store), self.config.election_timeout);
@@ -370,7 +370,7 @@ impl Member {
                     // Some tasks end normally, such as the one that publishes this member's attributes.
                     Some(Ok(Ok(()))) => {}
                     Some(Ok(Err(error))) => break Err(error),
-                    Some(Err(error)) => break Err(MemberError::Raft(error.to_string())),
+                    Some(Err(error)) => break Err(error.into()),
                     None => break Ok(()),
                 },
             }
@@ -478,7 +478,7 @@ impl Member {
             StateMachine::new(Arc::clone(&self.store)),
         )
         .await
-        .map_err(|error| MemberError::Raft(error.to_string()))
+        .map_err(|error| MemberError::Raft(error.into()))
     }
 
     /// Initializes Raft with the initial cluster if this member bootstraps it. All initial members do this, in any
@@ -492,7 +492,7 @@ impl Member {
             Ok(()) => Ok(true),
             // A log exists already, from another initial member or from an earlier start.
             Err(RaftError::APIError(InitializeError::NotAllowed(_))) => Ok(false),
-            Err(error) => Err(MemberError::Raft(error.to_string())),
+            Err(error) => Err(MemberError::Raft(error.into())),
         }
     }
 

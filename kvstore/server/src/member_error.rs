@@ -2,6 +2,8 @@
 
 use crate::auth::AuthError;
 use kvstore_storage::StorageError;
+use std::error::Error;
+use tokio::task::JoinError;
 
 /// Why a member couldn't start or had to stop.
 #[derive(Debug, thiserror::Error)]
@@ -19,8 +21,16 @@ pub enum MemberError {
         what: &'static str,
         source: std::io::Error,
     },
-    #[error("raft: {0}")]
-    Raft(String),
+    #[error("Raft failed")]
+    Raft(#[source] Box<dyn Error + Send + Sync>),
+    #[error("a task of the member failed")]
+    Task(#[from] JoinError),
+    /// The member has an empty data directory, and the running cluster has no place for it.
+    #[error(
+        "the cluster is running and doesn't admit {name:?} with {peer_urls:?}: none of its members has these peer \
+         URLs: add one first"
+    )]
+    NotListed { name: String, peer_urls: Vec<String> },
     #[error("the member has been permanently removed from the cluster")]
     Removed,
 }

@@ -411,7 +411,7 @@ impl RaftLog {
         let bytes = self.checked("read the Raft log", read)?.into();
         let frame = frame::parse(&bytes, part.file).ok_or_else(|| corrupt("checksum mismatch"))?;
         let message = LogFrame::decode(frame.message).map_err(|error| corrupt(&error.to_string()))?;
-        compression::entries(message).map_err(|error| corrupt(&error))
+        compression::entries(message).map_err(|error| corrupt(&error.to_string()))
     }
 
     fn lock_index(&self) -> MutexGuard<'_, Index> {

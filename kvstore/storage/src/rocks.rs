@@ -28,6 +28,7 @@ use rocksdb::{
 };
 use self_cell::self_cell;
 use side::Side;
+use std::error::Error;
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt as _;
 use std::path::{Path, PathBuf};
@@ -98,16 +99,12 @@ impl RocksEngine {
         log: Option<&Path>,
         options: RocksOptions,
     ) -> Result<Self, StorageError> {
-        let failed = |reason: String| StorageError::Open {
-            path: path.display().to_string(),
-            reason,
-        };
         if path.join(UNFINISHED_RESTORE).exists() {
-            return Err(failed(
-                "restoring a snapshot into this directory was interrupted: restore it again".to_owned(),
+            return Err(failed_to_open(path)(
+                "restoring a snapshot into this directory was interrupted: restore it again",
             ));
         }
-        crate::store_directory(path).map_err(|error| failed(error.to_string()))?;
+        crate::store_directory(path).map_err(failed_to_open(path))?;
         let cache = Cache::new_lru_cache(options.block_cache);
         let open = |recovery| {
             let mut database = database_options(options);
@@ -121,25 +118,24 @@ impl RocksEngine {
         let db = match open(DBRecoveryMode::TolerateCorruptedTailRecords) {
             Ok(db) => db,
             Err(error) if error.kind() == ErrorKind::Corruption => {
-                let reason = error.to_string();
-                check_torn_end(path, &reason).map_err(failed)?;
-                open(DBRecoveryMode::PointInTime).map_err(|error| failed(error.to_string()))?
+                check_torn_end(path, &error)?;
+                open(DBRecoveryMode::PointInTime).map_err(failed_to_open(path))?
             }
-            Err(error) => return Err(failed(error.to_string())),
+            Err(error) => return Err(failed_to_open(path)(error)),
         };
         for (space, name) in side::families() {
             if matches!(space, Space::History | Space::Live)
                 && let Some(family) = db.cf_handle(name)
             {
                 db.set_options_cf(family, &[("bottommost_file_compaction_delay", REWRITE_DELAY)])
-                    .map_err(|error| failed(error.to_string()))?;
+                    .map_err(failed_to_open(path))?;
             }
         }
         let log = log.map(std::path::absolute).transpose();
-        let log = log.map_err(|error| failed(error.to_string()))?;
-        let location = read_log_location(&db).map_err(failed)?;
+        let log = log.map_err(failed_to_open(path))?;
+        let location = read_log_location(&db).map_err(failed_to_open(path))?;
         let dir = location.choose(path, log.as_deref())?;
-        let log_files = LogDir::open(dir, path).map_err(|error| failed(error.to_string()))?;
+        let log_files = LogDir::open(dir, path).map_err(failed_to_open(path))?;
         let engine = Self {
             db,
             log_files: Arc::new(log_files),
@@ -240,24 +236,21 @@ impl RocksEngine {
     }
 
     fn write_encoded(&self, writes: WriteBatch) -> Result<(), StorageError> {
-        self.guarded("write a batch", || {
-            self.db
-                .write_opt(writes, &without_log())
-                .map_err(|error| error.to_string())
-        })
+        self.guarded("write a batch", || self.db.write_opt(writes, &without_log()))
     }
 
     /// Runs `operation` unless an earlier one has failed, and records a failure.
     fn guarded<T>(
         &self,
         name: &'static str,
-        operation: impl FnOnce() -> Result<T, String>,
+        operation: impl FnOnce() -> Result<T, rocksdb::Error>,
     ) -> Result<T, StorageError> {
         let poison = || self.poison.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(reason) = poison().as_ref() {
             return Err(StorageError::Poisoned(reason.clone()));
         }
-        operation().map_err(|reason| {
+        operation().map_err(|error| {
+            let reason = error.to_string();
             self.poison(name, &reason);
             StorageError::Io {
                 operation: name,
@@ -397,15 +390,20 @@ impl Engine for RocksEngine {
     }
 }
 
+fn failed_to_open<E: ToString>(path: &Path) -> impl Fn(E) -> StorageError {
+    move |reason| StorageError::Open {
+        path: path.display().to_string(),
+        reason: reason.to_string(),
+    }
+}
+
 /// Reads the location of the Raft log from the database.
-fn read_log_location(db: &DB) -> Result<LogLocation, String> {
+fn read_log_location(db: &DB) -> Result<LogLocation, Box<dyn Error>> {
     let name = Space::RaftState.name();
     let family = db
         .cf_handle(name)
         .ok_or_else(|| format!("no column family {name}"))?;
-    let outside = db
-        .get_cf(family, LOG_DIR_KEY)
-        .map_err(|error| error.to_string())?;
+    let outside = db.get_cf(family, LOG_DIR_KEY)?;
     let mut records = db.raw_iterator_cf(family);
     records.seek_to_first();
     Ok(LogLocation {
@@ -416,13 +414,14 @@ fn read_log_location(db: &DB) -> Result<LogLocation, String> {
 
 /// Checks that a database that RocksDB considers corrupt only has a torn last write. Such a write was in progress
 /// during a power failure and was never acknowledged.
-fn check_torn_end(path: &Path, reason: &str) -> Result<(), String> {
+fn check_torn_end(path: &Path, reason: &rocksdb::Error) -> Result<(), StorageError> {
+    let failed = failed_to_open(path);
     match wal::damage(path) {
-        Ok(Some(damage)) if damage.followed => Err(format!(
+        Ok(Some(damage)) if damage.followed => Err(failed(format!(
             "{} is damaged at byte {}, before records that were written later: {reason}",
             damage.file.display(),
             damage.offset
-        )),
+        ))),
         Ok(Some(damage)) => {
             let file = damage.file.display().to_string();
             tracing::warn!(
@@ -432,8 +431,10 @@ fn check_torn_end(path: &Path, reason: &str) -> Result<(), String> {
             );
             Ok(())
         }
-        Ok(None) => Err(reason.to_owned()),
-        Err(error) => Err(format!("{reason}; failed to read the write-ahead log: {error}")),
+        Ok(None) => Err(failed(reason.to_string())),
+        Err(error) => Err(failed(format!(
+            "{reason}; failed to read the write-ahead log: {error}"
+        ))),
     }
 }
 
@@ -475,14 +476,13 @@ fn family_options(space: Space, cache: &Cache, write_buffers: usize) -> Options 
 
 /// Writes all recent data to files. Column families must never be flushed one by one: after a crash, they would show
 /// different states.
-fn flush(db: &DB) -> Result<(), String> {
+fn flush(db: &DB) -> Result<(), rocksdb::Error> {
     let families = side::families();
     let families: Vec<_> = families
         .iter()
         .filter_map(|(_, name)| db.cf_handle(name))
         .collect();
     db.flush_cfs_opt(&families, &FlushOptions::default())
-        .map_err(|error| error.to_string())
 }
 
 /// The options for all writes: RocksDB's write-ahead log is disabled.

@@ -1,7 +1,7 @@
 //! Signed tokens. Anyone with the key can verify them, so members needn't remember them (etcd `server/auth/jwt.go`). A
 //! token contains the auth revision at which it was issued. Each change of users or roles invalidates all tokens.
 
-use super::jwt_key::JwtKey;
+use super::jwt_key::{JwtKey, KeyError};
 use super::token_options::{AuthError, JwtOptions};
 use jsonwebtoken::{Header, Validation};
 use serde::{Deserialize, Serialize};
@@ -54,7 +54,7 @@ impl Jwt {
             let probe = jwt.sign("", 0).map_err(|why| AuthError::Key {
                 what: "private",
                 method: options.sign_method.clone(),
-                why,
+                why: why.to_string(),
             })?;
             if jwt.claims(&probe).is_none() {
                 return Err(AuthError::KeyMismatch);
@@ -67,12 +67,8 @@ impl Jwt {
     ///
     /// # Errors
     /// When there is no private key.
-    pub fn sign(&self, username: &str, revision: u64) -> Result<String, String> {
-        let signing = self
-            .key
-            .signing
-            .as_ref()
-            .ok_or("auth: token signing attempted with verify-only key")?;
+    pub fn sign(&self, username: &str, revision: u64) -> Result<String, KeyError> {
+        let signing = self.key.signing.as_ref().ok_or(KeyError::VerifyOnly)?;
         let claims = Given {
             username,
             revision,
@@ -82,8 +78,11 @@ impl Jwt {
                 .as_second()
                 .saturating_add_unsigned(self.ttl.as_secs()),
         };
-        jsonwebtoken::encode(&Header::new(self.key.algorithm), &claims, signing)
-            .map_err(|error| error.to_string())
+        Ok(jsonwebtoken::encode(
+            &Header::new(self.key.algorithm),
+            &claims,
+            signing,
+        )?)
     }
 
     /// The user of a token, if the token is valid now.

@@ -10,6 +10,21 @@ use ring::signature::{
 };
 use std::path::Path;
 
+/// Why a key can't be read, or can't sign.
+#[derive(Debug, thiserror::Error)]
+pub enum KeyError {
+    #[error("no private key in the file")]
+    NoPrivateKey,
+    #[error("auth: token signing attempted with verify-only key")]
+    VerifyOnly,
+    #[error(transparent)]
+    Pem(#[from] pem::PemError),
+    #[error(transparent)]
+    Rejected(#[from] ring::error::KeyRejected),
+    #[error(transparent)]
+    Jwt(#[from] jsonwebtoken::errors::Error),
+}
+
 /// The key that verifies tokens, and the one that signs them if it is configured.
 pub struct JwtKey {
     pub algorithm: Algorithm,
@@ -35,10 +50,10 @@ impl JwtKey {
         };
         let private = options.private_key.as_deref().map(read).transpose()?;
         let public = options.public_key.as_deref().map(read).transpose()?;
-        let wrong = |what, why: String| AuthError::Key {
+        let wrong = |what, why: KeyError| AuthError::Key {
             what,
             method: method.clone(),
-            why,
+            why: why.to_string(),
         };
         if matches!(algorithm, Algorithm::HS256 | Algorithm::HS384 | Algorithm::HS512) {
             let secret = private
@@ -72,22 +87,22 @@ impl JwtKey {
     }
 }
 
-fn checking(algorithm: Algorithm, pem: &[u8]) -> Result<DecodingKey, String> {
+fn checking(algorithm: Algorithm, pem: &[u8]) -> Result<DecodingKey, KeyError> {
     let key = match algorithm {
         Algorithm::ES256 | Algorithm::ES384 => DecodingKey::from_ec_pem(pem),
         Algorithm::EdDSA => DecodingKey::from_ed_pem(pem),
         _ => DecodingKey::from_rsa_pem(pem),
     };
-    key.map_err(|error| error.to_string())
+    Ok(key?)
 }
 
-fn pair(algorithm: Algorithm, pem: &[u8]) -> Result<(EncodingKey, DecodingKey), String> {
+fn pair(algorithm: Algorithm, pem: &[u8]) -> Result<(EncodingKey, DecodingKey), KeyError> {
     // The key may be preceded by the parameters of its curve.
-    let parts = pem::parse_many(pem).map_err(|error| error.to_string())?;
+    let parts = pem::parse_many(pem)?;
     let part = parts
         .iter()
         .find(|part| part.tag().ends_with("PRIVATE KEY"))
-        .ok_or("no private key in the file")?;
+        .ok_or(KeyError::NoPrivateKey)?;
     let der = part.contents();
     match algorithm {
         Algorithm::ES256 | Algorithm::ES384 => {
@@ -97,13 +112,12 @@ fn pair(algorithm: Algorithm, pem: &[u8]) -> Result<(EncodingKey, DecodingKey), 
             } else {
                 der.to_vec()
             };
-            let pair = EcdsaKeyPair::from_pkcs8(curve.signing, &der, &SystemRandom::new())
-                .map_err(|error| error.to_string())?;
+            let pair = EcdsaKeyPair::from_pkcs8(curve.signing, &der, &SystemRandom::new())?;
             let public = DecodingKey::from_ec_der(pair.public_key().as_ref());
             Ok((EncodingKey::from_ec_der(&der), public))
         }
         Algorithm::EdDSA => {
-            let pair = Ed25519KeyPair::from_pkcs8_maybe_unchecked(der).map_err(|error| error.to_string())?;
+            let pair = Ed25519KeyPair::from_pkcs8_maybe_unchecked(der)?;
             let public = DecodingKey::from_ed_der(pair.public_key().as_ref());
             Ok((EncodingKey::from_ed_der(der), public))
         }
@@ -112,9 +126,8 @@ fn pair(algorithm: Algorithm, pem: &[u8]) -> Result<(EncodingKey, DecodingKey), 
                 RsaKeyPair::from_der(der)
             } else {
                 RsaKeyPair::from_pkcs8(der)
-            };
-            let pair = pair.map_err(|error| error.to_string())?;
-            let signing = EncodingKey::from_rsa_pem(pem).map_err(|error| error.to_string())?;
+            }?;
+            let signing = EncodingKey::from_rsa_pem(pem)?;
             Ok((signing, DecodingKey::from_rsa_der(pair.public().as_ref())))
         }
     }

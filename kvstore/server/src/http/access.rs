@@ -20,10 +20,24 @@ fn allows(list: &[String], name: &str) -> bool {
     list.is_empty() || list.iter().any(|allowed| allowed == "*" || allowed == name)
 }
 
+/// The host of a request isn't allowed. The message is the body of etcd's 421 response.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "\netcd received your request, but the Host header was unrecognized.\n\n\
+     To fix this, choose one of the following options:\n\
+     - Enable TLS, then any HTTPS request will be allowed.\n\
+     - Add the hostname you want to use to the whitelist in settings.\n  \
+     - e.g. etcd --host-whitelist {name:?}\n\n\
+     This requirement has been added to help prevent \"DNS Rebinding\" attacks (CVE-2018-5702).\n\n"
+)]
+pub struct UnknownHost {
+    name: String,
+}
+
 impl AccessControl {
     /// # Errors
-    /// When the host isn't allowed. The error is the body of etcd's 421 response.
-    pub fn check_host<B>(&self, request: &Request<B>) -> Result<(), String> {
+    /// When the host isn't allowed.
+    pub fn check_host<B>(&self, request: &Request<B>) -> Result<(), UnknownHost> {
         let host = match request.uri().authority() {
             Some(authority) => authority.as_str(),
             None => request
@@ -36,14 +50,9 @@ impl AccessControl {
         if self.tls || allows(&self.hosts, name) {
             return Ok(());
         }
-        Err(format!(
-            "\netcd received your request, but the Host header was unrecognized.\n\n\
-             To fix this, choose one of the following options:\n\
-             - Enable TLS, then any HTTPS request will be allowed.\n\
-             - Add the hostname you want to use to the whitelist in settings.\n  \
-             - e.g. etcd --host-whitelist {name:?}\n\n\
-             This requirement has been added to help prevent \"DNS Rebinding\" attacks (CVE-2018-5702).\n\n"
-        ))
+        Err(UnknownHost {
+            name: name.to_owned(),
+        })
     }
 
     /// Adds the CORS headers if `origin` is allowed.

@@ -4,9 +4,10 @@
 use super::plain;
 use crate::services::Shared;
 use http::{Response, StatusCode};
-use kvstore_core::{ALARM_CORRUPT, alarms};
+use kvstore_core::{ALARM_CORRUPT, ReadError, alarms};
 use serde_json::json;
 use std::fmt::Write as _;
+use tonic::Status;
 use tonic::body::Body;
 
 const LIVE: &[&str] = &["serializable_read"];
@@ -31,6 +32,19 @@ fn checks(path: &str) -> Option<(&'static str, &'static [&'static str])> {
     let name = rest.strip_prefix('/')?;
     let at = checks.iter().position(|check| *check == name)?;
     Some((kind, &checks[at..=at]))
+}
+
+/// Why a check failed. The messages are etcd's.
+#[derive(Debug, thiserror::Error)]
+enum CheckError {
+    #[error("not supported for learner")]
+    Learner,
+    #[error("alarm activated: CORRUPT")]
+    Corrupt,
+    #[error("{}", .0.message())]
+    Unconfirmed(Status),
+    #[error(transparent)]
+    Read(#[from] ReadError),
 }
 
 /// A health check.
@@ -131,27 +145,19 @@ impl<'a> Health<'a> {
         plain(StatusCode::OK, text + "ok\n")
     }
 
-    async fn check(&self, name: &str) -> Result<(), String> {
+    async fn check(&self, name: &str) -> Result<(), CheckError> {
         let consensus = &self.shared.consensus;
         match name {
             "linearizable_read" => self.confirmed().await,
-            "non_learner" if consensus.is_learner(consensus.id) => {
-                Err("not supported for learner".to_owned())
-            }
+            "non_learner" if consensus.is_learner(consensus.id) => Err(CheckError::Learner),
             "non_learner" => Ok(()),
-            name => {
-                if name == "data_corruption" && self.shared.is_stopped() {
-                    return Err("alarm activated: CORRUPT".to_owned());
-                }
-                let raised = alarms(&*self.shared.store.view());
-                raised.map(|_| ()).map_err(|error| error.to_string())
-            }
+            "data_corruption" if self.shared.is_stopped() => Err(CheckError::Corrupt),
+            _ => Ok(alarms(&*self.shared.store.view()).map(drop)?),
         }
     }
 
-    async fn confirmed(&self) -> Result<(), String> {
-        let confirmed = self.shared.barrier.wait().await;
-        confirmed.map_err(|status| status.message().to_owned())
+    async fn confirmed(&self) -> Result<(), CheckError> {
+        self.shared.barrier.wait().await.map_err(CheckError::Unconfirmed)
     }
 }
 

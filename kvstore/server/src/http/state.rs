@@ -7,6 +7,7 @@ use http::{Response, StatusCode};
 use kvstore_core::{MemberId, Meta, ReadError, alarms, range};
 use proto::etcdserverpb::RangeRequest;
 use serde_json::json;
+use std::error::Error;
 use tonic::body::Body;
 
 /// The cluster's version (`3.6`); `None` until the first log entry has been applied.
@@ -49,10 +50,9 @@ pub fn variables(shared: &Shared) -> Response<Body> {
 
 pub fn metrics(shared: &Shared) -> Response<Body> {
     let metrics = &shared.store.metrics;
-    let text = metrics.scrapes.count(|| {
-        let now = snapshot(shared).map_err(|error| error.to_string())?;
-        metrics.text(&now).map_err(|error| error.to_string())
-    });
+    let text = metrics
+        .scrapes
+        .count::<_, Box<dyn Error>>(|| Ok(metrics.text(&snapshot(shared)?)?));
     match text {
         Ok(text) => respond("text/plain; version=0.0.4; charset=utf-8", text),
         Err(error) => plain(StatusCode::INTERNAL_SERVER_ERROR, format!("{error}\n")),

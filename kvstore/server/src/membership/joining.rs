@@ -298,9 +298,18 @@ async fn join(
     }
 }
 
+/// How the initial cluster differs from the running one.
+#[derive(Debug, thiserror::Error)]
+enum Mismatch {
+    #[error("member count is unequal: the cluster has {running}, the initial cluster {initial}")]
+    Count { running: usize, initial: usize },
+    #[error("PeerURLs: no match found for existing member ({0}, {1:?})")]
+    PeerUrls(MemberId, Vec<String>),
+}
+
 /// Checks that the initial cluster matches the running one, like etcd's `ValidateClusterAndAssignIDs`. A member that
 /// lost its data can return with its original flags, even if the other members have changed since.
-fn matches_cluster(local: &LocalMember, members: &[Member]) -> Result<(), String> {
+fn matches_cluster(local: &LocalMember, members: &[Member]) -> Result<(), Mismatch> {
     let comes_back = members.iter().any(|member| {
         // An initial member has always had a name, and one that was admitted later has an incarnation.
         let was_here = !member.name.is_empty() || member.incarnation != 0;
@@ -310,11 +319,10 @@ fn matches_cluster(local: &LocalMember, members: &[Member]) -> Result<(), String
         return Ok(());
     }
     if members.len() != local.initial.len() {
-        return Err(format!(
-            "member count is unequal: the cluster has {}, the initial cluster {}",
-            members.len(),
-            local.initial.len()
-        ));
+        return Err(Mismatch::Count {
+            running: members.len(),
+            initial: local.initial.len(),
+        });
     }
     for member in members {
         let known = local
@@ -322,11 +330,7 @@ fn matches_cluster(local: &LocalMember, members: &[Member]) -> Result<(), String
             .iter()
             .any(|initial| same_urls(&member.peer_urls, &initial.peer_urls));
         if !known {
-            return Err(format!(
-                "PeerURLs: no match found for existing member ({}, {:?})",
-                MemberId(member.id),
-                member.peer_urls
-            ));
+            return Err(Mismatch::PeerUrls(MemberId(member.id), member.peer_urls.clone()));
         }
     }
     Ok(())
@@ -346,14 +350,13 @@ fn admitted_as(
             ..Identity::default()
         });
     }
-    let reason = if Rejection::from_text(&response.refusal) == Some(Rejection::MemberNotFound) {
-        "none of its members has these peer URLs: add one first".to_owned()
-    } else {
-        response.refusal
-    };
+    let (name, peer_urls) = (local.name.clone(), local.peer_urls.clone());
+    if Rejection::from_text(&response.refusal) == Some(Rejection::MemberNotFound) {
+        return Err(MemberError::NotListed { name, peer_urls });
+    }
     Err(MemberError::Config(format!(
-        "the cluster is running and doesn't admit {:?} with {:?}: {reason}",
-        local.name, local.peer_urls
+        "the cluster is running and doesn't admit {name:?} with {peer_urls:?}: {}",
+        response.refusal
     )))
 }
 

@@ -8,6 +8,15 @@ use proto::raftpb::{CompressedEntries, Entries, Entry, LogFrame, LogId};
 /// Entries smaller than this aren't compressed, because a write takes at least a disk page anyway.
 const MIN_BYTES: usize = 1 << 10;
 
+/// A compressed block is damaged.
+#[derive(Debug, thiserror::Error)]
+pub enum BlockError {
+    #[error(transparent)]
+    Decompress(#[from] block::DecompressError),
+    #[error(transparent)]
+    Decode(#[from] prost::DecodeError),
+}
+
 /// Replaces the entries of `frame` by a compressed block if that saves at least an eighth.
 pub fn compress(frame: &mut LogFrame) {
     let Some((first, last)) = span(frame) else {
@@ -47,15 +56,12 @@ pub fn span(frame: &LogFrame) -> Option<(LogId, LogId)> {
 ///
 /// # Errors
 /// When the compressed block is damaged.
-pub fn entries(frame: LogFrame) -> Result<Vec<Entry>, String> {
+pub fn entries(frame: LogFrame) -> Result<Vec<Entry>, BlockError> {
     let Some(compressed) = frame.compressed else {
         return Ok(frame.entries);
     };
-    let plain = block::decompress(&compressed.block, compressed.length as usize);
-    let plain = Bytes::from(plain.map_err(|error| error.to_string())?);
-    Entries::decode(plain)
-        .map(|entries| entries.entries)
-        .map_err(|error| error.to_string())
+    let plain = block::decompress(&compressed.block, compressed.length as usize)?;
+    Ok(Entries::decode(Bytes::from(plain))?.entries)
 }
 
 #[cfg(test)]
@@ -82,7 +88,7 @@ mod tests {
         let block = &stored.compressed.as_ref().expect("compressed").block;
         assert!(stored.entries.is_empty() && block.len() < 200);
         assert_eq!(span(&stored), span(&plain));
-        assert_eq!(entries(stored), Ok(plain.entries));
+        assert_eq!(entries(stored).expect("intact"), plain.entries);
     }
 
     #[test]

@@ -15,7 +15,7 @@ const MIN_DELETION_RATIO: u64 = 20;
 type Piece = (String, Vec<u8>, Vec<u8>);
 
 /// Rewrites the files that contain many deletions, until `keep_going` returns `false`.
-pub fn reclaim(db: &DB, keep_going: &mut dyn FnMut() -> bool) -> Result<(), String> {
+pub fn reclaim(db: &DB, keep_going: &mut dyn FnMut() -> bool) -> Result<(), rocksdb::Error> {
     // Flush first, because deletions that are still in memory don't affect files.
     super::flush(db)?;
     let mut options = CompactOptions::default();
@@ -32,8 +32,8 @@ pub fn reclaim(db: &DB, keep_going: &mut dyn FnMut() -> bool) -> Result<(), Stri
     Ok(())
 }
 
-fn pieces(db: &DB) -> Result<BTreeSet<Piece>, String> {
-    let files = db.live_files().map_err(|error| error.to_string())?;
+fn pieces(db: &DB) -> Result<BTreeSet<Piece>, rocksdb::Error> {
+    let files = db.live_files()?;
     Ok(files
         .into_iter()
         .filter(|file| file.num_deletions * MIN_DELETION_RATIO > file.num_entries)

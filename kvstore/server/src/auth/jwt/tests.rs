@@ -102,8 +102,8 @@ fn a_public_key_alone_checks_but_does_not_sign() {
     let token = signer.sign("bob", 3).expect("signs");
     assert_eq!(checker.check(&token).expect("good").username, "bob");
     assert_eq!(
-        checker.sign("bob", 3),
-        Err("auth: token signing attempted with verify-only key".to_owned())
+        checker.sign("bob", 3).expect_err("no private key").to_string(),
+        "auth: token signing attempted with verify-only key"
     );
     // The key is right, but the method isn't the configured one.
     let other = open("RS512", "rsa.pem", "", &clock).expect("a key");
