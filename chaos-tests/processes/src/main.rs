@@ -8,7 +8,7 @@ use anyhow::Context as _;
 use chaos_processes::faults::Trouble;
 use chaos_processes::members::Program;
 use chaos_processes::{Plan, places, planes, run};
-use chaos_store::{Options, Violation, runner};
+use chaos_store::{Options, Recheck, Violation, runner};
 use chaos_tests::Topology;
 use clap::Parser;
 use std::ffi::OsString;
@@ -63,6 +63,11 @@ struct Arguments {
     /// Folder in which the output of the processes is kept
     #[arg(long)]
     logs: Option<PathBuf>,
+    /// Directory for the history of a store that fails its check
+    #[arg(long, default_value = "target/chaos")]
+    failures: PathBuf,
+    #[command(flatten)]
+    recheck: Recheck,
 }
 
 /// The users of a control plane without `--workload`.
@@ -82,7 +87,8 @@ fn main() -> ExitCode {
         return kvstore_cli::main(MEMBER, &words[1..]);
     }
     let arguments = Arguments::parse();
-    match places::enter().and_then(|()| dispatch(&arguments)) {
+    let run = || places::enter().and_then(|()| dispatch(&arguments));
+    match arguments.recheck.run().unwrap_or_else(run) {
         Ok(code) => ExitCode::from(code),
         Err(error) => {
             eprintln!("{error:#}");
@@ -100,10 +106,8 @@ fn dispatch(arguments: &Arguments) -> anyhow::Result<u8> {
 
 fn store(arguments: &Arguments) -> anyhow::Result<u8> {
     let mut workload = Options::of_seed(1, usize::from(arguments.members)).workload;
-    workload
-        .change("etcd=3,kubernetes=3,leases=2,watchers=2,pace-ms=5,transfers=1,compactions=1")
-        .and_then(|()| workload.change(arguments.workload.as_deref().unwrap_or_default()))
-        .map_err(anyhow::Error::msg)?;
+    workload.change("etcd=3,kubernetes=3,leases=2,watchers=2,pace-ms=5,transfers=1,compactions=1")?;
+    workload.change(arguments.workload.as_deref().unwrap_or_default())?;
     let folder = tempfile::tempdir()?;
     let plan = Plan {
         seed: arguments.seed,
@@ -118,14 +122,22 @@ fn store(arguments: &Arguments) -> anyhow::Result<u8> {
         plan.seed, plan.members, plan.trouble.duration, plan.workload
     );
     let violation = |report: &chaos_processes::Report| report.violation.clone();
-    conclude(arguments, folder.path(), run(plan), violation)
+    let running = async {
+        let report = run(plan).await?;
+        if let Some(history) = &report.history {
+            history.save(&arguments.failures.join(format!(
+                "processes-{}-seed-{}.history",
+                arguments.members, arguments.seed
+            )));
+        }
+        Ok(report)
+    };
+    conclude(arguments, folder.path(), running, violation)
 }
 
 fn plane(arguments: &Arguments, topology: Topology) -> anyhow::Result<u8> {
     let mut workload = USERS;
-    workload
-        .change(arguments.workload.as_deref().unwrap_or_default())
-        .map_err(anyhow::Error::msg)?;
+    workload.change(arguments.workload.as_deref().unwrap_or_default())?;
     let beside = std::env::current_exe()?.with_file_name("trireme");
     let folder = tempfile::tempdir()?;
     let plan = planes::Plan {
@@ -187,7 +199,7 @@ fn program(text: Option<&str>) -> anyhow::Result<Program> {
 fn trouble(arguments: &Arguments, usual_pace_ms: u64) -> anyhow::Result<Trouble> {
     let kinds = arguments.faults.as_deref().map(|text| {
         let names = text.split(',').filter(|name| !name.is_empty() && *name != "none");
-        names.map(str::parse).collect::<Result<_, String>>()
+        names.map(str::parse).collect::<Result<_, _>>()
     });
     Ok(Trouble {
         duration: Duration::from_secs(arguments.seconds),

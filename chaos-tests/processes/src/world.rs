@@ -12,7 +12,7 @@ use chaos_store::history::{self, History, now};
 use chaos_store::observer::{self, Report as ObserverReport};
 use chaos_store::stage::{Board, Stage};
 use chaos_store::workload::{OperatorTasks, etcd_user, kubernetes_user, lease_holder, operator, watcher};
-use chaos_store::{MEMBER_NAMES, Violation, Workload, judge, verdict};
+use chaos_store::{MEMBER_NAMES, Recording, Violation, Workload, judge, verdict};
 use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -45,6 +45,8 @@ pub struct Report {
     pub healed_in: Duration,
     pub took: Duration,
     pub figures: Figures,
+    /// The history, if it failed its check.
+    pub history: Option<Recording>,
 }
 
 impl fmt::Display for Report {
@@ -147,11 +149,11 @@ pub async fn run(plan: Plan) -> anyhow::Result<Report> {
     let (operations, sessions) = history.take();
     let (observed, healed_in) = findings.with(|found| (found.violation.take(), found.healed_in));
     violation = violation.or(observed);
-    let mut revision = 0;
+    let (mut revision, mut failed_check) = (0, false);
     if violation.is_none() {
         match judge(&operations, &sessions) {
             Ok(last) => revision = last,
-            Err(found) => violation = Some(found),
+            Err(found) => (violation, failed_check) = (Some(found), true),
         }
     }
     let past = faults.past();
@@ -168,6 +170,7 @@ pub async fn run(plan: Plan) -> anyhow::Result<Report> {
         figures,
         operations: operations.len(),
         sessions: sessions.len(),
+        history: failed_check.then_some(Recording { operations, sessions }),
         revision,
         past,
         healed_in,

@@ -1,6 +1,7 @@
 //! The conditions that hold during a whole simulation: latency, disk speed, bandwidth and packet loss.
 
 use crate::numbers::{one_of, parse_numbers};
+use anyhow::bail;
 use std::fmt;
 use std::time::Duration;
 use support::Random;
@@ -57,7 +58,7 @@ impl Environment {
     ///
     /// # Errors
     /// When a name is unknown or a number is invalid.
-    pub fn parse(text: &str) -> Result<Self, String> {
+    pub fn parse(text: &str) -> anyhow::Result<Self> {
         let mut parsed = Self::LAN;
         if text == "lan" {
             return Ok(parsed);
@@ -71,7 +72,7 @@ impl Environment {
                 ("sync-ms", ..=10_000) => parsed.sync = millis,
                 ("kbit", 1..) => parsed.kbit_per_second = Some(number as u64),
                 ("loss-permille", ..1_000) => parsed.loss_permille = number as u64,
-                _ => return Err(format!("an environment can't have `{name}={number}`")),
+                _ => bail!("an environment can't have `{name}={number}`"),
             }
         }
         Ok(parsed)
@@ -138,7 +139,7 @@ mod tests {
     fn every_drawn_environment_can_be_given_as_an_argument() {
         for seed in 0..200 {
             let drawn = Environment::of_seed(seed, &[2_000]);
-            assert_eq!(Environment::parse(&drawn.to_string()), Ok(drawn));
+            assert_eq!(Environment::parse(&drawn.to_string()).unwrap(), drawn);
         }
     }
 

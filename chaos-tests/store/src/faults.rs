@@ -17,7 +17,6 @@ use crate::stage::{Board, Stage};
 use disk_loss::DiskLoss;
 use health::Health;
 use jiff::SignedDuration;
-use kvstore_server::MemberError;
 use kvstore_storage::MemoryDisk;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -289,7 +288,7 @@ impl Faults {
             return true;
         }
         // A member stops if it was removed, even before it had joined.
-        let left_out = why.says(&MemberError::Removed.to_string()) || why.says("add one first");
+        let left_out = matches!(why, Exit::Removed | Exit::NotListed);
         if self.targets.replacements.is_retired(member) && left_out {
             return true;
         }

@@ -3,35 +3,38 @@
 //! Times are simulated, or real after [`count_real_time`]. A request without a response may or may not have been
 //! executed. Its outcome is [`Outcome::Unknown`], and only the revisions that others saw can decide it.
 
+mod protobuf;
+
 use proto::etcdserverpb::{
     CompactionRequest, DeleteRangeRequest, DeleteRangeResponse, LeaseGrantRequest, PutRequest, PutResponse,
     RangeRequest, RangeResponse, TxnRequest, TxnResponse, WatchCreateRequest, WatchResponse,
 };
+use serde::{Deserialize, Serialize};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
 use tonic::{Code, Status};
 
 /// A request of a client.
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum Request {
-    Put(PutRequest),
-    Delete(DeleteRangeRequest),
-    Txn(TxnRequest),
-    Range(RangeRequest),
-    Compact(CompactionRequest),
-    Grant(LeaseGrantRequest),
+    Put(#[serde(with = "protobuf")] PutRequest),
+    Delete(#[serde(with = "protobuf")] DeleteRangeRequest),
+    Txn(#[serde(with = "protobuf")] TxnRequest),
+    Range(#[serde(with = "protobuf")] RangeRequest),
+    Compact(#[serde(with = "protobuf")] CompactionRequest),
+    Grant(#[serde(with = "protobuf")] LeaseGrantRequest),
     KeepAlive(i64),
     Revoke(i64),
 }
 
 /// The response of a member. Its revision is in the header.
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum Answer {
-    Put(PutResponse),
-    Delete(DeleteRangeResponse),
-    Txn(TxnResponse),
-    Range(RangeResponse),
+    Put(#[serde(with = "protobuf")] PutResponse),
+    Delete(#[serde(with = "protobuf")] DeleteRangeResponse),
+    Txn(#[serde(with = "protobuf")] TxnResponse),
+    Range(#[serde(with = "protobuf")] RangeResponse),
     Compacted,
     /// The granted time to live in seconds.
     Granted(i64),
@@ -41,7 +44,7 @@ pub enum Answer {
 }
 
 /// The outcome of a request.
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum Outcome {
     Answered {
         revision: i64,
@@ -74,7 +77,7 @@ impl Outcome {
 }
 
 /// One request of one client.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Operation {
     pub client: String,
     pub member: &'static str,
@@ -86,13 +89,15 @@ pub struct Operation {
 }
 
 /// Everything that a watcher received, from its creation to its end.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct WatchSession {
     pub client: String,
     pub member: &'static str,
     pub opened: Duration,
+    #[serde(with = "protobuf")]
     pub create: WatchCreateRequest,
     /// In order, with the time of arrival.
+    #[serde(with = "protobuf::timed")]
     pub responses: Vec<(Duration, WatchResponse)>,
     pub ended: Option<String>,
     /// Whether it watches everything. Other watchers are compared with it.

@@ -1,7 +1,7 @@
 //! Runs simulated worlds of the store; see `chaos_store::program`.
 
 use chaos_store::sabotage::{BUGS, Bug};
-use chaos_store::{Common, Options, Program, program};
+use chaos_store::{Common, Options, Program, Recheck, program, runner};
 use clap::Parser;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -15,6 +15,8 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 struct Arguments {
     #[command(flatten)]
     common: Common,
+    #[command(flatten)]
+    recheck: Recheck,
     /// Number of store members
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u64).range(1..=5))]
     members: u64,
@@ -34,7 +36,7 @@ impl Program for Arguments {
         &self.common
     }
 
-    fn world(&self, seed: u64) -> Result<Options, String> {
+    fn world(&self, seed: u64) -> anyhow::Result<Options> {
         let mut options = Options::of_seed(seed, usize::try_from(self.members).unwrap_or(3));
         self.common.change(&mut options.trouble)?;
         if let Some(text) = &self.common.workload {
@@ -47,5 +49,10 @@ impl Program for Arguments {
 }
 
 fn main() -> ExitCode {
-    program::main::<Arguments>()
+    runner::answer(|arguments: &Arguments| {
+        arguments
+            .recheck
+            .run()
+            .unwrap_or_else(|| program::dispatch(arguments))
+    })
 }

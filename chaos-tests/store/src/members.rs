@@ -1,8 +1,8 @@
 //! Members as simulated processes: the members are real, and created again at every boot.
 
 use crate::history::now;
-use kvstore_server::{ClusterPeer, DataDir, Member, MemberConfig};
-use kvstore_storage::MemoryDisk;
+use kvstore_server::{ClusterPeer, DataDir, Member, MemberConfig, MemberError};
+use kvstore_storage::{MemoryDisk, StorageError};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -17,14 +17,28 @@ pub const NAMES: [&str; 5] = ["store-1", "store-2", "store-3", "store-4", "store
 pub enum Exit {
     /// It was asked to stop.
     Asked,
-    /// It stopped by itself, for this reason.
+    /// Its member was removed from the cluster.
+    Removed,
+    /// Its member wasn't admitted, because the cluster has no member with its peer URLs.
+    NotListed,
+    /// Its member didn't start, because all or part of the Raft log is gone.
+    LostLog(String),
+    /// It stopped by itself, for any other reason.
     Own(String),
 }
 
 impl Exit {
-    /// Whether it stopped by itself for a reason that contains `text`.
-    pub fn says(&self, text: &str) -> bool {
-        matches!(self, Self::Own(why) if why.contains(text))
+    /// Classifies the error with which a member has stopped.
+    pub fn from_error(error: anyhow::Error) -> Self {
+        let text = format!("at {:?}: {error:#}", now());
+        match error.downcast_ref() {
+            Some(MemberError::Removed) => Self::Removed,
+            Some(MemberError::NotListed { .. }) => Self::NotListed,
+            Some(MemberError::Storage(
+                StorageError::LostLog { .. } | StorageError::MissingLogFile(_) | StorageError::Gap { .. },
+            )) => Self::LostLog(text),
+            _ => Self::Own(text),
+        }
     }
 }
 
@@ -174,7 +188,7 @@ pub async fn live(options: MemberOptions, env: Env, exits: Exits) {
     let why = match outcome {
         Ok(()) if asked.is_cancelled() => Exit::Asked,
         Ok(()) => Exit::Own(format!("at {:?} without being asked", now())),
-        Err(error) => Exit::Own(format!("at {:?}: {error}", now())),
+        Err(error) => Exit::from_error(error.into()),
     };
     exits.push(name, why);
 }

@@ -1,5 +1,6 @@
 //! The numbers in a world's options: drawn from its seed, or parsed from its arguments.
 
+use anyhow::Context as _;
 use support::Random;
 
 /// One of `choices`.
@@ -11,14 +12,16 @@ pub fn one_of(random: &Random, choices: &[u64]) -> u64 {
 ///
 /// # Errors
 /// When a part has no number.
-pub fn parse_numbers(text: &str) -> Result<Vec<(&str, usize)>, String> {
+pub fn parse_numbers(text: &str) -> anyhow::Result<Vec<(&str, usize)>> {
     text.split(',')
         .filter(|part| !part.is_empty())
         .map(|part| {
             let (name, value) = part
                 .split_once('=')
-                .ok_or_else(|| format!("`{part}` has no value"))?;
-            let number = value.parse().map_err(|_| format!("`{value}` isn't a number"))?;
+                .with_context(|| format!("`{part}` has no value"))?;
+            let number = value
+                .parse()
+                .with_context(|| format!("`{value}` isn't a number"))?;
             Ok((name, number))
         })
         .collect()

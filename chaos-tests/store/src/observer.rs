@@ -7,6 +7,7 @@ use crate::outcome::Violation;
 use crate::patience::patience;
 use crate::stage::{Board, Stage};
 use crate::workload::recorder;
+use anyhow::{Context as _, anyhow, bail};
 use proto::etcdserverpb::lease_client::LeaseClient;
 use proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use proto::etcdserverpb::{
@@ -126,7 +127,7 @@ async fn futures_of<T, F: Future<Output = T>>(
 }
 
 /// Waits until `look` succeeds.
-async fn eventually<T>(condition: &str, look: impl AsyncFn() -> Result<T, String>) -> Result<T, Violation> {
+async fn eventually<T>(condition: &str, look: impl AsyncFn() -> anyhow::Result<T>) -> Result<T, Violation> {
     let (began, bound) = (Instant::now(), patience(TIMEOUT, 20));
     loop {
         let complaint = match look().await {
@@ -136,7 +137,7 @@ async fn eventually<T>(condition: &str, look: impl AsyncFn() -> Result<T, String
         if began.elapsed() > bound {
             return Err(Violation::liveness(
                 condition,
-                format!("not within {bound:?} after the last fault: {complaint}"),
+                format!("not within {bound:?} after the last fault: {complaint:#}"),
             ));
         }
         sleep(POLL_INTERVAL).await;
@@ -154,21 +155,21 @@ async fn conditions(
         "every client has finished its last request",
         async || match board.at_work() {
             0 => Ok(()),
-            at_work => Err(format!("{at_work} are still working")),
+            at_work => Err(anyhow!("{at_work} are still working")),
         },
     )
     .await?;
     eventually("every member has the same leader", async || {
         let mut leaders = BTreeMap::new();
         for (member, status) in futures_of(members, |member| status(env, member)).await {
-            let status = status.map_err(|status| format!("{member}: {status}"))?;
+            let status = status.map_err(|status| anyhow!("{member}: {status}"))?;
             leaders.insert(member, status.leader);
         }
         let first = leaders.values().next().copied().unwrap_or(0);
         if first != 0 && leaders.values().all(|leader| *leader == first) {
             Ok(())
         } else {
-            Err(format!("{leaders:x?}"))
+            Err(anyhow!("{leaders:x?}"))
         }
     })
     .await?;
@@ -182,7 +183,7 @@ async fn conditions(
         for (member, leases) in futures_of(members, |member| leases(env, member)).await {
             let leases = leases?;
             if !leases.is_empty() {
-                return Err(format!("{member} still has {leases:?}"));
+                bail!("{member} still has {leases:?}");
             }
         }
         Ok(())
@@ -197,7 +198,7 @@ async fn conditions(
         if revisions.values().all(|revision| *revision == first) {
             Ok(first)
         } else {
-            Err(format!("{revisions:?}"))
+            Err(anyhow!("{revisions:?}"))
         }
     })
     .await?;
@@ -209,7 +210,7 @@ async fn conditions(
         if reached.values().all(|reached| *reached >= revision) {
             Ok(())
         } else {
-            Err(format!(
+            Err(anyhow!(
                 "the last revision is {revision}, the watchers have reached {reached:?}"
             ))
         }
@@ -225,7 +226,7 @@ async fn conditions(
         if compacted.windows(2).all(|pair| pair[0] == pair[1]) {
             Ok(hashes)
         } else {
-            Err(format!("{hashes:?}"))
+            Err(anyhow!("{hashes:?}"))
         }
     })
     .await?;
@@ -240,16 +241,16 @@ async fn conditions(
     Ok(())
 }
 
-async fn asked<T>(call: impl Future<Output = Result<tonic::Response<T>, Status>>) -> Result<T, String> {
+async fn asked<T>(call: impl Future<Output = Result<tonic::Response<T>, Status>>) -> anyhow::Result<T> {
     match timeout(patience(CALL * 3, 1), call).await {
         Ok(Ok(answer)) => Ok(answer.into_inner()),
-        Ok(Err(status)) => Err(status.to_string()),
-        Err(_) => Err("no answer".to_owned()),
+        Ok(Err(status)) => Err(anyhow!("{status}")),
+        Err(_) => Err(anyhow!("no answer")),
     }
 }
 
 /// Recorded and checked like any client's requests.
-async fn ask(env: &Env, member: &'static str, history: &History, request: Request) -> Result<i64, String> {
+async fn ask(env: &Env, member: &'static str, history: &History, request: Request) -> anyhow::Result<i64> {
     let mut client = Client::new(
         format!("observer-of-{member}"),
         env.clone(),
@@ -258,11 +259,11 @@ async fn ask(env: &Env, member: &'static str, history: &History, request: Reques
     );
     match client.ask(request).await {
         Outcome::Answered { revision, .. } => Ok(revision),
-        Outcome::Refused(why) | Outcome::Unknown(why) => Err(format!("{member}: {why}")),
+        Outcome::Refused(why) | Outcome::Unknown(why) => Err(anyhow!("{member}: {why}")),
     }
 }
 
-async fn put(env: &Env, member: &'static str, history: &History) -> Result<(), String> {
+async fn put(env: &Env, member: &'static str, history: &History) -> anyhow::Result<()> {
     let put = PutRequest {
         key: KEY.into(),
         value: format!("{member} at {:?}", now()).into(),
@@ -272,7 +273,7 @@ async fn put(env: &Env, member: &'static str, history: &History) -> Result<(), S
 }
 
 /// Returns the revision at which it read.
-async fn read_all(env: &Env, member: &'static str, history: &History) -> Result<i64, String> {
+async fn read_all(env: &Env, member: &'static str, history: &History) -> anyhow::Result<i64> {
     let all = RangeRequest {
         key: vec![0].into(),
         range_end: vec![0].into(),
@@ -281,16 +282,16 @@ async fn read_all(env: &Env, member: &'static str, history: &History) -> Result<
     ask(env, member, history, Request::Range(all)).await
 }
 
-async fn leases(env: &Env, member: &'static str) -> Result<Vec<i64>, String> {
+async fn leases(env: &Env, member: &'static str) -> anyhow::Result<Vec<i64>> {
     let mut client = LeaseClient::new(support::grpc_channel(env, &format!("{member}:2379"), None));
     let answer = asked(client.lease_leases(LeaseLeasesRequest {})).await;
-    let answer = answer.map_err(|error| format!("{member}: {error}"))?;
+    let answer = answer.context(member)?;
     Ok(answer.leases.into_iter().map(|lease| lease.id).collect())
 }
 
-async fn hash(env: &Env, member: &'static str, revision: i64) -> Result<(u32, i64), String> {
+async fn hash(env: &Env, member: &'static str, revision: i64) -> anyhow::Result<(u32, i64)> {
     let mut client = MaintenanceClient::new(support::grpc_channel(env, &format!("{member}:2379"), None));
     let answer = asked(client.hash_kv(HashKvRequest { revision })).await;
-    let answer = answer.map_err(|error| format!("{member}: {error}"))?;
+    let answer = answer.context(member)?;
     Ok((answer.hash, answer.compact_revision))
 }

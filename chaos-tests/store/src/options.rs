@@ -4,6 +4,7 @@ use crate::environment::Environment;
 use crate::fault_kind::FaultKind;
 use crate::numbers::{one_of, parse_numbers};
 use crate::trouble::{Trouble, draw};
+use anyhow::bail;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
@@ -131,7 +132,7 @@ impl Workload {
     ///
     /// # Errors
     /// When a name is unknown or a number is invalid.
-    pub fn change(&mut self, text: &str) -> Result<(), String> {
+    pub fn change(&mut self, text: &str) -> anyhow::Result<()> {
         for (name, count) in parse_numbers(text)? {
             match name {
                 "etcd" => self.etcd_users = count,
@@ -144,7 +145,7 @@ impl Workload {
                 "probers" => self.probers = count,
                 "bulk-kib" => self.bulk_kib = count,
                 "replacements" => self.replacements = count > 0,
-                _ => return Err(format!("a workload has no `{name}`")),
+                _ => bail!("a workload has no `{name}`"),
             }
         }
         Ok(())

@@ -6,6 +6,7 @@
 
 use crate::environment::Environment;
 use crate::outcome::Violation;
+use crate::recording::Recording;
 use crate::runner;
 use crate::sabotage::{self, Bug};
 use crate::trouble::{Trouble, parse_faults};
@@ -57,7 +58,7 @@ pub struct Common {
     /// only that one
     #[arg(long)]
     prove: bool,
-    /// Directory for violations as JSON
+    /// Directory for violations as JSON, and for histories that failed their check
     #[arg(long, default_value = "target/chaos")]
     failures: PathBuf,
     /// Print the logs of the components with simulated times to standard error, filtered by `TRIREME_LOG`
@@ -70,7 +71,7 @@ impl Common {
     ///
     /// # Errors
     /// When a fault or a bug is unknown.
-    pub fn change(&self, trouble: &mut Trouble) -> Result<(), String> {
+    pub fn change(&self, trouble: &mut Trouble) -> anyhow::Result<()> {
         if let Some(text) = &self.faults {
             trouble.faults = parse_faults(text)?;
         }
@@ -99,7 +100,7 @@ pub trait Program: Parser + Sync {
     ///
     /// # Errors
     /// When the arguments are invalid.
-    fn world(&self, seed: u64) -> Result<Self::World, String>;
+    fn world(&self, seed: u64) -> anyhow::Result<Self::World>;
 }
 
 /// Everything that determines a world. Displayed as one line.
@@ -147,6 +148,8 @@ pub struct Summary {
     pub text: String,
     /// The part that belongs into the failure file: an object.
     pub details: Value,
+    /// The history of a store's clients, if it failed its check.
+    pub history: Option<Recording>,
 }
 
 /// The main function of a program.
@@ -154,8 +157,11 @@ pub fn main<P: Program>() -> ExitCode {
     runner::answer(dispatch::<P>)
 }
 
-fn dispatch<P: Program>(program: &P) -> Result<u8, String> {
-    let text = |error: std::io::Error| error.to_string();
+/// Does what the arguments ask for, and returns the exit code.
+///
+/// # Errors
+/// When the arguments are invalid, or a process can't be started.
+pub fn dispatch<P: Program>(program: &P) -> anyhow::Result<u8> {
     let common = program.common();
     if let Some(seeds) = common.seeds.clone() {
         // Report invalid arguments once, not in every world.
@@ -174,12 +180,12 @@ fn dispatch<P: Program>(program: &P) -> Result<u8, String> {
         return Ok(u8::from(hidden > 0));
     }
     if common.twice {
-        return runner::twice(&words(&world)).map_err(text);
+        return Ok(runner::twice(&words(&world))?);
     }
     if common.shrink {
-        let smallest = runner::shrink(world, World::smaller, words).map_err(text)?;
+        let smallest = runner::shrink(world, World::smaller, words)?;
         println!("smallest: {}", again::<P>(&smallest));
-        let ended = runner::run(&words(&smallest)).map_err(text)?;
+        let ended = runner::run(&words(&smallest))?;
         println!("{}", ended.output);
         return Ok(runner::exit_code(ended.class));
     }
@@ -204,6 +210,9 @@ fn dispatch<P: Program>(program: &P) -> Result<u8, String> {
     match runner::write_failure(&common.failures.join(file_name), violation, &again, failure) {
         Ok(path) => println!("written to {}", path.display()),
         Err(error) => eprintln!("the failure could not be written: {error}"),
+    }
+    if let Some(history) = summary.history {
+        history.save(&common.failures.join(format!("{}.history", world.file_name())));
     }
     Ok(violation.class.exit_code())
 }

@@ -7,6 +7,7 @@
 use crate::failover::Failovers;
 use crate::outcome::{Class, Violation};
 use crate::sabotage::{self, Bug};
+use anyhow::{Context as _, bail};
 use clap::Parser;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -22,7 +23,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 pub const USAGE: u8 = 4;
 
 /// The main function of such a program: parses its arguments, runs `dispatch` and returns the exit code.
-pub fn answer<A: Parser>(dispatch: impl FnOnce(&A) -> Result<u8, String>) -> ExitCode {
+pub fn answer<A: Parser>(dispatch: impl FnOnce(&A) -> anyhow::Result<u8>) -> ExitCode {
     let arguments = match A::try_parse() {
         Ok(arguments) => arguments,
         Err(error) => {
@@ -39,7 +40,7 @@ pub fn answer<A: Parser>(dispatch: impl FnOnce(&A) -> Result<u8, String>) -> Exi
     match dispatch(&arguments) {
         Ok(code) => ExitCode::from(code),
         Err(error) => {
-            eprintln!("{error}");
+            eprintln!("{error:#}");
             ExitCode::from(USAGE)
         }
     }
@@ -150,7 +151,7 @@ impl fmt::Display for Sweep {
 pub fn sweep(
     seeds: Range<u64>,
     jobs: usize,
-    arguments: impl Fn(u64) -> Result<Vec<String>, String> + Sync,
+    arguments: impl Fn(u64) -> anyhow::Result<Vec<String>> + Sync,
     enough: impl Fn(&Sweep) -> bool + Sync,
 ) -> Sweep {
     let next = AtomicU64::new(seeds.start);
@@ -164,8 +165,7 @@ pub fn sweep(
                     if seed >= seeds.end || enough(&locked()) {
                         return;
                     }
-                    let ended =
-                        arguments(seed).and_then(|words| run(&words).map_err(|error| error.to_string()));
+                    let ended = arguments(seed).and_then(|words| Ok(run(&words)?));
                     let ended = ended.unwrap_or_else(|error| Ended {
                         class: Some(Class::Crash),
                         last_line: format!("BROKEN seed {seed}: {error}"),
@@ -190,17 +190,17 @@ pub fn sweep(
 ///
 /// # Errors
 /// When it isn't a range, or an empty one.
-pub fn parse_seeds(text: &str) -> Result<Range<u64>, String> {
+pub fn parse_seeds(text: &str) -> anyhow::Result<Range<u64>> {
     let (from, to) = text
         .split_once("..")
-        .ok_or("expected a range of seeds, such as 1..50")?;
+        .context("expected a range of seeds, such as 1..50")?;
     let number = |text: &str| {
         text.parse::<u64>()
-            .map_err(|_| format!("`{text}` isn't a number"))
+            .with_context(|| format!("`{text}` isn't a number"))
     };
     let seeds = number(from)?..number(to)?;
     if seeds.is_empty() {
-        return Err(format!("{text} is empty"));
+        bail!("{text} is empty");
     }
     Ok(seeds)
 }

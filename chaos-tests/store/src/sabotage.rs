@@ -3,6 +3,8 @@
 //! A disk bug is a simulated disk that breaks its guarantees. A code bug is a branch in the product
 //! (`support::InjectedBug`) that only a simulation can enable.
 
+use anyhow::Context as _;
+
 /// Where the bug is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Place {
@@ -455,9 +457,9 @@ pub const BOOTSTRAP_BUGS: &[Bug] = &[Bug {
 ///
 /// # Errors
 /// When there is none. The error lists the known ones.
-pub fn find(name: &str) -> Result<&'static Bug, String> {
+pub fn find(name: &str) -> anyhow::Result<&'static Bug> {
     let all = || BUGS.iter().chain(CLUSTER_BUGS).chain(BOOTSTRAP_BUGS);
-    all().find(|bug| bug.name == name).ok_or_else(|| {
+    all().find(|bug| bug.name == name).with_context(|| {
         let known: Vec<&str> = all().map(|bug| bug.name).collect();
         format!("unknown bug `{name}`; the known ones are {}", known.join(" "))
     })

@@ -38,6 +38,7 @@ impl Story {
             violation,
             text,
             details: json!({"seed": self.seed, "story": self.lines}),
+            history: None,
         }
     }
 }

@@ -3,6 +3,7 @@
 use crate::environment::Environment;
 use crate::fault_kind::FaultKind;
 use crate::numbers::one_of;
+use anyhow::Context as _;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
@@ -95,12 +96,14 @@ pub fn draw(
 ///
 /// # Errors
 /// When a kind is unknown or a weight isn't a number.
-pub fn parse_faults(text: &str) -> Result<BTreeMap<FaultKind, u64>, String> {
+pub fn parse_faults(text: &str) -> anyhow::Result<BTreeMap<FaultKind, u64>> {
     let mut faults = BTreeMap::new();
     for part in text.split(',').filter(|part| !part.is_empty() && *part != "none") {
         let (name, weight) = part.split_once('=').unwrap_or((part, "1"));
-        let kind = FaultKind::of_name(name).ok_or_else(|| format!("unknown fault `{name}`"))?;
-        let weight = weight.parse().map_err(|_| format!("`{weight}` isn't a number"))?;
+        let kind = FaultKind::of_name(name).with_context(|| format!("unknown fault `{name}`"))?;
+        let weight = weight
+            .parse()
+            .with_context(|| format!("`{weight}` isn't a number"))?;
         faults.insert(kind, weight);
     }
     Ok(faults)

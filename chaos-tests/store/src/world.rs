@@ -16,6 +16,7 @@ use crate::outcome::{Violation, verdict};
 use crate::patience::patience;
 use crate::program::{Smaller, Summary, World};
 use crate::progress::Progress;
+use crate::recording::Recording;
 use crate::seeds::Seeds;
 use crate::simulation::simulation;
 use crate::stage::Board;
@@ -47,6 +48,8 @@ pub struct Report {
     pub operations: usize,
     pub failovers: Failovers,
     pub sessions: usize,
+    /// The history, if it failed its check.
+    pub history: Option<Recording>,
 }
 
 impl fmt::Display for Report {
@@ -74,13 +77,14 @@ impl fmt::Display for Report {
 }
 
 impl Report {
-    pub(crate) fn summary(&self) -> Summary {
+    pub(crate) fn summary(self) -> Summary {
         let mut details = self.ending.details(self.options.seed);
         details["operations"] = self.operations.into();
         Summary {
             violation: self.ending.violation.clone(),
             text: self.to_string(),
             details,
+            history: self.history,
         }
     }
 }
@@ -235,11 +239,11 @@ pub fn run(options: Options) -> Report {
     let failovers = Failovers::of(&operations, hits);
     let (observed, healed_in) = findings.with(|findings| (findings.violation.take(), findings.healed_in));
     let mut violation = ended.err().or(observed);
-    let mut revision = 0;
+    let (mut revision, mut failed_check) = (0, false);
     if violation.is_none() {
         match oracles::judge(&operations, &sessions) {
             Ok(last) => revision = last,
-            Err(found) => violation = Some(found),
+            Err(found) => (violation, failed_check) = (Some(found), true),
         }
     }
     let ending = Ending::new(
@@ -253,6 +257,7 @@ pub fn run(options: Options) -> Report {
         operations: operations.len(),
         failovers,
         sessions: sessions.len(),
+        history: failed_check.then_some(Recording { operations, sessions }),
         options,
     }
 }

@@ -1,5 +1,6 @@
 //! Runs simulations that check when members may bootstrap a store; see `chaos_store::bootstrap`.
 
+use anyhow::bail;
 use chaos_store::bootstrap::BootstrapWorld;
 use chaos_store::sabotage::{BOOTSTRAP_BUGS, Bug};
 use chaos_store::{Common, Options, Program, program};
@@ -25,10 +26,10 @@ impl Program for Arguments {
         &self.common
     }
 
-    fn world(&self, seed: u64) -> Result<BootstrapWorld, String> {
+    fn world(&self, seed: u64) -> anyhow::Result<BootstrapWorld> {
         let members = self.members.unwrap_or(if seed.is_multiple_of(3) { 5 } else { 3 });
         if members != 3 && members != 5 {
-            return Err(format!("a store has 3 or 5 members here, not {members}"));
+            bail!("a store has 3 or 5 members here, not {members}");
         }
         let usual = Options::of_seed(seed, members).trouble;
         let mut changed = usual.clone();
@@ -39,7 +40,7 @@ impl Program for Arguments {
             changed.environment = usual.environment;
         }
         if changed != usual || self.common.workload.is_some() {
-            return Err("in these worlds, the seed alone determines what happens".to_owned());
+            bail!("in these worlds, the seed alone determines what happens");
         }
         Ok(BootstrapWorld {
             seed,

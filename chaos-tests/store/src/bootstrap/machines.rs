@@ -171,6 +171,9 @@ pub async fn live(name: &'static str, config: MemberConfig, env: Env, exits: Exi
         Ok(member) => member.run(CancellationToken::new()).await,
         Err(error) => Err(error),
     };
-    let why = outcome.err().map(|error| error.to_string()).unwrap_or_default();
-    exits.push(name, Exit::Own(format!("at {:?}: {why}", now())));
+    let why = match outcome {
+        Ok(()) => Exit::Own(format!("at {:?} without being asked", now())),
+        Err(error) => Exit::from_error(error.into()),
+    };
+    exits.push(name, why);
 }

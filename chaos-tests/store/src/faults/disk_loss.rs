@@ -121,7 +121,7 @@ impl Faults {
         let disk = &self.targets.disks[stopped];
         let is_alone = self.targets.disks.len() < 3;
         let what = match &loss.step {
-            Step::Refusing(member, complete) if *member == stopped && why.says("log") => {
+            Step::Refusing(member, complete) if *member == stopped && matches!(why, Exit::LostLog(_)) => {
                 if is_alone || self.random.below(0..2) == 0 {
                     disk.put_back(complete);
                     "gets its log back"
