@@ -4,9 +4,10 @@ use super::{plain, respond};
 use crate::metrics::Snapshot;
 use crate::services::{self, ETCD_VERSION, STORAGE_VERSION, Shared};
 use http::{Response, StatusCode};
-use kvstore_core::{Meta, ReadError, alarms, range};
+use kvstore_core::{MemberId, Meta, ReadError, alarms, range};
 use proto::etcdserverpb::RangeRequest;
 use serde_json::json;
+use std::error::Error;
 use tonic::body::Body;
 
 /// The cluster's version (`3.6`); `None` until the first log entry has been applied.
@@ -36,10 +37,10 @@ pub fn variables(shared: &Shared) -> Response<Body> {
         (false, None) => "StateCandidate",
     };
     let status = json!({
-        "id": format!("{:x}", shared.consensus.id),
+        "id": shared.consensus.id.to_string(),
         "term": view.term,
         "commit": view.committed_index,
-        "lead": format!("{:x}", leader.unwrap_or(0)),
+        "lead": leader.unwrap_or_default().to_string(),
         "raftState": state,
         "applied": shared.store.applied.get(),
     });
@@ -49,10 +50,9 @@ pub fn variables(shared: &Shared) -> Response<Body> {
 
 pub fn metrics(shared: &Shared) -> Response<Body> {
     let metrics = &shared.store.metrics;
-    let text = metrics.scrapes.count(|| {
-        let now = snapshot(shared).map_err(|error| error.to_string())?;
-        metrics.text(&now).map_err(|error| error.to_string())
-    });
+    let text = metrics
+        .scrapes
+        .count::<_, Box<dyn Error>>(|| Ok(metrics.text(&snapshot(shared)?)?));
     match text {
         Ok(text) => respond("text/plain; version=0.0.4; charset=utf-8", text),
         Err(error) => plain(StatusCode::INTERNAL_SERVER_ERROR, format!("{error}\n")),
@@ -99,7 +99,7 @@ fn snapshot(shared: &Shared) -> Result<Snapshot, ReadError> {
         descriptors: descriptors(),
         alarms: raised
             .iter()
-            .map(|alarm| (alarm.member_id, alarm.alarm().as_str_name()))
+            .map(|alarm| (MemberId(alarm.member_id), alarm.alarm().as_str_name()))
             .collect(),
         members: consensus.members().into_keys().collect(),
         peers: consensus.peers_heard(),

@@ -9,7 +9,7 @@ use crate::identity::{cluster_id, member_id};
 use crate::member_error::MemberError;
 use crate::peers::Peers;
 use futures::future::join_all;
-use kvstore_core::Rejection;
+use kvstore_core::{ClusterId, MemberId, MemberIds, Rejection};
 use proto::raftpb::{
     AdmitRequest, AdmitResponse, DescribeRequest, DescribeResponse, Founder, Identity, Member, Standing,
 };
@@ -34,9 +34,9 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(5);
 
 /// This member and its initial cluster, as configured.
 struct LocalMember {
-    cluster: u64,
+    cluster: ClusterId,
     /// The id that this member gets if it bootstraps the cluster.
-    member: u64,
+    member: MemberId,
     name: String,
     /// This member's peer URLs, sorted.
     peer_urls: Vec<String>,
@@ -70,7 +70,7 @@ impl LocalMember {
                 peer_urls,
             };
             initial.push(Member {
-                id: member_id(&config.cluster_token, &peer),
+                id: member_id(&config.cluster_token, &peer).0,
                 name: peer.name,
                 peer_urls: peer.peer_urls,
                 ..Member::default()
@@ -90,7 +90,7 @@ impl LocalMember {
         }
         Ok(Self {
             cluster: cluster_id(&config.cluster_token, &config.initial_cluster),
-            member: myself.id,
+            member: MemberId(myself.id),
             name: name.clone(),
             peer_urls: myself.peer_urls.clone(),
             initial,
@@ -98,15 +98,17 @@ impl LocalMember {
     }
 
     fn others(&self) -> impl Iterator<Item = &Member> {
-        self.initial.iter().filter(|member| member.id != self.member)
+        self.initial
+            .iter()
+            .filter(|member| MemberId(member.id) != self.member)
     }
 
     fn founder(&self, founders: Vec<Founder>, incarnation: u64) -> Identity {
         Identity {
             incarnation,
             standing: Standing::Founder.into(),
-            cluster: self.cluster,
-            member: self.member,
+            cluster: self.cluster.0,
+            member: self.member.0,
             initial: self.initial.clone(),
             founders,
             ..Identity::default()
@@ -124,8 +126,11 @@ fn same_urls(urls: &[String], sorted: &[String]) -> bool {
 ///
 /// # Errors
 /// When the configuration contradicts itself.
-pub fn initial_ids(config: &MemberConfig) -> Result<(u64, u64), MemberError> {
-    LocalMember::from_config(config).map(|local| (local.cluster, local.member))
+pub fn initial_ids(config: &MemberConfig) -> Result<MemberIds, MemberError> {
+    LocalMember::from_config(config).map(|local| MemberIds {
+        cluster: local.cluster,
+        member: local.member,
+    })
 }
 
 /// Bootstraps or joins a cluster with an empty data directory. Returns the new identity once it is stored durably.
@@ -168,7 +173,7 @@ impl WaitReporter {
         let silent = local
             .initial
             .iter()
-            .filter(|member| others.silent.contains(&member.id));
+            .filter(|member| others.silent.contains(&MemberId(member.id)));
         for member in silent.clone() {
             for url in &member.peer_urls {
                 let untrusted =
@@ -293,9 +298,18 @@ async fn join(
     }
 }
 
+/// How the initial cluster differs from the running one.
+#[derive(Debug, thiserror::Error)]
+enum Mismatch {
+    #[error("member count is unequal: the cluster has {running}, the initial cluster {initial}")]
+    Count { running: usize, initial: usize },
+    #[error("PeerURLs: no match found for existing member ({0}, {1:?})")]
+    PeerUrls(MemberId, Vec<String>),
+}
+
 /// Checks that the initial cluster matches the running one, like etcd's `ValidateClusterAndAssignIDs`. A member that
 /// lost its data can return with its original flags, even if the other members have changed since.
-fn matches_cluster(local: &LocalMember, members: &[Member]) -> Result<(), String> {
+fn matches_cluster(local: &LocalMember, members: &[Member]) -> Result<(), Mismatch> {
     let comes_back = members.iter().any(|member| {
         // An initial member has always had a name, and one that was admitted later has an incarnation.
         let was_here = !member.name.is_empty() || member.incarnation != 0;
@@ -305,11 +319,10 @@ fn matches_cluster(local: &LocalMember, members: &[Member]) -> Result<(), String
         return Ok(());
     }
     if members.len() != local.initial.len() {
-        return Err(format!(
-            "member count is unequal: the cluster has {}, the initial cluster {}",
-            members.len(),
-            local.initial.len()
-        ));
+        return Err(Mismatch::Count {
+            running: members.len(),
+            initial: local.initial.len(),
+        });
     }
     for member in members {
         let known = local
@@ -317,10 +330,7 @@ fn matches_cluster(local: &LocalMember, members: &[Member]) -> Result<(), String
             .iter()
             .any(|initial| same_urls(&member.peer_urls, &initial.peer_urls));
         if !known {
-            return Err(format!(
-                "PeerURLs: no match found for existing member ({:x}, {:?})",
-                member.id, member.peer_urls
-            ));
+            return Err(Mismatch::PeerUrls(MemberId(member.id), member.peer_urls.clone()));
         }
     }
     Ok(())
@@ -340,14 +350,13 @@ fn admitted_as(
             ..Identity::default()
         });
     }
-    let reason = if Rejection::from_text(&response.refusal) == Some(Rejection::MemberNotFound) {
-        "none of its members has these peer URLs: add one first".to_owned()
-    } else {
-        response.refusal
-    };
+    let (name, peer_urls) = (local.name.clone(), local.peer_urls.clone());
+    if Rejection::from_text(&response.refusal) == Some(Rejection::MemberNotFound) {
+        return Err(MemberError::NotListed { name, peer_urls });
+    }
     Err(MemberError::Config(format!(
-        "the cluster is running and doesn't admit {:?} with {:?}: {reason}",
-        local.name, local.peer_urls
+        "the cluster is running and doesn't admit {name:?} with {peer_urls:?}: {}",
+        response.refusal
     )))
 }
 
@@ -366,7 +375,7 @@ async fn ask_others(local: &LocalMember, peers: &Peers) -> Others {
         for url in &member.peer_urls {
             let refused = tokio::time::timeout(CONNECT_TIMEOUT, peers.is_refused_at(url)).await;
             if refused != Ok(true) {
-                return Err(Some(member.id));
+                return Err(Some(MemberId(member.id)));
             }
         }
         Err(None)

@@ -13,6 +13,7 @@ use crate::metrics::Metrics;
 use crate::peers::{CallError, Lane, Link, Peers};
 use futures::future::BoxFuture;
 use futures::{FutureExt as _, Stream, StreamExt as _};
+use kvstore_core::{ClusterId, MemberId};
 use kvstore_storage::RaftLog;
 use openraft::alias::{SnapshotOf, VoteOf};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable};
@@ -27,6 +28,7 @@ use proto::raftpb;
 use std::sync::Arc;
 use std::time::Duration;
 use tonic::Status;
+use tracing::{Span, instrument};
 
 /// How often an unreachable member is tried again, so that a restarted one is back within a heartbeat or two.
 const RETRY: Duration = Duration::from_millis(100);
@@ -37,8 +39,8 @@ const ELECTION_CALL_LIMIT: Duration = Duration::from_secs(30);
 /// Creates connections for openraft.
 #[derive(Clone)]
 pub struct RaftNetwork {
-    pub cluster: u64,
-    pub id: u64,
+    pub cluster: ClusterId,
+    pub id: MemberId,
     pub peers: Peers,
     pub contact: Arc<Contact>,
     pub log: RaftLog,
@@ -48,19 +50,20 @@ pub struct RaftNetwork {
 impl RaftNetworkFactory<TypeConfig> for RaftNetwork {
     type Network = Connection;
 
-    async fn new_heartbeat_client(&mut self, target: u64, node: &PeerNode) -> Connection {
+    async fn new_heartbeat_client(&mut self, target: MemberId, node: &PeerNode) -> Connection {
         Connection {
             heartbeats: Some(Heartbeats::new()),
             ..self.new_client(target, node).await
         }
     }
 
-    async fn new_client(&mut self, target: u64, node: &PeerNode) -> Connection {
+    async fn new_client(&mut self, target: MemberId, node: &PeerNode) -> Connection {
         self.peers.learn(target, &node.peer_urls);
         Connection {
             route: Route {
                 network: self.clone(),
                 target,
+                span: tracing::info_span!(parent: None, "replication", peer = %target),
             },
             heartbeats: None,
             search: Search::NotBegun,
@@ -73,7 +76,9 @@ impl RaftNetworkFactory<TypeConfig> for RaftNetwork {
 #[derive(Clone)]
 pub(super) struct Route {
     pub network: RaftNetwork,
-    pub target: u64,
+    pub target: MemberId,
+    /// The parent of what is logged about this member. Appends don't enter it, so it costs them nothing.
+    pub span: Span,
 }
 
 impl Route {
@@ -83,8 +88,8 @@ impl Route {
 
     fn receiver(&self) -> Option<raftpb::Receiver> {
         Some(raftpb::Receiver {
-            cluster: self.network.cluster,
-            member: self.target,
+            cluster: self.network.cluster.0,
+            member: self.target.0,
         })
     }
 
@@ -126,6 +131,7 @@ impl Route {
 
     /// Converts a failed call to openraft's error type.
     pub fn error(&self, action: RPCTypes, error: CallError) -> RPCError<TypeConfig> {
+        tracing::debug!(parent: &self.span, %action, %error, "failed to call a peer");
         match error {
             // Report every failure as `Unreachable`, so that openraft backs off before it retries.
             CallError::Failed(status) => Unreachable::new(&status).into(),
@@ -224,6 +230,7 @@ impl RaftNetworkV2<TypeConfig> for Connection {
         })
     }
 
+    #[instrument(name = "send_snapshot", parent = &self.route.span, skip_all)]
     async fn full_snapshot(
         &mut self,
         vote: VoteOf<TypeConfig>,
@@ -251,6 +258,7 @@ impl RaftNetworkV2<TypeConfig> for Connection {
             response = send => {
                 let response = response.map_err(|error| self.route.error(RPCTypes::InstallSnapshot, error))?;
                 sending.succeeded();
+                tracing::info!("peer-id" = %self.route.target, "sent a snapshot");
                 Ok(SnapshotResponse::new(vote_in(response.vote)))
             }
         }
@@ -263,7 +271,7 @@ impl RaftNetworkV2<TypeConfig> for Connection {
     ) -> Result<TransferLeaderResponse<TypeConfig>, RPCError<TypeConfig>> {
         let message = raftpb::TransferLeaderRequest {
             from: Some(vote_out(request.from_leader())),
-            to: *request.to_node_id(),
+            to: request.to_node_id().0,
             last_log: request.last_log_id().map(log_id_out),
             receiver: self.route.receiver(),
         };
