@@ -1,8 +1,23 @@
 //! Parses label selector strings, with one token of lookahead.
 
-use super::{Operator, Requirement};
-use crate::field_error::{FieldError, FieldPath};
+use super::{Operator, Requirement, Selector};
 use crate::names;
+
+/// Why a text isn't a label selector, in upstream's words.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct ParseError(String);
+
+fn unexpected(found: &str, expected: &str) -> ParseError {
+    ParseError(format!("found '{found}', expected: {expected}"))
+}
+
+fn invalid(field: &str, value: &str, reason: &str) -> ParseError {
+    ParseError(format!(
+        "{field}: Invalid value: {}: {reason}",
+        names::quote(value)
+    ))
+}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Token {
@@ -106,32 +121,26 @@ impl Parser {
         taken
     }
 
-    fn requirement(&mut self) -> Result<Requirement, String> {
+    fn requirement(&mut self) -> Result<Requirement, ParseError> {
         let (mut token, mut literal) = self.next();
         let absent = token == Token::Not;
         if absent {
             (token, literal) = self.next();
         }
         if token != Token::Identifier {
-            return Err(format!("found '{literal}', expected: identifier"));
+            return Err(unexpected(&literal, "identifier"));
         }
         let key = literal;
         if let Some(reason) = names::qualified_name(&key).into_iter().next() {
-            return Err(FieldError::invalid(&FieldPath::new("key"), key, reason).to_string());
+            return Err(invalid("key", &key, &reason));
         }
-        if absent {
-            return Ok(Requirement {
-                key,
-                operator: Operator::DoesNotExist,
-                values: Vec::new(),
-            });
-        }
-        if matches!(self.peek().0, Token::End | Token::Comma) {
-            return Ok(Requirement {
-                key,
-                operator: Operator::Exists,
-                values: Vec::new(),
-            });
+        if absent || matches!(self.peek().0, Token::End | Token::Comma) {
+            let operator = if absent {
+                Operator::DoesNotExist
+            } else {
+                Operator::Exists
+            };
+            return Ok(Requirement::new(&key, operator, [""; 0]));
         }
         let (token, literal) = self.next_operator();
         let operator = match token {
@@ -143,29 +152,22 @@ impl Parser {
             Token::Greater => Operator::GreaterThan,
             Token::Less => Operator::LessThan,
             _ => {
-                return Err(format!(
-                    "found '{literal}', expected: in, notin, =, ==, !=, gt, lt"
-                ));
+                return Err(unexpected(&literal, "in, notin, =, ==, !=, gt, lt"));
             }
         };
-        let mut values = match operator {
+        let values = match operator {
             Operator::In | Operator::NotIn => self.values()?,
             _ => vec![self.exact_value()?],
         };
-        values.sort();
-        values.dedup();
-        check_values(&key, operator, &values)?;
-        Ok(Requirement {
-            key,
-            operator,
-            values,
-        })
+        let requirement = Requirement::new(&key, operator, values);
+        check_values(&requirement)?;
+        Ok(requirement)
     }
 
-    fn values(&mut self) -> Result<Vec<String>, String> {
+    fn values(&mut self) -> Result<Vec<String>, ParseError> {
         let (token, literal) = self.next();
         if token != Token::Open {
-            return Err(format!("found '{literal}' expected: '('"));
+            return Err(ParseError(format!("found '{literal}' expected: '('")));
         }
         match self.peek() {
             (Token::Close, _) => {
@@ -173,12 +175,12 @@ impl Parser {
                 Ok(vec![String::new()])
             }
             (Token::Identifier | Token::Comma, _) => self.identifiers(),
-            (_, literal) => Err(format!("found '{literal}', expected: ',', ')' or identifier")),
+            (_, literal) => Err(unexpected(literal, "',', ')' or identifier")),
         }
     }
 
     /// Parses a list of values, including the closing parenthesis. An omitted value is the empty string.
-    fn identifiers(&mut self) -> Result<Vec<String>, String> {
+    fn identifiers(&mut self) -> Result<Vec<String>, ParseError> {
         let mut values = Vec::new();
         loop {
             match self.next() {
@@ -187,7 +189,7 @@ impl Parser {
                     match self.next() {
                         (Token::Comma, _) => {}
                         (Token::Close, _) => return Ok(values),
-                        (_, literal) => return Err(format!("found '{literal}', expected: ',' or ')'")),
+                        (_, literal) => return Err(unexpected(&literal, "',' or ')'")),
                     }
                     if self.peek().0 == Token::Close {
                         self.next();
@@ -202,40 +204,45 @@ impl Parser {
                         return Ok(values);
                     }
                 }
-                (_, literal) => return Err(format!("found '{literal}', expected: ',', or identifier")),
+                (_, literal) => return Err(unexpected(&literal, "',', or identifier")),
             }
         }
     }
 
-    fn exact_value(&mut self) -> Result<String, String> {
+    fn exact_value(&mut self) -> Result<String, ParseError> {
         if matches!(self.peek().0, Token::End | Token::Comma) {
             return Ok(String::new());
         }
         match self.next() {
             (Token::Identifier, literal) => Ok(literal),
-            (_, literal) => Err(format!("found '{literal}', expected: identifier")),
+            (_, literal) => Err(unexpected(&literal, "identifier")),
         }
     }
 }
 
-fn check_values(key: &str, operator: Operator, values: &[String]) -> Result<(), String> {
-    if matches!(operator, Operator::GreaterThan | Operator::LessThan)
-        && values.first().is_none_or(|value| value.parse::<i64>().is_err())
-    {
-        let text = "for 'Gt', 'Lt' operators, the value must be an integer";
-        let value = values.first().cloned().unwrap_or_default();
-        return Err(FieldError::invalid(&FieldPath::new("values").index(0), value, text).to_string());
-    }
-    for (i, value) in values.iter().enumerate() {
-        if let Some(reason) = names::label_value(value).into_iter().next() {
-            let path = FieldPath::new("values").index(i).key(key);
-            return Err(FieldError::invalid(&path, value.as_str(), reason).to_string());
+fn check_values(requirement: &Requirement) -> Result<(), ParseError> {
+    let compares = matches!(requirement.operator, Operator::GreaterThan | Operator::LessThan);
+    for (i, value) in requirement.values.iter().enumerate() {
+        if compares && value.parse::<i64>().is_err() {
+            let reason = "for 'Gt', 'Lt' operators, the value must be an integer";
+            return Err(invalid("values[0]", value, reason));
+        }
+        if let Some(reason) = names::label_value(value).first() {
+            return Err(invalid(
+                &format!("values[{i}][{}]", requirement.key),
+                value,
+                reason,
+            ));
         }
     }
     Ok(())
 }
 
-pub(super) fn parse(text: &str) -> Result<Vec<Requirement>, String> {
+/// Parses a selector such as `a=b,c!=d,e in (f,g),h,!i` (`labels.Parse`).
+///
+/// # Errors
+/// Fails if the text is malformed, or has an invalid key or value.
+pub fn parse(text: &str) -> Result<Selector, ParseError> {
     let mut parser = Parser {
         tokens: scan(text),
         position: 0,
@@ -246,27 +253,28 @@ pub(super) fn parse(text: &str) -> Result<Vec<Requirement>, String> {
             (Token::End, _) => break,
             (Token::Identifier | Token::Not, _) => {}
             (_, literal) => {
-                return Err(format!(
-                    "found '{literal}', expected: !, identifier, or 'end of string'"
-                ));
+                return Err(unexpected(literal, "!, identifier, or 'end of string'"));
             }
         }
         let requirement = parser
             .requirement()
-            .map_err(|why| format!("unable to parse requirement: {why}"))?;
+            .map_err(|why| ParseError(format!("unable to parse requirement: {why}")))?;
         requirements.push(requirement);
         match parser.next() {
             (Token::End, _) => break,
             (Token::Comma, _) => {
                 let (token, literal) = parser.peek();
                 if !matches!(token, Token::Identifier | Token::Not) {
-                    return Err(format!("found '{literal}', expected: identifier after ','"));
+                    return Err(unexpected(literal, "identifier after ','"));
                 }
             }
-            (_, literal) => return Err(format!("found '{literal}', expected: ',' or 'end of string'")),
+            (_, literal) => return Err(unexpected(&literal, "',' or 'end of string'")),
         }
     }
     // Sort by key, as upstream does, so that equal selectors have the same form.
     requirements.sort_by(|a, b| a.key.cmp(&b.key));
-    Ok(requirements)
+    Ok(Selector {
+        requirements,
+        matches_nothing: false,
+    })
 }

@@ -1,0 +1,21 @@
+//! The rules of Kubernetes that several components must apply in the same way.
+//!
+//! Every rule is a pure function, without I/O, a clock or hash maps. Each module names its source in Kubernetes 1.36,
+//! and assumes that release's default feature gates.
+//!
+//! Most rules take the types of `k8s-openapi`. The API server holds JSON, so it implements
+//! [`resources::PodResources`] and builds a [`selector::Selector`] without decoding. It decodes only for quotas.
+
+pub mod names;
+pub mod node_affinity;
+pub mod qos;
+pub mod quota;
+pub mod resources;
+pub mod selector;
+pub mod template;
+pub mod toleration;
+
+#[cfg(test)]
+fn decode<T: serde::de::DeserializeOwned>(value: serde_json::Value) -> T {
+    serde_json::from_value(value).expect("the test's JSON has this type")
+}
