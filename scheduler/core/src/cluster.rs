@@ -16,8 +16,8 @@ use crate::devices::Devices;
 use crate::node_info::NodeInfo;
 use crate::pod_info::PodInfo;
 use crate::resources::{Amounts, Total};
-use crate::selector::Labels;
 use classes::ClassId;
+use kuberules::selector::Labels;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 

@@ -7,8 +7,8 @@ use crate::filters::{AffinityState, PreFiltered};
 use crate::node_info::NodeInfo;
 use crate::pod_info::{PodInfo, SpreadConstraint};
 use crate::scores;
-use crate::selector::Selector;
 use crate::volumes::Volumes;
+use kuberules::selector::Selector;
 use std::sync::Arc;
 
 /// The pod fits on no node. Holds the reasons and the candidate nodes for preemption, which are valid until

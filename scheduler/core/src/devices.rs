@@ -20,15 +20,15 @@ mod search;
 mod selectors;
 mod writing;
 
-pub use writing::{ClaimAction, ClaimWrite};
+pub use writing::{ClaimAction, ClaimConflict, ClaimWrite};
 
 use crate::diagnosis::Reason;
 use crate::node_info::NodeInfo;
 use crate::pod_info::{DeviceClaim, PodInfo};
-use crate::selector::NodeTerms;
 use k8s_openapi::api::resource::v1::{AllocationResult, DeviceClass, ResourceClaim, ResourceSlice};
+use kuberules::node_affinity::NodeTerms;
 use pools::{PoolId, Pools};
-use requests::PendingClaim;
+use requests::{PendingClaim, RequestError};
 use search::{SHARED_EFFORT, Search};
 use selectors::Selectors;
 use std::cell::Cell;
@@ -55,20 +55,37 @@ pub struct Devices {
     assumed: BTreeMap<String, AllocationResult>,
 }
 
-/// Why a pod's ResourceClaims prevent scheduling it on any node.
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) struct NotReady {
-    pub(crate) message: String,
-    /// Whether this is a normal transient state of a new pod, which isn't reported.
-    pub(crate) is_transient: bool,
+/// Why a pod's ResourceClaims prevent scheduling it on any node. A `key` is `namespace/name`.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum NotReady {
+    #[error("pod \"{pod}\": ResourceClaim not created yet")]
+    NotCreated { pod: String },
+    #[error("resourceclaim \"{name}\" not found")]
+    NotFound { name: String, is_generated: bool },
+    #[error("resourceclaim \"{name}\" is being deleted")]
+    Terminating { name: String },
+    #[error("ResourceClaim {key} was not created for Pod {pod} (Pod is not owner)")]
+    NotOwned { key: String, pod: String },
+    #[error("resource claim {key} is in the process of being allocated")]
+    BeingAllocated { key: String },
+    #[error("pod has more than {MAX_REQUESTS} resource claims and device requests")]
+    TooManyRequests,
+    #[error(transparent)]
+    Request(#[from] RequestError),
 }
 
 impl NotReady {
-    fn because(message: String) -> Self {
-        Self {
-            message,
-            is_transient: false,
-        }
+    /// Whether this is a normal state of a new pod, which isn't reported. The pod's status may name a generated claim
+    /// before the claim informer has seen it.
+    pub(crate) fn is_transient(&self) -> bool {
+        matches!(
+            self,
+            Self::NotCreated { .. }
+                | Self::NotFound {
+                    is_generated: true,
+                    ..
+                }
+        )
     }
 }
 
@@ -162,30 +179,19 @@ impl Devices {
             let (name, is_generated) = match reference {
                 DeviceClaim::Named(name) => (name, false),
                 DeviceClaim::Generated(name) => (name, true),
-                DeviceClaim::Missing => {
-                    return Err(NotReady {
-                        message: format!("pod \"{}\": ResourceClaim not created yet", pod.key),
-                        is_transient: true,
-                    });
-                }
+                DeviceClaim::Missing => return Err(NotReady::NotCreated { pod: pod.key.clone() }),
             };
             let key = format!("{}/{name}", pod.namespace);
             let Some(claim) = self.claims.get(&key) else {
-                return Err(NotReady {
-                    message: format!("resourceclaim \"{name}\" not found"),
-                    // The pod's status may name a generated claim before the claim informer has seen it.
-                    is_transient: is_generated,
-                });
+                let name = name.clone();
+                return Err(NotReady::NotFound { name, is_generated });
             };
             if claim.metadata.deletion_timestamp.is_some() {
-                let message = format!("resourceclaim \"{name}\" is being deleted");
-                return Err(NotReady::because(message));
+                return Err(NotReady::Terminating { name: name.clone() });
             }
             if is_generated && !is_controlled_by(claim, &pod.uid) {
-                return Err(NotReady::because(format!(
-                    "ResourceClaim {key} was not created for Pod {} (Pod is not owner)",
-                    pod.key
-                )));
+                let pod = pod.key.clone();
+                return Err(NotReady::NotOwned { key, pod });
             }
             if let Some(allocation) = allocation_of(claim) {
                 let selector = allocation.node_selector.as_ref();
@@ -195,14 +201,12 @@ impl Devices {
                 continue;
             }
             if self.assumed.contains_key(&key) {
-                let message = format!("resource claim {key} is in the process of being allocated");
-                return Err(NotReady::because(message));
+                return Err(NotReady::BeingAllocated { key });
             }
-            let pending = PendingClaim::new(key, claim, &self.classes).map_err(NotReady::because)?;
+            let pending = PendingClaim::new(key, claim, &self.classes)?;
             requests += 1 + pending.requests.len();
             if requests > MAX_REQUESTS {
-                let message = format!("pod has more than {MAX_REQUESTS} resource claims and device requests");
-                return Err(NotReady::because(message));
+                return Err(NotReady::TooManyRequests);
             }
             needs.pending.push(pending);
         }

@@ -6,8 +6,8 @@
 
 use crate::cluster::Cluster;
 use crate::pod_info::{AffinityTerm, PodInfo};
-use crate::selector::NodeTerms;
 use crate::volumes::Volumes;
+use kuberules::node_affinity::NodeTerms;
 
 /// A pod with no more rules than this is never limited, however large the cluster is.
 const ORDINARY_RULES: usize = 256;

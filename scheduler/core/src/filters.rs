@@ -9,7 +9,6 @@ use crate::devices::DeviceNeeds;
 use crate::diagnosis::{Diagnosis, Plugins, Reason};
 use crate::node_info::NodeInfo;
 use crate::pod_info::PodInfo;
-use crate::taints::{NO_SCHEDULE, UNSCHEDULABLE};
 use crate::volumes::{VolumeNeeds, Volumes};
 use topology_spread::SpreadState;
 
@@ -44,8 +43,8 @@ impl<'a> PreFiltered<'a> {
         } else {
             let needs = cluster.devices.needs(pod).map_err(|why| {
                 let nodes = cluster.node_count();
-                let mut diagnosis = Diagnosis::of_pod(nodes, why.message, Plugins::DYNAMIC_RESOURCES);
-                diagnosis.is_transient = why.is_transient;
+                let mut diagnosis = Diagnosis::of_pod(nodes, why.to_string(), Plugins::DYNAMIC_RESOURCES);
+                diagnosis.is_transient = why.is_transient();
                 diagnosis
             });
             Some(needs?)
@@ -62,9 +61,9 @@ impl<'a> PreFiltered<'a> {
         let claim_in_use =
             !pod.claims.is_empty() && volumes.for_one_pod(pod).any(|claim| cluster.uses_claim(&claim));
         let all_volumes = volumes;
-        let volumes = volumes
-            .needs(pod)
-            .map_err(|message| Diagnosis::of_pod(cluster.node_count(), message, Plugins::VOLUME_BINDING))?;
+        let volumes = volumes.needs(pod).map_err(|why| {
+            Diagnosis::of_pod(cluster.node_count(), why.to_string(), Plugins::VOLUME_BINDING)
+        })?;
         let names = pod.required_nodes.as_ref().and_then(|terms| terms.names());
         let only = names.map(|names| {
             let mut slots: Vec<_> = names.iter().filter_map(|name| cluster.slot(name)).collect();
@@ -90,7 +89,7 @@ impl<'a> PreFiltered<'a> {
     /// Returns the first reason why the pod doesn't fit.
     pub(crate) fn check(&self, cluster: &Cluster, slot: NodeSlot, node: &NodeInfo) -> Result<(), Reason> {
         let (pod, name) = (self.pod, cluster.node_name(slot));
-        if node.unschedulable && !pod.tolerations.tolerate(UNSCHEDULABLE, "", NO_SCHEDULE) {
+        if node.unschedulable && !pod.tolerations.ignores_cordon {
             return Err(Reason::Unschedulable);
         }
         if !pod.node_name.is_empty() && pod.node_name != name {

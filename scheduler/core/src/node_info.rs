@@ -1,8 +1,8 @@
 //! A node as the scheduler sees it.
 
 use crate::resources::{Amounts, Resources, Scalars};
-use crate::selector::Labels;
 use k8s_openapi::api::core::v1::{Node, Taint};
+use kuberules::selector::Labels;
 use std::collections::BTreeMap;
 
 #[derive(Debug, Clone, Default, PartialEq)]

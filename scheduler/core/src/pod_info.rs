@@ -7,10 +7,11 @@ pub use affinity::{AffinityTerm, PodAffinity};
 pub use spread::{NodePolicy, SpreadConstraint};
 
 use crate::resources::{Amounts, Scalars, pod_requests};
-use crate::selector::{Labels, NodeTerm, NodeTerms, Selector};
 use crate::taints::Tolerations;
 use k8s_openapi::api::core::v1::{Pod, PodSpec, PodStatus};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
+use kuberules::node_affinity::{NodeTerm, NodeTerms};
+use kuberules::selector::{Labels, Selector};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The scheduling data of a pod. It is immutable, and shared by the queue and the cluster cache.
@@ -144,13 +145,13 @@ impl PodInfo {
             ..Self::default()
         };
         if let Some(spec) = &pod.spec {
-            info.read_spec(spec, status);
+            info.read_spec(pod, spec);
         }
         info
     }
 
-    fn read_spec(&mut self, spec: &PodSpec, status: Option<&PodStatus>) {
-        let (requests, score_requests) = pod_requests(spec, status);
+    fn read_spec(&mut self, pod: &Pod, spec: &PodSpec) {
+        let (requests, score_requests) = pod_requests(pod);
         self.requests = requests.amounts;
         self.scalars = requests.scalars;
         self.scalars.retain(|_, amount| *amount > 0);
@@ -203,7 +204,7 @@ impl PodInfo {
             .collect();
         self.containers = i64::try_from(containers().count()).unwrap_or(i64::MAX);
         self.read_claims(spec);
-        self.device_claims = device_claims(spec, status);
+        self.device_claims = device_claims(spec, pod.status.as_ref());
     }
 
     fn read_claims(&mut self, spec: &PodSpec) {

@@ -7,8 +7,8 @@ use crate::cluster::{Cluster, NodeSlot, PodSlot};
 use crate::effort::allowed_passes;
 use crate::filters::{PreFiltered, has_room};
 use crate::pod_info::PodInfo;
-use crate::selector::{Labels, Selector};
 use crate::volumes::Volumes;
+use kuberules::selector::{Labels, Selector};
 use std::cmp::Reverse;
 use std::sync::Arc;
 

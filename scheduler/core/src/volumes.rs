@@ -11,10 +11,11 @@ pub use limits::Limits;
 use crate::diagnosis::Reason;
 use crate::node_info::NodeInfo;
 use crate::pod_info::PodInfo;
-use crate::selector::{Labels, NodeTerms, Selector};
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use k8s_openapi::api::storage::v1::StorageClass;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use kuberules::node_affinity::NodeTerms;
+use kuberules::selector::{Labels, Selector};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The annotation for a claim's class from before `spec.storageClassName` existed. It still takes precedence.
@@ -293,12 +294,29 @@ pub(crate) struct VolumeNeeds<'a> {
     all: Option<&'a Volumes>,
 }
 
+/// Why a pod's PersistentVolumeClaims prevent scheduling it on any node.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ClaimError {
+    #[error("waiting for ephemeral volume controller to create the persistentvolumeclaim \"{0}\"")]
+    NotCreated(String),
+    #[error("persistentvolumeclaim \"{0}\" not found")]
+    NotFound(String),
+    #[error("persistentvolumeclaim \"{0}\" bound to non-existent persistentvolume \"{1}\"")]
+    Lost(String, String),
+    #[error("persistentvolumeclaim \"{0}\" is being deleted")]
+    Terminating(String),
+    #[error("persistentvolume \"{0}\" not found")]
+    VolumeNotFound(String),
+    #[error("pod has unbound immediate PersistentVolumeClaims")]
+    Unbound,
+}
+
 impl Volumes {
     /// Resolves the pod's PVCs.
     ///
     /// # Errors
     /// Fails if a claim prevents scheduling on any node, for example because it is missing or being deleted.
-    pub(crate) fn needs(&self, pod: &PodInfo) -> Result<VolumeNeeds<'_>, String> {
+    pub(crate) fn needs(&self, pod: &PodInfo) -> Result<VolumeNeeds<'_>, ClaimError> {
         let mut needs = VolumeNeeds {
             all: Some(self),
             ..VolumeNeeds::default()
@@ -307,26 +325,21 @@ impl Volumes {
             let key = format!("{}/{name}", pod.namespace);
             let Some(claim) = self.claims.get(&key) else {
                 return Err(if pod.ephemeral_claims.contains(name) {
-                    format!(
-                        "waiting for ephemeral volume controller to create the persistentvolumeclaim \"{name}\""
-                    )
+                    ClaimError::NotCreated(name.clone())
                 } else {
-                    format!("persistentvolumeclaim \"{name}\" not found")
+                    ClaimError::NotFound(name.clone())
                 });
             };
             if claim.lost {
-                return Err(format!(
-                    "persistentvolumeclaim \"{name}\" bound to non-existent persistentvolume \"{}\"",
-                    claim.volume
-                ));
+                return Err(ClaimError::Lost(name.clone(), claim.volume.clone()));
             }
             if claim.terminating {
-                return Err(format!("persistentvolumeclaim \"{name}\" is being deleted"));
+                return Err(ClaimError::Terminating(name.clone()));
             }
             if claim.bound {
                 match self.volumes.get(&claim.volume) {
                     Some(volume) => needs.bound.push(volume),
-                    None => return Err(format!("persistentvolume \"{}\" not found", claim.volume)),
+                    None => return Err(ClaimError::VolumeNotFound(claim.volume.clone())),
                 }
                 continue;
             }
@@ -334,7 +347,7 @@ impl Volumes {
                 Some(class) if class.waits_for_consumer => {
                     needs.unbound.push((key, claim, class));
                 }
-                _ => return Err("pod has unbound immediate PersistentVolumeClaims".to_owned()),
+                _ => return Err(ClaimError::Unbound),
             }
         }
         Ok(needs)

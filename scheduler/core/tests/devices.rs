@@ -473,7 +473,7 @@ fn a_claim_is_written_step_by_step_whatever_happened_to_it() {
         {"request": "r", "driver": GPU, "pool": "n2", "device": "a"}]}}});
     let taken = claim("c", exactly(json!({})), elsewhere);
     assert_eq!(
-        action.next(&taken, &pod),
+        action.next(&taken, &pod).map_err(|error| error.to_string()),
         Err("claim default/c got allocated elsewhere in the meantime".to_owned())
     );
     let mut replaced = (*new).clone();

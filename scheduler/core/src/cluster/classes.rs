@@ -5,7 +5,7 @@
 
 use super::NodeSlot;
 use crate::pod_info::{PodAffinity, PodInfo};
-use crate::selector::Labels;
+use kuberules::selector::Labels;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 

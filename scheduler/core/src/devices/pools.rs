@@ -4,9 +4,10 @@
 //! are. So a pool is usable only when all slices of its newest generation have been seen. Follows
 //! `structured/internal/stable/pools_stable.go` (1.36).
 
-use crate::selector::{Labels, NodeTerms};
 use k8s_openapi::api::core::v1::NodeSelector;
 use k8s_openapi::api::resource::v1::{Device, ResourceSlice};
+use kuberules::node_affinity::NodeTerms;
+use kuberules::selector::Labels;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 

@@ -44,6 +44,21 @@ pub(super) enum Amount {
     Exactly(usize),
 }
 
+/// Why a request of a claim can't be allocated on any node.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum RequestError {
+    #[error("request {request}: device class {class} does not exist")]
+    MissingClass { request: String, class: String },
+    #[error("claim {key}, request {request}: unsupported count mode {mode}")]
+    UnknownMode {
+        key: String,
+        request: String,
+        mode: String,
+    },
+    #[error("resource claim {key}, request {request}: unknown request type")]
+    UnknownType { key: String, request: String },
+}
+
 impl<'a> PendingClaim<'a> {
     /// # Errors
     /// Fails if a request names a missing device class, or has an unknown type or allocation mode.
@@ -51,14 +66,14 @@ impl<'a> PendingClaim<'a> {
         key: String,
         claim: &'a ResourceClaim,
         classes: &'a BTreeMap<String, Arc<DeviceClass>>,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, RequestError> {
         let requests = requests(claim).map(|request| {
             let options = options(request).map(|option| {
                 let Some(class) = classes.get(option.class) else {
-                    return Err(format!(
-                        "request {}: device class {} does not exist",
-                        option.name, option.class
-                    ));
+                    return Err(RequestError::MissingClass {
+                        request: option.name,
+                        class: option.class.to_owned(),
+                    });
                 };
                 let amount = match option.mode {
                     Some("All") => Amount::All,
@@ -67,10 +82,11 @@ impl<'a> PendingClaim<'a> {
                         Amount::Exactly(count)
                     }
                     Some(mode) => {
-                        return Err(format!(
-                            "claim {key}, request {}: unsupported count mode {mode}",
-                            option.name
-                        ));
+                        return Err(RequestError::UnknownMode {
+                            key: key.clone(),
+                            request: option.name,
+                            mode: mode.to_owned(),
+                        });
                     }
                 };
                 Ok(Alternative {
@@ -85,10 +101,10 @@ impl<'a> PendingClaim<'a> {
             });
             let options: Vec<Alternative<'_>> = options.collect::<Result<_, _>>()?;
             if options.is_empty() {
-                return Err(format!(
-                    "resource claim {key}, request {}: unknown request type",
-                    request.name
-                ));
+                return Err(RequestError::UnknownType {
+                    key: key.clone(),
+                    request: request.name.clone(),
+                });
             }
             Ok(Request { options })
         });

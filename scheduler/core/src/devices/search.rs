@@ -9,10 +9,11 @@ use super::pools::{Candidate, NodePool, PoolState, Slice};
 use super::requests::{Alternative, Amount, PendingClaim, base};
 use super::{Devices, PoolId};
 use crate::diagnosis::Reason;
-use crate::selector::Labels;
 use k8s_openapi::api::resource::v1::{
     AllocationResult, Device, DeviceAttribute, DeviceTaint, DeviceToleration,
 };
+use kuberules::selector::Labels;
+use kuberules::toleration::tolerates_device;
 use quantity::Quantity;
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -358,21 +359,7 @@ fn attribute<'a>(candidate: &Candidate<'a>, name: &str) -> Option<&'a DeviceAttr
 
 /// Whether a taint permits allocating the device: its effect doesn't forbid that, or it is tolerated.
 fn is_harmless(taint: &DeviceTaint, tolerations: &[DeviceToleration]) -> bool {
-    let tolerates = |toleration: &DeviceToleration| {
-        let same = |pending: &Option<String>, has: &str| {
-            pending
-                .as_deref()
-                .is_none_or(|pending| pending.is_empty() || pending == has)
-        };
-        let value = toleration.value.as_deref().unwrap_or_default();
-        same(&toleration.effect, &taint.effect)
-            && same(&toleration.key, &taint.key)
-            && match toleration.operator.as_deref() {
-                Some("Exists") => true,
-                None | Some("" | "Equal") => value == taint.value.as_deref().unwrap_or_default(),
-                Some(_) => false,
-            }
-    };
+    let tolerates = |toleration| tolerates_device(toleration, taint);
     !matches!(taint.effect.as_str(), "NoSchedule" | "NoExecute") || tolerations.iter().any(tolerates)
 }
 

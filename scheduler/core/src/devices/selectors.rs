@@ -4,9 +4,12 @@
 //! again. Thousands of nodes can then be compared without evaluating anything.
 
 use super::pools::Pools;
-use apiserver_cel::{Attribute, Device, Env, Program, Run, SELECTOR_BUDGET, device_env};
+use apiserver_cel::{
+    Attribute, CompileError, Device, Env, EvalError, Program, Run, SELECTOR_BUDGET, device_env,
+};
 use k8s_openapi::api::resource::v1::{Device as Published, DeviceAttribute};
 use std::collections::{BTreeMap, BTreeSet};
+use std::error::Error;
 
 /// The most expressions that are cached. Clusters normally have a handful; the limit guards against generated ones.
 const MAX_EXPRESSIONS: usize = 500;
@@ -14,7 +17,23 @@ const MAX_EXPRESSIONS: usize = 500;
 const ATTEMPT_BUDGET: u64 = 10 * SELECTOR_BUDGET;
 /// The fixed cost that is charged for each evaluation on a device.
 const DEVICE_COST: u64 = 20;
-const NOT_EVALUATED: &str = "not evaluated, because the pod's selectors are too many or too costly";
+
+/// Why it is unknown whether a selector selects a device. The text appears in the pod's events.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum SelectorError {
+    #[error("CEL compile error: {0}")]
+    Compile(CompileError),
+    #[error("CEL runtime error: {0}")]
+    Evaluate(EvalError),
+    #[error("CEL runtime error: attribute {0}: unsupported attribute value")]
+    UnsupportedAttribute(String),
+    #[error("CEL runtime error: {0}")]
+    InvalidDevice(Box<dyn Error + Send + Sync>),
+    #[error("not evaluated, because the pod's selectors are too many or too costly")]
+    NotEvaluated,
+}
+
+static NOT_EVALUATED: SelectorError = SelectorError::NotEvaluated;
 
 #[derive(Debug, Default)]
 pub(super) struct Selectors {
@@ -24,13 +43,13 @@ pub(super) struct Selectors {
 
 #[derive(Debug)]
 struct CachedSelector {
-    program: Result<Program, String>,
+    program: Result<Program, SelectorError>,
     /// The results by slice name, in the order of the slice's devices.
     verdicts: BTreeMap<String, Vec<Verdict>>,
 }
 
 /// Whether a selector selects a device, or why this can't be determined.
-pub(super) type Verdict = Result<bool, String>;
+type Verdict = Result<bool, SelectorError>;
 
 impl Selectors {
     /// Evaluates a pod's expressions for all devices without a cached result, until the budget runs out.
@@ -63,7 +82,6 @@ impl Selectors {
                         return;
                     }
                     let verdict = verdict(program, &slice.object.spec.driver, device, &mut spent);
-                    let verdict = verdict.map_err(|error| format!("CEL runtime error: {error}"));
                     judge.verdicts.entry(name.clone()).or_default().push(verdict);
                 }
             }
@@ -76,7 +94,7 @@ impl Selectors {
         }
         let program = self.env.get_or_insert_with(device_env).compile(expression);
         let judge = CachedSelector {
-            program: program.map_err(|error| format!("CEL compile error: {error}")),
+            program: program.map_err(SelectorError::Compile),
             verdicts: BTreeMap::new(),
         };
         self.by_expression.insert(expression.to_owned(), judge);
@@ -93,8 +111,12 @@ impl Selectors {
     ///
     /// # Errors
     /// Fails if the expression didn't compile, failed on the device, or wasn't evaluated for it.
-    pub(super) fn selects(&self, expression: &str, (slice, index): (&str, usize)) -> Result<bool, &str> {
-        let judge = self.by_expression.get(expression).ok_or(NOT_EVALUATED)?;
+    pub(super) fn selects(
+        &self,
+        expression: &str,
+        (slice, index): (&str, usize),
+    ) -> Result<bool, &SelectorError> {
+        let judge = self.by_expression.get(expression).ok_or(&NOT_EVALUATED)?;
         if let Err(error) = &judge.program {
             return Err(error);
         }
@@ -102,7 +124,7 @@ impl Selectors {
         match verdict {
             Some(Ok(selected)) => Ok(*selected),
             Some(Err(error)) => Err(error),
-            None => Err(NOT_EVALUATED),
+            None => Err(&NOT_EVALUATED),
         }
     }
 }
@@ -111,22 +133,24 @@ fn verdict(program: &Program, driver: &str, device: &Published, spent: &mut u64)
     *spent += DEVICE_COST;
     let attributes = device.attributes.iter().flatten();
     let attributes = attributes.map(|(name, value)| {
-        let value =
-            attribute(value).ok_or_else(|| format!("attribute {name}: unsupported attribute value"))?;
+        let value = attribute(value).ok_or_else(|| SelectorError::UnsupportedAttribute(name.clone()))?;
         Ok((name.as_str(), value))
     });
     let capacity = device.capacity.iter().flatten();
     let device = Device {
         driver,
         allows_multiple_allocations: device.allow_multiple_allocations == Some(true),
-        attributes: attributes.collect::<Result<_, String>>()?,
+        attributes: attributes.collect::<Result<_, SelectorError>>()?,
         capacity: capacity
             .map(|(name, capacity)| (name.as_str(), capacity.value.0.as_str()))
             .collect(),
     };
     let mut run = Run::with_budget(SELECTOR_BUDGET);
-    run.set("device", device.value()?);
-    let verdict = run.test(program).map_err(|error| error.to_string());
+    let value = device
+        .value()
+        .map_err(|error| SelectorError::InvalidDevice(error.into()))?;
+    run.set("device", value);
+    let verdict = run.test(program).map_err(SelectorError::Evaluate);
     *spent += run.spent().min(SELECTOR_BUDGET);
     verdict
 }

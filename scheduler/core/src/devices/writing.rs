@@ -29,23 +29,33 @@ pub enum ClaimWrite {
     Status(Box<ResourceClaim>),
 }
 
+/// Somebody else has changed a claim, so the decision no longer holds. Each variant has the claim's `namespace/name`.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum ClaimConflict {
+    #[error("claim {0} got deleted in the meantime")]
+    Deleted(String),
+    #[error("claim {0} got deallocated elsewhere in the meantime")]
+    Deallocated(String),
+    #[error("claim {0} got allocated elsewhere in the meantime")]
+    Allocated(String),
+}
+
 impl ClaimAction {
     /// The next write that allocates the claim and reserves it for `pod`. Source: `bindClaim` (1.36).
     ///
     /// # Errors
     /// Fails if someone else has deleted, allocated or deallocated the claim.
-    pub fn next(&self, current: &ResourceClaim, pod: &PodInfo) -> Result<ClaimWrite, String> {
-        let claim = &self.claim;
+    pub fn next(&self, current: &ResourceClaim, pod: &PodInfo) -> Result<ClaimWrite, ClaimConflict> {
         if current.metadata.uid.as_deref() != Some(&self.uid) || current.metadata.deletion_timestamp.is_some()
         {
-            return Err(format!("claim {claim} got deleted in the meantime"));
+            return Err(ClaimConflict::Deleted(self.claim.clone()));
         }
         match (&self.allocation, allocation_of(current)) {
             (None, None) => {
-                return Err(format!("claim {claim} got deallocated elsewhere in the meantime"));
+                return Err(ClaimConflict::Deallocated(self.claim.clone()));
             }
             (Some(decided), Some(written)) if devices(decided) != devices(written) => {
-                return Err(format!("claim {claim} got allocated elsewhere in the meantime"));
+                return Err(ClaimConflict::Allocated(self.claim.clone()));
             }
             _ => {}
         }

@@ -5,7 +5,7 @@
 use crate::cluster::{Cluster, NO_VALUE, NodeSlot};
 use crate::diagnosis::Reason;
 use crate::pod_info::{AffinityTerm, PodInfo};
-use crate::selector::Labels;
+use kuberules::selector::Labels;
 use std::collections::BTreeMap;
 
 pub(crate) struct AffinityState {

@@ -1,7 +1,7 @@
 //! Compiled inter-pod affinity and anti-affinity.
 
-use crate::selector::{Labels, Selector};
 use k8s_openapi::api::core::v1::{Affinity, PodAffinityTerm};
+use kuberules::selector::{Labels, Operator, Selector};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A pod's inter-pod affinity terms. Preferred terms have a weight, which is negative for anti-affinity.
@@ -77,12 +77,12 @@ impl AffinityTerm {
         if let Some(selector) = &mut selector {
             for key in term.match_label_keys.iter().flatten() {
                 if let Some(value) = labels.get(key) {
-                    selector.require(key, value);
+                    selector.add(key, Some(Operator::Equals), [value]);
                 }
             }
             for key in term.mismatch_label_keys.iter().flatten() {
                 if let Some(value) = labels.get(key) {
-                    selector.exclude(key, value);
+                    selector.add(key, Some(Operator::NotIn), [value]);
                 }
             }
         }

@@ -1,7 +1,7 @@
 //! Compiled topology spread constraints.
 
-use crate::selector::{Labels, Selector};
 use k8s_openapi::api::core::v1::TopologySpreadConstraint;
+use kuberules::selector::{Labels, Operator, Selector};
 
 /// Whether node affinity or taints limit the nodes that a constraint counts (`nodeAffinityPolicy`, `nodeTaintsPolicy`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -33,7 +33,7 @@ impl SpreadConstraint {
             .unwrap_or_default();
         for key in constraint.match_label_keys.iter().flatten() {
             if let Some(value) = labels.get(key) {
-                selector.require(key, value);
+                selector.add(key, Some(Operator::Equals), [value]);
             }
         }
         Self {
