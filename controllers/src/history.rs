@@ -3,11 +3,12 @@
 
 use crate::action::Action;
 use crate::object::MetaView;
-use crate::pod_template::{canonical, fnv1a, safe_encode};
+use crate::pod_template::template_hash;
 use k8s_openapi::api::apps::v1::ControllerRevision;
 use k8s_openapi::api::core::v1::PodTemplateSpec;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 use k8s_openapi::apimachinery::pkg::runtime::RawExtension;
+use kuberules::template::canonical;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -62,7 +63,14 @@ pub fn history(
         }
         return History { all, update, action };
     }
-    let update = make(owner, reference, template, collisions, next);
+    // The owner's revisions have other templates, so a hash that one of them has is a collision.
+    let mut collisions = collisions.unwrap_or(0);
+    let mut hash = template_hash(template, Some(collisions));
+    while all.iter().any(|revision| hash_of(revision) == hash) {
+        collisions = collisions.wrapping_add(1);
+        hash = template_hash(template, Some(collisions));
+    }
+    let update = make(owner, reference, template, &hash, next);
     let action = Some(Action::create(&update));
     History { all, update, action }
 }
@@ -71,21 +79,18 @@ fn make(
     owner: &ObjectMeta,
     reference: &OwnerReference,
     template: &PodTemplateSpec,
-    collisions: Option<i32>,
+    hash: &str,
     revision: i64,
 ) -> ControllerRevision {
     // Store the template as the strategic merge patch that `kubectl rollout undo` sends.
     let mut patch = json!({"spec": {"template": template}});
     patch["spec"]["template"]["$patch"] = json!("replace");
-    let mut bytes = canonical(template).to_string().into_bytes();
-    bytes.extend(collisions.unwrap_or(0).to_le_bytes());
-    let hash = safe_encode(&fnv1a(&bytes).to_string());
     let mut labels = template
         .metadata
         .as_ref()
         .and_then(|meta| meta.labels.clone())
         .unwrap_or_default();
-    labels.insert(REVISION_HASH.to_owned(), hash.clone());
+    labels.insert(REVISION_HASH.to_owned(), hash.to_owned());
     ControllerRevision {
         metadata: ObjectMeta {
             name: Some(format!("{}-{hash}", owner.name())),
@@ -133,4 +138,30 @@ pub fn truncate(history: &History, limit: i32, in_use: impl Fn(&ControllerRevisi
         .take(surplus)
         .map(|revision| Action::delete(revision.as_ref()))
         .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{hash_of, history};
+    use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
+    use serde_json::{Value, from_value, json};
+    use std::sync::Arc;
+
+    #[test]
+    fn a_template_that_gains_an_empty_selector_gets_a_revision_of_its_own() {
+        let owner: ObjectMeta = from_value(json!({"name": "db", "uid": "u"})).unwrap();
+        let reference: OwnerReference = from_value(json!({"uid": "u", "controller": true})).unwrap();
+        let of = |selector: Value, revisions: &[_]| {
+            let terms = json!([{"topologyKey": "zone", "namespaceSelector": selector}]);
+            let rules = json!({"requiredDuringSchedulingIgnoredDuringExecution": terms});
+            let template = from_value(json!({"spec": {"affinity": {"podAntiAffinity": rules}}})).unwrap();
+            history(&owner, &reference, &template, None, revisions)
+        };
+        let first = Arc::new(of(Value::Null, &[]).update);
+        let second = Arc::new(of(json!({}), std::slice::from_ref(&first)).update);
+        assert_ne!(hash_of(&first), hash_of(&second));
+        assert_eq!(second.revision, 2);
+        let settled = of(json!({}), &[first, Arc::clone(&second)]);
+        assert!(settled.action.is_none() && settled.update == *second);
+    }
 }

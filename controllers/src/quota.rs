@@ -6,17 +6,16 @@
 mod plan;
 #[cfg(test)]
 mod tests;
-mod usage;
-
-pub(crate) use usage::{Usage, requests};
 
 use crate::action::Plan;
 use crate::garbage_collector::Monitor;
 use crate::object::{Key, MetaView};
-use crate::pod_state;
 use crate::runner::{Cache, Context, Controller, Informers, Watches};
+use k8s_openapi::Metadata;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, ResourceQuota, Service};
 use k8s_openapi::api::resource::v1::ResourceClaim;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use kuberules::quota::{Usage, expiry};
 use plan::{Observed, plan};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -81,8 +80,18 @@ fn is_new(quota: &ResourceQuota) -> bool {
     wanted != have
 }
 
-fn of_namespace(quotas: &Cache<ResourceQuota>, namespace: &str) -> Vec<Key> {
-    let quotas = quotas.list_namespace(namespace);
+/// Returns the quotas to recount after an object was changed or deleted. Admission has already counted a new one.
+fn affected<K: Metadata<Ty = ObjectMeta>, U: PartialEq>(
+    quotas: &Cache<ResourceQuota>,
+    old: Option<&K>,
+    new: Option<&K>,
+    usage: impl Fn(&K) -> U,
+) -> Vec<Key> {
+    let Some(old) = old else { return Vec::new() };
+    let quotas = quotas.list_namespace(old.metadata().namespace());
+    if quotas.is_empty() || new.is_some_and(|new| usage(new) == usage(old)) {
+        return Vec::new();
+    }
     quotas.iter().map(|quota| Key::of(&quota.metadata)).collect()
 }
 
@@ -109,46 +118,37 @@ impl Controller for QuotaController {
             }
             vec![key]
         });
-        // Only changes that may reduce usage trigger a recount. Admission has already counted increases.
         let quotas = self.quotas.clone();
         watches.on(&self.pods, move |change| {
-            let Some(old) = &change.old else {
-                return Vec::new();
-            };
-            let spec = |pod: &Pod| pod.spec.as_ref().map(|spec| spec.containers.clone());
-            let less = change.new.as_ref().is_none_or(|new| {
-                pod_state::is_finished(new) != pod_state::is_finished(old)
-                    || new.metadata.is_terminating() != old.metadata.is_terminating()
-                    || spec(new) != spec(old)
-            });
-            if less {
-                of_namespace(&quotas, old.metadata.namespace())
-            } else {
-                Vec::new()
-            }
+            let usage = |pod: &Pod| (Usage::of_pod(pod, None), expiry(pod));
+            affected(&quotas, change.old.as_deref(), change.new.as_deref(), usage)
         });
         let quotas = self.quotas.clone();
         watches.on(&self.services, move |change| {
-            let old = change.old.as_ref();
-            let same = change.new.as_ref().map(|new| &new.spec) == old.map(|old| &old.spec);
-            old.filter(|_| !same)
-                .map(|old| of_namespace(&quotas, old.metadata.namespace()))
-                .unwrap_or_default()
+            affected(
+                &quotas,
+                change.old.as_deref(),
+                change.new.as_deref(),
+                Usage::of_service,
+            )
         });
         let quotas = self.quotas.clone();
         watches.on(&self.claims, move |change| {
-            let old = change.old.as_ref();
-            let same = change.new.as_ref().map(|new| &new.spec) == old.map(|old| &old.spec);
-            old.filter(|_| !same)
-                .map(|old| of_namespace(&quotas, old.metadata.namespace()))
-                .unwrap_or_default()
+            affected(
+                &quotas,
+                change.old.as_deref(),
+                change.new.as_deref(),
+                Usage::of_claim,
+            )
         });
         let quotas = self.quotas.clone();
         watches.on(&self.device_claims, move |change| {
-            // A ResourceClaim's spec is immutable, so only its deletion reduces usage.
-            let gone = change.old.as_ref().filter(|_| change.new.is_none());
-            gone.map(|claim| of_namespace(&quotas, claim.metadata.namespace()))
-                .unwrap_or_default()
+            affected(
+                &quotas,
+                change.old.as_deref(),
+                change.new.as_deref(),
+                Usage::of_device_claim,
+            )
         });
         let (quotas, queue) = (self.quotas.clone(), watches.queue());
         self.monitor.counts().listen(Box::new(move |namespace, resource| {

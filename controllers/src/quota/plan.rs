@@ -1,12 +1,13 @@
 //! The status of one quota.
 //! Source: `pkg/controller/resourcequota/resource_quota_controller.go` `syncResourceQuota` (1.36).
 
-use super::usage::{Usage, covers, of_claim, of_device_claim, of_pod, of_service};
 use crate::action::{Action, Plan};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, ResourceQuota, ResourceQuotaStatus, Service};
 use k8s_openapi::api::resource::v1::ResourceClaim;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity as Text;
+use kuberules::quota::{Usage, counted_resource, expiry, is_scoped};
+use kuberules::resources::{Amounts, add};
 use quantity::Quantity;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -29,41 +30,39 @@ pub fn plan(observed: &Observed<'_>) -> Plan {
     let hard = spec.hard.clone().unwrap_or_default();
     let before = quota.status.clone().unwrap_or_default();
     let mut plan = Plan::nothing();
-    let mut usage = Usage::new();
-    for pod in observed.pods.iter().filter(|pod| covers(&spec, pod)) {
-        let (used, until) = of_pod(pod, observed.now);
-        add(&mut usage, used);
-        if let Some(wait) =
-            until.and_then(|until| Duration::try_from(until.duration_since(observed.now)).ok())
+    let mut total = Amounts::new();
+    let mut count = |usage: Usage| {
+        let is_in_scope = usage.is_in_scope(&spec);
+        if is_in_scope {
+            add(&mut total, usage.amounts);
+        }
+        is_in_scope
+    };
+    for pod in &observed.pods {
+        if count(Usage::of_pod(pod, Some(observed.now)))
+            && let Some(expiry) = expiry(pod)
+            && let Ok(wait) = Duration::try_from(expiry.duration_since(observed.now))
         {
             plan.schedule_requeue(wait + Duration::from_secs(1));
         }
     }
-    let scoped =
-        spec.scopes.as_ref().is_some_and(|scopes| !scopes.is_empty()) || spec.scope_selector.is_some();
-    if !scoped {
-        for service in &observed.services {
-            add(&mut usage, of_service(service));
-        }
-        for claim in &observed.claims {
-            add(&mut usage, of_claim(claim));
-        }
-        for claim in &observed.device_claims {
-            add(&mut usage, of_device_claim(claim));
-        }
+    for service in &observed.services {
+        count(Usage::of_service(service));
+    }
+    for claim in &observed.claims {
+        count(Usage::of_claim(claim));
+    }
+    for claim in &observed.device_claims {
+        count(Usage::of_device_claim(claim));
     }
     let so_far = before.used.clone().unwrap_or_default();
     let mut used: BTreeMap<String, Text> = BTreeMap::new();
     for name in hard.keys() {
-        let counted = usage.get(name).copied().or_else(|| {
-            let resource = name.strip_prefix("count/").unwrap_or(name);
-            let counts = name.starts_with("count/") || is_count(name);
-            let count = if counts {
-                (observed.count)(resource)
-            } else {
-                Some(0)
-            };
-            count.map(Quantity::from_int)
+        let counted = total.get(name).copied().or_else(|| match counted_resource(name) {
+            Some(resource) if !is_scoped(&spec) && !is_listed(resource) => {
+                (observed.count)(resource).map(Quantity::from_int)
+            }
+            _ => Some(Quantity::default()),
         });
         let text = match counted {
             Some(amount) => Text(amount.to_string()),
@@ -93,17 +92,10 @@ fn amounts(text: &Text) -> Option<Quantity> {
     text.0.parse().ok()
 }
 
-/// Whether `name` is an object count quota that is written without the `count/` prefix.
-fn is_count(name: &str) -> bool {
+/// Whether [`Observed`] lists the objects of this resource, so that they needn't be counted otherwise.
+fn is_listed(resource: &str) -> bool {
     matches!(
-        name,
-        "configmaps" | "resourcequotas" | "replicationcontrollers" | "secrets"
+        resource,
+        "pods" | "services" | "persistentvolumeclaims" | "resourceclaims.resource.k8s.io"
     )
-}
-
-fn add(total: &mut Usage, more: Usage) {
-    for (name, amount) in more {
-        let sum = total.entry(name).or_insert(Quantity::from_int(0));
-        *sum = *sum + amount;
-    }
 }

@@ -1,9 +1,7 @@
 use super::plan::{Observed, plan};
-use super::usage::{Usage, of_claim, of_device_claim, of_pod, of_service};
 use crate::action::Action;
 use crate::testing::{ago, now, object, pod};
-use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, ResourceQuota, Service};
-use k8s_openapi::api::resource::v1::ResourceClaim;
+use k8s_openapi::api::core::v1::{Pod, ResourceQuota};
 use serde_json::{Value, json};
 use std::sync::Arc;
 use std::time::Duration;
@@ -81,49 +79,32 @@ fn only_pods_in_scope_count_and_none_that_is_stuck_for_ever() {
     assert_eq!(soon.requeue_after, Some(Duration::from_secs(21)));
 }
 
-/// Admission and this controller write the same field: they must agree.
 #[test]
-fn the_api_server_counts_the_same() {
-    use apiserver_core::Registry;
-    use apiserver_core::admission::quota_usage;
-    let registry = Registry::built_in();
-    let resources = json!({"requests": {"cpu": "1", "example.com/gpu": "2"}, "limits": {"memory": "2Gi"}});
-    let pod = json!({"metadata": {"name": "p"}, "spec": {"overhead": {"cpu": "10m"},
-        "initContainers": [{"name": "i", "resources": {"requests": {"cpu": "3"}}}],
-        "containers": [{"name": "a", "resources": resources}, {"name": "b", "resources": resources}]}});
-    let service = json!({"metadata": {"name": "s"}, "spec": {"type": "LoadBalancer", "ports": [{"port": 1}, {"port": 2}]}});
-    let claim = json!({"metadata": {"name": "c"}, "spec": {"storageClassName": "gold",
-        "resources": {"requests": {"storage": "5Gi"}}}});
-    let wanted = |class: &str, more: Value| {
-        crate::testing::merged(json!({"name": "x", "deviceClassName": class, "count": 1}), more)
+fn a_scoped_quota_counts_no_pod_outside_its_scope() {
+    let spec = json!({"hard": {"count/pods": "9"}, "scopes": ["Terminating"]});
+    let told = used(quota(spec, json!({})), vec![worker("a", json!({}))]);
+    assert_eq!(told, Some(json!({"count/pods": "0"})));
+}
+
+#[test]
+fn claims_count_in_the_scope_of_their_attributes_class() {
+    let scope = json!({"scopeName": "VolumeAttributesClass", "operator": "In", "values": ["gold"]});
+    let spec = json!({"hard": {"requests.storage": "9Gi"}, "scopeSelector": {"matchExpressions": [scope]}});
+    let claim = |class: &str| {
+        let spec = json!({"volumeAttributesClassName": class, "resources": {"requests": {"storage": "1Gi"}}});
+        object(json!({"metadata": {"name": "c"}, "spec": spec}))
     };
-    let large = json!({"count": 4});
-    let devices = json!({"metadata": {"name": "d"}, "spec": {"devices": {"requests": [
-        {"name": "a", "exactly": wanted("gpu", json!({"allocationMode": "All", "count": null}))},
-        {"name": "b", "firstAvailable": [wanted("gpu", large), wanted("gpu", json!({})), wanted("nic", json!({}))]}]}}});
-    let ours: [(&str, &str, &Value, Usage); 4] = [
-        (
-            "resource.k8s.io",
-            "resourceclaims",
-            &devices,
-            of_device_claim(&object::<ResourceClaim>(devices.clone())),
-        ),
-        ("", "pods", &pod, of_pod(&object::<Pod>(pod.clone()), now()).0),
-        (
-            "",
-            "services",
-            &service,
-            of_service(&object::<Service>(service.clone())),
-        ),
-        (
-            "",
-            "persistentvolumeclaims",
-            &claim,
-            of_claim(&object::<PersistentVolumeClaim>(claim.clone())),
-        ),
-    ];
-    for (group, plural, object, ours) in ours {
-        let resource = registry.lookup(group, "v1", plural).expect("built in");
-        assert_eq!(ours, quota_usage(resource, object), "{plural}");
-    }
+    let plan = plan(&Observed {
+        quota: quota(spec, json!({})),
+        pods: Vec::new(),
+        services: Vec::new(),
+        claims: vec![claim("gold"), claim("silver"), claim("gold")],
+        device_claims: Vec::new(),
+        count: &|_| None,
+        now: now(),
+    });
+    let [Action::UpdateStatus(body)] = &plan.actions[..] else {
+        panic!("the status is written")
+    };
+    assert_eq!(body.value["status"]["used"], json!({"requests.storage": "2Gi"}));
 }
