@@ -3,16 +3,18 @@
 //! The scheduler decides according to its own view, so two schedulers, or one with outdated data, may bind too many
 //! pods. Follows kubelet `pkg/kubelet/lifecycle/predicate.go`.
 
-use crate::container::{needs_app_armor, requested, saturating_sum};
-use k8s_openapi::api::core::v1::{Container, Pod};
+use crate::container::{needs_app_armor, saturating_sum};
+use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
-use quantity::{milli, whole};
+use kuberules::resources::{self, Options};
 use std::collections::{BTreeMap, BTreeSet};
 
 const OS: &str = "linux";
 
-/// Parses a quantity into the resource's unit, such as millicores or bytes.
-type Unit = fn(&str) -> i64;
+/// Converts a quantity to the resource's unit.
+type Unit = fn(&quantity::Quantity) -> i64;
+const MILLI: Unit = quantity::Quantity::milli_value;
+const WHOLE: Unit = quantity::Quantity::value;
 
 /// Returns the reason and message if the pod must be rejected.
 ///
@@ -29,7 +31,6 @@ pub fn rejection<'a>(
     {
         return Some(rejected);
     }
-    let room = |name: &str, unit: Unit| allocatable.get(name).map_or(i64::MAX, |room| unit(&room.0));
     let reject = |name: &str, wanted: i64, used: i64, capacity: i64| {
         let message = format!(
             "Pod was rejected: Node didn't have enough resource: {name}, requested: {wanted}, used: {used}, \
@@ -38,8 +39,11 @@ pub fn rejection<'a>(
         Some((format!("OutOf{name}"), message))
     };
     let count = i64::try_from(others.clone().count()).unwrap_or(i64::MAX);
-    if count >= room("pods", whole) {
-        return reject("pods", 1, count, room("pods", whole));
+    let max_pods = allocatable
+        .get("pods")
+        .map_or(i64::MAX, |pods| quantity::whole(&pods.0));
+    if count >= max_pods {
+        return reject("pods", 1, count, max_pods);
     }
     if let Some(Shortage {
         name,
@@ -96,12 +100,13 @@ fn shortage<'a>(
     others: impl Iterator<Item = &'a Pod> + Clone,
     allocatable: &BTreeMap<String, Quantity>,
 ) -> Option<Shortage> {
-    let units: [(&str, Unit); 2] = [("cpu", milli), ("memory", whole)];
+    let allocatable = resources::parse(Some(allocatable));
+    let units = [("cpu", MILLI), ("memory", WHOLE)];
     let shortages = units.into_iter().map(|(name, unit)| Shortage {
         name,
         wanted: requests(pod, name, unit),
         used: saturating_sum(others.clone().map(|other| requests(other, name, unit))),
-        capacity: allocatable.get(name).map_or(i64::MAX, |room| unit(&room.0)),
+        capacity: allocatable.get(name).map_or(i64::MAX, unit),
     });
     let mut shortages = shortages.filter(|s| s.wanted > 0 && s.used.saturating_add(s.wanted) > s.capacity);
     shortages.next()
@@ -140,7 +145,7 @@ pub fn resize_pending<'a>(
 
 /// Whether two versions of a pod request the same CPU and memory.
 pub fn has_same_requests(one: &Pod, other: &Pod) -> bool {
-    let amounts = |pod: &Pod| (requests(pod, "cpu", milli), requests(pod, "memory", whole));
+    let amounts = |pod: &Pod| (requests(pod, "cpu", MILLI), requests(pod, "memory", WHOLE));
     amounts(one) == amounts(other)
 }
 
@@ -180,35 +185,11 @@ fn unsupported(pod: &Pod, has_app_armor: bool) -> Option<(String, String)> {
     })
 }
 
-/// Computes the pod's request as the scheduler does: the sum of containers and sidecars, or the peak during
-/// initialization if that is larger.
+/// Returns the pod's total request of a resource, in the resource's unit.
 fn requests(pod: &Pod, resource: &str, unit: Unit) -> i64 {
-    let Some(spec) = &pod.spec else { return 0 };
-    let of = |c: &Container| {
-        let requests = c.resources.as_ref().and_then(|r| r.requests.as_ref());
-        requests
-            .and_then(|r| r.get(resource))
-            .map_or(0, |request| unit(&request.0))
-    };
-    let mut sidecars = 0_i64;
-    let mut peak = 0_i64;
-    for init in spec.init_containers.iter().flatten() {
-        if init.restart_policy.as_deref() == Some("Always") {
-            sidecars = of(init).saturating_add(sidecars);
-            peak = peak.max(sidecars);
-        } else {
-            peak = peak.max(of(init).saturating_add(sidecars));
-        }
-    }
-    let running = saturating_sum(spec.containers.iter().map(of)).saturating_add(sidecars);
-    let overhead = spec
-        .overhead
-        .as_ref()
-        .and_then(|o| o.get(resource))
-        .map_or(0, |overhead| unit(&overhead.0));
-    // Pod-level requests take precedence over those of the containers.
-    let own = requested(spec.resources.as_ref(), resource).map(unit);
-    own.unwrap_or_else(|| running.max(peak)).saturating_add(overhead)
+    resources::requests(pod, Options::default())
+        .get(resource)
+        .map_or(0, unit)
 }
 
 fn host_ports(pod: &Pod) -> Vec<(i32, String, String)> {

@@ -1,10 +1,13 @@
-//! QoS classes, cgroup limits and OOM score adjustments.
+//! The cgroups of pods and containers: their paths, their limits, and OOM score adjustments.
 //!
-//! Follows kubelet `pkg/apis/core/v1/helper/qos`, `pkg/kubelet/cm/helpers_linux.go`, `pkg/kubelet/qos/policy.go`.
+//! Follows kubelet `pkg/kubelet/cm/helpers_linux.go` and `pkg/kubelet/qos/policy.go`.
 
 use crate::runtime_spec::LinuxResources;
 use k8s_openapi::api::core::v1::{Container, Pod, ResourceRequirements};
-use quantity::{milli, whole};
+use kuberules::resources::{self, Amounts, Options, PodResources, Side};
+use quantity::{Quantity, milli, whole};
+
+pub use kuberules::qos::QosClass;
 
 const CPU_PERIOD_US: i64 = 100_000;
 const MIN_QUOTA_US: i64 = 1_000;
@@ -12,25 +15,6 @@ const MIN_QUOTA_US: i64 = 1_000;
 const MAX_QUOTA_US: i64 = (1 << 44) - 1;
 const MIN_SHARES: i64 = 2;
 const MAX_SHARES: i64 = 262_144;
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum QosClass {
-    Guaranteed,
-    Burstable,
-    BestEffort,
-}
-
-impl QosClass {
-    pub const ALL: [Self; 3] = [Self::Guaranteed, Self::Burstable, Self::BestEffort];
-
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Guaranteed => "Guaranteed",
-            Self::Burstable => "Burstable",
-            Self::BestEffort => "BestEffort",
-        }
-    }
-}
 
 /// The absolute cgroup paths of a pod. Each node on a machine has its own root.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -54,43 +38,8 @@ impl PodCgroups {
     }
 }
 
-/// Derives the QoS class from CPU and memory requests and limits: the pod-level ones if set, otherwise those of all
-/// containers.
 pub fn qos_class(pod: &Pod) -> QosClass {
-    let Some(spec) = &pod.spec else {
-        return QosClass::BestEffort;
-    };
-    let own = spec.resources.as_ref().filter(|own| has_amounts(own));
-    let holders: Vec<Option<&ResourceRequirements>> = match own {
-        Some(own) => vec![Some(own)],
-        None => {
-            let inits = spec.init_containers.iter().flatten();
-            let all = spec.containers.iter().chain(inits);
-            all.map(|container| container.resources.as_ref()).collect()
-        }
-    };
-    let positive = |amount: Option<&str>| amount.is_some_and(|text| milli(text) > 0);
-    let mut any = false;
-    let mut guaranteed = true;
-    for resources in holders {
-        for resource in ["cpu", "memory"] {
-            let request = requested(resources, resource);
-            let limit = limited(resources, resource);
-            any |= positive(request) || positive(limit);
-            // A missing request defaults to the limit.
-            let equal = match (request, limit) {
-                (_, None) => false,
-                (None, Some(_)) => true,
-                (Some(r), Some(l)) => milli(r) == milli(l),
-            };
-            guaranteed &= equal && positive(limit);
-        }
-    }
-    match (any, guaranteed) {
-        (false, _) => QosClass::BestEffort,
-        (true, true) => QosClass::Guaranteed,
-        (true, false) => QosClass::Burstable,
-    }
+    kuberules::qos::qos_class(pod)
 }
 
 /// Computes the cgroup limits of one container. `node_memory_bytes` scales the OOM score of Burstable pods.
@@ -123,62 +72,30 @@ pub(super) fn container_resources(
     }
 }
 
-fn has_amounts(resources: &ResourceRequirements) -> bool {
-    ["cpu", "memory"]
-        .iter()
-        .any(|name| requested(Some(resources), name).is_some() || limited(Some(resources), name).is_some())
-}
-
-/// Computes the limits of the pod's cgroup. Pod-level resources take precedence. Otherwise a limit is the sum over
-/// the containers, and applies only if every container sets it.
+/// Computes the limits of the pod's cgroup, including the pod's overhead. A limit applies only if it is set at pod
+/// level or for every container.
 pub fn cgroup_resources(pod: &Pod) -> LinuxResources {
-    let Some(spec) = &pod.spec else {
+    if pod.spec.is_none() {
         return LinuxResources::default();
+    }
+    let options = Options {
+        requests_from_limits: true,
+        ..Options::default()
     };
-    let sum = |value: &dyn Fn(&Container) -> i64| saturating_sum(spec.containers.iter().map(value));
-    let sidecars = |value: &dyn Fn(&Container) -> i64| {
-        let all = spec.init_containers.iter().flatten();
-        saturating_sum(
-            all.filter(|c| c.restart_policy.as_deref() == Some("Always"))
-                .map(value),
-        )
-    };
-    let peak = |value: &dyn Fn(&Container) -> i64| -> i64 {
-        let all = spec.init_containers.iter().flatten();
-        all.filter(|c| c.restart_policy.as_deref() != Some("Always"))
-            .map(value)
-            .max()
-            .unwrap_or(0)
-    };
-    let total =
-        |value: &dyn Fn(&Container) -> i64| sum(value).saturating_add(sidecars(value)).max(peak(value));
-    let own = spec.resources.as_ref();
-    let every = |resource: &str| {
-        let mut all = spec
-            .containers
-            .iter()
-            .chain(spec.init_containers.iter().flatten());
-        all.all(|c| limited(c.resources.as_ref(), resource).is_some())
-    };
-    let request = |r: Option<&ResourceRequirements>| {
-        let amount = requested(r, "cpu").or_else(|| limited(r, "cpu"));
-        amount.map(milli)
-    };
-    let cpu_request = request(own).unwrap_or_else(|| total(&|c| request(c.resources.as_ref()).unwrap_or(0)));
-    let limit_of = |resource: &'static str, unit: fn(&str) -> i64| {
-        if let Some(limit) = limited(own, resource) {
-            unit(limit)
-        } else if every(resource) {
-            total(&|c| limited(c.resources.as_ref(), resource).map_or(0, unit))
-        } else {
-            0
-        }
+    let (requests, limits) = (resources::requests(pod, options), resources::limits(pod, options));
+    let limit = |name: &str| {
+        let is_set = |limits: Amounts| limits.get(name).is_some_and(|limit| !limit.is_zero());
+        let applies = is_set(pod.pod_level(Side::Limits))
+            || pod
+                .containers(Side::Limits)
+                .all(|container| is_set(container.amounts));
+        limits.get(name).filter(|_| applies)
     };
     LinuxResources {
-        cpu_shares: cpu_shares(cpu_request),
-        cpu_quota_us: quota(limit_of("cpu", milli)),
+        cpu_shares: cpu_shares(requests.get("cpu").map_or(0, Quantity::milli_value)),
+        cpu_quota_us: quota(limit("cpu").map_or(0, Quantity::milli_value)),
         cpu_period_us: CPU_PERIOD_US,
-        memory_limit_bytes: limit_of("memory", whole),
+        memory_limit_bytes: limit("memory").map_or(0, Quantity::value),
         oom_score_adj: 0,
         oom_kills_all: false,
     }
@@ -268,6 +185,21 @@ mod tests {
         assert_eq!(super::qos_class(&guaranteed), QosClass::Guaranteed);
         assert_eq!(cgroup_resources(&guaranteed).cpu_shares, 1024);
         assert_eq!(super::qos_class(&pod(json!({}))), QosClass::BestEffort);
+    }
+
+    #[test]
+    fn the_pods_cgroup_has_room_for_its_overhead_and_for_a_sidecar_during_initialization() {
+        let limited = |memory: &str| json!({"resources": {"limits": {"memory": memory}}});
+        let mut sidecar = limited("10Mi");
+        sidecar["restartPolicy"] = json!("Always");
+        let limit = |container: serde_json::Value| {
+            let spec = json!({"initContainers": [sidecar, limited("100Mi")], "containers": [container],
+                "overhead": {"memory": "1Mi"}});
+            cgroup_resources(&serde_json::from_value(json!({"spec": spec})).expect("a pod"))
+                .memory_limit_bytes
+        };
+        assert_eq!(limit(limited("20Mi")), 111 << 20);
+        assert_eq!(limit(limited("0")), 0, "a limit of zero is no limit");
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! Resolves the peers of a NetworkPolicy rule to addresses of one family.
 
 use super::budget::Meter;
-use super::selection::{matches, namespace};
+use super::selection::namespace;
 use super::{LocalPod, PolicyError, PolicyInput};
 use crate::family::Family;
 use crate::ranges::{Range, Ranges, range_of};
@@ -9,6 +9,7 @@ use ipnet::IpNet;
 use k8s_openapi::api::core::v1::{Namespace, Pod};
 use k8s_openapi::api::networking::v1::{IPBlock, NetworkPolicyPeer};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
+use kuberules::selector::selects;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -62,7 +63,10 @@ impl<'a> Peers<'a> {
                 (None, Some(_)) => vec![policy_namespace],
                 (Some(selector), _) => {
                     meter.add_comparisons(self.namespaces.len().saturating_mul(terms(selector)))?;
-                    let chosen = self.namespaces.iter().filter(|n| matches(selector, &n.metadata));
+                    let chosen = self
+                        .namespaces
+                        .iter()
+                        .filter(|n| selects(selector, n.metadata.labels.as_ref()));
                     chosen.filter_map(|n| n.metadata.name.as_deref()).collect()
                 }
             };
@@ -71,7 +75,7 @@ impl<'a> Peers<'a> {
                 meter.add_comparisons(members.len().saturating_mul(terms(&selector)))?;
                 let chosen = members
                     .iter()
-                    .filter(|(_, pod)| matches(&selector, &pod.metadata));
+                    .filter(|(_, pod)| selects(&selector, pod.metadata.labels.as_ref()));
                 ranges.extend(chosen.map(|(address, _)| range_of(*address)));
             }
         }

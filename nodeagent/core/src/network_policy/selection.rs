@@ -4,6 +4,7 @@ use super::LocalPod;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::networking::v1::NetworkPolicy;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, ObjectMeta};
+use kuberules::selector::selects;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -25,7 +26,7 @@ impl PolicyScope {
     }
 
     pub fn selects(&self, pod: &Pod) -> bool {
-        namespace(&pod.metadata) == self.namespace && matches(&self.selector, &pod.metadata)
+        namespace(&pod.metadata) == self.namespace && selects(&self.selector, pod.metadata.labels.as_ref())
     }
 }
 
@@ -94,22 +95,4 @@ impl<'a> Selection<'a> {
 
 pub(super) fn namespace(meta: &ObjectMeta) -> &str {
     meta.namespace.as_deref().unwrap_or_default()
-}
-
-pub(super) fn matches(selector: &LabelSelector, meta: &ObjectMeta) -> bool {
-    let label = |key: &String| meta.labels.as_ref()?.get(key);
-    let mut equal = selector.match_labels.iter().flatten();
-    let mut expressions = selector.match_expressions.iter().flatten();
-    equal.all(|(key, value)| label(key) == Some(value))
-        && expressions.all(|expression| {
-            let value = label(&expression.key);
-            let listed = value.is_some_and(|value| expression.values.iter().flatten().any(|v| v == value));
-            match expression.operator.as_str() {
-                "In" => listed,
-                "NotIn" => !listed,
-                "Exists" => value.is_some(),
-                "DoesNotExist" => value.is_none(),
-                _ => false,
-            }
-        })
 }
