@@ -1,11 +1,17 @@
 //! The LimitRanger plugin: applies default requests and limits, and enforces the bounds of LimitRanges.
 //! Follows `plugin/pkg/admission/limitranger/admission.go`.
 
-use super::pod_resources::{Amounts, Side, amounts, specified};
 use super::{Context, Operation, Request};
+use crate::pod::{SpecResources, amounts};
 use crate::status::ApiError;
-use crate::tree;
+use kuberules::resources::{self, Amounts, Options};
+use kubeview::core_v1::{
+    Container, LimitRange, LimitRangeItem, PersistentVolumeClaim, Pod, ResourceRequirements,
+};
+use kubeview::meta_v1::ObjectMeta;
+use kubeview::{Edit, Field, Object, View};
 use serde_json::Value;
+use std::collections::BTreeMap;
 
 /// The pod annotation that records which defaults were applied.
 const ANNOTATION: &str = "kubernetes.io/limit-ranger";
@@ -18,41 +24,59 @@ pub(super) fn mutate(
     if !request.creates("", "pods") {
         return Ok(());
     }
+    let mut pod = Pod::edit(pod);
     for range in context.objects.list("", "limitranges", request.namespace) {
+        let (requests, limits) = container_defaults(&range);
         let mut filled = Vec::new();
-        for (list, kind) in [("containers", "container"), ("initContainers", "init container")] {
-            for container in tree::list_mut(pod, &["spec", list]) {
-                for (field, defaults, word) in [
-                    ("requests", "defaultRequest", "request"),
-                    ("limits", "default", "limit"),
-                ] {
-                    let names = fill(container, field, &range, defaults);
-                    if !names.is_empty() {
-                        let name = tree::text(container, &["name"]);
-                        filled.push(format!("{} {word} for {kind} {name}", names.join(", ")));
-                    }
+        let mut apply = |mut container: Edit<'_, Container<'static>>, kind: &str| {
+            for (field, defaults, word) in [
+                (ResourceRequirements::REQUESTS, &requests, "request"),
+                (ResourceRequirements::LIMITS, &limits, "limit"),
+            ] {
+                let names = fill(container.resources(), field, defaults);
+                if !names.is_empty() {
+                    let name = container.view().name();
+                    filled.push(format!("{} {word} for {kind} {name}", names.join(", ")));
                 }
             }
-        }
+        };
+        let mut spec = pod.spec();
+        spec.containers()
+            .for_each(|container| apply(container, "container"));
+        spec.init_containers()
+            .for_each(|container| apply(container, "init container"));
         if !filled.is_empty() {
             let text = format!("LimitRanger plugin set: {}", filled.join("; "));
-            tree::set(pod, &["metadata", "annotations", ANNOTATION], text);
+            pod.metadata()
+                .map_mut(ObjectMeta::ANNOTATIONS)
+                .insert(ANNOTATION.to_owned(), text.into());
         }
     }
     Ok(())
 }
 
-/// Applies default resources to a container and returns their names. If there are several defaults, the last one wins.
-fn fill(container: &mut Value, field: &str, range: &Value, defaults: &str) -> Vec<String> {
-    let defaults: std::collections::BTreeMap<&String, &Value> = items(range, "Container")
-        .filter_map(|limit| tree::map(limit, &[defaults]))
-        .flatten()
-        .collect();
+/// Returns the default requests and limits of containers. If a resource has several defaults, the last one wins.
+fn container_defaults(range: &Value) -> (BTreeMap<&str, &Value>, BTreeMap<&str, &Value>) {
+    let (mut requests, mut limits) = (BTreeMap::new(), BTreeMap::new());
+    for item in items(range, "Container") {
+        requests.extend(item.default_request().iter());
+        limits.extend(item.default().iter());
+    }
+    (requests, limits)
+}
+
+/// Adds the `defaults` that a container's requests or limits lack, and returns their names.
+fn fill<'a>(
+    mut resources: Edit<'_, ResourceRequirements<'static>>,
+    field: Field<ResourceRequirements<'static>>,
+    defaults: &BTreeMap<&'a str, &Value>,
+) -> Vec<&'a str> {
     let mut filled = Vec::new();
-    for (name, amount) in defaults {
-        if tree::at(container, &["resources", field, name]).is_none() {
-            tree::set(container, &["resources", field, name], amount.clone());
-            filled.push(name.clone());
+    for (&name, &amount) in defaults {
+        let list = resources.map_mut(field);
+        if list.get(name).is_none_or(Value::is_null) {
+            list.insert(name.to_owned(), amount.clone());
+            filled.push(name);
         }
     }
     filled
@@ -70,31 +94,34 @@ pub(super) fn validate(
         && matches!(request.operation, Operation::Create | Operation::Update);
     let is_terminating = request
         .old
-        .is_some_and(|old| tree::at(old, &["metadata", "deletionTimestamp"]).is_some());
+        .is_some_and(|old| Object::new(old).metadata().deletion_timestamp().is_some());
     if !(pod || claim) || is_terminating {
         return Ok(());
     }
     let mut errors = Vec::new();
     for range in context.objects.list("", "limitranges", request.namespace) {
         if claim {
-            let requested = amounts(object, &["spec", "resources", "requests"]);
+            let requested = amounts(PersistentVolumeClaim::new(object).spec().resources().requests());
             for limit in items(&range, "PersistentVolumeClaim") {
                 check_claim_bounds(limit, &requested, &mut errors);
             }
             continue;
         }
+        let spec = Pod::new(object).spec();
         for limit in items(&range, "Container") {
-            for container in ["containers", "initContainers"]
-                .into_iter()
-                .flat_map(|list| tree::list(object, &["spec", list]))
-            {
-                let requests = amounts(container, &["resources", "requests"]);
-                let limits = amounts(container, &["resources", "limits"]);
+            for container in spec.containers().iter().chain(spec.init_containers()) {
+                let resources = container.resources();
+                let (requests, limits) = (amounts(resources.requests()), amounts(resources.limits()));
                 check_bounds("Container", limit, &requests, &limits, &mut errors);
             }
         }
         for limit in items(&range, "Pod") {
-            let (requests, limits) = (specified(object, Side::Requests), specified(object, Side::Limits));
+            let options = Options {
+                exclude_overhead: true,
+                ..Options::default()
+            };
+            let requests = resources::requests(&SpecResources(spec), options);
+            let limits = resources::limits(&SpecResources(spec), options);
             check_bounds("Pod", limit, &requests, &limits, &mut errors);
         }
     }
@@ -105,19 +132,18 @@ pub(super) fn validate(
     }
 }
 
-fn items<'a>(range: &'a Value, kind: &'a str) -> impl Iterator<Item = &'a Value> {
-    tree::list(range, &["spec", "limits"])
-        .iter()
-        .filter(move |limit| tree::text(limit, &["type"]) == kind)
+fn items<'a>(range: &'a Value, kind: &'a str) -> impl Iterator<Item = LimitRangeItem<'a>> {
+    let items = LimitRange::new(range).spec().limits().iter();
+    items.filter(move |item| item.type_() == kind)
 }
 
 /// Checks a PVC's requests against the minimum and maximum. Its limits are ignored.
-fn check_claim_bounds(limit: &Value, requests: &Amounts, errors: &mut Vec<String>) {
+fn check_claim_bounds(limit: LimitRangeItem<'_>, requests: &Amounts, errors: &mut Vec<String>) {
     const KIND: &str = "PersistentVolumeClaim";
-    for (name, min) in amounts(limit, &["min"]) {
+    for (name, min) in amounts(limit.min()) {
         errors.extend(check_minimum(KIND, &name, min, requests, &Amounts::new()));
     }
-    for (name, max) in amounts(limit, &["max"]) {
+    for (name, max) in amounts(limit.max()) {
         let bound = format!("maximum {name} usage per {KIND} is {max}");
         match requests.get(&name) {
             None => errors.push(format!("{bound}.  No request is specified")),
@@ -145,11 +171,17 @@ fn check_minimum(
     }
 }
 
-fn check_bounds(kind: &str, limit: &Value, requests: &Amounts, limits: &Amounts, errors: &mut Vec<String>) {
-    for (name, min) in amounts(limit, &["min"]) {
+fn check_bounds(
+    kind: &str,
+    limit: LimitRangeItem<'_>,
+    requests: &Amounts,
+    limits: &Amounts,
+    errors: &mut Vec<String>,
+) {
+    for (name, min) in amounts(limit.min()) {
         errors.extend(check_minimum(kind, &name, min, requests, limits));
     }
-    for (name, max) in amounts(limit, &["max"]) {
+    for (name, max) in amounts(limit.max()) {
         let bound = format!("maximum {name} usage per {kind} is {max}");
         errors.extend(match (limits.get(&name), requests.get(&name)) {
             (None, _) => Some(format!("{bound}.  No limit is specified")),
@@ -158,7 +190,7 @@ fn check_bounds(kind: &str, limit: &Value, requests: &Amounts, limits: &Amounts,
             _ => None,
         });
     }
-    for (name, ratio) in amounts(limit, &["maxLimitRequestRatio"]) {
+    for (name, ratio) in amounts(limit.max_limit_request_ratio()) {
         let bound = format!("{name} max limit to request ratio per {kind} is {ratio}");
         let some = |amounts: &Amounts| amounts.get(&name).copied().filter(|amount| !amount.is_zero());
         let (requested, given) = match (some(requests), some(limits)) {
@@ -193,14 +225,23 @@ fn check_bounds(kind: &str, limit: &Value, requests: &Amounts, limits: &Amounts,
 
 #[cfg(test)]
 mod tests {
-    use super::{check_bounds, fill};
-    use crate::admission::pod_resources::{Amounts, amounts};
+    use super::{check_bounds, container_defaults, fill};
+    use crate::pod::amounts;
+    use kubeview::View;
+    use kubeview::core_v1::{LimitRangeItem, ResourceRequirements};
     use serde_json::{Value, json};
 
     fn judged(limit: &Value, resources: &Value) -> Vec<String> {
-        let of = |side: &str| -> Amounts { amounts(resources, &[side]) };
+        let resources = ResourceRequirements::new(resources);
+        let (requests, limits) = (amounts(resources.requests()), amounts(resources.limits()));
         let mut errors = Vec::new();
-        check_bounds("Container", limit, &of("requests"), &of("limits"), &mut errors);
+        check_bounds(
+            "Container",
+            LimitRangeItem::new(limit),
+            &requests,
+            &limits,
+            &mut errors,
+        );
         errors
     }
 
@@ -252,11 +293,10 @@ mod tests {
     fn defaults_fill_in_only_what_is_missing() {
         let range = json!({"spec": {"limits": [{"type": "Pod", "default": {"cpu": "9"}},
             {"type": "Container", "default": {"cpu": "1", "memory": "1Gi"}}]}});
-        let mut container = json!({"name": "c", "resources": {"limits": {"cpu": "2"}}});
-        assert_eq!(fill(&mut container, "limits", &range, "default"), ["memory"]);
-        assert_eq!(
-            container["resources"]["limits"],
-            json!({"cpu": "2", "memory": "1Gi"})
-        );
+        let (_, limits) = container_defaults(&range);
+        let mut resources = json!({"limits": {"cpu": "2"}});
+        let editor = ResourceRequirements::edit(&mut resources);
+        assert_eq!(fill(editor, ResourceRequirements::LIMITS, &limits), ["memory"]);
+        assert_eq!(resources["limits"], json!({"cpu": "2", "memory": "1Gi"}));
     }
 }

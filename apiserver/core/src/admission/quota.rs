@@ -1,154 +1,167 @@
-//! The usage of an object for ResourceQuotas, and whether a quota allows it. The server updates `status.used` by
-//! optimistic writes. Follows `pkg/quota/v1/evaluator/core` and `apiserver/pkg/admission/plugin/resourcequota`
-//! (Kubernetes 1.36).
+//! Checks one write against one ResourceQuota, and computes the quota's new usage. `kuberules::quota` says what an object
+//! uses. Follows `apiserver/pkg/admission/plugin/resourcequota` (Kubernetes 1.36).
 
-mod charge;
-
-pub use charge::QuotaCharge;
-
-use super::pod_resources::{Side, effective};
+use crate::group_resource::GroupResource;
+use crate::pod::{SpecResources, amounts};
 use crate::resource::Resource;
-use crate::tree;
-use quantity::Quantity;
+use crate::status::ApiError;
+use k8s_openapi::api::core::v1::ResourceQuotaSpec;
+use kuberules::quota::{Usage, applies_to, has_deadline};
+use kuberules::resources::{Amounts, PodResources, Side, has_pod_level};
+use kubeview::core_v1::{Pod, ResourceQuota, ResourceQuotaStatus};
+use kubeview::{Object, View};
+use serde::Deserialize;
 use serde_json::Value;
 use std::collections::BTreeMap;
 
-/// Quota usage by resource name, such as `pods`, `requests.cpu` or `count/deployments.apps`.
-pub type QuotaUsage = BTreeMap<String, Quantity>;
+/// The quota entries that every container must specify, with the container's resource for each (`validationSet`).
+const REQUIRED_RESOURCES: [(&str, Side, &str); 6] = [
+    ("cpu", Side::Requests, "cpu"),
+    ("limits.cpu", Side::Limits, "cpu"),
+    ("limits.memory", Side::Limits, "memory"),
+    ("memory", Side::Requests, "memory"),
+    ("requests.cpu", Side::Requests, "cpu"),
+    ("requests.memory", Side::Requests, "memory"),
+];
 
-const OF_CLASS: &str = ".storageclass.storage.k8s.io/";
-/// The suffix of quota resources that count DRA devices by class: `gpu.deviceclass.resource.k8s.io/devices`.
-const OF_DEVICES: &str = ".deviceclass.resource.k8s.io/devices";
-/// A request for all devices is charged as the most devices that a ResourceClaim can have.
-const ALL_DEVICES: i64 = 32;
-const CLASS_ANNOTATION: &str = "volume.beta.kubernetes.io/storage-class";
-
-/// Returns the name of the object count quota for a resource, such as `count/deployments.apps`.
-fn count_name(resource: &Resource) -> String {
-    if resource.gvr.group.is_empty() {
-        format!("count/{}", resource.gvr.resource)
-    } else {
-        format!("count/{}.{}", resource.gvr.resource, resource.gvr.group)
-    }
+/// The quota usage of one write. It doesn't hold the object, because writes are queued until their quotas are updated.
+#[derive(Debug, Clone)]
+pub struct QuotaCharge {
+    resource: GroupResource,
+    name: String,
+    /// If the usage is unknown, every quota that limits the resource rejects the write.
+    new: Result<Usage, ApiError>,
+    old: Option<Usage>,
+    /// For each required resource, the containers that don't specify it.
+    unspecified: BTreeMap<&'static str, Vec<String>>,
 }
 
-/// Returns the legacy quota name, without `count/`, for the resources that have one.
-fn plain_name(resource: &Resource) -> Option<&str> {
-    let name = resource.gvr.resource.as_str();
-    let known = matches!(
-        name,
-        "configmaps" | "secrets" | "replicationcontrollers" | "resourcequotas"
-    );
-    (resource.gvr.group.is_empty() && known).then_some(name)
-}
-
-/// The usage of one object of `resource`.
-pub fn quota_usage(resource: &Resource, object: &Value) -> QuotaUsage {
-    let mut usage = QuotaUsage::new();
-    usage.insert(count_name(resource), Quantity::from_int(1));
-    if let Some(name) = plain_name(resource) {
-        usage.insert(name.to_owned(), Quantity::from_int(1));
-    }
-    match (resource.gvr.group.as_str(), resource.gvr.resource.as_str()) {
-        ("", "pods") => pod(object, &mut usage),
-        ("", "services") => service(object, &mut usage),
-        ("", "persistentvolumeclaims") => claim(object, &mut usage),
-        ("resource.k8s.io", "resourceclaims") => devices(object, &mut usage),
-        _ => {}
-    }
-    usage
-}
-
-fn pod(pod: &Value, usage: &mut QuotaUsage) {
-    // A finished pod counts only towards `count/pods`.
-    if matches!(tree::text(pod, &["status", "phase"]), "Succeeded" | "Failed") {
-        return;
-    }
-    usage.insert("pods".to_owned(), Quantity::from_int(1));
-    for (name, amount) in effective(pod, Side::Requests) {
-        // Extended resources are tracked only as `requests.NAME`.
-        let native = matches!(name.as_str(), "cpu" | "memory" | "ephemeral-storage");
-        if native || name.starts_with("hugepages-") {
-            usage.insert(name.clone(), amount);
+impl QuotaCharge {
+    /// Computes the charge for a write, or `None` if quotas ignore it. Updates are charged only for Services, PVCs, and
+    /// pods that are resized or change their scope.
+    pub fn of(resource: &Resource, subresource: &str, new: &Value, old: Option<&Value>) -> Option<Self> {
+        let resource = resource.group_resource();
+        let qualified = resource.to_string();
+        let is_terminating = |pod| has_deadline(Pod::new(pod).spec().active_deadline_seconds());
+        let counts = match (qualified.as_str(), subresource, old) {
+            (_, "", None) | ("pods", "resize", Some(_)) => true,
+            ("pods", "", Some(old)) => is_terminating(old) != is_terminating(new),
+            ("services" | "persistentvolumeclaims", "", Some(_)) => true,
+            _ => false,
+        };
+        if !counts {
+            return None;
         }
-        usage.insert(format!("requests.{name}"), amount);
-    }
-    for (name, amount) in effective(pod, Side::Limits) {
-        if matches!(name.as_str(), "cpu" | "memory" | "ephemeral-storage") {
-            usage.insert(format!("limits.{name}"), amount);
+        let usage = Usage::of_json(&qualified, new);
+        // An object whose usage can't be read must still be able to lose its finalizers.
+        if usage.is_err() && old.is_some_and(|old| old["spec"] == new["spec"]) {
+            return None;
         }
+        let metadata = Object::new(new).metadata();
+        let name = match metadata.name() {
+            "" => metadata.generate_name(),
+            name => name,
+        };
+        Some(Self {
+            resource,
+            name: name.to_owned(),
+            new: usage.map_err(|error| ApiError::internal(format!("failed to compute quota usage: {error}"))),
+            old: old.and_then(|old| Usage::of_json(&qualified, old).ok()),
+            unspecified: match qualified.as_str() {
+                "pods" => unspecified(&SpecResources(Pod::new(new).spec())),
+                _ => BTreeMap::new(),
+            },
+        })
+    }
+
+    /// Returns the quota with this write added to `status.used`, or `None` if the write doesn't affect it.
+    ///
+    /// # Errors
+    /// Returns 403 if the quota would be exceeded, limits resources that the object doesn't specify, or has no usage
+    /// yet. Returns 500 if the object or the quota can't be decoded.
+    pub fn add_to(&self, quota: &Value) -> Result<Option<Value>, ApiError> {
+        let forbidden = |why: String| Err(ApiError::forbidden(&self.resource, &self.name, why));
+        let view = ResourceQuota::new(quota);
+        let quota_name = view.metadata().name();
+        let (hard, used) = (amounts(view.status().hard()), amounts(view.status().used()));
+        let resource = self.resource.to_string();
+        let mut names: Vec<&str> = hard.keys().map(String::as_str).collect();
+        names.retain(|name| applies_to(name, &resource));
+        if names.is_empty() {
+            return Ok(None);
+        }
+        let new = self.new.as_ref().map_err(ApiError::clone)?;
+        let spec = view.spec().raw().map(ResourceQuotaSpec::deserialize).transpose();
+        let spec =
+            spec.map_err(|error| ApiError::internal(format!("failed to read quota {quota_name}: {error}")))?;
+        let spec = spec.unwrap_or_default();
+        if !new.is_in_scope(&spec) {
+            return Ok(None);
+        }
+        let missing: Vec<String> = names
+            .iter()
+            .filter_map(|name| Some(format!("{name} for: {}", self.unspecified.get(name)?.join(","))))
+            .collect();
+        if !missing.is_empty() {
+            let missing = missing.join("; ");
+            return forbidden(format!("failed quota: {quota_name}: must specify {missing}"));
+        }
+        if names.iter().any(|name| !used.contains_key(*name)) {
+            let names = names.join(",");
+            return forbidden(format!(
+                "status unknown for quota: {quota_name}, resources: {names}"
+            ));
+        }
+        let old = self.old.as_ref().filter(|old| old.is_in_scope(&spec));
+        let mut next = quota.clone();
+        let (mut changed, mut exceeded) = (false, [Vec::new(), Vec::new(), Vec::new()]);
+        for name in names {
+            let of = |amounts: &Amounts| amounts.get(name).copied().unwrap_or_default();
+            let more = of(&new.amounts) - old.map(|old| of(&old.amounts)).unwrap_or_default();
+            // Decreases are left to the quota controller, which applies them once the resources are really free.
+            if more.is_zero() || more.is_negative() {
+                continue;
+            }
+            let sum = of(&used) + more;
+            if sum > of(&hard) {
+                for (list, amount) in exceeded.iter_mut().zip([more, of(&used), of(&hard)]) {
+                    list.push(format!("{name}={amount}"));
+                }
+            }
+            changed = true;
+            ResourceQuota::edit(&mut next)
+                .status()
+                .map_mut(ResourceQuotaStatus::USED)
+                .insert(name.to_owned(), sum.to_string().into());
+        }
+        let [requested, used, limited] = exceeded.map(|list| list.join(","));
+        if !requested.is_empty() {
+            return forbidden(format!(
+                "exceeded quota: {quota_name}, requested: {requested}, used: {used}, limited: {limited}"
+            ));
+        }
+        Ok(changed.then_some(next))
     }
 }
 
-fn service(service: &Value, usage: &mut QuotaUsage) {
-    usage.insert("services".to_owned(), Quantity::from_int(1));
-    let ports = tree::list(service, &["spec", "ports"]);
-    let count = |count: usize| Quantity::from_int(i64::try_from(count).unwrap_or(i64::MAX));
-    match tree::text(service, &["spec", "type"]) {
-        "NodePort" => {
-            usage.insert("services.nodeports".to_owned(), count(ports.len()));
-        }
-        "LoadBalancer" => {
-            let all =
-                tree::at(service, &["spec", "allocateLoadBalancerNodePorts"]) != Some(&Value::Bool(false));
-            let given = |port: &&Value| tree::int(port, &["nodePort"]).is_some_and(|number| number != 0);
-            let taken = if all {
-                ports.len()
-            } else {
-                ports.iter().filter(given).count()
-            };
-            usage.insert("services.nodeports".to_owned(), count(taken));
-            usage.insert("services.loadbalancers".to_owned(), Quantity::from_int(1));
-        }
-        _ => {}
+/// Returns the containers that lack each required resource. With pod-level resources, containers need none.
+fn unspecified(pod: &impl PodResources) -> BTreeMap<&'static str, Vec<String>> {
+    let mut unspecified = BTreeMap::new();
+    if has_pod_level(pod) {
+        return unspecified;
     }
+    for (name, side, resource) in REQUIRED_RESOURCES {
+        let lacking = pod
+            .containers(side)
+            .filter(|container| !container.amounts.contains_key(resource));
+        let mut containers: Vec<_> = lacking.map(|container| container.name.to_owned()).collect();
+        containers.sort();
+        if !containers.is_empty() {
+            unspecified.insert(name, containers);
+        }
+    }
+    unspecified
 }
 
-fn claim(claim: &Value, usage: &mut QuotaUsage) {
-    usage.insert("persistentvolumeclaims".to_owned(), Quantity::from_int(1));
-    let class = tree::annotation(claim, CLASS_ANNOTATION)
-        .unwrap_or_else(|| tree::text(claim, &["spec", "storageClassName"]));
-    let of_class = |what: &str| format!("{class}{OF_CLASS}{what}");
-    if !class.is_empty() {
-        usage.insert(of_class("persistentvolumeclaims"), Quantity::from_int(1));
-    }
-    // A PVC that shrinks after a failed expansion is still charged for its allocated size, rounded up to whole bytes.
-    let amounts = [
-        tree::at(claim, &["spec", "resources", "requests", "storage"]),
-        tree::at(claim, &["status", "allocatedResources", "storage"]),
-    ];
-    let amount = |value: Option<&Value>| value.and_then(|value| Quantity::from_value(value).ok());
-    let Some(requested) = amount(amounts[0]) else {
-        return;
-    };
-    let most = amount(amounts[1]).map_or(requested, |allocated| requested.max(allocated));
-    let most = if most.is_integer() {
-        most
-    } else {
-        Quantity::from_int(most.value())
-    };
-    if !class.is_empty() {
-        usage.insert(of_class("requests.storage"), most);
-    }
-    usage.insert("requests.storage".to_owned(), most);
-}
-
-/// Adds a ResourceClaim's devices to `usage`. Among alternatives, the largest count for each class is charged.
-fn devices(claim: &Value, usage: &mut QuotaUsage) {
-    for request in tree::list(claim, &["spec", "devices", "requests"]) {
-        let exactly = tree::at(request, &["exactly"]).into_iter();
-        let mut most: BTreeMap<&str, i64> = BTreeMap::new();
-        for wanted in exactly.chain(tree::list(request, &["firstAvailable"])) {
-            let amount = match tree::text(wanted, &["allocationMode"]) {
-                "All" => ALL_DEVICES,
-                _ => tree::int(wanted, &["count"]).unwrap_or(0),
-            };
-            let class = most.entry(tree::text(wanted, &["deviceClassName"])).or_default();
-            *class = amount.max(*class);
-        }
-        for (class, amount) in most {
-            let sum = usage.entry(format!("{class}{OF_DEVICES}")).or_default();
-            *sum = *sum + Quantity::from_int(amount);
-        }
-    }
-}
+#[cfg(test)]
+mod tests;

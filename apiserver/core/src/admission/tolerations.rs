@@ -1,10 +1,10 @@
 //! Adds default tolerations for failing nodes to pods, and taints new nodes as not ready.
 //! Follows `plugin/pkg/admission/{defaulttolerationseconds,nodetaint}`.
 
-use super::service_account::push;
 use super::{Context, Operation, Request};
 use crate::status::ApiError;
-use crate::tree;
+use kubeview::View;
+use kubeview::core_v1::{Node, NodeSpec, Pod, PodSpec};
 use serde_json::{Value, json};
 
 const NOT_READY: &str = "node.kubernetes.io/not-ready";
@@ -44,12 +44,11 @@ pub(super) fn mutate(
     if !request.is("", "pods") || !matches!(request.operation, Operation::Create | Operation::Update) {
         return Ok(());
     }
-    let is_replica = tree::list(pod, &["metadata", "ownerReferences"])
-        .iter()
-        .any(|owner| {
-            owner["controller"] == true && owner["kind"] == "ReplicaSet" && owner["apiVersion"] == "apps/v1"
-        });
-    let Some(spec) = tree::at_mut(pod, &["spec"]) else {
+    let mut pod = Pod::edit(pod);
+    let is_replica = pod.view().metadata().owner_references().iter().any(|owner| {
+        owner.controller() == Some(true) && owner.kind() == "ReplicaSet" && owner.api_version() == "apps/v1"
+    });
+    let Some(mut spec) = pod.spec().present() else {
         return Ok(());
     };
     let (chosen, short) = (context.tolerations, DefaultTolerations::default());
@@ -62,17 +61,11 @@ pub(super) fn mutate(
         } else {
             UPSTREAM_SECONDS
         };
-        let tolerated = tree::list(spec, &["tolerations"]).iter().any(|toleration| {
-            let (over, effect) = (
-                tree::text(toleration, &["key"]),
-                tree::text(toleration, &["effect"]),
-            );
-            (over.is_empty() || over == key) && (effect.is_empty() || effect == "NoExecute")
+        let tolerated = spec.view().tolerations().iter().any(|toleration| {
+            ["", key].contains(&toleration.key()) && matches!(toleration.effect(), "" | "NoExecute")
         });
         if !tolerated {
-            push(
-                spec,
-                "tolerations",
+            spec.list_mut(PodSpec::TOLERATIONS).push(
                 json!({"key": key, "operator": "Exists", "effect": "NoExecute", "tolerationSeconds": seconds}),
             );
         }
@@ -88,15 +81,10 @@ pub(super) fn taint_new_node(
     if !request.creates("", "nodes") {
         return Ok(());
     }
-    tree::ensure_map(node, &["spec"]);
-    let Some(spec) = tree::at_mut(node, &["spec"]) else {
-        return Ok(());
-    };
-    let tainted = tree::list(spec, &["taints"]).iter().any(|taint| {
-        tree::text(taint, &["key"]) == NOT_READY && tree::text(taint, &["effect"]) == "NoSchedule"
-    });
-    if !tainted {
-        push(spec, "taints", json!({"key": NOT_READY, "effect": "NoSchedule"}));
+    let mut taints = Node::new(node).spec().taints().iter();
+    if !taints.any(|taint| taint.key() == NOT_READY && taint.effect() == "NoSchedule") {
+        let taint = json!({"key": NOT_READY, "effect": "NoSchedule"});
+        Node::edit(node).spec().list_mut(NodeSpec::TAINTS).push(taint);
     }
     Ok(())
 }

@@ -188,3 +188,17 @@ fn special_resources_of_pods_have_their_names() {
         ))
     );
 }
+
+#[test]
+fn an_object_that_cannot_be_decoded_is_rejected_but_can_lose_its_finalizers() {
+    let claims = ("", "persistentvolumeclaims");
+    let quota = quota(
+        &json!({"requests.storage": "1Gi"}),
+        &json!({"requests.storage": "0"}),
+    );
+    let claim = json!({"spec": {"resources": {"requests": {"storage": "5Gi"}}},
+        "status": {"conditions": [{"lastProbeTime": "never"}]}});
+    let error = charged(claims, &quota, &claim, None).expect_err("rejected");
+    assert!(error.contains("failed to compute quota usage"), "{error}");
+    assert_eq!(charged(claims, &quota, &claim, Some(&claim)), Ok(None));
+}

@@ -1,60 +1,68 @@
 //! Validates resource requests, limits and names
 //! (`validateResourceRequirements` and `pkg/apis/core/helper/helpers.go`).
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
+use kuberules::resources::{self, Options, is_huge_page, is_pod_level};
+use kubeview::core_v1::{PodSpec, ResourceRequirements};
+use kubeview::{Map, Read, View};
 use quantity::Quantity;
 use serde_json::Value;
 
 use super::super::check;
 use crate::field_error::{ErrorList, FieldError, FieldPath};
+use crate::pod::{SpecResources, amounts};
 use crate::{names, tree};
+
+type ResourceList<'a> = Map<'a, &'a Value>;
 
 /// Validates a container's requests, limits and claims.
 pub(super) fn container(resources: &Value, claims: &BTreeSet<&str>, path: &FieldPath) -> ErrorList {
-    requirements(resources, path, container_name)
-        .into_iter()
-        .chain(claim_names(resources, claims, &path.child("claims")))
-        .collect()
+    let resources = ResourceRequirements::new(resources);
+    let mut errors = requirements(resources.requests(), resources.limits(), path, container_name);
+    errors.extend(claim_names(resources, claims, &path.child("claims")));
+    errors
 }
 
-/// Validates a pod's `overhead`.
+/// Validates a pod's `overhead`, which upstream treats as limits.
 pub(super) fn overhead(amounts: &Value, path: &FieldPath) -> ErrorList {
-    requirements(&serde_json::json!({"limits": amounts}), path, container_name)
+    requirements(Map::read(None), Map::read(Some(amounts)), path, container_name)
 }
 
 /// Validates pod-level requests and limits.
 pub(super) fn pod(spec: &Value, path: &FieldPath) -> ErrorList {
-    let Some(resources) = tree::at(spec, &["resources"]).filter(|value| !tree::is_empty(value)) else {
-        return ErrorList::new();
+    let spec = PodSpec::new(spec);
+    let mut errors = ErrorList::new();
+    let Some(resources) = spec.resources().present() else {
+        return errors;
     };
     let path = path.child("resources");
-    let mut errors = ErrorList::new();
-    if !tree::list(resources, &["claims"]).is_empty() {
+    if !resources.claims().is_empty() {
         let why = "claims cannot be set for Resources at pod-level";
         errors.push(FieldError::forbidden(&path.child("claims"), why));
     }
-    errors.extend(requirements(resources, &path, pod_level_name));
-    for (name, of_containers) in container_requests(spec) {
-        let Some(of_pod) = amount(resources, "requests", &name).filter(|of_pod| of_containers > *of_pod)
-        else {
-            continue;
-        };
-        let why = format!("must be greater than or equal to aggregate container requests of {of_containers}");
-        let path = path.child("requests").key(&name);
-        errors.push(FieldError::invalid(&path, of_pod.to_string(), why));
+    errors.extend(requirements(
+        resources.requests(),
+        resources.limits(),
+        &path,
+        pod_level_name,
+    ));
+    let options = Options {
+        skip_pod_level: true,
+        exclude_overhead: true,
+        ..Options::default()
+    };
+    for (name, total) in resources::requests(&SpecResources(spec), options) {
+        if let Some(of_pod) = amount(resources.requests(), &name).filter(|of_pod| total > *of_pod) {
+            let why = format!("must be greater than or equal to aggregate container requests of {total}");
+            let path = path.child("requests").key(&name);
+            errors.push(FieldError::invalid(&path, of_pod.to_string(), why));
+        }
     }
-    for (i, container) in tree::list(spec, &["containers"]).iter().enumerate() {
-        for (name, _) in tree::map(container, &["resources", "limits"])
-            .into_iter()
-            .flatten()
-        {
-            let limit = tree::at(container, &["resources"]).and_then(|value| amount(value, "limits", name));
-            let (Some(limit), Some(of_pod)) = (limit, amount(resources, "limits", name)) else {
-                continue;
-            };
-            if limit > of_pod {
-                let path = path.child("containers").index(i).key(name).child("limits");
+    for (i, container) in spec.containers().iter().enumerate() {
+        for (name, limit) in amounts(container.resources().limits()) {
+            if let Some(of_pod) = amount(resources.limits(), &name).filter(|of_pod| limit > *of_pod) {
+                let path = path.child("containers").index(i).key(&name).child("limits");
                 let why = format!("must be less than or equal to pod limits of {of_pod}");
                 errors.push(FieldError::invalid(&path, limit.to_string(), why));
             }
@@ -63,64 +71,25 @@ pub(super) fn pod(spec: &Value, path: &FieldPath) -> ErrorList {
     errors
 }
 
-fn amount(resources: &Value, side: &str, name: &str) -> Option<Quantity> {
-    tree::at(resources, &[side, name]).and_then(|value| Quantity::from_value(value).ok())
+fn amount(list: ResourceList<'_>, name: &str) -> Option<Quantity> {
+    Quantity::from_value(list.get(name)?).ok()
 }
 
-/// Returns the peak total requests of the pod's containers, either while they run or while an init container runs
-/// (`AggregateContainerRequests`).
-fn container_requests(spec: &Value) -> BTreeMap<String, Quantity> {
-    let requests = |container: &Value| -> BTreeMap<String, Quantity> {
-        let map = tree::map(container, &["resources", "requests"]);
-        map.into_iter()
-            .flatten()
-            .filter_map(|(name, value)| Some((name.clone(), Quantity::from_value(value).ok()?)))
-            .collect()
-    };
-    let add = |sum: &mut BTreeMap<String, Quantity>, more: BTreeMap<String, Quantity>| {
-        for (name, amount) in more {
-            let entry = sum.entry(name).or_default();
-            *entry = *entry + amount;
-        }
-    };
-    let mut total = BTreeMap::new();
-    for container in tree::list(spec, &["containers"]) {
-        add(&mut total, requests(container));
-    }
-    let (mut sidecars, mut peak) = (BTreeMap::new(), BTreeMap::<String, Quantity>::new());
-    for container in tree::list(spec, &["initContainers"]) {
-        let mut during = sidecars.clone();
-        add(&mut during, requests(container));
-        if tree::text(container, &["restartPolicy"]) == "Always" {
-            sidecars.clone_from(&during);
-            add(&mut total, requests(container));
-        }
-        for (name, amount) in during {
-            let entry = peak.entry(name).or_default();
-            *entry = (*entry).max(amount);
-        }
-    }
-    for (name, amount) in peak {
-        let entry = total.entry(name).or_default();
-        *entry = (*entry).max(amount);
-    }
-    total
-}
-
-fn requirements(
-    resources: &Value,
+fn requirements<'a>(
+    requests: ResourceList<'a>,
+    limits: ResourceList<'a>,
     path: &FieldPath,
     check_name: fn(&str, &FieldPath) -> ErrorList,
 ) -> ErrorList {
     let mut errors = ErrorList::new();
     let (mut huge_pages, mut compute) = (false, false);
-    for side in ["limits", "requests"] {
+    for (side, list) in [("limits", limits), ("requests", requests)] {
         let side_path = path.child(side);
-        for (name, value) in tree::map(resources, &[side]).into_iter().flatten() {
+        for (name, value) in list.iter() {
             let key_path = side_path.key(name);
             errors.extend(check_name(name, &key_path));
             huge_pages |= is_huge_page(name);
-            compute |= matches!(name.as_str(), "cpu" | "memory");
+            compute |= matches!(name, "cpu" | "memory");
             let quantity = match check::quantity(value, &key_path) {
                 Ok(quantity) => quantity,
                 Err(error) => {
@@ -134,7 +103,7 @@ fn requirements(
                 errors.push(FieldError::invalid(&key_path, quantity.to_string(), why));
             }
             if side == "requests" {
-                errors.extend(within_limit(resources, name, quantity, path));
+                errors.extend(within_limit(limits, name, quantity, path));
             }
         }
     }
@@ -144,8 +113,13 @@ fn requirements(
     errors
 }
 
-fn within_limit(resources: &Value, name: &str, request: Quantity, path: &FieldPath) -> Option<FieldError> {
-    let Some(limit) = amount(resources, "limits", name) else {
+fn within_limit(
+    limits: ResourceList<'_>,
+    name: &str,
+    request: Quantity,
+    path: &FieldPath,
+) -> Option<FieldError> {
+    let Some(limit) = amount(limits, name) else {
         let why = "Limit must be set for non overcommitable resources";
         return (!allows_overcommit(name)).then(|| FieldError::required(&path.child("limits"), why));
     };
@@ -192,12 +166,12 @@ pub(in super::super) fn quantities(holder: &Value, at: &[&str], path: &FieldPath
     errors
 }
 
-fn claim_names(resources: &Value, known: &BTreeSet<&str>, path: &FieldPath) -> ErrorList {
+fn claim_names(resources: ResourceRequirements<'_>, known: &BTreeSet<&str>, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
     let mut seen: BTreeSet<(&str, &str)> = BTreeSet::new();
-    for (i, claim) in tree::list(resources, &["claims"]).iter().enumerate() {
+    for (i, claim) in resources.claims().iter().enumerate() {
         let path = path.index(i);
-        let (name, request) = (tree::text(claim, &["name"]), tree::text(claim, &["request"]));
+        let (name, request) = (claim.name(), claim.request());
         if name.is_empty() {
             errors.push(FieldError::required(&path, ""));
             continue;
@@ -285,15 +259,11 @@ pub(in super::super) fn container_name(name: &str, path: &FieldPath) -> ErrorLis
 
 fn pod_level_name(name: &str, path: &FieldPath) -> ErrorList {
     let mut errors = resource_name(name, path);
-    if errors.is_empty() && !matches!(name, "cpu" | "memory") && !is_huge_page(name) {
+    if errors.is_empty() && !is_pod_level(name) {
         let supported = ["cpu", "hugepages-", "memory"];
         errors.push(FieldError::not_supported(path, name, &supported));
     }
     errors
-}
-
-fn is_huge_page(name: &str) -> bool {
-    name.starts_with("hugepages-")
 }
 
 fn is_native(name: &str) -> bool {

@@ -1,0 +1,59 @@
+//! Gives the rules of `kuberules` access to the resources of a pod in JSON.
+
+use kuberules::resources::{Amounts, Container, ContainerKind, PodResources, Side};
+use kubeview::core_v1::{Pod, PodSpec, ResourceRequirements};
+use kubeview::{Map, View};
+use quantity::Quantity;
+use serde_json::Value;
+
+/// The resources in a pod's spec.
+pub(crate) struct SpecResources<'a>(pub(crate) PodSpec<'a>);
+
+impl PodResources for SpecResources<'_> {
+    fn containers(&self, side: Side) -> impl Iterator<Item = Container<'_>> {
+        let regular = self
+            .0
+            .containers()
+            .iter()
+            .map(|container| (container, ContainerKind::Regular));
+        let init = self.0.init_containers().iter().map(|container| {
+            let kind = if container.is_sidecar() {
+                ContainerKind::Sidecar
+            } else {
+                ContainerKind::Init
+            };
+            (container, kind)
+        });
+        regular.chain(init).map(move |(container, kind)| Container {
+            name: container.name(),
+            kind,
+            amounts: side_of(container.resources(), side),
+        })
+    }
+
+    fn pod_level(&self, side: Side) -> Amounts {
+        side_of(self.0.resources(), side)
+    }
+
+    fn overhead(&self) -> Amounts {
+        amounts(self.0.overhead())
+    }
+}
+
+fn side_of(resources: ResourceRequirements<'_>, side: Side) -> Amounts {
+    amounts(match side {
+        Side::Requests => resources.requests(),
+        Side::Limits => resources.limits(),
+    })
+}
+
+/// Parses a resource list. Invalid quantities, which validation reports, are skipped.
+pub(crate) fn amounts(list: Map<'_, &Value>) -> Amounts {
+    let parse = |(name, amount): (&str, &Value)| Some((name.to_owned(), Quantity::from_value(amount).ok()?));
+    list.iter().filter_map(parse).collect()
+}
+
+/// Returns the name of the pod's QoS class.
+pub(crate) fn qos_class(pod: &Value) -> &'static str {
+    kuberules::qos::qos_class(&SpecResources(Pod::new(pod).spec())).as_str()
+}
