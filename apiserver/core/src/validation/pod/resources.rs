@@ -11,27 +11,29 @@ use serde_json::Value;
 
 use super::super::check;
 use crate::field_error::{ErrorList, FieldError, FieldPath};
+use crate::names;
 use crate::pod::{SpecResources, amounts};
-use crate::{names, tree};
 
 type ResourceList<'a> = Map<'a, &'a Value>;
 
 /// Validates a container's requests, limits and claims.
-pub(super) fn container(resources: &Value, claims: &BTreeSet<&str>, path: &FieldPath) -> ErrorList {
-    let resources = ResourceRequirements::new(resources);
+pub(super) fn container(
+    resources: ResourceRequirements<'_>,
+    claims: &BTreeSet<&str>,
+    path: &FieldPath,
+) -> ErrorList {
     let mut errors = requirements(resources.requests(), resources.limits(), path, container_name);
     errors.extend(claim_names(resources, claims, &path.child("claims")));
     errors
 }
 
 /// Validates a pod's `overhead`, which upstream treats as limits.
-pub(super) fn overhead(amounts: &Value, path: &FieldPath) -> ErrorList {
-    requirements(Map::read(None), Map::read(Some(amounts)), path, container_name)
+pub(super) fn overhead(amounts: ResourceList<'_>, path: &FieldPath) -> ErrorList {
+    requirements(Map::read(None), amounts, path, container_name)
 }
 
 /// Validates pod-level requests and limits.
-pub(super) fn pod(spec: &Value, path: &FieldPath) -> ErrorList {
-    let spec = PodSpec::new(spec);
+pub(super) fn pod(spec: PodSpec<'_>, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
     let Some(resources) = spec.resources().present() else {
         return errors;
@@ -154,9 +156,9 @@ fn quantity_value(name: &str, quantity: Quantity, path: &FieldPath) -> ErrorList
 }
 
 /// Validates every quantity in a map with [`quantity_value`].
-pub(in super::super) fn quantities(holder: &Value, at: &[&str], path: &FieldPath) -> ErrorList {
+pub(in super::super) fn quantities(list: ResourceList<'_>, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
-    for (name, value) in tree::map(holder, at).into_iter().flatten() {
+    for (name, value) in list.iter() {
         let path = path.key(name);
         match check::quantity(value, &path) {
             Ok(quantity) => errors.extend(quantity_value(name, quantity, &path)),
