@@ -4,10 +4,10 @@
 //! argument; nothing here reads a clock. Columns, their order and priorities follow Kubernetes 1.36,
 //! `pkg/printers/internalversion/printers.go`.
 
-mod access;
 mod admission;
 mod age;
 mod batch;
+mod cell;
 mod cluster;
 mod config;
 mod endpoints;
@@ -21,11 +21,13 @@ mod services;
 mod storage;
 mod workloads;
 
-pub use age::{human_duration, since};
+pub use age::human_duration;
 pub(crate) use render::table_with;
-pub use render::{IncludeObject, TableOptions, list_table, partial_list, partial_object, row, table_of};
+pub use render::{IncludeObject, TableOptions, list_table, partial_list, partial_object};
 
+use cell::{cells, name};
 use jiff::Timestamp;
+use kubeview::{Object, View};
 use serde_json::Value;
 
 /// A table column. Columns with a `priority` above 0 appear only in wide output.
@@ -61,46 +63,34 @@ impl std::fmt::Debug for Printer {
     }
 }
 
-const fn name() -> Column {
-    Column {
-        name: "Name",
-        kind: ColumnKind::Name,
-        priority: 0,
+impl Column {
+    const fn new(name: &'static str, kind: ColumnKind, priority: u8) -> Self {
+        Self { name, kind, priority }
     }
 }
 
-const fn text(name: &'static str) -> Column {
-    Column {
-        name,
-        kind: ColumnKind::Text,
-        priority: 0,
-    }
+const NAME: Column = Column::new("Name", ColumnKind::Name, 0);
+const AGE: Column = column("Age");
+
+const fn column(name: &'static str) -> Column {
+    Column::new(name, ColumnKind::Text, 0)
 }
 
 const fn integer(name: &'static str) -> Column {
-    Column {
-        name,
-        kind: ColumnKind::Integer,
-        priority: 0,
-    }
+    Column::new(name, ColumnKind::Integer, 0)
 }
 
 const fn wide(name: &'static str) -> Column {
-    Column {
-        name,
-        kind: ColumnKind::Text,
-        priority: 1,
-    }
+    Column::new(name, ColumnKind::Text, 1)
 }
-
-const AGE: Column = text("Age");
 
 /// Returns the printer of a built-in resource, or the default one with `Name` and `Created At`.
 pub fn printer_for(group: &str, resource: &str) -> Printer {
     match (group, resource) {
         ("", "pods") => pods::PODS,
         ("", "podtemplates") => pods::POD_TEMPLATES,
-        ("", "replicationcontrollers") | ("apps", "replicasets") => workloads::REPLICA_SETS,
+        ("", "replicationcontrollers") => workloads::REPLICATION_CONTROLLERS,
+        ("apps", "replicasets") => workloads::REPLICA_SETS,
         ("apps", "deployments") => workloads::DEPLOYMENTS,
         ("apps", "statefulsets") => workloads::STATEFUL_SETS,
         ("apps", "daemonsets") => workloads::DAEMON_SETS,
@@ -123,7 +113,7 @@ pub fn printer_for(group: &str, resource: &str) -> Printer {
         ("apiregistration.k8s.io", "apiservices") => cluster::API_SERVICES,
         ("", "configmaps") => config::CONFIG_MAPS,
         ("", "secrets") => config::SECRETS,
-        ("", "serviceaccounts") => config::SERVICE_ACCOUNTS,
+        ("", "serviceaccounts") => NAME_AND_AGE,
         ("", "resourcequotas") => config::RESOURCE_QUOTAS,
         ("", "persistentvolumes") => storage::VOLUMES,
         ("", "persistentvolumeclaims") => storage::CLAIMS,
@@ -133,7 +123,7 @@ pub fn printer_for(group: &str, resource: &str) -> Printer {
         ("storage.k8s.io", "csinodes") => storage::CSI_NODES,
         ("storage.k8s.io", "csistoragecapacities") => storage::CSI_CAPACITIES,
         ("storage.k8s.io", "volumeattributesclasses") => storage::ATTRIBUTES_CLASSES,
-        ("resource.k8s.io", "deviceclasses" | "resourceclaimtemplates") => storage::NAME_AND_AGE,
+        ("resource.k8s.io", "deviceclasses" | "resourceclaimtemplates") => NAME_AND_AGE,
         ("resource.k8s.io", "resourceclaims") => storage::RESOURCE_CLAIMS,
         ("resource.k8s.io", "resourceslices") => storage::RESOURCE_SLICES,
         ("networking.k8s.io", "ingresses") => networking::INGRESSES,
@@ -156,17 +146,15 @@ pub fn printer_for(group: &str, resource: &str) -> Printer {
     }
 }
 
+const NAME_AND_AGE: Printer = Printer {
+    columns: &[NAME, AGE],
+    cells: |object, now| cells![name(object), age::age(object, now)],
+};
+
 const DEFAULT: Printer = Printer {
-    columns: &[
-        name(),
-        Column {
-            name: "Created At",
-            kind: ColumnKind::Date,
-            priority: 0,
-        },
-    ],
+    columns: &[NAME, Column::new("Created At", ColumnKind::Date, 0)],
     cells: |object, _| {
-        let created = access::text(object, "/metadata/creationTimestamp");
-        vec![access::name(object), Value::from(created)]
+        let created = Object::new(object).metadata().creation_timestamp();
+        cells![name(object), created.unwrap_or_default()]
     },
 };

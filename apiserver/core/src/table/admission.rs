@@ -1,62 +1,59 @@
 //! Table printers for webhook configurations and admission policies.
 
-use super::access::{UNSET, name, size, text};
 use super::age::age;
-use super::{AGE, Printer, integer, name as name_column, text as column};
-use serde_json::Value;
+use super::cell::{UNSET, cells, name, namespaced};
+use super::{AGE, NAME, Printer, column, integer};
+use kubeview::View;
+use kubeview::admissionregistration_v1::{
+    MutatingAdmissionPolicy, ParamKind, ValidatingAdmissionPolicy, ValidatingAdmissionPolicyBinding,
+    ValidatingWebhookConfiguration,
+};
 
+/// Prints both mutating and validating configurations.
 pub const WEBHOOKS: Printer = Printer {
-    columns: &[name_column(), integer("Webhooks"), AGE],
-    cells: |object, now| vec![name(object), size(object, "/webhooks").into(), age(object, now)],
+    columns: &[NAME, integer("Webhooks"), AGE],
+    cells: |object, now| {
+        let webhooks = ValidatingWebhookConfiguration::new(object).webhooks();
+        cells![name(object), webhooks.len(), age(object, now)]
+    },
 };
 
 pub const VALIDATING_POLICIES: Printer = Printer {
-    columns: &[name_column(), integer("Validations"), column("ParamKind"), AGE],
+    columns: &[NAME, integer("Validations"), column("ParamKind"), AGE],
     cells: |object, now| {
-        vec![
-            name(object),
-            size(object, "/spec/validations").into(),
-            param_kind(object).into(),
-            age(object, now),
-        ]
+        let spec = ValidatingAdmissionPolicy::new(object).spec();
+        let kind = param_kind(spec.param_kind());
+        cells![name(object), spec.validations().len(), kind, age(object, now)]
     },
 };
 
 pub const MUTATING_POLICIES: Printer = Printer {
-    columns: &[name_column(), integer("Mutations"), column("ParamKind"), AGE],
+    columns: &[NAME, integer("Mutations"), column("ParamKind"), AGE],
     cells: |object, now| {
-        vec![
-            name(object),
-            size(object, "/spec/mutations").into(),
-            param_kind(object).into(),
-            age(object, now),
-        ]
+        let spec = MutatingAdmissionPolicy::new(object).spec();
+        let kind = param_kind(spec.param_kind());
+        cells![name(object), spec.mutations().len(), kind, age(object, now)]
     },
 };
 
+/// Prints the bindings of both mutating and validating policies.
 pub const POLICY_BINDINGS: Printer = Printer {
-    columns: &[name_column(), column("PolicyName"), column("ParamRef"), AGE],
+    columns: &[NAME, column("PolicyName"), column("ParamRef"), AGE],
     cells: |object, now| {
-        let reference = match text(object, "/spec/paramRef/name") {
-            "" if object.pointer("/spec/paramRef/selector").is_some() => "*".to_owned(),
+        let spec = ValidatingAdmissionPolicyBinding::new(object).spec();
+        let reference = spec.param_ref();
+        let parameter = match reference.name() {
+            "" if reference.selector().is_set() => "*".to_owned(),
             "" => UNSET.to_owned(),
-            parameter => match text(object, "/spec/paramRef/namespace") {
-                "" => parameter.to_owned(),
-                namespace => format!("{namespace}/{parameter}"),
-            },
+            name => namespaced(reference.namespace(), name),
         };
-        vec![
-            name(object),
-            text(object, "/spec/policyName").into(),
-            reference.into(),
-            age(object, now),
-        ]
+        cells![name(object), spec.policy_name(), parameter, age(object, now)]
     },
 };
 
-fn param_kind(policy: &Value) -> String {
-    match text(policy, "/spec/paramKind/kind") {
+fn param_kind(parameter: ParamKind<'_>) -> String {
+    match parameter.kind() {
         "" => UNSET.to_owned(),
-        kind => format!("{}/{kind}", text(policy, "/spec/paramKind/apiVersion")),
+        kind => format!("{}/{kind}", parameter.api_version()),
     }
 }

@@ -1,7 +1,8 @@
 //! Formats ages and durations as kubectl does. Follows apimachinery `pkg/util/duration/duration.go`.
 
-use super::access::{UNKNOWN, text};
+use super::cell::UNKNOWN;
 use jiff::Timestamp;
+use kubeview::{Object, View};
 use serde_json::Value;
 
 /// Formats a duration with at most two units, such as `5s`, `3m20s` or `2d3h`. Longer durations are less precise.
@@ -29,17 +30,17 @@ pub fn human_duration(seconds: i64) -> String {
     }
 }
 
-/// The age of the RFC 3339 time at `pointer`; `<unknown>` when it is absent.
-pub fn since(object: &Value, pointer: &str, now: Timestamp) -> String {
-    match text(object, pointer).parse::<Timestamp>() {
-        Ok(then) => human_duration(now.as_second() - then.as_second()),
-        Err(_) => UNKNOWN.to_owned(),
+/// Formats how long ago an RFC 3339 time was, or returns `<unknown>` if it is absent.
+pub fn since(time: Option<&str>, now: Timestamp) -> String {
+    match time.map(str::parse::<Timestamp>) {
+        Some(Ok(then)) => human_duration(now.as_second() - then.as_second()),
+        _ => UNKNOWN.to_owned(),
     }
 }
 
-/// Returns the cell for an object's `Age` column.
-pub fn age(object: &Value, now: Timestamp) -> Value {
-    Value::from(since(object, "/metadata/creationTimestamp", now))
+/// Returns the text of an object's `Age` column.
+pub fn age(object: &Value, now: Timestamp) -> String {
+    since(Object::new(object).metadata().creation_timestamp(), now)
 }
 
 #[cfg(test)]

@@ -1,14 +1,15 @@
 //! Table printers for Jobs and CronJobs.
 
-use super::access::{NONE, condition, containers, flag, label_selector, name, number, size, text};
-use super::age::{age, human_duration, since};
-use super::{AGE, Printer, integer, name as name_column, text as column, wide};
+use super::age::{age, since};
+use super::cell::{NONE, cells, containers, images, label_selector, name, or};
+use super::{AGE, NAME, Printer, column, integer, wide};
 use jiff::Timestamp;
-use serde_json::Value;
+use kubeview::View;
+use kubeview::batch_v1::{CronJob, Job, JobStatus};
 
 pub const JOBS: Printer = Printer {
     columns: &[
-        name_column(),
+        NAME,
         column("Status"),
         column("Completions"),
         column("Duration"),
@@ -18,23 +19,24 @@ pub const JOBS: Printer = Printer {
         wide("Selector"),
     ],
     cells: |object, now| {
-        let (names, images) = containers(object, "/spec/template/spec/containers");
-        vec![
+        let job = Job::new(object);
+        let pod = job.spec().template().spec();
+        cells![
             name(object),
-            status(object).into(),
-            completions(object).into(),
-            duration(object, now).into(),
+            status(job),
+            completions(job),
+            duration(job.status(), now),
             age(object, now),
-            names.into(),
-            images.into(),
-            label_selector(object, "/spec/selector").into(),
+            containers(pod),
+            images(pod),
+            label_selector(job.spec().selector()),
         ]
     },
 };
 
 pub const CRON_JOBS: Printer = Printer {
     columns: &[
-        name_column(),
+        NAME,
         column("Schedule"),
         column("Timezone"),
         column("Suspend"),
@@ -46,66 +48,58 @@ pub const CRON_JOBS: Printer = Printer {
         wide("Selector"),
     ],
     cells: |object, now| {
-        let (names, images) = containers(object, "/spec/jobTemplate/spec/template/spec/containers");
-        let last = match text(object, "/status/lastScheduleTime") {
-            "" => NONE.to_owned(),
-            _ => since(object, "/status/lastScheduleTime", now),
+        let (spec, status) = (CronJob::new(object).spec(), CronJob::new(object).status());
+        let job = spec.job_template().spec();
+        let last = match status.last_schedule_time() {
+            None => NONE.to_owned(),
+            time => since(time, now),
         };
-        let zone = super::access::text_or(object, "/spec/timeZone", NONE);
-        vec![
+        cells![
             name(object),
-            text(object, "/spec/schedule").into(),
-            zone.into(),
-            if flag(object, "/spec/suspend") {
+            spec.schedule(),
+            or(spec.time_zone(), NONE),
+            if spec.suspend() == Some(true) {
                 "True"
             } else {
                 "False"
-            }
-            .into(),
-            size(object, "/status/active").into(),
-            last.into(),
+            },
+            status.active().len(),
+            last,
             age(object, now),
-            names.into(),
-            images.into(),
-            label_selector(object, "/spec/jobTemplate/spec/selector").into(),
+            containers(job.template().spec()),
+            images(job.template().spec()),
+            label_selector(job.selector()),
         ]
     },
 };
 
-fn status(job: &Value) -> &'static str {
-    let holds = |kind| condition(job, kind) == Some("True");
-    if holds("Complete") {
-        "Complete"
-    } else if holds("Failed") {
-        "Failed"
-    } else if job.pointer("/metadata/deletionTimestamp").is_some() {
-        "Terminating"
-    } else if holds("Suspended") {
-        "Suspended"
-    } else if holds("FailureTarget") {
-        "FailureTarget"
-    } else if holds("SuccessCriteriaMet") {
-        "SuccessCriteriaMet"
-    } else {
-        "Running"
+fn status(job: Job<'_>) -> &'static str {
+    let holds = |kind: &&str| {
+        let found = job.status().conditions().iter().find(|c| c.type_() == *kind);
+        found.is_some_and(|c| c.status() == "True")
+    };
+    let finished = ["Complete", "Failed"].into_iter().find(holds);
+    finished
+        .or(job.metadata().deletion_timestamp().map(|_| "Terminating"))
+        .or(["Suspended", "FailureTarget", "SuccessCriteriaMet"]
+            .into_iter()
+            .find(holds))
+        .unwrap_or("Running")
+}
+
+fn completions(job: Job<'_>) -> String {
+    let done = job.status().succeeded();
+    match (job.spec().completions(), job.spec().parallelism()) {
+        (Some(completions), _) => format!("{done}/{completions}"),
+        (None, Some(parallelism @ 2..)) => format!("{done}/1 of {parallelism}"),
+        _ => format!("{done}/1"),
     }
 }
 
-fn completions(job: &Value) -> String {
-    let done = number(job, "/status/succeeded");
-    match job.pointer("/spec/completions").and_then(Value::as_i64) {
-        Some(wanted) => format!("{done}/{wanted}"),
-        None => match number(job, "/spec/parallelism") {
-            parallelism if parallelism > 1 => format!("{done}/1 of {parallelism}"),
-            _ => format!("{done}/1"),
-        },
-    }
-}
-
-fn duration(job: &Value, now: Timestamp) -> String {
-    let time = |pointer| text(job, pointer).parse::<Timestamp>().ok();
-    match (time("/status/startTime"), time("/status/completionTime")) {
-        (None, _) => String::new(),
-        (Some(start), end) => human_duration(end.unwrap_or(now).as_second() - start.as_second()),
+fn duration(status: JobStatus<'_>, now: Timestamp) -> String {
+    let end = status.completion_time().and_then(|time| time.parse().ok());
+    match status.start_time() {
+        None => String::new(),
+        start => since(start, end.unwrap_or(now)),
     }
 }

@@ -1,19 +1,23 @@
 //! Table printers for Namespaces, Events, Leases, CSRs and other cluster-level kinds.
 
-use super::access::{NONE, UNKNOWN, flag, list, name, number, plain, text, text_or};
 use super::age::{age, human_duration, since};
-use super::{AGE, Printer, integer, name as name_column, text as column, wide};
+use super::cell::{NONE, cells, name, or};
+use super::{AGE, NAME, Printer, column, integer, wide};
 use jiff::Timestamp;
+use kubeview::apiregistration_v1::APIService;
+use kubeview::certificates_v1::{CertificateSigningRequest, CertificateSigningRequestStatus};
+use kubeview::coordination_v1::Lease;
+use kubeview::core_v1::{ComponentStatus, Event, Namespace};
+use kubeview::node_v1::RuntimeClass;
+use kubeview::scheduling_v1::PriorityClass;
+use kubeview::{View, events_v1};
 use serde_json::Value;
 
 pub const NAMESPACES: Printer = Printer {
-    columns: &[name_column(), column("Status"), AGE],
+    columns: &[NAME, column("Status"), AGE],
     cells: |object, now| {
-        vec![
-            name(object),
-            text(object, "/status/phase").into(),
-            age(object, now),
-        ]
+        let phase = Namespace::new(object).status().phase();
+        cells![name(object), phase, age(object, now)]
     },
 };
 
@@ -34,69 +38,61 @@ pub const EVENTS: Printer = Printer {
 };
 
 pub const COMPONENT_STATUSES: Printer = Printer {
-    columns: &[
-        name_column(),
-        column("Status"),
-        column("Message"),
-        column("Error"),
-    ],
+    columns: &[NAME, column("Status"), column("Message"), column("Error")],
     cells: |object, _| {
-        let healthy = list(object, "/conditions")
-            .iter()
-            .find(|c| text(c, "/type") == "Healthy");
-        let of = |field: &str| healthy.map_or("", |c| text(c, field)).to_owned();
-        let status = match of("/status").as_str() {
+        let mut conditions = ComponentStatus::new(object).conditions().iter();
+        let healthy = conditions.find(|c| c.type_() == "Healthy").unwrap_or_default();
+        let status = match healthy.status() {
             "True" => "Healthy",
             "False" => "Unhealthy",
             _ => "Unknown",
         };
-        vec![
-            name(object),
-            status.into(),
-            of("/message").into(),
-            of("/error").into(),
-        ]
+        cells![name(object), status, healthy.message(), healthy.error()]
     },
 };
 
 pub const LEASES: Printer = Printer {
-    columns: &[name_column(), column("Holder"), AGE],
+    columns: &[NAME, column("Holder"), AGE],
     cells: |object, now| {
-        vec![
-            name(object),
-            text(object, "/spec/holderIdentity").into(),
-            age(object, now),
-        ]
+        let holder = Lease::new(object).spec().holder_identity();
+        cells![name(object), or(holder, ""), age(object, now)]
     },
 };
 
 pub const RUNTIME_CLASSES: Printer = Printer {
-    columns: &[name_column(), column("Handler"), AGE],
-    cells: |object, now| vec![name(object), text(object, "/handler").into(), age(object, now)],
+    columns: &[NAME, column("Handler"), AGE],
+    cells: |object, now| {
+        cells![
+            name(object),
+            RuntimeClass::new(object).handler(),
+            age(object, now)
+        ]
+    },
 };
 
 pub const PRIORITY_CLASSES: Printer = Printer {
     columns: &[
-        name_column(),
+        NAME,
         integer("Value"),
         column("Global-Default"),
         AGE,
         column("PreemptionPolicy"),
     ],
     cells: |object, now| {
-        vec![
+        let class = PriorityClass::new(object);
+        cells![
             name(object),
-            number(object, "/value").into(),
-            flag(object, "/globalDefault").to_string().into(),
+            class.value(),
+            class.global_default().to_string(),
             age(object, now),
-            text(object, "/preemptionPolicy").into(),
+            or(class.preemption_policy(), ""),
         ]
     },
 };
 
 pub const SIGNING_REQUESTS: Printer = Printer {
     columns: &[
-        name_column(),
+        NAME,
         AGE,
         column("SignerName"),
         column("Requestor"),
@@ -104,123 +100,81 @@ pub const SIGNING_REQUESTS: Printer = Printer {
         column("Condition"),
     ],
     cells: |object, now| {
-        let requested = object.pointer("/spec/expirationSeconds").and_then(Value::as_i64);
-        vec![
+        let request = CertificateSigningRequest::new(object);
+        let seconds = request.spec().expiration_seconds();
+        cells![
             name(object),
             age(object, now),
-            text_or(object, "/spec/signerName", NONE).into(),
-            text(object, "/spec/username").into(),
-            requested.map_or_else(|| NONE.to_owned(), human_duration).into(),
-            signing_condition(object).into(),
+            or(request.spec().signer_name(), NONE),
+            request.spec().username(),
+            seconds.map_or_else(|| NONE.to_owned(), human_duration),
+            signing_condition(request.status()),
         ]
     },
 };
 
 pub const API_SERVICES: Printer = Printer {
-    columns: &[name_column(), column("Service"), column("Available"), AGE],
+    columns: &[NAME, column("Service"), column("Available"), AGE],
     cells: |object, now| {
-        let service = match object.pointer("/spec/service") {
-            Some(Value::Object(_)) => {
-                format!(
-                    "{}/{}",
-                    text(object, "/spec/service/namespace"),
-                    text(object, "/spec/service/name")
-                )
-            }
-            _ => "Local".to_owned(),
+        let api = APIService::new(object);
+        let service = match api.spec().service().present() {
+            Some(service) => format!("{}/{}", service.namespace(), service.name()),
+            None => "Local".to_owned(),
         };
-        let condition = list(object, "/status/conditions")
+        let available = match api
+            .status()
+            .conditions()
             .iter()
-            .find(|c| text(c, "/type") == "Available");
-        let available = match condition {
+            .find(|c| c.type_() == "Available")
+        {
             None => "Unknown".to_owned(),
-            Some(c) if text(c, "/status") == "True" => "True".to_owned(),
-            Some(c) => format!("{} ({})", text(c, "/status"), text(c, "/reason")),
+            Some(c) if c.status() == "True" => "True".to_owned(),
+            Some(c) => format!("{} ({})", c.status(), c.reason()),
         };
-        vec![name(object), service.into(), available.into(), age(object, now)]
+        cells![name(object), service, available, age(object, now)]
     },
 };
 
-fn event(event: &Value, now: Timestamp) -> Vec<Value> {
-    // Events of `events.k8s.io` use other names for the same fields, so try both.
-    let about = |field: &str| {
-        let core = text(event, &format!("/involvedObject/{field}"));
-        if core.is_empty() {
-            text(event, &format!("/regarding/{field}"))
-        } else {
-            core
-        }
-    };
-    let first = [
-        "/firstTimestamp",
-        "/deprecatedFirstTimestamp",
-        "/eventTime",
-        "/metadata/creationTimestamp",
-    ];
-    let last = [
-        "/series/lastObservedTime",
-        "/lastTimestamp",
-        "/deprecatedLastTimestamp",
-    ];
-    let first_seen = first
-        .iter()
-        .find(|p| !text(event, p).is_empty())
-        .map(|p| since(event, p, now));
-    let first_seen = first_seen.unwrap_or_else(|| UNKNOWN.to_owned());
-    let last_seen = last
-        .iter()
-        .find(|p| !text(event, p).is_empty())
-        .map(|p| since(event, p, now));
-    let last_seen = last_seen.unwrap_or_else(|| first_seen.clone());
-    let count = ["/series/count", "/count", "/deprecatedCount"]
-        .iter()
-        .map(|p| number(event, p))
-        .find(|n| *n > 0)
-        .unwrap_or(1);
-    let component = text_or(event, "/source/component", text(event, "/reportingComponent"));
-    let component = if component.is_empty() {
-        text(event, "/reportingController")
-    } else {
-        component
-    };
-    let source = match text_or(event, "/source/host", text(event, "/reportingInstance")) {
+fn event(object: &Value, now: Timestamp) -> Vec<Value> {
+    // Events of `events.k8s.io` use other names for some fields, so try both.
+    let (event, renamed) = (Event::new(object), events_v1::Event::new(object));
+    let subject = event.involved_object().present().unwrap_or(renamed.regarding());
+    let first = event.first_timestamp().or(renamed.deprecated_first_timestamp());
+    let first = first
+        .or(event.event_time())
+        .or(event.metadata().creation_timestamp());
+    let last = event.last_timestamp().or(renamed.deprecated_last_timestamp());
+    let last = event.series().last_observed_time().or(last).or(first);
+    let counts = [event.series().count(), event.count(), renamed.deprecated_count()];
+    let count = counts.into_iter().find(|count| *count > 0).unwrap_or(1);
+    let reporter = or(event.reporting_component(), renamed.reporting_controller());
+    let component = or(event.source().component(), reporter);
+    let source = match or(event.source().host(), event.reporting_instance()) {
         "" => component.to_owned(),
         host => format!("{component}, {host}"),
     };
-    let message = text_or(event, "/message", text(event, "/note")).trim().to_owned();
-    vec![
-        last_seen.into(),
-        text(event, "/type").into(),
-        text(event, "/reason").into(),
-        format!("{}/{}", about("kind").to_lowercase(), about("name")).into(),
-        about("fieldPath").into(),
-        source.into(),
-        message.into(),
-        first_seen.into(),
-        count.to_string().into(),
-        name(event),
+    cells![
+        since(last, now),
+        event.type_(),
+        event.reason(),
+        format!("{}/{}", subject.kind().to_lowercase(), subject.name()),
+        subject.field_path(),
+        source,
+        or(event.message(), renamed.note()).trim(),
+        since(first, now),
+        count.to_string(),
+        name(object),
     ]
 }
 
-fn signing_condition(request: &Value) -> String {
-    let conditions = list(request, "/status/conditions");
-    let holds = |kind: &str| conditions.iter().any(|c| text(c, "/type") == kind);
-    let mut parts = Vec::new();
-    if holds("Denied") {
-        parts.push("Denied");
-    } else if holds("Approved") {
-        parts.push("Approved");
+fn signing_condition(status: CertificateSigningRequestStatus<'_>) -> String {
+    let has = |kind: &&str| status.conditions().iter().any(|c| c.type_() == *kind);
+    let decision = ["Denied", "Approved"].into_iter().find(has).unwrap_or("Pending");
+    let failed = if has(&"Failed") { ",Failed" } else { "" };
+    let issued = if status.certificate().is_empty() {
+        ""
     } else {
-        parts.push("Pending");
-    }
-    if holds("Failed") {
-        parts.push("Failed");
-    }
-    if request
-        .pointer("/status/certificate")
-        .is_some_and(|c| !plain(c).is_empty())
-    {
-        parts.push("Issued");
-    }
-    parts.join(",")
+        ",Issued"
+    };
+    format!("{decision}{failed}{issued}")
 }

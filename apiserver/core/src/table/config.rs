@@ -1,62 +1,47 @@
-//! Table printers for ConfigMaps, Secrets, ServiceAccounts and ResourceQuotas.
+//! Table printers for ConfigMaps, Secrets and ResourceQuotas.
 
-use super::access::{entries, name, plain, size, text};
 use super::age::age;
-use super::{AGE, Printer, integer, name as name_column, text as column};
-use serde_json::Value;
+use super::cell::{cells, name, scalar};
+use super::{AGE, NAME, Printer, column, integer};
+use kubeview::View;
+use kubeview::core_v1::{ConfigMap, ResourceQuota, Secret};
 
 pub const CONFIG_MAPS: Printer = Printer {
-    columns: &[name_column(), integer("Data"), AGE],
+    columns: &[NAME, integer("Data"), AGE],
     cells: |object, now| {
-        vec![
-            name(object),
-            (size(object, "/data") + size(object, "/binaryData")).into(),
-            age(object, now),
-        ]
+        let map = ConfigMap::new(object);
+        let keys = map.data().len() + map.binary_data().len();
+        cells![name(object), keys, age(object, now)]
     },
 };
 
 pub const SECRETS: Printer = Printer {
-    columns: &[name_column(), column("Type"), integer("Data"), AGE],
+    columns: &[NAME, column("Type"), integer("Data"), AGE],
     cells: |object, now| {
-        vec![
+        let secret = Secret::new(object);
+        cells![
             name(object),
-            text(object, "/type").into(),
-            size(object, "/data").into(),
-            age(object, now),
+            secret.type_(),
+            secret.data().len(),
+            age(object, now)
         ]
     },
-};
-
-pub const SERVICE_ACCOUNTS: Printer = Printer {
-    columns: &[name_column(), AGE],
-    cells: |object, now| vec![name(object), age(object, now)],
 };
 
 pub const RESOURCE_QUOTAS: Printer = Printer {
-    columns: &[name_column(), column("Request"), column("Limit"), AGE],
+    columns: &[NAME, column("Request"), column("Limit"), AGE],
     cells: |object, now| {
-        let (limits, requests): (Vec<_>, Vec<_>) = entries(object, "/status/hard")
-            .into_iter()
-            .partition(|(resource, _)| resource.starts_with("limits"));
-        vec![
+        let status = ResourceQuota::new(object).status();
+        let usage = status.hard().iter().map(|(resource, hard)| {
+            let used = scalar(status.used().get(resource), "0");
+            format!("{resource}: {used}/{}", scalar(Some(hard), ""))
+        });
+        let (limits, requests): (Vec<_>, Vec<_>) = usage.partition(|text| text.starts_with("limits"));
+        cells![
             name(object),
-            used(object, &requests).into(),
-            used(object, &limits).into(),
-            age(object, now),
+            requests.join(", "),
+            limits.join(", "),
+            age(object, now)
         ]
     },
 };
-
-fn used(quota: &Value, hard: &[(&str, &Value)]) -> String {
-    let used = quota.pointer("/status/used");
-    hard.iter()
-        .map(|(resource, limit)| {
-            let used = used
-                .and_then(|u| u.get(*resource))
-                .map_or_else(|| "0".to_owned(), plain);
-            format!("{resource}: {used}/{}", plain(limit))
-        })
-        .collect::<Vec<_>>()
-        .join(", ")
-}

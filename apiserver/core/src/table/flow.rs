@@ -1,13 +1,17 @@
 //! Table printers for FlowSchemas and PriorityLevelConfigurations.
 
-use super::access::{NONE, list, name, number, plain, text};
 use super::age::age;
-use super::{AGE, Printer, integer, name as name_column, text as column};
-use serde_json::Value;
+use super::cell::{NONE, cells, name, or, scalar};
+use super::{AGE, NAME, Printer, column, integer};
+use kubeview::View;
+use kubeview::flowcontrol_v1::{
+    FlowSchema, LimitedPriorityLevelConfiguration as Limited, PriorityLevelConfiguration,
+    QueuingConfiguration,
+};
 
 pub const SCHEMAS: Printer = Printer {
     columns: &[
-        name_column(),
+        NAME,
         column("PriorityLevel"),
         integer("MatchingPrecedence"),
         column("DistinguisherMethod"),
@@ -15,23 +19,22 @@ pub const SCHEMAS: Printer = Printer {
         column("MissingPL"),
     ],
     cells: |object, now| {
-        let missing = list(object, "/status/conditions")
-            .iter()
-            .find(|c| text(c, "/type") == "Dangling");
-        vec![
+        let (spec, status) = (FlowSchema::new(object).spec(), FlowSchema::new(object).status());
+        let dangling = status.conditions().iter().find(|c| c.type_() == "Dangling");
+        cells![
             name(object),
-            text(object, "/spec/priorityLevelConfiguration/name").into(),
-            number(object, "/spec/matchingPrecedence").into(),
-            super::access::text_or(object, "/spec/distinguisherMethod/type", NONE).into(),
+            spec.priority_level_configuration().name(),
+            spec.matching_precedence(),
+            or(spec.distinguisher_method().type_(), NONE),
             age(object, now),
-            missing.map_or("?", |c| text(c, "/status")).into(),
+            dangling.map_or("?", |c| c.status()),
         ]
     },
 };
 
 pub const LEVELS: Printer = Printer {
     columns: &[
-        name_column(),
+        NAME,
         column("Type"),
         column("NominalConcurrencyShares"),
         column("Queues"),
@@ -40,19 +43,15 @@ pub const LEVELS: Printer = Printer {
         AGE,
     ],
     cells: |object, now| {
-        let of = |pointer: &str| -> Value {
-            object
-                .pointer(pointer)
-                .map_or_else(|| NONE.to_owned(), plain)
-                .into()
-        };
-        vec![
+        let spec = PriorityLevelConfiguration::new(object).spec();
+        let queuing = spec.limited().limit_response().queuing();
+        cells![
             name(object),
-            text(object, "/spec/type").into(),
-            of("/spec/limited/nominalConcurrencyShares"),
-            of("/spec/limited/limitResponse/queuing/queues"),
-            of("/spec/limited/limitResponse/queuing/handSize"),
-            of("/spec/limited/limitResponse/queuing/queueLengthLimit"),
+            spec.type_(),
+            scalar(spec.limited().get(Limited::NOMINAL_CONCURRENCY_SHARES), NONE),
+            scalar(queuing.get(QueuingConfiguration::QUEUES), NONE),
+            scalar(queuing.get(QueuingConfiguration::HAND_SIZE), NONE),
+            scalar(queuing.get(QueuingConfiguration::QUEUE_LENGTH_LIMIT), NONE),
             age(object, now),
         ]
     },

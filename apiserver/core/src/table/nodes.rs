@@ -1,16 +1,18 @@
 //! The table printer for Nodes.
 
-use super::access::{NONE, UNKNOWN, condition, entries, flag, list, name, text, text_or};
 use super::age::age;
-use super::{AGE, Printer, name as name_column, text as column, wide};
-use serde_json::Value;
+use super::cell::{NONE, UNKNOWN, cells, joined, name, or};
+use super::{AGE, NAME, Printer, column, wide};
+use kubeview::View;
+use kubeview::core_v1::Node;
+use std::collections::BTreeSet;
 
 const ROLE_PREFIX: &str = "node-role.kubernetes.io/";
 const ROLE_LABEL: &str = "kubernetes.io/role";
 
 pub const NODES: Printer = Printer {
     columns: &[
-        name_column(),
+        NAME,
         column("Status"),
         column("Roles"),
         AGE,
@@ -22,55 +24,46 @@ pub const NODES: Printer = Printer {
         wide("Container-Runtime"),
     ],
     cells: |object, now| {
-        let info =
-            |field: &str| -> Value { text_or(object, &format!("/status/nodeInfo/{field}"), UNKNOWN).into() };
-        vec![
+        let node = Node::new(object);
+        let info = node.status().node_info();
+        cells![
             name(object),
-            status(object).into(),
-            roles(object).into(),
+            status(node),
+            roles(node),
             age(object, now),
-            text(object, "/status/nodeInfo/kubeletVersion").into(),
-            address(object, "InternalIP").into(),
-            address(object, "ExternalIP").into(),
-            info("osImage"),
-            info("kernelVersion"),
-            info("containerRuntimeVersion"),
+            info.kubelet_version(),
+            address(node, "InternalIP"),
+            address(node, "ExternalIP"),
+            or(info.os_image(), UNKNOWN),
+            or(info.kernel_version(), UNKNOWN),
+            or(info.container_runtime_version(), UNKNOWN),
         ]
     },
 };
 
-fn status(node: &Value) -> String {
-    let ready = match condition(node, "Ready") {
-        Some("True") => "Ready",
+fn status(node: Node<'_>) -> String {
+    let ready = match node.status().conditions().iter().find(|c| c.type_() == "Ready") {
+        Some(ready) if ready.status() == "True" => "Ready",
         Some(_) => "NotReady",
         None => "Unknown",
     };
-    let suffix = if flag(node, "/spec/unschedulable") {
-        ",SchedulingDisabled"
+    if node.spec().unschedulable() {
+        format!("{ready},SchedulingDisabled")
     } else {
-        ""
-    };
-    format!("{ready}{suffix}")
+        ready.to_owned()
+    }
 }
 
-fn roles(node: &Value) -> String {
-    let mut roles: Vec<&str> = entries(node, "/metadata/labels")
-        .into_iter()
-        .filter_map(|(key, value)| match key.strip_prefix(ROLE_PREFIX) {
-            Some("") => None,
-            Some(role) => Some(role),
-            None if key == ROLE_LABEL => value.as_str().filter(|r| !r.is_empty()),
-            None => None,
-        })
-        .collect();
-    roles.sort_unstable();
-    roles.dedup();
-    super::access::joined(roles)
+fn roles(node: Node<'_>) -> String {
+    let labels = node.metadata().labels();
+    let roles = labels.keys().filter_map(|key| key.strip_prefix(ROLE_PREFIX));
+    let roles = roles
+        .chain(labels.get(ROLE_LABEL))
+        .filter(|role| !role.is_empty());
+    joined(BTreeSet::from_iter(roles), NONE)
 }
 
-fn address<'a>(node: &'a Value, kind: &str) -> &'a str {
-    list(node, "/status/addresses")
-        .iter()
-        .find(|a| text(a, "/type") == kind)
-        .map_or(NONE, |a| text(a, "/address"))
+fn address<'a>(node: Node<'a>, kind: &str) -> &'a str {
+    let found = node.status().addresses().iter().find(|a| a.type_() == kind);
+    found.map_or(NONE, |a| a.address())
 }

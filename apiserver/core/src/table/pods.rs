@@ -1,14 +1,16 @@
 //! Table printers for Pods and PodTemplates. Follows `printPod` of Kubernetes 1.36.
 
-use super::access::{NONE, condition, containers, flag, labels, list, name, number, text, text_or};
 use super::age::{age, human_duration};
-use super::{AGE, Printer, name as name_column, text as column, wide};
+use super::cell::{NONE, cells, containers, images, labels, name, or};
+use super::{AGE, NAME, Printer, column, wide};
 use jiff::Timestamp;
+use kubeview::View;
+use kubeview::core_v1::{ContainerStateTerminated, ContainerStatus, Pod, PodTemplate};
 use serde_json::Value;
 
 pub const PODS: Printer = Printer {
     columns: &[
-        name_column(),
+        NAME,
         column("Ready"),
         column("Status"),
         column("Restarts"),
@@ -22,45 +24,34 @@ pub const PODS: Printer = Printer {
 };
 
 pub const POD_TEMPLATES: Printer = Printer {
-    columns: &[
-        name_column(),
-        column("Containers"),
-        column("Images"),
-        column("Pod Labels"),
-    ],
+    columns: &[NAME, column("Containers"), column("Images"), column("Pod Labels")],
     cells: |object, _| {
-        let (names, images) = containers(object, "/template/spec/containers");
-        vec![
-            name(object),
-            names.into(),
-            images.into(),
-            labels(object, "/template/metadata/labels").into(),
-        ]
+        let template = PodTemplate::new(object).template();
+        let (spec, labels) = (template.spec(), labels(template.metadata().labels()));
+        cells![name(object), containers(spec), images(spec), labels]
     },
 };
 
-fn pod(pod: &Value, now: Timestamp) -> Vec<Value> {
+fn pod(object: &Value, now: Timestamp) -> Vec<Value> {
+    let pod = Pod::new(object);
     let summary = summarize(pod);
     let restarts = match summary.last_restart {
         Some(at) if summary.restarts > 0 => {
-            format!(
-                "{} ({} ago)",
-                summary.restarts,
-                human_duration(now.as_second() - at.as_second())
-            )
+            let ago = human_duration(now.as_second() - at.as_second());
+            format!("{} ({ago} ago)", summary.restarts)
         }
         _ => summary.restarts.to_string(),
     };
-    vec![
-        name(pod),
-        format!("{}/{}", summary.ready, summary.total).into(),
-        summary.reason.into(),
-        restarts.into(),
-        age(pod, now),
-        text_or(pod, "/status/podIP", NONE).into(),
-        text_or(pod, "/spec/nodeName", NONE).into(),
-        text_or(pod, "/status/nominatedNodeName", NONE).into(),
-        readiness_gates(pod).into(),
+    cells![
+        name(object),
+        format!("{}/{}", summary.ready, summary.total),
+        summary.reason,
+        restarts,
+        age(object, now),
+        or(pod.status().pod_ip(), NONE),
+        or(pod.spec().node_name(), NONE),
+        or(pod.status().nominated_node_name(), NONE),
+        readiness_gates(pod),
     ]
 }
 
@@ -73,44 +64,36 @@ struct Summary {
 }
 
 impl Summary {
-    fn count_restarts(&mut self, status: &Value) {
-        self.restarts += number(status, "/restartCount");
-        let at = text(status, "/lastState/terminated/finishedAt")
-            .parse::<Timestamp>()
-            .ok();
-        self.last_restart = self.last_restart.max(at);
+    fn count_restarts(&mut self, status: ContainerStatus<'_>) {
+        self.restarts += status.restart_count();
+        let finished = status.last_state().terminated().finished_at();
+        self.last_restart = self.last_restart.max(finished.and_then(|at| at.parse().ok()));
     }
 }
 
-fn summarize(pod: &Value) -> Summary {
-    let init = list(pod, "/spec/initContainers");
-    let sidecars: Vec<&str> = init
-        .iter()
-        .filter(|c| text(c, "/restartPolicy") == "Always")
-        .map(|c| text(c, "/name"))
-        .collect();
+fn summarize(pod: Pod<'_>) -> Summary {
+    let status = pod.status();
+    let sidecars = pod.spec().init_containers().iter().filter(|c| c.is_sidecar());
+    let sidecars: Vec<&str> = sidecars.map(|c| c.name()).collect();
     let mut summary = Summary {
         ready: 0,
-        total: list(pod, "/spec/containers").len() + sidecars.len(),
-        reason: text_or(pod, "/status/reason", text(pod, "/status/phase")).to_owned(),
+        total: pod.spec().containers().len() + sidecars.len(),
+        reason: or(status.reason(), status.phase()).to_owned(),
         restarts: 0,
         last_restart: None,
     };
-    let gated = list(pod, "/status/conditions")
-        .iter()
-        .any(|c| text(c, "/type") == "PodScheduled" && text(c, "/reason") == "SchedulingGated");
-    if gated {
+    let mut conditions = status.conditions().iter();
+    if conditions.any(|c| c.type_() == "PodScheduled" && c.reason() == "SchedulingGated") {
         summary.reason = "SchedulingGated".to_owned();
     }
-    let initializing = initialization(pod, init.len(), &sidecars, &mut summary);
-    if !initializing || condition(pod, "Initialized") == Some("True") {
+    let initializing = initialization(pod, &sidecars, &mut summary);
+    if !initializing || holds(pod, "Initialized") {
         running(pod, &sidecars, &mut summary);
     }
-    let phase = text(pod, "/status/phase");
-    if pod.pointer("/metadata/deletionTimestamp").is_some() {
-        if text(pod, "/status/reason") == "NodeLost" {
+    if pod.metadata().deletion_timestamp().is_some() {
+        if status.reason() == "NodeLost" {
             summary.reason = "Unknown".to_owned();
-        } else if phase != "Succeeded" && phase != "Failed" {
+        } else if !matches!(status.phase(), "Succeeded" | "Failed") {
             summary.reason = "Terminating".to_owned();
         }
     }
@@ -118,74 +101,79 @@ fn summarize(pod: &Value) -> Summary {
 }
 
 /// Adds the init containers' statuses to `summary`. Returns true if the pod is still initializing.
-fn initialization(pod: &Value, total: usize, sidecars: &[&str], summary: &mut Summary) -> bool {
-    for (index, status) in list(pod, "/status/initContainerStatuses").iter().enumerate() {
+fn initialization(pod: Pod<'_>, sidecars: &[&str], summary: &mut Summary) -> bool {
+    for (index, status) in pod.status().init_container_statuses().iter().enumerate() {
         summary.count_restarts(status);
-        let sidecar = sidecars.contains(&text(status, "/name"));
-        let terminated = status.pointer("/state/terminated");
-        if terminated.is_some_and(|t| number(t, "/exitCode") == 0) {
+        let terminated = status.state().terminated().present();
+        if terminated.is_some_and(|state| state.exit_code() == 0) {
             continue;
         }
-        if sidecar && flag(status, "/started") {
-            summary.ready += usize::from(flag(status, "/ready"));
+        if sidecars.contains(&status.name()) && status.started() == Some(true) {
+            summary.ready += usize::from(status.ready());
             continue;
         }
-        let waiting = text(status, "/state/waiting/reason");
-        summary.reason = match terminated {
-            Some(terminated) => format!("Init:{}", ended(terminated)),
-            None if !waiting.is_empty() && waiting != "PodInitializing" => format!("Init:{waiting}"),
-            None => format!("Init:{index}/{total}"),
+        summary.reason = match (terminated, status.state().waiting().reason()) {
+            (Some(terminated), _) => format!("Init:{}", ended(terminated)),
+            (None, "" | "PodInitializing") => format!("Init:{index}/{}", pod.spec().init_containers().len()),
+            (None, waiting) => format!("Init:{waiting}"),
         };
         return true;
     }
     false
 }
 
-fn running(pod: &Value, sidecars: &[&str], summary: &mut Summary) {
+fn running(pod: Pod<'_>, sidecars: &[&str], summary: &mut Summary) {
     summary.restarts = 0;
-    for status in list(pod, "/status/initContainerStatuses") {
-        if sidecars.contains(&text(status, "/name")) {
+    for status in pod.status().init_container_statuses() {
+        if sidecars.contains(&status.name()) {
             summary.count_restarts(status);
         }
     }
     let mut any_running = false;
-    for status in list(pod, "/status/containerStatuses").iter().rev() {
+    for status in pod.status().container_statuses().iter().rev() {
         summary.count_restarts(status);
-        let waiting = text(status, "/state/waiting/reason");
-        if !waiting.is_empty() {
-            summary.reason = waiting.to_owned();
-        } else if let Some(terminated) = status.pointer("/state/terminated") {
-            summary.reason = ended(terminated);
-        } else if flag(status, "/ready") && status.pointer("/state/running").is_some() {
+        let state = status.state();
+        if !state.waiting().reason().is_empty() {
+            summary.reason = state.waiting().reason().to_owned();
+        } else if state.terminated().is_set() {
+            summary.reason = ended(state.terminated());
+        } else if status.ready() && state.running().is_set() {
             any_running = true;
             summary.ready += 1;
         }
     }
     // One container has completed and another still runs: the pod itself isn't completed.
     if summary.reason == "Completed" && any_running {
-        let ready = condition(pod, "Ready") == Some("True");
-        summary.reason = if ready { "Running" } else { "NotReady" }.to_owned();
+        summary.reason = if holds(pod, "Ready") {
+            "Running"
+        } else {
+            "NotReady"
+        }
+        .to_owned();
     }
 }
 
-fn ended(terminated: &Value) -> String {
-    match (text(terminated, "/reason"), number(terminated, "/signal")) {
-        ("", 0) => format!("ExitCode:{}", number(terminated, "/exitCode")),
+fn ended(terminated: ContainerStateTerminated<'_>) -> String {
+    match (terminated.reason(), terminated.signal()) {
+        ("", 0) => format!("ExitCode:{}", terminated.exit_code()),
         ("", signal) => format!("Signal:{signal}"),
         (reason, _) => reason.to_owned(),
     }
 }
 
-fn readiness_gates(pod: &Value) -> String {
-    let gates = list(pod, "/spec/readinessGates");
+fn readiness_gates(pod: Pod<'_>) -> String {
+    let gates = pod.spec().readiness_gates();
     if gates.is_empty() {
         return NONE.to_owned();
     }
-    let met = gates
-        .iter()
-        .filter(|g| condition(pod, text(g, "/conditionType")) == Some("True"))
-        .count();
-    format!("{met}/{}", gates.len())
+    let met = gates.iter().filter(|gate| holds(pod, gate.condition_type()));
+    format!("{}/{}", met.count(), gates.len())
+}
+
+/// Whether the pod's condition of type `kind` is true.
+fn holds(pod: Pod<'_>, kind: &str) -> bool {
+    let found = pod.status().conditions().iter().find(|c| c.type_() == kind);
+    found.is_some_and(|c| c.status() == "True")
 }
 
 #[cfg(test)]

@@ -1,13 +1,14 @@
-//! The table printer for role bindings. Roles use the default printer.
+//! The table printer for RoleBindings and ClusterRoleBindings. Roles use the default printer.
 
-use super::access::{list, name, text};
 use super::age::age;
-use super::{AGE, Printer, name as name_column, text as column, wide};
-use serde_json::Value;
+use super::cell::{cells, name, namespaced};
+use super::{AGE, NAME, Printer, column, wide};
+use kubeview::View;
+use kubeview::rbac_v1::RoleBinding;
 
 pub const BINDINGS: Printer = Printer {
     columns: &[
-        name_column(),
+        NAME,
         column("Role"),
         AGE,
         wide("Users"),
@@ -15,31 +16,18 @@ pub const BINDINGS: Printer = Printer {
         wide("ServiceAccounts"),
     ],
     cells: |object, now| {
-        let role = format!(
-            "{}/{}",
-            text(object, "/roleRef/kind"),
-            text(object, "/roleRef/name")
-        );
-        vec![
+        let binding = RoleBinding::new(object);
+        let subjects = |kind: &str| {
+            let subjects = binding.subjects().iter().filter(|s| s.kind() == kind);
+            Vec::from_iter(subjects.map(|s| namespaced(s.namespace(), s.name()))).join(", ")
+        };
+        cells![
             name(object),
-            role.into(),
+            format!("{}/{}", binding.role_ref().kind(), binding.role_ref().name()),
             age(object, now),
-            subjects(object, "User").into(),
-            subjects(object, "Group").into(),
-            subjects(object, "ServiceAccount").into(),
+            subjects("User"),
+            subjects("Group"),
+            subjects("ServiceAccount"),
         ]
     },
 };
-
-fn subjects(binding: &Value, kind: &str) -> String {
-    let of_kind = list(binding, "/subjects")
-        .iter()
-        .filter(|s| text(s, "/kind") == kind);
-    of_kind
-        .map(|s| match text(s, "/namespace") {
-            "" => text(s, "/name").to_owned(),
-            namespace => format!("{namespace}/{}", text(s, "/name")),
-        })
-        .collect::<Vec<_>>()
-        .join(", ")
-}

@@ -1,7 +1,8 @@
 //! Renders objects as a `Table` or as `PartialObjectMetadata`.
 
-use super::{ColumnKind, Printer};
+use super::{Column, ColumnKind, Printer};
 use jiff::Timestamp;
+use kubeview::{Object, View};
 use serde_json::{Map, Value, json};
 
 /// How much of each object a table row includes.
@@ -36,42 +37,22 @@ pub struct TableOptions {
 }
 
 /// Renders a list as a Table with the list's `metadata`, such as `resourceVersion` and `continue`.
-pub fn list_table<'a>(
-    printer: Printer,
-    items: impl IntoIterator<Item = &'a Value>,
-    metadata: Value,
-    options: TableOptions,
-) -> Value {
-    let rows: Vec<Value> = items
-        .into_iter()
-        .map(|object| row(printer, object, options))
-        .collect();
-    let columns: Vec<Value> = if options.headers {
-        printer
-            .columns
-            .iter()
-            .map(|column| {
-                let (kind, format) = match column.kind {
-                    ColumnKind::Name => ("string", "name"),
-                    ColumnKind::Text => ("string", ""),
-                    ColumnKind::Integer => ("integer", ""),
-                    ColumnKind::Date => ("date", ""),
-                };
-                json!({
-                    "name": column.name, "type": kind, "format": format,
-                    "description": column.name, "priority": column.priority,
-                })
-            })
-            .collect()
-    } else {
-        Vec::new()
+pub fn list_table(printer: Printer, objects: &[Value], metadata: Value, options: TableOptions) -> Value {
+    let headers = || printer.columns.iter().map(header).collect();
+    let cells = |object: &Value| (printer.cells)(object, options.now);
+    table_with(headers, cells, objects, metadata, options)
+}
+
+fn header(column: &Column) -> Value {
+    let (kind, format) = match column.kind {
+        ColumnKind::Name => ("string", "name"),
+        ColumnKind::Text => ("string", ""),
+        ColumnKind::Integer => ("integer", ""),
+        ColumnKind::Date => ("date", ""),
     };
     json!({
-        "kind": "Table",
-        "apiVersion": format!("meta.k8s.io/{}", options.version),
-        "metadata": metadata,
-        "columnDefinitions": columns,
-        "rows": rows,
+        "name": column.name, "type": kind, "format": format,
+        "description": column.name, "priority": column.priority,
     })
 }
 
@@ -95,25 +76,7 @@ pub(crate) fn table_with(
     })
 }
 
-/// Renders a single object as a Table.
-pub fn table_of(printer: Printer, object: &Value, options: TableOptions) -> Value {
-    let version = object
-        .pointer("/metadata/resourceVersion")
-        .cloned()
-        .unwrap_or(Value::Null);
-    let metadata = if version.is_null() {
-        json!({})
-    } else {
-        json!({ "resourceVersion": version })
-    };
-    list_table(printer, [object], metadata, options)
-}
-
 /// Renders one table row, with as much of the object as `includeObject` requests.
-pub fn row(printer: Printer, object: &Value, options: TableOptions) -> Value {
-    row_of((printer.cells)(object, options.now), object, options)
-}
-
 fn row_of(cells: Vec<Value>, object: &Value, options: TableOptions) -> Value {
     let mut row = Map::new();
     row.insert("cells".to_owned(), Value::Array(cells));
@@ -134,7 +97,7 @@ pub fn partial_object(object: &Value, version: &str) -> Value {
     json!({
         "kind": "PartialObjectMetadata",
         "apiVersion": format!("meta.k8s.io/{version}"),
-        "metadata": object.get("metadata").cloned().unwrap_or_else(|| json!({})),
+        "metadata": Object::new(object).metadata().raw().unwrap_or(&json!({})),
     })
 }
 

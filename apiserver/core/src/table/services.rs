@@ -1,13 +1,14 @@
 //! The table printer for Services.
 
-use super::access::{NONE, labels, list, name, number, text, text_or};
 use super::age::age;
-use super::{AGE, Printer, name as name_column, text as column, wide};
-use serde_json::Value;
+use super::cell::{NONE, cells, joined, labels, name, or};
+use super::{AGE, NAME, Printer, column, wide};
+use kubeview::View;
+use kubeview::core_v1::{Service, ServicePort};
 
 pub const SERVICES: Printer = Printer {
     columns: &[
-        name_column(),
+        NAME,
         column("Type"),
         column("Cluster-IP"),
         column("External-IP"),
@@ -16,52 +17,40 @@ pub const SERVICES: Printer = Printer {
         wide("Selector"),
     ],
     cells: |object, now| {
-        vec![
+        let spec = Service::new(object).spec();
+        cells![
             name(object),
-            text(object, "/spec/type").into(),
-            text_or(object, "/spec/clusterIP", NONE).into(),
-            external(object).into(),
-            ports(object).into(),
+            spec.type_(),
+            or(spec.cluster_ip(), NONE),
+            external(Service::new(object)),
+            joined(spec.ports().iter().map(port), NONE),
             age(object, now),
-            labels(object, "/spec/selector").into(),
+            labels(spec.selector()),
         ]
     },
 };
 
-fn external(service: &Value) -> String {
-    let addresses: Vec<&str> = list(service, "/spec/externalIPs")
-        .iter()
-        .filter_map(Value::as_str)
-        .collect();
-    match text(service, "/spec/type") {
-        "ExternalName" => text(service, "/spec/externalName").to_owned(),
+fn external(service: Service<'_>) -> String {
+    let spec = service.spec();
+    match spec.type_() {
+        "ExternalName" => spec.external_name().to_owned(),
         "LoadBalancer" => {
-            let ingress = list(service, "/status/loadBalancer/ingress");
-            let mut all: Vec<&str> = ingress
-                .iter()
-                .map(|i| text_or(i, "/ip", text(i, "/hostname")))
-                .filter(|a| !a.is_empty())
-                .collect();
-            all.extend(addresses);
-            if all.is_empty() {
-                "<pending>".to_owned()
-            } else {
-                all.join(",")
-            }
+            let ingress = service.status().load_balancer().ingress().iter();
+            let addresses = ingress
+                .map(|i| or(i.ip(), i.hostname()))
+                .filter(|a| !a.is_empty());
+            joined(addresses.chain(spec.external_ips()), "<pending>")
         }
-        _ if addresses.is_empty() => NONE.to_owned(),
-        _ => addresses.join(","),
+        _ => joined(spec.external_ips(), NONE),
     }
 }
 
-fn ports(service: &Value) -> String {
-    super::access::joined(list(service, "/spec/ports").iter().map(|port| {
-        let (number_, protocol) = (number(port, "/port"), text_or(port, "/protocol", "TCP"));
-        match number(port, "/nodePort") {
-            0 => format!("{number_}/{protocol}"),
-            node_port => format!("{number_}:{node_port}/{protocol}"),
-        }
-    }))
+fn port(port: ServicePort<'_>) -> String {
+    let (number, protocol) = (port.port(), or(port.protocol(), "TCP"));
+    match port.node_port() {
+        0 => format!("{number}/{protocol}"),
+        node_port => format!("{number}:{node_port}/{protocol}"),
+    }
 }
 
 #[cfg(test)]

@@ -1,21 +1,26 @@
 //! Table printers for PersistentVolumes, PVCs, StorageClasses, and the CSI and DRA kinds.
 
-use super::access::{NONE, UNSET, condition, entries, flag, list, name, plain, size, text, text_or};
 use super::age::age;
-use super::{AGE, Column, Printer, integer, name as name_column, text as column, wide};
-use serde_json::Value;
-
-/// A printer with only the columns `Name` and `Age`.
-pub const NAME_AND_AGE: Printer = Printer {
-    columns: &[name_column(), AGE],
-    cells: |object, now| vec![name(object), age(object, now)],
+use super::cell::{NONE, UNSET, cells, joined, name, or, scalar};
+use super::{AGE, Column, NAME, Printer, column, integer, wide};
+use crate::tree;
+use kubeview::core_v1::{PersistentVolume, PersistentVolumeClaim};
+use kubeview::meta_v1::ObjectMeta;
+use kubeview::resource_v1::{ResourceClaim, ResourceSlice};
+use kubeview::storage_v1::{
+    CSIDriver, CSINode, CSIStorageCapacity, StorageClass, VolumeAttachment, VolumeAttributesClass,
 };
+use kubeview::{List, View};
 
+const DEFAULT_CLASS_ANNOTATIONS: [&str; 2] = [
+    "storageclass.kubernetes.io/is-default-class",
+    "storageclass.beta.kubernetes.io/is-default-class",
+];
 const ATTRIBUTES_CLASS: Column = column("VolumeAttributesClass");
 
 pub const VOLUMES: Printer = Printer {
     columns: &[
-        name_column(),
+        NAME,
         column("Capacity"),
         column("Access Modes"),
         column("Reclaim Policy"),
@@ -28,29 +33,31 @@ pub const VOLUMES: Printer = Printer {
         wide("VolumeMode"),
     ],
     cells: |object, now| {
-        let claim = match text(object, "/spec/claimRef/name") {
+        let volume = PersistentVolume::new(object);
+        let spec = volume.spec();
+        let claim = match spec.claim_ref().name() {
             "" => String::new(),
-            claim => format!("{}/{claim}", text(object, "/spec/claimRef/namespace")),
+            claim => format!("{}/{claim}", spec.claim_ref().namespace()),
         };
-        vec![
+        cells![
             name(object),
-            text(object, "/spec/capacity/storage").into(),
-            access_modes(object, "/spec/accessModes").into(),
-            text(object, "/spec/persistentVolumeReclaimPolicy").into(),
-            phase(object).into(),
-            claim.into(),
-            text(object, "/spec/storageClassName").into(),
-            text_or(object, "/spec/volumeAttributesClassName", UNSET).into(),
-            text(object, "/status/reason").into(),
+            scalar(spec.capacity().get("storage"), ""),
+            access_modes(spec.access_modes()),
+            spec.persistent_volume_reclaim_policy(),
+            phase(volume.metadata(), volume.status().phase()),
+            claim,
+            spec.storage_class_name(),
+            or(spec.volume_attributes_class_name(), UNSET),
+            volume.status().reason(),
             age(object, now),
-            text_or(object, "/spec/volumeMode", UNSET).into(),
+            or(spec.volume_mode(), UNSET),
         ]
     },
 };
 
 pub const CLAIMS: Printer = Printer {
     columns: &[
-        name_column(),
+        NAME,
         column("Status"),
         column("Volume"),
         column("Capacity"),
@@ -61,32 +68,29 @@ pub const CLAIMS: Printer = Printer {
         wide("VolumeMode"),
     ],
     cells: |object, now| {
-        let bound = !text(object, "/spec/volumeName").is_empty();
-        let (capacity, modes) = if bound {
-            (
-                text(object, "/status/capacity/storage"),
-                access_modes(object, "/status/accessModes"),
-            )
-        } else {
-            ("", String::new())
+        let claim = PersistentVolumeClaim::new(object);
+        let (spec, status) = (claim.spec(), claim.status());
+        let bound = match spec.volume_name() {
+            "" => Default::default(),
+            _ => status,
         };
-        vec![
+        cells![
             name(object),
-            phase(object).into(),
-            text(object, "/spec/volumeName").into(),
-            capacity.into(),
-            modes.into(),
-            text(object, "/spec/storageClassName").into(),
-            text_or(object, "/spec/volumeAttributesClassName", UNSET).into(),
+            phase(claim.metadata(), status.phase()),
+            spec.volume_name(),
+            scalar(bound.capacity().get("storage"), ""),
+            access_modes(bound.access_modes()),
+            or(spec.storage_class_name(), ""),
+            or(spec.volume_attributes_class_name(), UNSET),
             age(object, now),
-            text_or(object, "/spec/volumeMode", UNSET).into(),
+            or(spec.volume_mode(), UNSET),
         ]
     },
 };
 
 pub const CLASSES: Printer = Printer {
     columns: &[
-        name_column(),
+        NAME,
         column("Provisioner"),
         column("ReclaimPolicy"),
         column("VolumeBindingMode"),
@@ -94,32 +98,31 @@ pub const CLASSES: Printer = Printer {
         AGE,
     ],
     cells: |object, now| {
-        let is_default = [
-            "storageclass.kubernetes.io~1is-default-class",
-            "storageclass.beta.kubernetes.io~1is-default-class",
-        ]
-        .iter()
-        .any(|key| text(object, &format!("/metadata/annotations/{key}")) == "true");
-        let suffix = if is_default { " (default)" } else { "" };
-        vec![
-            format!("{}{suffix}", text(object, "/metadata/name")).into(),
-            text(object, "/provisioner").into(),
-            text_or(object, "/reclaimPolicy", "Delete").into(),
-            text_or(object, "/volumeBindingMode", "Immediate").into(),
-            flag(object, "/allowVolumeExpansion").to_string().into(),
+        let class = StorageClass::new(object);
+        let is_true = |key: &&str| class.metadata().annotations().get(key) == Some("true");
+        let is_default = DEFAULT_CLASS_ANNOTATIONS.iter().any(is_true);
+        cells![
+            format!("{}{}", name(object), if is_default { " (default)" } else { "" }),
+            class.provisioner(),
+            or(class.reclaim_policy(), "Delete"),
+            or(class.volume_binding_mode(), "Immediate"),
+            class.allow_volume_expansion().unwrap_or(false).to_string(),
             age(object, now),
         ]
     },
 };
 
 pub const ATTRIBUTES_CLASSES: Printer = Printer {
-    columns: &[name_column(), column("DriverName"), AGE],
-    cells: |object, now| vec![name(object), text(object, "/driverName").into(), age(object, now)],
+    columns: &[NAME, column("DriverName"), AGE],
+    cells: |object, now| {
+        let driver = VolumeAttributesClass::new(object).driver_name();
+        cells![name(object), driver, age(object, now)]
+    },
 };
 
 pub const ATTACHMENTS: Printer = Printer {
     columns: &[
-        name_column(),
+        NAME,
         column("Attacher"),
         column("PV"),
         column("Node"),
@@ -127,12 +130,13 @@ pub const ATTACHMENTS: Printer = Printer {
         AGE,
     ],
     cells: |object, now| {
-        vec![
+        let attachment = VolumeAttachment::new(object);
+        cells![
             name(object),
-            text(object, "/spec/attacher").into(),
-            text(object, "/spec/source/persistentVolumeName").into(),
-            text(object, "/spec/nodeName").into(),
-            flag(object, "/status/attached").to_string().into(),
+            attachment.spec().attacher(),
+            or(attachment.spec().source().persistent_volume_name(), ""),
+            attachment.spec().node_name(),
+            attachment.status().attached().to_string(),
             age(object, now),
         ]
     },
@@ -140,7 +144,7 @@ pub const ATTACHMENTS: Printer = Printer {
 
 pub const CSI_DRIVERS: Printer = Printer {
     columns: &[
-        name_column(),
+        NAME,
         column("AttachRequired"),
         column("PodInfoOnMount"),
         column("StorageCapacity"),
@@ -150,119 +154,72 @@ pub const CSI_DRIVERS: Printer = Printer {
         AGE,
     ],
     cells: |object, now| {
-        let attach = object
-            .pointer("/spec/attachRequired")
-            .and_then(Value::as_bool)
-            .unwrap_or(true);
-        let audiences: Vec<&str> = list(object, "/spec/tokenRequests")
-            .iter()
-            .map(|t| text(t, "/audience"))
-            .collect();
-        let tokens = if audiences.is_empty() {
-            UNSET.to_owned()
-        } else {
-            audiences.join(",")
-        };
-        let modes: Vec<String> = list(object, "/spec/volumeLifecycleModes")
-            .iter()
-            .map(plain)
-            .collect();
-        vec![
+        let spec = CSIDriver::new(object).spec();
+        cells![
             name(object),
-            attach.to_string().into(),
-            flag(object, "/spec/podInfoOnMount").to_string().into(),
-            flag(object, "/spec/storageCapacity").to_string().into(),
-            tokens.into(),
-            flag(object, "/spec/requiresRepublish").to_string().into(),
-            super::access::joined(modes).into(),
+            spec.attach_required().unwrap_or(true).to_string(),
+            spec.pod_info_on_mount().unwrap_or(false).to_string(),
+            spec.storage_capacity().unwrap_or(false).to_string(),
+            joined(spec.token_requests().iter().map(|token| token.audience()), UNSET),
+            spec.requires_republish().unwrap_or(false).to_string(),
+            joined(spec.volume_lifecycle_modes(), NONE),
             age(object, now),
         ]
     },
 };
 
 pub const CSI_NODES: Printer = Printer {
-    columns: &[name_column(), integer("Drivers"), AGE],
+    columns: &[NAME, integer("Drivers"), AGE],
     cells: |object, now| {
-        vec![
-            name(object),
-            size(object, "/spec/drivers").into(),
-            age(object, now),
-        ]
+        let drivers = CSINode::new(object).spec().drivers();
+        cells![name(object), drivers.len(), age(object, now)]
     },
 };
 
 pub const CSI_CAPACITIES: Printer = Printer {
-    columns: &[name_column(), column("StorageClassName"), column("Capacity")],
+    columns: &[NAME, column("StorageClassName"), column("Capacity")],
     cells: |object, _| {
-        vec![
-            name(object),
-            text(object, "/storageClassName").into(),
-            text_or(object, "/capacity", UNSET).into(),
-        ]
+        let storage = CSIStorageCapacity::new(object);
+        let capacity = scalar(storage.capacity(), UNSET);
+        cells![name(object), storage.storage_class_name(), capacity]
     },
 };
 
 pub const RESOURCE_CLAIMS: Printer = Printer {
-    columns: &[name_column(), column("State"), AGE],
-    cells: |object, now| vec![name(object), claim_state(object).into(), age(object, now)],
-};
-
-pub const RESOURCE_SLICES: Printer = Printer {
-    columns: &[
-        name_column(),
-        column("Node"),
-        column("Driver"),
-        column("Pool"),
-        AGE,
-    ],
+    columns: &[NAME, column("State"), AGE],
     cells: |object, now| {
-        vec![
-            name(object),
-            text_or(object, "/spec/nodeName", UNSET).into(),
-            text(object, "/spec/driver").into(),
-            text(object, "/spec/pool/name").into(),
-            age(object, now),
-        ]
+        let claim = ResourceClaim::new(object);
+        let deleted = claim.metadata().deletion_timestamp().map(|_| "deleted");
+        let state = match claim.status() {
+            status if status.allocation().raw().is_none_or(tree::is_empty) => "pending",
+            status if status.reserved_for().is_empty() => "allocated",
+            _ => "allocated,reserved",
+        };
+        let states = joined(deleted.into_iter().chain([state]), "");
+        cells![name(object), states, age(object, now)]
     },
 };
 
-fn phase(object: &Value) -> &str {
-    if object.pointer("/metadata/deletionTimestamp").is_some() {
-        "Terminating"
-    } else {
-        text(object, "/status/phase")
-    }
+pub const RESOURCE_SLICES: Printer = Printer {
+    columns: &[NAME, column("Node"), column("Driver"), column("Pool"), AGE],
+    cells: |object, now| {
+        let spec = ResourceSlice::new(object).spec();
+        let (node, pool) = (or(spec.node_name(), UNSET), spec.pool().name());
+        cells![name(object), node, spec.driver(), pool, age(object, now)]
+    },
+};
+
+fn phase<'a>(metadata: ObjectMeta<'_>, phase: &'a str) -> &'a str {
+    metadata.deletion_timestamp().map_or(phase, |_| "Terminating")
 }
 
-fn access_modes(object: &Value, pointer: &str) -> String {
-    let short = |mode: &Value| match mode.as_str() {
-        Some("ReadWriteOnce") => "RWO",
-        Some("ReadOnlyMany") => "ROX",
-        Some("ReadWriteMany") => "RWX",
-        Some("ReadWriteOncePod") => "RWOP",
+fn access_modes(modes: List<'_, &str>) -> String {
+    let short = |mode| match mode {
+        "ReadWriteOnce" => "RWO",
+        "ReadOnlyMany" => "ROX",
+        "ReadWriteMany" => "RWX",
+        "ReadWriteOncePod" => "RWOP",
         _ => NONE,
     };
-    list(object, pointer)
-        .iter()
-        .map(short)
-        .collect::<Vec<_>>()
-        .join(",")
-}
-
-fn claim_state(claim: &Value) -> String {
-    let mut states = Vec::new();
-    if claim.pointer("/metadata/deletionTimestamp").is_some() {
-        states.push("deleted");
-    }
-    let allocated = !entries(claim, "/status/allocation").is_empty();
-    let reserved = size(claim, "/status/reservedFor") > 0;
-    if !allocated && condition(claim, "Allocated").is_none() {
-        states.push("pending");
-    } else {
-        states.push("allocated");
-        if reserved {
-            states.push("reserved");
-        }
-    }
-    states.join(",")
+    joined(modes.iter().map(short), "")
 }

@@ -1,19 +1,24 @@
 //! Table printers for ReplicaSets, Deployments, StatefulSets, DaemonSets, HPAs and PodDisruptionBudgets.
 
-use super::access::{
-    NONE, UNKNOWN, UNSET, containers, entries, label_selector, list, name, number, plain, text, text_or,
-};
 use super::age::age;
-use super::{AGE, Printer, integer, name as name_column, text as column, wide};
+use super::cell::{
+    NONE, UNKNOWN, UNSET, cells, containers, images, label_selector, labels, name, or, scalar,
+};
+use super::{AGE, NAME, Printer, column, integer, wide};
 use jiff::Timestamp;
+use kubeview::View;
+use kubeview::apps_v1::{ControllerRevision, DaemonSet, Deployment, ReplicaSet, StatefulSet};
+use kubeview::autoscaling_v2::{
+    HorizontalPodAutoscaler, HorizontalPodAutoscalerSpec, MetricSpec, MetricStatus,
+};
+use kubeview::core_v1::ReplicationController;
+use kubeview::meta_v1::OwnerReference;
+use kubeview::policy_v1::PodDisruptionBudget;
 use serde_json::Value;
 
-const TEMPLATE: &str = "/spec/template/spec/containers";
-
-/// The printer for ReplicaSets, and for ReplicationControllers, whose selector is a plain map.
 pub const REPLICA_SETS: Printer = Printer {
     columns: &[
-        name_column(),
+        NAME,
         integer("Desired"),
         integer("Current"),
         integer("Ready"),
@@ -23,21 +28,23 @@ pub const REPLICA_SETS: Printer = Printer {
         wide("Selector"),
     ],
     cells: |object, now| {
-        let mut cells = vec![
-            name(object),
-            number(object, "/spec/replicas").into(),
-            number(object, "/status/replicas").into(),
-            number(object, "/status/readyReplicas").into(),
-            age(object, now),
-        ];
-        cells.extend(template(object));
-        cells
+        let selector = ReplicaSet::new(object).spec().selector();
+        replica_set(object, label_selector(selector), now)
+    },
+};
+
+/// A ReplicationController has the same fields as a ReplicaSet, but its selector is a plain map.
+pub const REPLICATION_CONTROLLERS: Printer = Printer {
+    columns: REPLICA_SETS.columns,
+    cells: |object, now| {
+        let selector = ReplicationController::new(object).spec().selector();
+        replica_set(object, labels(selector), now)
     },
 };
 
 pub const DEPLOYMENTS: Printer = Printer {
     columns: &[
-        name_column(),
+        NAME,
         column("Ready"),
         integer("Up-to-date"),
         integer("Available"),
@@ -47,41 +54,39 @@ pub const DEPLOYMENTS: Printer = Printer {
         wide("Selector"),
     ],
     cells: |object, now| {
-        let mut cells = vec![
+        let (spec, status) = (Deployment::new(object).spec(), Deployment::new(object).status());
+        cells![
             name(object),
-            ready_of(object).into(),
-            number(object, "/status/updatedReplicas").into(),
-            number(object, "/status/availableReplicas").into(),
+            format!("{}/{}", status.ready_replicas(), spec.replicas().unwrap_or(0)),
+            status.updated_replicas(),
+            status.available_replicas(),
             age(object, now),
-        ];
-        cells.extend(template(object));
-        cells
+            containers(spec.template().spec()),
+            images(spec.template().spec()),
+            label_selector(spec.selector()),
+        ]
     },
 };
 
 pub const STATEFUL_SETS: Printer = Printer {
-    columns: &[
-        name_column(),
-        column("Ready"),
-        AGE,
-        wide("Containers"),
-        wide("Images"),
-    ],
+    columns: &[NAME, column("Ready"), AGE, wide("Containers"), wide("Images")],
     cells: |object, now| {
-        let (names, images) = containers(object, TEMPLATE);
-        vec![
+        let (spec, status) = (StatefulSet::new(object).spec(), StatefulSet::new(object).status());
+        let ready = format!("{}/{}", status.ready_replicas(), spec.replicas().unwrap_or(0));
+        let pod = spec.template().spec();
+        cells![
             name(object),
-            ready_of(object).into(),
+            ready,
             age(object, now),
-            names.into(),
-            images.into(),
+            containers(pod),
+            images(pod)
         ]
     },
 };
 
 pub const DAEMON_SETS: Printer = Printer {
     columns: &[
-        name_column(),
+        NAME,
         integer("Desired"),
         integer("Current"),
         integer("Ready"),
@@ -94,40 +99,38 @@ pub const DAEMON_SETS: Printer = Printer {
         wide("Selector"),
     ],
     cells: |object, now| {
-        let mut cells = vec![
+        let (spec, status) = (DaemonSet::new(object).spec(), DaemonSet::new(object).status());
+        let pod = spec.template().spec();
+        cells![
             name(object),
-            number(object, "/status/desiredNumberScheduled").into(),
-            number(object, "/status/currentNumberScheduled").into(),
-            number(object, "/status/numberReady").into(),
-            number(object, "/status/updatedNumberScheduled").into(),
-            number(object, "/status/numberAvailable").into(),
-            super::access::labels(object, "/spec/template/spec/nodeSelector").into(),
+            status.desired_number_scheduled(),
+            status.current_number_scheduled(),
+            status.number_ready(),
+            status.updated_number_scheduled(),
+            status.number_available(),
+            labels(pod.node_selector()),
             age(object, now),
-        ];
-        cells.extend(template(object));
-        cells
+            containers(pod),
+            images(pod),
+            label_selector(spec.selector()),
+        ]
     },
 };
 
 pub const CONTROLLER_REVISIONS: Printer = Printer {
-    columns: &[name_column(), column("Controller"), integer("Revision"), AGE],
+    columns: &[NAME, column("Controller"), integer("Revision"), AGE],
     cells: |object, now| {
-        let owner = list(object, "/metadata/ownerReferences")
-            .iter()
-            .find(|o| o.get("controller").and_then(Value::as_bool) == Some(true));
+        let revision = ControllerRevision::new(object);
+        let mut owners = revision.metadata().owner_references().iter();
+        let owner = owners.find(|owner| owner.controller() == Some(true));
         let controller = owner.map_or_else(|| NONE.to_owned(), controller_name);
-        vec![
-            name(object),
-            controller.into(),
-            number(object, "/revision").into(),
-            age(object, now),
-        ]
+        cells![name(object), controller, revision.revision(), age(object, now)]
     },
 };
 
 pub const AUTOSCALERS: Printer = Printer {
     columns: &[
-        name_column(),
+        NAME,
         column("Reference"),
         column("Targets"),
         column("MinPods"),
@@ -140,113 +143,94 @@ pub const AUTOSCALERS: Printer = Printer {
 
 pub const DISRUPTION_BUDGETS: Printer = Printer {
     columns: &[
-        name_column(),
+        NAME,
         column("Min Available"),
         column("Max Unavailable"),
         integer("Allowed Disruptions"),
         AGE,
     ],
     cells: |object, now| {
-        let bound = |pointer: &str| object.pointer(pointer).map_or_else(|| "N/A".to_owned(), plain);
-        vec![
+        let budget = PodDisruptionBudget::new(object);
+        cells![
             name(object),
-            bound("/spec/minAvailable").into(),
-            bound("/spec/maxUnavailable").into(),
-            number(object, "/status/disruptionsAllowed").into(),
+            scalar(budget.spec().min_available(), "N/A"),
+            scalar(budget.spec().max_unavailable(), "N/A"),
+            budget.status().disruptions_allowed(),
             age(object, now),
         ]
     },
 };
 
-fn ready_of(object: &Value) -> String {
-    format!(
-        "{}/{}",
-        number(object, "/status/readyReplicas"),
-        number(object, "/spec/replicas")
-    )
-}
-
-fn template(object: &Value) -> [Value; 3] {
-    let (names, images) = containers(object, TEMPLATE);
-    let plain_map = object
-        .pointer("/spec/selector")
-        .and_then(Value::as_object)
-        .is_some_and(|s| !s.contains_key("matchLabels") && !s.contains_key("matchExpressions"));
-    let selector = if plain_map {
-        super::access::labels(object, "/spec/selector")
-    } else {
-        label_selector(object, "/spec/selector")
-    };
-    [names.into(), images.into(), selector.into()]
+fn replica_set(object: &Value, selector: String, now: Timestamp) -> Vec<Value> {
+    let (spec, status) = (ReplicaSet::new(object).spec(), ReplicaSet::new(object).status());
+    cells![
+        name(object),
+        spec.replicas().unwrap_or(0),
+        status.replicas(),
+        status.ready_replicas(),
+        age(object, now),
+        containers(spec.template().spec()),
+        images(spec.template().spec()),
+        selector,
+    ]
 }
 
 /// Formats an owner reference as `kind.group/name`, such as `deployment.apps/web`.
-fn controller_name(owner: &Value) -> String {
-    let kind = text(owner, "/kind").to_lowercase();
-    match text(owner, "/apiVersion").split_once('/') {
-        Some((group, _)) => format!("{kind}.{group}/{}", text(owner, "/name")),
-        None => format!("{kind}/{}", text(owner, "/name")),
+fn controller_name(owner: OwnerReference<'_>) -> String {
+    let kind = owner.kind().to_lowercase();
+    match owner.api_version().split_once('/') {
+        Some((group, _)) => format!("{kind}.{group}/{}", owner.name()),
+        None => format!("{kind}/{}", owner.name()),
     }
 }
 
 fn autoscaler(object: &Value, now: Timestamp) -> Vec<Value> {
-    let reference = format!(
-        "{}/{}",
-        text(object, "/spec/scaleTargetRef/kind"),
-        text(object, "/spec/scaleTargetRef/name")
-    );
-    let minimum = object
-        .pointer("/spec/minReplicas")
-        .map_or_else(|| UNSET.to_owned(), plain);
-    vec![
+    let autoscaler = HorizontalPodAutoscaler::new(object);
+    let (spec, status) = (autoscaler.spec(), autoscaler.status());
+    let metrics = spec.metrics().iter().enumerate();
+    let targets =
+        metrics.map(|(i, metric)| target(metric, status.current_metrics().get(i).unwrap_or_default()));
+    let reference = spec.scale_target_ref();
+    cells![
         name(object),
-        reference.into(),
-        targets(object).into(),
-        minimum.into(),
-        number(object, "/spec/maxReplicas").into(),
-        number(object, "/status/currentReplicas").into(),
+        format!("{}/{}", reference.kind(), reference.name()),
+        or(&*Vec::from_iter(targets).join(", "), NONE),
+        scalar(spec.get(HorizontalPodAutoscalerSpec::MIN_REPLICAS), UNSET),
+        spec.max_replicas(),
+        status.current_replicas(),
         age(object, now),
     ]
 }
 
-fn targets(object: &Value) -> String {
-    let current = list(object, "/status/currentMetrics");
-    let metrics: Vec<String> = list(object, "/spec/metrics")
-        .iter()
-        .enumerate()
-        .map(|(i, m)| target(m, current.get(i)))
-        .collect();
-    if metrics.is_empty() {
-        NONE.to_owned()
-    } else {
-        metrics.join(", ")
-    }
-}
-
-fn target(metric: &Value, current: Option<&Value>) -> String {
-    let kind = text(metric, "/type");
-    // The field is named after the metric type in lower camel case: `Resource` has the field `resource`.
-    let field = entries(metric, "")
-        .into_iter()
-        .find(|(key, _)| key.eq_ignore_ascii_case(kind))
-        .map_or("", |f| f.0);
-    let now = current.and_then(|c| c.pointer(&format!("/{field}/current")));
-    let wanted = metric
-        .pointer(&format!("/{field}/target"))
-        .unwrap_or(&Value::Null);
-    let label = match text(metric, &format!("/{field}/name")) {
+/// Formats a metric as `current/target`.
+fn target(metric: MetricSpec<'_>, status: MetricStatus<'_>) -> String {
+    let (target, current) = match metric.type_() {
+        "Resource" => (metric.resource().target(), status.resource().current()),
+        "ContainerResource" => (
+            metric.container_resource().target(),
+            status.container_resource().current(),
+        ),
+        "Pods" => (metric.pods().target(), status.pods().current()),
+        "Object" => (metric.object().target(), status.object().current()),
+        _ => (metric.external().target(), status.external().current()),
+    };
+    let label = match or(metric.resource().name(), metric.container_resource().name()) {
         "" => String::new(),
         resource => format!("{resource}: "),
     };
-    if let Some(percent) = wanted.get("averageUtilization") {
-        let now = now
-            .and_then(|n| n.get("averageUtilization"))
+    if let Some(percent) = target.average_utilization() {
+        let current = current
+            .average_utilization()
             .map_or(UNKNOWN.to_owned(), |n| format!("{n}%"));
-        return format!("{label}{now}/{percent}%");
+        return format!("{label}{current}/{percent}%");
     }
-    let average = !text_or(wanted, "/averageValue", "").is_empty();
-    let pointer = if average { "/averageValue" } else { "/value" };
-    let now = now.map_or(UNKNOWN, |n| text_or(n, pointer, UNKNOWN));
-    let suffix = if average { " (avg)" } else { "" };
-    format!("{label}{now}/{}{suffix}", text(wanted, pointer))
+    let (current, target, suffix) = match target.average_value() {
+        None => (current.value(), target.value(), ""),
+        average => (current.average_value(), average, " (avg)"),
+    };
+    format!(
+        "{label}{}/{}{suffix}",
+        scalar(current, UNKNOWN),
+        scalar(target, "")
+    )
 }
