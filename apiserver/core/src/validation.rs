@@ -29,10 +29,17 @@ mod tests;
 mod warning;
 mod workload;
 
+use kubeview::apps_v1::{ControllerRevision, DeploymentSpec};
+use kubeview::core_v1::PodTemplate;
+use kubeview::discovery_v1::EndpointSlice;
+use kubeview::networking_v1::{IPAddressSpec, IngressClassSpec};
+use kubeview::node_v1::RuntimeClass;
+use kubeview::resource_v1::{ResourceClaim, ResourceSliceSpec};
+use kubeview::storage_v1::CSIDriverSpec;
+use kubeview::{Field, Object, View};
 use serde_json::Value;
 
 use crate::field_error::{ErrorList, FieldError, FieldPath};
-use crate::tree;
 
 const ADMISSION: &str = "admissionregistration.k8s.io";
 const DEVICES: &str = "resource.k8s.io";
@@ -60,7 +67,7 @@ pub fn validate(group: &str, plural: &str, object: &Value) -> ErrorList {
 fn validate_common(group: &str, plural: &str, object: &Value) -> ErrorList {
     match (group, plural) {
         ("", "podtemplates") => {
-            let template = object.get("template").unwrap_or(&Value::Null);
+            let template = check::tree_of(PodTemplate::new(object).template());
             pod::template(template, &FieldPath::new("template"))
         }
         ("", "configmaps") => config::config_map(object),
@@ -97,8 +104,9 @@ fn validate_common(group: &str, plural: &str, object: &Value) -> ErrorList {
         (RBAC, "clusterroles") => rbac::role(object, false),
         (RBAC, "rolebindings") => rbac::binding(object, true),
         (RBAC, "clusterrolebindings") => rbac::binding(object, false),
-        (ADMISSION, "mutatingwebhookconfigurations") => extension::webhooks(object, true),
-        (ADMISSION, "validatingwebhookconfigurations") => extension::webhooks(object, false),
+        (ADMISSION, "mutatingwebhookconfigurations" | "validatingwebhookconfigurations") => {
+            extension::webhooks(object)
+        }
         (ADMISSION, "validatingadmissionpolicies") => admission_policy::validating(object),
         (ADMISSION, "mutatingadmissionpolicies") => admission_policy::mutating(object),
         (ADMISSION, "validatingadmissionpolicybindings") => admission_policy::binding(object, true),
@@ -117,7 +125,7 @@ pub fn validate_update(group: &str, plural: &str, new: &Value, old: &Value) -> E
     let mut errors = finalizers(group, new);
     errors.extend(match (group, plural) {
         ("", "pods") => pod::update(new, old),
-        ("", "configmaps") => config::immutable(new, old, &["data", "binaryData"]),
+        ("", "configmaps") => config::config_map_update(new, old),
         ("", "secrets") => config::secret_update(new, old),
         ("", "persistentvolumes") => storage::volume_update(new, old),
         ("", "persistentvolumeclaims") => storage::claim_update(new, old),
@@ -125,32 +133,39 @@ pub fn validate_update(group: &str, plural: &str, new: &Value, old: &Value) -> E
         ("", "nodes") => cluster::node_update(new, old),
         ("", "resourcequotas") => policy::quota_update(new, old).into_iter().collect(),
         ("apps", "deployments" | "replicasets" | "daemonsets") => {
-            immutable_fields(new, old, "spec", &["selector"])
+            immutable_in_spec(new, old, &[DeploymentSpec::SELECTOR])
         }
         ("apps", "statefulsets") => workload::stateful_set_update(new, old),
-        ("apps", "controllerrevisions") => immutable_fields(new, old, "", &["data"]),
+        ("apps", "controllerrevisions") => immutable(new, old, &[ControllerRevision::DATA]),
         ("batch", "jobs") => batch::job_update(new, old),
         ("batch", "cronjobs") => batch::cron_job_update(new, old),
-        ("discovery.k8s.io", "endpointslices") => immutable_fields(new, old, "", &["addressType"]),
+        ("discovery.k8s.io", "endpointslices") => immutable(new, old, &[EndpointSlice::ADDRESS_TYPE]),
         ("certificates.k8s.io", "certificatesigningrequests") => certificates::update(new, old),
         ("scheduling.k8s.io", "priorityclasses") => policy::priority_class_update(new, old),
         (EXTENSIONS, "customresourcedefinitions") => crd::update(new, old),
         (RBAC, "rolebindings" | "clusterrolebindings") => {
             rbac::binding_update(new, old).into_iter().collect()
         }
-        (NETWORKING, "ingressclasses") => immutable_fields(new, old, "spec", &["controller"]),
-        ("node.k8s.io", "runtimeclasses") => immutable_fields(new, old, "", &["handler"]),
-        ("storage.k8s.io", "csidrivers") => {
-            immutable_fields(new, old, "spec", &["attachRequired", "volumeLifecycleModes"])
-        }
+        (NETWORKING, "ingressclasses") => immutable_in_spec(new, old, &[IngressClassSpec::CONTROLLER]),
+        ("node.k8s.io", "runtimeclasses") => immutable(new, old, &[RuntimeClass::HANDLER]),
+        ("storage.k8s.io", "csidrivers") => immutable_in_spec(
+            new,
+            old,
+            &[
+                CSIDriverSpec::ATTACH_REQUIRED,
+                CSIDriverSpec::VOLUME_LIFECYCLE_MODES,
+            ],
+        ),
         ("storage.k8s.io", "volumeattachments") | (DEVICES, "resourceclaims" | "resourceclaimtemplates") => {
-            immutable_fields(new, old, "", &["spec"])
+            immutable(new, old, &[ResourceClaim::SPEC])
         }
-        (DEVICES, "resourceslices") => immutable_fields(new, old, "spec", &["driver", "nodeName"]),
-        (NETWORKING, "servicecidrs") if !gets_second_family(new, old) => {
-            immutable_fields(new, old, "spec", &["cidrs"])
-        }
-        (NETWORKING, "ipaddresses") => immutable_fields(new, old, "spec", &["parentRef"]),
+        (DEVICES, "resourceslices") => immutable_in_spec(
+            new,
+            old,
+            &[ResourceSliceSpec::DRIVER, ResourceSliceSpec::NODE_NAME],
+        ),
+        (NETWORKING, "servicecidrs") => networking::service_cidr_update(new, old),
+        (NETWORKING, "ipaddresses") => immutable_in_spec(new, old, &[IPAddressSpec::PARENT_REF]),
         ("storage.k8s.io", "storageclasses") => storage::class_update(new, old),
         _ => ErrorList::new(),
     });
@@ -200,38 +215,29 @@ pub fn warnings(group: &str, plural: &str, new: &Value, old: Option<&Value>) -> 
     warning::for_object(group, plural, new, old)
 }
 
-/// Whether an update adds a second CIDR to a single-stack ServiceCIDR, which is the only change allowed.
-fn gets_second_family(new: &Value, old: &Value) -> bool {
-    let cidrs = |object| tree::list(object, &["spec", "cidrs"]);
-    cidrs(old).len() == 1 && cidrs(new).len() == 2 && cidrs(new).first() == cidrs(old).first()
+/// Checks that top-level `fields` are unchanged.
+fn immutable<'a, V: View<'a>>(new: &'a Value, old: &'a Value, fields: &[Field<V>]) -> ErrorList {
+    check::immutable(V::new(new), V::new(old), fields, &FieldPath::default())
 }
 
-/// Checks that `fields` of the section `holder` are unchanged. An empty `holder` means the top level.
-fn immutable_fields(new: &Value, old: &Value, holder: &str, fields: &[&str]) -> ErrorList {
-    if holder.is_empty() {
-        return check::immutable(new, old, fields, &FieldPath::default());
-    }
-    let null = Value::Null;
-    let (new, old) = (new.get(holder).unwrap_or(&null), old.get(holder).unwrap_or(&null));
-    check::immutable(new, old, fields, &FieldPath::new(holder))
+/// Checks that `fields` of the spec are unchanged.
+fn immutable_in_spec<'a, V: View<'a>>(new: &'a Value, old: &'a Value, fields: &[Field<V>]) -> ErrorList {
+    let [new, old] = [new, old].map(|object| V::read(object.get("spec")));
+    check::immutable(new, old, fields, &FieldPath::new("spec"))
 }
 
-/// The finalizers that are allowed without a domain prefix.
-const STANDARD_FINALIZERS: [&str; 3] = ["kubernetes", "orphan", "foregroundDeletion"];
-const NOT_A_FINALIZER: &str = "name is neither a standard finalizer name nor is it fully qualified";
-
-/// Checks that every finalizer is a standard one or has a domain prefix (`validateKubeFinalizerName`).
 fn finalizers(group: &str, object: &Value) -> ErrorList {
     // Upstream doesn't apply this check to these API groups.
     if matches!(group, EXTENSIONS | "apiregistration.k8s.io" | ADMISSION) {
         return ErrorList::new();
     }
-    let path = FieldPath::new("metadata.finalizers");
-    let names = tree::list(object, &["metadata", "finalizers"]).iter();
-    names
-        .filter_map(Value::as_str)
-        .enumerate()
-        .filter(|(_, name)| !name.contains('/') && !STANDARD_FINALIZERS.contains(name))
-        .map(|(i, name)| FieldError::invalid(&path.index(i), name, NOT_A_FINALIZER))
-        .collect()
+    let names = Object::new(object).metadata().finalizers();
+    check::each(names, &FieldPath::new("metadata.finalizers"), finalizer)
+}
+
+/// Checks that a finalizer is a standard one or has a domain prefix (`validateKubeFinalizerName`).
+fn finalizer(name: &str, path: &FieldPath) -> Option<FieldError> {
+    let is_valid = name.contains('/') || matches!(name, "kubernetes" | "orphan" | "foregroundDeletion");
+    let why = "name is neither a standard finalizer name nor is it fully qualified";
+    (!is_valid).then(|| FieldError::invalid(path, name, why))
 }

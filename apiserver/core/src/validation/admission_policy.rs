@@ -4,131 +4,115 @@
 use std::collections::BTreeSet;
 
 use apiserver_cel::{Env, Type, escape};
+use kubeview::admissionregistration_v1::{
+    ApplyConfiguration, AuditAnnotation, MatchCondition, MatchResources, MutatingAdmissionPolicy,
+    MutatingAdmissionPolicySpec, Mutation, ParamKind, ParamRef, ValidatingAdmissionPolicy,
+    ValidatingAdmissionPolicyBinding, ValidatingAdmissionPolicySpec, Validation, Variable,
+};
+use kubeview::{Field, List, View};
 use serde_json::Value;
 
 use super::{check, extension};
 use crate::admission::{expression_env, patch_env};
 use crate::field_error::{ErrorList, FieldError, FieldPath};
-use crate::{label_selector, names, tree};
 
 const MAX_CONDITIONS: usize = 64;
 const MAX_ANNOTATIONS: usize = 20;
 const MAX_ANNOTATION_BYTES: usize = 5 << 10;
 
-pub(super) fn validating(policy: &Value) -> ErrorList {
-    let path = FieldPath::new("spec");
-    let spec = policy.get("spec").unwrap_or(&Value::Null);
+pub(super) fn validating(object: &Value) -> ErrorList {
+    let policy = ValidatingAdmissionPolicy::new(object);
+    let (spec, path) = (policy.spec(), FieldPath::new("spec"));
     let (mut errors, env) = common(spec, &path);
-    let validations = tree::list(spec, &["validations"]);
-    let annotations = tree::list(spec, &["auditAnnotations"]);
-    if validations.is_empty() && annotations.is_empty() {
+    let annotations = spec.audit_annotations();
+    if spec.validations().is_empty() && annotations.is_empty() {
         let why = "validations or auditAnnotations must contain at least one item";
         errors.push(FieldError::required(&path.child("validations"), why));
         errors.push(FieldError::required(&path.child("auditAnnotations"), why));
     }
-    for (i, validation) in validations.iter().enumerate() {
-        errors.extend(one_validation(
-            validation,
-            &env,
-            &path.child("validations").index(i),
-        ));
+    for (item, path) in check::items(spec.validations(), &path.child("validations")) {
+        errors.extend(validation(item, &env, &path));
     }
     let path = path.child("auditAnnotations");
     if annotations.len() > MAX_ANNOTATIONS {
         let why = format!("must not have more than {MAX_ANNOTATIONS} auditAnnotations");
-        errors.push(FieldError::invalid(&path, annotations.to_vec(), why));
+        errors.push(FieldError::invalid(&path, annotations.as_slice(), why));
     }
     let mut keys = BTreeSet::new();
-    for (i, annotation) in annotations.iter().enumerate() {
-        let path = path.index(i);
-        let key = tree::text(annotation, &["key"]);
-        let full = format!("{}/{key}", tree::name(policy));
+    for (annotation, path) in check::items(annotations, &path) {
+        let full = format!("{}/{}", policy.metadata().name(), annotation.key());
         errors.extend(check::qualified_name(&full, &path.child("key")));
-        if !keys.insert(key) {
-            errors.push(FieldError::duplicate(&path.child("key"), key));
-        }
-        let value = tree::text(annotation, &["valueExpression"]);
-        if value.trim().len() > MAX_ANNOTATION_BYTES {
+        errors.extend(check::unique(&mut keys, annotation.key(), &path.child("key")));
+        let field = AuditAnnotation::VALUE_EXPRESSION;
+        if annotation.value_expression().trim().len() > MAX_ANNOTATION_BYTES {
             let why = format!("must not exceed {MAX_ANNOTATION_BYTES} bytes in length");
-            errors.push(FieldError::required(&path.child("valueExpression"), why));
+            errors.push(FieldError::required(&path.child(field), why));
         } else {
-            let types = [Type::String, Type::Null];
-            errors.extend(expression(annotation, "valueExpression", &env, &types, &path));
+            errors.extend(expression(
+                annotation,
+                field,
+                &env,
+                &[Type::String, Type::Null],
+                &path,
+            ));
         }
     }
     errors
 }
 
-pub(super) fn mutating(policy: &Value) -> ErrorList {
-    let path = FieldPath::new("spec");
-    let spec = policy.get("spec").unwrap_or(&Value::Null);
-    let (mut errors, env) = common(spec, &path);
-    for rule in tree::list(spec, &["matchConstraints", "resourceRules"]) {
-        for operation in tree::list(rule, &["operations"]).iter().filter_map(Value::as_str) {
-            if !matches!(operation, "CREATE" | "UPDATE") {
-                let path = path
-                    .child("matchConstraints")
-                    .child("resourceRules")
-                    .child("operations");
-                errors.push(FieldError::not_supported(&path, operation, &["CREATE", "UPDATE"]));
-            }
-        }
+pub(super) fn mutating(object: &Value) -> ErrorList {
+    let (spec, path) = (
+        MutatingAdmissionPolicy::new(object).spec(),
+        FieldPath::new("spec"),
+    );
+    let (mut errors, env) = common(spec.cast(), &path);
+    let rules = spec.match_constraints().resource_rules().iter();
+    for operation in rules.flat_map(|rule| rule.operations()) {
+        let path = path.child("matchConstraints.resourceRules.operations");
+        errors.extend(check::supported(operation, &path, &["CREATE", "UPDATE"]));
     }
     let env = patch_env(env);
-    let mutations = tree::list(spec, &["mutations"]);
-    if mutations.is_empty() {
+    if spec.mutations().is_empty() {
         let why = "mutations must contain at least one item";
         errors.push(FieldError::required(&path.child("mutations"), why));
     }
-    for (i, mutation) in mutations.iter().enumerate() {
-        let path = path.child("mutations").index(i);
-        let (field, other, ty) = match tree::text(mutation, &["patchType"]) {
-            "JSONPatch" => (
-                "jsonPatch",
-                "applyConfiguration",
-                Type::list(Type::object("JSONPatch")),
-            ),
-            "ApplyConfiguration" => ("applyConfiguration", "jsonPatch", Type::object("Object")),
-            "" => {
-                errors.push(FieldError::required(&path.child("patchType"), ""));
-                continue;
-            }
-            unknown => {
-                let known = ["ApplyConfiguration", "JSONPatch"];
-                errors.push(FieldError::not_supported(
-                    &path.child("patchType"),
-                    unknown,
-                    &known,
-                ));
-                continue;
-            }
-        };
-        let kind = tree::text(mutation, &["patchType"]);
-        match tree::at(mutation, &[field]) {
-            Some(patch) => errors.extend(expression(patch, "expression", &env, &[ty], &path.child(field))),
-            None => {
-                let why = format!("must be specified when patchType is {kind}");
-                errors.push(FieldError::required(&path.child(field), why));
-            }
-        }
-        if tree::at(mutation, &[other]).is_some() {
-            let why = format!("must not be specified when patchType is {kind}");
-            errors.push(FieldError::invalid(
-                &path.child(other),
-                format!("{{{other}}}"),
-                why,
-            ));
-        }
+    for (item, path) in check::items(spec.mutations(), &path.child("mutations")) {
+        errors.extend(mutation(item, &env, &path));
     }
-    if tree::text(spec, &["reinvocationPolicy"]).is_empty() {
-        errors.push(FieldError::required(&path.child("reinvocationPolicy"), ""));
-    } else {
-        let policies = ["IfNeeded", "Never"];
-        errors.extend(check::optional_one_of(
-            spec,
-            "reinvocationPolicy",
-            &path,
-            &policies,
+    let field = MutatingAdmissionPolicySpec::REINVOCATION_POLICY;
+    errors.extend(check::one_of(spec, field, &path, &["IfNeeded", "Never"]));
+    errors
+}
+
+fn mutation(mutation: Mutation<'_>, env: &Env, path: &FieldPath) -> ErrorList {
+    let kinds = ["ApplyConfiguration", "JSONPatch"];
+    if let Some(error) = check::one_of(mutation, Mutation::PATCH_TYPE, path, &kinds) {
+        return vec![error];
+    }
+    let (kind, patch, apply) = (
+        mutation.patch_type(),
+        Mutation::JSON_PATCH,
+        Mutation::APPLY_CONFIGURATION,
+    );
+    let (field, other, ty) = match kind {
+        "JSONPatch" => (patch, apply, Type::list(Type::object("JSONPatch"))),
+        _ => (apply, patch, Type::object("Object")),
+    };
+    let at = path.child(field);
+    // Both kinds of patches consist of one expression.
+    let mut errors = Vec::from_iter(match mutation.get(field).map(ApplyConfiguration::new) {
+        Some(patch) => expression(patch, ApplyConfiguration::EXPRESSION, env, &[ty], &at),
+        None => Some(FieldError::required(
+            &at,
+            format!("must be specified when patchType is {kind}"),
+        )),
+    });
+    if mutation.has(other) {
+        let why = format!("must not be specified when patchType is {kind}");
+        errors.push(FieldError::invalid(
+            &path.child(other),
+            format!("{{{other}}}"),
+            why,
         ));
     }
     errors
@@ -136,35 +120,31 @@ pub(super) fn mutating(policy: &Value) -> ErrorList {
 
 /// Validates the fields that validating and mutating policies share. Also returns the CEL environment with the policy's
 /// variables.
-fn common(spec: &Value, path: &FieldPath) -> (ErrorList, Env) {
-    let mut errors = ErrorList::new();
-    let policies = ["Fail", "Ignore"];
-    errors.extend(check::optional_one_of(spec, "failurePolicy", path, &policies));
-    let params = tree::at(spec, &["paramKind"]);
-    errors.extend(params.map_or_else(ErrorList::new, |kind| param_kind(kind, &path.child("paramKind"))));
-    let constraints = path.child("matchConstraints");
-    match tree::at(spec, &["matchConstraints"]) {
-        None => errors.push(FieldError::required(&constraints, "")),
-        Some(resources) => {
-            errors.extend(match_resources(resources, &constraints));
-            if tree::list(resources, &["resourceRules"]).is_empty() {
-                errors.push(FieldError::required(&constraints.child("resourceRules"), ""));
-            }
-        }
+fn common(spec: ValidatingAdmissionPolicySpec<'_>, path: &FieldPath) -> (ErrorList, Env) {
+    let field = ValidatingAdmissionPolicySpec::FAILURE_POLICY;
+    let mut errors = Vec::from_iter(check::optional_one_of(spec, field, path, &["Fail", "Ignore"]));
+    if let Some(kind) = spec.param_kind().present() {
+        errors.extend(param_kind(kind, &path.child("paramKind")));
     }
-    let mut env = expression_env(params.is_some());
-    errors.extend(conditions(spec, &env, path));
-    for (i, variable) in tree::list(spec, &["variables"]).iter().enumerate() {
-        let path = path.child("variables").index(i);
-        let name = tree::text(variable, &["name"]);
+    let (constraints, at) = (spec.match_constraints(), path.child("matchConstraints"));
+    errors.extend(match_resources(constraints, &at));
+    if !constraints.is_set() {
+        errors.push(FieldError::required(&at, ""));
+    } else if constraints.resource_rules().is_empty() {
+        errors.push(FieldError::required(&at.child("resourceRules"), ""));
+    }
+    let mut env = expression_env(spec.param_kind().is_set());
+    errors.extend(conditions(spec.match_conditions(), &env, path));
+    for (variable, path) in check::items(spec.variables(), &path.child("variables")) {
+        let name = variable.name();
         if name.trim().is_empty() {
             errors.push(FieldError::required(&path.child("name"), "name is not specified"));
         } else if !is_identifier(name) {
             let why = "must be a valid CEL identifier";
             errors.push(FieldError::invalid(&path.child("name"), name, why));
         }
-        errors.extend(expression(variable, "expression", &env, &[], &path));
-        let compiled = env.compile(tree::text(variable, &["expression"]));
+        errors.extend(expression(variable, Variable::EXPRESSION, &env, &[], &path));
+        let compiled = env.compile(variable.expression());
         env.computed(name, compiled.map_or(Type::Dyn, |program| program.ty().clone()));
     }
     (errors, env)
@@ -179,231 +159,177 @@ fn is_identifier(name: &str) -> bool {
 }
 
 /// Validates the `matchConditions` of a webhook or policy.
-pub(super) fn conditions(holder: &Value, env: &Env, path: &FieldPath) -> ErrorList {
-    let mut errors = ErrorList::new();
+pub(super) fn conditions(conditions: List<'_, MatchCondition<'_>>, env: &Env, path: &FieldPath) -> ErrorList {
     let path = path.child("matchConditions");
-    let conditions = tree::list(holder, &["matchConditions"]);
-    if conditions.len() > MAX_CONDITIONS {
-        errors.push(FieldError::too_many(&path, conditions.len(), MAX_CONDITIONS));
-    }
+    let mut errors = Vec::from_iter(check::at_most(conditions.len(), MAX_CONDITIONS, &path));
     let mut seen = BTreeSet::new();
-    for (i, condition) in conditions.iter().enumerate() {
-        let path = path.index(i);
-        errors.extend(expression(condition, "expression", env, &[Type::Bool], &path));
-        let name = tree::text(condition, &["name"]);
-        if name.is_empty() {
-            errors.push(FieldError::required(&path.child("name"), ""));
-        } else {
-            errors.extend(check::qualified_name(name, &path.child("name")));
-            if !seen.insert(name) {
-                errors.push(FieldError::duplicate(&path.child("name"), name));
-            }
+    for (condition, path) in check::items(conditions, &path) {
+        errors.extend(expression(
+            condition,
+            MatchCondition::EXPRESSION,
+            env,
+            &[Type::Bool],
+            &path,
+        ));
+        let (name, path) = (condition.name(), path.child("name"));
+        errors.extend(check::non_empty(name, &path, check::qualified_name));
+        if !name.is_empty() {
+            errors.extend(check::unique(&mut seen, name, &path));
         }
     }
     errors
 }
 
 /// Checks a required expression whose value must have one of `types` (any type if it is empty).
-fn expression(
-    holder: &Value,
-    field: &str,
+fn expression<'a, V: View<'a>>(
+    holder: V,
+    field: Field<V>,
     env: &Env,
     types: &[Type],
     path: &FieldPath,
 ) -> Option<FieldError> {
-    let path = path.child(field);
-    let text = tree::text(holder, &[field]);
+    let (text, path): (&str, _) = (holder.get_as(field), path.child(field));
     if text.trim().is_empty() {
         return Some(FieldError::required(&path, format!("{field} is not specified")));
     }
-    let program = match env.compile(text) {
-        Ok(program) => program,
-        Err(error) => {
-            return Some(FieldError::invalid(
-                &path,
-                text,
-                format!("compilation failed: {error}"),
-            ));
+    let why = match (env.compile(text), types) {
+        (Err(error), _) => format!("compilation failed: {error}"),
+        (Ok(program), _) if types.is_empty() || types.contains(program.ty()) => return None,
+        (Ok(program), [only]) => format!("must evaluate to {only} but got {}", program.ty()),
+        (Ok(program), _) => {
+            let types = Vec::from_iter(types.iter().map(Type::to_string)).join(" ");
+            format!("must evaluate to one of [{types}] but got {}", program.ty())
         }
-    };
-    if types.is_empty() || types.contains(program.ty()) {
-        return None;
-    }
-    let wanted: Vec<String> = types.iter().map(Type::to_string).collect();
-    let why = match wanted.as_slice() {
-        [only] => format!("must evaluate to {only} but got {}", program.ty()),
-        several => format!(
-            "must evaluate to one of [{}] but got {}",
-            several.join(" "),
-            program.ty()
-        ),
     };
     Some(FieldError::invalid(&path, text, why))
 }
 
-fn one_validation(validation: &Value, env: &Env, path: &FieldPath) -> ErrorList {
-    let mut errors = ErrorList::new();
-    errors.extend(expression(validation, "expression", env, &[Type::Bool], path));
-    if tree::at(validation, &["messageExpression"]).is_some() {
-        errors.extend(expression(
-            validation,
-            "messageExpression",
-            env,
-            &[Type::String],
-            path,
-        ));
+fn validation(validation: Validation<'_>, env: &Env, path: &FieldPath) -> ErrorList {
+    let mut errors = Vec::from_iter(expression(
+        validation,
+        Validation::EXPRESSION,
+        env,
+        &[Type::Bool],
+        path,
+    ));
+    let field = Validation::MESSAGE_EXPRESSION;
+    if validation.has(field) {
+        errors.extend(expression(validation, field, env, &[Type::String], path));
     }
-    let message = tree::text(validation, &["message"]);
+    let (message, at) = (validation.message(), path.child("message"));
     if !message.is_empty() && message.trim().is_empty() {
-        let why = "must be non-empty if specified";
-        errors.push(FieldError::invalid(&path.child("message"), message, why));
-    } else if message.trim().contains('\n') {
         errors.push(FieldError::invalid(
-            &path.child("message"),
+            &at,
             message,
-            "must not contain line breaks",
+            "must be non-empty if specified",
         ));
+    } else if message.trim().contains('\n') {
+        errors.push(FieldError::invalid(&at, message, "must not contain line breaks"));
     }
     let reasons = ["Forbidden", "Invalid", "RequestEntityTooLarge", "Unauthorized"];
-    errors.extend(check::optional_one_of(validation, "reason", path, &reasons));
+    errors.extend(check::optional_one_of(
+        validation,
+        Validation::REASON,
+        path,
+        &reasons,
+    ));
     errors
 }
 
-fn param_kind(kind: &Value, path: &FieldPath) -> ErrorList {
-    let mut errors = ErrorList::new();
-    let version = tree::text(kind, &["apiVersion"]);
-    let at = path.child("apiVersion");
-    if version.is_empty() {
-        errors.push(FieldError::required(&at, ""));
-    } else {
-        let (group, version) = version.split_once('/').unwrap_or(("", version));
-        if !group.is_empty() {
-            errors.extend(check::subdomain(group, &at));
-        }
-        errors.extend(check::invalid(&at, version, names::dns1035_label(version, false)));
-    }
-    errors.extend(check::required(kind, "kind", path));
+fn param_kind(kind: ParamKind<'_>, path: &FieldPath) -> ErrorList {
+    let mut errors = check::non_empty(kind.api_version(), &path.child("apiVersion"), |text, path| {
+        let (group, version) = text.split_once('/').unwrap_or(("", text));
+        let mut errors = check::unless_empty(group, path, check::subdomain);
+        errors.extend(check::dns1035_label(version, path));
+        errors
+    });
+    errors.extend(check::required(kind, ParamKind::KIND, path));
     errors
 }
 
-fn match_resources(resources: &Value, path: &FieldPath) -> ErrorList {
-    let mut errors = ErrorList::new();
-    let policies = ["Equivalent", "Exact"];
-    errors.extend(check::optional_one_of(resources, "matchPolicy", path, &policies));
-    for field in ["namespaceSelector", "objectSelector"] {
-        if let Some(selector) = tree::at(resources, &[field]) {
-            errors.extend(label_selector::validate(selector, &path.child(field)));
-        }
-    }
-    for field in ["resourceRules", "excludeResourceRules"] {
-        for (i, rule) in tree::list(resources, &[field]).iter().enumerate() {
-            let path = path.child(field).index(i);
-            errors.extend(extension::webhook_rule(rule, &path));
-            let mut seen = BTreeSet::new();
-            for (i, name) in tree::list(rule, &["resourceNames"])
-                .iter()
-                .filter_map(Value::as_str)
-                .enumerate()
-            {
-                let path = path.child("resourceNames").index(i);
-                errors.extend(check::invalid(&path, name, names::path_segment(name, false)));
-                if !seen.insert(name) {
-                    errors.push(FieldError::duplicate(&path, name));
-                }
-            }
+fn match_resources(resources: MatchResources<'_>, path: &FieldPath) -> ErrorList {
+    let field = MatchResources::MATCH_POLICY;
+    let mut errors = Vec::from_iter(check::optional_one_of(
+        resources,
+        field,
+        path,
+        &["Equivalent", "Exact"],
+    ));
+    errors.extend(check::selector(
+        resources,
+        MatchResources::NAMESPACE_SELECTOR,
+        path,
+    ));
+    errors.extend(check::selector(resources, MatchResources::OBJECT_SELECTOR, path));
+    let included = check::items(resources.resource_rules(), &path.child("resourceRules"));
+    let excluded = check::items(
+        resources.exclude_resource_rules(),
+        &path.child("excludeResourceRules"),
+    );
+    for (rule, path) in included.chain(excluded) {
+        errors.extend(extension::webhook_rule(rule.cast(), &path));
+        let mut seen = BTreeSet::new();
+        for (name, path) in check::items(rule.resource_names(), &path.child("resourceNames")) {
+            errors.extend(check::path_segment(name, &path));
+            errors.extend(check::unique(&mut seen, name, &path));
         }
     }
     errors
 }
 
 /// Validates a policy binding. If `validating` is true, `validationActions` is required.
-pub(super) fn binding(binding: &Value, validating: bool) -> ErrorList {
+pub(super) fn binding(object: &Value, validating: bool) -> ErrorList {
+    let spec = ValidatingAdmissionPolicyBinding::new(object).spec();
     let path = FieldPath::new("spec");
-    let spec = binding.get("spec").unwrap_or(&Value::Null);
-    let mut errors = ErrorList::new();
-    let policy = tree::text(spec, &["policyName"]);
-    if policy.is_empty() {
-        errors.push(FieldError::required(&path.child("policyName"), ""));
-    } else {
-        errors.extend(check::subdomain(policy, &path.child("policyName")));
-    }
-    if let Some(reference) = tree::at(spec, &["paramRef"]) {
+    let mut errors = check::non_empty(spec.policy_name(), &path.child("policyName"), check::subdomain);
+    if let Some(reference) = spec.param_ref().present() {
         errors.extend(param_ref(reference, &path.child("paramRef")));
     }
-    if let Some(resources) = tree::at(spec, &["matchResources"]) {
-        errors.extend(match_resources(resources, &path.child("matchResources")));
-    }
+    errors.extend(match_resources(
+        spec.match_resources(),
+        &path.child("matchResources"),
+    ));
     if validating {
         errors.extend(actions(
-            tree::list(spec, &["validationActions"]),
+            spec.validation_actions(),
             &path.child("validationActions"),
         ));
     }
     errors
 }
 
-fn param_ref(reference: &Value, path: &FieldPath) -> ErrorList {
-    let mut errors = ErrorList::new();
-    let name = tree::text(reference, &["name"]);
-    let selector = tree::at(reference, &["selector"]);
-    if !name.is_empty() {
-        errors.extend(check::invalid(
-            &path.child("name"),
-            name,
-            names::path_segment(name, false),
-        ));
-    }
-    if let Some(selector) = selector {
-        errors.extend(label_selector::validate(selector, &path.child("selector")));
-    }
-    match (name.is_empty(), selector.is_some()) {
-        (false, true) => {
-            for field in ["name", "selector"] {
-                let why = "name and selector are mutually exclusive";
-                errors.push(FieldError::forbidden(&path.child(field), why));
-            }
-        }
-        (true, false) => errors.push(FieldError::required(
+fn param_ref(reference: ParamRef<'_>, path: &FieldPath) -> ErrorList {
+    let mut errors = check::unless_empty(reference.name(), &path.child("name"), check::path_segment);
+    errors.extend(check::selector(reference, ParamRef::SELECTOR, path));
+    if reference.name().is_empty() && !reference.selector().is_set() {
+        errors.push(FieldError::required(
             path,
             "one of name or selector must be specified",
-        )),
-        _ => {}
+        ));
+    } else if !reference.name().is_empty() && reference.selector().is_set() {
+        let why = "name and selector are mutually exclusive";
+        errors.extend(["name", "selector"].map(|field| FieldError::forbidden(&path.child(field), why)));
     }
-    let actions = ["Deny", "Allow"];
-    errors.extend(check::optional_one_of(
-        reference,
-        "parameterNotFoundAction",
-        path,
-        &actions,
-    ));
+    let field = ParamRef::PARAMETER_NOT_FOUND_ACTION;
+    errors.extend(check::optional_one_of(reference, field, path, &["Deny", "Allow"]));
     errors
 }
 
-fn actions(actions: &[Value], path: &FieldPath) -> ErrorList {
+fn actions(actions: List<'_, &str>, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
     let mut seen = BTreeSet::new();
-    for (i, action) in actions.iter().filter_map(Value::as_str).enumerate() {
-        if !matches!(action, "Audit" | "Deny" | "Warn") {
-            errors.push(FieldError::not_supported(
-                &path.index(i),
-                action,
-                &["Audit", "Deny", "Warn"],
-            ));
-        }
-        if !seen.insert(action) {
-            errors.push(FieldError::duplicate(&path.index(i), action));
-        }
+    for (action, path) in check::items(actions, path) {
+        errors.extend(check::supported(action, &path, &["Audit", "Deny", "Warn"]));
+        errors.extend(check::unique(&mut seen, action, &path));
     }
     if seen.contains("Deny") && seen.contains("Warn") {
         let why = "must not contain both Deny and Warn (repeating the same validation failure information in the API \
                    response and headers serves no purpose)";
-        errors.push(FieldError::invalid(path, actions.to_vec(), why));
+        errors.push(FieldError::invalid(path, actions.as_slice(), why));
     }
-    if seen.is_empty() {
-        errors.push(FieldError::required(
-            path,
-            "at least one validation action is required",
-        ));
+    if actions.is_empty() {
+        let why = "at least one validation action is required";
+        errors.push(FieldError::required(path, why));
     }
     errors
 }

@@ -5,41 +5,39 @@
 use std::collections::BTreeSet;
 
 use base64::Engine;
+use kubeview::certificates_v1::{
+    CertificateSigningRequest, CertificateSigningRequestCondition as Condition,
+    CertificateSigningRequestSpec as Spec,
+};
+use kubeview::{List, View};
 use serde_json::Value;
 
 use super::check;
 use crate::field_error::{ErrorList, FieldError, FieldPath};
-use crate::tree;
 
 const MIN_SECONDS: i64 = 600;
 const PEM: &[u8] = b"-----BEGIN CERTIFICATE REQUEST-----";
 
 pub(super) fn request(object: &Value) -> ErrorList {
-    let path = FieldPath::new("spec");
-    let spec = object.get("spec").unwrap_or(&Value::Null);
+    let request = CertificateSigningRequest::new(object);
+    let (spec, path) = (request.spec(), FieldPath::new("spec"));
     let mut errors = ErrorList::new();
-    let body = base64::engine::general_purpose::STANDARD.decode(tree::text(spec, &["request"]));
+    let body = base64::engine::general_purpose::STANDARD.decode(spec.request());
     if !body.is_ok_and(|body| body.trim_ascii_start().starts_with(PEM)) {
-        let shown = spec.get("request").cloned().unwrap_or_default();
+        let shown = spec.get(Spec::REQUEST).cloned();
         let why = "PEM block type must be CERTIFICATE REQUEST";
         errors.push(FieldError::invalid(&path.child("request"), shown, why));
     }
-    let usages = tree::list(spec, &["usages"]);
-    let usages_path = path.child("usages");
-    if usages.is_empty() {
-        errors.push(FieldError::required(&usages_path, ""));
+    if spec.usages().is_empty() {
+        errors.push(FieldError::required(&path.child("usages"), ""));
     }
-    let mut seen = BTreeSet::new();
-    for (i, usage) in usages.iter().enumerate() {
-        if !seen.insert(usage.as_str()) {
-            errors.push(FieldError::duplicate(&usages_path.index(i), usage.clone()));
-        }
-    }
-    errors.extend(signer_name(
-        tree::text(spec, &["signerName"]),
+    errors.extend(check::duplicates(spec.usages(), &path.child("usages")));
+    errors.extend(check::non_empty(
+        spec.signer_name(),
         &path.child("signerName"),
+        signer_name,
     ));
-    if let Some(seconds) = tree::int(spec, &["expirationSeconds"]).filter(|n| *n < MIN_SECONDS) {
+    if let Some(seconds @ ..MIN_SECONDS) = spec.expiration_seconds() {
         let why = format!("may not specify a duration less than {MIN_SECONDS} seconds (10 minutes)");
         errors.push(FieldError::invalid(
             &path.child("expirationSeconds"),
@@ -47,14 +45,11 @@ pub(super) fn request(object: &Value) -> ErrorList {
             why,
         ));
     }
-    errors.extend(conditions(object));
+    errors.extend(conditions(request.status().conditions()));
     errors
 }
 
 fn signer_name(name: &str, path: &FieldPath) -> ErrorList {
-    if name.is_empty() {
-        return vec![FieldError::required(path, "")];
-    }
     match name.split_once('/') {
         Some((domain, rest)) if !rest.is_empty() && !rest.contains('/') => {
             let mut errors = check::subdomain(domain, path);
@@ -74,45 +69,33 @@ fn signer_name(name: &str, path: &FieldPath) -> ErrorList {
     }
 }
 
-fn conditions(object: &Value) -> ErrorList {
-    let path = FieldPath::new("status.conditions");
-    let list = tree::list(object, &["status", "conditions"]);
-    let kinds: Vec<&str> = list
-        .iter()
-        .map(|condition| tree::text(condition, &["type"]))
-        .collect();
+fn conditions(conditions: List<'_, Condition<'_>>) -> ErrorList {
     let mut errors = ErrorList::new();
-    let mut seen = BTreeSet::new();
-    for (i, (condition, kind)) in list.iter().zip(&kinds).enumerate() {
-        let path = path.index(i);
-        errors.extend(check::required(condition, "type", &path));
-        let status = tree::text(condition, &["status"]);
-        let path = path.child("status");
-        match (*kind, status) {
-            (_, "") => errors.push(FieldError::required(&path, "")),
-            ("Approved" | "Denied" | "Failed", status) if status != "True" => {
-                errors.push(FieldError::not_supported(&path, status, &["True"]));
+    let mut decisions = BTreeSet::new();
+    for (condition, path) in check::items(conditions, &FieldPath::new("status.conditions")) {
+        errors.extend(check::required(condition, Condition::TYPE, &path));
+        let kind = condition.type_();
+        errors.extend(match kind {
+            "Approved" | "Denied" | "Failed" => check::one_of(condition, Condition::STATUS, &path, &["True"]),
+            _ => check::required(condition, Condition::STATUS, &path),
+        });
+        if matches!(kind, "Approved" | "Denied") {
+            decisions.insert(kind);
+            if decisions.len() > 1 {
+                let why = "Approved and Denied conditions are mutually exclusive";
+                errors.push(FieldError::invalid(&path.child("type"), kind, why));
             }
-            _ => {}
-        }
-        let other = match *kind {
-            "Approved" => "Denied",
-            "Denied" => "Approved",
-            _ => continue,
-        };
-        seen.insert(*kind);
-        if seen.contains(other) {
-            let path = FieldPath::new("status.conditions").index(i).child("type");
-            let why = "Approved and Denied conditions are mutually exclusive";
-            errors.push(FieldError::invalid(&path, *kind, why));
         }
     }
     errors
 }
 
-fn count(request: &Value, kind: &str) -> usize {
-    let conditions = tree::list(request, &["status", "conditions"]).iter();
-    conditions.filter(|condition| condition["type"] == kind).count()
+fn count(object: &Value, kind: &str) -> usize {
+    let conditions = CertificateSigningRequest::new(object).status().conditions();
+    conditions
+        .iter()
+        .filter(|condition| condition.type_() == kind)
+        .count()
 }
 
 /// Validates an update outside the `approval` subresource, which must not approve or deny the CSR.
@@ -136,13 +119,15 @@ pub(super) fn approval(new: &Value, old: &Value) -> ErrorList {
             errors.push(FieldError::forbidden(&FieldPath::new("status.conditions"), why));
         }
     }
-    let certificate = ["status", "certificate"];
-    let before = tree::text(old, &certificate);
-    if !before.is_empty() && tree::text(new, &certificate) != before {
-        let shown = tree::text(new, &certificate);
-        let path = FieldPath::new("status.certificate");
+    let [now, before] =
+        [new, old].map(|object| CertificateSigningRequest::new(object).status().certificate());
+    if !before.is_empty() && now != before {
         let why = "updates may not change the certificate content once set";
-        errors.push(FieldError::invalid(&path, shown, why));
+        errors.push(FieldError::invalid(
+            &FieldPath::new("status.certificate"),
+            now,
+            why,
+        ));
     }
     errors
 }

@@ -1,11 +1,13 @@
 //! Validation of single fields that all kinds share, with upstream's messages.
 
-use kubeview::{Field, View};
+use std::collections::BTreeSet;
+
+use kubeview::{Field, List, Read, View};
 use quantity::Quantity;
 use serde_json::Value;
 
 use crate::field_error::{ErrorList, FieldError, FieldPath};
-use crate::{names, tree};
+use crate::{label_selector, names, tree};
 
 pub(super) trait Name: Copy + AsRef<str> {}
 impl<F: Copy + AsRef<str>> Name for F {}
@@ -30,6 +32,99 @@ impl<'a, V: View<'a>> Holder<'a, Field<V>> for V {
 pub(super) const IMMUTABLE: &str = "field is immutable";
 pub(super) const NEGATIVE: &str = "must be greater than or equal to 0";
 
+/// A check of a string, such as [`label`].
+type Rule = fn(&str, &FieldPath) -> ErrorList;
+
+/// Returns the tree of a struct, or `null` if it is absent.
+pub(super) fn tree_of<'a>(view: impl View<'a>) -> &'a Value {
+    view.raw().unwrap_or(&Value::Null)
+}
+
+/// Returns the items of the list at `path`, each with its own path.
+pub(super) fn items<'a, T: Read<'a>>(
+    list: List<'a, T>,
+    path: &FieldPath,
+) -> impl Iterator<Item = (T, FieldPath)> + use<'a, T> {
+    let path = path.clone();
+    list.iter()
+        .enumerate()
+        .map(move |(i, item)| (item, path.index(i)))
+}
+
+/// Validates each item of the list at `path`.
+pub(super) fn each<'a, T: Read<'a>, E: IntoIterator<Item = FieldError>>(
+    list: List<'a, T>,
+    path: &FieldPath,
+    mut validate: impl FnMut(T, &FieldPath) -> E,
+) -> ErrorList {
+    items(list, path)
+        .flat_map(|(item, path)| validate(item, &path))
+        .collect()
+}
+
+/// Checks the length of a list or map.
+pub(super) fn at_most(len: usize, max: usize, path: &FieldPath) -> Option<FieldError> {
+    (len > max).then(|| FieldError::too_many(path, len, max))
+}
+
+/// Adds `key` to `seen`, or reports it as a duplicate.
+pub(super) fn unique<'a>(seen: &mut BTreeSet<&'a str>, key: &'a str, path: &FieldPath) -> Option<FieldError> {
+    (!seen.insert(key)).then(|| FieldError::duplicate(path, key))
+}
+
+/// Reports each item of the list at `path` whose key is that of an earlier item.
+pub(super) fn duplicates<'a>(keys: impl IntoIterator<Item = &'a str>, path: &FieldPath) -> ErrorList {
+    let mut seen = BTreeSet::new();
+    let keys = keys.into_iter().enumerate();
+    keys.filter_map(|(i, key)| unique(&mut seen, key, &path.index(i)))
+        .collect()
+}
+
+/// Checks that a list with `*` has no other item.
+pub(super) fn lone_wildcard(list: List<'_, &str>, path: &FieldPath, noun: &str) -> Option<FieldError> {
+    let why = || format!("if '*' is present, must not specify other {noun}s");
+    (list.len() > 1 && list.contains("*")).then(|| FieldError::invalid(path, list.as_slice(), why()))
+}
+
+/// Checks a required string with `rule`.
+pub(super) fn non_empty(value: &str, path: &FieldPath, rule: Rule) -> ErrorList {
+    match value {
+        "" => vec![FieldError::required(path, "")],
+        _ => rule(value, path),
+    }
+}
+
+/// Checks an optional string with `rule`.
+pub(super) fn unless_empty(value: &str, path: &FieldPath, rule: Rule) -> ErrorList {
+    match value {
+        "" => ErrorList::new(),
+        _ => rule(value, path),
+    }
+}
+
+/// Checks that `value` is one of `values`.
+pub(super) fn supported(value: &str, path: &FieldPath, values: &[&str]) -> Option<FieldError> {
+    (!values.contains(&value)).then(|| FieldError::not_supported(path, value, values))
+}
+
+/// Checks that each of `fields` is a non-empty string.
+pub(super) fn all_required<'a, V: View<'a>>(view: V, fields: &[Field<V>], path: &FieldPath) -> ErrorList {
+    fields
+        .iter()
+        .filter_map(|&field| required(view, field, path))
+        .collect()
+}
+
+/// Validates the label selector in `field`, if there is one.
+pub(super) fn selector<'a, V: View<'a>>(view: V, field: Field<V>, path: &FieldPath) -> ErrorList {
+    label_selector::validate(view.get_as(field), &path.child(field))
+}
+
+/// Whether `field` has changed. Absent and empty are the same.
+pub(super) fn changed<'a, V: View<'a>>(new: V, old: V, field: Field<V>) -> bool {
+    !tree::same(new.get(field), old.get(field))
+}
+
 /// Returns one `Invalid` error for each of `reasons`.
 pub(super) fn invalid(path: &FieldPath, value: &str, reasons: Vec<String>) -> ErrorList {
     reasons
@@ -44,6 +139,14 @@ pub(super) fn label(value: &str, path: &FieldPath) -> ErrorList {
 
 pub(super) fn subdomain(value: &str, path: &FieldPath) -> ErrorList {
     invalid(path, value, names::dns1123_subdomain(value, false))
+}
+
+pub(super) fn dns1035_label(value: &str, path: &FieldPath) -> ErrorList {
+    invalid(path, value, names::dns1035_label(value, false))
+}
+
+pub(super) fn path_segment(value: &str, path: &FieldPath) -> ErrorList {
+    invalid(path, value, names::path_segment(value, false))
 }
 
 pub(super) fn qualified_name(value: &str, path: &FieldPath) -> ErrorList {
@@ -294,6 +397,7 @@ fn collect_differences(old: Option<&Value>, new: Option<&Value>, path: &FieldPat
 #[cfg(test)]
 mod tests {
     use super::*;
+    use kubeview::apps_v1::RollingUpdateDeployment as Update;
     use serde_json::json;
 
     fn texts(errors: impl IntoIterator<Item = FieldError>) -> Vec<String> {
@@ -303,21 +407,23 @@ mod tests {
     #[test]
     fn percentages_and_numbers_are_told_apart() {
         let path = FieldPath::new("spec");
-        for good in [json!(0), json!(5), json!("0%"), json!("150%")] {
-            assert!(
-                int_or_percent(&json!({"n": good}), "n", &path).is_empty(),
-                "{good}"
-            );
+        let surge = |value: Value| json!({"maxSurge": value});
+        let errors = |tree: &Value| int_or_percent(Update::new(tree), Update::MAX_SURGE, &path).len();
+        for good in [json!(0), json!(5), json!("0%"), json!("150%")].map(surge) {
+            assert_eq!(errors(&good), 0, "{good}");
         }
-        for bad in [json!(-1), json!("5"), json!("%"), json!("-5%"), json!(true)] {
-            assert_eq!(int_or_percent(&json!({"n": bad}), "n", &path).len(), 1, "{bad}");
+        for bad in [json!(-1), json!("5"), json!("%"), json!("-5%"), json!(true)].map(surge) {
+            assert_eq!(errors(&bad), 1, "{bad}");
         }
-        assert!(at_most_100_percent(&json!({"n": "100%"}), "n", &path).is_none());
+        let over = |tree: Value| at_most_100_percent(Update::new(&tree), Update::MAX_SURGE, &path);
+        assert!(over(surge(json!("100%"))).is_none());
         assert_eq!(
-            texts(at_most_100_percent(&json!({"n": "101%"}), "n", &path)),
-            ["spec.n: Invalid value: \"101%\": must not be greater than 100%"]
+            texts(over(surge(json!("101%")))),
+            ["spec.maxSurge: Invalid value: \"101%\": must not be greater than 100%"]
         );
-        assert!(is_zero(&json!({"n": "0%"}), "n") && is_zero(&json!({}), "n"));
+        for zero in [surge(json!("0%")), json!({})] {
+            assert!(is_zero(Update::new(&zero), Update::MAX_SURGE));
+        }
     }
 
     #[test]

@@ -2,30 +2,30 @@
 
 use std::collections::BTreeSet;
 
+use kubeview::coordination_v1::{Lease, LeaseSpec};
+use kubeview::core_v1::{Event, Namespace, Node, NodeSpec, NodeStatus, Taint};
+use kubeview::{List, View, events_v1};
 use serde_json::Value;
 
 use super::{check, pod};
 use crate::field_error::{ErrorList, FieldError, FieldPath};
-use crate::{names, tree};
+use crate::names;
 
 /// Checks the finalizers of a namespace: names with a domain, or `kubernetes` itself.
 pub(super) fn namespace(object: &Value) -> ErrorList {
     let mut errors = ErrorList::new();
-    let path = FieldPath::new("spec.finalizers");
-    let finalizers = tree::list(object, &["spec", "finalizers"]).iter();
-    for (i, name) in finalizers.filter_map(Value::as_str).enumerate() {
-        let path = path.index(i);
+    let finalizers = Namespace::new(object).spec().finalizers();
+    for (name, path) in check::items(finalizers, &FieldPath::new("spec.finalizers")) {
         errors.extend(check::qualified_name(name, &path));
-        if !name.contains('/') && !super::STANDARD_FINALIZERS.contains(&name) {
-            errors.push(FieldError::invalid(&path, name, super::NOT_A_FINALIZER));
-        }
+        errors.extend(super::finalizer(name, &path));
     }
     errors
 }
 
 pub(super) fn namespace_status(object: &Value) -> Option<FieldError> {
-    let phase = tree::text(object, &["status", "phase"]);
-    let (wanted, when) = match tree::at(object, &["metadata", "deletionTimestamp"]) {
+    let namespace = Namespace::new(object);
+    let phase = namespace.status().phase();
+    let (wanted, when) = match namespace.metadata().deletion_timestamp() {
         None => ("Active", "empty"),
         Some(_) => ("Terminating", "not empty"),
     };
@@ -34,50 +34,39 @@ pub(super) fn namespace_status(object: &Value) -> Option<FieldError> {
 }
 
 pub(super) fn node(object: &Value) -> ErrorList {
-    let mut errors = taints(object);
-    for side in ["capacity", "allocatable"] {
-        let path = FieldPath::new("status").child(side);
-        errors.extend(pod::quantities(object, &["status", side], &path));
+    let node = Node::new(object);
+    let mut errors = taints(node.spec().taints());
+    for field in [NodeStatus::CAPACITY, NodeStatus::ALLOCATABLE] {
+        let path = FieldPath::new("status").child(field);
+        errors.extend(pod::quantities(node.status().get_as(field), &[], &path));
     }
-    let path = FieldPath::new("spec.podCIDRs");
-    let ranges: Vec<&str> = tree::list(object, &["spec", "podCIDRs"])
-        .iter()
-        .filter_map(Value::as_str)
-        .collect();
+    let (ranges, path) = (node.spec().pod_cidrs(), FieldPath::new("spec.podCIDRs"));
     let mut seen = BTreeSet::new();
-    for (i, range) in ranges.iter().enumerate() {
-        errors.extend(check::cidr(range, &path.index(i)));
-        if !seen.insert(range) {
-            errors.push(FieldError::duplicate(&path.index(i), *range));
-        }
+    for (range, path) in check::items(ranges, &path) {
+        errors.extend(check::cidr(range, &path));
+        errors.extend(check::unique(&mut seen, range, &path));
     }
     let sixes = ranges.iter().filter(|range| range.contains(':')).count();
     if ranges.len() > 2 || (ranges.len() == 2 && sixes != 1) {
         let why = "may specify no more than one CIDR for each IP family";
-        errors.push(FieldError::invalid(&path, serde_json::json!(ranges), why));
+        errors.push(FieldError::invalid(&path, ranges.as_slice(), why));
     }
     errors
 }
 
 /// Validates a node's taints. As in upstream, errors have the path `metadata.taints`.
-fn taints(node: &Value) -> ErrorList {
+fn taints(taints: List<'_, Taint<'_>>) -> ErrorList {
     let mut errors = ErrorList::new();
     let mut seen = BTreeSet::new();
-    for (i, taint) in tree::list(node, &["spec", "taints"]).iter().enumerate() {
-        let path = FieldPath::new("metadata.taints").index(i);
-        let (key, value) = (tree::text(taint, &["key"]), tree::text(taint, &["value"]));
-        errors.extend(check::qualified_name(key, &path.child("key")));
-        let reasons = names::label_value(value);
-        if !reasons.is_empty() {
-            errors.push(FieldError::invalid(
-                &path.child("value"),
-                value,
-                reasons.join(";"),
-            ));
+    for (taint, path) in check::items(taints, &FieldPath::new("metadata.taints")) {
+        errors.extend(check::qualified_name(taint.key(), &path.child("key")));
+        let why = names::label_value(taint.value()).join(";");
+        if !why.is_empty() {
+            errors.push(FieldError::invalid(&path.child("value"), taint.value(), why));
         }
-        errors.extend(pod::taint_effect(taint, &path));
-        if !seen.insert((key, tree::text(taint, &["effect"]))) {
-            let mut error = FieldError::duplicate(&path, taint.clone());
+        errors.extend(pod::taint_effect(check::tree_of(taint), &path));
+        if !seen.insert((taint.key(), taint.effect())) {
+            let mut error = FieldError::duplicate(&path, taint.raw().cloned());
             "taints must be unique by key and effect pair".clone_into(&mut error.detail);
             errors.push(error);
         }
@@ -86,19 +75,23 @@ fn taints(node: &Value) -> ErrorList {
 }
 
 pub(super) fn node_update(new: &Value, old: &Value) -> ErrorList {
+    let (new, old) = (Node::new(new), Node::new(old));
     let mut errors = ErrorList::new();
-    let addresses = tree::list(new, &["status", "addresses"]);
     let mut seen = BTreeSet::new();
-    for (i, address) in addresses.iter().enumerate() {
-        if !seen.insert(address.to_string()) {
-            let path = FieldPath::new("status.addresses").index(i);
-            errors.push(FieldError::duplicate(&path, address.clone()));
+    for (address, path) in check::items(new.status().addresses(), &FieldPath::new("status.addresses")) {
+        if !seen.insert((address.type_(), address.address())) {
+            errors.push(FieldError::duplicate(&path, address.raw().cloned()));
         }
     }
-    for (field, shown) in [("podCIDRs", "podCIDR"), ("providerID", "providerID")] {
-        let (now, before) = (tree::at(new, &["spec", field]), tree::at(old, &["spec", field]));
-        let was_set = before.is_some_and(|value| !tree::is_empty(value) && value != "");
-        if was_set && !tree::same(now, before) {
+    for (field, shown, was_empty) in [
+        (NodeSpec::POD_CIDRS, "podCIDR", old.spec().pod_cidrs().is_empty()),
+        (
+            NodeSpec::PROVIDER_ID,
+            "providerID",
+            old.spec().provider_id().is_empty(),
+        ),
+    ] {
+        if !was_empty && check::changed(new.spec(), old.spec(), field) {
             let why = format!("node updates may not change {shown} except from \"\" to valid");
             errors.push(FieldError::forbidden(&FieldPath::new("spec").child(field), why));
         }
@@ -109,66 +102,55 @@ pub(super) fn node_update(new: &Value, old: &Value) -> ErrorList {
 /// Validates an Event of either API group: its object's namespace and, if it has an `eventTime`, required fields and
 /// lengths.
 pub(super) fn event(object: &Value) -> ErrorList {
+    // Events of `events.k8s.io` use other names for some fields.
+    let (event, renamed) = (Event::new(object), events_v1::Event::new(object));
     let mut errors = ErrorList::new();
-    let subject = if tree::at(object, &["regarding"]).is_some() {
-        "regarding"
-    } else {
-        "involvedObject"
+    let (subject, path) = match renamed.regarding().present() {
+        Some(subject) => (subject, "regarding.namespace"),
+        None => (event.involved_object(), "involvedObject.namespace"),
     };
-    let about = tree::text(object, &[subject, "namespace"]);
-    let namespace_of_event = tree::namespace(object);
-    let agrees = if about.is_empty() {
-        matches!(namespace_of_event, "" | "default")
-    } else {
-        about == namespace_of_event
-    };
-    if !agrees {
-        let path = FieldPath::new(subject).child("namespace");
+    let namespaces = (subject.namespace(), event.metadata().namespace());
+    if namespaces.0 != namespaces.1 && namespaces != ("", "default") {
+        let why = "does not match event.namespace";
         errors.push(FieldError::invalid(
-            &path,
-            about,
-            "does not match event.namespace",
+            &FieldPath::new(path),
+            subject.namespace(),
+            why,
         ));
     }
-    if tree::at(object, &["eventTime"]).is_none() {
+    if event.event_time().is_none() {
         return errors;
     }
     let root = FieldPath::default();
-    let controller = ["reportingController", "reportingComponent"]
-        .into_iter()
-        .find(|field| tree::at(object, &[field]).is_some())
-        .unwrap_or("reportingController");
-    errors.extend(check::required(object, controller, &root));
-    let name = tree::text(object, &[controller]);
-    if !name.is_empty() {
-        errors.extend(check::qualified_name(name, &root.child(controller)));
+    let (controller, field) = match renamed.reporting_controller() {
+        "" if event.has(Event::REPORTING_COMPONENT) => (event.reporting_component(), "reportingComponent"),
+        controller => (controller, "reportingController"),
+    };
+    errors.extend(check::non_empty(
+        controller,
+        &root.child(field),
+        check::qualified_name,
+    ));
+    let too_long = |text: &str, field: &str, max: usize| {
+        let why = || format!("can have at most {max} characters");
+        (text.len() > max).then(|| FieldError::invalid(&root.child(field), "", why()))
+    };
+    for field in [Event::REPORTING_INSTANCE, Event::ACTION, Event::REASON] {
+        errors.extend(check::required(event, field, &root));
+        errors.extend(too_long(event.get_as(field), field.name(), 128));
     }
-    for field in ["reportingInstance", "action", "reason"] {
-        errors.extend(check::required(object, field, &root));
-        if tree::text(object, &[field]).len() > 128 {
-            let why = "can have at most 128 characters";
-            errors.push(FieldError::invalid(&root.child(field), "", why));
-        }
-    }
-    for field in ["message", "note"] {
-        if tree::text(object, &[field]).len() > 1024 {
-            let why = "can have at most 1024 characters";
-            errors.push(FieldError::invalid(&root.child(field), "", why));
-        }
-    }
+    errors.extend(too_long(event.message(), "message", 1024));
+    errors.extend(too_long(renamed.note(), "note", 1024));
     errors
 }
 
 pub(super) fn lease(object: &Value) -> ErrorList {
-    let path = FieldPath::new("spec");
+    let (spec, path) = (Lease::new(object).spec(), FieldPath::new("spec"));
     let mut errors = ErrorList::new();
-    if let Some(seconds) = tree::int(object, &["spec", "leaseDurationSeconds"]).filter(|n| *n <= 0) {
+    if let Some(seconds @ ..=0) = spec.lease_duration_seconds() {
         let path = path.child("leaseDurationSeconds");
         errors.push(FieldError::invalid(&path, seconds, "must be greater than 0"));
     }
-    if let Some(count) = tree::int(object, &["spec", "leaseTransitions"]).filter(|n| *n < 0) {
-        let path = path.child("leaseTransitions");
-        errors.push(FieldError::invalid(&path, count, check::NEGATIVE));
-    }
+    errors.extend(check::not_negative(spec, &[LeaseSpec::LEASE_TRANSITIONS], &path));
     errors
 }

@@ -1,37 +1,32 @@
 //! Validates ConfigMaps and Secrets.
 
 use base64::Engine;
+use kubeview::core_v1::{ConfigMap, Secret};
+use kubeview::{Field, View};
 use serde_json::Value;
 
-use super::{ErrorList, FieldError, FieldPath};
-use crate::{names, tree};
+use super::{ErrorList, FieldError, FieldPath, check};
+use crate::names;
 
 /// The maximum total size of an object's values in bytes. Keys don't count.
 const MAX_SIZE: usize = 1024 * 1024;
+const SERVICE_ACCOUNT_NAME: &str = "kubernetes.io/service-account.name";
 
 pub(super) fn config_map(object: &Value) -> ErrorList {
+    let map = ConfigMap::new(object);
     let mut errors = ErrorList::new();
     let (data, binary) = (FieldPath::new("data"), FieldPath::new("binaryData"));
     let mut total = 0;
-    for (key, value) in tree::strings(object, &["data"]) {
-        errors.extend(
-            names::config_map_key(key)
-                .into_iter()
-                .map(|why| FieldError::invalid(&data.key(key), key, why)),
-        );
-        if tree::at(object, &["binaryData", key]).is_some() {
+    for (key, value) in map.data().iter() {
+        errors.extend(check::invalid(&data.key(key), key, names::config_map_key(key)));
+        if map.binary_data().contains_key(key) {
             let why = "duplicate of key present in binaryData";
             errors.push(FieldError::invalid(&data.key(key), key, why));
         }
         total += value.len();
     }
-    for (key, value) in tree::strings(object, &["binaryData"]) {
-        let path = binary.key(key);
-        errors.extend(
-            names::config_map_key(key)
-                .into_iter()
-                .map(|why| FieldError::invalid(&path, key, why)),
-        );
+    for (key, value) in map.binary_data().iter() {
+        errors.extend(check::invalid(&binary.key(key), key, names::config_map_key(key)));
         total += decoded_len(value);
     }
     if total > MAX_SIZE {
@@ -44,92 +39,85 @@ fn decoded_len(base64: &str) -> usize {
     base64.trim_end_matches('=').len() * 3 / 4
 }
 
-/// The `data` keys that each Secret type requires.
-const DATA_OF_TYPE: [(&str, &[&str]); 5] = [
-    ("kubernetes.io/dockercfg", &[".dockercfg"]),
-    ("kubernetes.io/dockerconfigjson", &[".dockerconfigjson"]),
-    ("kubernetes.io/ssh-auth", &["ssh-privatekey"]),
-    ("kubernetes.io/tls", &["tls.crt", "tls.key"]),
-    ("kubernetes.io/basic-auth", &[]),
-];
-
 pub(super) fn secret(object: &Value) -> ErrorList {
+    let secret = Secret::new(object);
+    let (data, path) = (secret.data(), FieldPath::new("data"));
     let mut errors = ErrorList::new();
-    let data = FieldPath::new("data");
-    let mut total = 0;
-    for (key, value) in tree::strings(object, &["data"]) {
-        let path = data.key(key);
-        errors.extend(
-            names::config_map_key(key)
-                .into_iter()
-                .map(|why| FieldError::invalid(&path, key, why)),
-        );
-        total += decoded_len(value);
+    for key in data.keys() {
+        errors.extend(check::invalid(&path.key(key), key, names::config_map_key(key)));
     }
-    if total > MAX_SIZE {
-        errors.push(FieldError::too_long(&data, MAX_SIZE));
+    if data.iter().map(|(_, value)| decoded_len(value)).sum::<usize>() > MAX_SIZE {
+        errors.push(FieldError::too_long(&path, MAX_SIZE));
     }
-    let kind = tree::text(object, &["type"]);
-    if kind == "kubernetes.io/service-account-token"
-        && tree::annotation(object, "kubernetes.io/service-account.name")
-            .unwrap_or("")
-            .is_empty()
-    {
-        let path = FieldPath::new("metadata.annotations").key("kubernetes.io/service-account.name");
+    let account = secret.metadata().annotations().get(SERVICE_ACCOUNT_NAME);
+    if secret.type_() == "kubernetes.io/service-account-token" && account.is_none_or(str::is_empty) {
+        let path = FieldPath::new("metadata.annotations").key(SERVICE_ACCOUNT_NAME);
         errors.push(FieldError::required(&path, ""));
     }
-    for (_, keys) in DATA_OF_TYPE.iter().filter(|(known, _)| *known == kind) {
-        for key in *keys {
-            let path = data.key(key);
-            let Some(value) = tree::at(object, &["data", key]) else {
-                errors.push(FieldError::required(&path, ""));
-                continue;
-            };
-            let is_json = key.starts_with(".docker");
-            let decoded = base64::engine::general_purpose::STANDARD.decode(value.as_str().unwrap_or(""));
-            if is_json && !decoded.is_ok_and(|bytes| kubeschema::json::parse(&bytes).is_ok()) {
+    let required: &[&str] = match secret.type_() {
+        "kubernetes.io/dockercfg" => &[".dockercfg"],
+        "kubernetes.io/dockerconfigjson" => &[".dockerconfigjson"],
+        "kubernetes.io/ssh-auth" => &["ssh-privatekey"],
+        "kubernetes.io/tls" => &["tls.crt", "tls.key"],
+        // Either key is enough.
+        "kubernetes.io/basic-auth" if !data.contains_key("username") && !data.contains_key("password") => {
+            &["username", "password"]
+        }
+        _ => &[],
+    };
+    for key in required {
+        let path = path.key(key);
+        match data.get(key) {
+            None => errors.push(FieldError::required(&path, "")),
+            Some(value) if key.starts_with(".docker") && !is_json(value) => {
                 errors.push(FieldError::invalid(
                     &path,
                     "<secret contents redacted>",
                     "invalid JSON",
                 ));
             }
+            Some(_) => {}
         }
-    }
-    if kind == "kubernetes.io/basic-auth"
-        && ["username", "password"]
-            .iter()
-            .all(|key| tree::at(object, &["data", key]).is_none())
-    {
-        errors.push(FieldError::required(&data.key("username"), ""));
-        errors.push(FieldError::required(&data.key("password"), ""));
     }
     errors
 }
 
-/// Checks that an immutable object isn't changed.
-pub(super) fn immutable(new: &Value, old: &Value, fields: &[&str]) -> ErrorList {
-    if !tree::flag(old, &["immutable"]) {
-        return ErrorList::new();
-    }
-    let mut errors = ErrorList::new();
-    if !tree::flag(new, &["immutable"]) {
-        let why = "field is immutable when `immutable` is set";
-        errors.push(FieldError::forbidden(&FieldPath::new("immutable"), why));
-    }
-    for field in fields {
-        if !tree::same(new.get(field), old.get(field)) {
-            let why = "field is immutable when `immutable` is set";
-            errors.push(FieldError::forbidden(&FieldPath::new(field), why));
-        }
-    }
-    errors
+fn is_json(base64: &str) -> bool {
+    let decoded = base64::engine::general_purpose::STANDARD.decode(base64);
+    decoded.is_ok_and(|bytes| kubeschema::json::parse(&bytes).is_ok())
+}
+
+pub(super) fn config_map_update(new: &Value, old: &Value) -> ErrorList {
+    let fields = [ConfigMap::IMMUTABLE, ConfigMap::DATA, ConfigMap::BINARY_DATA];
+    frozen(
+        ConfigMap::new(new),
+        ConfigMap::new(old),
+        ConfigMap::IMMUTABLE,
+        &fields,
+    )
 }
 
 pub(super) fn secret_update(new: &Value, old: &Value) -> ErrorList {
-    let mut errors = super::immutable_fields(new, old, "", &["type"]);
-    errors.extend(immutable(new, old, &["data"]));
+    let (new, old) = (Secret::new(new), Secret::new(old));
+    let mut errors = check::immutable(new, old, &[Secret::TYPE], &FieldPath::default());
+    errors.extend(frozen(
+        new,
+        old,
+        Secret::IMMUTABLE,
+        &[Secret::IMMUTABLE, Secret::DATA],
+    ));
     errors
+}
+
+/// Checks that `fields` are unchanged, if `flag` is true in the old object.
+fn frozen<'a, V: View<'a>>(new: V, old: V, flag: Field<V>, fields: &[Field<V>]) -> ErrorList {
+    let changed = fields
+        .iter()
+        .filter(|&&field| old.get_as(flag) && check::changed(new, old, field));
+    let why = "field is immutable when `immutable` is set";
+    changed
+        .map(|field| FieldError::forbidden(&FieldPath::new(field.name()), why))
+        .collect()
 }
 
 #[cfg(test)]

@@ -6,28 +6,34 @@ mod schema;
 
 use std::collections::BTreeSet;
 
+use kubeview::apiextensions_v1::{
+    CustomResourceColumnDefinition as Column, CustomResourceConversion, CustomResourceDefinition as Crd,
+    CustomResourceDefinitionNames as Names, CustomResourceDefinitionSpec as Spec,
+    CustomResourceDefinitionVersion as Version, CustomResourceSubresourceScale as Scale,
+};
+use kubeview::apiregistration_v1::{APIService, APIServiceSpec, ServiceReference};
+use kubeview::{List, View};
 use serde_json::Value;
 
-use super::check;
+use super::{check, extension};
 use crate::field_error::{ErrorList, FieldError, FieldPath};
-use crate::{names, tree};
+use crate::names;
 
 const APPROVAL: &str = "api-approved.kubernetes.io";
 
 /// Validates a new CRD.
 pub(super) fn create(object: &Value) -> ErrorList {
     let mut errors = ErrorList::new();
-    let group = tree::text(object, &["spec", "group"]);
-    let plural = tree::text(object, &["spec", "names", "plural"]);
-    if tree::name(object) != format!("{plural}.{group}") {
+    let (metadata, spec) = (Crd::new(object).metadata(), Crd::new(object).spec());
+    let group = spec.group();
+    if metadata.name() != format!("{}.{group}", spec.names().plural()) {
         let path = FieldPath::new("metadata.name");
         let why = "must be spec.names.plural+\".\"+spec.group";
-        errors.push(FieldError::invalid(&path, tree::name(object), why));
+        errors.push(FieldError::invalid(&path, metadata.name(), why));
     }
     let protected = |domain: &str| group == domain || group.ends_with(&format!(".{domain}"));
-    if (protected("k8s.io") || protected("kubernetes.io"))
-        && tree::annotation(object, APPROVAL).unwrap_or("").is_empty()
-    {
+    let approval = metadata.annotations().get(APPROVAL).unwrap_or("");
+    if (protected("k8s.io") || protected("kubernetes.io")) && approval.is_empty() {
         let path = FieldPath::new("metadata.annotations").key(APPROVAL);
         let why = format!(
             "protected groups must have approval annotation \"{APPROVAL}\", see \
@@ -44,11 +50,14 @@ fn joined(path: &FieldPath, value: &str, reasons: &[String], before: &str) -> Op
     (!reasons.is_empty()).then(|| FieldError::invalid(path, value, format!("{before}{}", reasons.join(","))))
 }
 
+fn dns1035_label(name: &str, path: &FieldPath) -> Option<FieldError> {
+    joined(path, name, &names::dns1035_label(name, false), "")
+}
+
 pub(super) fn validate(object: &Value) -> ErrorList {
-    let path = FieldPath::new("spec");
-    let spec = object.get("spec").unwrap_or(&Value::Null);
+    let (spec, path) = (Crd::new(object).spec(), FieldPath::new("spec"));
     let mut errors = ErrorList::new();
-    let group = tree::text(spec, &["group"]);
+    let group = spec.group();
     let group_path = path.child("group");
     let reasons = names::dns1123_subdomain(group, false);
     if group.is_empty() {
@@ -59,180 +68,155 @@ pub(super) fn validate(object: &Value) -> ErrorList {
     } else {
         errors.extend(joined(&group_path, group, &reasons, ""));
     }
-    errors.extend(check::one_of(spec, "scope", &path, &["Cluster", "Namespaced"]));
-    if tree::flag(spec, &["preserveUnknownFields"]) {
+    errors.extend(check::one_of(
+        spec,
+        Spec::SCOPE,
+        &path,
+        &["Cluster", "Namespaced"],
+    ));
+    if spec.preserve_unknown_fields() {
         let path = path.child("preserveUnknownFields");
         let why = "must be false in order to use defaults in the schema";
         errors.push(FieldError::invalid(&path, true, why));
     }
-    errors.extend(versions(spec, &path));
-    let own_names = spec.get("names").unwrap_or(&Value::Null);
-    let names_path = path.child("names");
-    for field in ["plural", "singular", "kind", "listKind"] {
-        errors.extend(check::required(own_names, field, &names_path));
+    errors.extend(versions(spec.versions(), &path.child("versions")));
+    errors.extend(resource_names(spec.names(), &path.child("names")));
+    if spec.conversion().is_set() {
+        errors.extend(conversion(spec.conversion(), &path.child("conversion")));
     }
-    errors.extend(resource_names(own_names, &names_path));
-    errors.extend(conversion(spec, &path.child("conversion")));
     errors
 }
 
-fn versions(spec: &Value, path: &FieldPath) -> ErrorList {
-    let mut errors = ErrorList::new();
-    let list = tree::list(spec, &["versions"]);
-    let path = path.child("versions");
-    let mut seen = BTreeSet::new();
-    for (i, version) in list.iter().enumerate() {
-        let name = tree::text(version, &["name"]);
-        let reasons = names::dns1035_label(name, false);
-        errors.extend(joined(&path.index(i).child("name"), name, &reasons, ""));
-        seen.insert(name);
-    }
-    let mut fail = |why: &str| errors.push(FieldError::invalid(&path, list.to_vec(), why));
-    if seen.len() != list.len() {
+fn versions(versions: List<'_, Version<'_>>, path: &FieldPath) -> ErrorList {
+    let mut errors = check::each(versions, path, |version, path| {
+        dns1035_label(version.name(), &path.child("name"))
+    });
+    let mut fail = |why: &str| errors.push(FieldError::invalid(path, versions.as_slice(), why));
+    if BTreeSet::from_iter(versions.iter().map(Version::name)).len() != versions.len() {
         fail("must contain unique version names");
     }
-    let stored = |version: &&Value| tree::flag(version, &["storage"]);
-    if list.iter().filter(stored).count() != 1 {
+    if versions.iter().filter(|version| version.storage()).count() != 1 {
         fail("must have exactly one version marked as storage version");
     }
-    let schema = |version: &Value| tree::at(version, &["schema", "openAPIV3Schema"]).cloned();
     // If all versions have the same schema, upstream reports its errors once, under `spec.validation`.
-    let shared = list
-        .iter()
-        .all(|version| schema(version) == list.first().and_then(schema));
-    for (i, version) in list.iter().enumerate() {
-        let at = path.index(i);
-        let schema_path = at.child("schema").child("openAPIV3Schema");
-        match schema(version) {
-            None => errors.push(FieldError::required(&schema_path, "schemas are required")),
-            Some(schema) if !shared => errors.extend(schema::structural(&schema, &schema_path)),
+    let schemas = Vec::from_iter(
+        versions
+            .iter()
+            .map(|version| version.schema().open_apiv3_schema().raw()),
+    );
+    let shared = schemas.windows(2).all(|pair| pair[0] == pair[1]);
+    for (i, version) in versions.iter().enumerate() {
+        let path = path.index(i);
+        let at = path.child("schema.openAPIV3Schema");
+        match schemas[i] {
+            None => errors.push(FieldError::required(&at, "schemas are required")),
+            Some(schema) if !shared => errors.extend(schema::structural(schema, &at)),
             Some(schema) if i == 0 => {
                 let path = FieldPath::new("spec.validation.openAPIV3Schema");
-                errors.extend(schema::structural(&schema, &path));
+                errors.extend(schema::structural(schema, &path));
             }
             Some(_) => {}
         }
-        errors.extend(subresources(version, &at.child("subresources")));
-        for (j, column) in tree::list(version, &["additionalPrinterColumns"])
-            .iter()
-            .enumerate()
-        {
-            errors.extend(printer_column(
-                column,
-                &at.child("additionalPrinterColumns").index(j),
-            ));
+        if let Some(paths) = version.subresources().scale().present() {
+            errors.extend(scale(paths, &path.child("subresources.scale")));
         }
+        let path = path.child("additionalPrinterColumns");
+        errors.extend(check::each(
+            version.additional_printer_columns(),
+            &path,
+            printer_column,
+        ));
     }
     errors
 }
 
-fn subresources(version: &Value, path: &FieldPath) -> ErrorList {
-    let Some(scale) = tree::at(version, &["subresources", "scale"]) else {
-        return ErrorList::new();
-    };
-    let path = path.child("scale");
+fn scale(scale: Scale<'_>, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
-    for (field, below, needed) in [
-        ("specReplicasPath", ".spec.", true),
-        ("statusReplicasPath", ".status.", true),
-        ("labelSelectorPath", ".status.", false),
+    let outside = |path: &FieldPath, text: &str, parent: &str| {
+        FieldError::invalid(path, text, format!("should be a json path under {parent}"))
+    };
+    for (field, prefix) in [
+        (Scale::SPEC_REPLICAS_PATH, ".spec."),
+        (Scale::STATUS_REPLICAS_PATH, ".status."),
     ] {
-        let text = tree::text(scale, &[field]);
-        let at = path.child(field);
-        if text.is_empty() {
-            if needed {
-                errors.push(FieldError::required(&at, ""));
+        match scale.get_as(field) {
+            "" => errors.push(FieldError::required(&path.child(field), "")),
+            text if text.starts_with(prefix) => {}
+            text => errors.push(outside(&path.child(field), text, prefix.trim_end_matches('.'))),
+        }
+    }
+    let text = scale.label_selector_path().unwrap_or("");
+    if !text.is_empty() && !text.starts_with(".spec.") && !text.starts_with(".status.") {
+        errors.push(outside(
+            &path.child("labelSelectorPath"),
+            text,
+            "either .status or .spec",
+        ));
+    }
+    errors
+}
+
+fn printer_column(column: Column<'_>, path: &FieldPath) -> ErrorList {
+    let mut errors = Vec::from_iter(check::required(column, Column::NAME, path));
+    let why = "must be one of boolean,date,integer,number,string";
+    match column.type_() {
+        "boolean" | "date" | "integer" | "number" | "string" => {}
+        "" => errors.push(FieldError::required(&path.child("type"), why)),
+        kind => errors.push(FieldError::invalid(&path.child("type"), kind, why)),
+    }
+    errors.extend(check::required(column, Column::JSON_PATH, path));
+    errors
+}
+
+fn resource_names(own: Names<'_>, path: &FieldPath) -> ErrorList {
+    let fields = [Names::PLURAL, Names::SINGULAR, Names::KIND, Names::LIST_KIND];
+    let mut errors = check::all_required(own, &fields, path);
+    for field in fields {
+        errors.extend(match own.get_as(field) {
+            "" => None,
+            kind if field == Names::KIND || field == Names::LIST_KIND => {
+                let reasons = names::dns1035_label(&kind.to_lowercase(), false);
+                let before = "may have mixed case, but should otherwise match: ";
+                joined(&path.child(field), kind, &reasons, before)
             }
-        } else if !(text.starts_with(below) || (!needed && text.starts_with(".spec."))) {
-            let below = if needed {
-                below.trim_end_matches('.')
-            } else {
-                "either .status or .spec"
-            };
-            let why = format!("should be a json path under {below}");
-            errors.push(FieldError::invalid(&at, text, why));
-        }
+            name => dns1035_label(name, &path.child(field)),
+        });
     }
-    errors
-}
-
-fn printer_column(column: &Value, path: &FieldPath) -> ErrorList {
-    let mut errors: ErrorList = check::required(column, "name", path).into_iter().collect();
-    let kinds = ["boolean", "date", "integer", "number", "string"];
-    let kind = tree::text(column, &["type"]);
-    if kind.is_empty() {
-        let why = format!("must be one of {}", kinds.join(","));
-        errors.push(FieldError::required(&path.child("type"), why));
-    } else if !kinds.contains(&kind) {
-        let why = format!("must be one of {}", kinds.join(","));
-        errors.push(FieldError::invalid(&path.child("type"), kind, why));
-    }
-    errors.extend(check::required(column, "jsonPath", path));
-    errors
-}
-
-fn resource_names(own: &Value, path: &FieldPath) -> ErrorList {
-    let mut errors = ErrorList::new();
-    for (field, mixed) in [
-        ("plural", false),
-        ("singular", false),
-        ("kind", true),
-        ("listKind", true),
-    ] {
-        let name = tree::text(own, &[field]);
-        let (normalized, before) = if mixed {
-            (
-                name.to_lowercase(),
-                "may have mixed case, but should otherwise match: ",
-            )
-        } else {
-            (name.to_owned(), "")
-        };
-        if !name.is_empty() {
-            let reasons = names::dns1035_label(&normalized, false);
-            errors.extend(joined(&path.child(field), name, &reasons, before));
-        }
-    }
-    for field in ["shortNames", "categories"] {
-        let list = tree::list(own, &[field]).iter();
-        for (i, name) in list.filter_map(Value::as_str).enumerate() {
-            let reasons = names::dns1035_label(name, false);
-            errors.extend(joined(&path.child(field).index(i), name, &reasons, ""));
-        }
-    }
-    let kind = tree::text(own, &["kind"]);
-    if !kind.is_empty() && kind == tree::text(own, &["listKind"]) {
+    errors.extend(check::each(
+        own.short_names(),
+        &path.child("shortNames"),
+        dns1035_label,
+    ));
+    errors.extend(check::each(
+        own.categories(),
+        &path.child("categories"),
+        dns1035_label,
+    ));
+    if !own.kind().is_empty() && own.kind() == own.list_kind() {
         let why = "kind and listKind may not be the same";
-        errors.push(FieldError::invalid(&path.child("listKind"), kind, why));
+        errors.push(FieldError::invalid(&path.child("listKind"), own.kind(), why));
     }
     errors
 }
 
-fn conversion(spec: &Value, path: &FieldPath) -> ErrorList {
-    let Some(conversion) = tree::at(spec, &["conversion"]) else {
-        return ErrorList::new();
-    };
-    let mut errors: ErrorList = check::one_of(conversion, "strategy", path, &["None", "Webhook"])
-        .into_iter()
-        .collect();
-    let webhook = tree::at(conversion, &["webhook"]);
-    let webhook_path = path.child("webhook");
-    match (tree::text(conversion, &["strategy"]), webhook) {
+fn conversion(conversion: CustomResourceConversion<'_>, path: &FieldPath) -> ErrorList {
+    let field = CustomResourceConversion::STRATEGY;
+    let mut errors = Vec::from_iter(check::one_of(conversion, field, path, &["None", "Webhook"]));
+    let path = path.child("webhook");
+    match (conversion.strategy(), conversion.webhook().present()) {
         ("None", Some(_)) => {
             let why = "should not be set when strategy is not set to Webhook";
-            errors.push(FieldError::forbidden(&webhook_path, why));
+            errors.push(FieldError::forbidden(&path, why));
         }
         ("Webhook", None) => {
             let why = "required when strategy is set to Webhook";
-            errors.push(FieldError::required(&webhook_path.child("clientConfig"), why));
+            errors.push(FieldError::required(&path.child("clientConfig"), why));
         }
         ("Webhook", Some(webhook)) => {
-            let client = webhook.get("clientConfig").unwrap_or(&Value::Null);
-            let path = webhook_path.child("clientConfig");
-            errors.extend(super::extension::client_config(client, &path));
-            if tree::list(webhook, &["conversionReviewVersions"]).is_empty() {
-                let path = webhook_path.child("conversionReviewVersions");
-                errors.push(FieldError::required(&path, ""));
+            let client = webhook.client_config().cast();
+            errors.extend(extension::client_config(client, &path.child("clientConfig")));
+            if webhook.conversion_review_versions().is_empty() {
+                errors.push(FieldError::required(&path.child("conversionReviewVersions"), ""));
             }
         }
         _ => {}
@@ -242,121 +226,79 @@ fn conversion(spec: &Value, path: &FieldPath) -> ErrorList {
 
 /// Validates an update of a CRD: names that are in use can't change, and stored versions can't be removed.
 pub(super) fn update(new: &Value, old: &Value) -> ErrorList {
-    let path = FieldPath::new("spec");
-    let null = Value::Null;
-    let part = |object: &Value, field: &str| object.get("spec").and_then(|spec| spec.get(field)).cloned();
-    let (now, before) = (new.get("spec").unwrap_or(&null), old.get("spec").unwrap_or(&null));
-    let mut errors = check::immutable(now, before, &["group"], &path);
-    let (names, old_names) = (
-        part(new, "names").unwrap_or_default(),
-        part(old, "names").unwrap_or_default(),
-    );
-    errors.extend(check::immutable(
-        &names,
-        &old_names,
-        &["plural"],
-        &path.child("names"),
-    ));
-    let established = tree::list(old, &["status", "conditions"])
-        .iter()
-        .any(|condition| {
-            tree::text(condition, &["type"]) == "Established" && tree::text(condition, &["status"]) == "True"
-        });
-    if established {
-        errors.extend(check::immutable(now, before, &["scope"], &path));
-        errors.extend(check::immutable(
-            &names,
-            &old_names,
-            &["kind"],
-            &path.child("names"),
-        ));
+    let (new, old) = (Crd::new(new), Crd::new(old));
+    let (path, names_path) = (FieldPath::new("spec"), FieldPath::new("spec.names"));
+    let (names, old_names) = (new.spec().names(), old.spec().names());
+    let mut errors = check::immutable(new.spec(), old.spec(), &[Spec::GROUP], &path);
+    errors.extend(check::immutable(names, old_names, &[Names::PLURAL], &names_path));
+    let mut conditions = old.status().conditions().iter();
+    if conditions.any(|c| c.type_() == "Established" && c.status() == "True") {
+        errors.extend(check::immutable(new.spec(), old.spec(), &[Spec::SCOPE], &path));
+        errors.extend(check::immutable(names, old_names, &[Names::KIND], &names_path));
     }
-    errors.extend(stored_versions(new));
-    errors
-}
-
-/// Checks that every version in `status.storedVersions` is still in `spec.versions`.
-fn stored_versions(object: &Value) -> ErrorList {
-    let known: Vec<&str> = tree::list(object, &["spec", "versions"])
-        .iter()
-        .map(|version| tree::text(version, &["name"]))
-        .collect();
     let path = FieldPath::new("status.storedVersions");
-    tree::list(object, &["status", "storedVersions"])
-        .iter()
-        .filter_map(Value::as_str)
-        .enumerate()
-        .filter(|(_, version)| !known.contains(version))
-        .map(|(i, version)| FieldError::invalid(&path.index(i), version, "must appear in spec.versions"))
-        .collect()
+    for (stored, path) in check::items(new.status().stored_versions(), &path) {
+        if new
+            .spec()
+            .versions()
+            .iter()
+            .all(|version| version.name() != stored)
+        {
+            errors.push(FieldError::invalid(&path, stored, "must appear in spec.versions"));
+        }
+    }
+    errors
 }
 
 /// Validates an APIService, whose name must be `version.group`.
 pub(super) fn api_service(object: &Value) -> ErrorList {
-    let path = FieldPath::new("spec");
-    let spec = object.get("spec").unwrap_or(&Value::Null);
-    let (group, version) = (tree::text(spec, &["group"]), tree::text(spec, &["version"]));
+    let name = APIService::new(object).metadata().name();
+    let (spec, path) = (APIService::new(object).spec(), FieldPath::new("spec"));
+    let (group, version) = (spec.group(), spec.version());
     let mut errors = ErrorList::new();
     let wanted = format!("{version}.{group}");
-    if tree::name(object) != wanted {
+    if name != wanted {
         let why = format!("must be `spec.version+\".\"+spec.group`: \"{wanted}\"");
-        let path = FieldPath::new("metadata.name");
-        errors.push(FieldError::invalid(&path, tree::name(object), why));
+        errors.push(FieldError::invalid(&FieldPath::new("metadata.name"), name, why));
     }
-    if group.is_empty() {
-        // The core group has only the version v1.
-        if version != "v1" {
-            let why = "only v1 may have an empty group and it better be legacy kube";
-            errors.push(FieldError::required(&path.child("group"), why));
-        }
-    } else {
+    if !group.is_empty() {
         let reasons = names::dns1123_subdomain(group, false);
         errors.extend(joined(&path.child("group"), group, &reasons, ""));
+    } else if version != "v1" {
+        let why = "only v1 may have an empty group and it better be legacy kube";
+        errors.push(FieldError::required(&path.child("group"), why));
     }
-    let reasons = names::dns1035_label(version, false);
-    errors.extend(joined(&path.child("version"), version, &reasons, ""));
-    for (field, max) in [("groupPriorityMinimum", 20_000), ("versionPriority", 1000)] {
-        let number = tree::int(spec, &[field]).unwrap_or(0);
+    errors.extend(dns1035_label(version, &path.child("version")));
+    for (field, max) in [
+        (APIServiceSpec::GROUP_PRIORITY_MINIMUM, 20_000),
+        (APIServiceSpec::VERSION_PRIORITY, 1000),
+    ] {
+        let number: i64 = spec.get_as(field);
         if !(1..=max).contains(&number) {
-            let why = if field == "versionPriority" {
-                "must be positive and less than 1000"
-            } else {
-                "must be positive and less than 20000"
-            };
+            let why = format!("must be positive and less than {max}");
             errors.push(FieldError::invalid(&path.child(field), number, why));
         }
     }
-    let Some(service) = tree::at(spec, &["service"]) else {
-        for (field, set) in [
-            ("caBundle", !tree::text(spec, &["caBundle"]).is_empty()),
-            (
-                "insecureSkipTLSVerify",
-                tree::flag(spec, &["insecureSkipTLSVerify"]),
-            ),
-        ] {
-            if set {
-                let why = "local APIServices may not have a caBundle";
-                let why = if field == "caBundle" {
-                    why
-                } else {
-                    "local APIServices may not have insecureSkipTLSVerify"
-                };
-                let shown = spec[field].clone();
-                errors.push(FieldError::invalid(&path.child(field), shown, why));
-            }
+    let (bundle, insecure) = (spec.ca_bundle(), path.child("insecureSkipTLSVerify"));
+    if let Some(service) = spec.service().present() {
+        let fields = [ServiceReference::NAMESPACE, ServiceReference::NAME];
+        errors.extend(check::all_required(service, &fields, &path.child("service")));
+        if spec.insecure_skip_tls_verify() && !bundle.is_empty() {
+            errors.push(FieldError::invalid(
+                &insecure,
+                true,
+                "may not be true if caBundle is present",
+            ));
         }
         return errors;
-    };
-    for field in ["namespace", "name"] {
-        errors.extend(check::required(service, field, &path.child("service")));
     }
-    if tree::flag(spec, &["insecureSkipTLSVerify"]) && !tree::text(spec, &["caBundle"]).is_empty() {
-        let why = "may not be true if caBundle is present";
-        errors.push(FieldError::invalid(
-            &path.child("insecureSkipTLSVerify"),
-            true,
-            why,
-        ));
+    if !bundle.is_empty() {
+        let why = "local APIServices may not have a caBundle";
+        errors.push(FieldError::invalid(&path.child("caBundle"), bundle, why));
+    }
+    if spec.insecure_skip_tls_verify() {
+        let why = "local APIServices may not have insecureSkipTLSVerify";
+        errors.push(FieldError::invalid(&insecure, true, why));
     }
     errors
 }

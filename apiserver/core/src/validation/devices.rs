@@ -3,11 +3,18 @@
 use std::collections::BTreeSet;
 
 use apiserver_cel::{SELECTOR_BUDGET, Type, device_env};
+use kubeview::core_v1::NodeSelector;
+use kubeview::resource_v1::{
+    AllocationResult, Device, DeviceAllocationConfiguration, DeviceAttribute, DeviceClaim, DeviceClass,
+    DeviceConstraint, DeviceRequest, DeviceSelector, DeviceTaint, ExactDeviceRequest,
+    OpaqueDeviceConfiguration, ResourceClaim, ResourceClaimConsumerReference as Consumer, ResourceClaimSpec,
+    ResourceClaimStatus, ResourceClaimTemplate, ResourcePool, ResourceSlice, ResourceSliceSpec as SliceSpec,
+};
+use kubeview::{Field, List, Read, View};
 use serde_json::Value;
 
 use super::{check, pod, storage};
 use crate::field_error::{ErrorList, FieldError, FieldPath};
-use crate::tree;
 
 const MAX_REQUESTS: usize = 32;
 const MAX_SELECTORS: usize = 32;
@@ -30,80 +37,69 @@ const NOT_A_REQUEST: &str =
 const ONE_VALUE: &str = "exactly one value must be specified";
 
 pub(super) fn class(object: &Value) -> ErrorList {
-    let (spec, path) = (part(object, "spec"), FieldPath::new("spec"));
-    let mut errors = selectors(spec, &path);
-    errors.extend(list(spec, "config", MAX_CONFIGURATIONS, &path, configuration));
+    let (spec, path) = (DeviceClass::new(object).spec(), FieldPath::new("spec"));
+    let mut errors = bounded(
+        spec.selectors(),
+        MAX_SELECTORS,
+        &path.child("selectors"),
+        selector,
+    );
+    let path = path.child("config");
+    errors.extend(bounded(
+        spec.config(),
+        MAX_CONFIGURATIONS,
+        &path,
+        |config, path| opaque(config.opaque(), path),
+    ));
     errors
 }
 
 pub(super) fn claim(object: &Value) -> ErrorList {
-    claim_spec(part(object, "spec"), &FieldPath::new("spec"))
+    claim_spec(ResourceClaim::new(object).spec(), &FieldPath::new("spec"))
 }
 
 pub(super) fn template(object: &Value) -> ErrorList {
-    let spec = part(part(object, "spec"), "spec");
-    claim_spec(spec, &FieldPath::new("spec").child("spec"))
+    let spec = ResourceClaimTemplate::new(object).spec().spec();
+    claim_spec(spec, &FieldPath::new("spec.spec"))
 }
 
-fn part<'a>(object: &'a Value, field: &str) -> &'a Value {
-    object.get(field).unwrap_or(&Value::Null)
-}
-
-/// Checks each item of a list that may not be longer than `most`.
-fn list(
-    holder: &Value,
-    field: &str,
-    most: usize,
+/// Validates each item of a list, or only reports its length if that is above `max`.
+fn bounded<'a, T: Read<'a>, E: IntoIterator<Item = FieldError>>(
+    list: List<'a, T>,
+    max: usize,
     path: &FieldPath,
-    validate_item: impl Fn(&Value, &FieldPath) -> ErrorList,
+    validate: impl Fn(T, &FieldPath) -> E,
 ) -> ErrorList {
-    let (items, path) = (tree::list(holder, &[field]), path.child(field));
-    if items.len() > most {
-        return [FieldError::too_many(&path, items.len(), most)]
-            .into_iter()
-            .collect();
+    match check::at_most(list.len(), max, path) {
+        Some(error) => vec![error],
+        None => check::each(list, path, validate),
     }
-    let items = items.iter().enumerate();
-    items
-        .flat_map(|(i, item)| validate_item(item, &path.index(i)))
-        .collect()
 }
 
-/// Reports each item whose key is the same as that of an earlier item.
-fn duplicates<'a>(
-    items: &'a [Value],
-    path: &FieldPath,
-    key: impl Fn(&'a Value) -> &'a str,
-) -> impl Iterator<Item = FieldError> {
-    let mut seen = BTreeSet::new();
-    let keys = items.iter().map(key).enumerate();
-    keys.filter(move |(_, key)| !seen.insert(*key))
-        .map(|(i, key)| FieldError::duplicate(&path.index(i), key))
-        .collect::<Vec<_>>()
-        .into_iter()
-}
-
-fn name(holder: &Value, field: &str, path: &FieldPath) -> ErrorList {
-    check::label(tree::text(holder, &[field]), &path.child(field))
-}
-
-fn claim_spec(spec: &Value, path: &FieldPath) -> ErrorList {
-    let (devices, path) = (part(spec, "devices"), path.child("devices"));
+fn claim_spec(spec: ResourceClaimSpec<'_>, path: &FieldPath) -> ErrorList {
+    let (devices, path) = (spec.devices(), path.child("devices"));
     let names = request_names(devices);
-    let mut errors = list(devices, "requests", MAX_REQUESTS, &path, request);
-    let requests = tree::list(devices, &["requests"]);
-    let of_name = |item| tree::text(item, &["name"]);
-    errors.extend(duplicates(requests, &path.child("requests"), of_name));
-    let constraint = |item: &Value, path: &FieldPath| constraint(item, path, &names);
-    errors.extend(list(devices, "constraints", MAX_REQUESTS, &path, constraint));
-    errors.extend(list(
-        devices,
-        "config",
+    let at = path.child("requests");
+    let mut errors = bounded(devices.requests(), MAX_REQUESTS, &at, request);
+    errors.extend(check::duplicates(
+        devices.requests().iter().map(|request| request.name()),
+        &at,
+    ));
+    let validate = |item, path: &FieldPath| constraint(item, path, &names);
+    errors.extend(bounded(
+        devices.constraints(),
+        MAX_REQUESTS,
+        &path.child("constraints"),
+        validate,
+    ));
+    let path = path.child("config");
+    errors.extend(bounded(
+        devices.config(),
         MAX_CONFIGURATIONS,
         &path,
-        |item, path| {
-            let mut errors = references(item, path, &names);
-            errors.extend(configuration(item, path));
+        |config, path| {
+            let mut errors = references(config.requests(), path, &names);
+            errors.extend(opaque(config.opaque(), path));
             errors
         },
     ));
@@ -111,42 +107,38 @@ fn claim_spec(spec: &Value, path: &FieldPath) -> ErrorList {
 }
 
 /// Returns the names of all requests and subrequests, such as `gpu` and `gpu/large`.
-fn request_names(devices: &Value) -> BTreeSet<String> {
-    let requests = tree::list(devices, &["requests"]).iter();
-    requests
-        .flat_map(|request| {
-            let name = tree::text(request, &["name"]);
-            let alternatives = tree::list(request, &["firstAvailable"]).iter();
-            let alternatives = alternatives.map(move |one| format!("{name}/{}", tree::text(one, &["name"])));
-            alternatives.chain([name.to_owned()])
-        })
-        .collect()
+fn request_names(devices: DeviceClaim<'_>) -> BTreeSet<String> {
+    let mut names = BTreeSet::new();
+    for request in devices.requests() {
+        let name = request.name();
+        names.insert(name.to_owned());
+        names.extend(
+            request
+                .first_available()
+                .iter()
+                .map(|one| format!("{name}/{}", one.name())),
+        );
+    }
+    names
 }
 
-fn references(holder: &Value, path: &FieldPath, names: &BTreeSet<String>) -> ErrorList {
-    let mut errors = list(holder, "requests", MAX_REQUESTS, path, |name, path| {
-        let name = name.as_str().unwrap_or_default();
-        let is_known = names.contains(name);
-        (!is_known)
-            .then(|| FieldError::invalid(path, name, NOT_A_REQUEST))
-            .into_iter()
-            .collect()
+fn references(requests: List<'_, &str>, path: &FieldPath, names: &BTreeSet<String>) -> ErrorList {
+    let path = path.child("requests");
+    let mut errors = bounded(requests, MAX_REQUESTS, &path, |name, path| {
+        reference(name, path, names)
     });
-    let requests = tree::list(holder, &["requests"]);
-    let text = |item: &'_ Value| item.as_str().unwrap_or_default().to_owned();
-    let mut seen = BTreeSet::new();
-    for (i, name) in requests.iter().map(text).enumerate() {
-        if !seen.insert(name.clone()) {
-            errors.push(FieldError::duplicate(&path.child("requests").index(i), name));
-        }
-    }
+    errors.extend(check::duplicates(requests, &path));
     errors
 }
 
-fn request(request: &Value, path: &FieldPath) -> ErrorList {
-    let mut errors = name(request, "name", path);
-    let alternatives = tree::list(request, &["firstAvailable"]);
-    match (tree::at(request, &["exactly"]), alternatives.is_empty()) {
+fn reference(request: &str, path: &FieldPath, names: &BTreeSet<String>) -> Option<FieldError> {
+    (!names.contains(request)).then(|| FieldError::invalid(path, request, NOT_A_REQUEST))
+}
+
+fn request(request: DeviceRequest<'_>, path: &FieldPath) -> ErrorList {
+    let mut errors = check::label(request.name(), &path.child("name"));
+    let alternatives = request.first_available();
+    match (request.exactly().present(), alternatives.is_empty()) {
         (None, true) => {
             let why = "exactly one of `exactly` or `firstAvailable` is required";
             errors.push(FieldError::required(path, why));
@@ -157,36 +149,32 @@ fn request(request: &Value, path: &FieldPath) -> ErrorList {
         }
         (Some(exactly), true) => errors.extend(device_request(exactly, &path.child("exactly"))),
         (None, false) => {
-            errors.extend(list(
-                request,
-                "firstAvailable",
-                MAX_ALTERNATIVES,
-                path,
-                |one, path| {
-                    let mut errors = name(one, "name", path);
-                    errors.extend(device_request(one, path));
-                    errors
-                },
+            let path = path.child("firstAvailable");
+            errors.extend(bounded(alternatives, MAX_ALTERNATIVES, &path, |one, path| {
+                let mut errors = check::label(one.name(), &path.child("name"));
+                errors.extend(device_request(one.cast(), path));
+                errors
+            }));
+            errors.extend(check::duplicates(
+                alternatives.iter().map(|one| one.name()),
+                &path,
             ));
-            let of_name = |item| tree::text(item, &["name"]);
-            errors.extend(duplicates(alternatives, &path.child("firstAvailable"), of_name));
         }
     }
     errors
 }
 
-fn device_request(device_request: &Value, path: &FieldPath) -> ErrorList {
-    let mut errors = ErrorList::new();
-    let class = tree::text(device_request, &["deviceClassName"]);
-    let class_path = path.child("deviceClassName");
-    if class.is_empty() {
-        errors.push(FieldError::required(&class_path, ""));
-    } else {
-        errors.extend(check::subdomain(class, &class_path));
-    }
-    errors.extend(selectors(device_request, path));
-    let count = tree::int(device_request, &["count"]).unwrap_or(0);
-    match tree::text(device_request, &["allocationMode"]) {
+fn device_request(request: ExactDeviceRequest<'_>, path: &FieldPath) -> ErrorList {
+    let class = request.device_class_name();
+    let mut errors = check::non_empty(class, &path.child("deviceClassName"), check::subdomain);
+    errors.extend(bounded(
+        request.selectors(),
+        MAX_SELECTORS,
+        &path.child("selectors"),
+        selector,
+    ));
+    let count = request.count();
+    match request.allocation_mode() {
         "All" if count != 0 => {
             let why = "must not be specified when allocationMode is 'All'";
             errors.push(FieldError::invalid(&path.child("count"), count, why));
@@ -195,27 +183,16 @@ fn device_request(device_request: &Value, path: &FieldPath) -> ErrorList {
             let why = "must be greater than zero";
             errors.push(FieldError::invalid(&path.child("count"), count, why));
         }
-        "All" | "ExactCount" => {}
-        mode => errors.push(FieldError::not_supported(
-            &path.child("allocationMode"),
-            mode,
-            &MODES,
-        )),
+        mode => errors.extend(check::supported(mode, &path.child("allocationMode"), &MODES)),
     }
     errors
 }
 
-fn selectors(holder: &Value, path: &FieldPath) -> ErrorList {
-    list(holder, "selectors", MAX_SELECTORS, path, |selector, path| {
-        let path = path.child("cel");
-        let Some(cel) = tree::at(selector, &["cel"]) else {
-            return [FieldError::required(&path, "")].into_iter().collect();
-        };
-        let expression = tree::text(cel, &["expression"]);
-        expression_error(expression, &path.child("expression"))
-            .into_iter()
-            .collect()
-    })
+fn selector(selector: DeviceSelector<'_>, path: &FieldPath) -> Option<FieldError> {
+    match selector.cel().present() {
+        Some(cel) => expression_error(cel.expression(), &path.child("cel.expression")),
+        None => Some(FieldError::required(&path.child("cel"), "")),
+    }
 }
 
 fn expression_error(expression: &str, path: &FieldPath) -> Option<FieldError> {
@@ -241,22 +218,15 @@ fn expression_error(expression: &str, path: &FieldPath) -> Option<FieldError> {
     is_costly.then(|| FieldError::forbidden(path, "too complex, exceeds cost limit"))
 }
 
-fn constraint(constraint: &Value, path: &FieldPath, names: &BTreeSet<String>) -> ErrorList {
-    let mut errors = references(constraint, path, names);
-    let fields = ["matchAttribute", "distinctAttribute"];
-    match fields.map(|field| tree::text(constraint, &[field])) {
+fn constraint(constraint: DeviceConstraint<'_>, path: &FieldPath, names: &BTreeSet<String>) -> ErrorList {
+    let mut errors = references(constraint.requests(), path, names);
+    match [constraint.match_attribute(), constraint.distinct_attribute()].map(Option::unwrap_or_default) {
         ["", ""] => {
             let why = "exactly one of \"matchAttribute\" or \"distinctAttribute\" is required";
             errors.push(FieldError::required(path, why));
         }
-        [attribute, ""] | ["", attribute] => {
-            let path = path.child(fields[usize::from(tree::text(constraint, &[fields[0]]).is_empty())]);
-            errors.extend(qualified_name(attribute, &path));
-            if !attribute.contains('/') {
-                let why = "a fully qualified name must be a domain and a name separated by a slash";
-                errors.push(FieldError::invalid(&path, attribute, why));
-            }
-        }
+        [attribute, ""] => errors.extend(fully_qualified_name(attribute, &path.child("matchAttribute"))),
+        ["", attribute] => errors.extend(fully_qualified_name(attribute, &path.child("distinctAttribute"))),
         [_, _] => {
             let why = "exactly one of \"matchAttribute\" or \"distinctAttribute\" is required, but multiple fields are set";
             errors.push(FieldError::invalid(path, Value::Null, why));
@@ -265,14 +235,14 @@ fn constraint(constraint: &Value, path: &FieldPath, names: &BTreeSet<String>) ->
     errors
 }
 
-fn configuration(holder: &Value, path: &FieldPath) -> ErrorList {
+fn opaque(opaque: OpaqueDeviceConfiguration<'_>, path: &FieldPath) -> ErrorList {
     let path = path.child("opaque");
-    let Some(opaque) = tree::at(holder, &["opaque"]) else {
-        return [FieldError::required(&path, "")].into_iter().collect();
-    };
-    let mut errors = storage::driver_name(tree::text(opaque, &["driver"]), &path.child("driver"));
+    if !opaque.is_set() {
+        return vec![FieldError::required(&path, "")];
+    }
+    let mut errors = storage::driver_name(opaque.driver(), &path.child("driver"));
     let parameters = path.child("parameters");
-    match tree::at(opaque, &["parameters"]) {
+    match opaque.parameters() {
         None => errors.push(FieldError::required(&parameters, "")),
         Some(value) if !value.is_object() => {
             let why = "must be a valid JSON object";
@@ -282,6 +252,15 @@ fn configuration(holder: &Value, path: &FieldPath) -> ErrorList {
             errors.push(FieldError::too_long(&parameters, MAX_PARAMETERS));
         }
         Some(_) => {}
+    }
+    errors
+}
+
+fn fully_qualified_name(name: &str, path: &FieldPath) -> ErrorList {
+    let mut errors = qualified_name(name, path);
+    if !name.contains('/') {
+        let why = "a fully qualified name must be a domain and a name separated by a slash";
+        errors.push(FieldError::invalid(path, name, why));
     }
     errors
 }
@@ -316,77 +295,63 @@ fn qualified_name(name: &str, path: &FieldPath) -> ErrorList {
 /// Validates a ResourceClaim's status. An allocation can't be modified, and only an allocated claim that isn't being
 /// deleted can get new reservations.
 pub(super) fn claim_status(new: &Value, old: &Value) -> ErrorList {
-    let (status, path) = (part(new, "status"), FieldPath::new("status"));
-    let (users, users_path) = (tree::list(status, &["reservedFor"]), path.child("reservedFor"));
-    let mut errors = list(status, "reservedFor", MAX_USERS, &path, |user, path| {
-        let fields = ["resource", "name", "uid"].iter();
-        fields
-            .filter_map(|field| check::required(user, field, path))
-            .collect()
+    let (new, old) = (ResourceClaim::new(new), ResourceClaim::new(old));
+    let (users, path) = (new.status().reserved_for(), FieldPath::new("status.reservedFor"));
+    let mut errors = bounded(users, MAX_USERS, &path, |user, path| {
+        check::all_required(user, &[Consumer::RESOURCE, Consumer::NAME, Consumer::UID], path)
     });
-    errors.extend(duplicates(users, &users_path, tree_uid));
-    let allocation = tree::at(status, &["allocation"]);
-    let before = tree::at(old, &["status", "allocation"]);
-    if !users.is_empty() && allocation.is_none() {
+    errors.extend(check::duplicates(users.iter().map(|user| user.uid()), &path));
+    let (allocation, known) = (new.status().allocation(), old.status().reserved_for().as_slice());
+    let is_deleted = new.metadata().deletion_timestamp().is_some();
+    if !users.is_empty() && !allocation.is_set() {
         let why = "may not be specified when `allocated` is not set";
-        errors.push(FieldError::forbidden(&users_path, why));
-    } else if tree::at(new, &["metadata", "deletionTimestamp"]).is_some() {
-        let known = tree::list(old, &["status", "reservedFor"]);
-        if users.iter().any(|user| !known.contains(user)) {
-            let why =
-                "new entries may not be added while `deallocationRequested` or `deletionTimestamp` are set";
-            errors.push(FieldError::forbidden(&users_path, why));
-        }
+        errors.push(FieldError::forbidden(&path, why));
+    } else if is_deleted && users.as_slice().iter().any(|user| !known.contains(user)) {
+        let why = "new entries may not be added while `deallocationRequested` or `deletionTimestamp` are set";
+        errors.push(FieldError::forbidden(&path, why));
     }
-    let path = path.child("allocation");
-    match (allocation, before) {
-        (Some(now), Some(before)) if !tree::same(Some(now), Some(before)) => {
-            errors.push(FieldError::invalid(&path, now.clone(), "field is immutable"));
-        }
-        (Some(allocation), None) => {
-            let names = request_names(part(part(new, "spec"), "devices"));
-            errors.extend(allocation_errors(allocation, &names, &path));
-        }
-        _ => {}
+    let (field, path) = (ResourceClaimStatus::ALLOCATION, FieldPath::new("status"));
+    if allocation.is_set() {
+        errors.extend(if old.status().has(field) {
+            check::immutable(new.status(), old.status(), &[field], &path)
+        } else {
+            allocation_errors(
+                allocation,
+                &request_names(new.spec().devices()),
+                &path.child(field),
+            )
+        });
     }
     errors
 }
 
-fn tree_uid(user: &Value) -> &str {
-    tree::text(user, &["uid"])
-}
-
-fn allocation_errors(allocation: &Value, names: &BTreeSet<String>, path: &FieldPath) -> ErrorList {
-    let (devices, inner) = (part(allocation, "devices"), path.child("devices"));
-    let mut errors = list(devices, "results", MAX_RESULTS, &inner, |result, path| {
-        let request = tree::text(result, &["request"]);
-        let mut errors = ErrorList::new();
-        if !names.contains(request) {
-            let path = path.child("request");
-            errors.push(FieldError::invalid(&path, request, NOT_A_REQUEST));
-        }
-        errors.extend(storage::driver_name(
-            tree::text(result, &["driver"]),
-            &path.child("driver"),
-        ));
-        errors.extend(pool_name(tree::text(result, &["pool"]), &path.child("pool")));
-        errors.extend(name(result, "device", path));
+fn allocation_errors(
+    allocation: AllocationResult<'_>,
+    names: &BTreeSet<String>,
+    path: &FieldPath,
+) -> ErrorList {
+    let (devices, at) = (allocation.devices(), path.child("devices.results"));
+    let mut errors = bounded(devices.results(), MAX_RESULTS, &at, |result, path| {
+        let mut errors = Vec::from_iter(reference(result.request(), &path.child("request"), names));
+        errors.extend(storage::driver_name(result.driver(), &path.child("driver")));
+        errors.extend(check::non_empty(result.pool(), &path.child("pool"), pool_name));
+        errors.extend(check::label(result.device(), &path.child("device")));
         errors
     });
-    errors.extend(list(
-        devices,
-        "config",
-        2 * MAX_CONFIGURATIONS,
-        &inner,
-        |item, path| {
-            let mut errors = references(item, path, names);
-            let sources = ["FromClaim", "FromClass"];
-            errors.extend(check::optional_one_of(item, "source", path, &sources));
-            errors.extend(configuration(item, path));
-            errors
-        },
-    ));
-    if let Some(selector) = tree::at(allocation, &["nodeSelector"]) {
+    let (max, at) = (2 * MAX_CONFIGURATIONS, path.child("devices.config"));
+    errors.extend(bounded(devices.config(), max, &at, |config, path| {
+        let mut errors = references(config.requests(), path, names);
+        let field = DeviceAllocationConfiguration::SOURCE;
+        errors.extend(check::optional_one_of(
+            config,
+            field,
+            path,
+            &["FromClaim", "FromClass"],
+        ));
+        errors.extend(opaque(config.opaque(), path));
+        errors
+    }));
+    if let Some(selector) = allocation.node_selector().raw() {
         errors.extend(pod::node_selector(selector, &path.child("nodeSelector")));
     }
     errors
@@ -394,10 +359,6 @@ fn allocation_errors(allocation: &Value, names: &BTreeSet<String>, path: &FieldP
 
 fn pool_name(pool: &str, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
-    if pool.is_empty() {
-        errors.push(FieldError::required(path, ""));
-        return errors;
-    }
     if pool.len() > MAX_POOL {
         errors.push(FieldError::too_long(path, MAX_POOL));
     }
@@ -406,57 +367,52 @@ fn pool_name(pool: &str, path: &FieldPath) -> ErrorList {
 }
 
 pub(super) fn slice(object: &Value) -> ErrorList {
-    let (spec, path) = (part(object, "spec"), FieldPath::new("spec"));
-    let mut errors = storage::driver_name(tree::text(spec, &["driver"]), &path.child("driver"));
-    let (pool, pool_path) = (part(spec, "pool"), path.child("pool"));
-    errors.extend(pool_name(tree::text(pool, &["name"]), &pool_path.child("name")));
-    let count = tree::int(pool, &["resourceSliceCount"]).unwrap_or(0);
-    if count <= 0 {
+    let (spec, path) = (ResourceSlice::new(object).spec(), FieldPath::new("spec"));
+    let mut errors = storage::driver_name(spec.driver(), &path.child("driver"));
+    let (pool, at) = (spec.pool(), path.child("pool"));
+    errors.extend(check::non_empty(pool.name(), &at.child("name"), pool_name));
+    if let count @ ..=0 = pool.resource_slice_count() {
         let why = "must be greater than zero";
-        errors.push(FieldError::invalid(
-            &pool_path.child("resourceSliceCount"),
-            count,
-            why,
-        ));
+        errors.push(FieldError::invalid(&at.child("resourceSliceCount"), count, why));
     }
-    errors.extend(check::not_negative(pool, &["generation"], &pool_path));
-    errors.extend(node_selection(
-        spec,
-        &path,
-        &["nodeName", "nodeSelector", "allNodes", "perDeviceNodeSelection"],
-        "exactly one of `nodeName`, `nodeSelector`, `allNodes`, `perDeviceNodeSelection` is required",
-    ));
-    let devices = tree::list(spec, &["devices"]);
-    if !devices.is_empty() && !tree::list(spec, &["sharedCounters"]).is_empty() {
+    errors.extend(check::not_negative(pool, &[ResourcePool::GENERATION], &at));
+    let fields = [
+        SliceSpec::NODE_NAME,
+        SliceSpec::NODE_SELECTOR,
+        SliceSpec::ALL_NODES,
+        SliceSpec::PER_DEVICE_NODE_SELECTION,
+    ];
+    let why = "exactly one of `nodeName`, `nodeSelector`, `allNodes`, `perDeviceNodeSelection` is required";
+    errors.extend(node_selection(spec, &path, &fields, why));
+    let devices = spec.devices();
+    if !devices.is_empty() && !spec.shared_counters().is_empty() {
         let why = "only one of `sharedCounters` or `devices` is allowed";
         errors.push(FieldError::invalid(&path, "", why));
     }
-    let advanced = ["taints", "consumesCounters"];
-    let is_advanced = |device: &Value| {
-        advanced
-            .iter()
-            .any(|field| !tree::list(device, &[field]).is_empty())
-    };
-    let most = if devices.iter().any(is_advanced) {
-        MAX_ADVANCED_DEVICES
-    } else {
+    let is_plain = |device: Device<'_>| device.taints().is_empty() && device.consumes_counters().is_empty();
+    let max = if devices.iter().all(is_plain) {
         MAX_DEVICES
+    } else {
+        MAX_ADVANCED_DEVICES
     };
-    let by_device = tree::flag(spec, &["perDeviceNodeSelection"]);
-    errors.extend(list(spec, "devices", most, &path, |item, path| {
+    let by_device = spec.per_device_node_selection() == Some(true);
+    let path = path.child("devices");
+    errors.extend(bounded(devices, max, &path, |item, path| {
         device(item, path, by_device)
     }));
-    let of_name = |item| tree::text(item, &["name"]);
-    errors.extend(duplicates(devices, &path.child("devices"), of_name));
+    errors.extend(check::duplicates(
+        devices.iter().map(|device| device.name()),
+        &path,
+    ));
     errors
 }
 
 /// Checks that exactly one of the node selection `fields` is set, and that it is valid.
-fn node_selection(holder: &Value, path: &FieldPath, fields: &[&str], why: &str) -> ErrorList {
+fn node_selection<'a, V: View<'a>>(holder: V, path: &FieldPath, fields: &[Field<V>], why: &str) -> ErrorList {
     let mut errors = ErrorList::new();
     let mut set = 0;
-    for field in fields {
-        let Some(value) = tree::at(holder, &[field]) else {
+    for &field in fields {
+        let Some(value) = holder.get(field) else {
             continue;
         };
         let path = path.child(field);
@@ -474,7 +430,7 @@ fn node_selection(holder: &Value, path: &FieldPath, fields: &[&str], why: &str) 
             Value::String(name) => errors.extend(check::subdomain(name, &path)),
             Value::Object(_) => {
                 errors.extend(pod::node_selector(value, &path));
-                let terms = tree::list(value, &["nodeSelectorTerms"]);
+                let terms = NodeSelector::new(value).node_selector_terms().as_slice();
                 if terms.len() != 1 {
                     let why = "must have exactly one node selector term";
                     let path = path.child("nodeSelectorTerms");
@@ -497,43 +453,41 @@ fn node_selection(holder: &Value, path: &FieldPath, fields: &[&str], why: &str) 
     errors
 }
 
-fn device(device: &Value, path: &FieldPath, selects_nodes: bool) -> ErrorList {
-    let mut errors = name(device, "name", path);
-    let entries = |field: &str| tree::map(device, &[field]).into_iter().flatten();
-    let count = entries("attributes").count() + entries("capacity").count();
+fn device(device: Device<'_>, path: &FieldPath, selects_nodes: bool) -> ErrorList {
+    let mut errors = check::label(device.name(), &path.child("name"));
+    let count = device.attributes().len() + device.capacity().len();
     if count > MAX_PROPERTIES {
         let why = format!("the total number of attributes and capacities must not exceed {MAX_PROPERTIES}");
         errors.push(FieldError::invalid(path, count, why));
     }
-    for (name, value) in entries("attributes") {
+    for (name, value) in device.attributes().iter() {
         let path = path.child("attributes");
         errors.extend(qualified_name(name, &path));
         errors.extend(attribute(value, &path.key(name)));
     }
-    for (name, value) in entries("capacity") {
+    for (name, capacity) in device.capacity().iter() {
         let path = path.child("capacity");
         errors.extend(qualified_name(name, &path));
-        let amount = value.get("value").unwrap_or(&Value::Null);
+        let amount = capacity.value().unwrap_or(&Value::Null);
         errors.extend(check::quantity(amount, &path.key(name).child("value")).err());
     }
-    for (i, taint) in tree::list(device, &["taints"]).iter().enumerate() {
-        let path = path.child("taints").index(i);
-        errors.extend(check::qualified_name(
-            tree::text(taint, &["key"]),
-            &path.child("key"),
-        ));
+    for (taint, path) in check::items(device.taints(), &path.child("taints")) {
+        errors.extend(check::qualified_name(taint.key(), &path.child("key")));
         let effects = ["NoExecute", "NoSchedule", "None"];
-        if tree::text(taint, &["effect"]).is_empty() {
-            errors.push(FieldError::required(&path.child("effect"), ""));
-        }
-        errors.extend(check::optional_one_of(taint, "effect", &path, &effects));
+        errors.extend(check::required(taint, DeviceTaint::EFFECT, &path));
+        errors.extend(check::optional_one_of(
+            taint,
+            DeviceTaint::EFFECT,
+            &path,
+            &effects,
+        ));
     }
-    let fields = ["nodeName", "nodeSelector", "allNodes"];
+    let fields = [Device::NODE_NAME, Device::NODE_SELECTOR, Device::ALL_NODES];
     if selects_nodes {
         let why = "exactly one of `nodeName`, `nodeSelector`, or `allNodes` is required when `perDeviceNodeSelection` is \
                    set to true in the ResourceSlice spec";
         errors.extend(node_selection(device, path, &fields, why));
-    } else if fields.iter().any(|field| tree::at(device, &[field]).is_some()) {
+    } else if fields.iter().any(|&field| device.has(field)) {
         let why = "`nodeName`, `nodeSelector` and `allNodes` can only be set if `perDeviceNodeSelection` is set to true in \
                    the ResourceSlice spec";
         errors.push(FieldError::invalid(path, Value::Null, why));
@@ -541,22 +495,21 @@ fn device(device: &Value, path: &FieldPath, selects_nodes: bool) -> ErrorList {
     errors
 }
 
-fn attribute(attribute: &Value, path: &FieldPath) -> ErrorList {
+fn attribute(attribute: DeviceAttribute<'_>, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
-    let values = attribute.as_object();
-    let set = values.map_or(0, |values| {
-        values.values().filter(|value| !value.is_null()).count()
-    });
-    if set != 1 {
-        errors.push(FieldError::invalid(path, attribute.clone(), ONE_VALUE));
+    let values = attribute.raw().and_then(Value::as_object).into_iter().flatten();
+    if values.filter(|(_, value)| !value.is_null()).count() != 1 {
+        errors.push(FieldError::invalid(path, attribute.raw().cloned(), ONE_VALUE));
     }
-    for field in ["string", "version"] {
-        if tree::text(attribute, &[field]).len() > MAX_VALUE {
+    for field in [DeviceAttribute::STRING, DeviceAttribute::VERSION] {
+        if attribute.get_as::<&str>(field).len() > MAX_VALUE {
             errors.push(FieldError::too_long(&path.child(field), MAX_VALUE));
         }
     }
-    let version = tree::text(attribute, &["version"]);
-    if tree::at(attribute, &["version"]).is_some() && !apiserver_cel::is_version(version) {
+    if let Some(version) = attribute
+        .version()
+        .filter(|version| !apiserver_cel::is_version(version))
+    {
         let why = "must be a string compatible with semver.org spec 2.0.0";
         errors.push(FieldError::invalid(&path.child("version"), version, why));
     }

@@ -3,11 +3,13 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
+use kubeview::core_v1::{EndpointAddress, Endpoints};
+use kubeview::discovery_v1::{EndpointPort, EndpointSlice, ForZone};
+use kubeview::{List, View};
 use serde_json::Value;
 
 use super::check;
 use crate::field_error::{ErrorList, FieldError, FieldPath};
-use crate::tree;
 
 const MAX_ENDPOINTS: usize = 1000;
 const MAX_ADDRESSES: usize = 100;
@@ -48,110 +50,93 @@ fn is_link_local_multicast(address: IpAddr) -> bool {
 
 pub(super) fn endpoints(object: &Value) -> ErrorList {
     let mut errors = ErrorList::new();
-    for (i, subset) in tree::list(object, &["subsets"]).iter().enumerate() {
-        let path = FieldPath::new("subsets").index(i);
-        let lists = ["addresses", "notReadyAddresses"];
-        if lists.iter().all(|list| tree::list(subset, &[list]).is_empty()) {
+    for (subset, path) in check::items(Endpoints::new(object).subsets(), &FieldPath::new("subsets")) {
+        let (ready, not_ready) = (subset.addresses(), subset.not_ready_addresses());
+        if ready.is_empty() && not_ready.is_empty() {
             let why = "must specify `addresses` or `notReadyAddresses`";
             errors.push(FieldError::required(&path, why));
         }
-        for list in lists {
-            for (j, address) in tree::list(subset, &[list]).iter().enumerate() {
-                errors.extend(endpoint_address(address, &path.child(list).index(j)));
+        errors.extend(check::each(ready, &path.child("addresses"), endpoint_address));
+        errors.extend(check::each(
+            not_ready,
+            &path.child("notReadyAddresses"),
+            endpoint_address,
+        ));
+        for (port, path) in check::items(subset.ports(), &path.child("ports")) {
+            if !port.name().is_empty() || subset.ports().len() > 1 {
+                errors.extend(check::non_empty(port.name(), &path.child("name"), check::label));
             }
-        }
-        let ports = tree::list(subset, &["ports"]);
-        for (j, port) in ports.iter().enumerate() {
-            let path = path.child("ports").index(j);
-            let name = tree::text(port, &["name"]);
-            if !name.is_empty() {
-                errors.extend(check::label(name, &path.child("name")));
-            } else if ports.len() > 1 {
-                errors.push(FieldError::required(&path.child("name"), ""));
-            }
-            let number = tree::int(port, &["port"]).unwrap_or(0);
-            errors.extend(check::port_number(number, &path.child("port")));
-            errors.extend(port_protocols(port, &path));
+            errors.extend(check::port_number(port.port(), &path.child("port")));
+            errors.extend(port_protocols(port.cast(), &path));
         }
     }
     errors
 }
 
-fn port_protocols(port: &Value, path: &FieldPath) -> ErrorList {
-    let mut errors: ErrorList = check::protocol(port, "protocol", path).into_iter().collect();
-    if let Some(protocol) = tree::at(port, &["appProtocol"]).and_then(Value::as_str) {
+fn port_protocols(port: EndpointPort<'_>, path: &FieldPath) -> ErrorList {
+    let mut errors = Vec::from_iter(check::protocol(port, EndpointPort::PROTOCOL, path));
+    if let Some(protocol) = port.app_protocol() {
         errors.extend(check::qualified_name(protocol, &path.child("appProtocol")));
     }
     errors
 }
 
-fn endpoint_address(address: &Value, path: &FieldPath) -> ErrorList {
-    let ip = tree::text(address, &["ip"]);
-    let mut errors = check::ip(ip, &path.child("ip"));
-    let hostname = tree::text(address, &["hostname"]);
-    if !hostname.is_empty() {
-        errors.extend(check::label(hostname, &path.child("hostname")));
-    }
-    if let Some(node) = tree::at(address, &["nodeName"]).and_then(Value::as_str) {
+fn endpoint_address(address: EndpointAddress<'_>, path: &FieldPath) -> ErrorList {
+    let mut errors = check::ip(address.ip(), &path.child("ip"));
+    errors.extend(check::unless_empty(
+        address.hostname(),
+        &path.child("hostname"),
+        check::label,
+    ));
+    if let Some(node) = address.node_name() {
         errors.extend(check::subdomain(node, &path.child("nodeName")));
     }
-    errors.extend(special_address(ip, &path.child("ip")));
+    errors.extend(special_address(address.ip(), &path.child("ip")));
     errors
 }
 
 pub(super) fn slice(object: &Value) -> ErrorList {
-    let root = FieldPath::default();
+    let (slice, root) = (EndpointSlice::new(object), FieldPath::default());
     let kinds = ["FQDN", "IPv4", "IPv6"];
-    let mut errors: ErrorList = check::one_of(object, "addressType", &root, &kinds)
-        .into_iter()
-        .collect();
-    errors.extend(slice_ports(object, &root.child("ports")));
+    let mut errors = Vec::from_iter(check::one_of(slice, EndpointSlice::ADDRESS_TYPE, &root, &kinds));
+    errors.extend(slice_ports(slice.ports(), &root.child("ports")));
     let path = root.child("endpoints");
-    let endpoints = tree::list(object, &["endpoints"]);
-    if endpoints.len() > MAX_ENDPOINTS {
-        errors.push(FieldError::too_many(&path, endpoints.len(), MAX_ENDPOINTS));
+    if let Some(error) = check::at_most(slice.endpoints().len(), MAX_ENDPOINTS, &path) {
+        errors.push(error);
         return errors;
     }
-    let kind = tree::text(object, &["addressType"]);
-    for (i, endpoint) in endpoints.iter().enumerate() {
-        let path = path.index(i);
-        let addresses = tree::list(endpoint, &["addresses"]);
-        let at = path.child("addresses");
+    for (endpoint, path) in check::items(slice.endpoints(), &path) {
+        let (addresses, at) = (endpoint.addresses(), path.child("addresses"));
         if addresses.is_empty() {
-            let why = "must contain at least 1 address";
-            errors.push(FieldError::required(&at, why));
-        } else if addresses.len() > MAX_ADDRESSES {
-            errors.push(FieldError::too_many(&at, addresses.len(), MAX_ADDRESSES));
+            errors.push(FieldError::required(&at, "must contain at least 1 address"));
         }
-        for (j, address) in addresses.iter().filter_map(Value::as_str).enumerate() {
-            errors.extend(slice_address(address, kind, &at.index(j)));
+        errors.extend(check::at_most(addresses.len(), MAX_ADDRESSES, &at));
+        for (address, path) in check::items(addresses, &at) {
+            errors.extend(slice_address(address, slice.address_type(), &path));
         }
-        if let Some(node) = tree::at(endpoint, &["nodeName"]).and_then(Value::as_str) {
+        if let Some(node) = endpoint.node_name() {
             errors.extend(check::subdomain(node, &path.child("nodeName")));
         }
-        if let Some(hostname) = tree::at(endpoint, &["hostname"]).and_then(Value::as_str) {
+        if let Some(hostname) = endpoint.hostname() {
             errors.extend(check::label(hostname, &path.child("hostname")));
         }
-        errors.extend(zone_hints(endpoint, &path.child("hints").child("forZones")));
+        errors.extend(zone_hints(
+            endpoint.hints().for_zones(),
+            &path.child("hints.forZones"),
+        ));
     }
     errors
 }
 
-fn zone_hints(endpoint: &Value, path: &FieldPath) -> ErrorList {
-    let mut errors = ErrorList::new();
-    let zones = tree::list(endpoint, &["hints", "forZones"]);
-    if zones.len() > MAX_ZONE_HINTS {
-        errors.push(FieldError::too_many(path, zones.len(), MAX_ZONE_HINTS));
-        return errors;
+fn zone_hints(zones: List<'_, ForZone<'_>>, path: &FieldPath) -> ErrorList {
+    if let Some(error) = check::at_most(zones.len(), MAX_ZONE_HINTS, path) {
+        return vec![error];
     }
+    let mut errors = ErrorList::new();
     let mut seen = BTreeSet::new();
-    for (i, zone) in zones.iter().enumerate() {
-        let path = path.index(i);
-        let name = tree::text(zone, &["name"]);
-        errors.extend(check::required(zone, "name", &path));
-        if !seen.insert(name) {
-            errors.push(FieldError::duplicate(&path.child("name"), name));
-        }
+    for (zone, path) in check::items(zones, path) {
+        errors.extend(check::required(zone, ForZone::NAME, &path));
+        errors.extend(check::unique(&mut seen, zone.name(), &path.child("name")));
     }
     errors
 }
@@ -170,25 +155,18 @@ fn slice_address(address: &str, kind: &str, path: &FieldPath) -> ErrorList {
     vec![FieldError::invalid(path, address, why)]
 }
 
-fn slice_ports(object: &Value, path: &FieldPath) -> ErrorList {
-    let mut errors = ErrorList::new();
-    let ports = tree::list(object, &["ports"]);
-    if ports.len() > MAX_PORTS {
-        errors.push(FieldError::too_many(path, ports.len(), MAX_PORTS));
-        return errors;
+fn slice_ports(ports: List<'_, EndpointPort<'_>>, path: &FieldPath) -> ErrorList {
+    if let Some(error) = check::at_most(ports.len(), MAX_PORTS, path) {
+        return vec![error];
     }
+    let mut errors = ErrorList::new();
     let mut names = BTreeSet::new();
-    for (i, port) in ports.iter().enumerate() {
-        let path = path.index(i);
-        let name = tree::text(port, &["name"]);
-        if !name.is_empty() {
-            errors.extend(check::label(name, &path.child("name")));
-        }
-        if !names.insert(name) {
-            errors.push(FieldError::duplicate(&path.child("name"), name));
-        }
+    for (port, path) in check::items(ports, path) {
+        let name = port.name().unwrap_or("");
+        errors.extend(check::unless_empty(name, &path.child("name"), check::label));
+        errors.extend(check::unique(&mut names, name, &path.child("name")));
         // A port without a number means all ports.
-        if let Some(number) = tree::int(port, &["port"]) {
+        if let Some(number) = port.port() {
             errors.extend(check::port_number(number, &path.child("port")));
         }
         errors.extend(port_protocols(port, &path));

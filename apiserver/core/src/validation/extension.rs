@@ -3,74 +3,62 @@
 
 use std::collections::BTreeSet;
 
+use kubeview::admissionregistration_v1::{
+    MutatingWebhook as Webhook, MutatingWebhookConfiguration, RuleWithOperations, ServiceReference,
+    WebhookClientConfig,
+};
+use kubeview::node_v1::{Overhead, RuntimeClass, Scheduling};
+use kubeview::{List, View};
 use serde_json::Value;
 
 use super::{admission_policy, check, pod};
 use crate::field_error::{ErrorList, FieldError, FieldPath};
-use crate::{label_selector, metadata, names, tree};
+use crate::metadata;
 
-pub(super) fn webhooks(object: &Value, mutating: bool) -> ErrorList {
+/// Validates either kind of configuration. Validating webhooks have the same fields, except `reinvocationPolicy`.
+pub(super) fn webhooks(object: &Value) -> ErrorList {
     let mut errors = ErrorList::new();
     let mut seen = BTreeSet::new();
-    for (i, hook) in tree::list(object, &["webhooks"]).iter().enumerate() {
-        let path = FieldPath::new("webhooks").index(i);
+    let hooks = MutatingWebhookConfiguration::new(object).webhooks();
+    for (hook, path) in check::items(hooks, &FieldPath::new("webhooks")) {
         errors.extend(webhook(hook, &path));
-        if mutating {
-            let policies = ["IfNeeded", "Never"];
-            errors.extend(check::optional_one_of(
-                hook,
-                "reinvocationPolicy",
-                &path,
-                &policies,
-            ));
-        }
-        let name = tree::text(hook, &["name"]);
-        if !name.is_empty() && !seen.insert(name) {
-            errors.push(FieldError::duplicate(&path.child("name"), name));
+        if !hook.name().is_empty() {
+            errors.extend(check::unique(&mut seen, hook.name(), &path.child("name")));
         }
     }
     errors
 }
 
-fn webhook(hook: &Value, path: &FieldPath) -> ErrorList {
-    let mut errors = full_name(tree::text(hook, &["name"]), &path.child("name"));
-    errors.extend(review_versions(hook, &path.child("admissionReviewVersions")));
-    for (i, rule) in tree::list(hook, &["rules"]).iter().enumerate() {
-        errors.extend(webhook_rule(rule, &path.child("rules").index(i)));
-    }
-    for (field, supported) in [
-        ("failurePolicy", ["Fail", "Ignore"]),
-        ("matchPolicy", ["Equivalent", "Exact"]),
-    ] {
-        errors.extend(check::optional_one_of(hook, field, path, &supported));
-    }
-    let effects = ["None", "NoneOnDryRun"];
-    if tree::at(hook, &["sideEffects"]).is_none() {
+fn webhook(hook: Webhook<'_>, path: &FieldPath) -> ErrorList {
+    let one_of = |field, supported: [&str; 2]| check::optional_one_of(hook, field, path, &supported);
+    let mut errors = check::non_empty(hook.name(), &path.child("name"), full_name);
+    errors.extend(review_versions(
+        hook.admission_review_versions(),
+        &path.child("admissionReviewVersions"),
+    ));
+    errors.extend(check::each(hook.rules(), &path.child("rules"), webhook_rule));
+    errors.extend(one_of(Webhook::FAILURE_POLICY, ["Fail", "Ignore"]));
+    errors.extend(one_of(Webhook::MATCH_POLICY, ["Equivalent", "Exact"]));
+    if hook.side_effects().is_none() {
         let why = "must specify one of None, NoneOnDryRun";
         errors.push(FieldError::required(&path.child("sideEffects"), why));
     }
-    errors.extend(check::optional_one_of(hook, "sideEffects", path, &effects));
-    if let Some(seconds) = tree::int(hook, &["timeoutSeconds"]).filter(|n| !(1..=30).contains(n)) {
+    errors.extend(one_of(Webhook::SIDE_EFFECTS, ["None", "NoneOnDryRun"]));
+    if let Some(seconds) = hook.timeout_seconds().filter(|n| !(1..=30).contains(n)) {
         let why = "the timeout value must be between 1 and 30 seconds";
         errors.push(FieldError::invalid(&path.child("timeoutSeconds"), seconds, why));
     }
-    for field in ["namespaceSelector", "objectSelector"] {
-        if let Some(selector) = tree::at(hook, &[field]) {
-            errors.extend(label_selector::validate(selector, &path.child(field)));
-        }
-    }
-    let client = hook.get("clientConfig").unwrap_or(&Value::Null);
-    errors.extend(client_config(client, &path.child("clientConfig")));
+    errors.extend(check::selector(hook, Webhook::NAMESPACE_SELECTOR, path));
+    errors.extend(check::selector(hook, Webhook::OBJECT_SELECTOR, path));
+    errors.extend(client_config(hook.client_config(), &path.child("clientConfig")));
     let env = crate::admission::expression_env(false);
-    errors.extend(admission_policy::conditions(hook, &env, path));
+    errors.extend(admission_policy::conditions(hook.match_conditions(), &env, path));
+    errors.extend(one_of(Webhook::REINVOCATION_POLICY, ["IfNeeded", "Never"]));
     errors
 }
 
 /// Checks that a webhook's name is fully qualified, with at least three segments.
 fn full_name(name: &str, path: &FieldPath) -> ErrorList {
-    if name.is_empty() {
-        return vec![FieldError::required(path, "")];
-    }
     let mut errors = check::subdomain(name, path);
     if errors.is_empty() && name.split('.').count() < 3 {
         let why = "should be a domain with at least three segments separated by dots";
@@ -79,146 +67,129 @@ fn full_name(name: &str, path: &FieldPath) -> ErrorList {
     errors
 }
 
-fn review_versions(hook: &Value, path: &FieldPath) -> ErrorList {
-    let mut errors = ErrorList::new();
-    let versions: Vec<&str> = tree::list(hook, &["admissionReviewVersions"])
-        .iter()
-        .filter_map(Value::as_str)
-        .collect();
+fn review_versions(versions: List<'_, &str>, path: &FieldPath) -> ErrorList {
     if versions.is_empty() {
-        let why = "must specify one of v1, v1beta1";
-        return vec![FieldError::required(path, why)];
+        return vec![FieldError::required(path, "must specify one of v1, v1beta1")];
     }
-    for (i, version) in versions.iter().enumerate() {
-        if versions[..i].contains(version) {
-            let mut error = FieldError::invalid(&path.index(i), *version, "duplicate version");
-            error.field = path.index(i);
-            errors.push(error);
-        } else {
-            errors.extend(check::invalid(
-                &path.index(i),
-                version,
-                names::dns1035_label(version, false),
-            ));
-        }
-    }
-    if !versions
-        .iter()
-        .any(|version| matches!(*version, "v1" | "v1beta1"))
-    {
+    let mut seen = BTreeSet::new();
+    let mut errors = check::each(versions, path, |version, path| match seen.insert(version) {
+        true => check::dns1035_label(version, path),
+        false => vec![FieldError::invalid(path, version, "duplicate version")],
+    });
+    if !versions.contains("v1") && !versions.contains("v1beta1") {
         let why = "must include at least one of v1, v1beta1";
-        errors.push(FieldError::invalid(path, serde_json::json!(versions), why));
+        errors.push(FieldError::invalid(path, versions.as_slice(), why));
     }
     errors
 }
 
-pub(super) fn webhook_rule(rule: &Value, path: &FieldPath) -> ErrorList {
+pub(super) fn webhook_rule(rule: RuleWithOperations<'_>, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
-    let list = |field: &str| -> Vec<&str> {
-        tree::list(rule, &[field])
-            .iter()
-            .filter_map(Value::as_str)
-            .collect()
-    };
-    for field in ["operations", "apiGroups", "apiVersions", "resources"] {
-        let (values, path) = (list(field), path.child(field));
+    for (field, noun) in [
+        (RuleWithOperations::OPERATIONS, "operation"),
+        (RuleWithOperations::API_GROUPS, "API group"),
+        (RuleWithOperations::API_VERSIONS, "API version"),
+        (RuleWithOperations::RESOURCES, "resource"),
+    ] {
+        let (values, path): (List<'_, &str>, _) = (rule.get_as(field), path.child(field));
         if values.is_empty() {
             errors.push(FieldError::required(&path, ""));
         }
-        if values.len() > 1 && values.contains(&"*") {
-            let why = if field == "resources" {
-                "if '*' is present, must not specify other resources without subresources"
-            } else {
-                match field {
-                    "operations" => "if '*' is present, must not specify other operations",
-                    "apiGroups" => "if '*' is present, must not specify other API groups",
-                    _ => "if '*' is present, must not specify other API versions",
-                }
-            };
-            let clashes =
-                field != "resources" || values.iter().any(|value| *value != "*" && !value.contains('/'));
-            if clashes {
-                errors.push(FieldError::invalid(&path, serde_json::json!(values), why));
-            }
+        if field != RuleWithOperations::RESOURCES {
+            errors.extend(check::lone_wildcard(values, &path, noun));
+        } else if values.contains("*") && values.iter().any(|value| value != "*" && !value.contains('/')) {
+            let why = "if '*' is present, must not specify other resources without subresources";
+            errors.push(FieldError::invalid(&path, values.as_slice(), why));
         }
-        for (i, value) in values.iter().enumerate() {
-            let path = path.index(i);
-            if value.is_empty() && field != "apiGroups" {
+        for (value, path) in check::items(values, &path) {
+            if value.is_empty() && field != RuleWithOperations::API_GROUPS {
                 errors.push(FieldError::required(&path, ""));
             }
-            let operations = ["*", "CONNECT", "CREATE", "DELETE", "UPDATE"];
-            if field == "operations" && !operations.contains(value) {
-                errors.push(FieldError::not_supported(&path, *value, &operations));
+            if field == RuleWithOperations::OPERATIONS {
+                let operations = ["*", "CONNECT", "CREATE", "DELETE", "UPDATE"];
+                errors.extend(check::supported(value, &path, &operations));
             }
         }
     }
     let scopes = ["*", "Cluster", "Namespaced"];
-    errors.extend(check::optional_one_of(rule, "scope", path, &scopes));
+    errors.extend(check::optional_one_of(
+        rule,
+        RuleWithOperations::SCOPE,
+        path,
+        &scopes,
+    ));
     errors
 }
 
-pub(super) fn client_config(client: &Value, path: &FieldPath) -> ErrorList {
-    let url = tree::at(client, &["url"]).and_then(Value::as_str);
-    let mut errors = ErrorList::new();
-    match (url, tree::at(client, &["service"])) {
-        (Some(_), Some(_)) | (None, None) => {
-            let why = "exactly one of url or service is required";
-            errors.push(FieldError::required(path, why));
-        }
-        (Some(url), None) => {
-            let path = path.child("url");
-            match url.strip_prefix("https://") {
-                Some(rest) if rest.starts_with(['/', '?', '#']) || rest.is_empty() => {
-                    let why = "host must be specified; desired format: https://host[/path]";
-                    errors.push(FieldError::invalid(&path, url, why));
-                }
-                Some(rest) => {
-                    for (mark, what) in [
-                        ('@', "user information"),
-                        ('#', "fragments"),
-                        ('?', "query parameters"),
-                    ] {
-                        if rest.contains(mark) {
-                            let why = format!("{what} are not permitted in the URL");
-                            errors.push(FieldError::invalid(&path, url, why));
-                        }
-                    }
-                }
-                None => {
-                    let why = "'https' is the only allowed URL scheme; desired format: https://host[/path]";
-                    errors.push(FieldError::invalid(&path, url, why));
-                }
-            }
-        }
-        (None, Some(service)) => {
-            let path = path.child("service");
-            for field in ["name", "namespace"] {
-                errors.extend(check::required(service, field, &path));
-            }
-            if let Some(port) = tree::int(service, &["port"]) {
-                errors.extend(check::port_number(port, &path.child("port")));
-            }
-            let at = tree::text(service, &["path"]);
-            if !at.is_empty() && !at.starts_with('/') {
-                let why = "must start with a '/'";
-                errors.push(FieldError::invalid(&path.child("path"), at, why));
-            }
-        }
+pub(super) fn client_config(client: WebhookClientConfig<'_>, path: &FieldPath) -> ErrorList {
+    match (client.url(), client.service().present()) {
+        (Some(text), None) => url(text, &path.child("url")),
+        (None, Some(reference)) => service(reference, &path.child("service")),
+        _ => vec![FieldError::required(
+            path,
+            "exactly one of url or service is required",
+        )],
+    }
+}
+
+fn url(url: &str, path: &FieldPath) -> ErrorList {
+    let invalid = |why: &str| FieldError::invalid(path, url, why);
+    let Some(rest) = url.strip_prefix("https://") else {
+        let why = "'https' is the only allowed URL scheme; desired format: https://host[/path]";
+        return vec![invalid(why)];
+    };
+    if rest.is_empty() || rest.starts_with(['/', '?', '#']) {
+        return vec![invalid(
+            "host must be specified; desired format: https://host[/path]",
+        )];
+    }
+    let parts = [
+        ('@', "user information"),
+        ('#', "fragments"),
+        ('?', "query parameters"),
+    ];
+    let found = parts.into_iter().filter(|(mark, _)| rest.contains(*mark));
+    found
+        .map(|(_, part)| invalid(&format!("{part} are not permitted in the URL")))
+        .collect()
+}
+
+fn service(service: ServiceReference<'_>, path: &FieldPath) -> ErrorList {
+    let mut errors = check::all_required(
+        service,
+        &[ServiceReference::NAME, ServiceReference::NAMESPACE],
+        path,
+    );
+    if let Some(port) = service.port() {
+        errors.extend(check::port_number(port, &path.child("port")));
+    }
+    if let Some(text) = service
+        .path()
+        .filter(|text| !text.is_empty() && !text.starts_with('/'))
+    {
+        errors.push(FieldError::invalid(
+            &path.child("path"),
+            text,
+            "must start with a '/'",
+        ));
     }
     errors
 }
 
 pub(super) fn runtime_class(object: &Value) -> ErrorList {
-    let mut errors = check::label(tree::text(object, &["handler"]), &FieldPath::new("handler"));
-    let overhead = FieldPath::new("overhead.podFixed");
-    for (name, _) in tree::map(object, &["overhead", "podFixed"]).into_iter().flatten() {
-        errors.extend(pod::container_name(name, &overhead.key(name)));
+    let class = RuntimeClass::new(object);
+    let mut errors = check::label(class.handler(), &FieldPath::new("handler"));
+    let path = FieldPath::new("overhead.podFixed");
+    for name in class.overhead().pod_fixed().keys() {
+        errors.extend(pod::container_name(name, &path.key(name)));
     }
-    errors.extend(pod::quantities(object, &["overhead", "podFixed"], &overhead));
-    errors.extend(metadata::validate_labels(
-        object,
-        &["scheduling", "nodeSelector"],
-        &FieldPath::new("scheduling.nodeSelector"),
+    errors.extend(pod::quantities(
+        class.overhead().get_as(Overhead::POD_FIXED),
+        &[],
+        &path,
     ));
+    let path = FieldPath::new("scheduling.nodeSelector");
+    let selector = class.scheduling().get_as(Scheduling::NODE_SELECTOR);
+    errors.extend(metadata::validate_labels(selector, &[], &path));
     errors
 }

@@ -11,6 +11,10 @@ pub(super) use schema::schema;
 use super::check;
 use crate::field_error::{ErrorList, FieldError, FieldPath};
 use crate::tree;
+use kubeview::View;
+use kubeview::flowcontrol_v1::{
+    FlowSchema, FlowSchemaCondition, PriorityLevelConfiguration, PriorityLevelConfigurationSpec,
+};
 use serde_json::Value;
 use std::collections::BTreeSet;
 
@@ -18,16 +22,14 @@ pub(super) const GROUP: &str = "flowcontrol.apiserver.k8s.io";
 const EXEMPT: &str = "exempt";
 const CATCH_ALL: &str = "catch-all";
 
+/// Validates the status of either kind, whose conditions have the same fields.
 pub(super) fn status(object: &Value) -> ErrorList {
     let mut errors = ErrorList::new();
     let mut seen = BTreeSet::new();
-    for (index, condition) in tree::list(object, &["status", "conditions"]).iter().enumerate() {
-        let path = FieldPath::new("status.conditions").index(index);
-        let kind = tree::text(condition, &["type"]);
-        if !seen.insert(kind) {
-            errors.push(FieldError::duplicate(&path.child("type"), kind));
-        }
-        errors.extend(check::required(condition, "type", &path));
+    let conditions = FlowSchema::new(object).status().conditions();
+    for (condition, path) in check::items(conditions, &FieldPath::new("status.conditions")) {
+        errors.extend(check::unique(&mut seen, condition.type_(), &path.child("type")));
+        errors.extend(check::required(condition, FlowSchemaCondition::TYPE, &path));
     }
     errors
 }
@@ -41,12 +43,17 @@ fn mandatory(plural: &str, object: &Value) -> Option<FieldError> {
     }
     let defaults = kubeschema::startup_objects().remove(plural)?;
     let mut fixed = defaults.into_iter().find(|known| tree::name(known) == name)?;
+    // A FlowSchema has no `type`, so only its whole spec is read through this view.
+    let spec = PriorityLevelConfiguration::new(object).spec();
+    let mut fixed = PriorityLevelConfiguration::edit(&mut fixed);
     let mut exception = "";
-    if fixed["spec"]["type"] == "Exempt" {
-        tree::restore(&mut fixed, object, &["spec", "exempt"]);
+    if fixed.view().spec().type_() == "Exempt" {
+        fixed
+            .spec()
+            .copy_from(spec, PriorityLevelConfigurationSpec::EXEMPT);
         exception = " except the 'spec.exempt' field";
     }
     let why = format!("spec of '{name}'{exception} must equal the fixed value");
-    (!tree::same(fixed.get("spec"), object.get("spec")))
-        .then(|| FieldError::invalid(&FieldPath::new("spec"), object["spec"].clone(), why))
+    (!tree::same(fixed.view().spec().raw(), spec.raw()))
+        .then(|| FieldError::invalid(&FieldPath::new("spec"), spec.raw().cloned(), why))
 }

@@ -1,61 +1,62 @@
 //! Validates Ingresses, IngressClasses and NetworkPolicies (`pkg/apis/networking/validation/validation.go`).
 
 use ipnet::IpNet;
+use kubeview::View;
+use kubeview::core_v1::TypedLocalObjectReference as Reference;
+use kubeview::networking_v1::{
+    HTTPIngressPath, IPBlock, Ingress, IngressBackend, IngressClass,
+    IngressClassParametersReference as Parameters, IngressServiceBackend, NetworkPolicy, NetworkPolicyPeer,
+    NetworkPolicyPort, NetworkPolicySpec, ServiceCIDR, ServiceCIDRSpec,
+};
 use serde_json::Value;
 
 use super::check;
 use crate::field_error::{ErrorList, FieldError, FieldPath};
-use crate::{label_selector, names, tree};
+use crate::names;
 
 const INGRESS_CLASS: &str = "kubernetes.io/ingress.class";
 
 pub(super) fn ingress(object: &Value) -> ErrorList {
-    let path = FieldPath::new("spec");
-    let spec = object.get("spec").unwrap_or(&Value::Null);
+    let (spec, path) = (Ingress::new(object).spec(), FieldPath::new("spec"));
     let mut errors = ErrorList::new();
-    let rules = tree::list(spec, &["rules"]);
-    if rules.is_empty() && tree::at(spec, &["defaultBackend"]).is_none() {
-        let why = "either `defaultBackend` or `rules` must be specified";
-        errors.push(FieldError::invalid(&path, rules.to_vec(), why));
-    }
-    if let Some(backend) = tree::at(spec, &["defaultBackend"]) {
+    if let Some(backend) = spec.default_backend().present() {
         errors.extend(ingress_backend(backend, &path.child("defaultBackend")));
+    } else if spec.rules().is_empty() {
+        let why = "either `defaultBackend` or `rules` must be specified";
+        errors.push(FieldError::invalid(&path, spec.rules().as_slice(), why));
     }
-    for (i, rule) in rules.iter().enumerate() {
-        let path = path.child("rules").index(i);
-        errors.extend(host(tree::text(rule, &["host"]), &path.child("host")));
-        if let Some(http) = tree::at(rule, &["http"]) {
-            errors.extend(http_paths(http, &path.child("http").child("paths")));
+    for (rule, path) in check::items(spec.rules(), &path.child("rules")) {
+        errors.extend(check::unless_empty(rule.host(), &path.child("host"), host));
+        let (paths, path) = (rule.http().paths(), path.child("http.paths"));
+        if rule.http().is_set() && paths.is_empty() {
+            errors.push(FieldError::required(&path, ""));
         }
+        errors.extend(check::each(paths, &path, http_path));
     }
-    for (i, tls) in tree::list(spec, &["tls"]).iter().enumerate() {
-        let path = path.child("tls").index(i);
-        for (j, name) in tree::list(tls, &["hosts"])
-            .iter()
-            .filter_map(Value::as_str)
-            .enumerate()
-        {
-            errors.extend(host_name(name, &path.child("hosts").index(j)));
-        }
-        let secret = tree::text(tls, &["secretName"]);
-        if !secret.is_empty() {
-            errors.extend(check::subdomain(secret, &path.child("secretName")));
-        }
+    for (tls, path) in check::items(spec.tls(), &path.child("tls")) {
+        errors.extend(check::each(tls.hosts(), &path.child("hosts"), host_name));
+        errors.extend(check::unless_empty(
+            tls.secret_name(),
+            &path.child("secretName"),
+            check::subdomain,
+        ));
     }
-    let class = tree::text(spec, &["ingressClassName"]);
-    if !class.is_empty() {
-        errors.extend(check::subdomain(class, &path.child("ingressClassName")));
-    }
+    let class = spec.ingress_class_name().unwrap_or("");
+    errors.extend(check::unless_empty(
+        class,
+        &path.child("ingressClassName"),
+        check::subdomain,
+    ));
     errors
 }
 
 /// Validates a new Ingress, which may not have both the class annotation and `ingressClassName`.
 pub(super) fn ingress_create(object: &Value) -> ErrorList {
     let mut errors = ingress(object);
-    if let (Some(annotation), Some(_)) = (
-        tree::annotation(object, INGRESS_CLASS),
-        tree::at(object, &["spec", "ingressClassName"]),
-    ) {
+    let ingress = Ingress::new(object);
+    if let Some(annotation) = ingress.metadata().annotations().get(INGRESS_CLASS)
+        && ingress.spec().ingress_class_name().is_some()
+    {
         let path = FieldPath::new("metadata.annotations").child(INGRESS_CLASS);
         let why = "can not be set when the class field is also set";
         errors.push(FieldError::invalid(&path, annotation, why));
@@ -64,9 +65,6 @@ pub(super) fn ingress_create(object: &Value) -> ErrorList {
 }
 
 fn host(name: &str, path: &FieldPath) -> ErrorList {
-    if name.is_empty() {
-        return ErrorList::new();
-    }
     let mut errors = ErrorList::new();
     if names::ip(name).is_empty() {
         let why = "must be a DNS name, not an IP address";
@@ -99,57 +97,37 @@ fn host_name(name: &str, path: &FieldPath) -> ErrorList {
 const BAD_SEQUENCES: [&str; 6] = ["//", "/./", "/../", "%2f", "%2F", "\\"];
 const BAD_SUFFIXES: [&str; 2] = ["/..", "/."];
 
-fn http_paths(http: &Value, path: &FieldPath) -> ErrorList {
+fn http_path(item: HTTPIngressPath<'_>, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
-    let list = tree::list(http, &["paths"]);
-    if list.is_empty() {
-        errors.push(FieldError::required(path, ""));
+    let (text, kind) = (item.path(), item.path_type().unwrap_or(""));
+    let is_strict = matches!(kind, "Exact" | "Prefix");
+    let at = path.child("path");
+    if (is_strict || (kind == "ImplementationSpecific" && !text.is_empty())) && !text.starts_with('/') {
+        errors.push(FieldError::invalid(&at, text, "must be an absolute path"));
     }
-    for (i, item) in list.iter().enumerate() {
-        let path = path.index(i);
-        let (text, kind) = (tree::text(item, &["path"]), tree::text(item, &["pathType"]));
-        let at = path.child("path");
-        match kind {
-            "Exact" | "Prefix" => {
-                if !text.starts_with('/') {
-                    let why = "must be an absolute path";
-                    errors.push(FieldError::invalid(&at, text, why));
-                }
-                for bad in BAD_SEQUENCES.iter().filter(|bad| text.contains(**bad)) {
-                    errors.push(FieldError::invalid(
-                        &at,
-                        text,
-                        format!("must not contain '{bad}'"),
-                    ));
-                }
-                for bad in BAD_SUFFIXES.iter().filter(|bad| text.ends_with(**bad)) {
-                    errors.push(FieldError::invalid(&at, text, format!("cannot end with '{bad}'")));
-                }
-            }
-            "ImplementationSpecific" => {
-                if !text.is_empty() && !text.starts_with('/') {
-                    let why = "must be an absolute path";
-                    errors.push(FieldError::invalid(&at, text, why));
-                }
-            }
-            "" => {
-                let why = "pathType must be specified";
-                errors.push(FieldError::required(&path.child("pathType"), why));
-            }
-            other => {
-                let kinds = ["Exact", "ImplementationSpecific", "Prefix"];
-                errors.push(FieldError::not_supported(&path.child("pathType"), other, &kinds));
-            }
+    if is_strict {
+        for bad in BAD_SEQUENCES.iter().filter(|bad| text.contains(**bad)) {
+            errors.push(FieldError::invalid(
+                &at,
+                text,
+                format!("must not contain '{bad}'"),
+            ));
         }
-        let backend = item.get("backend").unwrap_or(&Value::Null);
-        errors.extend(ingress_backend(backend, &path.child("backend")));
+        for bad in BAD_SUFFIXES.iter().filter(|bad| text.ends_with(**bad)) {
+            errors.push(FieldError::invalid(&at, text, format!("cannot end with '{bad}'")));
+        }
     }
+    let at = path.child("pathType");
+    errors.extend(match kind {
+        "" => Some(FieldError::required(&at, "pathType must be specified")),
+        _ => check::supported(kind, &at, &["Exact", "ImplementationSpecific", "Prefix"]),
+    });
+    errors.extend(ingress_backend(item.backend(), &path.child("backend")));
     errors
 }
 
-fn ingress_backend(backend: &Value, path: &FieldPath) -> ErrorList {
-    let service = tree::at(backend, &["service"]);
-    match (service, tree::at(backend, &["resource"])) {
+fn ingress_backend(backend: IngressBackend<'_>, path: &FieldPath) -> ErrorList {
+    match (backend.service().present(), backend.resource().present()) {
         (Some(_), Some(_)) => {
             let why = "cannot set both resource and service backends";
             vec![FieldError::invalid(path, "", why)]
@@ -159,88 +137,61 @@ fn ingress_backend(backend: &Value, path: &FieldPath) -> ErrorList {
             vec![FieldError::required(path, why)]
         }
         (Some(service), None) => backend_service(service, &path.child("service")),
-        (None, Some(resource)) => ["kind", "name"]
-            .iter()
-            .filter_map(|field| check::required(resource, field, &path.child("resource")))
-            .collect(),
+        (None, Some(resource)) => check::all_required(
+            resource,
+            &[Reference::KIND, Reference::NAME],
+            &path.child("resource"),
+        ),
     }
 }
 
-fn backend_service(service: &Value, path: &FieldPath) -> ErrorList {
-    let mut errors = ErrorList::new();
-    let name = tree::text(service, &["name"]);
-    if name.is_empty() {
-        errors.push(FieldError::required(&path.child("name"), ""));
-    } else {
-        errors.extend(check::invalid(
-            &path.child("name"),
-            name,
-            names::dns1123_label(name, false),
-        ));
-    }
-    let port_name = tree::text(service, &["port", "name"]);
-    let number = tree::int(service, &["port", "number"]).unwrap_or(0);
+fn backend_service(service: IngressServiceBackend<'_>, path: &FieldPath) -> ErrorList {
+    let mut errors = check::non_empty(service.name(), &path.child("name"), check::label);
     let path = path.child("port");
-    match (port_name.is_empty(), number) {
-        (true, 0) => errors.push(FieldError::required(&path, "port name or number is required")),
-        (false, number) if number != 0 => {
-            let why = "cannot set both port name & port number";
-            errors.push(FieldError::invalid(&path, "", why));
-        }
-        (false, _) => errors.extend(check::invalid(
-            &path.child("name"),
-            port_name,
-            names::port_name(port_name),
-        )),
-        (true, number) => errors.extend(check::port_number(number, &path.child("number"))),
-    }
+    errors.extend(match (service.port().name(), service.port().number()) {
+        ("", 0) => vec![FieldError::required(&path, "port name or number is required")],
+        ("", number) => check::port_number(number, &path.child("number")),
+        (name, 0) => check::invalid(&path.child("name"), name, names::port_name(name)),
+        _ => vec![FieldError::invalid(
+            &path,
+            "",
+            "cannot set both port name & port number",
+        )],
+    });
     errors
 }
 
 pub(super) fn network_policy(object: &Value) -> ErrorList {
-    let path = FieldPath::new("spec");
-    let spec = object.get("spec").unwrap_or(&Value::Null);
-    let mut errors = ErrorList::new();
-    if let Some(selector) = tree::at(spec, &["podSelector"]) {
-        errors.extend(label_selector::validate(selector, &path.child("podSelector")));
+    let (spec, path) = (NetworkPolicy::new(object).spec(), FieldPath::new("spec"));
+    let mut errors = check::selector(spec, NetworkPolicySpec::POD_SELECTOR, &path);
+    for (rule, path) in check::items(spec.ingress(), &path.child("ingress")) {
+        errors.extend(check::each(rule.ports(), &path.child("ports"), policy_port));
+        errors.extend(check::each(rule.from(), &path.child("from"), policy_peer));
     }
-    for (direction, peers) in [("ingress", "from"), ("egress", "to")] {
-        for (i, rule) in tree::list(spec, &[direction]).iter().enumerate() {
-            let path = path.child(direction).index(i);
-            for (j, port) in tree::list(rule, &["ports"]).iter().enumerate() {
-                errors.extend(policy_port(port, &path.child("ports").index(j)));
-            }
-            for (j, peer) in tree::list(rule, &[peers]).iter().enumerate() {
-                errors.extend(policy_peer(peer, &path.child(peers).index(j)));
-            }
-        }
+    for (rule, path) in check::items(spec.egress(), &path.child("egress")) {
+        errors.extend(check::each(rule.ports(), &path.child("ports"), policy_port));
+        errors.extend(check::each(rule.to(), &path.child("to"), policy_peer));
     }
-    let kinds = tree::list(spec, &["policyTypes"]);
-    let path = path.child("policyTypes");
+    let (kinds, path) = (spec.policy_types(), path.child("policyTypes"));
     if kinds.len() > 2 {
         let why = "may not specify more than two policyTypes";
-        errors.push(FieldError::invalid(&path, kinds.to_vec(), why));
+        errors.push(FieldError::invalid(&path, kinds.as_slice(), why));
         return errors;
     }
-    for (i, kind) in kinds.iter().filter_map(Value::as_str).enumerate() {
-        let supported = ["Egress", "Ingress"];
-        if !supported.contains(&kind) {
-            errors.push(FieldError::not_supported(&path.index(i), kind, &supported));
-        }
+    for (kind, path) in check::items(kinds, &path) {
+        errors.extend(check::supported(kind, &path, &["Egress", "Ingress"]));
     }
     errors
 }
 
-fn policy_port(port: &Value, path: &FieldPath) -> ErrorList {
-    let protocols = ["SCTP", "TCP", "UDP"];
-    let mut errors: ErrorList = check::optional_one_of(port, "protocol", path, &protocols)
-        .into_iter()
-        .collect();
-    let first = tree::at(port, &["port"]);
+fn policy_port(port: NetworkPolicyPort<'_>, path: &FieldPath) -> ErrorList {
+    let (field, protocols) = (NetworkPolicyPort::PROTOCOL, ["SCTP", "TCP", "UDP"]);
+    let mut errors = Vec::from_iter(check::optional_one_of(port, field, path, &protocols));
+    let first = port.port();
     if first.is_some() {
         errors.extend(check::port(first, &path.child("port")));
     }
-    let Some(last) = tree::int(port, &["endPort"]) else {
+    let Some(last) = port.end_port() else {
         return errors;
     };
     let at = path.child("endPort");
@@ -264,16 +215,11 @@ fn policy_port(port: &Value, path: &FieldPath) -> ErrorList {
     errors
 }
 
-fn policy_peer(peer: &Value, path: &FieldPath) -> ErrorList {
-    let mut errors = ErrorList::new();
-    let mut selects = false;
-    for field in ["podSelector", "namespaceSelector"] {
-        if let Some(selector) = tree::at(peer, &[field]) {
-            selects = true;
-            errors.extend(label_selector::validate(selector, &path.child(field)));
-        }
-    }
-    match tree::at(peer, &["ipBlock"]) {
+fn policy_peer(peer: NetworkPolicyPeer<'_>, path: &FieldPath) -> ErrorList {
+    let mut errors = check::selector(peer, NetworkPolicyPeer::POD_SELECTOR, path);
+    errors.extend(check::selector(peer, NetworkPolicyPeer::NAMESPACE_SELECTOR, path));
+    let selects = peer.pod_selector().is_set() || peer.namespace_selector().is_set();
+    match peer.ip_block().present() {
         Some(_) if selects => {
             let why = "may not specify both ipBlock and another peer";
             errors.push(FieldError::forbidden(path, why));
@@ -285,38 +231,30 @@ fn policy_peer(peer: &Value, path: &FieldPath) -> ErrorList {
     errors
 }
 
-fn ip_block(block: &Value, path: &FieldPath) -> ErrorList {
-    let text = tree::text(block, &["cidr"]);
-    if text.is_empty() {
-        return vec![FieldError::required(&path.child("cidr"), "")];
-    }
-    let mut errors = check::cidr(text, &path.child("cidr"));
-    let Ok(whole) = text.parse::<IpNet>() else {
-        return errors;
+fn ip_block(block: IPBlock<'_>, path: &FieldPath) -> ErrorList {
+    let Ok(whole) = block.cidr().parse::<IpNet>() else {
+        return check::non_empty(block.cidr(), &path.child("cidr"), check::cidr);
     };
-    for (i, except) in tree::list(block, &["except"])
-        .iter()
-        .filter_map(Value::as_str)
-        .enumerate()
-    {
-        let path = path.child("except").index(i);
-        match except.parse::<IpNet>() {
-            Ok(part) if whole.contains(&part.network()) && whole.prefix_len() < part.prefix_len() => {}
-            Ok(_) => {
-                let why = "must be a strict subset of `cidr`";
-                errors.push(FieldError::invalid(&path, except, why));
+    check::each(
+        block.except(),
+        &path.child("except"),
+        |except, path| match except.parse::<IpNet>() {
+            Ok(part) if !whole.contains(&part.network()) || part.prefix_len() <= whole.prefix_len() => {
+                vec![FieldError::invalid(
+                    path,
+                    except,
+                    "must be a strict subset of `cidr`",
+                )]
             }
-            Err(_) => errors.extend(check::cidr(except, &path)),
-        }
-    }
-    errors
+            _ => check::cidr(except, path),
+        },
+    )
 }
 
 pub(super) fn ingress_class(object: &Value) -> ErrorList {
     const MAX_CONTROLLER: usize = 250;
-    let path = FieldPath::new("spec");
-    let spec = object.get("spec").unwrap_or(&Value::Null);
-    let controller = tree::text(spec, &["controller"]);
+    let (spec, path) = (IngressClass::new(object).spec(), FieldPath::new("spec"));
+    let controller = spec.controller();
     let at = path.child("controller");
     let mut errors = ErrorList::new();
     if controller.len() > MAX_CONTROLLER {
@@ -329,29 +267,45 @@ pub(super) fn ingress_class(object: &Value) -> ErrorList {
             errors.push(FieldError::invalid(&at, controller, why));
         }
     }
-    if let Some(parameters) = tree::at(spec, &["parameters"]) {
+    if let Some(parameters) = spec.parameters().present() {
         let path = path.child("parameters");
-        for field in ["kind", "name"] {
-            errors.extend(check::required(parameters, field, &path));
-        }
+        errors.extend(check::all_required(
+            parameters,
+            &[Parameters::KIND, Parameters::NAME],
+            &path,
+        ));
         errors.extend(check::one_of(
             parameters,
-            "scope",
+            Parameters::SCOPE,
             &path,
             &["Cluster", "Namespace"],
         ));
-        let namespace = tree::text(parameters, &["namespace"]);
-        match tree::text(parameters, &["scope"]) {
-            "Namespace" if namespace.is_empty() => errors.push(FieldError::required(
-                &path.child("namespace"),
-                "`parameters.scope` is set to 'Namespace'",
-            )),
-            "Cluster" if !namespace.is_empty() => errors.push(FieldError::forbidden(
-                &path.child("namespace"),
-                "`parameters.scope` is set to 'Cluster'",
-            )),
-            _ => {}
-        }
+        let path = path.child("namespace");
+        errors.extend(
+            match (
+                parameters.scope(),
+                parameters.namespace().unwrap_or("").is_empty(),
+            ) {
+                (Some("Namespace"), true) => Some(FieldError::required(
+                    &path,
+                    "`parameters.scope` is set to 'Namespace'",
+                )),
+                (Some("Cluster"), false) => Some(FieldError::forbidden(
+                    &path,
+                    "`parameters.scope` is set to 'Cluster'",
+                )),
+                _ => None,
+            },
+        );
     }
     errors
+}
+
+/// Validates an update of a ServiceCIDR. The only change allowed is a second CIDR for a single-stack one.
+pub(super) fn service_cidr_update(new: &Value, old: &Value) -> ErrorList {
+    let (new, old) = (ServiceCIDR::new(new).spec(), ServiceCIDR::new(old).spec());
+    match (new.cidrs().as_slice(), old.cidrs().as_slice()) {
+        ([first, _], [only]) if first == only => ErrorList::new(),
+        _ => check::immutable(new, old, &[ServiceCIDRSpec::CIDRS], &FieldPath::new("spec")),
+    }
 }

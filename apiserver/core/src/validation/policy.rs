@@ -3,46 +3,47 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use kubeview::core_v1::{
+    LimitRange, LimitRangeItem as Limit, ResourceQuota, ResourceQuotaSpec, ScopedResourceSelectorRequirement,
+};
+use kubeview::policy_v1::{
+    PodDisruptionBudget, PodDisruptionBudgetSpec as BudgetSpec, PodDisruptionBudgetStatus as BudgetStatus,
+};
+use kubeview::scheduling_v1::PriorityClass;
+use kubeview::{Field, Map, View};
 use quantity::Quantity;
 use serde_json::Value;
 
 use super::{check, pod};
 use crate::field_error::{ErrorList, FieldError, FieldPath};
-use crate::{label_selector, tree};
 
 pub(super) fn disruption_budget(object: &Value) -> ErrorList {
-    let path = FieldPath::new("spec");
-    let spec = object.get("spec").unwrap_or(&Value::Null);
+    let (spec, path) = (PodDisruptionBudget::new(object).spec(), FieldPath::new("spec"));
     let mut errors = ErrorList::new();
-    let sides = ["minAvailable", "maxUnavailable"];
-    if sides.iter().all(|field| tree::at(spec, &[field]).is_some()) {
+    if spec.min_available().is_some() && spec.max_unavailable().is_some() {
         let why = "minAvailable and maxUnavailable cannot be both set";
-        errors.push(FieldError::invalid(&path, spec.clone(), why));
+        errors.push(FieldError::invalid(&path, spec.raw().cloned(), why));
     }
-    for field in sides {
+    for field in [BudgetSpec::MIN_AVAILABLE, BudgetSpec::MAX_UNAVAILABLE] {
         errors.extend(check::int_or_percent(spec, field, &path));
         errors.extend(check::at_most_100_percent(spec, field, &path));
     }
-    if let Some(selector) = tree::at(spec, &["selector"]) {
-        errors.extend(label_selector::validate(selector, &path.child("selector")));
-    }
-    let policies = ["AlwaysAllow", "IfHealthyBudget"];
-    errors.extend(check::optional_one_of(
-        spec,
-        "unhealthyPodEvictionPolicy",
-        &path,
-        &policies,
-    ));
+    errors.extend(check::selector(spec, BudgetSpec::SELECTOR, &path));
+    let (field, policies) = (
+        BudgetSpec::UNHEALTHY_POD_EVICTION_POLICY,
+        ["AlwaysAllow", "IfHealthyBudget"],
+    );
+    errors.extend(check::optional_one_of(spec, field, &path, &policies));
     errors
 }
 
 pub(super) fn disruption_budget_status(object: &Value) -> ErrorList {
-    let status = object.get("status").unwrap_or(&Value::Null);
+    let status = PodDisruptionBudget::new(object).status();
     let numbers = [
-        "disruptionsAllowed",
-        "currentHealthy",
-        "desiredHealthy",
-        "expectedPods",
+        BudgetStatus::DISRUPTIONS_ALLOWED,
+        BudgetStatus::CURRENT_HEALTHY,
+        BudgetStatus::DESIRED_HEALTHY,
+        BudgetStatus::EXPECTED_PODS,
     ];
     check::not_negative(status, &numbers, &FieldPath::new("status"))
 }
@@ -56,15 +57,15 @@ const SYSTEM_CLASSES: [(&str, i64); 2] = [
 
 pub(super) fn priority_class(object: &Value) -> ErrorList {
     let mut errors = ErrorList::new();
-    let name = tree::name(object);
-    let value = tree::int(object, &["value"]).unwrap_or(0);
+    let (class, root) = (PriorityClass::new(object), FieldPath::default());
+    let (name, value) = (class.metadata().name(), class.value());
     if name.starts_with(SYSTEM_PREFIX) {
         let problem = match SYSTEM_CLASSES.iter().find(|(known, _)| *known == name) {
             None => Some(format!("{name} is not a known system priority class")),
             Some((_, wanted)) if *wanted != value => {
                 Some(format!("value of {name} PriorityClass must be {wanted}"))
             }
-            Some(_) if tree::flag(object, &["globalDefault"]) => {
+            Some(_) if class.global_default() => {
                 Some(format!("globalDefault of {name} PriorityClass must be false"))
             }
             Some(_) => None,
@@ -81,54 +82,59 @@ pub(super) fn priority_class(object: &Value) -> ErrorList {
     }
     let policies = ["PreemptLowerPriority", "Never"];
     errors.extend(check::optional_one_of(
-        object,
-        "preemptionPolicy",
-        &FieldPath::default(),
+        class,
+        PriorityClass::PREEMPTION_POLICY,
+        &root,
         &policies,
     ));
     errors
 }
 
 pub(super) fn priority_class_update(new: &Value, old: &Value) -> ErrorList {
+    let (new, old, root) = (
+        PriorityClass::new(new),
+        PriorityClass::new(old),
+        FieldPath::default(),
+    );
     let mut errors = ErrorList::new();
-    if tree::int(new, &["value"]).unwrap_or(0) != tree::int(old, &["value"]).unwrap_or(0) {
+    if new.value() != old.value() {
         let why = "may not be changed in an update.";
-        errors.push(FieldError::forbidden(&FieldPath::new("value"), why));
+        errors.push(FieldError::forbidden(&root.child("value"), why));
     }
     errors.extend(check::immutable(
         new,
         old,
-        &["preemptionPolicy"],
-        &FieldPath::default(),
+        &[PriorityClass::PREEMPTION_POLICY],
+        &root,
     ));
     errors
 }
 
-fn amounts(object: &Value, at: [&str; 2]) -> ErrorList {
-    let path = FieldPath::new(&at.join("."));
-    let mut errors = ErrorList::new();
-    for (name, _) in tree::map(object, &at).into_iter().flatten() {
-        errors.extend(pod::resource_name(name, &path.key(name)));
-    }
-    errors.extend(pod::quantities(object, &at, &path));
+fn amounts(amounts: Map<'_, &Value>, path: &FieldPath) -> ErrorList {
+    let mut errors = Vec::from_iter(
+        amounts
+            .keys()
+            .flat_map(|name| pod::resource_name(name, &path.key(name))),
+    );
+    errors.extend(pod::quantities(amounts.raw().unwrap_or(&Value::Null), &[], path));
     errors
 }
 
 pub(super) fn quota(object: &Value) -> ErrorList {
-    let path = FieldPath::new("spec");
-    let mut errors = amounts(object, ["spec", "hard"]);
-    errors.extend(quota_scopes(object, &path.child("scopes")));
-    let expressions = tree::list(object, &["spec", "scopeSelector", "matchExpressions"]);
-    let path = path.child("scopeSelector").child("matchExpressions");
-    for expression in expressions {
-        errors.extend(scope_expression(expression, object, &path));
+    let (spec, path) = (ResourceQuota::new(object).spec(), FieldPath::new("spec"));
+    let mut errors = amounts(spec.hard(), &path.child("hard"));
+    errors.extend(quota_scopes(spec, &path.child("scopes")));
+    let path = path.child("scopeSelector.matchExpressions");
+    for expression in spec.scope_selector().match_expressions() {
+        errors.extend(scope_expression(expression, spec, &path));
     }
     errors
 }
 
 pub(super) fn quota_status(object: &Value) -> ErrorList {
-    let mut errors = amounts(object, ["status", "hard"]);
-    errors.extend(amounts(object, ["status", "used"]));
+    let status = ResourceQuota::new(object).status();
+    let mut errors = amounts(status.hard(), &FieldPath::new("status.hard"));
+    errors.extend(amounts(status.used(), &FieldPath::new("status.used")));
     errors
 }
 
@@ -169,55 +175,52 @@ fn scope_fits(scope: &str, resource: &str) -> bool {
     }
 }
 
-/// Returns the names in `spec.hard` to check against scopes. Names with a domain are skipped, because their meaning is
-/// unknown.
-fn hard_names(object: &Value) -> impl Iterator<Item = &str> {
-    tree::map(object, &["spec", "hard"])
-        .into_iter()
-        .flat_map(|map| map.keys())
-        .map(String::as_str)
-        .filter(|name| !name.contains('/'))
+/// Whether `scope` fits every resource in `spec.hard`. Names with a domain are skipped, because their meaning is unknown.
+fn scope_fits_all(scope: &str, spec: ResourceQuotaSpec<'_>) -> bool {
+    spec.hard()
+        .keys()
+        .all(|name| name.contains('/') || scope_fits(scope, name))
 }
 
-fn quota_scopes(object: &Value, path: &FieldPath) -> ErrorList {
+fn quota_scopes(spec: ResourceQuotaSpec<'_>, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
-    let list = tree::list(object, &["spec", "scopes"]);
-    let scopes: Vec<&str> = list.iter().filter_map(Value::as_str).collect();
-    let mut fail = |why: &str| errors.push(FieldError::invalid(path, list.to_vec(), why));
-    for scope in &scopes {
-        if !SCOPES.contains(scope) {
+    let scopes = spec.scopes();
+    let mut fail = |why: &str| errors.push(FieldError::invalid(path, scopes.as_slice(), why));
+    for scope in scopes {
+        if !SCOPES.contains(&scope) {
             fail("unsupported scope");
-        } else if hard_names(object).any(|name| !scope_fits(scope, name)) {
+        } else if !scope_fits_all(scope, spec) {
             fail("unsupported scope applied to resource");
         }
     }
     for (one, other) in [("BestEffort", "NotBestEffort"), ("Terminating", "NotTerminating")] {
-        if scopes.contains(&one) && scopes.contains(&other) {
+        if scopes.contains(one) && scopes.contains(other) {
             fail("conflicting scopes");
         }
     }
     errors
 }
 
-fn scope_expression(expression: &Value, object: &Value, path: &FieldPath) -> ErrorList {
+fn scope_expression(
+    expression: ScopedResourceSelectorRequirement<'_>,
+    spec: ResourceQuotaSpec<'_>,
+    path: &FieldPath,
+) -> ErrorList {
     let mut errors = ErrorList::new();
-    let scope = tree::text(expression, &["scopeName"]);
-    let operator = tree::text(expression, &["operator"]);
-    let values = tree::list(expression, &["values"]);
+    let (scope, operator) = (expression.scope_name(), expression.operator());
+    let values = expression.values().as_slice();
     if !SCOPES.contains(&scope) {
         errors.push(FieldError::invalid(
             &path.child("scopeName"),
             scope,
             "unsupported scope",
         ));
-    } else if hard_names(object).any(|name| !scope_fits(scope, name)) {
-        let shown = tree::at(object, &["spec", "scopeSelector"])
-            .cloned()
-            .unwrap_or_default();
+    } else if !scope_fits_all(scope, spec) {
+        let why = "unsupported scope applied to resource";
         errors.push(FieldError::invalid(
             path,
-            shown,
-            "unsupported scope applied to resource",
+            spec.scope_selector().raw().cloned(),
+            why,
         ));
     }
     if !matches!(scope, "PriorityClass" | "VolumeAttributesClass") && operator != "Exists" {
@@ -246,26 +249,28 @@ fn scope_expression(expression: &Value, object: &Value, path: &FieldPath) -> Err
 }
 
 pub(super) fn quota_update(new: &Value, old: &Value) -> Option<FieldError> {
-    let scopes = |object: &Value| -> BTreeSet<String> {
-        tree::list(object, &["spec", "scopes"])
-            .iter()
-            .filter_map(|scope| scope.as_str().map(str::to_owned))
-            .collect()
-    };
-    (scopes(new) != scopes(old)).then(|| {
-        let shown = tree::list(new, &["spec", "scopes"]).to_vec();
-        FieldError::invalid(&FieldPath::new("spec.scopes"), shown, check::IMMUTABLE)
-    })
+    let [new, old] = [new, old].map(|quota| ResourceQuota::new(quota).spec().scopes());
+    (BTreeSet::from_iter(new) != BTreeSet::from_iter(old))
+        .then(|| FieldError::invalid(&FieldPath::new("spec.scopes"), new.as_slice(), check::IMMUTABLE))
 }
 
-const SIDES: [&str; 5] = ["max", "min", "default", "defaultRequest", "maxLimitRequestRatio"];
+/// One of the maps of quantities in an item of a LimitRange.
+type Side = Field<Limit<'static>>;
+
+const MIN: Side = Limit::MIN;
+const MAX: Side = Limit::MAX;
+const DEFAULT: Side = Limit::DEFAULT;
+const REQUEST: Side = Limit::DEFAULT_REQUEST;
+const RATIO: Side = Limit::MAX_LIMIT_REQUEST_RATIO;
 
 pub(super) fn limit_range(object: &Value) -> ErrorList {
     let mut errors = ErrorList::new();
     let mut kinds = BTreeSet::new();
-    for (i, limit) in tree::list(object, &["spec", "limits"]).iter().enumerate() {
-        let path = FieldPath::new("spec.limits").index(i);
-        let kind = tree::text(limit, &["type"]);
+    for (limit, path) in check::items(
+        LimitRange::new(object).spec().limits(),
+        &FieldPath::new("spec.limits"),
+    ) {
+        let kind = limit.type_();
         let problems = check::qualified_name(kind, &path.child("type"));
         let known = ["Pod", "Container", "PersistentVolumeClaim"];
         if problems.is_empty() && !kind.contains('/') && !known.contains(&kind) {
@@ -273,20 +278,14 @@ pub(super) fn limit_range(object: &Value) -> ErrorList {
             errors.push(FieldError::invalid(&path.child("type"), kind, why));
         }
         errors.extend(problems);
-        if !kinds.insert(kind) {
-            errors.push(FieldError::duplicate(&path.child("type"), kind));
-        }
-        if kind == "Pod" {
-            for side in ["default", "defaultRequest"] {
-                if tree::at(limit, &[side]).is_some_and(|value| !tree::is_empty(value)) {
-                    let why = "may not be specified when `type` is 'Pod'";
-                    errors.push(FieldError::forbidden(&path.child(side), why));
-                }
+        errors.extend(check::unique(&mut kinds, kind, &path.child("type")));
+        for (side, amounts) in [(DEFAULT, limit.default()), (REQUEST, limit.default_request())] {
+            if kind == "Pod" && !amounts.is_empty() {
+                let why = "may not be specified when `type` is 'Pod'";
+                errors.push(FieldError::forbidden(&path.child(side), why));
             }
         }
-        let bounded = ["min", "max"]
-            .iter()
-            .any(|side| tree::at(limit, &[side, "storage"]).is_some());
+        let bounded = limit.min().contains_key("storage") || limit.max().contains_key("storage");
         if kind == "PersistentVolumeClaim" && !bounded {
             let why = "either minimum or maximum storage value is required, but neither was provided";
             errors.push(FieldError::required(&path.child("limits"), why));
@@ -296,14 +295,14 @@ pub(super) fn limit_range(object: &Value) -> ErrorList {
     errors
 }
 
-fn limit_amounts(limit: &Value, kind: &str, path: &FieldPath) -> ErrorList {
+fn limit_amounts(limit: Limit<'_>, kind: &str, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
     let mut by_name: BTreeMap<&str, BTreeMap<&str, Quantity>> = BTreeMap::new();
-    for side in SIDES {
-        if kind == "Pod" && side.starts_with("default") {
+    for side in [MAX, MIN, DEFAULT, REQUEST, RATIO] {
+        if kind == "Pod" && [DEFAULT, REQUEST].contains(&side) {
             continue;
         }
-        for (name, value) in tree::map(limit, &[side]).into_iter().flatten() {
+        for (name, value) in limit.get_as::<Map<'_, &Value>>(side).iter() {
             let at = path.child(side).key(name);
             errors.extend(if matches!(kind, "Pod" | "Container") {
                 pod::container_name(name, &at)
@@ -311,7 +310,7 @@ fn limit_amounts(limit: &Value, kind: &str, path: &FieldPath) -> ErrorList {
                 pod::resource_name(name, &at)
             });
             match check::quantity(value, &at) {
-                Ok(amount) => drop(by_name.entry(name).or_default().insert(side, amount)),
+                Ok(amount) => drop(by_name.entry(name).or_default().insert(side.name(), amount)),
                 Err(error) => errors.push(error),
             }
         }
@@ -325,54 +324,40 @@ fn limit_amounts(limit: &Value, kind: &str, path: &FieldPath) -> ErrorList {
 /// Checks that `min <= defaultRequest <= default <= max` for one resource, and validates its ratio.
 fn limit_order(name: &str, amounts: &BTreeMap<&str, Quantity>, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
+    let get = |side: Side| amounts.get(side.name());
     // Each row has the smaller and the larger field, the field and the value to report, and both fields' names in the
     // message.
     let orders = [
-        ("min", "max", "min", "min", "min value", "max value"),
+        (MIN, MAX, MIN, MIN, "min", "max"),
+        (MIN, REQUEST, REQUEST, REQUEST, "min", "default request"),
+        (REQUEST, MAX, REQUEST, REQUEST, "default request", "max"),
         (
-            "min",
-            "defaultRequest",
-            "defaultRequest",
-            "defaultRequest",
-            "min value",
-            "default request value",
+            REQUEST,
+            DEFAULT,
+            REQUEST,
+            REQUEST,
+            "default request",
+            "default limit",
         ),
-        (
-            "defaultRequest",
-            "max",
-            "defaultRequest",
-            "defaultRequest",
-            "default request value",
-            "max value",
-        ),
-        (
-            "defaultRequest",
-            "default",
-            "defaultRequest",
-            "defaultRequest",
-            "default request value",
-            "default limit value",
-        ),
-        ("min", "default", "default", "min", "min value", "default value"),
-        ("default", "max", "default", "max", "default value", "max value"),
+        (MIN, DEFAULT, DEFAULT, MIN, "min", "default"),
+        (DEFAULT, MAX, DEFAULT, MAX, "default", "max"),
     ];
     for (small, large, side, shown, small_word, large_word) in orders {
-        let (Some(a), Some(b)) = (amounts.get(small), amounts.get(large)) else {
-            continue;
-        };
-        if a > b {
-            let why = format!("{small_word} {a} is greater than {large_word} {b}");
+        if let (Some(a), Some(b)) = (get(small), get(large))
+            && a > b
+        {
+            let why = format!("{small_word} value {a} is greater than {large_word} value {b}");
             let at = path.child(side).key(name);
-            errors.push(FieldError::invalid(&at, amounts[shown].to_string(), why));
+            errors.push(FieldError::invalid(&at, amounts[shown.name()].to_string(), why));
         }
     }
-    if let Some(ratio) = amounts.get("maxLimitRequestRatio") {
-        let at = path.child("maxLimitRequestRatio").key(name);
+    if let Some(ratio) = get(RATIO) {
+        let at = path.child(RATIO).key(name);
         if *ratio < Quantity::from_int(1) {
             let why = format!("ratio {ratio} is less than 1");
             errors.push(FieldError::invalid(&at, ratio.to_string(), why));
         }
-        if let (Some(min), Some(max)) = (amounts.get("min"), amounts.get("max"))
+        if let (Some(min), Some(max)) = (get(MIN), get(MAX))
             && let Some(most) = quotient(*max, *min)
             && quotient(*ratio, Quantity::from_int(1)).is_some_and(|ratio| ratio > most)
         {
@@ -380,7 +365,7 @@ fn limit_order(name: &str, amounts: &BTreeMap<&str, Quantity>, path: &FieldPath)
             errors.push(FieldError::invalid(&at, ratio.to_string(), why));
         }
     }
-    if let (Some(limit), Some(request)) = (amounts.get("default"), amounts.get("defaultRequest"))
+    if let (Some(limit), Some(request)) = (get(DEFAULT), get(REQUEST))
         && limit != request
         && !pod::allows_overcommit(name)
     {

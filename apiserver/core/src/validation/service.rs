@@ -2,126 +2,110 @@
 
 use std::collections::BTreeSet;
 
+use kubeview::core_v1::{LoadBalancerIngress, Service, ServicePort, ServiceSpec as Spec};
+use kubeview::{Field, List, View};
 use serde_json::{Value, json};
 
-use super::check;
+use super::{check, endpoints};
 use crate::field_error::{ErrorList, FieldError, FieldPath};
-use crate::{metadata, tree};
+use crate::{metadata, names, tree};
 
-fn kind(service: &Value) -> &str {
-    tree::text(service, &["spec", "type"])
+fn is_headless(spec: Spec<'_>) -> bool {
+    spec.cluster_ips().iter().eq(["None"])
 }
 
-fn texts<'a>(service: &'a Value, field: &str) -> Vec<&'a str> {
-    tree::list(service, &["spec", field])
-        .iter()
-        .filter_map(Value::as_str)
-        .collect()
+fn is_externally_accessible(spec: Spec<'_>) -> bool {
+    matches!(spec.type_(), "LoadBalancer" | "NodePort")
+        || (spec.type_() == "ClusterIP" && !spec.external_ips().is_empty())
 }
 
-fn is_headless(service: &Value) -> bool {
-    texts(service, "clusterIPs") == ["None"]
+fn has_health_port(spec: Spec<'_>) -> bool {
+    spec.type_() == "LoadBalancer" && spec.external_traffic_policy() == "Local"
 }
 
-fn is_externally_accessible(service: &Value) -> bool {
-    matches!(kind(service), "LoadBalancer" | "NodePort")
-        || (kind(service) == "ClusterIP" && !texts(service, "externalIPs").is_empty())
-}
-
-fn has_health_port(service: &Value) -> bool {
-    kind(service) == "LoadBalancer" && tree::text(service, &["spec", "externalTrafficPolicy"]) == "Local"
-}
-
-pub(super) fn service(service: &Value) -> ErrorList {
-    let path = FieldPath::new("spec");
-    let spec = service.get("spec").unwrap_or(&Value::Null);
+pub(super) fn service(object: &Value) -> ErrorList {
+    let service = Service::new(object);
+    let (spec, path) = (service.spec(), FieldPath::new("spec"));
     let mut errors = ErrorList::new();
-    if tree::list(spec, &["ports"]).is_empty() && !is_headless(service) && kind(service) != "ExternalName" {
-        errors.push(FieldError::required(&path.child("ports"), ""));
+    match spec.type_() {
+        "ExternalName" => errors.extend(external_name(spec, &path)),
+        kind @ ("LoadBalancer" | "NodePort") if is_headless(spec) => {
+            let why = format!("may not be set to 'None' for {kind} services");
+            errors.push(FieldError::invalid(
+                &path.child("clusterIPs").index(0),
+                "None",
+                why,
+            ));
+        }
+        _ if spec.ports().is_empty() && !is_headless(spec) => {
+            errors.push(FieldError::required(&path.child("ports"), ""));
+        }
+        _ => {}
     }
-    if is_headless(service) && matches!(kind(service), "LoadBalancer" | "NodePort") {
-        let why = format!("may not be set to 'None' for {} services", kind(service));
-        errors.push(FieldError::invalid(
-            &path.child("clusterIPs").index(0),
-            "None",
-            why,
-        ));
-    }
-    if kind(service) == "ExternalName" {
-        errors.extend(external_name(spec, &path));
-    }
-    errors.extend(ports(service, &path.child("ports")));
+    errors.extend(ports(spec, &path.child("ports")));
     errors.extend(metadata::validate_labels(
-        spec,
-        &["selector"],
+        spec.get_as(Spec::SELECTOR),
+        &[],
         &path.child("selector"),
     ));
     errors.extend(affinity(spec, &path));
-    errors.extend(cluster_ips(service, &path));
-    for (i, address) in texts(service, "externalIPs").into_iter().enumerate() {
-        let path = path.child("externalIPs").index(i);
-        let problems = check::ip(address, &path);
-        let special = problems
-            .is_empty()
-            .then(|| super::endpoints::special_address(address, &path));
-        errors.extend(problems);
-        errors.extend(special.flatten());
+    if spec.type_() != "ExternalName" {
+        errors.extend(cluster_ips(spec, &path));
+    }
+    for (address, path) in check::items(spec.external_ips(), &path.child("externalIPs")) {
+        match check::ip(address, &path) {
+            invalid if invalid.is_empty() => errors.extend(endpoints::special_address(address, &path)),
+            invalid => errors.extend(invalid),
+        }
     }
     let kinds = ["ClusterIP", "ExternalName", "LoadBalancer", "NodePort"];
-    errors.extend(check::one_of(spec, "type", &path, &kinds));
+    errors.extend(check::one_of(spec, Spec::TYPE, &path, &kinds));
     errors.extend(load_balancer(service, &path));
-    errors.extend(traffic(service, &path));
+    errors.extend(traffic(spec, &path));
     errors
 }
 
-fn external_name(spec: &Value, path: &FieldPath) -> ErrorList {
+fn external_name(spec: Spec<'_>, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
-    for field in ["clusterIPs", "ipFamilies", "ipFamilyPolicy"] {
-        if tree::at(spec, &[field]).is_some_and(|value| !tree::is_empty(value)) {
+    for field in [Spec::CLUSTER_IPS, Spec::IP_FAMILIES, Spec::IP_FAMILY_POLICY] {
+        if !tree::is_empty(spec.get_as(field)) {
             let why = "may not be set for ExternalName services";
             errors.push(FieldError::forbidden(&path.child(field), why));
         }
     }
-    let name = tree::text(spec, &["externalName"]);
-    let path = path.child("externalName");
-    match name.strip_suffix('.').unwrap_or(name) {
-        "" => errors.push(FieldError::required(&path, "")),
-        name => errors.extend(check::subdomain(name, &path)),
-    }
+    let name = spec
+        .external_name()
+        .strip_suffix('.')
+        .unwrap_or(spec.external_name());
+    errors.extend(check::non_empty(
+        name,
+        &path.child("externalName"),
+        check::subdomain,
+    ));
     errors
 }
 
-fn ports(service: &Value, path: &FieldPath) -> ErrorList {
+fn ports(spec: Spec<'_>, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
-    let list = tree::list(service, &["spec", "ports"]);
     let (mut names, mut numbers, mut node_ports) = (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
-    for (i, port) in list.iter().enumerate() {
-        let path = path.index(i);
-        let name = tree::text(port, &["name"]);
-        if !name.is_empty() {
-            errors.extend(check::label(name, &path.child("name")));
-            if !names.insert(name) {
-                errors.push(FieldError::duplicate(&path.child("name"), name));
-            }
-        } else if list.len() > 1 {
+    for (port, path) in check::items(spec.ports(), path) {
+        if !port.name().is_empty() {
+            errors.extend(check::label(port.name(), &path.child("name")));
+            errors.extend(check::unique(&mut names, port.name(), &path.child("name")));
+        } else if spec.ports().len() > 1 {
             errors.push(FieldError::required(&path.child("name"), ""));
         }
-        let number = tree::int(port, &["port"]).unwrap_or(0);
+        let (number, node_port, protocol) = (port.port(), port.node_port(), port.protocol());
         errors.extend(check::port_number(number, &path.child("port")));
-        errors.extend(check::protocol(port, "protocol", &path));
-        errors.extend(check::port(
-            tree::at(port, &["targetPort"]),
-            &path.child("targetPort"),
-        ));
-        if let Some(protocol) = tree::at(port, &["appProtocol"]).and_then(Value::as_str) {
+        errors.extend(check::protocol(port, ServicePort::PROTOCOL, &path));
+        errors.extend(check::port(port.target_port(), &path.child("targetPort")));
+        if let Some(protocol) = port.app_protocol() {
             errors.extend(check::qualified_name(protocol, &path.child("appProtocol")));
         }
-        let node_port = tree::int(port, &["nodePort"]).unwrap_or(0);
-        if kind(service) == "ClusterIP" && node_port != 0 {
+        if spec.type_() == "ClusterIP" && node_port != 0 {
             let why = "may not be used when `type` is 'ClusterIP'";
             errors.push(FieldError::forbidden(&path.child("nodePort"), why));
         }
-        let protocol = tree::text(port, &["protocol"]);
         if node_port != 0 && !node_ports.insert((protocol, node_port)) {
             errors.push(FieldError::duplicate(&path.child("nodePort"), node_port));
         }
@@ -136,106 +120,81 @@ fn ports(service: &Value, path: &FieldPath) -> ErrorList {
 /// The longest session affinity timeout: one day.
 const MAX_AFFINITY_SECONDS: i64 = 86_400;
 
-fn affinity(spec: &Value, path: &FieldPath) -> ErrorList {
-    let supported = ["ClientIP", "None"];
-    let mut errors: ErrorList = check::one_of(spec, "sessionAffinity", path, &supported)
-        .into_iter()
-        .collect();
-    let config = tree::at(spec, &["sessionAffinityConfig"]);
-    let path = path.child("sessionAffinityConfig");
-    match tree::text(spec, &["sessionAffinity"]) {
-        "None" if config.is_some() => {
-            let why = "must not be set when session affinity is None";
-            errors.push(FieldError::forbidden(&path, why));
-        }
-        "ClientIP" => {
-            let seconds = tree::int(spec, &["sessionAffinityConfig", "clientIP", "timeoutSeconds"]);
-            let at = path.child("clientIP").child("timeoutSeconds");
-            match seconds {
-                None => {
-                    let why = "when session affinity type is ClientIP";
-                    errors.push(FieldError::required(&at, why));
-                }
-                Some(seconds) if !(1..=MAX_AFFINITY_SECONDS).contains(&seconds) => {
-                    let why = format!("must be greater than 0 and less than {MAX_AFFINITY_SECONDS}");
-                    errors.push(FieldError::invalid(&at, seconds, why));
-                }
-                Some(_) => {}
+fn affinity(spec: Spec<'_>, path: &FieldPath) -> ErrorList {
+    let mut errors = Vec::from_iter(check::one_of(
+        spec,
+        Spec::SESSION_AFFINITY,
+        path,
+        &["ClientIP", "None"],
+    ));
+    let (config, path) = (
+        spec.session_affinity_config(),
+        path.child("sessionAffinityConfig"),
+    );
+    let at = path.child("clientIP.timeoutSeconds");
+    errors.push(
+        match (spec.session_affinity(), config.client_ip().timeout_seconds()) {
+            ("None", _) if config.is_set() => {
+                FieldError::forbidden(&path, "must not be set when session affinity is None")
             }
-        }
-        _ => {}
-    }
+            ("ClientIP", None) => FieldError::required(&at, "when session affinity type is ClientIP"),
+            ("ClientIP", Some(seconds)) if !(1..=MAX_AFFINITY_SECONDS).contains(&seconds) => {
+                let why = format!("must be greater than 0 and less than {MAX_AFFINITY_SECONDS}");
+                FieldError::invalid(&at, seconds, why)
+            }
+            _ => return errors,
+        },
+    );
     errors
 }
 
 /// Checks that `clusterIP`, `clusterIPs`, `ipFamilies` and `ipFamilyPolicy` agree
 /// (`ValidateServiceClusterIPsRelatedFields`).
-fn cluster_ips(service: &Value, path: &FieldPath) -> ErrorList {
-    let mut errors = ErrorList::new();
-    if kind(service) == "ExternalName" {
-        return errors;
-    }
-    let spec = service.get("spec").unwrap_or(&Value::Null);
-    let (ips, families) = (texts(service, "clusterIPs"), texts(service, "ipFamilies"));
-    let single = tree::text(spec, &["clusterIP"]);
-    let (ips_path, families_path) = (path.child("clusterIPs"), path.child("ipFamilies"));
-    if single.is_empty() && !ips.is_empty() {
-        let why = "must be empty when `clusterIP` is not specified";
-        errors.push(FieldError::invalid(&ips_path, json!(ips), why));
-    } else if !single.is_empty() && ips.is_empty() {
-        errors.push(FieldError::required(&ips_path, ""));
-    } else if !single.is_empty() && ips[0] != single {
-        let why = "first value must match `clusterIP`";
-        errors.push(FieldError::invalid(&ips_path, json!(ips), why));
-    }
-    let supported = ["IPv4", "IPv6"];
+fn cluster_ips(spec: Spec<'_>, path: &FieldPath) -> ErrorList {
+    let (ips, ips_path) = (spec.cluster_ips(), path.child("clusterIPs"));
+    let invalid = |why: &str| FieldError::invalid(&ips_path, ips.as_slice(), why);
+    let mut errors = Vec::from_iter(match (spec.cluster_ip(), ips.first()) {
+        ("", None) => None,
+        ("", Some(_)) => Some(invalid("must be empty when `clusterIP` is not specified")),
+        (_, None) => Some(FieldError::required(&ips_path, "")),
+        (single, Some(first)) => (single != first).then(|| invalid("first value must match `clusterIP`")),
+    });
     let mut seen = BTreeSet::new();
-    for (i, family) in families.iter().enumerate() {
-        if !supported.contains(family) {
-            errors.push(FieldError::not_supported(
-                &families_path.index(i),
-                *family,
-                &supported,
-            ));
-        }
-        if !seen.insert(family) {
-            errors.push(FieldError::duplicate(&families_path.index(i), *family));
-        }
+    for (family, path) in check::items(spec.ip_families(), &path.child("ipFamilies")) {
+        errors.extend(check::supported(family, &path, &["IPv4", "IPv6"]));
+        errors.extend(check::unique(&mut seen, family, &path));
     }
     let policies = ["PreferDualStack", "RequireDualStack", "SingleStack"];
-    errors.extend(check::optional_one_of(spec, "ipFamilyPolicy", path, &policies));
-    let mut broken = false;
+    errors.extend(check::optional_one_of(
+        spec,
+        Spec::IP_FAMILY_POLICY,
+        path,
+        &policies,
+    ));
+    let mut malformed = ErrorList::new();
     for (i, address) in ips.iter().enumerate() {
-        if i == 0 && *address == "None" {
-            if ips.len() > 1 {
-                broken = true;
-                let why = "'None' must be the first and only value";
-                errors.push(FieldError::invalid(&ips_path, json!(ips), why));
-            }
-            continue;
+        if i > 0 || address != "None" {
+            malformed.extend(check::ip(address, &ips_path.index(i)));
+        } else if ips.len() > 1 {
+            malformed.push(invalid("'None' must be the first and only value"));
         }
-        let problems = check::ip(address, &ips_path.index(i));
-        broken |= !problems.is_empty();
-        errors.extend(problems);
     }
+    let is_malformed = !malformed.is_empty();
+    errors.extend(malformed);
     if ips.len() > 2 {
-        let why = "may only hold up to 2 values";
-        errors.push(FieldError::invalid(&ips_path, json!(ips), why));
+        errors.push(invalid("may only hold up to 2 values"));
     }
-    if broken {
+    if is_malformed || is_headless(spec) {
         return errors;
     }
     let sixes = ips.iter().filter(|address| address.contains(':')).count();
     if ips.len() > 1 && (sixes == 0 || sixes == ips.len()) {
-        let why = "may specify no more than one IP for each IP family";
-        errors.push(FieldError::invalid(&ips_path, json!(ips), why));
+        errors.push(invalid("may specify no more than one IP for each IP family"));
     }
-    if !is_headless(service) {
-        for (i, (address, family)) in ips.iter().zip(&families).enumerate() {
-            if address.contains(':') != (*family == "IPv6") {
-                let why = format!("expected an {family} value as indicated by `ipFamilies[{i}]`");
-                errors.push(FieldError::invalid(&ips_path.index(i), *address, why));
-            }
+    for (i, (address, family)) in ips.iter().zip(spec.ip_families()).enumerate() {
+        if address.contains(':') != (family == "IPv6") {
+            let why = format!("expected an {family} value as indicated by `ipFamilies[{i}]`");
+            errors.push(FieldError::invalid(&ips_path.index(i), address, why));
         }
     }
     errors
@@ -243,11 +202,12 @@ fn cluster_ips(service: &Value, path: &FieldPath) -> ErrorList {
 
 const SOURCE_RANGES: &str = "service.beta.kubernetes.io/load-balancer-source-ranges";
 
-fn load_balancer(service: &Value, path: &FieldPath) -> ErrorList {
+fn load_balancer(service: Service<'_>, path: &FieldPath) -> ErrorList {
     const ONLY: &str = "may only be used when `type` is 'LoadBalancer'";
     let mut errors = ErrorList::new();
-    let balanced = kind(service) == "LoadBalancer";
-    let ranges = texts(service, "loadBalancerSourceRanges");
+    let spec = service.spec();
+    let balanced = spec.type_() == "LoadBalancer";
+    let ranges = spec.load_balancer_source_ranges();
     let ranges_path = path.child("LoadBalancerSourceRanges");
     if !ranges.is_empty() && !balanced {
         errors.push(FieldError::forbidden(&ranges_path, ONLY));
@@ -255,7 +215,9 @@ fn load_balancer(service: &Value, path: &FieldPath) -> ErrorList {
     for (i, range) in ranges.iter().enumerate() {
         errors.extend(check::cidr(range.trim(), &ranges_path.index(i)));
     }
-    if let Some(text) = tree::annotation(service, SOURCE_RANGES).filter(|_| ranges.is_empty()) {
+    if let Some(text) = service.metadata().annotations().get(SOURCE_RANGES)
+        && ranges.is_empty()
+    {
         let path = FieldPath::new("metadata.annotations").key(SOURCE_RANGES);
         if !balanced {
             errors.push(FieldError::forbidden(&path, ONLY));
@@ -264,12 +226,11 @@ fn load_balancer(service: &Value, path: &FieldPath) -> ErrorList {
             errors.extend(check::cidr(range.trim(), &path));
         }
     }
-    let allocates = tree::at(service, &["spec", "allocateLoadBalancerNodePorts"]);
-    if allocates.is_some() && !balanced {
+    if spec.allocate_load_balancer_node_ports().is_some() && !balanced {
         let path = path.child("allocateLoadBalancerNodePorts");
         errors.push(FieldError::forbidden(&path, ONLY));
     }
-    if let Some(class) = tree::at(service, &["spec", "loadBalancerClass"]).and_then(Value::as_str) {
+    if let Some(class) = spec.load_balancer_class() {
         let path = path.child("loadBalancerClass");
         if balanced {
             errors.extend(check::qualified_name(class, &path));
@@ -280,24 +241,18 @@ fn load_balancer(service: &Value, path: &FieldPath) -> ErrorList {
     errors
 }
 
-fn traffic(service: &Value, path: &FieldPath) -> ErrorList {
+fn traffic(spec: Spec<'_>, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
-    let spec = service.get("spec").unwrap_or(&Value::Null);
     let policies = ["Cluster", "Local"];
-    let external = tree::text(spec, &["externalTrafficPolicy"]);
-    if is_externally_accessible(service) {
-        errors.extend(check::one_of(spec, "externalTrafficPolicy", path, &policies));
+    let (external, field) = (spec.external_traffic_policy(), Spec::EXTERNAL_TRAFFIC_POLICY);
+    if is_externally_accessible(spec) {
+        errors.extend(check::one_of(spec, field, path, &policies));
     } else if !external.is_empty() {
         let why = "may only be set for externally-accessible services";
-        errors.push(FieldError::invalid(
-            &path.child("externalTrafficPolicy"),
-            external,
-            why,
-        ));
+        errors.push(FieldError::invalid(&path.child(field), external, why));
     }
-    let health = tree::int(spec, &["healthCheckNodePort"]).unwrap_or(0);
-    let health_path = path.child("healthCheckNodePort");
-    match (has_health_port(service), health) {
+    let (health, health_path) = (spec.health_check_node_port(), path.child("healthCheckNodePort"));
+    match (has_health_port(spec), health) {
         (false, 0) => {}
         (false, _) => {
             let why = "may only be set when `type` is 'LoadBalancer' and `externalTrafficPolicy` is 'Local'";
@@ -306,20 +261,15 @@ fn traffic(service: &Value, path: &FieldPath) -> ErrorList {
         (true, 0) => errors.push(FieldError::required(&health_path, "")),
         (true, _) => errors.extend(check::port_number(health, &health_path)),
     }
-    if kind(service) != "ExternalName" && tree::at(spec, &["internalTrafficPolicy"]).is_none() {
-        let path = path.child("internalTrafficPolicy");
-        errors.push(FieldError::required(&path, ""));
+    let field = Spec::INTERNAL_TRAFFIC_POLICY;
+    if spec.type_() != "ExternalName" && !spec.has(field) {
+        errors.push(FieldError::required(&path.child(field), ""));
     }
-    errors.extend(check::optional_one_of(
-        spec,
-        "internalTrafficPolicy",
-        path,
-        &policies,
-    ));
+    errors.extend(check::optional_one_of(spec, field, path, &policies));
     let distributions = ["PreferClose", "PreferSameNode", "PreferSameZone"];
     errors.extend(check::optional_one_of(
         spec,
-        "trafficDistribution",
+        Spec::TRAFFIC_DISTRIBUTION,
         path,
         &distributions,
     ));
@@ -330,84 +280,88 @@ fn traffic(service: &Value, path: &FieldPath) -> ErrorList {
 pub(super) fn update(new: &Value, old: &Value) -> ErrorList {
     let mut errors = ErrorList::new();
     let path = FieldPath::new("spec");
-    let both = |test: fn(&Value) -> bool| (test(old), test(new));
-    let external = both(|service| kind(service) == "ExternalName");
-    let headless = both(is_headless);
-    if external == (false, false) {
-        if headless != (true, true) {
-            errors.extend(list_update(new, old, "clusterIPs", "clusterIP", &path));
+    let (new, old) = (Service::new(new).spec(), Service::new(old).spec());
+    let both = |test: fn(Spec<'_>) -> bool| test(old) && test(new);
+    if both(|spec| spec.type_() != "ExternalName") {
+        if !both(is_headless) {
+            errors.extend(list_update(new, old, Spec::CLUSTER_IPS, "clusterIP", &path));
         }
-        if headless == (false, false) {
-            errors.extend(list_update(new, old, "ipFamilies", "ipFamily", &path));
-        }
-    }
-    if both(|service| kind(service) == "LoadBalancer") == (true, true) {
-        let class = ["spec", "loadBalancerClass"];
-        if tree::at(new, &class) != tree::at(old, &class) {
-            let shown = tree::at(new, &class).cloned().unwrap_or_default();
-            let path = path.child("loadBalancerClass");
-            errors.push(FieldError::invalid(&path, shown, "may not change once set"));
+        if both(|spec| !is_headless(spec)) {
+            errors.extend(list_update(new, old, Spec::IP_FAMILIES, "ipFamily", &path));
         }
     }
-    if both(has_health_port) == (true, true) {
-        let port = ["spec", "healthCheckNodePort"];
-        if tree::int(new, &port) != tree::int(old, &port) {
-            let path = path.child("healthCheckNodePort");
-            errors.push(FieldError::forbidden(&path, check::IMMUTABLE));
-        }
+    if both(|spec| spec.type_() == "LoadBalancer") && new.load_balancer_class() != old.load_balancer_class() {
+        let path = path.child("loadBalancerClass");
+        errors.push(FieldError::invalid(
+            &path,
+            new.load_balancer_class(),
+            "may not change once set",
+        ));
+    }
+    if both(has_health_port) && new.health_check_node_port() != old.health_check_node_port() {
+        errors.push(FieldError::forbidden(
+            &path.child("healthCheckNodePort"),
+            check::IMMUTABLE,
+        ));
     }
     errors
 }
 
-fn list_update(new: &Value, old: &Value, field: &str, one: &str, path: &FieldPath) -> ErrorList {
-    const CHANGED: &str = "may not change once set";
+fn list_update<'a>(
+    new: Spec<'a>,
+    old: Spec<'a>,
+    field: Field<Spec<'a>>,
+    noun: &str,
+    path: &FieldPath,
+) -> ErrorList {
     let mut errors = ErrorList::new();
-    let (now, before) = (texts(new, field), texts(old, field));
-    let at = path.child(field);
+    let [now, before]: [List<'_, &str>; 2] = [new.get_as(field), old.get_as(field)];
+    let invalid = |i, why: &str| FieldError::invalid(&path.child(field).index(i), now.as_slice(), why);
     if now.is_empty() && !before.is_empty() {
-        let why = format!("primary {one} can not be unset");
-        errors.push(FieldError::invalid(&at.index(0), json!(now), why));
+        errors.push(invalid(0, &format!("primary {noun} can not be unset")));
     }
-    for (i, (now_one, before_one)) in now.iter().zip(&before).enumerate() {
-        if now_one != before_one {
-            errors.push(FieldError::invalid(&at.index(i), json!(now), CHANGED));
-        }
-    }
-    let policy = ["spec", "ipFamilyPolicy"];
-    if before.len() > 1 && now.len() == 1 && tree::text(new, &policy) != "SingleStack" {
-        let why = format!("must be set to 'SingleStack' when releasing the secondary {one}");
-        let shown = tree::at(new, &policy).cloned().unwrap_or_default();
-        errors.push(FieldError::invalid(&path.child("ipFamilyPolicy"), shown, why));
+    let changed = now
+        .iter()
+        .zip(before)
+        .enumerate()
+        .filter(|(_, (now, before))| now != before);
+    errors.extend(changed.map(|(i, _)| invalid(i, "may not change once set")));
+    if before.len() > 1 && now.len() == 1 && new.ip_family_policy() != Some("SingleStack") {
+        let why = format!("must be set to 'SingleStack' when releasing the secondary {noun}");
+        errors.push(FieldError::invalid(
+            &path.child("ipFamilyPolicy"),
+            new.ip_family_policy(),
+            why,
+        ));
     }
     errors
 }
 
 /// Validates the load balancer addresses in a Service's status.
-pub(super) fn status(service: &Value) -> ErrorList {
+pub(super) fn status(object: &Value) -> ErrorList {
     let mut errors = ErrorList::new();
-    let list = tree::list(service, &["status", "loadBalancer", "ingress"]);
-    for (i, ingress) in list.iter().enumerate() {
-        let path = FieldPath::new("status.loadBalancer.ingress").index(i);
-        let address = tree::text(ingress, &["ip"]);
-        if !address.is_empty() {
-            errors.extend(check::ip(address, &path.child("ip")));
-        } else if tree::at(ingress, &["ipMode"]).is_some() {
+    let list = Service::new(object).status().load_balancer().ingress();
+    for (ingress, path) in check::items(list, &FieldPath::new("status.loadBalancer.ingress")) {
+        if !ingress.ip().is_empty() {
+            errors.extend(check::ip(ingress.ip(), &path.child("ip")));
+        } else if ingress.ip_mode().is_some() {
             let why = "may not be specified when `ip` is not set";
             errors.push(FieldError::forbidden(&path.child("ipMode"), why));
         }
         errors.extend(check::optional_one_of(
             ingress,
-            "ipMode",
+            LoadBalancerIngress::IP_MODE,
             &path,
             &["Proxy", "VIP"],
         ));
-        let name = tree::text(ingress, &["hostname"]);
-        if !name.is_empty() {
-            errors.extend(check::subdomain(name, &path.child("hostname")));
-            if crate::names::ip(name).is_empty() {
-                let why = "must be a DNS name, not an IP address";
-                errors.push(FieldError::invalid(&path.child("hostname"), name, why));
-            }
+        let (name, path) = (ingress.hostname(), path.child("hostname"));
+        errors.extend(check::unless_empty(name, &path, check::subdomain));
+        if names::ip(name).is_empty() {
+            errors.push(FieldError::invalid(
+                &path,
+                name,
+                "must be a DNS name, not an IP address",
+            ));
         }
     }
     errors

@@ -2,12 +2,19 @@
 
 use std::collections::BTreeSet;
 
+use kubeview::core_v1::{
+    CSIPersistentVolumeSource, PersistentVolume, PersistentVolumeClaim,
+    PersistentVolumeClaimSpec as ClaimSpec, PersistentVolumeSpec as VolumeSpec, TypedObjectReference,
+    VolumeResourceRequirements,
+};
+use kubeview::storage_v1::StorageClass;
+use kubeview::{Field, List, Map, View};
 use quantity::Quantity;
 use serde_json::Value;
 
 use super::{check, pod};
 use crate::field_error::{ErrorList, FieldError, FieldPath};
-use crate::{label_selector, tree};
+use crate::tree;
 
 const ACCESS_MODES: [&str; 4] = [
     "ReadOnlyMany",
@@ -18,29 +25,29 @@ const ACCESS_MODES: [&str; 4] = [
 const VOLUME_MODES: [&str; 2] = ["Block", "Filesystem"];
 
 /// The sources that a PersistentVolume may have.
-const SOURCES: [&str; 22] = [
-    "hostPath",
-    "gcePersistentDisk",
-    "awsElasticBlockStore",
-    "glusterfs",
-    "flocker",
-    "nfs",
-    "rbd",
-    "quobyte",
-    "cephfs",
-    "iscsi",
-    "cinder",
-    "fc",
-    "flexVolume",
-    "azureFile",
-    "vsphereVolume",
-    "photonPersistentDisk",
-    "portworxVolume",
-    "azureDisk",
-    "scaleIO",
-    "local",
-    "storageos",
-    "csi",
+const SOURCES: [Field<VolumeSpec<'static>>; 22] = [
+    VolumeSpec::HOST_PATH,
+    VolumeSpec::GCE_PERSISTENT_DISK,
+    VolumeSpec::AWS_ELASTIC_BLOCK_STORE,
+    VolumeSpec::GLUSTERFS,
+    VolumeSpec::FLOCKER,
+    VolumeSpec::NFS,
+    VolumeSpec::RBD,
+    VolumeSpec::QUOBYTE,
+    VolumeSpec::CEPHFS,
+    VolumeSpec::ISCSI,
+    VolumeSpec::CINDER,
+    VolumeSpec::FC,
+    VolumeSpec::FLEX_VOLUME,
+    VolumeSpec::AZURE_FILE,
+    VolumeSpec::VSPHERE_VOLUME,
+    VolumeSpec::PHOTON_PERSISTENT_DISK,
+    VolumeSpec::PORTWORX_VOLUME,
+    VolumeSpec::AZURE_DISK,
+    VolumeSpec::SCALE_IO,
+    VolumeSpec::LOCAL,
+    VolumeSpec::STORAGEOS,
+    VolumeSpec::CSI,
 ];
 
 /// Validates the name of a CSI or DRA driver, ignoring case.
@@ -58,22 +65,15 @@ pub(super) fn driver_name(name: &str, path: &FieldPath) -> ErrorList {
     errors
 }
 
-fn access_modes(spec: &Value, path: &FieldPath) -> ErrorList {
-    let mut errors = ErrorList::new();
+fn access_modes(modes: List<'_, &str>, path: &FieldPath) -> ErrorList {
     let path = path.child("accessModes");
-    let modes: Vec<&str> = tree::list(spec, &["accessModes"])
-        .iter()
-        .filter_map(Value::as_str)
-        .collect();
-    for mode in modes.iter().filter(|mode| !ACCESS_MODES.contains(mode)) {
-        errors.push(FieldError::not_supported(&path, *mode, &ACCESS_MODES));
-    }
-    let single = modes.contains(&"ReadWriteOncePod");
-    if single
-        && modes
+    let mut errors = Vec::from_iter(
+        modes
             .iter()
-            .any(|mode| *mode != "ReadWriteOncePod" && ACCESS_MODES.contains(mode))
-    {
+            .filter_map(|mode| check::supported(mode, &path, &ACCESS_MODES)),
+    );
+    let is_other = |mode| mode != "ReadWriteOncePod" && ACCESS_MODES.contains(&mode);
+    if modes.contains("ReadWriteOncePod") && modes.iter().any(is_other) {
         let why = "may not use ReadWriteOncePod with other access modes";
         errors.push(FieldError::forbidden(&path, why));
     }
@@ -82,30 +82,38 @@ fn access_modes(spec: &Value, path: &FieldPath) -> ErrorList {
 
 /// Validates a PVC spec, which may be inside a template.
 pub(super) fn claim_spec(spec: &Value, path: &FieldPath) -> ErrorList {
+    let spec = ClaimSpec::new(spec);
     let mut errors = ErrorList::new();
-    if tree::list(spec, &["accessModes"]).is_empty() {
+    if spec.access_modes().is_empty() {
         let why = "at least 1 access mode is required";
         errors.push(FieldError::required(&path.child("accessModes"), why));
     }
-    if let Some(selector) = tree::at(spec, &["selector"]) {
-        errors.extend(label_selector::validate(selector, &path.child("selector")));
-    }
-    errors.extend(access_modes(spec, path));
+    errors.extend(check::selector(spec, ClaimSpec::SELECTOR, path));
+    errors.extend(access_modes(spec.access_modes(), path));
     let size_path = path.child("resources").key("storage");
-    match tree::at(spec, &["resources", "requests", "storage"]) {
+    match spec.resources().requests().get("storage") {
         None => errors.push(FieldError::required(&size_path, "")),
         Some(size) => errors.extend(positive(size, &size_path)),
     }
-    for field in ["storageClassName", "volumeAttributesClassName"] {
-        let name = tree::text(spec, &[field]);
-        if !name.is_empty() {
-            errors.extend(check::subdomain(name, &path.child(field)));
-        }
+    for field in [
+        ClaimSpec::STORAGE_CLASS_NAME,
+        ClaimSpec::VOLUME_ATTRIBUTES_CLASS_NAME,
+    ] {
+        errors.extend(check::unless_empty(
+            spec.get_as(field),
+            &path.child(field),
+            check::subdomain,
+        ));
     }
-    errors.extend(check::optional_one_of(spec, "volumeMode", path, &VOLUME_MODES));
-    for field in ["dataSource", "dataSourceRef"] {
-        if let Some(source) = tree::at(spec, &[field]) {
-            errors.extend(data_source(source, &path.child(field)));
+    errors.extend(check::optional_one_of(
+        spec,
+        ClaimSpec::VOLUME_MODE,
+        path,
+        &VOLUME_MODES,
+    ));
+    for field in [ClaimSpec::DATA_SOURCE, ClaimSpec::DATA_SOURCE_REF] {
+        if spec.has(field) {
+            errors.extend(data_source(spec.get_as(field), &path.child(field)));
         }
     }
     errors
@@ -122,210 +130,222 @@ fn positive(value: &Value, path: &FieldPath) -> Option<FieldError> {
     }
 }
 
-fn data_source(source: &Value, path: &FieldPath) -> ErrorList {
-    let mut errors: ErrorList = ["name", "kind"]
-        .iter()
-        .filter_map(|field| check::required(source, field, path))
-        .collect();
-    let (group, kind) = (tree::text(source, &["apiGroup"]), tree::text(source, &["kind"]));
-    if group.is_empty() {
-        if kind != "PersistentVolumeClaim" {
+fn data_source(source: TypedObjectReference<'_>, path: &FieldPath) -> ErrorList {
+    let mut errors = check::all_required(
+        source,
+        &[TypedObjectReference::NAME, TypedObjectReference::KIND],
+        path,
+    );
+    match source.api_group().unwrap_or("") {
+        "" if source.kind() == "PersistentVolumeClaim" => {}
+        "" => {
             let why = "must be 'PersistentVolumeClaim' when referencing the default apiGroup";
-            errors.push(FieldError::invalid(path, kind, why));
+            errors.push(FieldError::invalid(path, source.kind(), why));
         }
-    } else {
-        errors.extend(check::subdomain(group, &path.child("apiGroup")));
+        group => errors.extend(check::subdomain(group, &path.child("apiGroup"))),
     }
-    let namespace = tree::text(source, &["namespace"]);
-    if !namespace.is_empty() {
-        errors.extend(check::label(namespace, &path.child("namespace")));
-    }
+    let namespace = source.namespace().unwrap_or("");
+    errors.extend(check::unless_empty(
+        namespace,
+        &path.child("namespace"),
+        check::label,
+    ));
     errors
 }
 
 pub(super) fn claim(object: &Value) -> ErrorList {
-    let spec = object.get("spec").unwrap_or(&Value::Null);
-    claim_spec(spec, &FieldPath::new("spec"))
+    let spec = PersistentVolumeClaim::new(object).spec();
+    claim_spec(check::tree_of(spec), &FieldPath::new("spec"))
 }
 
 /// Validates an update of a PVC. `volumeName` and `storageClassName` may be set once. A bound PVC may also change its
 /// size and its `volumeAttributesClassName`.
 pub(super) fn claim_update(new: &Value, old: &Value) -> ErrorList {
+    let (new, old) = (PersistentVolumeClaim::new(new), PersistentVolumeClaim::new(old));
     let path = FieldPath::new("spec");
     let mut errors = ErrorList::new();
-    let mut munged = new.get("spec").cloned().unwrap_or_default();
-    let before = old.get("spec").unwrap_or(&Value::Null);
-    if tree::text(before, &["volumeName"]).is_empty() {
-        tree::restore(&mut munged, before, &["volumeName"]);
-    }
-    if tree::at(before, &["storageClassName"]).is_none() && tree::at(&munged, &["storageClassName"]).is_some()
-    {
-        tree::remove(&mut munged, &["storageClassName"]);
-    }
-    if tree::text(new, &["status", "phase"]) == "Bound" {
-        tree::restore(&mut munged, before, &["resources", "requests", "storage"]);
-        if tree::at(&munged, &["volumeAttributesClassName"]).is_some() {
-            tree::restore(&mut munged, before, &["volumeAttributesClassName"]);
-        }
-    }
-    if !tree::same(Some(&munged), Some(before)) {
-        let changes = check::differences(before, &munged, &path);
+    let (now, before) = (
+        without_allowed_changes(new, old.spec()),
+        check::tree_of(old.spec()),
+    );
+    if !tree::same(Some(&now), Some(before)) {
+        let changes = check::differences(before, &now, &path);
         let why = format!(
             "spec is immutable after creation except resources.requests and volumeAttributesClassName for bound \
              claims\n{changes}"
         );
         errors.push(FieldError::forbidden(&path, why));
     }
-    let size = |object: &Value, at: &[&str]| {
-        tree::at(object, at)
-            .and_then(|value| Quantity::from_value(value).ok())
-            .unwrap_or_default()
+    let size = |amounts: Map<'_, &Value>| {
+        let size = amounts
+            .get("storage")
+            .and_then(|size| Quantity::from_value(size).ok());
+        size.unwrap_or_default()
     };
-    let request = ["spec", "resources", "requests", "storage"];
     // After a failed expansion, the request may be reduced to any size above the current one.
-    let now = size(new, &request);
-    if now < size(old, &request) && now <= size(old, &["status", "capacity", "storage"]) {
-        let path = path.child("resources").child("requests").child("storage");
+    let request = size(new.spec().resources().requests());
+    if request < size(old.spec().resources().requests()) && request <= size(old.status().capacity()) {
         let why = "field can not be less than status.capacity";
-        errors.push(FieldError::forbidden(&path, why));
-    }
-    let class = ["spec", "volumeAttributesClassName"];
-    if tree::at(old, &class).is_some() && tree::text(new, &class).is_empty() {
-        let why = match tree::at(new, &class) {
-            None => "update from non-nil value to nil is forbidden",
-            Some(_) => "update from non-nil value to an empty string is forbidden",
-        };
         errors.push(FieldError::forbidden(
-            &path.child("volumeAttributesClassName"),
+            &path.child("resources.requests.storage"),
             why,
         ));
     }
+    let why = match [new, old].map(|claim| claim.spec().volume_attributes_class_name()) {
+        [None, Some(_)] => "update from non-nil value to nil is forbidden",
+        [Some(""), Some(_)] => "update from non-nil value to an empty string is forbidden",
+        _ => return errors,
+    };
+    errors.push(FieldError::forbidden(
+        &path.child("volumeAttributesClassName"),
+        why,
+    ));
     errors
+}
+
+/// Returns the spec of `new`, with the values of `old` in the fields that an update may change.
+fn without_allowed_changes(new: PersistentVolumeClaim<'_>, old: ClaimSpec<'_>) -> Value {
+    let mut tree = check::tree_of(new.spec()).clone();
+    let mut spec = ClaimSpec::edit(&mut tree);
+    if old.volume_name().is_empty() {
+        spec.copy_from(old, ClaimSpec::VOLUME_NAME);
+    }
+    if old.storage_class_name().is_none() {
+        spec.remove(ClaimSpec::STORAGE_CLASS_NAME);
+    }
+    if new.status().phase() == "Bound" {
+        if let Some(size) = old.resources().requests().get("storage") {
+            let mut resources = spec.resources();
+            let requests = resources.map_mut(VolumeResourceRequirements::REQUESTS);
+            requests.insert("storage".to_owned(), size.clone());
+        }
+        if new.spec().volume_attributes_class_name().is_some() {
+            spec.copy_from(old, ClaimSpec::VOLUME_ATTRIBUTES_CLASS_NAME);
+        }
+    }
+    tree
 }
 
 pub(super) fn volume(object: &Value) -> ErrorList {
-    let path = FieldPath::new("spec");
-    let spec = object.get("spec").unwrap_or(&Value::Null);
+    let (spec, path) = (PersistentVolume::new(object).spec(), FieldPath::new("spec"));
     let mut errors = ErrorList::new();
-    if tree::list(spec, &["accessModes"]).is_empty() {
+    if spec.access_modes().is_empty() {
         errors.push(FieldError::required(&path.child("accessModes"), ""));
     }
-    errors.extend(access_modes(spec, &path));
-    errors.extend(capacity(spec, &path.child("capacity")));
-    let policies = ["Delete", "Recycle", "Retain"];
+    errors.extend(access_modes(spec.access_modes(), &path));
+    errors.extend(capacity(spec.capacity(), &path.child("capacity")));
+    let policy = VolumeSpec::PERSISTENT_VOLUME_RECLAIM_POLICY;
     errors.extend(check::optional_one_of(
         spec,
-        "persistentVolumeReclaimPolicy",
+        policy,
         &path,
-        &policies,
+        &["Delete", "Recycle", "Retain"],
     ));
-    if let Some(affinity) = tree::at(spec, &["nodeAffinity"]) {
-        let path = path.child("nodeAffinity").child("required");
-        match tree::at(affinity, &["required"]) {
-            Some(selector) => errors.extend(pod::node_selector(selector, &path)),
-            None => errors.push(FieldError::required(
+    if let Some(affinity) = spec.node_affinity().present() {
+        let path = path.child("nodeAffinity.required");
+        errors.extend(match affinity.required().raw() {
+            Some(selector) => pod::node_selector(selector, &path),
+            None => vec![FieldError::required(
                 &path,
                 "must specify required node constraints",
-            )),
-        }
+            )],
+        });
     }
     errors.extend(volume_source(spec, &path));
-    let recycled = tree::text(spec, &["persistentVolumeReclaimPolicy"]) == "Recycle";
-    let host_path = tree::text(spec, &["hostPath", "path"]);
-    if recycled && !host_path.is_empty() && host_path.trim_matches('/').is_empty() {
+    let host_path = spec.host_path().path();
+    let is_root = !host_path.is_empty() && host_path.trim_matches('/').is_empty();
+    if is_root && spec.persistent_volume_reclaim_policy() == "Recycle" {
         let why = "may not be 'recycle' for a hostPath mount of '/'";
-        let path = path.child("persistentVolumeReclaimPolicy");
-        errors.push(FieldError::forbidden(&path, why));
+        errors.push(FieldError::forbidden(&path.child(policy), why));
     }
-    let class = tree::text(spec, &["storageClassName"]);
-    if !class.is_empty() {
-        errors.extend(check::subdomain(class, &path.child("storageClassName")));
-    }
-    errors.extend(check::optional_one_of(spec, "volumeMode", &path, &VOLUME_MODES));
+    let class = spec.storage_class_name();
+    errors.extend(check::unless_empty(
+        class,
+        &path.child("storageClassName"),
+        check::subdomain,
+    ));
+    errors.extend(check::optional_one_of(
+        spec,
+        VolumeSpec::VOLUME_MODE,
+        &path,
+        &VOLUME_MODES,
+    ));
     errors
 }
 
-fn capacity(spec: &Value, path: &FieldPath) -> ErrorList {
+fn capacity(amounts: Map<'_, &Value>, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
-    let amounts = tree::map(spec, &["capacity"]);
-    if amounts.is_none_or(serde_json::Map::is_empty) {
+    if amounts.is_empty() {
         errors.push(FieldError::required(path, ""));
     }
-    if amounts.is_none_or(|amounts| amounts.len() != 1 || !amounts.contains_key("storage")) {
-        let shown = tree::at(spec, &["capacity"]).cloned().unwrap_or_default();
-        errors.push(FieldError::not_supported(path, shown, &["storage"]));
+    if !amounts.keys().eq(["storage"]) {
+        errors.push(FieldError::not_supported(
+            path,
+            amounts.raw().cloned(),
+            &["storage"],
+        ));
     }
-    for (name, value) in amounts.into_iter().flatten() {
-        errors.extend(positive(value, &path.key(name)));
-    }
+    errors.extend(
+        amounts
+            .iter()
+            .filter_map(|(name, value)| positive(value, &path.key(name))),
+    );
     errors
 }
 
-fn volume_source(spec: &Value, path: &FieldPath) -> ErrorList {
-    let mut errors = ErrorList::new();
-    let mut found = false;
-    for kind in SOURCES {
-        let Some(source) = tree::at(spec, &[kind]) else {
-            continue;
-        };
-        let source_path = path.child(kind);
-        if found {
-            let why = "may not specify more than 1 volume type";
-            errors.push(FieldError::forbidden(&source_path, why));
-            continue;
-        }
-        found = true;
-        errors.extend(pod::plain_source(kind, source, &source_path));
-        if kind == "csi" {
-            errors.extend(check::required(source, "volumeHandle", &source_path));
-        }
-        if kind == "local" && tree::at(spec, &["nodeAffinity"]).is_none() {
-            let why = "Local volume requires node affinity";
-            errors.push(FieldError::required(&path.child("nodeAffinity"), why));
-        }
+fn volume_source(spec: VolumeSpec<'_>, path: &FieldPath) -> ErrorList {
+    let mut sources = SOURCES.into_iter().filter(|&field| spec.has(field));
+    let Some(first) = sources.next() else {
+        return vec![FieldError::required(path, "must specify a volume type")];
+    };
+    let at = path.child(first);
+    let mut errors = pod::plain_source(first.name(), spec.get_as(first), &at);
+    if first == VolumeSpec::CSI {
+        errors.extend(check::required(
+            spec.csi(),
+            CSIPersistentVolumeSource::VOLUME_HANDLE,
+            &at,
+        ));
     }
-    if !found {
-        errors.push(FieldError::required(path, "must specify a volume type"));
+    if first == VolumeSpec::LOCAL && !spec.node_affinity().is_set() {
+        let why = "Local volume requires node affinity";
+        errors.push(FieldError::required(&path.child("nodeAffinity"), why));
     }
+    let why = "may not specify more than 1 volume type";
+    errors.extend(sources.map(|other| FieldError::forbidden(&path.child(other), why)));
     errors
 }
 
 /// Validates an update of a PersistentVolume. Its source, volume mode and, once set, node affinity are immutable.
 pub(super) fn volume_update(new: &Value, old: &Value) -> ErrorList {
+    let (new, old) = (
+        PersistentVolume::new(new).spec(),
+        PersistentVolume::new(old).spec(),
+    );
     let mut errors = ErrorList::new();
-    let sources = |object: &Value, keep_expand_secret: bool| {
-        let mut spec = object.get("spec").cloned().unwrap_or_default();
-        if let Some(fields) = spec.as_object_mut() {
-            fields.retain(|field, value| SOURCES.contains(&field.as_str()) && !value.is_null());
-        }
-        if !keep_expand_secret {
-            tree::remove(&mut spec, &["csi", "controllerExpandSecretRef"]);
-        }
-        spec
-    };
-    let secret = ["spec", "csi", "controllerExpandSecretRef"];
-    let keep = tree::at(old, &secret).is_some();
-    let (now, before) = (sources(new, keep), sources(old, keep));
+    let [mut now, before] = [new, old].map(|spec| {
+        let sources = SOURCES.into_iter();
+        Value::from_iter(sources.filter_map(|field| Some((field.name(), spec.get(field)?.clone()))))
+    });
+    // The secret for expansion may be added once.
+    if !old.csi().controller_expand_secret_ref().is_set() {
+        let field = CSIPersistentVolumeSource::CONTROLLER_EXPAND_SECRET_REF;
+        VolumeSpec::edit(&mut now).csi().remove(field);
+    }
     if !tree::same(Some(&now), Some(&before)) {
         let changes = check::differences(&before, &now, &FieldPath::new("spec"));
         let why = format!("spec.persistentvolumesource is immutable after creation\n{changes}");
         let path = FieldPath::new("spec.persistentvolumesource");
         errors.push(FieldError::forbidden(&path, why));
     }
-    let null = Value::Null;
-    let (now, before) = (new.get("spec").unwrap_or(&null), old.get("spec").unwrap_or(&null));
     errors.extend(check::immutable(
-        now,
-        before,
-        &["volumeMode"],
+        new,
+        old,
+        &[VolumeSpec::VOLUME_MODE],
         &FieldPath::default(),
     ));
-    let (now, before) = (
-        tree::at(now, &["nodeAffinity"]),
-        tree::at(before, &["nodeAffinity"]),
-    );
-    if before.is_some() && !tree::same(now, before) {
-        let shown = now.cloned().unwrap_or_default();
+    if old.node_affinity().is_set() && check::changed(new, old, VolumeSpec::NODE_AFFINITY) {
+        let shown = new.node_affinity().raw().cloned();
         let why = "field is immutable, except for updating from beta label to GA";
         errors.push(FieldError::invalid(&FieldPath::new("nodeAffinity"), shown, why));
     }
@@ -336,66 +356,54 @@ const MAX_PARAMETERS: usize = 512;
 const MAX_PARAMETERS_BYTES: usize = 256 * 1024;
 
 pub(super) fn class(object: &Value) -> ErrorList {
-    let root = FieldPath::default();
-    let mut errors = ErrorList::new();
-    let provisioner = tree::text(object, &["provisioner"]);
-    if provisioner.is_empty() {
-        errors.push(FieldError::required(&root.child("provisioner"), ""));
-    } else {
-        errors.extend(check::qualified_name(
-            &provisioner.to_lowercase(),
-            &root.child("provisioner"),
-        ));
-    }
-    errors.extend(parameters(object, &root.child("parameters")));
+    let (class, root) = (StorageClass::new(object), FieldPath::default());
+    let provisioner = class.provisioner().to_lowercase();
+    let mut errors = check::non_empty(&provisioner, &root.child("provisioner"), check::qualified_name);
+    errors.extend(parameters(class.parameters(), &root.child("parameters")));
     errors.extend(check::optional_one_of(
-        object,
-        "reclaimPolicy",
+        class,
+        StorageClass::RECLAIM_POLICY,
         &root,
         &["Delete", "Retain"],
     ));
-    let modes = ["Immediate", "WaitForFirstConsumer"];
-    if tree::at(object, &["volumeBindingMode"]).is_none() {
-        errors.push(FieldError::required(&root.child("volumeBindingMode"), ""));
+    let (field, modes) = (
+        StorageClass::VOLUME_BINDING_MODE,
+        ["Immediate", "WaitForFirstConsumer"],
+    );
+    if !class.has(field) {
+        errors.push(FieldError::required(&root.child(field), ""));
     }
-    errors.extend(check::optional_one_of(object, "volumeBindingMode", &root, &modes));
-    for (i, term) in tree::list(object, &["allowedTopologies"]).iter().enumerate() {
-        let path = root
-            .child("allowedTopologies")
-            .index(i)
-            .child("matchLabelExpressions");
+    errors.extend(check::optional_one_of(class, field, &root, &modes));
+    for (term, path) in check::items(class.allowed_topologies(), &root.child("allowedTopologies")) {
         let mut keys = BTreeSet::new();
-        for (j, expression) in tree::list(term, &["matchLabelExpressions"]).iter().enumerate() {
-            let path = path.index(j);
-            let key = tree::text(expression, &["key"]);
-            if tree::list(expression, &["values"]).is_empty() {
+        let path = path.child("matchLabelExpressions");
+        for (expression, path) in check::items(term.match_label_expressions(), &path) {
+            if expression.values().is_empty() {
                 errors.push(FieldError::required(&path.child("values"), ""));
             }
-            errors.extend(check::qualified_name(key, &path.child("key")));
-            if !keys.insert(key) {
-                errors.push(FieldError::duplicate(&path.child("key"), key));
-            }
+            errors.extend(check::qualified_name(expression.key(), &path.child("key")));
+            errors.extend(check::unique(&mut keys, expression.key(), &path.child("key")));
         }
     }
     errors
 }
 
-fn parameters(object: &Value, path: &FieldPath) -> ErrorList {
+fn parameters(parameters: Map<'_, &str>, path: &FieldPath) -> ErrorList {
+    if let Some(error) = check::at_most(
+        parameters.len(),
+        MAX_PARAMETERS,
+        &path.child("Provisioner Parameters"),
+    ) {
+        return vec![error];
+    }
     let mut errors = ErrorList::new();
-    let count = tree::map(object, &["parameters"]).map_or(0, serde_json::Map::len);
-    if count > MAX_PARAMETERS {
-        let why = "Provisioner Parameters";
-        errors.push(FieldError::too_many(&path.child(why), count, MAX_PARAMETERS));
-        return errors;
+    if parameters.contains_key("") {
+        errors.push(FieldError::invalid(path, "", "field can not be empty."));
     }
-    let mut size = 0;
-    for (key, value) in tree::strings(object, &["parameters"]) {
-        if key.is_empty() {
-            let why = "field can not be empty.";
-            errors.push(FieldError::invalid(path, key, why));
-        }
-        size += key.len() + value.len();
-    }
+    let size: usize = parameters
+        .iter()
+        .map(|(key, value)| key.len() + value.len())
+        .sum();
     if size > MAX_PARAMETERS_BYTES {
         errors.push(FieldError::too_long(path, MAX_PARAMETERS_BYTES));
     }
@@ -404,17 +412,24 @@ fn parameters(object: &Value, path: &FieldPath) -> ErrorList {
 
 /// Validates an update of a StorageClass. Its provisioner, parameters, reclaim policy and binding mode are immutable.
 pub(super) fn class_update(new: &Value, old: &Value) -> ErrorList {
+    let (new, old) = (StorageClass::new(new), StorageClass::new(old));
     let mut errors = ErrorList::new();
     let root = FieldPath::default();
-    for (field, why) in [
-        ("parameters", "updates to parameters are forbidden."),
-        ("provisioner", "updates to provisioner are forbidden."),
-        ("reclaimPolicy", "updates to reclaimPolicy are forbidden."),
+    for field in [
+        StorageClass::PARAMETERS,
+        StorageClass::PROVISIONER,
+        StorageClass::RECLAIM_POLICY,
     ] {
-        if !tree::same(tree::at(new, &[field]), tree::at(old, &[field])) {
+        if check::changed(new, old, field) {
+            let why = format!("updates to {field} are forbidden.");
             errors.push(FieldError::forbidden(&root.child(field), why));
         }
     }
-    errors.extend(check::immutable(new, old, &["volumeBindingMode"], &root));
+    errors.extend(check::immutable(
+        new,
+        old,
+        &[StorageClass::VOLUME_BINDING_MODE],
+        &root,
+    ));
     errors
 }

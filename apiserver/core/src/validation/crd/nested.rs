@@ -1,142 +1,120 @@
 //! Validates schemas below `allOf`, `anyOf`, `oneOf` and `not`. They may only restrict fields that the structural
 //! schema describes (`pkg/apiserver/schema/{validation,complete}.go`).
 
+use kubeview::apiextensions_v1::JSONSchemaProps as Schema;
+use kubeview::{Field, View};
 use serde_json::{Value, json};
 
+use super::check;
 use crate::field_error::{ErrorList, FieldError, FieldPath};
-use crate::tree;
 
-const LISTS: [&str; 3] = ["anyOf", "allOf", "oneOf"];
-/// The keywords that are forbidden in nested schemas, each with its error message.
-const DESCRIBING: [(&str, &str); 13] = [
-    ("type", "must be empty to be structural"),
-    ("additionalProperties", "must be undefined to be structural"),
-    ("default", "must be undefined to be structural"),
-    ("title", "must be empty to be structural"),
-    ("description", "must be empty to be structural"),
-    ("nullable", "must be false to be structural"),
-    (
-        "x-kubernetes-preserve-unknown-fields",
-        "must be false to be structural",
-    ),
-    ("x-kubernetes-embedded-resource", "must be false to be structural"),
-    ("x-kubernetes-int-or-string", "must be false to be structural"),
-    ("x-kubernetes-list-map-keys", "must be empty to be structural"),
-    ("x-kubernetes-list-type", "must be undefined to be structural"),
-    ("x-kubernetes-map-type", "must be undefined to be structural"),
-    ("x-kubernetes-validations", "must be empty to be structural"),
+/// The keywords that are forbidden in nested schemas, each with the word for its zero value in the error.
+const DESCRIBING: [(Field<Schema<'static>>, &str); 13] = [
+    (Schema::TYPE, "empty"),
+    (Schema::ADDITIONAL_PROPERTIES, "undefined"),
+    (Schema::DEFAULT, "undefined"),
+    (Schema::TITLE, "empty"),
+    (Schema::DESCRIPTION, "empty"),
+    (Schema::NULLABLE, "false"),
+    (Schema::X_KUBERNETES_PRESERVE_UNKNOWN_FIELDS, "false"),
+    (Schema::X_KUBERNETES_EMBEDDED_RESOURCE, "false"),
+    (Schema::X_KUBERNETES_INT_OR_STRING, "false"),
+    (Schema::X_KUBERNETES_LIST_MAP_KEYS, "empty"),
+    (Schema::X_KUBERNETES_LIST_TYPE, "undefined"),
+    (Schema::X_KUBERNETES_MAP_TYPE, "undefined"),
+    (Schema::X_KUBERNETES_VALIDATIONS, "empty"),
 ];
 
 /// Validates the `allOf`, `anyOf`, `oneOf` and `not` schemas of one schema node.
-pub(super) fn restrictions(schema: &Value, path: &FieldPath, errors: &mut ErrorList) {
-    let first = tree::list(schema, &["allOf"]).first();
-    let skip = Skip {
-        any_of: is_int_or_string(schema),
-        first_all_of: first.is_some_and(is_int_or_string),
-    };
-    alternatives(schema, skip, path, errors);
-}
-
-/// Marks the `anyOf` lists that only spell out `x-kubernetes-int-or-string`. They may specify types, so they are
-/// skipped.
-#[derive(Clone, Copy, Default)]
-struct Skip {
-    any_of: bool,
-    first_all_of: bool,
-}
-
-fn is_int_or_string(schema: &Value) -> bool {
-    schema.get("anyOf") == Some(&json!([{"type": "integer"}, {"type": "string"}]))
-}
-
-fn alternatives(schema: &Value, skip: Skip, path: &FieldPath, errors: &mut ErrorList) {
-    for list in LISTS {
-        if list == "anyOf" && skip.any_of {
-            continue;
-        }
-        for (i, alternative) in tree::list(schema, &[list]).iter().enumerate() {
-            let skip = Skip {
-                any_of: list == "allOf" && i == 0 && skip.first_all_of,
-                first_all_of: false,
-            };
-            nested(alternative, skip, &path.child(list).index(i), errors);
-        }
-    }
-    if let Some(not) = tree::at(schema, &["not"]) {
-        nested(not, Skip::default(), &path.child("not"), errors);
+pub(super) fn restrictions(schema: Schema<'_>, path: &FieldPath, errors: &mut ErrorList) {
+    // An `anyOf` that only spells out `x-kubernetes-int-or-string` may specify types, here or in the first `allOf`.
+    let first = schema.all_of().first().filter(|first| is_int_or_string(*first));
+    for (alternative, at) in alternatives(schema, is_int_or_string(schema), path) {
+        let skip_any_of = first.is_some() && at == path.child("allOf").index(0);
+        nested(alternative, skip_any_of, &at, errors);
     }
 }
 
-fn nested(schema: &Value, skip: Skip, path: &FieldPath, errors: &mut ErrorList) {
-    alternatives(schema, skip, path, errors);
-    if let Some(items) = tree::at(schema, &["items"]) {
-        nested(items, Skip::default(), &path.child("items"), errors);
+fn is_int_or_string(schema: Schema<'_>) -> bool {
+    let any_of = schema.any_of().raw();
+    any_of.is_some_and(|any_of| *any_of == json!([{"type": "integer"}, {"type": "string"}]))
+}
+
+/// Returns the schemas in `anyOf`, `allOf`, `oneOf` and `not`, with their paths.
+fn alternatives<'a>(schema: Schema<'a>, skip_any_of: bool, path: &FieldPath) -> Vec<(Schema<'a>, FieldPath)> {
+    let mut all = Vec::new();
+    if !skip_any_of {
+        all.extend(check::items(schema.any_of(), &path.child("anyOf")));
     }
-    for (name, property) in tree::map(schema, &["properties"]).into_iter().flatten() {
+    all.extend(check::items(schema.all_of(), &path.child("allOf")));
+    all.extend(check::items(schema.one_of(), &path.child("oneOf")));
+    all.extend(schema.not().present().map(|not| (not, path.child("not"))));
+    all
+}
+
+fn nested(schema: Schema<'_>, skip_any_of: bool, path: &FieldPath, errors: &mut ErrorList) {
+    for (alternative, path) in alternatives(schema, skip_any_of, path) {
+        nested(alternative, false, &path, errors);
+    }
+    if let Some(items) = schema.items() {
+        nested(Schema::new(items), false, &path.child("items"), errors);
+    }
+    for (name, property) in schema.properties().iter() {
         let path = path.child("properties").key(name);
-        nested(property, Skip::default(), &path, errors);
+        nested(property, false, &path, errors);
         if name == "metadata" {
             let why = "must not be specified in a nested context";
             errors.push(FieldError::forbidden(&path, why));
         }
     }
-    for (field, why) in DESCRIBING {
-        let set = schema.get(field).is_some_and(|value| match value {
-            Value::Null => false,
-            Value::Bool(flag) => *flag || field == "default",
-            Value::String(text) => !text.is_empty() || field == "default",
-            Value::Array(items) => !items.is_empty() || field == "default",
-            _ => true,
-        });
-        if set {
+    for (field, zero) in DESCRIBING {
+        let is_zero = |value: &Value| *value == false || value == "" || *value == json!([]);
+        if schema
+            .get(field)
+            .is_some_and(|value| field == Schema::DEFAULT || !is_zero(value))
+        {
+            let why = format!("must be {zero} to be structural");
             errors.push(FieldError::forbidden(&path.child(field), why));
         }
     }
 }
 
 /// Checks that every field in the root's `allOf`, `anyOf`, `oneOf` and `not` is also in the structural schema.
-pub(super) fn complete(schema: &Value, path: &FieldPath, errors: &mut ErrorList) {
-    described(schema, Some(schema), path, path, errors);
+pub(super) fn complete(schema: Schema<'_>, path: &FieldPath, errors: &mut ErrorList) {
+    for (alternative, from) in alternatives(schema, false, path) {
+        described(alternative, schema, path, &from, errors);
+    }
 }
 
-/// Checks the nested schemas of `restriction`, which is at the path `from`, against `schema`, which is at `path`.
+/// Checks that `schema`, which is at `path`, has the fields of `restriction`, which is at `from`.
 fn described(
-    restriction: &Value,
-    schema: Option<&Value>,
+    restriction: Schema<'_>,
+    schema: Schema<'_>,
     path: &FieldPath,
     from: &FieldPath,
     errors: &mut ErrorList,
 ) {
-    for list in LISTS {
-        for (i, alternative) in tree::list(restriction, &[list]).iter().enumerate() {
-            fields(alternative, schema, path, &from.child(list).index(i), errors);
-        }
-    }
-    if let Some(not) = tree::at(restriction, &["not"]) {
-        fields(not, schema, path, &from.child("not"), errors);
-    }
-}
-
-fn fields(
-    restriction: &Value,
-    schema: Option<&Value>,
-    path: &FieldPath,
-    from: &FieldPath,
-    errors: &mut ErrorList,
-) {
-    let Some(schema) = schema else {
+    if !schema.is_set() {
         let why = format!("because it is defined in {from}");
         return errors.push(FieldError::required(path, why));
-    };
-    described(restriction, Some(schema), path, from, errors);
-    if let Some(items) = tree::at(restriction, &["items"]) {
-        let (path, from) = (path.child("items"), from.child("items"));
-        fields(items, tree::at(schema, &["items"]), &path, &from, errors);
     }
-    for (name, property) in tree::map(restriction, &["properties"]).into_iter().flatten() {
+    for (alternative, from) in alternatives(restriction, false, from) {
+        described(alternative, schema, path, &from, errors);
+    }
+    if let Some(items) = restriction.items() {
+        let (path, from) = (path.child("items"), from.child("items"));
+        described(
+            Schema::new(items),
+            schema.get_as(Schema::ITEMS),
+            &path,
+            &from,
+            errors,
+        );
+    }
+    for (name, property) in restriction.properties().iter() {
         let below = |path: &FieldPath| path.child("properties").key(name);
-        let known = tree::at(schema, &["properties", name]);
-        fields(property, known, &below(path), &below(from), errors);
+        let known = schema.properties().get(name).unwrap_or_default();
+        described(property, known, &below(path), &below(from), errors);
     }
 }
 
