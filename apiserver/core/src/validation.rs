@@ -14,6 +14,7 @@ mod check;
 mod cluster;
 mod config;
 mod crd;
+mod csi;
 mod devices;
 mod endpoints;
 mod extension;
@@ -35,7 +36,6 @@ use kubeview::discovery_v1::EndpointSlice;
 use kubeview::networking_v1::{IPAddressSpec, IngressClassSpec};
 use kubeview::node_v1::RuntimeClass;
 use kubeview::resource_v1::{ResourceClaim, ResourceSliceSpec};
-use kubeview::storage_v1::CSIDriverSpec;
 use kubeview::{Field, Object, View};
 use serde_json::Value;
 
@@ -46,6 +46,7 @@ const DEVICES: &str = "resource.k8s.io";
 const EXTENSIONS: &str = "apiextensions.k8s.io";
 const NETWORKING: &str = "networking.k8s.io";
 const RBAC: &str = "rbac.authorization.k8s.io";
+const STORAGE: &str = "storage.k8s.io";
 
 /// Checks a new object of a built-in resource. [`crate::metadata::validate`] checks the metadata.
 pub fn validate(group: &str, plural: &str, object: &Value) -> ErrorList {
@@ -57,6 +58,12 @@ pub fn validate(group: &str, plural: &str, object: &Value) -> ErrorList {
         (NETWORKING, "ingresses") => networking::ingress_create(object),
         (EXTENSIONS, "customresourcedefinitions") => crd::create(object),
         ("certificates.k8s.io", "certificatesigningrequests") => certificates::request(object),
+        (NETWORKING, "ipaddresses") => networking::ip_address(object),
+        (NETWORKING, "servicecidrs") => networking::service_cidr(object),
+        (STORAGE, "csidrivers") => csi::driver(object),
+        (STORAGE, "csistoragecapacities") => csi::capacity(object),
+        (STORAGE, "volumeattachments") => csi::attachment(object),
+        (STORAGE, "volumeattributesclasses") => csi::attributes_class(object),
         _ => validate_common(group, plural, object),
     });
     errors.extend(pod::platform(group, plural, object, None));
@@ -91,7 +98,8 @@ fn validate_common(group: &str, plural: &str, object: &Value) -> ErrorList {
         (DEVICES, "resourceclaims") => devices::claim(object),
         (DEVICES, "resourceclaimtemplates") => devices::template(object),
         (DEVICES, "resourceslices") => devices::slice(object),
-        ("storage.k8s.io", "storageclasses") => storage::class(object),
+        (STORAGE, "storageclasses") => storage::class(object),
+        (STORAGE, "csinodes") => csi::node(object),
         ("coordination.k8s.io", "leases") => cluster::lease(object),
         ("discovery.k8s.io", "endpointslices") => endpoints::slice(object),
         ("policy", "poddisruptionbudgets") => policy::disruption_budget(object),
@@ -148,15 +156,8 @@ pub fn validate_update(group: &str, plural: &str, new: &Value, old: &Value) -> E
         }
         (NETWORKING, "ingressclasses") => immutable_in_spec(new, old, &[IngressClassSpec::CONTROLLER]),
         ("node.k8s.io", "runtimeclasses") => immutable(new, old, &[RuntimeClass::HANDLER]),
-        ("storage.k8s.io", "csidrivers") => immutable_in_spec(
-            new,
-            old,
-            &[
-                CSIDriverSpec::ATTACH_REQUIRED,
-                CSIDriverSpec::VOLUME_LIFECYCLE_MODES,
-            ],
-        ),
-        ("storage.k8s.io", "volumeattachments") | (DEVICES, "resourceclaims" | "resourceclaimtemplates") => {
+        (STORAGE, "csidrivers") => csi::driver_update(new, old),
+        (STORAGE, "volumeattachments") | (DEVICES, "resourceclaims" | "resourceclaimtemplates") => {
             immutable(new, old, &[ResourceClaim::SPEC])
         }
         (DEVICES, "resourceslices") => immutable_in_spec(
@@ -166,7 +167,7 @@ pub fn validate_update(group: &str, plural: &str, new: &Value, old: &Value) -> E
         ),
         (NETWORKING, "servicecidrs") => networking::service_cidr_update(new, old),
         (NETWORKING, "ipaddresses") => immutable_in_spec(new, old, &[IPAddressSpec::PARENT_REF]),
-        ("storage.k8s.io", "storageclasses") => storage::class_update(new, old),
+        (STORAGE, "storageclasses") => storage::class_update(new, old),
         _ => ErrorList::new(),
     });
     errors.extend(validate_common(group, plural, new));

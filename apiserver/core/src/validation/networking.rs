@@ -1,10 +1,11 @@
-//! Validates Ingresses, IngressClasses and NetworkPolicies (`pkg/apis/networking/validation/validation.go`).
+//! Validates Ingresses, IngressClasses, NetworkPolicies, IPAddresses and ServiceCIDRs
+//! (`pkg/apis/networking/validation`).
 
 use ipnet::IpNet;
 use kubeview::View;
 use kubeview::core_v1::TypedLocalObjectReference as Reference;
 use kubeview::networking_v1::{
-    HTTPIngressPath, IPBlock, Ingress, IngressBackend, IngressClass,
+    HTTPIngressPath, IPAddress, IPBlock, Ingress, IngressBackend, IngressClass,
     IngressClassParametersReference as Parameters, IngressServiceBackend, NetworkPolicy, NetworkPolicyPeer,
     NetworkPolicyPort, NetworkPolicySpec, ServiceCIDR, ServiceCIDRSpec,
 };
@@ -301,11 +302,72 @@ pub(super) fn ingress_class(object: &Value) -> ErrorList {
     errors
 }
 
+pub(super) fn ip_address(object: &Value) -> ErrorList {
+    let (parent, path) = (
+        IPAddress::new(object).spec().parent_ref(),
+        FieldPath::new("spec.parentRef"),
+    );
+    if !parent.is_set() {
+        return vec![FieldError::required(&path, "")];
+    }
+    let mut errors = check::unless_empty(parent.group(), &path.child("group"), check::subdomain);
+    errors.extend(check::non_empty(
+        parent.resource(),
+        &path.child("resource"),
+        check::path_segment,
+    ));
+    errors.extend(check::non_empty(
+        parent.name(),
+        &path.child("name"),
+        check::path_segment,
+    ));
+    errors.extend(check::unless_empty(
+        parent.namespace(),
+        &path.child("namespace"),
+        check::path_segment,
+    ));
+    errors
+}
+
+pub(super) fn service_cidr(object: &Value) -> ErrorList {
+    let (cidrs, path) = (
+        ServiceCIDR::new(object).spec().cidrs(),
+        FieldPath::new("spec.cidrs"),
+    );
+    let invalid = |why: &str| FieldError::invalid(&path, cidrs.as_slice(), why);
+    let mut errors = match cidrs.len() {
+        0 => return vec![FieldError::required(&path, "at least one CIDR required")],
+        1 | 2 => check::each(cidrs, &path, canonical_cidr),
+        _ => return vec![invalid("may only hold up to 2 values")],
+    };
+    let families = cidrs
+        .iter()
+        .flat_map(str::parse::<IpNet>)
+        .map(|net| net.addr().is_ipv4());
+    if matches!(Vec::from_iter(families)[..], [first, second] if first == second) {
+        let why = "may specify no more than one IP for each IP family, i.e 192.168.0.0/24 and 2001:db8::/64";
+        errors.push(invalid(why));
+    }
+    errors
+}
+
+fn canonical_cidr(text: &str, path: &FieldPath) -> ErrorList {
+    let why = match text.parse::<IpNet>() {
+        Ok(net) if net.addr() != net.addr().to_canonical() => {
+            "must not have an IPv4-mapped IPv6 address".to_owned()
+        }
+        Ok(net) if net != net.trunc() => "must not have bits set beyond the prefix length".to_owned(),
+        Ok(net) if net.to_string() != text => format!("must be in canonical form (\"{net}\")"),
+        _ => return check::cidr(text, path),
+    };
+    vec![FieldError::invalid(path, text, why)]
+}
+
 /// Validates an update of a ServiceCIDR. The only change allowed is a second CIDR for a single-stack one.
-pub(super) fn service_cidr_update(new: &Value, old: &Value) -> ErrorList {
-    let (new, old) = (ServiceCIDR::new(new).spec(), ServiceCIDR::new(old).spec());
+pub(super) fn service_cidr_update(object: &Value, old: &Value) -> ErrorList {
+    let (new, old) = (ServiceCIDR::new(object).spec(), ServiceCIDR::new(old).spec());
     match (new.cidrs().as_slice(), old.cidrs().as_slice()) {
-        ([first, _], [only]) if first == only => ErrorList::new(),
+        ([first, _], [only]) if first == only => service_cidr(object),
         _ => check::immutable(new, old, &[ServiceCIDRSpec::CIDRS], &FieldPath::new("spec")),
     }
 }

@@ -388,7 +388,7 @@ pub(super) fn class(object: &Value) -> ErrorList {
     errors
 }
 
-fn parameters(parameters: Map<'_, &str>, path: &FieldPath) -> ErrorList {
+pub(super) fn parameters(parameters: Map<'_, &str>, path: &FieldPath) -> ErrorList {
     if let Some(error) = check::at_most(
         parameters.len(),
         MAX_PARAMETERS,

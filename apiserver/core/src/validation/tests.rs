@@ -382,6 +382,101 @@ fn kinds() -> Vec<Kind> {
             ],
         },
         Kind {
+            resource: ("networking.k8s.io", "servicecidrs"),
+            good: json!({"spec": {"cidrs": ["10.0.0.0/24", "fd00::/112"]}}),
+            bad: vec![
+                (
+                    "/spec/cidrs",
+                    json!([]),
+                    "spec.cidrs: Required value: at least one CIDR required",
+                ),
+                (
+                    "/spec/cidrs/0",
+                    json!("other"),
+                    "spec.cidrs[0]: Invalid value: \"other\": must be a valid CIDR value",
+                ),
+                (
+                    "/spec/cidrs/0",
+                    json!("10.0.0.1/24"),
+                    "spec.cidrs[0]: Invalid value: \"10.0.0.1/24\": must not have bits set beyond the prefix length",
+                ),
+                (
+                    "/spec/cidrs/1",
+                    json!("FD00::/112"),
+                    "spec.cidrs[1]: Invalid value: \"FD00::/112\": must be in canonical form (\"fd00::/112\")",
+                ),
+                (
+                    "/spec/cidrs/1",
+                    json!("10.1.0.0/24"),
+                    "spec.cidrs: Invalid value: [\"10.0.0.0/24\",\"10.1.0.0/24\"]: may specify no more than one IP",
+                ),
+            ],
+        },
+        Kind {
+            resource: ("networking.k8s.io", "ipaddresses"),
+            good: json!({"spec": {"parentRef": {"resource": "services", "name": "s"}}}),
+            bad: vec![
+                ("/spec/parentRef", json!(null), "spec.parentRef: Required value"),
+                (
+                    "/spec/parentRef/name",
+                    json!(null),
+                    "spec.parentRef.name: Required value",
+                ),
+            ],
+        },
+        Kind {
+            resource: ("storage.k8s.io", "csidrivers"),
+            good: json!({"spec": {"tokenRequests": [{"audience": "a", "expirationSeconds": 600}]}}),
+            bad: vec![
+                (
+                    "/spec/fsGroupPolicy",
+                    json!("All"),
+                    "spec.fsGroupPolicy: Unsupported value: \"All\"",
+                ),
+                (
+                    "/spec/tokenRequests/0/expirationSeconds",
+                    json!(599),
+                    "spec.tokenRequests[0].expirationSeconds: Invalid value: 599: may not specify a duration less than 10 minutes",
+                ),
+            ],
+        },
+        Kind {
+            resource: ("storage.k8s.io", "csinodes"),
+            good: json!({"spec": {"drivers": [{"name": "a.b", "nodeID": "n", "topologyKeys": ["a.b/zone"]}]}}),
+            bad: vec![(
+                "/spec/drivers/0/nodeID",
+                json!(""),
+                "spec.drivers[0].nodeID: Required value",
+            )],
+        },
+        Kind {
+            resource: ("storage.k8s.io", "volumeattachments"),
+            good: json!({"spec": {"attacher": "a.b", "nodeName": "n", "source": {"persistentVolumeName": "v"}}}),
+            bad: vec![(
+                "/spec/source",
+                json!({}),
+                "spec.source: Required value: must specify exactly one of inlineVolumeSpec and persistentVolumeName",
+            )],
+        },
+        Kind {
+            resource: ("storage.k8s.io", "csistoragecapacities"),
+            good: json!({"storageClassName": "c", "capacity": "1Gi"}),
+            bad: vec![(
+                "/capacity",
+                json!("-1Gi"),
+                "capacity: Invalid value: \"-1Gi\": must be greater than or equal to 0",
+            )],
+        },
+        Kind {
+            resource: ("storage.k8s.io", "volumeattributesclasses"),
+            good: json!({"driverName": "a.b", "parameters": {"iops": "1"}}),
+            bad: vec![(
+                "/parameters",
+                json!(null),
+                "parameters: Required value: must contain at least one key/value pair",
+            )],
+        },
+        Kind {
             resource: ("node.k8s.io", "runtimeclasses"),
             good: json!({"handler": "runc", "overhead": {"podFixed": {"cpu": "100m"}}}),
             bad: vec![(
