@@ -50,7 +50,7 @@ const STORAGE: &str = "storage.k8s.io";
 
 /// Checks a new object of a built-in resource. [`crate::metadata::validate`] checks the metadata.
 pub fn validate(group: &str, plural: &str, object: &Value) -> ErrorList {
-    let mut errors = finalizers(group, object);
+    let mut errors = finalizers(group, plural, object);
     errors.extend(match (group, plural) {
         ("", "pods") => pod::create(object),
         ("batch", "jobs") => batch::job(object),
@@ -130,7 +130,7 @@ fn validate_common(group: &str, plural: &str, object: &Value) -> ErrorList {
 
 /// Checks a changed object against the old one.
 pub fn validate_update(group: &str, plural: &str, new: &Value, old: &Value) -> ErrorList {
-    let mut errors = finalizers(group, new);
+    let mut errors = finalizers(group, plural, new);
     errors.extend(match (group, plural) {
         ("", "pods") => pod::update(new, old),
         ("", "configmaps") => config::config_map_update(new, old),
@@ -227,9 +227,12 @@ fn immutable_in_spec<'a, V: View<'a>>(new: &'a Value, old: &'a Value, fields: &[
     check::immutable(new, old, fields, &FieldPath::new("spec"))
 }
 
-fn finalizers(group: &str, object: &Value) -> ErrorList {
-    // Upstream doesn't apply this check to these API groups.
-    if matches!(group, EXTENSIONS | "apiregistration.k8s.io" | ADMISSION) {
+fn finalizers(group: &str, plural: &str, object: &Value) -> ErrorList {
+    // Upstream doesn't apply this check to these kinds.
+    if matches!(group, EXTENSIONS | "apiregistration.k8s.io" | ADMISSION)
+        || matches!(plural, "leases" | "runtimeclasses" | "poddisruptionbudgets")
+        || (group, plural) == ("", "events")
+    {
         return ErrorList::new();
     }
     let names = Object::new(object).metadata().finalizers();

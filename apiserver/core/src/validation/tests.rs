@@ -213,7 +213,7 @@ fn kinds() -> Vec<Kind> {
         },
         Kind {
             resource: ("coordination.k8s.io", "leases"),
-            good: json!({"spec": {"leaseDurationSeconds": 15}}),
+            good: json!({"metadata": {"finalizers": ["plain"]}, "spec": {"leaseDurationSeconds": 15}}),
             bad: vec![(
                 "/spec/leaseDurationSeconds",
                 json!(0),
