@@ -91,10 +91,10 @@ pub(crate) async fn live(hardware: Hardware, env: Env, exits: Exits) {
                     return Exit::Asked;
                 }
                 if role == Role::Store {
-                    return Exit::Own(match outcome {
-                        Ok(()) => "without being asked".to_owned(),
-                        Err(error) => format!("{error:#}"),
-                    });
+                    return match outcome {
+                        Ok(()) => Exit::Own("without being asked".to_owned()),
+                        Err(error) => Exit::from_error(error),
+                    };
                 }
                 tracing::warn!(?role, ?outcome, "a role ended and is started again");
                 tokio::time::sleep(RESTART).await;
@@ -137,7 +137,7 @@ pub(crate) fn member_config(hardware: &Hardware) -> MemberConfig {
 
 async fn store(hardware: &Hardware, env: Env, asked: CancellationToken) -> anyhow::Result<()> {
     let member = Member::new(member_config(hardware), env)?;
-    hardware.store_cluster.set(member.cluster());
+    hardware.store_cluster.set(member.cluster().map(|id| id.0));
     member.run(asked).await?;
     Ok(())
 }

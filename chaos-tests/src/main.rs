@@ -1,6 +1,6 @@
 //! Runs simulated clusters; see `chaos_store::program`.
 
-use chaos_store::sabotage::{Bug, CLUSTER_BUGS};
+use chaos_store::injected_bug::{Bug, CLUSTER_BUGS};
 use chaos_store::{Common, Program, program};
 use chaos_tests::{Options, Recovery, Topology};
 use clap::Parser;
@@ -42,7 +42,7 @@ impl Program for Arguments {
         &self.common
     }
 
-    fn world(&self, seed: u64) -> Result<Options, String> {
+    fn world(&self, seed: u64) -> anyhow::Result<Options> {
         let topology = if self.topology == "any" {
             let number = usize::try_from(seed % Topology::ALL.len() as u64).unwrap_or(0);
             match Topology::ALL[number] {
@@ -50,22 +50,20 @@ impl Program for Arguments {
                 topology => topology,
             }
         } else {
-            Topology::parse(&self.topology).map_err(|error| error.to_string())?
+            Topology::parse(self.topology.as_str())?
         };
         let mut options = Options::of_seed(seed, topology, self.nodes);
         options.victims.clone_from(&self.victims);
         if options.victims(&topology.machines(self.nodes)).next().is_none() {
-            return Err(format!(
+            anyhow::bail!(
                 "{topology} has no machine whose name begins with {}",
                 self.victims.join(" or ")
-            ));
+            );
         }
         options.editors = self.editors.unwrap_or(options.editors);
         options.recovery = self.recovery;
         if self.recovery.is_some() && topology == Topology::AllInOne {
-            return Err(
-                "a recovery needs nodes beside the control plane; choose another --topology".to_owned(),
-            );
+            anyhow::bail!("a recovery needs nodes beside the control plane; choose another --topology");
         }
         self.common.change(&mut options.trouble)?;
         if let Some(text) = &self.common.workload {

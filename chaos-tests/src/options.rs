@@ -89,7 +89,7 @@ impl Options {
             lasts,
             pace,
             faults,
-            sabotage: None,
+            injected_bug: None,
         };
         trouble.make_room(stall_limit(&trouble.environment));
         Self {
@@ -136,7 +136,7 @@ impl Workload {
     ///
     /// # Errors
     /// When a name is unknown or a number is invalid.
-    pub fn change(&mut self, text: &str) -> Result<(), String> {
+    pub fn change(&mut self, text: &str) -> anyhow::Result<()> {
         for (name, count) in parse_numbers(text)? {
             match name {
                 "deployments" => self.deployments = count,
@@ -145,7 +145,7 @@ impl Workload {
                 "appliers" => self.appliers = count,
                 "steady" => self.steady = count,
                 "boats" => self.boats = count,
-                _ => return Err(format!("a workload has no `{name}`")),
+                _ => anyhow::bail!("a workload has no `{name}`"),
             }
         }
         Ok(())
@@ -162,10 +162,10 @@ impl fmt::Display for Options {
                 trouble,
                 ..
             } = self;
-            let (environment, sabotage) = (trouble.environment, trouble.sabotage.unwrap_or("none"));
+            let (environment, injected_bug) = (trouble.environment, trouble.injected_bug.unwrap_or("none"));
             return write!(
                 f,
-                "seed {seed}: {topology} with {nodes} nodes, environment [{environment}], {recovery}, sabotage {sabotage}"
+                "seed {seed}: {topology} with {nodes} nodes, environment [{environment}], {recovery}, injected bug {injected_bug}"
             );
         }
         write!(

@@ -23,7 +23,7 @@ const OPERATOR: &str = "operator";
 
 /// Runs one world to its end. A process can run only one; see `support::sim`.
 pub(crate) fn run(options: &Options, recovery: Recovery) -> Summary {
-    let seeds = Seeds::new(options.seed, options.trouble.sabotage);
+    let seeds = Seeds::new(options.seed, options.trouble.injected_bug);
     let machines = options.topology.machines(options.nodes);
     let names: Vec<&'static str> = machines.iter().map(|machine| machine.name).collect();
     let network_model = NetworkModel::new(options.seed, options.trouble.environment, &names, &[]);

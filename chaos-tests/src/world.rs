@@ -78,13 +78,14 @@ impl Report {
             violation: self.ending.violation.clone(),
             text: self.to_string(),
             details: self.ending.details(self.options.seed),
+            history: None,
         }
     }
 }
 
 /// Runs one world to its end. A process can run only one; see `support::sim`.
 pub fn run(options: Options) -> Report {
-    let seeds = Seeds::new(options.seed, options.trouble.sabotage);
+    let seeds = Seeds::new(options.seed, options.trouble.injected_bug);
     let machines = options.topology.machines(options.nodes);
     let environment = options.trouble.environment;
     let names: Vec<&'static str> = machines.iter().map(|machine| machine.name).collect();
@@ -345,7 +346,7 @@ fn faults_of(
         targets,
         (board.clone(), progress.clone()),
     )
-    .with_disk_bug(options.trouble.sabotage)
+    .with_disk_bug(options.trouble.injected_bug)
 }
 
 /// Users that haven't started: tasks can only be created inside the simulation.

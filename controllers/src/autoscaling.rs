@@ -8,7 +8,6 @@ mod metrics;
 mod node_usage;
 mod plan;
 mod replicas;
-mod selector_text;
 mod status;
 #[cfg(test)]
 mod tests;
@@ -18,14 +17,13 @@ use crate::garbage_collector::Monitor;
 use crate::object::{Key, ResourceType};
 use crate::path_segment::path_segment;
 use crate::runner::{Cache, Context, Controller, Informers, SyncError, Watches};
-use crate::selector;
 use anyhow::{Context as _, anyhow};
 use futures::future::BoxFuture;
 use history::History;
 use k8s_openapi::api::autoscaling::v2::{CrossVersionObjectReference, HorizontalPodAutoscaler};
 use k8s_openapi::api::core::v1::Pod;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use kubeclient::RequestError;
+use kuberules::selector::{self, Selector};
 use metrics::Metrics;
 use plan::{Observed, SelectorError, Target, plan};
 use std::collections::BTreeMap;
@@ -51,7 +49,7 @@ pub struct AutoscalingController {
 struct AutoscalerState {
     history: History,
     /// The selector of the pods that the HPA scales.
-    selector: Option<LabelSelector>,
+    selector: Option<Selector>,
 }
 
 impl AutoscalingController {
@@ -97,16 +95,19 @@ impl AutoscalingController {
         if text.is_empty() {
             return Err(SelectorError::Missing);
         }
-        let wanted = selector_text::parse(text).map_err(|error| SelectorError::Invalid(error.into()))?;
+        let wanted = selector::parse(text).map_err(SelectorError::Invalid)?;
         let mut pods = self.pods.list_namespace(&key.namespace);
-        pods.retain(|pod| selector::selects(&wanted, pod.metadata.labels.as_ref()));
+        pods.retain(|pod| {
+            wanted.matches_labels(|key| Some(pod.metadata.labels.as_ref()?.get(key)?.as_str()))
+        });
         let mut states = self.states();
         states.entry(key.clone()).or_default().selector = Some(wanted);
         let others = states.iter().filter(|(other, states)| {
             other.namespace == key.namespace
                 && states.selector.as_ref().is_some_and(|selector| {
-                    pods.iter()
-                        .any(|pod| selector::selects(selector, pod.metadata.labels.as_ref()))
+                    pods.iter().any(|pod| {
+                        selector.matches_labels(|key| Some(pod.metadata.labels.as_ref()?.get(key)?.as_str()))
+                    })
                 })
         });
         let all: Vec<String> = others.map(|(other, _)| other.to_string()).collect();

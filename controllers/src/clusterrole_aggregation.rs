@@ -4,8 +4,8 @@
 use crate::action::{Action, Plan};
 use crate::object::{Key, MetaView};
 use crate::runner::{Cache, Context, Controller, Informers, Watches};
-use crate::selector::selects;
 use k8s_openapi::api::rbac::v1::{ClusterRole, PolicyRule};
+use kuberules::selector::selects;
 use std::sync::Arc;
 
 pub fn plan(role: &ClusterRole, all: &[Arc<ClusterRole>]) -> Plan {

@@ -13,9 +13,9 @@ pub use plan::{Observed, plan};
 use crate::action::Plan;
 use crate::object::{Key, MetaView};
 use crate::runner::{Cache, Context, Controller, Informers, Watches};
-use crate::selector;
 use k8s_openapi::api::apps::v1::{ControllerRevision, DaemonSet};
 use k8s_openapi::api::core::v1::{Node, Pod};
+use kuberules::selector;
 use std::sync::Arc;
 
 pub struct DaemonSetController {

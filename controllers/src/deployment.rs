@@ -16,10 +16,10 @@ pub use plan::plan;
 use crate::action::Plan;
 use crate::object::{Key, MetaView};
 use crate::runner::{Cache, Context, Controller, Informers, Watches};
-use crate::selector;
 use k8s_openapi::api::apps::v1::{Deployment, ReplicaSet};
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
+use kuberules::selector;
 use std::sync::Arc;
 use support::InjectedBug;
 

@@ -10,8 +10,9 @@ use crate::taint_eviction::{Eviction, evict};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::resource::v1::{
-    DeviceRequestAllocationResult, DeviceTaint, DeviceToleration, ResourceClaim, ResourceSlice,
+    DeviceRequestAllocationResult, DeviceTaint, ResourceClaim, ResourceSlice,
 };
+use kuberules::toleration::tolerates_device;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -82,7 +83,7 @@ fn deadline(allocated: &DeviceRequestAllocationResult, observed: &Observed) -> O
         let added = taint.time_added.as_ref().map_or(observed.now, |time| time.0);
         let tolerations = allocated.tolerations.iter().flatten();
         let matching: Vec<_> = tolerations
-            .filter(|toleration| tolerates(toleration, taint))
+            .filter(|toleration| tolerates_device(toleration, taint))
             .map(|toleration| toleration.toleration_seconds)
             .collect();
         if matching.contains(&None) {
@@ -95,19 +96,6 @@ fn deadline(allocated: &DeviceRequestAllocationResult, observed: &Observed) -> O
         .filter(|taint| taint.effect == EVICTS)
         .filter_map(until)
         .min()
-}
-
-fn tolerates(toleration: &DeviceToleration, taint: &DeviceTaint) -> bool {
-    let text = |value: &Option<String>| value.clone().unwrap_or_default();
-    let (effect, key) = (text(&toleration.effect), text(&toleration.key));
-    if (!effect.is_empty() && effect != taint.effect) || (!key.is_empty() && key != taint.key) {
-        return false;
-    }
-    match toleration.operator.as_deref().unwrap_or_default() {
-        "" | "Equal" => text(&toleration.value) == text(&taint.value),
-        "Exists" => true,
-        _ => false,
-    }
 }
 
 pub struct DeviceTaintEvictionController {

@@ -14,8 +14,8 @@ pub use service_slices::{EndpointSliceController, SERVICE_NAME};
 
 use crate::object::{Key, MetaView};
 use crate::runner::{Cache, Watches};
-use crate::selector;
 use k8s_openapi::api::core::v1::{Pod, Service};
+use kuberules::selector;
 
 /// Requeues the Services that selected a pod before its change, and those that select it now.
 fn watch_pods(watches: &mut Watches<'_>, pods: &Cache<Pod>, services: &Cache<Service>) {

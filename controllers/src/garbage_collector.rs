@@ -43,7 +43,7 @@ impl GarbageCollector {
     pub fn new(monitor: &Arc<Monitor>, env: &Env) -> Self {
         Self {
             monitor: Arc::clone(monitor),
-            injected_bug: env.sabotage,
+            injected_bug: env.injected_bug,
         }
     }
 

@@ -16,9 +16,9 @@ pub use ttl::TtlAfterFinishedController;
 use crate::action::Plan;
 use crate::object::{Key, MetaView};
 use crate::runner::{Cache, Context, Controller, Informers, Watches};
-use crate::selector;
 use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::Pod;
+use kuberules::selector;
 use std::sync::Arc;
 
 /// A finalizer that keeps a pod until its outcome is counted.

@@ -33,7 +33,6 @@ mod job;
 mod load_balancer;
 mod manager;
 mod namespace;
-mod node_affinity;
 mod node_ipam;
 mod node_lifecycle;
 mod object;
@@ -48,7 +47,6 @@ mod replicaset;
 mod resource_claim;
 mod root_ca;
 mod runner;
-mod selector;
 mod service_cidr;
 mod serviceaccount;
 #[cfg(test)]
@@ -58,7 +56,6 @@ mod taint_eviction;
 #[cfg(test)]
 mod testing;
 mod token_cleaner;
-mod toleration;
 mod volumes;
 
 pub use action::{Action, Actions, Plan};

@@ -60,7 +60,7 @@ impl ControllerManager {
         let informers = Arc::new(Informers::new(self.client.clone(), &self.env));
         let controllers = crate::registry::controllers(&self.config, &self.env, &self.client, &informers);
         let events = EventRecorder::new(self.client.clone(), &self.env, "kube-controller-manager", None);
-        let executor = Arc::new(Executor::new(self.client.clone(), events, self.env.sabotage));
+        let executor = Arc::new(Executor::new(self.client.clone(), events, self.env.injected_bug));
         let runners: Vec<Arc<Runner>> = controllers
             .into_iter()
             .map(|controller: Arc<dyn Controller>| {
@@ -94,7 +94,7 @@ impl ControllerManager {
         election
             .run(&cancel, |leadership| {
                 let (informers, runners) = (Arc::clone(&informers), runners.clone());
-                let skips_refresh = self.env.sabotage.is(support::Bug::TrustsWarmCaches);
+                let skips_refresh = self.env.injected_bug.is(support::Bug::TrustsWarmCaches);
                 async move {
                     informers.synced().await;
                     if !skips_refresh {

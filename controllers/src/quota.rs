@@ -184,7 +184,7 @@ impl Controller for QuotaController {
             services: self.services.list_namespace(&key.namespace),
             claims: self.claims.list_namespace(&key.namespace),
             device_claims: self.device_claims.list_namespace(&key.namespace),
-            count: &|resource| complete.then(|| self.monitor.counts().of(&key.namespace, resource)),
+            count: &|resource| complete.then(|| self.monitor.counts().get(&key.namespace, resource)),
             quota,
             now: context.now,
         })

@@ -52,7 +52,7 @@ pub(crate) fn controllers(
         Arc::new(ReplicationControllerController::new(informers))
     });
     enabled.add("deployment-controller", || {
-        Arc::new(DeploymentController::new(informers, env.sabotage))
+        Arc::new(DeploymentController::new(informers, env.injected_bug))
     });
     enabled.add("namespace-controller", || {
         Arc::new(NamespaceController::new(informers))

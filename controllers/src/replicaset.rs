@@ -13,10 +13,10 @@ use crate::action::{Action, Plan};
 use crate::adoption;
 use crate::object::{Key, MetaView, controller_reference};
 use crate::runner::{Cache, Context, Controller, Informers, Watches};
-use crate::selector;
 use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::ReplicaSet;
 use k8s_openapi::api::core::v1::{Pod, PodTemplateSpec};
+use kuberules::selector;
 use plan::{Replicas, Status, decide};
 use std::sync::Arc;
 

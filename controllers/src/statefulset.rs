@@ -12,9 +12,9 @@ pub use plan::{Observed, plan};
 use crate::action::Plan;
 use crate::object::{Key, MetaView};
 use crate::runner::{Cache, Context, Controller, Informers, Watches};
-use crate::selector;
 use k8s_openapi::api::apps::v1::{ControllerRevision, StatefulSet};
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
+use kuberules::selector;
 
 pub struct StatefulSetController {
     sets: Cache<StatefulSet>,

@@ -13,13 +13,13 @@ use crate::action::{Action, Plan};
 use crate::object::{Key, MetaView};
 use crate::pod_state;
 use crate::runner::{Cache, Context, Controller, Informers, Watches};
-use crate::toleration::tolerates;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::apps::v1::ReplicaSet;
 use k8s_openapi::api::core::v1::{
     Node, PersistentVolume, PersistentVolumeClaim, Pod, PodCondition, Taint, Toleration,
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use kuberules::toleration::tolerates;
 use replacement::{Loads, ReplacementContext};
 use serde_json::json;
 use std::collections::BTreeMap;

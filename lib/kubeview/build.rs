@@ -28,12 +28,13 @@ fn module_and_name(def: &TypeDef) -> (String, &str) {
 
 fn view(table: &Table, def: &TypeDef) -> String {
     let (_, name) = module_and_name(def);
+    let type_name = &def.name;
     let readers: String = def.fields.iter().map(|field| reader(table, field)).collect();
     let editors = def.fields.iter().filter_map(|field| editor(table, field));
     let editors: String = editors.collect();
     format!(
         "#[derive(Clone, Copy, Debug, Default)] pub struct {name}<'a>(Option<&'a Value>);\n\
-         view!({name});\n\
+         view!({name}, {type_name:?});\n\
          impl<'a> {name}<'a> {{\n{readers}}}\n\
          impl Edit<'_, {name}<'static>> {{\n{editors}}}\n"
     )

@@ -13,7 +13,6 @@ mod limit_ranger;
 mod mountable_secrets;
 mod namespace_lifecycle;
 mod node_restriction;
-mod pod_resources;
 mod pod_security;
 pub mod policy;
 mod priority;
@@ -28,8 +27,7 @@ mod tolerations;
 pub mod webhook;
 
 pub use expressions::Inputs;
-pub(crate) use expressions::{env as expression_env, env_with_patches as patch_env};
-pub use quota::{QuotaCharge, QuotaUsage, quota_usage};
+pub use quota::QuotaCharge;
 pub use reinvocation::Reinvocation;
 pub use review::{Matched, Review, User};
 pub use selection::Equivalents;

@@ -4,6 +4,7 @@
 
 use std::fmt;
 
+pub use kuberules::names::quote;
 use serde_json::Value;
 
 /// A path into an object, as users see it: `spec.containers[0].name`, `metadata.labels[app]`.
@@ -221,25 +222,6 @@ pub fn aggregate<T: fmt::Display>(errors: &[T]) -> String {
     } else {
         format!("[{}]", texts.join(", "))
     }
-}
-
-/// Quotes a string as Go's `%q` does.
-pub fn quote(text: &str) -> String {
-    let mut quoted = String::with_capacity(text.len() + 2);
-    quoted.push('"');
-    for c in text.chars() {
-        match c {
-            '"' => quoted.push_str("\\\""),
-            '\\' => quoted.push_str("\\\\"),
-            '\n' => quoted.push_str("\\n"),
-            '\r' => quoted.push_str("\\r"),
-            '\t' => quoted.push_str("\\t"),
-            c if c.is_ascii_control() => quoted.push_str(&format!("\\x{:02x}", u32::from(c))),
-            c => quoted.push(c),
-        }
-    }
-    quoted.push('"');
-    quoted
 }
 
 #[cfg(test)]

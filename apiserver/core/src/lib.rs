@@ -24,7 +24,6 @@ mod group_resource;
 pub mod label_selector;
 pub mod limits;
 pub mod metadata;
-pub mod names;
 pub mod openapi;
 pub mod options;
 pub mod patch;
@@ -46,6 +45,7 @@ pub mod zero_values;
 
 pub use field_error::{ErrorList, FieldError, FieldErrorKind, FieldPath};
 pub use group_resource::{GroupResource, GroupVersionResource};
+pub use kuberules::names;
 pub use kubeschema::GroupVersionKind;
 pub use registry::Registry;
 pub use request_info::RequestInfo;

@@ -49,7 +49,8 @@ impl ListOptions {
         for (key, value) in query_pairs(query) {
             match key.as_str() {
                 "labelSelector" => {
-                    options.label_selector = label_selector::parse(&value).map_err(ApiError::bad_request)?;
+                    options.label_selector = label_selector::parse(&value)
+                        .map_err(|error| ApiError::bad_request(error.to_string()))?;
                     options.label_selector_text = value;
                 }
                 "fieldSelector" => {

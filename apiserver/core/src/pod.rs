@@ -1,17 +1,16 @@
 //! Facts about pods that validation, admission and authorization share.
 
-mod qos;
 mod references;
+mod resources;
 
-pub(crate) use qos::qos_class;
 pub(crate) use references::{Kind, Location, Reference, references};
+pub(crate) use resources::{SpecResources, amounts, qos_class};
 
 use crate::tree;
 use serde_json::Value;
 
 /// The annotation that marks a mirror pod, the API object for a node's static pod.
 pub(crate) const MIRROR: &str = "kubernetes.io/config.mirror";
-pub(crate) const CONTAINER_LISTS: [&str; 3] = ["initContainers", "containers", "ephemeralContainers"];
 
 pub(crate) fn is_mirror(pod: &Value) -> bool {
     tree::annotation(pod, MIRROR).is_some()

@@ -7,7 +7,7 @@
 use crate::http::{Response, full};
 use crate::user::UserInfo;
 use anyhow::Context as _;
-use apiserver_core::audit::{Level, Policy, Wanted};
+use apiserver_core::audit::{Level, Policy, RequestAuditConfig};
 use apiserver_core::{RequestInfo, tree};
 use bytes::Bytes;
 use http::HeaderMap;
@@ -184,7 +184,7 @@ pub(crate) struct Record {
     annotations: Annotations,
     log: Arc<AuditLog>,
     env: Env,
-    wanted: Wanted,
+    wanted: RequestAuditConfig,
     event: Value,
 }
 
@@ -202,7 +202,7 @@ pub(crate) struct AuditedRequest<'a> {
 impl Record {
     /// Begins an event. Returns `None` if the policy doesn't select the request.
     pub(crate) fn begin(log: &Arc<AuditLog>, env: &Env, request: &AuditedRequest<'_>) -> Option<Self> {
-        let wanted = log.policy.wanted(request.user.subject(), request.info);
+        let wanted = log.policy.evaluate(request.user.subject(), request.info);
         if wanted.level == Level::None {
             return None;
         }

@@ -13,8 +13,8 @@ pub(crate) use conversion::to_version;
 use crate::cache::{Filter, Start, WatchCache};
 use crate::state::{State, read_error};
 use crate::verbs::{Next, Ownership, Writer, change_object};
-use apiserver_core::custom::conditions::{self, Claimed};
-use apiserver_core::custom::{Definition, Source};
+use apiserver_core::custom::conditions::{self, UsedNames};
+use apiserver_core::custom::{Crd, Source};
 use apiserver_core::{ApiError, RequestInfo, Resource};
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -30,11 +30,11 @@ const CATCH_UP: Duration = Duration::from_secs(1);
 /// The served CRDs by name, each with its revision.
 #[derive(Default)]
 pub(crate) struct ServedCrds {
-    known: Mutex<BTreeMap<String, (i64, Arc<Definition>)>>,
+    known: Mutex<BTreeMap<String, (i64, Arc<Crd>)>>,
 }
 
 impl ServedCrds {
-    fn all(&self) -> Vec<Arc<Definition>> {
+    fn all(&self) -> Vec<Arc<Crd>> {
         let known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
         known.values().map(|(_, crd)| Arc::clone(crd)).collect()
     }
@@ -104,7 +104,7 @@ fn cache(state: &State) -> Result<Arc<WatchCache>, ApiError> {
 }
 
 /// The old and the new version of a CRD.
-type Change = (Option<Arc<Definition>>, Option<Arc<Definition>>);
+type Change = (Option<Arc<Crd>>, Option<Arc<Crd>>);
 
 /// Updates the registry with the CRDs in the cache.
 fn serve(state: &State, cache: &WatchCache) {
@@ -122,7 +122,7 @@ fn serve(state: &State, cache: &WatchCache) {
         }
         let before = before.map(|(_, crd)| crd);
         let source: Source = Arc::new(entry.json.clone());
-        let read = support::panics::contain("CRD loop", || Definition::read(source, before.as_deref()));
+        let read = support::panics::contain("CRD loop", || Crd::read(source, before.as_deref()));
         let Ok(Some(crd)) = read else {
             tracing::warn!(name = %entry.name, "failed to read a stored CRD; its resources are not served");
             changes.push((before, None));
@@ -141,14 +141,14 @@ fn serve(state: &State, cache: &WatchCache) {
         for resource in changes
             .iter()
             .flat_map(|(before, _)| before)
-            .flat_map(Definition::resources)
+            .flat_map(Crd::resources)
         {
             registry.remove(&resource.gvr);
         }
         for resource in changes
             .iter()
             .flat_map(|(_, after)| after)
-            .flat_map(Definition::resources)
+            .flat_map(Crd::resources)
         {
             // A CRD can't replace a built-in resource.
             if registry.get(&resource.gvr).is_none_or(|present| present.custom) {
@@ -157,7 +157,7 @@ fn serve(state: &State, cache: &WatchCache) {
         }
     });
     for (before, after) in changes {
-        let served = |crd: &Option<Arc<Definition>>| {
+        let served = |crd: &Option<Arc<Crd>>| {
             let crd = crd.as_ref().filter(|crd| crd.is_established())?;
             Some((crd.storage_prefix(), crd.spec_id()))
         };
@@ -223,13 +223,13 @@ async fn watch_crds(state: &State, cleanups: &mut cleanup::Cleanups) -> Result<(
 }
 
 /// Accepts the names of a CRD and marks it as established, or reports the conflict in its conditions.
-async fn settle(state: &State, crd: &Definition, known: &[Arc<Definition>]) -> Result<(), ApiError> {
-    let mut claimed = Claimed::default();
+async fn settle(state: &State, crd: &Crd, known: &[Arc<Crd>]) -> Result<(), ApiError> {
+    let mut claimed = UsedNames::default();
     for other in known.iter().filter(|other| other.group() == crd.group()) {
         other.claim(&mut claimed);
     }
     change(state, crd.name(), "status", &|object, now| {
-        conditions::settle(object, &claimed, now);
+        conditions::update_status(object, &claimed, now);
     })
     .await
 }

@@ -139,7 +139,7 @@ impl Write<'_> {
                     continue 'permissions;
                 }
             }
-            return Err(self.invalid(permission.refusal));
+            return Err(self.invalid(permission.rejection));
         }
         Ok(())
     }

@@ -70,7 +70,7 @@ pub(crate) async fn charge(
     old: Option<&Value>,
 ) -> Result<(), ApiError> {
     let namespace = tree::namespace(new);
-    if state.env.sabotage.is(support::Bug::QuotaNotCharged) {
+    if state.env.injected_bug.is(support::Bug::QuotaNotCharged) {
         return Ok(());
     }
     if namespace.is_empty() || !has_quotas(state, resource, namespace, old).await? {

@@ -175,7 +175,7 @@ fn rules(state: &State, review: &Value, user: &UserInfo) -> Result<Value, ApiErr
     if namespace.is_empty() {
         return Err(ApiError::bad_request("no namespace on request"));
     }
-    let mut set = RuleSet::of(&state.authorizer.rules_for(user.subject(), namespace));
+    let mut set = RuleSet::from_rules(&state.authorizer.rules_for(user.subject(), namespace));
     if user.in_group("system:masters") {
         set.resource_rules
             .insert(0, json!({"verbs": ["*"], "apiGroups": ["*"], "resources": ["*"]}));

@@ -9,7 +9,7 @@ use crate::config::ApiServerConfig;
 use crate::custom::ServedCrds;
 use crate::store::{EventLeases, StoreClient, StoreError, Unreadable};
 use apiserver_core::admission::DefaultTolerations;
-use apiserver_core::custom::Definition;
+use apiserver_core::custom::Crd;
 use apiserver_core::discovery::Catalog;
 use apiserver_core::openapi::OpenApi;
 use apiserver_core::{ApiError, Reason, Registry, Resource};
@@ -164,7 +164,7 @@ impl State {
     }
 
     /// Returns the current CRD of a custom resource, which may have changed since the request looked the resource up.
-    fn current_crd(&self, resource: &Resource) -> Option<Arc<Definition>> {
+    fn current_crd(&self, resource: &Resource) -> Option<Arc<Crd>> {
         let found = &resource.defined_by.as_ref()?.definition;
         let registry = self.registry();
         let present = registry

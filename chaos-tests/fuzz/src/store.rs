@@ -96,7 +96,7 @@ pub const SNAPSHOT_FILES: Target = Target {
         let database = Database::open(input.to_vec()).ok()?;
         let results = [
             status(&database).is_ok(),
-            hash_history(&database, 0).is_ok(),
+            hash_history(&database, kvstore_core::Revision::NONE).is_ok(),
             import(&database, None, &Restored(engine())).is_ok(),
         ];
         (results == [true; 3]).then_some(())

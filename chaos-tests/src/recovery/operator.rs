@@ -12,11 +12,10 @@ use crate::identities::Directory;
 use crate::options::Recovery;
 use anyhow::{Context as _, ensure};
 use chaos_store::history::now;
-use chaos_store::{Exits, Violation, patience};
+use chaos_store::{Exit, Exits, Violation, patience};
 use k8s_openapi::api::core::v1::{ConfigMap, Pod};
 use kube::ResourceExt as _;
 use kube::api::{Api, ListParams, Patch, PatchParams};
-use kvstore_server::MemberError;
 use serde_json::json;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -188,8 +187,8 @@ impl Operator {
     fn recover(&self) -> Result<(), Violation> {
         let config = member_config(&self.site.hardware[self.survivor]);
         let recovered = kvstore_server::recover(&config, &self.env, |succession| {
-            let followed = (!self.is_stacked()).then_some(succession.replaced);
-            vec![apiserver_server::store_record(succession.cluster, followed)]
+            let followed = (!self.is_stacked()).then_some(succession.replaced.0);
+            vec![apiserver_server::store_record(succession.cluster.0, followed)]
         });
         let recovered =
             recovered.map_err(|error| Violation::crash("a store can be recovered", error.to_string()))?;
@@ -341,7 +340,7 @@ impl Operator {
     fn note_exits(&self) -> Result<(), Violation> {
         for (machine, why) in self.site.exits.take() {
             self.site.note(&format!("{machine} stopped: {why:?}"));
-            if machine == self.survivor || !why.says(&MemberError::Removed.to_string()) {
+            if machine == self.survivor || why != Exit::Removed {
                 return Err(Violation::crash(
                     "only replaced members stop",
                     format!("{machine} {why:?}"),

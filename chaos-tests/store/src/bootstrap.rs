@@ -30,15 +30,15 @@ pub struct BootstrapWorld {
     pub seed: u64,
     /// Number of store members: 3 or 5.
     pub members: usize,
-    pub sabotage: Option<&'static str>,
+    pub injected_bug: Option<&'static str>,
 }
 
 impl fmt::Display for BootstrapWorld {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let sabotage = self.sabotage.unwrap_or("none");
+        let injected_bug = self.injected_bug.unwrap_or("none");
         write!(
             f,
-            "seed {}: {} members, sabotage {sabotage}",
+            "seed {}: {} members, injected bug {injected_bug}",
             self.seed, self.members
         )
     }
@@ -47,8 +47,8 @@ impl fmt::Display for BootstrapWorld {
 impl World for BootstrapWorld {
     fn arguments(&self) -> String {
         let mut text = format!("--seed {} --members {}", self.seed, self.members);
-        if let Some(sabotage) = self.sabotage {
-            text += &format!(" --sabotage {sabotage}");
+        if let Some(injected_bug) = self.injected_bug {
+            text += &format!(" --sabotage {injected_bug}");
         }
         text
     }
@@ -72,7 +72,7 @@ impl World for BootstrapWorld {
 }
 
 fn run(options: &BootstrapWorld) -> Summary {
-    let seeds = Seeds::new(options.seed, options.sabotage);
+    let seeds = Seeds::new(options.seed, options.injected_bug);
     // Use a separate generator, so that these decisions don't change the network's.
     let random = Random::seeded(options.seed ^ 0x51ed_270b_9f0e_4c33);
     let names = &NAMES[..options.members];

@@ -153,7 +153,7 @@ impl Faults {
     }
 
     fn break_promise(&self, member: &str) {
-        if self.disk_bug == Some(crate::sabotage::CANARY) {
+        if self.disk_bug == Some(crate::injected_bug::CANARY) {
             self.targets.disks[member].ignore_syncs(true);
         }
     }

@@ -1,6 +1,6 @@
 //! Runs simulated worlds of the store; see `chaos_store::program`.
 
-use chaos_store::sabotage::{BUGS, Bug};
+use chaos_store::injected_bug::{BUGS, Bug};
 use chaos_store::{Common, Options, Program, Recheck, program, runner};
 use clap::Parser;
 use std::process::ExitCode;

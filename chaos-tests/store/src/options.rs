@@ -86,7 +86,7 @@ impl Options {
             lasts,
             pace,
             faults,
-            sabotage: None,
+            injected_bug: None,
         };
         trouble.make_room(stall_limit(&environment));
         Self {

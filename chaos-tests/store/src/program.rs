@@ -5,10 +5,10 @@
 //! and 4 for invalid arguments.
 
 use crate::environment::Environment;
+use crate::injected_bug::{self, Bug};
 use crate::outcome::Violation;
 use crate::recording::Recording;
 use crate::runner;
-use crate::sabotage::{self, Bug};
 use crate::trouble::{Trouble, parse_faults};
 use clap::{Args, Parser};
 use serde_json::Value;
@@ -46,8 +46,8 @@ pub struct Common {
     #[arg(long)]
     fault_pace_ms: Option<u64>,
     /// Add a known bug, to see whether it is found
-    #[arg(long)]
-    sabotage: Option<String>,
+    #[arg(long = "sabotage", value_name = "BUG")]
+    injected_bug: Option<String>,
     /// After a violation, look for a smaller world with the same one
     #[arg(long)]
     shrink: bool,
@@ -79,8 +79,8 @@ impl Common {
         let millis = |given: Option<u64>, usual| given.map_or(usual, Duration::from_millis);
         trouble.lasts = millis(self.trouble_ms, trouble.lasts);
         trouble.pace = millis(self.fault_pace_ms, trouble.pace);
-        if let Some(name) = &self.sabotage {
-            trouble.sabotage = Some(sabotage::find(name)?.name);
+        if let Some(name) = &self.injected_bug {
+            trouble.injected_bug = Some(injected_bug::find(name)?.name);
         }
         Ok(())
     }
@@ -173,7 +173,7 @@ pub fn dispatch<P: Program>(program: &P) -> anyhow::Result<u8> {
     }
     let world = program.world(common.seed)?;
     if common.prove {
-        let only = common.sabotage.as_deref();
+        let only = common.injected_bug.as_deref();
         let failures = |bug: &Bug| common.failures.join(bug.name).display().to_string();
         let words = |bug: &Bug| vec!["--failures".to_owned(), failures(bug)];
         let hidden = runner::prove(P::BUGS, only, common.jobs, words);

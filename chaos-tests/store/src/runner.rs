@@ -5,8 +5,8 @@
 //! the class of the violation.
 
 use crate::failover::Failovers;
+use crate::injected_bug::{self, Bug};
 use crate::outcome::{Class, Violation};
-use crate::sabotage::{self, Bug};
 use anyhow::{Context as _, bail};
 use clap::Parser;
 use serde_json::{Value, json};
@@ -228,7 +228,7 @@ pub fn prove(
             }
             Ok(all)
         };
-        let seeds = sabotage::FIRST_SEED..sabotage::FIRST_SEED + sabotage::TRIES;
+        let seeds = injected_bug::FIRST_SEED..injected_bug::FIRST_SEED + injected_bug::TRIES;
         let sweep = sweep(seeds, jobs, wanted, |sweep| !sweep.failed.is_empty());
         match sweep.failed.first_key_value() {
             Some((seed, ended)) => {

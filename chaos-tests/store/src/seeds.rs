@@ -10,16 +10,16 @@ use support::{Env, InjectedBug, Random};
 pub struct Seeds {
     pub random: Random,
     pub trace: Trace,
-    sabotage: InjectedBug,
+    injected_bug: InjectedBug,
 }
 
 impl Seeds {
     /// For a world with this seed, and with this known bug in its hosts.
-    pub fn new(seed: u64, sabotage: Option<&'static str>) -> Self {
+    pub fn new(seed: u64, injected_bug: Option<&'static str>) -> Self {
         Self {
             random: Random::seeded(seed),
             trace: Trace::default(),
-            sabotage: sabotage.map_or(InjectedBug::NONE, InjectedBug::with),
+            injected_bug: injected_bug.map_or(InjectedBug::NONE, InjectedBug::with),
         }
     }
 
@@ -48,9 +48,9 @@ impl Seeds {
     pub fn boots(&self, skew: &Skew) -> impl Fn() -> Env + 'static {
         let clock = SimClock::of(skew);
         let (seed, trace, boots) = (self.random.u64(), self.trace.clone(), AtomicU64::new(0));
-        let sabotage = self.sabotage;
+        let injected_bug = self.injected_bug;
         move || Env {
-            sabotage,
+            injected_bug,
             clock: Arc::new(clock.clone()),
             ..sim_env(seed.wrapping_add(boots.fetch_add(1, Ordering::Relaxed)), &trace)
         }

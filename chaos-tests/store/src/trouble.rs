@@ -19,7 +19,7 @@ pub struct Trouble {
     /// The weight of each kind of fault. Kinds that are missing don't happen.
     pub faults: BTreeMap<FaultKind, u64>,
     /// The name of a known bug that is added, to see whether it is found.
-    pub sabotage: Option<&'static str>,
+    pub injected_bug: Option<&'static str>,
 }
 
 impl Trouble {
@@ -47,8 +47,8 @@ impl Trouble {
         if self.pace != usual.pace {
             text += &format!(" --fault-pace-ms {}", self.pace.as_millis());
         }
-        if let Some(sabotage) = self.sabotage {
-            text += &format!(" --sabotage {sabotage}");
+        if let Some(injected_bug) = self.injected_bug {
+            text += &format!(" --sabotage {injected_bug}");
         }
         text
     }
@@ -72,12 +72,12 @@ impl fmt::Display for Trouble {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "environment [{}], {:?} with a fault every {:?} of [{}], sabotage {}",
+            "environment [{}], {:?} with a fault every {:?} of [{}], injected bug {}",
             self.environment,
             self.lasts,
             self.pace,
             self.list(" "),
-            self.sabotage.unwrap_or("none")
+            self.injected_bug.unwrap_or("none")
         )
     }
 }

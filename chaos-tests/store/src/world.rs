@@ -145,7 +145,7 @@ impl World for Options {
 
 /// Runs one world to its end. A process can run only one; see `support::sim`.
 pub fn run(options: Options) -> Report {
-    let seeds = Seeds::new(options.seed, options.trouble.sabotage);
+    let seeds = Seeds::new(options.seed, options.trouble.injected_bug);
     let members = &members::NAMES[..options.members];
     let environment = options.trouble.environment;
     let network_model = NetworkModel::new(options.seed, environment, members, &CLIENT_HOSTS);
@@ -227,7 +227,7 @@ pub fn run(options: Options) -> Report {
         targets,
         (board.clone(), progress),
     )
-    .with_disk_bug(options.trouble.sabotage);
+    .with_disk_bug(options.trouble.injected_bug);
     let ended = step_to_the_end(&mut sim, &mut faults, &options, &exits);
     let simulated = sim.elapsed();
     let (operations, sessions) = history.take();

@@ -36,7 +36,7 @@ pub enum SelectorError {
     #[error("the HPA target's scale is missing a selector")]
     Missing,
     #[error("couldn't convert selector into a corresponding internal selector object: {0}")]
-    Invalid(Box<dyn std::error::Error + Send + Sync>),
+    Invalid(kuberules::selector::ParseError),
     #[error("pods by selector {selector} are controlled by multiple HPAs: [{autoscalers}]")]
     Ambiguous { selector: String, autoscalers: String },
 }

@@ -2,15 +2,15 @@
 //! `daemon/util` `AddOrUpdateDaemonPodTolerations`, `ReplaceDaemonSetPodNodeNameNodeAffinity` (1.36).
 
 use crate::history::REVISION_HASH;
-use crate::node_affinity;
 use crate::object::{MetaView, controller_reference};
 use crate::pod_template::pod_from_template;
-use crate::toleration::tolerates;
 use k8s_openapi::api::apps::v1::DaemonSet;
 use k8s_openapi::api::core::v1::{
     Node, NodeSelector, NodeSelectorRequirement, NodeSelectorTerm, Pod, PodSpec, PodTemplateSpec, Taint,
     Toleration,
 };
+use kuberules::node_affinity;
+use kuberules::toleration::tolerates;
 
 /// The taints that every daemon pod tolerates, because it must run regardless of the node's condition.
 const TOLERATED: [(&str, &str); 6] = [

@@ -89,7 +89,7 @@ impl World {
                     let pod: Pod = serde_json::from_value(body.value.clone()).unwrap();
                     format!(
                         "create on {}",
-                        crate::node_affinity::target_node(&pod.spec.unwrap()).unwrap()
+                        kuberules::node_affinity::target_node(&pod.spec.unwrap()).unwrap()
                     )
                 }
                 Action::Delete(deletion) => format!("delete {}", deletion.target.key.name),

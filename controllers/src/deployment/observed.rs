@@ -1,12 +1,12 @@
 //! The input of the plan for a Deployment, and the numbers derived from its spec.
 
 use crate::object::MetaView;
-use crate::pod_template::canonical;
 use crate::proportion::{Round, scaled};
 use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::{Deployment, DeploymentSpec, ReplicaSet};
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
+use kuberules::template::canonical;
 use std::sync::Arc;
 
 pub struct Observed {

@@ -6,8 +6,8 @@ use super::{recreate, revision, rolling, scaling, status};
 use crate::action::{Action, Plan};
 use crate::adoption;
 use crate::object::{MetaView, controller_reference};
-use crate::selector;
 use k8s_openapi::api::apps::v1::{Deployment, DeploymentSpec, ReplicaSet};
+use kuberules::selector;
 
 pub fn plan(observed: &Observed) -> Plan {
     let deployment = observed.deployment.as_ref();

@@ -10,9 +10,9 @@ use crate::action::{Action, Plan};
 use crate::object::{Key, MetaView};
 use crate::pod_state;
 use crate::runner::{Cache, Context, Controller, Informers, Watches};
-use crate::selector;
 use k8s_openapi::api::core::v1::{EndpointAddress, EndpointPort, EndpointSubset, Endpoints, Pod, Service};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use kuberules::selector;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

@@ -10,11 +10,11 @@ use crate::action::{Action, Plan};
 use crate::object::{Key, MetaView, controller_reference};
 use crate::pod_state;
 use crate::runner::{Cache, Context, Controller, Informers, Watches};
-use crate::selector;
 use k8s_openapi::api::core::v1::{Node, Pod, Service};
 use k8s_openapi::api::discovery::v1::{
     Endpoint, EndpointConditions, EndpointHints, EndpointSlice, ForNode, ForZone,
 };
+use kuberules::selector;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

@@ -22,7 +22,7 @@ pub fn name_of(resource: &ResourceType) -> String {
 }
 
 impl Counts {
-    pub fn of(&self, namespace: &str, resource: &str) -> i64 {
+    pub fn get(&self, namespace: &str, resource: &str) -> i64 {
         let key = (namespace.to_owned(), resource.to_owned());
         self.lock().get(&key).copied().unwrap_or(0)
     }

@@ -13,11 +13,11 @@ use crate::action::{Action, Plan};
 use crate::adoption;
 use crate::object::{MetaView, controller_reference};
 use crate::pod_state;
-use crate::selector;
 use jiff::Timestamp;
 use k8s_openapi::api::batch::v1::{Job, JobSpec, JobStatus};
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use kuberules::selector;
 use serde_json::json;
 use std::sync::Arc;
 

@@ -2,8 +2,8 @@
 
 use crate::object::MetaView;
 use crate::pod_state;
-use crate::selector;
 use k8s_openapi::api::core::v1::{Node, Pod, Service};
+use kuberules::selector;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The node annotation in which the agent lists the host's listening ports, such as `tcp/22,tcp/10250`.

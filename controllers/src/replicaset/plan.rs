@@ -109,7 +109,7 @@ fn observe(
     Status {
         replicas: size(active.len()),
         fully_labeled_replicas: count(active, |pod| {
-            crate::selector::includes(pod.metadata.labels.as_ref(), &template_labels)
+            kuberules::selector::includes(pod.metadata.labels.as_ref(), &template_labels)
         }),
         ready_replicas: count(active, pod_state::is_ready),
         available_replicas: 0,

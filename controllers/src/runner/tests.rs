@@ -60,7 +60,7 @@ fn run(names: &[&str], script: fn(&str, &Api) -> Plan) -> (Api, usize) {
             plans: AtomicUsize::new(0),
         });
         let events = EventRecorder::new(client.clone(), &env, "test", None);
-        let executor = Arc::new(Executor::new(client, events, env.sabotage));
+        let executor = Arc::new(Executor::new(client, events, env.injected_bug));
         let runner = Runner::new(controller.clone(), executor, Arc::clone(&informers), &env, None);
         let _dispatchers = informers.start();
         tokio::time::timeout(Duration::from_secs(60), runner.run(Fence::Open))

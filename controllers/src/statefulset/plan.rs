@@ -13,10 +13,10 @@ use crate::adoption;
 use crate::history::{self, History, REVISION_HASH, history, template_of};
 use crate::object::{MetaView, controller_reference};
 use crate::pod_state;
-use crate::selector;
 use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::{ControllerRevision, StatefulSet, StatefulSetSpec};
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
+use kuberules::selector;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 

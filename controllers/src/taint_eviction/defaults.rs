@@ -4,9 +4,9 @@
 //! them as defaults. For a ReplicaSet's pod, the template shows which tolerations the user wrote. For other
 //! pods, only the exact pair that admission appended counts as default.
 
-use crate::toleration::tolerates;
 use k8s_openapi::api::apps::v1::ReplicaSet;
 use k8s_openapi::api::core::v1::{Pod, Taint, Toleration};
+use kuberules::toleration::tolerates;
 
 /// Upstream's default for `--default-not-ready-toleration-seconds` and `--default-unreachable-toleration-seconds`.
 pub const UPSTREAM_SECONDS: i64 = 300;

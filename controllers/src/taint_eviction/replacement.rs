@@ -5,10 +5,11 @@
 //! and ResourceClaims. If in doubt it says no, and the pod merely stays as long as it would upstream.
 
 use crate::object::MetaView;
-use crate::quota::{Usage, requests};
-use crate::{daemonset, node_affinity, node_lifecycle, pod_state, selector};
+use crate::{daemonset, node_lifecycle, pod_state};
 use k8s_openapi::api::apps::v1::ReplicaSet;
 use k8s_openapi::api::core::v1::{Container, Node, PersistentVolume, Pod, PodAffinityTerm, PodSpec};
+use kuberules::resources::{self, Amounts, Options};
+use kuberules::{node_affinity, selector};
 use quantity::Quantity;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -29,7 +30,7 @@ pub struct Loads(BTreeMap<String, BTreeMap<i32, Load>>);
 
 #[derive(Default)]
 struct Load {
-    requests: Usage,
+    requests: Amounts,
     host_ports: BTreeSet<(String, i32)>,
 }
 
@@ -181,7 +182,12 @@ impl Loads {
 
 impl Load {
     fn from_pod(pod: &Pod, spec: &PodSpec) -> Self {
-        let mut requests = requests(pod, spec);
+        let options = Options {
+            use_status: true,
+            use_pod_level_status: true,
+            ..Options::default()
+        };
+        let mut requests = resources::requests(pod, options);
         requests.insert("pods".to_owned(), Quantity::from_int(1));
         let ports = containers(spec).flat_map(|container| container.ports.iter().flatten());
         let host_ports = ports.filter_map(|port| {
@@ -195,10 +201,7 @@ impl Load {
     }
 
     fn add(&mut self, more: &Self) {
-        for (name, amount) in &more.requests {
-            let sum = self.requests.entry(name.clone()).or_insert(Quantity::from_int(0));
-            *sum = *sum + *amount;
-        }
+        resources::add(&mut self.requests, more.requests.clone());
         self.host_ports.extend(more.host_ports.iter().cloned());
     }
 }

@@ -3,8 +3,8 @@
 
 use super::{bytes, capacity, claim_class, requested, volume_class, volume_phase};
 use crate::object::MetaView;
-use crate::selector;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
+use kuberules::selector;
 use std::sync::Arc;
 
 /// Whether the volume is bound to the claim or reserved for it.

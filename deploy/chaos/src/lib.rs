@@ -35,4 +35,4 @@ pub use quorum::longest_stall;
 pub use report::{Durability, LostWrite, Report, Rules, Setting, Verdict};
 pub use series::{Sample, Series, Source};
 pub use target::Target;
-pub use time::{Period, clock, parse_duration};
+pub use time::{DurationError, Period, clock, parse_duration};

@@ -47,7 +47,7 @@ pub async fn reset_quorum(folders: &Folders) -> anyhow::Result<()> {
         );
     }
     println!(
-        "{} is the only member of a new cluster, {:x}, and has kept its data. The other members stop when they reach it; \
+        "{} is the only member of a new cluster, {}, and has kept its data. The other members stop when they reach it; \
          run `trireme leave --force --keep-volumes` on their machines, and join them again",
         server.name, recovered.cluster
     );

@@ -152,7 +152,7 @@ async fn follow(
         }
     };
     tokio::join!(
-        panics::supervise("background task", || handle.servers().follow(&slices, learned)),
+        panics::supervise("background task", || handle.servers().sync_with(&slices, learned)),
         panics::supervise("background task", || renew(options, &handle))
     );
     Ok(())

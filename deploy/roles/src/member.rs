@@ -59,8 +59,8 @@ pub fn recover_store(server: &Server) -> anyhow::Result<Recovered> {
     // member must not.
     let stamp = |ids: Succession| {
         vec![store_record(
-            ids.cluster,
-            server.store_only.then_some(ids.replaced),
+            ids.cluster.0,
+            server.store_only.then_some(ids.replaced.0),
         )]
     };
     Ok(recover(

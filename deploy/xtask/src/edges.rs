@@ -42,10 +42,11 @@ const TEST_EXCEPTIONS: &[(&str, &str)] = &[
 const ALLOWED: &[(&str, &[&str])] = &[
     ("proto", &[]),
     ("support", &["proto"]),
-    ("kubeschema", &[]),
+    ("kubeschema", &["duration"]),
     ("kubeview", &["kubeschema"]),
     ("quantity", &[]),
-    ("cron", &[]),
+    ("duration", &[]),
+    ("cron", &["duration"]),
     ("yaml", &[]),
     ("kubeconfig", &["yaml"]),
     ("test-os", &[]),
@@ -59,6 +60,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     (
         "kvstore-server",
         &[
+            "duration",
             "proto",
             "support",
             "kvstore-core",
@@ -79,16 +81,25 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ),
     (
         "kvstore-cli",
-        &["support", "yaml", "kvstore-storage", "kvstore-server"],
+        &["duration", "support", "yaml", "kvstore-storage", "kvstore-server"],
     ),
-    ("apiserver-cel", &["quantity"]),
+    ("apiserver-cel", &["duration", "quantity"]),
     (
         "apiserver-core",
-        &["kubeschema", "kubeview", "quantity", "yaml", "apiserver-cel"],
+        &[
+            "cron",
+            "duration",
+            "kubeschema",
+            "kubeview",
+            "quantity",
+            "yaml",
+            "apiserver-cel",
+        ],
     ),
     (
         "apiserver-server",
         &[
+            "duration",
             "proto",
             "support",
             "kubeschema",
@@ -123,7 +134,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "nodeagent-images",
         ],
     ),
-    ("chaos-engine", &["support", "yaml"]),
+    ("chaos-engine", &["duration", "support", "yaml"]),
     ("tap", &[]),
     ("xtask", &[]),
 ];

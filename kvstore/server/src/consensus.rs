@@ -64,7 +64,7 @@ pub struct Consensus {
     store: Arc<Store>,
     random: Random,
     timeout: Duration,
-    pub sabotage: InjectedBug,
+    pub injected_bug: InjectedBug,
     contact: Arc<Contact>,
 }
 
@@ -88,14 +88,14 @@ impl Consensus {
             store,
             random,
             timeout,
-            sabotage: InjectedBug::NONE,
+            injected_bug: InjectedBug::NONE,
             contact,
         }
     }
 
     /// Enables the bugs that a simulation injects.
-    pub fn with_sabotage(mut self, sabotage: InjectedBug) -> Self {
-        self.sabotage = sabotage;
+    pub fn with_injected_bug(mut self, injected_bug: InjectedBug) -> Self {
+        self.injected_bug = injected_bug;
         self
     }
 

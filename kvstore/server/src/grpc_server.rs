@@ -1,6 +1,5 @@
 //! Serves gRPC services and plain HTTP on simulated or real connections.
 
-use crate::authority::AnyAuthority;
 use crate::config::{ConnectionLimits, Serves};
 use crate::http::HttpEndpoints;
 use crate::local::Local;
@@ -18,6 +17,7 @@ use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
+use support::AnyAuthority;
 use support::tls::{PeerIdentity, handshake_failure};
 use support::traces::Span;
 use support::{Listener, Security};

@@ -34,7 +34,7 @@ pub async fn run_lease_clock(
                 tracing::info!(term = view.term, "this member became the leader");
                 let load = || {
                     let mut leases = leases(&*store.view())?;
-                    if consensus.sabotage.is(support::Bug::LeaseCutByNewLeader) {
+                    if consensus.injected_bug.is(support::Bug::LeaseCutByNewLeader) {
                         leases.iter_mut().for_each(|lease| lease.ttl = 0);
                     }
                     Ok::<_, ReadError>(leases)
@@ -99,7 +99,7 @@ async fn revoke(consensus: &Consensus, id: LeaseId, header: Option<RequestHeader
         lease_revoke: Some(LeaseRevokeRequest { id: id.0 }),
         ..Command::default()
     };
-    if consensus.sabotage.is(support::Bug::ExpiryByExLeader) {
+    if consensus.injected_bug.is(support::Bug::ExpiryByExLeader) {
         return consensus.propose(&command).await.is_ok();
     }
     match consensus

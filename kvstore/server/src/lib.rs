@@ -11,7 +11,6 @@ mod active_alarms;
 mod applied_index;
 mod applied_state;
 mod auth;
-mod authority;
 mod auto_compaction;
 mod awaited_commands;
 mod background_read;

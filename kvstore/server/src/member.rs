@@ -129,10 +129,10 @@ impl Member {
             #[cfg(feature = "simulation")]
             DataDir::Simulated(disk, latency) => Arc::new(disk.open(*latency)),
         };
-        let log = RaftLog::open_with(&engine, log_bug(env.sabotage))?;
+        let log = RaftLog::open_with(&engine, log_bug(env.injected_bug))?;
         let identity_store = IdentityStore::open(Arc::clone(&engine), &env.random)?;
         let auth = Settings::new(&config, &env, engine.sync_style())?;
-        let store = Arc::new(Store::open(engine, config.auth_token_ttl, env.sabotage)?);
+        let store = Arc::new(Store::open(engine, config.auth_token_ttl, env.injected_bug)?);
         let identity = identity_store.identity();
         match identity.standing() {
             Standing::Removed => return Err(MemberError::Removed),
@@ -141,7 +141,7 @@ impl Member {
                 identity_store.intend(initial_ids(&config)?);
             }
             Standing::Founder | Standing::Admitted => {
-                check_vote_present(&**store.engine(), &log, env.sabotage)?;
+                check_vote_present(&**store.engine(), &log, env.injected_bug)?;
                 if config.force_new_cluster {
                     force_new_cluster(&**store.engine(), &log, MemberId(identity.member))?;
                 }
@@ -219,7 +219,7 @@ impl Member {
             id,
             &self.config,
             self.log.clone(),
-            self.env.sabotage,
+            self.env.injected_bug,
         ));
         let raft = self.start_raft(ids, &peers, &contact).await?;
         let driver = Driver {
@@ -239,7 +239,7 @@ impl Member {
             self.config.request_timeout(),
             Arc::clone(&contact),
         )
-        .with_sabotage(self.env.sabotage);
+        .with_injected_bug(self.env.injected_bug);
         let shared = Shared::new(
             &self.config,
             Arc::clone(&self.store),
@@ -439,7 +439,7 @@ impl Member {
         let identity = self.identity_store.identity();
         match identity.standing() {
             Standing::Fresh => {
-                bootstrap_or_join(&self.config, peers, &self.identity_store, self.env.sabotage).await
+                bootstrap_or_join(&self.config, peers, &self.identity_store, self.env.injected_bug).await
             }
             Standing::Founder | Standing::Admitted => Ok(identity),
             Standing::Removed => Err(MemberError::Removed),
@@ -452,7 +452,7 @@ impl Member {
         peers: &Peers,
         contact: &Arc<Contact>,
     ) -> Result<Raft, MemberError> {
-        let config = settings(&self.config, self.env.sabotage);
+        let config = settings(&self.config, self.env.injected_bug);
         let config = config.map_err(|error| MemberError::Config(error.to_string()))?;
         let engine = Arc::clone(self.store.engine());
         let metrics = &self.store.metrics;
@@ -474,7 +474,7 @@ impl Member {
                 log: self.log.clone(),
                 metrics: Arc::clone(metrics),
             },
-            log.with_sabotage(self.env.sabotage),
+            log.with_injected_bug(self.env.injected_bug),
             StateMachine::new(Arc::clone(&self.store)),
         )
         .await
@@ -622,12 +622,12 @@ impl ForPeers {
 }
 
 /// The bug that a simulation injects into the Raft log, if any.
-fn log_bug(sabotage: InjectedBug) -> LogBug {
-    if sabotage.is(Bug::LogPurgedTooEarly) {
+fn log_bug(injected_bug: InjectedBug) -> LogBug {
+    if injected_bug.is(Bug::LogPurgedTooEarly) {
         LogBug::PurgesTooEarly
-    } else if sabotage.is(Bug::LogFileReusedTooEarly) {
+    } else if injected_bug.is(Bug::LogFileReusedTooEarly) {
         LogBug::ReusesTooEarly
-    } else if sabotage.is(Bug::LostLogIgnored) {
+    } else if injected_bug.is(Bug::LostLogIgnored) {
         LogBug::IgnoresLoss
     } else {
         LogBug::None
@@ -646,8 +646,12 @@ fn check_no_orphan_log(log: &RaftLog) -> Result<(), MemberError> {
 
 /// Fails if entries were applied but the log has no vote, because a member votes before it applies anything. This
 /// detects a lost log of an earlier release, which didn't record where its log ends.
-fn check_vote_present(engine: &dyn Engine, log: &RaftLog, sabotage: InjectedBug) -> Result<(), StorageError> {
-    let is_checked = !sabotage.is(Bug::LostLogIgnored) && !sabotage.is(Bug::VoteNotPersisted);
+fn check_vote_present(
+    engine: &dyn Engine,
+    log: &RaftLog,
+    injected_bug: InjectedBug,
+) -> Result<(), StorageError> {
+    let is_checked = !injected_bug.is(Bug::LostLogIgnored) && !injected_bug.is(Bug::VoteNotPersisted);
     if is_checked && log.vote().is_none() && applied_state::read(&*engine.view())?.log_id.is_some() {
         return Err(StorageError::LostLog {
             missing: "the log has no vote, although entries were applied".to_owned(),

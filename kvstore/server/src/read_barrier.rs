@@ -18,13 +18,13 @@ type Waiter = oneshot::Sender<Result<(), Status>>;
 #[derive(Clone)]
 pub struct ReadBarrier {
     queue: mpsc::Sender<Waiter>,
-    sabotage: InjectedBug,
+    injected_bug: InjectedBug,
 }
 
 impl ReadBarrier {
     /// Starts the task that confirms reads. It runs until all handles are dropped.
     pub fn start(consensus: Consensus, metrics: Arc<Metrics>) -> Self {
-        let sabotage = consensus.sabotage;
+        let injected_bug = consensus.injected_bug;
         let (queue, mut waiting) = mpsc::channel(QUEUE);
         tokio::spawn(async move {
             let mut readers: Vec<Waiter> = Vec::new();
@@ -39,7 +39,7 @@ impl ReadBarrier {
                 }
             }
         });
-        Self { queue, sabotage }
+        Self { queue, injected_bug }
     }
 
     /// Returns when the state of this member is at least as new as at the call.
@@ -47,7 +47,7 @@ impl ReadBarrier {
     /// # Errors
     /// `Unavailable` when no leader confirms it.
     pub async fn wait(&self) -> Result<(), Status> {
-        if self.sabotage.is(Bug::ReadWithoutBarrier) {
+        if self.injected_bug.is(Bug::ReadWithoutBarrier) {
             return Ok(());
         }
         let (reader, receiver) = oneshot::channel();

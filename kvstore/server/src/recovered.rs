@@ -89,11 +89,11 @@ pub fn recover(
     };
     save_identity(&*engine, &retired)?;
     apply_log(
-        &Store::open(Arc::clone(&engine), config.auth_token_ttl, env.sabotage)?,
+        &Store::open(Arc::clone(&engine), config.auth_token_ttl, env.injected_bug)?,
         &log,
     )?;
 
-    let keeps_identity = env.sabotage.is(Bug::RestoreKeepsIdentity);
+    let keeps_identity = env.injected_bug.is(Bug::RestoreKeepsIdentity);
     let id = |former: u64| {
         if keeps_identity {
             former
@@ -117,7 +117,7 @@ pub fn recover(
     let replaced = ClusterId(former.cluster);
     amend(&mut state, stamp(Succession { cluster, replaced }))?;
     let floor = next_revision(Meta::read(&state)?.revision, env.clock.now().as_microsecond());
-    if !env.sabotage.is(Bug::RevisionsReused) {
+    if !env.injected_bug.is(Bug::RevisionsReused) {
         skip_to_revision(&mut state, floor);
     }
     let at = floor.0.max(recovered_at(&state)?.saturating_add(1));

@@ -49,7 +49,7 @@ pub struct Store {
     pub checkpoints: Checkpoints,
     pub metrics: Arc<Metrics>,
     long_reads: LongReads,
-    sabotage: InjectedBug,
+    injected_bug: InjectedBug,
 }
 
 impl Store {
@@ -60,14 +60,14 @@ impl Store {
     pub fn open(
         engine: Arc<dyn Engine>,
         token_ttl: Duration,
-        sabotage: InjectedBug,
+        injected_bug: InjectedBug,
     ) -> Result<Self, StorageError> {
         let state = StateCache::open(engine)?;
         let view = state.view();
         let (meta, applied) = (Meta::read(&*view)?, applied_state::read(&*view)?);
         Ok(Self {
             auth: AuthKeeper::open(&*view, token_ttl)?,
-            hub: WatchHub::new(meta.revision).with_sabotage(sabotage),
+            hub: WatchHub::new(meta.revision).with_injected_bug(injected_bug),
             lessor: Lessor::default(),
             applied: AppliedIndex::new(applied.log_id.unwrap_or_default().index),
             awaited: AwaitedCommands::default(),
@@ -77,7 +77,7 @@ impl Store {
             metrics: Arc::default(),
             long_reads: LongReads::default(),
             state,
-            sabotage,
+            injected_bug,
         })
     }
 
@@ -133,7 +133,7 @@ impl Store {
             let command = match entry {
                 Committed::Command(mut command) => {
                     if let Some(txn) = command.txn.as_mut()
-                        && self.sabotage.is(Bug::ConditionsIgnored)
+                        && self.injected_bug.is(Bug::ConditionsIgnored)
                     {
                         txn.compare.clear();
                     }
@@ -185,7 +185,7 @@ impl Store {
             }
             replies.push(reply);
         }
-        if !self.sabotage.is(Bug::AppliedIndexLost) {
+        if !self.injected_bug.is(Bug::AppliedIndexLost) {
             applied_state::write(&mut state, &progress);
         }
         write_added(&mut state, bytes_added);

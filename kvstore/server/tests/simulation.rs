@@ -310,13 +310,13 @@ fn no_read_is_stale_when_a_member_comes_back_within_the_lease() {
 fn world_of_lasting_conditions() {
     if let Ok(number) = std::env::var(SEED) {
         let (condition, bug) = lasting::CASES[number.parse::<usize>().unwrap() / 2];
-        let is_sabotaged = number.parse::<usize>().unwrap() % 2 == 1;
-        let sabotage = if is_sabotaged {
+        let has_injected_bug = number.parse::<usize>().unwrap() % 2 == 1;
+        let injected_bug = if has_injected_bug {
             InjectedBug::with(bug)
         } else {
             InjectedBug::NONE
         };
-        println!("\nRESULT {:?}", lasting::run_world(condition, sabotage));
+        println!("\nRESULT {:?}", lasting::run_world(condition, injected_bug));
     }
 }
 

@@ -187,7 +187,7 @@ impl LeaderElection {
         let mut quiet_since = Instant::now();
         loop {
             let wait = match observed.lease.as_deref() {
-                Some(_) if self.env.sabotage.is(support::Bug::LeaseTakenEarly) => Duration::ZERO,
+                Some(_) if self.env.injected_bug.is(support::Bug::LeaseTakenEarly) => Duration::ZERO,
                 Some(lease) => LeaseRecord::from_lease(lease).wait_of(&self.identity),
                 None => Duration::ZERO,
             };

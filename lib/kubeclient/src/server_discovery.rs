@@ -11,7 +11,7 @@ const NAME: &str = "kubernetes";
 impl Servers {
     /// Updates the list from the EndpointSlice `default/kubernetes` until dropped, and calls `learned` with each new
     /// list.
-    pub async fn follow(&self, slices: &Informer<EndpointSlice>, mut learned: impl FnMut(&[String])) {
+    pub async fn sync_with(&self, slices: &Informer<EndpointSlice>, mut learned: impl FnMut(&[String])) {
         let mut changes = slices.subscribe();
         let mut last = Vec::new();
         loop {

@@ -19,6 +19,9 @@ pub trait View<'a>: Read<'a> {
     /// The same view with another lifetime.
     type With<'b>: View<'b>;
 
+    /// The struct's name in the schema, such as `core.v1.Pod`.
+    const TYPE_NAME: &'static str;
+
     /// Returns the tree, or `None` if the struct is absent.
     fn raw(self) -> Option<&'a Value>;
 
@@ -124,7 +127,7 @@ scalars!(&'a str: as_str, i64: as_i64, f64: as_f64, bool: as_bool);
 
 /// Implements the traits for a generated view.
 macro_rules! view {
-    ($name:ident) => {
+    ($name:ident, $type_name:literal) => {
         impl<'a> Read<'a> for $name<'a> {
             #[inline]
             fn read(value: Option<&'a Value>) -> Self {
@@ -134,6 +137,8 @@ macro_rules! view {
 
         impl<'a> View<'a> for $name<'a> {
             type With<'b> = $name<'b>;
+
+            const TYPE_NAME: &'static str = $type_name;
 
             #[inline]
             fn raw(self) -> Option<&'a Value> {

@@ -66,7 +66,7 @@ impl World {
         Env {
             random: self.random.fork(),
             clock: Arc::clone(&self.clock) as Arc<dyn WallClock>,
-            sabotage: self.injected_bug,
+            injected_bug: self.injected_bug,
             ..Env::production()
         }
     }

@@ -3,11 +3,12 @@
 //! Follows kubelet `pkg/kubelet/eviction` of Kubernetes 1.36: first the pods that use more than they requested, then
 //! by priority, then by how far they exceed their requests. Critical pods are never evicted.
 
-use crate::container::{requested, saturating_sum};
+use crate::container::saturating_sum;
 use crate::pod_model::{is_critical, priority};
 use crate::settings::Signal;
 use k8s_openapi::api::core::v1::{Container, Pod};
-use quantity::whole;
+use kuberules::resources::{Options, requests};
+use quantity::{Quantity, whole};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
@@ -100,18 +101,16 @@ fn limit(container: &Container, resource: &str) -> Option<i64> {
     Some(whole(&limits.get(resource)?.0))
 }
 
+/// Returns the pod's total request. Overhead counts only if the pod requests the resource (`GetResourceRequestQuantity`).
 fn request(pod: &Pod, resource: &str) -> i64 {
-    let own = pod.spec.as_ref().and_then(|spec| spec.resources.as_ref());
-    if let Some(own) = requested(own, resource) {
-        return whole(own);
-    }
-    let containers = pod.spec.iter().flat_map(|s| &s.containers);
-    saturating_sum(containers.map(|container| {
-        let requests = container.resources.as_ref().and_then(|r| r.requests.as_ref());
-        requests
-            .and_then(|r| r.get(resource))
-            .map_or(0, |amount| whole(&amount.0))
-    }))
+    let total = |exclude_overhead| {
+        let options = Options {
+            exclude_overhead,
+            ..Options::default()
+        };
+        requests(pod, options).get(resource).map_or(0, Quantity::value)
+    };
+    if total(true) == 0 { 0 } else { total(false) }
 }
 
 #[cfg(test)]

@@ -373,7 +373,7 @@ async fn watch_api_servers(context: Arc<Context>, servers: Servers, slices: Arc<
             }
         }
     };
-    let follow = servers.follow(&slices, |list| {
+    let follow = servers.sync_with(&slices, |list| {
         learned.send_replace(list.to_vec());
     });
     tokio::join!(follow, keep);

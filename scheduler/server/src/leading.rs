@@ -114,7 +114,7 @@ impl Leading {
 
     /// Runs until dropped, or until a binding panics, which leaves its outcome unknown.
     async fn run(&mut self, progress: &Progress) -> Result<Infallible, Panicked> {
-        if self.env.sabotage.is(support::Bug::TrustsWarmCaches) {
+        if self.env.injected_bug.is(support::Bug::TrustsWarmCaches) {
             self.watches.synced().await;
         } else {
             // The caches may lack the last bindings of the previous leader.
@@ -213,11 +213,11 @@ impl Leading {
         let volumes = info.map(|info| self.volumes.actions(&pod, &node, info));
         let devices = info.map(|info| self.cluster.devices.actions(&pod, &node, info));
         let (volumes, devices) = (volumes.unwrap_or_default(), devices.unwrap_or_default());
-        if !self.env.sabotage.is(support::Bug::AssumptionForgotten) {
+        if !self.env.injected_bug.is(support::Bug::AssumptionForgotten) {
             self.cluster.assume(&pod, &node);
         }
         self.volumes.assume(&volumes, &node);
-        if !self.env.sabotage.is(support::Bug::DevicesForgotten) {
+        if !self.env.injected_bug.is(support::Bug::DevicesForgotten) {
             self.cluster.devices.assume(&devices);
         }
         let binding = Arc::new(Binding {

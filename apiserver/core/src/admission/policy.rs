@@ -7,10 +7,11 @@ pub mod mutating;
 pub mod type_checking;
 pub mod validating;
 
-use super::expressions::{BUDGET, Expression, ExpressionError, Inputs, MatchConditions, env};
+use super::expressions::{BUDGET, Expression, ExpressionError, Inputs, MatchConditions};
 use super::review::{Matched, Review};
 use super::selection::{Equivalents, Matcher, is_exempt};
 use crate::GroupVersionKind;
+use crate::admission_env::env;
 use crate::label_selector::LabelSelector;
 use crate::status::ApiError;
 use apiserver_cel::{Authorizer, Env, EvalError, Run};

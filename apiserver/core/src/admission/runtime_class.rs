@@ -2,13 +2,12 @@
 //! Follows `plugin/pkg/admission/runtimeclass/admission.go`.
 
 use super::{Context, Request};
+use crate::pod::amounts;
 use crate::status::ApiError;
+use kubeview::View;
 use kubeview::core_v1::{Pod, PodSpec};
 use kubeview::node_v1::RuntimeClass;
-use kubeview::{Map, View};
-use quantity::Quantity;
 use serde_json::Value;
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 pub(super) fn mutate(
@@ -63,8 +62,8 @@ pub(super) fn validate(
     let spec = Pod::new(pod).spec();
     let class = class_of(request, spec, context)?;
     let class = class.as_deref().map(RuntimeClass::new).unwrap_or_default();
-    let defined = quantities(class.overhead().pod_fixed());
-    if quantities(spec.overhead()) == defined {
+    let defined = amounts(class.overhead().pod_fixed());
+    if amounts(spec.overhead()) == defined {
         return Ok(());
     }
     Err(request.forbidden(if defined.is_empty() {
@@ -72,11 +71,6 @@ pub(super) fn validate(
     } else {
         "pod rejected: Pod's Overhead doesn't match RuntimeClass's defined Overhead"
     }))
-}
-
-fn quantities<'a>(overhead: Map<'a, &'a Value>) -> BTreeMap<&'a str, Quantity> {
-    let parse = |(name, amount)| Some((name, Quantity::from_value(amount).ok()?));
-    overhead.iter().filter_map(parse).collect()
 }
 
 /// Looks up the pod's RuntimeClass. Returns `None` if the pod names none.

@@ -2,10 +2,11 @@
 //!
 //! The server makes the HTTP calls. Follows `admission/plugin/webhook` of `k8s.io/apiserver` 1.36.
 
-use super::expressions::{CONDITIONS_BUDGET, Inputs, MatchConditions, env};
+use super::expressions::{CONDITIONS_BUDGET, Inputs, MatchConditions};
 use super::review::{Matched, Review};
 use super::selection::{Equivalents, Matcher, is_exempt};
 use crate::GroupVersionKind;
+use crate::admission_env::env;
 use crate::status::{ApiError, Cause, Details, Reason};
 use base64::Engine as _;
 use kubeview::View;

@@ -69,20 +69,8 @@ pub fn labels(labels: Map<'_, &str>) -> String {
 
 /// Formats a selector as kubectl does, or as `<none>`.
 pub fn label_selector(selector: LabelSelector<'_>) -> String {
-    let equals = selector
-        .match_labels()
-        .iter()
-        .map(|(key, value)| format!("{key}={value}"));
-    let expressions = selector.match_expressions().iter().map(|expression| {
-        let (key, values) = (expression.key(), joined(expression.values(), ""));
-        match expression.operator() {
-            "In" => format!("{key} in ({values})"),
-            "NotIn" => format!("{key} notin ({values})"),
-            "Exists" => key.to_owned(),
-            _ => format!("!{key}"),
-        }
-    });
-    joined(equals.chain(expressions), NONE)
+    let text = crate::label_selector::LabelSelector::from_object(selector.raw()).to_string();
+    if text.is_empty() { NONE.to_owned() } else { text }
 }
 
 pub fn containers(spec: PodSpec<'_>) -> String {

@@ -13,7 +13,7 @@ use kubeview::{Field, List, View};
 use serde_json::Value;
 
 use super::{check, extension};
-use crate::admission::{expression_env, patch_env};
+use crate::admission_env;
 use crate::field_error::{ErrorList, FieldError, FieldPath};
 
 const MAX_CONDITIONS: usize = 64;
@@ -71,7 +71,7 @@ pub(super) fn mutating(object: &Value) -> ErrorList {
         let path = path.child("matchConstraints.resourceRules.operations");
         errors.extend(check::supported(operation, &path, &["CREATE", "UPDATE"]));
     }
-    let env = patch_env(env);
+    let env = admission_env::env_with_patches(env);
     if spec.mutations().is_empty() {
         let why = "mutations must contain at least one item";
         errors.push(FieldError::required(&path.child("mutations"), why));
@@ -133,7 +133,7 @@ fn common(spec: ValidatingAdmissionPolicySpec<'_>, path: &FieldPath) -> (ErrorLi
     } else if constraints.resource_rules().is_empty() {
         errors.push(FieldError::required(&at.child("resourceRules"), ""));
     }
-    let mut env = expression_env(spec.param_kind().is_set());
+    let mut env = admission_env::env(spec.param_kind().is_set());
     errors.extend(conditions(spec.match_conditions(), &env, path));
     for (variable, path) in check::items(spec.variables(), &path.child("variables")) {
         let name = variable.name();

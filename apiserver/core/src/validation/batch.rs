@@ -16,7 +16,7 @@ use super::pod::fields::{indexed, label_selector, supported, tree_of};
 use super::{check, pod, workload};
 use crate::field_error::{ErrorList, FieldError, FieldPath};
 use crate::label_selector::LabelSelector;
-use crate::{names, tree};
+use crate::names;
 
 const INDEXED: &str = "Indexed";
 const MAX_PARALLELISM_INDEXED: i64 = 100_000;
@@ -219,7 +219,7 @@ pub(super) fn job_update(new: &Value, old: &Value) -> ErrorList {
     if is_idle(old) {
         copy_mutable_fields(now.template(), &mut allowed);
     }
-    if !tree::same(now.template().raw(), Some(&allowed)) {
+    if !crate::zero_values::same_as(now.template(), Some(&allowed)) {
         let (path, shown) = (path.child("template"), now.template().raw().cloned());
         errors.push(FieldError::invalid(&path, shown, check::IMMUTABLE));
     }

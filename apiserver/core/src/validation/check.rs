@@ -120,9 +120,9 @@ pub(super) fn selector<'a, V: View<'a>>(view: V, field: Field<V>, path: &FieldPa
     label_selector::validate(view.get_as(field), &path.child(field))
 }
 
-/// Whether `field` has changed. Absent and empty are the same.
+/// Whether `field` has changed, as Go compares it.
 pub(super) fn changed<'a, V: View<'a>>(new: V, old: V, field: Field<V>) -> bool {
-    !tree::same(new.get(field), old.get(field))
+    !crate::zero_values::same_field(new, old, field)
 }
 
 /// Returns one `Invalid` error for each of `reasons`.

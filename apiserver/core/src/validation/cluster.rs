@@ -38,7 +38,7 @@ pub(super) fn node(object: &Value) -> ErrorList {
     let mut errors = taints(node.spec().taints());
     for field in [NodeStatus::CAPACITY, NodeStatus::ALLOCATABLE] {
         let path = FieldPath::new("status").child(field);
-        errors.extend(pod::quantities(node.status().get_as(field), &[], &path));
+        errors.extend(pod::quantities(node.status().get_as(field), &path));
     }
     let (ranges, path) = (node.spec().pod_cidrs(), FieldPath::new("spec.podCIDRs"));
     let mut seen = BTreeSet::new();

@@ -7,7 +7,7 @@ use kubeview::admissionregistration_v1::{
     MutatingWebhook as Webhook, MutatingWebhookConfiguration, RuleWithOperations, ServiceReference,
     WebhookClientConfig,
 };
-use kubeview::node_v1::{Overhead, RuntimeClass, Scheduling};
+use kubeview::node_v1::{RuntimeClass, Scheduling};
 use kubeview::{List, View};
 use serde_json::Value;
 
@@ -51,7 +51,7 @@ fn webhook(hook: Webhook<'_>, path: &FieldPath) -> ErrorList {
     errors.extend(check::selector(hook, Webhook::NAMESPACE_SELECTOR, path));
     errors.extend(check::selector(hook, Webhook::OBJECT_SELECTOR, path));
     errors.extend(client_config(hook.client_config(), &path.child("clientConfig")));
-    let env = crate::admission::expression_env(false);
+    let env = crate::admission_env::env(false);
     errors.extend(admission_policy::conditions(hook.match_conditions(), &env, path));
     errors.extend(one_of(Webhook::REINVOCATION_POLICY, ["IfNeeded", "Never"]));
     errors
@@ -183,13 +183,9 @@ pub(super) fn runtime_class(object: &Value) -> ErrorList {
     for name in class.overhead().pod_fixed().keys() {
         errors.extend(pod::container_name(name, &path.key(name)));
     }
-    errors.extend(pod::quantities(
-        class.overhead().get_as(Overhead::POD_FIXED),
-        &[],
-        &path,
-    ));
+    errors.extend(pod::quantities(class.overhead().pod_fixed(), &path));
     let path = FieldPath::new("scheduling.nodeSelector");
     let selector = class.scheduling().get_as(Scheduling::NODE_SELECTOR);
-    errors.extend(metadata::validate_labels(selector, &[], &path));
+    errors.extend(metadata::validate_labels(selector, &path));
     errors
 }

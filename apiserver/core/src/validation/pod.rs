@@ -20,13 +20,13 @@ mod volumes;
 
 use std::collections::BTreeSet;
 
+use kubeview::View;
 use kubeview::core_v1::{Pod, PodResourceClaim, PodSpec, PodTemplateSpec};
 use kubeview::meta_v1::ObjectMeta;
-use kubeview::{Read, View};
 use serde_json::Value;
 
 use self::containers::{PodContext, image_padding};
-use self::fields::{indexed, required_label, supported, tree_of};
+use self::fields::{indexed, required_label, supported};
 use super::check;
 use crate::field_error::{ErrorList, FieldError, FieldPath};
 use crate::pod::MIRROR;
@@ -94,8 +94,8 @@ pub(super) fn template(template: &Value, path: &FieldPath) -> ErrorList {
 /// Validates a template's labels and annotations. As in upstream, error paths omit `metadata`.
 fn template_metadata(meta: ObjectMeta<'_>, path: &FieldPath) -> ErrorList {
     let mut errors = fields::labels(meta.labels(), &path.child("labels"));
-    let (annotations, path) = (Read::read(meta.annotations().raw()), path.child("annotations"));
-    errors.extend(metadata::validate_annotations(annotations, &[], &path));
+    let (annotations, path) = (meta.annotations(), path.child("annotations"));
+    errors.extend(metadata::validate_annotations(annotations, &path));
     errors
 }
 
@@ -139,7 +139,7 @@ fn pod_spec(spec: PodSpec<'_>, pod: Option<&str>, path: &FieldPath) -> ErrorList
         claims,
     };
     errors.extend(containers::all(&context, path));
-    errors.extend(resources::pod(tree_of(spec), path));
+    errors.extend(resources::pod(spec, path));
     errors.extend(host_network_ports(spec, pod.is_some(), path));
     let policies = ["Always", "OnFailure", "Never"];
     errors.extend(check::one_of(spec, PodSpec::RESTART_POLICY, path, &policies));
@@ -165,8 +165,8 @@ fn pod_spec(spec: PodSpec<'_>, pod: Option<&str>, path: &FieldPath) -> ErrorList
             errors.extend(check::subdomain(name, &path));
         }
     }
-    if let Some(amounts) = spec.overhead().raw() {
-        errors.extend(resources::overhead(amounts, &path.child("overhead")));
+    if !spec.overhead().is_empty() {
+        errors.extend(resources::overhead(spec.overhead(), &path.child("overhead")));
     }
     errors
 }

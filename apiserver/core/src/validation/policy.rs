@@ -116,7 +116,7 @@ fn amounts(amounts: Map<'_, &Value>, path: &FieldPath) -> ErrorList {
             .keys()
             .flat_map(|name| pod::resource_name(name, &path.key(name))),
     );
-    errors.extend(pod::quantities(amounts.raw().unwrap_or(&Value::Null), &[], path));
+    errors.extend(pod::quantities(amounts, path));
     errors
 }
 

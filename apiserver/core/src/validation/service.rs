@@ -45,7 +45,6 @@ pub(super) fn service(object: &Value) -> ErrorList {
     errors.extend(ports(spec, &path.child("ports")));
     errors.extend(metadata::validate_labels(
         spec.get_as(Spec::SELECTOR),
-        &[],
         &path.child("selector"),
     ));
     errors.extend(affinity(spec, &path));

@@ -2,8 +2,8 @@
 
 use serde_json::{Value, json};
 
+use crate::built_in_strategy::built_in;
 use crate::field_error::ErrorList;
-use crate::strategy::built_in;
 
 fn texts(errors: ErrorList) -> Vec<String> {
     errors.into_iter().map(|error| error.to_string()).collect()

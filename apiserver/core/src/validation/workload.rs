@@ -290,7 +290,7 @@ pub(super) fn stateful_set_update(new: &Value, old: &Value) -> ErrorList {
     ] {
         StatefulSetSpec::edit(&mut rest).copy_from(before, field);
     }
-    if tree::same(Some(&rest), before.raw()) {
+    if crate::zero_values::same_as(before, Some(&rest)) {
         return ErrorList::new();
     }
     let why = "updates to statefulset spec for fields other than 'replicas', 'ordinals', 'template', \

@@ -5,7 +5,7 @@ use super::subject::Subject;
 use crate::state::State;
 use crate::verbs::Writer;
 use crate::webhook::{Called, Phase, client};
-use apiserver_core::admission::policy::{Surroundings, mutating, validating};
+use apiserver_core::admission::policy::{PolicyContext, mutating, validating};
 use apiserver_core::admission::webhook::{Failure, Verdict, Webhook};
 use apiserver_core::admission::{Inputs, Matched, Reinvocation, Review};
 use apiserver_core::field_validation::Target;
@@ -37,8 +37,8 @@ fn evaluation_context<'a>(
     parameters: &'a Parameters<'_>,
     authorizer: &'a DeferredAuthorizer<'_>,
     convert: &'a Convert<'a>,
-) -> Surroundings<'a> {
-    Surroundings {
+) -> PolicyContext<'a> {
+    PolicyContext {
         equivalents,
         params: parameters,
         authorizer,
@@ -88,7 +88,7 @@ pub(super) async fn mutate(
             subject.default(object);
             changed = true;
         }
-        order.policies.leave(Some(object));
+        order.policies.set_output(Some(object));
     }
     let webhooks = state.configurations.mutating_webhooks();
     for (index, webhook) in webhooks.iter().enumerate() {
@@ -96,7 +96,7 @@ pub(super) async fn mutate(
         let Some(prepared) = build_request(state, subject, webhook, object.as_deref()).await? else {
             continue;
         };
-        if !order.webhooks.asks(&key) {
+        if !order.webhooks.should_invoke(&key) {
             continue;
         }
         let verdict = call_webhook(
@@ -108,7 +108,7 @@ pub(super) async fn mutate(
             Phase::Admit,
         )
         .await?;
-        order.webhooks.asked(&key, webhook.reinvoked);
+        order.webhooks.invoked(&key, webhook.reinvoked);
         let key_suffix = format!(
             "webhook.admission.k8s.io/round_{}_index_{index}",
             order.webhooks.round()
@@ -143,7 +143,7 @@ pub(super) async fn mutate(
             .add(format!("mutation.{key_suffix}"), &summary.to_string());
     }
     if !webhooks.is_empty() {
-        order.webhooks.leave(object.as_deref());
+        order.webhooks.set_output(object.as_deref());
     }
     Ok(changed)
 }
@@ -205,7 +205,7 @@ pub(super) async fn validate(
             let equivalents = || subject.equivalents(state);
             let convert = |object: &Value, kind: &GroupVersionKind| subject.converted(object, kind);
             let context = evaluation_context(&equivalents, &parameters, &authorizer, &convert);
-            validating::judge(&policies, &subject.review(object), &context)
+            validating::evaluate(&policies, &subject.review(object), &context)
         };
         let evaluation = loop {
             let evaluation = evaluate();
@@ -219,7 +219,7 @@ pub(super) async fn validate(
         }
         writer.warnings.extend(evaluation.warnings);
         writer.annotations.extend(evaluation.annotations);
-        if let Some(rejection) = evaluation.refusal {
+        if let Some(rejection) = evaluation.rejection {
             return Err(rejection);
         }
     }
@@ -295,7 +295,7 @@ async fn build_request(
         }
     }
     let uid = state.env.random.uuid();
-    let body = webhook.question(&review, &matched, &uid);
+    let body = webhook.build_review(&review, &matched, &uid);
     Ok(Some(PreparedRequest { matched, uid, body }))
 }
 
@@ -317,11 +317,12 @@ async fn call_webhook(
         Err(failure) => Err(failure),
     };
     let (code, failed) = match &verdict {
-        Ok(verdict) => (verdict.refusal.as_ref().map_or(200, |error| error.code), false),
-        Err(Failure::Refused(error)) => (error.code, false),
+        Ok(verdict) => (verdict.rejection.as_ref().map_or(200, |error| error.code), false),
+        Err(Failure::Rejected(error)) => (error.code, false),
         Err(Failure::Call(_)) => (500, true),
     };
-    let ignored = failed && (webhook.ignore_failure || state.env.sabotage.is(support::Bug::WebhookFailsOpen));
+    let ignored =
+        failed && (webhook.ignore_failure || state.env.injected_bug.is(support::Bug::WebhookFailsOpen));
     state.webhooks.metrics.called(&Called {
         webhook: &webhook.name,
         phase,
@@ -333,7 +334,8 @@ async fn call_webhook(
     });
     match verdict {
         Ok(Verdict {
-            refusal: Some(error), ..
+            rejection: Some(error),
+            ..
         }) => Err(error),
         Ok(verdict) => Ok(Some(verdict)),
         Err(failure) if ignored => {

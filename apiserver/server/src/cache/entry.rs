@@ -1,7 +1,7 @@
 //! One cached object: its bytes as clients get them, and the few fields that selectors read.
 
 use crate::store::{Defect, read_object};
-use apiserver_core::custom::Definition;
+use apiserver_core::custom::Crd;
 use bytes::Bytes;
 use kubeview::{Object, View};
 use serde_json::{Map, Value};
@@ -16,7 +16,7 @@ pub(crate) type FieldsOf = Arc<dyn Fn(&Value) -> BTreeMap<String, String> + Send
 pub(crate) struct Decoding {
     pub fields: FieldsOf,
     /// The CRD of a custom resource. It brings stored objects into their current form.
-    pub crd: Option<Arc<Definition>>,
+    pub crd: Option<Arc<Crd>>,
 }
 
 #[derive(Debug)]
@@ -44,6 +44,7 @@ impl Entry {
         let mut value = read_object(stored)?;
         let completed = match &decoding.crd {
             Some(crd) if crd.complete(&mut value) => Some(ordered_bytes(&value)),
+            None if apiserver_core::defaults::complete(&mut value) => Some(ordered_bytes(&value)),
             _ => None,
         };
         let stored = completed.as_deref().unwrap_or(stored);

@@ -53,7 +53,7 @@ pub(super) async fn reflect(
     tokio::select! {
         biased;
         () = cancel.cancelled() => {}
-        () = source.track_staleness(&cache, store.connectivity(), staleness), if !env.sabotage.is(support::Bug::SilentWatches) => {}
+        () = source.track_staleness(&cache, store.connectivity(), staleness), if !env.injected_bug.is(support::Bug::SilentWatches) => {}
         () = panics::supervise("watch cache", work) => {}
     }
     cache.close();
@@ -139,7 +139,7 @@ async fn watch_store(
             return StoreError::Compacted;
         }
         let (resumed_at, began) = (cache.revision(), Instant::now());
-        let skipped = i64::from(env.sabotage.is(support::Bug::CacheSkipsAtResumption));
+        let skipped = i64::from(env.injected_bug.is(support::Bug::CacheSkipsAtResumption));
         let next = resumed_at + 1 + skipped;
         let failure = match StoreWatch::open(store, cache.prefix.as_bytes(), &end, next).await {
             Ok(watch) => {

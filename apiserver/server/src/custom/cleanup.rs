@@ -4,7 +4,7 @@ use super::change;
 use crate::cache::Filter;
 use crate::state::{State, read_error};
 use crate::verbs::{Writer, delete_object};
-use apiserver_core::custom::Definition;
+use apiserver_core::custom::Crd;
 use apiserver_core::custom::conditions::{finish_deletion, set_condition};
 use apiserver_core::options::DeleteOptions;
 use apiserver_core::{ApiError, Resource};
@@ -34,7 +34,7 @@ impl Cleanups {
         }
     }
 
-    pub(super) fn begin(&mut self, crd: &Arc<Definition>) {
+    pub(super) fn begin(&mut self, crd: &Arc<Crd>) {
         if self.names.insert(crd.name().to_owned()) {
             let (state, crd) = (Arc::clone(&self.state), Arc::clone(crd));
             self.tasks.spawn(async move {
@@ -58,7 +58,7 @@ impl Cleanups {
 }
 
 /// Deletes all objects of a CRD, waits until they are gone, and removes the CRD's finalizer.
-async fn clean_up(state: &State, crd: &Arc<Definition>) {
+async fn clean_up(state: &State, crd: &Arc<Crd>) {
     let mut backoff = Backoff::new(RETRY, RETRY_MAX, state.env.random.fork());
     let mut reported = false;
     loop {

@@ -100,7 +100,7 @@ impl Drop for Waiting<'_> {
         }
         let mut queues = self.flow_controller.queues();
         queues.waiting.remove(&self.ticket);
-        if !queues.levels.give_up(self.level, self.ticket) {
+        if !queues.levels.cancel(self.level, self.ticket) {
             queues.leave(self.level);
         }
     }
@@ -158,15 +158,15 @@ impl FlowController {
             let ticket = queues.next_ticket;
             match queues.levels.enter(&flow.level, flow.hash, ticket) {
                 Admission::Exempt => return Ok(seat(flow, false)),
-                Admission::Runs => {
+                Admission::Execute => {
                     queues.count(&flow, "dispatched");
                     return Ok(seat(flow, true));
                 }
-                Admission::Refused => {
+                Admission::Rejected => {
                     queues.count(&flow, "queue-full");
                     return Err(rejected());
                 }
-                Admission::Waits => {
+                Admission::Queued => {
                     let (wake, turn) = oneshot::channel();
                     queues.waiting.insert(ticket, wake);
                     let waiting = Waiting {
@@ -225,7 +225,7 @@ impl FlowController {
             ("nominal_limit_seats", 2),
         ] {
             let _ = writeln!(text, "# TYPE apiserver_flowcontrol_{name} gauge");
-            for (level, running, waiting, seats) in queues.levels.figures() {
+            for (level, running, waiting, seats) in queues.levels.stats() {
                 let value = [running, waiting, seats][of];
                 let _ = writeln!(
                     text,

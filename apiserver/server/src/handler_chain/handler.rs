@@ -20,7 +20,7 @@ use bytes::Bytes;
 use http::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderName};
 use http::{HeaderValue, Method, Request, StatusCode};
 use hyper::body::Incoming;
-use jiff::{SignedDuration, Timestamp};
+use jiff::Timestamp;
 use std::sync::Arc;
 use std::time::Duration;
 use support::panics;
@@ -385,7 +385,7 @@ fn request_timeout(query: &str, most: Duration) -> Result<Duration, ApiError> {
     let given = apiserver_core::request_info::query_value(query, "timeout").filter(|given| !given.is_empty());
     let Some(given) = given else { return Ok(most) };
     let bad = |_| ApiError::bad_request(format!("invalid timeout specified in the request URL: {given:?}"));
-    let given: SignedDuration = given.parse().map_err(bad)?;
+    let given = duration::parse_setting(&given).map_err(bad)?;
     let given = Duration::try_from(given).unwrap_or(most);
     Ok(if given.is_zero() { most } else { given.min(most) })
 }

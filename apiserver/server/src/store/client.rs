@@ -54,7 +54,7 @@ pub(crate) struct StoreClient {
     progress: OnceCell<bool>,
     /// The known compaction revision. The history before it is gone.
     compacted: AtomicI64,
-    pub(super) sabotage: InjectedBug,
+    pub(super) injected_bug: InjectedBug,
 }
 
 impl StoreClient {
@@ -66,7 +66,7 @@ impl StoreClient {
             codec: Codec::new(&keys, env.random.clone()),
             progress: OnceCell::new(),
             compacted: AtomicI64::new(0),
-            sabotage: env.sabotage,
+            injected_bug: env.injected_bug,
         }
     }
 

@@ -73,10 +73,10 @@ impl StoreClient {
     ) -> Result<Put, StoreError> {
         let (guard, sealed) = (guard.into(), self.codec.seal(key, value));
         let mut request = guarded(key, guard.revision, put_of(key, sealed, lease));
-        if self.sabotage.is(Bug::UnguardedWrite) {
+        if self.injected_bug.is(Bug::UnguardedWrite) {
             request.compare.clear();
         }
-        if guard.revision == 0 && !self.sabotage.is(Bug::UnknownWriteRepeated) {
+        if guard.revision == 0 && !self.injected_bug.is(Bug::UnknownWriteRepeated) {
             return Box::pin(self.create(request, key, value, guard)).await;
         }
         let result = self.txn(request, guard, RetryPolicy::Always, None).await?;
@@ -152,7 +152,7 @@ impl StoreClient {
             TxnResult::Done(revision) => return Ok(Put::Done { revision }),
             TxnResult::Failed { found, in_doubt } => (found.map(|kv| self.codec.read(kv)), in_doubt),
         };
-        if in_doubt && self.sabotage.is(Bug::UnknownWriteRepeated) {
+        if in_doubt && self.injected_bug.is(Bug::UnknownWriteRepeated) {
             let same = found.as_ref().filter(|found| Some(&found.value[..]) == value);
             let done = same.map(|same| Put::Done {
                 revision: same.mod_revision,
@@ -176,7 +176,7 @@ impl StoreClient {
         repeat: RetryPolicy,
         mut revocable: Option<&mut i64>,
     ) -> Result<TxnResult, StoreError> {
-        let term = guard.term.filter(|_| !self.sabotage.is(Bug::UnfencedLeader));
+        let term = guard.term.filter(|_| !self.injected_bug.is(Bug::UnfencedLeader));
         let mut beginning = term.map(|(_, fence)| fence.beginning()).unwrap_or_default();
         request.failure.extend(term.map(|(key, _)| read_of(key)));
         request

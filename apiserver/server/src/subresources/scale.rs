@@ -7,7 +7,7 @@ use crate::http::Response;
 use crate::patching::Patcher;
 use crate::state::State;
 use crate::verbs::{Next, Ownership, Writer, change_object, fetch};
-use apiserver_core::label_selector::{LabelSelector, Operator, Requirement};
+use apiserver_core::label_selector::LabelSelector;
 use apiserver_core::options::{WriteKind, WriteOptions};
 use apiserver_core::patch::PatchType;
 use apiserver_core::{ApiError, FieldError, FieldPath, GroupVersionKind, Resource, tree};
@@ -48,7 +48,7 @@ pub(super) async fn change(
     };
     let patcher = if patching {
         Some(Patcher::new(
-            PatchType::of_request(&call.content_type(), resource)?,
+            PatchType::from_media_type(&call.content_type(), resource)?,
             kind(),
             &call.body,
             &options,
@@ -107,8 +107,8 @@ pub(crate) fn scale_of(object: &Value, resource: &Resource) -> Value {
     let selector = match labels.raw() {
         _ if paths.is_some() => paths.map_or("", |paths| paths.selector(object)).to_owned(),
         None => String::new(),
-        Some(selector) if is_label_selector => selector_text(&LabelSelector::from_object(Some(selector))),
-        Some(selector) => selector_text(&LabelSelector::from_map(selector)),
+        Some(selector) if is_label_selector => LabelSelector::from_object(Some(selector)).to_string(),
+        Some(selector) => LabelSelector::from_map(selector).to_string(),
     };
     let (wanted, present) = match paths {
         Some(paths) => (paths.spec_replicas(object), paths.status_replicas(object)),
@@ -122,29 +122,6 @@ pub(crate) fn scale_of(object: &Value, resource: &Resource) -> Value {
         edit.spec().set(ScaleSpec::REPLICAS, replicas);
     }
     scale
-}
-
-/// Formats a selector in the syntax of the `labelSelector` parameter.
-fn selector_text(selector: &LabelSelector) -> String {
-    let requirement = |requirement: &Requirement| {
-        let (key, values) = (&requirement.key, requirement.values.join(","));
-        match requirement.operator {
-            Operator::Exists => key.clone(),
-            Operator::DoesNotExist => format!("!{key}"),
-            Operator::In => format!("{key} in ({values})"),
-            Operator::NotIn => format!("{key} notin ({values})"),
-            Operator::Equals | Operator::DoubleEquals => format!("{key}={values}"),
-            Operator::NotEquals => format!("{key}!={values}"),
-            Operator::GreaterThan => format!("{key}>{values}"),
-            Operator::LessThan => format!("{key}<{values}"),
-        }
-    };
-    selector
-        .requirements
-        .iter()
-        .map(requirement)
-        .collect::<Vec<_>>()
-        .join(",")
 }
 
 /// Returns the workload with the replica count of `scale`.

@@ -23,6 +23,8 @@ pub(crate) fn set_resource_version(value: &mut Value, revision: i64) {
 pub(crate) fn convert(mut value: Value, resource: &Resource) -> Value {
     if let Some(version) = &resource.defined_by {
         version.definition.complete(&mut value);
+    } else {
+        apiserver_core::defaults::complete(&mut value);
     }
     if resource.needs_conversion() && !resource.has_conversion_webhook() {
         apiserver_core::conversion::convert(&mut value, &resource.gvk());

@@ -13,7 +13,7 @@ use kubeview::{Object, View};
 use serde_json::Value;
 
 pub(crate) async fn patch(state: &State, resource: &Resource, call: &mut Call) -> Result<Response, ApiError> {
-    let kind = PatchType::of_request(&call.content_type(), resource)?;
+    let kind = PatchType::from_media_type(&call.content_type(), resource)?;
     let write_kind = if kind == PatchType::Apply {
         WriteKind::Apply
     } else {

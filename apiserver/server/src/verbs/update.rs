@@ -49,7 +49,7 @@ pub(crate) async fn update_object(
             return Err(ApiError::not_found(&group_resource, name));
         }
         let mut object = object.clone();
-        if state.env.sabotage.is(support::Bug::StaleUpdateAccepted)
+        if state.env.injected_bug.is(support::Bug::StaleUpdateAccepted)
             && let Some(metadata) = object.pointer_mut("/metadata").and_then(Value::as_object_mut)
         {
             metadata.remove("resourceVersion");

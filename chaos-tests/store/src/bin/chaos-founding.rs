@@ -2,7 +2,7 @@
 
 use anyhow::bail;
 use chaos_store::bootstrap::BootstrapWorld;
-use chaos_store::sabotage::{BOOTSTRAP_BUGS, Bug};
+use chaos_store::injected_bug::{BOOTSTRAP_BUGS, Bug};
 use chaos_store::{Common, Options, Program, program};
 use clap::Parser;
 use std::process::ExitCode;
@@ -34,7 +34,7 @@ impl Program for Arguments {
         let usual = Options::of_seed(seed, members).trouble;
         let mut changed = usual.clone();
         self.common.change(&mut changed)?;
-        let sabotage = changed.sabotage.take();
+        let injected_bug = changed.injected_bug.take();
         // These worlds are always on a LAN.
         if changed.environment.is_lan() {
             changed.environment = usual.environment;
@@ -45,7 +45,7 @@ impl Program for Arguments {
         Ok(BootstrapWorld {
             seed,
             members,
-            sabotage,
+            injected_bug,
         })
     }
 }

@@ -105,7 +105,7 @@ impl Entry {
             (None, Some(offset)) => Start::Overlap(offset),
             (rest, None) => Start::Rest(rest.unwrap_or(usual_rest)),
         };
-        let lasts = parse_duration(&self.lasts)?;
+        let lasts = parse_duration(&self.lasts).map_err(|error| error.to_string())?;
         if lasts < Duration::from_millis(100) {
             return Err("`for` must be at least 100ms".to_owned());
         }
@@ -177,7 +177,9 @@ impl Entry {
 }
 
 fn optional(text: Option<&str>) -> Result<Option<Duration>, String> {
-    text.map(parse_duration).transpose()
+    text.map(parse_duration)
+        .transpose()
+        .map_err(|error| error.to_string())
 }
 
 #[cfg(test)]

@@ -66,6 +66,7 @@ impl Run {
 
 /// Parses a limit of at least one second. The pauses between attempts alone could exceed a shorter one.
 fn limit(text: &str) -> Result<Duration, String> {
-    let limit = Some(parse_duration(text)?).filter(|limit| limit.as_secs() > 0);
+    let limit =
+        Some(parse_duration(text).map_err(|error| error.to_string())?).filter(|limit| limit.as_secs() > 0);
     limit.ok_or_else(|| "must be at least 1s".to_owned())
 }

@@ -71,7 +71,7 @@ impl Consensus {
             Err(ForwardError::NotLeader) => Ok(None),
             Err(ForwardError::Rejected(status)) => Err(status),
             // The command may have arrived. Sending it again could execute it twice.
-            Err(ForwardError::Lost) if self.sabotage.is(support::Bug::RepeatedProposal) => Ok(None),
+            Err(ForwardError::Lost) if self.injected_bug.is(support::Bug::RepeatedProposal) => Ok(None),
             Err(ForwardError::Lost) => {
                 proposal.lost.store(true, Ordering::Relaxed);
                 tokio::select! {

@@ -56,7 +56,7 @@ impl Consensus {
     }
 
     async fn read_index_here(&self) -> Result<u64, LocalError> {
-        if self.sabotage.is(Bug::UncheckedLeaseRead) && self.view().is_leader {
+        if self.injected_bug.is(Bug::UncheckedLeaseRead) && self.view().is_leader {
             return Ok(self.store.applied.get());
         }
         let (asked, term) = (Instant::now(), self.view().term);

@@ -24,7 +24,7 @@ pub struct Contact {
     log: RaftLog,
     /// The interval of heartbeats.
     pub heartbeat: Duration,
-    pub sabotage: InjectedBug,
+    pub injected_bug: InjectedBug,
     started: Instant,
     state: Mutex<State>,
     responses: Notify,
@@ -61,9 +61,9 @@ impl Drop for Ballot<'_> {
 }
 
 impl Contact {
-    pub fn new(id: MemberId, config: &MemberConfig, log: RaftLog, sabotage: InjectedBug) -> Self {
+    pub fn new(id: MemberId, config: &MemberConfig, log: RaftLog, injected_bug: InjectedBug) -> Self {
         let now = Instant::now();
-        let vote = log.vote().filter(|_| !sabotage.is(Bug::VoteRightAfterAStart));
+        let vote = log.vote().filter(|_| !injected_bug.is(Bug::VoteRightAfterAStart));
         // After a restart, wait out any forgotten promise. A leader of an earlier release assumes one of a whole
         // election timeout.
         let abstention = vote.map_or(Duration::ZERO, |_| LONGEST_PROMISE.max(config.election_timeout));
@@ -72,7 +72,7 @@ impl Contact {
             id,
             log,
             heartbeat: config.heartbeat,
-            sabotage,
+            injected_bug,
             started: now,
             responses: Notify::new(),
             state: Mutex::new(State {
@@ -159,7 +159,7 @@ impl Contact {
         if state.voter.is_voting_against(term) {
             return Err(Superseded);
         }
-        if !self.sabotage.is(Bug::RevertedLogIgnored) {
+        if !self.injected_bug.is(Bug::RevertedLogIgnored) {
             state.voter.learn_committed(committed.map(LogEnd::from));
         }
         let timeout = state.pace.timeout(now);
@@ -283,7 +283,7 @@ impl Contact {
     pub fn review(&self, term: u64, voters: Voters<'_>) {
         let is_followed = self.has_quorum(term, voters, 1);
         let gives_up = !self.has_quorum(term, voters, TIMEOUTS_TO_GIVE_UP)
-            && !self.sabotage.is(Bug::HeartbeatsWithoutQuorum);
+            && !self.injected_bug.is(Bug::HeartbeatsWithoutQuorum);
         let now = Instant::now();
         let mut state = self.lock();
         if is_followed {

@@ -141,12 +141,12 @@ pub async fn bootstrap_or_join(
     config: &MemberConfig,
     peers: &Peers,
     identity_store: &IdentityStore,
-    sabotage: InjectedBug,
+    injected_bug: InjectedBug,
 ) -> Result<Identity, MemberError> {
     let local = LocalMember::from_config(config)?;
     let incarnation = identity_store.identity().incarnation;
     let identity = match config.initial_state {
-        InitialState::New => bootstrap_or_rejoin(&local, incarnation, peers, sabotage).await?,
+        InitialState::New => bootstrap_or_rejoin(&local, incarnation, peers, injected_bug).await?,
         InitialState::Join => rejoin(&local, incarnation, peers).await?,
         InitialState::Existing => {
             let timeout = config.request_timeout();
@@ -201,7 +201,7 @@ async fn bootstrap_or_rejoin(
     local: &LocalMember,
     incarnation: u64,
     peers: &Peers,
-    sabotage: InjectedBug,
+    injected_bug: InjectedBug,
 ) -> Result<Identity, MemberError> {
     let mut candidate = BootstrapCandidate {
         cluster: local.cluster,
@@ -214,7 +214,7 @@ async fn bootstrap_or_rejoin(
     let mut enough_since = None;
     loop {
         let mut others = ask_others(local, peers).await;
-        if sabotage.is(Bug::BootstrapBesideACluster) {
+        if injected_bug.is(Bug::BootstrapBesideACluster) {
             others
                 .responses
                 .retain(|response| response.standing() == Standing::Fresh);

@@ -28,7 +28,7 @@ pub struct LogStore {
     syncs: SyncQueue,
     /// Bytes of entries written so far.
     written: IntGauge,
-    sabotage: InjectedBug,
+    injected_bug: InjectedBug,
 }
 
 impl LogStore {
@@ -38,13 +38,13 @@ impl LogStore {
             recent: Arc::default(),
             syncs,
             written,
-            sabotage: InjectedBug::NONE,
+            injected_bug: InjectedBug::NONE,
         }
     }
 
     /// Enables the bugs that a simulation injects.
-    pub fn with_sabotage(mut self, sabotage: InjectedBug) -> Self {
-        self.sabotage = sabotage;
+    pub fn with_injected_bug(mut self, injected_bug: InjectedBug) -> Self {
+        self.injected_bug = injected_bug;
         self
     }
 
@@ -91,7 +91,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
         start: u64,
         end: u64,
     ) -> Result<Vec<EntryOf<TypeConfig>>, io::Error> {
-        if self.sabotage.is(Bug::FixedTransferDeadline) {
+        if self.injected_bug.is(Bug::FixedTransferDeadline) {
             return self.read(start, end, MAX_READ_BYTES * 16);
         }
         self.read(start, end, MAX_READ_BYTES)
@@ -119,7 +119,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn save_vote(&mut self, vote: &VoteOf<TypeConfig>) -> Result<(), io::Error> {
-        if self.sabotage.is(Bug::VoteNotPersisted) {
+        if self.injected_bug.is(Bug::VoteNotPersisted) {
             return Ok(());
         }
         let vote = vote_out(vote);
@@ -154,7 +154,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         });
         self.log.append(encoded)?;
         self.remember(entries);
-        if self.sabotage.is(Bug::AckBeforeSync) {
+        if self.injected_bug.is(Bug::AckBeforeSync) {
             callback.io_completed(Ok(()));
             return Ok(());
         }

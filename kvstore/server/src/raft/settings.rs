@@ -10,8 +10,8 @@ const UNREACHED_MS: u64 = 120_000;
 
 /// # Errors
 /// When openraft rejects the settings.
-pub fn settings(config: &MemberConfig, sabotage: InjectedBug) -> Result<Config, ConfigError> {
-    let call_limit_ms = if sabotage.is(Bug::FixedRaftDeadlines) {
+pub fn settings(config: &MemberConfig, injected_bug: InjectedBug) -> Result<Config, ConfigError> {
+    let call_limit_ms = if injected_bug.is(Bug::FixedRaftDeadlines) {
         45
     } else {
         UNREACHED_MS
@@ -27,7 +27,7 @@ pub fn settings(config: &MemberConfig, sabotage: InjectedBug) -> Result<Config, 
         replication_lag_threshold: config.snapshot_entries * 2,
         purge_batch_size: 256,
         // A follower whose disk was restored from an older copy gets its entries again.
-        allow_log_reversion: Some(!sabotage.is(Bug::RevertedLogIgnored)),
+        allow_log_reversion: Some(!injected_bug.is(Bug::RevertedLogIgnored)),
         // A former leader doesn't know what it had committed. If it became the leader again without an election, it
         // would serve reads from state from before acknowledged writes.
         enable_leader_restore: Some(false),

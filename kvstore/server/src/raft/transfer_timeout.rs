@@ -32,7 +32,7 @@ impl TransferTimeout {
 
     /// The timeout for a step of a transfer that has to deliver `bytes`.
     pub fn for_data(&self, bytes: usize) -> Duration {
-        if self.contact.sabotage.is(Bug::FixedTransferDeadline) {
+        if self.contact.injected_bug.is(Bug::FixedTransferDeadline) {
             return Duration::from_secs(1);
         }
         let sending = PER_MEBIBYTE.mul_f64(bytes as f64 / f64::from(1 << 20));

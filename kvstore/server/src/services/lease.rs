@@ -43,10 +43,10 @@ impl LeaseService {
 /// the new leader's clock doesn't grant (etcd `server/etcdserver/v3_server.go`, `ensureLeadership`). The confirmation
 /// comes before the renewal, so that the clock of a leader elected in the meantime starts after the client's call.
 pub(super) async fn renew_here(shared: &Shared, id: LeaseId) -> Result<i64, Status> {
-    if shared.consensus.sabotage.is(support::Bug::RenewalNotCounted) {
+    if shared.consensus.injected_bug.is(support::Bug::RenewalNotCounted) {
         return remaining_here(shared, id).map(|lease| lease.granted);
     }
-    if !shared.consensus.sabotage.is(support::Bug::RenewalByExLeader) {
+    if !shared.consensus.injected_bug.is(support::Bug::RenewalByExLeader) {
         shared.consensus.read_index_as_leader().await?;
     }
     loop {

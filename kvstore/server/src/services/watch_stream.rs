@@ -272,7 +272,7 @@ impl WatchStream {
                 && !self
                     .options
                     .consensus
-                    .sabotage
+                    .injected_bug
                     .is(support::Bug::PreviousValueMissing),
         };
         let hub = &self.options.store.hub;
@@ -355,7 +355,12 @@ impl WatchStream {
         } else {
             vec![events.whole()]
         };
-        if self.options.consensus.sabotage.is(support::Bug::SplitRevision) {
+        if self
+            .options
+            .consensus
+            .injected_bug
+            .is(support::Bug::SplitRevision)
+        {
             parts = events.parts(1);
         }
         let (begun, count) = (Instant::now(), events.len());
@@ -425,7 +430,7 @@ impl WatchStream {
         let hides_gaps = self
             .options
             .consensus
-            .sabotage
+            .injected_bug
             .is(support::Bug::CompactionHidesGap);
         if work.from < meta.compacted && !hides_gaps {
             return Ok(Page::Compacted(meta.compacted));

@@ -240,7 +240,7 @@ pub struct HubSizes {
 /// Distributes a member's events to its watch streams.
 pub struct WatchHub {
     state: Mutex<State>,
-    sabotage: InjectedBug,
+    injected_bug: InjectedBug,
 }
 
 impl WatchHub {
@@ -250,13 +250,13 @@ impl WatchHub {
                 revision,
                 ..State::default()
             }),
-            sabotage: InjectedBug::NONE,
+            injected_bug: InjectedBug::NONE,
         }
     }
 
     /// Enables the bugs that a simulation injects.
-    pub fn with_sabotage(mut self, sabotage: InjectedBug) -> Self {
-        self.sabotage = sabotage;
+    pub fn with_injected_bug(mut self, injected_bug: InjectedBug) -> Self {
+        self.injected_bug = injected_bug;
         self
     }
 
@@ -324,7 +324,7 @@ impl WatchHub {
         } else {
             start_revision
         };
-        let sync_state = if first > state.revision || self.sabotage.is(Bug::WatchGapAtResumption) {
+        let sync_state = if first > state.revision || self.injected_bug.is(Bug::WatchGapAtResumption) {
             SyncState::Synced
         } else {
             SyncState::Behind {
@@ -388,7 +388,7 @@ impl WatchHub {
         state.revision = revision;
         state.ring.clear();
         state.ring_bytes = 0;
-        if self.sabotage.is(Bug::WatchGapAtSnapshot) {
+        if self.injected_bug.is(Bug::WatchGapAtSnapshot) {
             return;
         }
         for (stream_id, stream) in &mut state.streams {
@@ -480,7 +480,7 @@ impl WatchHub {
             return;
         };
         let ready = |watcher: &Watcher| {
-            if self.sabotage.is(Bug::EarlyProgress) {
+            if self.injected_bug.is(Bug::EarlyProgress) {
                 return true;
             }
             watcher.sync_state == SyncState::Synced && watcher.start_revision <= state.revision

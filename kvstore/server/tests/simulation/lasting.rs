@@ -123,7 +123,7 @@ async fn client(env: Env, hosts: &[&'static str], story: &RefCell<Story>) -> Res
     Ok(())
 }
 
-pub fn run_world(condition: Condition, sabotage: InjectedBug) -> Result<(), String> {
+pub fn run_world(condition: Condition, injected_bug: InjectedBug) -> Result<(), String> {
     let (trace, hosts) = (Trace::default(), &NAMES[..condition.members]);
     let mut sim = turmoil::Builder::new()
         .rng_seed(1)
@@ -146,7 +146,7 @@ pub fn run_world(condition: Condition, sabotage: InjectedBug) -> Result<(), Stri
         let trace = trace.clone();
         sim.host(*name, move || {
             let env = Env {
-                sabotage,
+                injected_bug,
                 ..sim_env(seed, &trace)
             };
             let config = config.clone();

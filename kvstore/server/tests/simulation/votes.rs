@@ -76,7 +76,7 @@ async fn client(env: Env, story: Arc<Mutex<Story>>) {
 }
 
 /// Returns the stale read, if there was one.
-pub fn run_world(seed: u64, sabotage: InjectedBug) -> Option<String> {
+pub fn run_world(seed: u64, injected_bug: InjectedBug) -> Option<String> {
     let (trace, random) = (Trace::default(), Random::seeded(seed));
     let mut sim = turmoil::Builder::new()
         .rng_seed(seed)
@@ -96,7 +96,7 @@ pub fn run_world(seed: u64, sabotage: InjectedBug) -> Option<String> {
                 *boots
             };
             let env = Env {
-                sabotage,
+                injected_bug,
                 ..sim_env(boot, &trace)
             };
             let config = MemberConfig {

@@ -61,7 +61,7 @@ impl Step {
                 grace_seconds,
                 cause,
             } => {
-                if context.env.sabotage.is(support::Bug::DeletionConfirmedEarly) && model.is_deleted() {
+                if context.env.injected_bug.is(support::Bug::DeletionConfirmedEarly) && model.is_deleted() {
                     steps::confirm_deletion(&context, &model).await;
                 }
                 let ok = steps::stop_container(

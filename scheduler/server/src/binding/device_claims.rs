@@ -23,10 +23,7 @@ impl Binder {
         written: &mut Written,
     ) -> Result<(), BindError> {
         for action in &binding.devices {
-            let next = |current: &ResourceClaim| {
-                let write = action.next(current, &binding.pod);
-                write.map_err(|error| BindError::DeviceClaimChanged(error.into()))
-            };
+            let next = |current: &ResourceClaim| Ok(action.next(current, &binding.pod)?);
             let claim = self.write_claim(action, next).await?;
             written.push((action.claim.clone(), claim));
         }

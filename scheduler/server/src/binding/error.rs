@@ -32,5 +32,5 @@ pub(crate) enum BindError {
     #[error("reserve claim {0}")]
     ReserveDeviceClaim(String, #[source] RequestError),
     #[error(transparent)]
-    DeviceClaimChanged(Box<dyn std::error::Error + Send + Sync>),
+    DeviceClaimChanged(#[from] scheduler_core::ClaimConflict),
 }

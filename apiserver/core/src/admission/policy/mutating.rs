@@ -1,9 +1,10 @@
 //! `MutatingAdmissionPolicy`: changes objects with patches that CEL expressions produce.
 
 use super::{Policy, PolicyContext, PolicyError, VersionedObjects};
-use crate::admission::expressions::{Expression, ExpressionError, Inputs, env_with_patches};
+use crate::admission::expressions::{Expression, ExpressionError, Inputs};
 use crate::admission::reinvocation::Reinvocation;
 use crate::admission::review::{Matched, Review};
+use crate::admission_env::env_with_patches;
 use crate::field_validation::Target;
 use crate::options::FieldValidation;
 use crate::patch::{PatchType, patch};

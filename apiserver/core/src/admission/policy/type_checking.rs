@@ -4,7 +4,7 @@
 //! `admission/plugin/policy/validating/typechecking.go` of `k8s.io/apiserver` 1.36.
 
 use crate::GroupVersionKind;
-use crate::admission::expressions::typed_env;
+use crate::admission_env::typed_env;
 use crate::registry::Registry;
 use apiserver_cel::{Decl, Env, Type};
 use kubeschema::{Scalar, Schema, Shape};

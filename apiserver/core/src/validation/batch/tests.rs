@@ -1,8 +1,8 @@
 use serde_json::{Value, json};
 
 use super::{cron_job_create, job, job_update};
+use crate::built_in_strategy::built_in;
 use crate::field_error::ErrorList;
-use crate::strategy::built_in;
 use crate::tree;
 
 fn texts(errors: ErrorList) -> Vec<String> {

@@ -147,7 +147,7 @@ fn common(container: Container<'_>, context: &PodContext<'_>, path: &FieldPath) 
     errors.extend(mounts::mounts(container, &context.volumes, path));
     errors.extend(mounts::devices(container, &context.volumes, path));
     errors.extend(one_of(Container::IMAGE_PULL_POLICY, &PULL_POLICIES));
-    if let Some(amounts) = container.resources().raw() {
+    if let Some(amounts) = container.resources().present() {
         let path = path.child("resources");
         errors.extend(resources::container(amounts, &context.claims, &path));
     }

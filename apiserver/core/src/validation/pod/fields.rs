@@ -54,7 +54,7 @@ pub fn at_most(length: usize, max: usize, path: &FieldPath) -> Option<FieldError
 }
 
 pub fn labels<'a>(labels: Map<'a, &'a str>, path: &FieldPath) -> ErrorList {
-    metadata::validate_labels(Read::read(labels.raw()), &[], path)
+    metadata::validate_labels(labels, path)
 }
 
 /// Validates a label selector, which may be absent.

@@ -238,7 +238,7 @@ fn ports_on_the_host_network_are_the_containers_own() {
 #[test]
 fn templates_name_their_labels_without_metadata() {
     let mut bad = json!({"metadata": {"labels": {"a": "b c"}}, "spec": pod()["spec"]});
-    defaults::pod_spec(&mut bad["spec"]);
+    defaults::apply("", "pods", &mut bad);
     let errors = texts(template(&bad, &FieldPath::new("spec.template")));
     assert_eq!(errors.len(), 1, "{errors:?}");
     assert!(

@@ -62,7 +62,7 @@ pub(in super::super) fn update(new: &Value, old: &Value) -> ErrorList {
     if !old.scheduling_gates().is_empty() {
         errors.extend(gated_changes(spec, old, &path));
     }
-    if !tree::same(Some(&rest), old.raw()) {
+    if !crate::zero_values::same_as(old, Some(&rest)) {
         let changes = check::differences(tree_of(old), &rest, &path);
         errors.push(FieldError::forbidden(&path, format!("{MAY_CHANGE}\n{changes}")));
     }
@@ -145,7 +145,7 @@ fn gated_changes(mut spec: Edit<'_, PodSpec<'static>>, old: PodSpec<'_>, path: &
     let path = path.child("affinity.nodeAffinity");
     errors.extend(affinity::narrowed(now, before, &path));
     spec.affinity().copy_from(old.affinity(), Affinity::NODE_AFFINITY);
-    if spec.view().affinity().raw().is_some_and(tree::is_empty) {
+    if !old.affinity().is_set() && spec.view().affinity().raw().is_some_and(tree::is_empty) {
         spec.remove(PodSpec::AFFINITY);
     }
     errors
@@ -244,7 +244,7 @@ pub(in super::super) fn ephemeral_containers(new: &Value, old: &Value) -> ErrorL
         let name = before.name();
         let why = match now.iter().find(|container| container.name() == name) {
             None => format!("existing ephemeral containers \"{name}\" may not be removed\n"),
-            Some(now) if !tree::same(now.raw(), before.raw()) => {
+            Some(now) if !crate::zero_values::same_as(now, before.raw()) => {
                 let changes = check::differences(tree_of(before), tree_of(now), &FieldPath::new(name));
                 format!("existing ephemeral containers \"{name}\" may not be changed\n{changes}")
             }
