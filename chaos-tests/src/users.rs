@@ -24,8 +24,9 @@ pub use watcher::{Session, Sessions, watch_everything};
 use anyhow::Context as _;
 use chaos_store::stage::{Board, Stage};
 use kubeclient::ClientConfig;
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use support::{Env, Random};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
@@ -50,12 +51,12 @@ pub struct DesiredStates(Arc<Mutex<Desired>>);
 
 impl DesiredStates {
     pub(crate) fn set(&self, kind: &'static str, name: &str, wanted: Option<DesiredWorkload>) {
-        let mut desired = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut desired = self.0.lock();
         desired.insert((kind, name.to_owned()), wanted);
     }
 
     pub(crate) fn all(&self) -> Desired {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.0.lock().clone()
     }
 }
 

@@ -25,9 +25,10 @@ use k8s_openapi::api::core::v1::Pod;
 use kubeclient::RequestError;
 use kuberules::selector::{self, Selector};
 use metrics::Metrics;
+use parking_lot::{Mutex, MutexGuard};
 use plan::{Observed, SelectorError, Target, plan};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// How often each HPA is reconciled. Source: `--horizontal-pod-autoscaler-sync-period` (1.36).
@@ -64,7 +65,7 @@ impl AutoscalingController {
     }
 
     fn states(&self) -> MutexGuard<'_, BTreeMap<Key, AutoscalerState>> {
-        self.states.lock().unwrap_or_else(PoisonError::into_inner)
+        self.states.lock()
     }
 
     /// Reads the `scale` subresource of the HPA's target.

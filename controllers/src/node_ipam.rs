@@ -5,10 +5,11 @@ use crate::action::{Action, Plan};
 use crate::object::{Key, MetaView};
 use crate::runner::{Cache, Context, Controller, Informers, Watches};
 use k8s_openapi::api::core::v1::Node;
+use parking_lot::Mutex;
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, Ipv6Addr};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 /// The prefix length of a node's IPv6 range, as upstream (`--node-cidr-mask-size-ipv6`).
 const V6_PREFIX: u8 = 64;
@@ -216,7 +217,7 @@ impl Controller for NodeIpamController {
     }
 
     fn plan(&self, _key: &Key, _context: &Context) -> Plan {
-        let mut pending = self.pending.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut pending = self.pending.lock();
         plan(&self.nodes.list(), self.range, &mut pending)
     }
 }

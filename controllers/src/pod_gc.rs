@@ -10,9 +10,10 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Node, Pod, PodCondition};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::Api;
+use parking_lot::Mutex;
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 const PERIOD: Duration = Duration::from_secs(20);
@@ -161,7 +162,7 @@ impl PodGcController {
         let missing: BTreeSet<&str> = used
             .filter(|node| !node.is_empty() && !known.contains(node))
             .collect();
-        let mut since = self.missing_since.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut since = self.missing_since.lock();
         since.retain(|node, _| missing.contains(node.as_str()));
         for node in missing {
             since.entry(node.to_owned()).or_insert(now);

@@ -16,8 +16,9 @@ use futures::future::BoxFuture;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::resource::v1::{ResourceClaim, ResourceClaimConsumerReference, ResourceClaimTemplate};
 use kube::Api;
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Prefixes that distinguish pod keys from claim keys in the work queue. Object names can't contain a colon.
@@ -107,8 +108,8 @@ impl ResourceClaimController {
         marks.insert(key.clone(), version.clone()) == Some(version)
     }
 
-    fn marks(&self) -> std::sync::MutexGuard<'_, BTreeMap<Key, String>> {
-        self.marked.lock().unwrap_or_else(PoisonError::into_inner)
+    fn marks(&self) -> parking_lot::MutexGuard<'_, BTreeMap<Key, String>> {
+        self.marked.lock()
     }
 }
 

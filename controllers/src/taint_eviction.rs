@@ -20,10 +20,11 @@ use k8s_openapi::api::core::v1::{
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kuberules::toleration::tolerates;
+use parking_lot::Mutex;
 use replacement::{Loads, ReplacementContext};
 use serde_json::json;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -208,7 +209,7 @@ impl TaintEvictionController {
     }
 
     fn loads(&self) -> Arc<Loads> {
-        let mut kept = self.loads.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut kept = self.loads.lock();
         kept.take_if(|(since, _)| since.elapsed() >= RECHECK);
         let (_, loads) =
             kept.get_or_insert_with(|| (Instant::now(), Arc::new(Loads::from_pods(&self.pods.list()))));
@@ -266,7 +267,7 @@ impl Controller for TaintEvictionController {
         };
         let node = self.nodes.get(&Key::cluster(pod_state::node(&pod)));
         let taints = node.as_deref().map(no_execute_taints).unwrap_or_default();
-        let mut since = self.tainted_since.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut since = self.tainted_since.lock();
         let uid = pod.metadata.uid();
         if taints.is_empty() || pod.metadata.is_terminating() {
             since.remove(uid);

@@ -6,9 +6,10 @@ use chaos_store::stage::Stage;
 use futures::{StreamExt as _, TryStreamExt as _};
 use k8s_openapi::api::core::v1::{ConfigMap, Pod};
 use kube::api::{Api, ListParams, WatchEvent, WatchParams};
+use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use std::fmt::Debug;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
@@ -36,17 +37,17 @@ pub struct Sessions(Arc<Mutex<Vec<Session>>>);
 
 impl Sessions {
     fn begin(&self, session: Session) -> usize {
-        let mut sessions = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut sessions = self.0.lock();
         sessions.push(session);
         sessions.len() - 1
     }
 
     fn change(&self, number: usize, change: impl FnOnce(&mut Session)) {
-        change(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner)[number]);
+        change(&mut self.0.lock()[number]);
     }
 
     pub fn take(&self) -> Vec<Session> {
-        std::mem::take(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
+        std::mem::take(&mut self.0.lock())
     }
 }
 

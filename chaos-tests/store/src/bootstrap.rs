@@ -15,8 +15,9 @@ use crate::simulation::{simulation, step};
 use crate::story::Story;
 use machines::{Machines, live};
 use operator::{EventLog, Operator};
+use parking_lot::Mutex;
 use std::fmt;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use support::Random;
 use support::sim::Skew;
@@ -97,7 +98,7 @@ fn run(options: &BootstrapWorld) -> Summary {
         let outcome = Arc::clone(&outcome);
         sim.client("operator", async move {
             let result = operator.run().await;
-            *outcome.lock().unwrap_or_else(PoisonError::into_inner) = result.err();
+            *outcome.lock() = result.err();
             Ok(())
         });
     }
@@ -115,7 +116,7 @@ fn run(options: &BootstrapWorld) -> Summary {
             story.push(format!("{member} stopped: {why:?}"));
         }
     }
-    let violation = hangs.or_else(|| outcome.lock().unwrap_or_else(PoisonError::into_inner).take());
+    let violation = hangs.or_else(|| outcome.lock().take());
     let story = Story {
         seed: options.seed,
         setting: format!("of {} members", options.members),

@@ -3,8 +3,9 @@
 use crate::history::now;
 use kvstore_server::{ClusterPeer, DataDir, Member, MemberConfig, MemberError};
 use kvstore_storage::{MemoryDisk, StorageError};
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use support::Env;
 use tokio_util::sync::CancellationToken;
@@ -49,15 +50,12 @@ pub struct Exits(Arc<Mutex<Vec<(&'static str, Exit)>>>);
 impl Exits {
     /// Records that `host` has stopped, and why.
     pub fn push(&self, host: &'static str, why: Exit) {
-        self.0
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .push((host, why));
+        self.0.lock().push((host, why));
     }
 
     /// The hosts that have stopped since the last call.
     pub fn take(&self) -> Vec<(&'static str, Exit)> {
-        std::mem::take(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
+        std::mem::take(&mut self.0.lock())
     }
 }
 
@@ -69,13 +67,13 @@ impl Terminator {
     /// Returns a token for a new boot. It is cancelled when the host is asked to stop.
     pub fn boot(&self) -> CancellationToken {
         let token = CancellationToken::new();
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = token.clone();
+        *self.0.lock() = token.clone();
         token
     }
 
     /// Asks the current boot to stop.
     pub fn ask(&self) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).cancel();
+        self.0.lock().cancel();
     }
 }
 
@@ -109,7 +107,7 @@ impl Replacements {
 
     /// Records whether the new `member` is waiting for its promotion.
     pub fn set_learner(&self, member: &'static str, is_learner: bool) {
-        let mut learners = self.learners.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut learners = self.learners.lock();
         if is_learner {
             learners.insert(member);
         } else {
@@ -119,7 +117,7 @@ impl Replacements {
 
     /// Whether `member` may still be a learner, which is no part of a majority.
     pub fn is_learner(&self, member: &str) -> bool {
-        let learners = self.learners.lock().unwrap_or_else(PoisonError::into_inner);
+        let learners = self.learners.lock();
         learners.contains(member)
     }
 
@@ -141,7 +139,7 @@ impl Replacements {
     }
 
     fn with<T>(&self, act: impl FnOnce(&mut BTreeMap<&'static str, Replacement>) -> T) -> T {
-        act(&mut self.under_way.lock().unwrap_or_else(PoisonError::into_inner))
+        act(&mut self.under_way.lock())
     }
 }
 

@@ -8,10 +8,11 @@ mod stream;
 use crate::environment::Environment;
 use crate::simulation::{LEAST_LATENCY, USUAL_LATENCY};
 use async_trait::async_trait;
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use stream::PacedStream;
 use support::{BoxedIo, Listener, Network, Random};
@@ -172,7 +173,7 @@ impl NetworkModel {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.state.lock()
     }
 }
 

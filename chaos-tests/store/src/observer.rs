@@ -8,13 +8,14 @@ use crate::patience::patience;
 use crate::stage::{Board, Stage};
 use crate::workload::recorder;
 use anyhow::{Context as _, anyhow, bail};
+use parking_lot::Mutex;
 use proto::etcdserverpb::lease_client::LeaseClient;
 use proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use proto::etcdserverpb::{
     HashKvRequest, LeaseLeasesRequest, PutRequest, RangeRequest, StatusRequest, StatusResponse,
 };
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use support::Env;
 use tokio::time::{Instant, sleep, timeout};
@@ -48,7 +49,7 @@ pub struct Report(Arc<Mutex<Findings>>);
 
 impl Report {
     pub fn with<T>(&self, act: impl FnOnce(&mut Findings) -> T) -> T {
-        act(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
+        act(&mut self.0.lock())
     }
 }
 

@@ -9,14 +9,13 @@ use crate::injected_bug::{self, Bug};
 use crate::outcome::{Class, Violation};
 use anyhow::{Context as _, bail};
 use clap::Parser;
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode, Stdio};
-use std::sync::Mutex;
-use std::sync::PoisonError;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 /// The exit code for invalid arguments.
@@ -156,7 +155,7 @@ pub fn sweep(
 ) -> Sweep {
     let next = AtomicU64::new(seeds.start);
     let sweep = Mutex::new(Sweep::default());
-    let locked = || sweep.lock().unwrap_or_else(PoisonError::into_inner);
+    let locked = || sweep.lock();
     std::thread::scope(|scope| {
         for _ in 0..jobs.max(1) {
             scope.spawn(|| {
@@ -183,7 +182,7 @@ pub fn sweep(
             });
         }
     });
-    sweep.into_inner().unwrap_or_else(PoisonError::into_inner)
+    sweep.into_inner()
 }
 
 /// Parses `A..B`, without B.

@@ -10,8 +10,9 @@ use futures::stream::{self, StreamExt as _};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Pod;
 use kubeclient::RequestError;
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 /// A node's scrape is cached for this long and shared between HPAs.
 const SCRAPE_TTL: SignedDuration = SignedDuration::from_secs(10);
@@ -99,8 +100,8 @@ impl NodeUsage {
     }
 
     fn scrapes(&self, node: &str, now: Timestamp) -> Arc<tokio::sync::Mutex<Scrapes>> {
-        let mut nodes = self.nodes.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut used = self.used.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut nodes = self.nodes.lock();
+        let mut used = self.used.lock();
         used.insert(node.to_owned(), now);
         used.retain(|_, at| now.duration_since(*at) < IDLE_EXPIRY);
         nodes.retain(|node, _| used.contains_key(node));

@@ -1,8 +1,8 @@
 //! The number of objects of each resource in each namespace, from the metadata informers. Quotas use it.
 
 use crate::object::ResourceType;
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 type Listener = Box<dyn Fn(&str, &str) + Send + Sync>;
 
@@ -29,7 +29,7 @@ impl Counts {
 
     /// Calls `listener` with namespace and resource whenever a count changes.
     pub fn listen(&self, listener: Listener) {
-        let mut all = self.listeners.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.listeners.lock();
         all.push(listener);
     }
 
@@ -42,13 +42,13 @@ impl Counts {
             counts.remove(&key);
         }
         drop(counts);
-        let listeners = self.listeners.lock().unwrap_or_else(PoisonError::into_inner);
+        let listeners = self.listeners.lock();
         listeners
             .iter()
             .for_each(|listener| listener(namespace, resource));
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<(String, String), i64>> {
-        self.counts.lock().unwrap_or_else(PoisonError::into_inner)
+        self.counts.lock()
     }
 }

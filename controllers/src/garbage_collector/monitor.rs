@@ -8,8 +8,9 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::core::{ApiResource, DynamicObject, PartialObjectMeta};
 use kube::{Api, Client};
 use kubeclient::{Informer, Queue};
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use support::{Env, panics};
 use tokio_util::task::AbortOnDropHandle;
@@ -52,7 +53,7 @@ impl Monitor {
     }
 
     pub fn read<T>(&self, look: impl FnOnce(&Graph) -> T) -> T {
-        look(&self.graph.lock().unwrap_or_else(PoisonError::into_inner))
+        look(&self.graph.lock())
     }
 
     pub fn counts(&self) -> &Counts {
@@ -158,7 +159,7 @@ impl Monitor {
             loop {
                 let change = changes.recv().await;
                 let handled = panics::contain("event handler", || {
-                    let mut graph = graph.lock().unwrap_or_else(PoisonError::into_inner);
+                    let mut graph = graph.lock();
                     let mut affected = Vec::new();
                     let uid = |object: &PartialObjectMeta<DynamicObject>| object.metadata.uid().to_owned();
                     let new_uid = change.new.as_deref().map(uid);
@@ -193,7 +194,7 @@ impl Monitor {
     }
 
     fn forget(&self, resource: &ResourceType, watched: &ResourceWatch, queue: &Queue<Key>) {
-        let mut graph = self.graph.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut graph = self.graph.lock();
         let counted_as = name_of(resource);
         for object in watched.informer.store().list() {
             self.counts.add(object.metadata.namespace(), &counted_as, -1);
@@ -204,7 +205,7 @@ impl Monitor {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

@@ -3,7 +3,8 @@
 use crate::object::{Key, MetaView, Object};
 use futures::future::BoxFuture;
 use kubeclient::{Change, Degraded, Informer, Store};
-use std::sync::{Arc, Mutex, PoisonError};
+use parking_lot::Mutex;
+use std::sync::Arc;
 use tokio::sync::watch;
 
 type Handler<K> = Box<dyn Fn(&Change<K>) + Send + Sync>;
@@ -49,21 +50,11 @@ impl<K: Object> Cache<K> {
     }
 
     pub(super) fn handle(&self, handler: impl Fn(&Change<K>) + Send + Sync + 'static) {
-        self.0
-            .handlers
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .push(Box::new(handler));
+        self.0.handlers.lock().push(Box::new(handler));
     }
 
     fn dispatch(&self, change: &Change<K>) {
-        for handler in self
-            .0
-            .handlers
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .iter()
-        {
+        for handler in self.0.handlers.lock().iter() {
             handler(change);
         }
         let version = |object: &Option<Arc<K>>| {
@@ -188,13 +179,7 @@ impl<K: Object> AnyCache for Cache<K> {
                 old: None,
                 new: Some(object),
             };
-            for handler in self
-                .0
-                .handlers
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-                .iter()
-            {
+            for handler in self.0.handlers.lock().iter() {
                 handler(&change);
             }
         }

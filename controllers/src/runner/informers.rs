@@ -6,9 +6,10 @@ use futures::future::join_all;
 use kube::Api;
 use kube::runtime::watcher;
 use kubeclient::{Degraded, Informer};
+use parking_lot::Mutex;
 use std::any::Any;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use support::Env;
 use support::panics::supervise;
@@ -47,7 +48,7 @@ impl Informers {
 
     /// The cache of the objects that a field selector selects. Plans don't wait until it shows their writes.
     pub fn selected<K: Object>(&self, fields: &str) -> Cache<K> {
-        let mut caches = self.caches.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut caches = self.caches.lock();
         let entry = caches
             .entry((ResourceType::of::<K>(), fields.to_owned()))
             .or_insert_with(|| {
@@ -71,7 +72,7 @@ impl Informers {
     }
 
     fn entries(&self) -> Vec<Entry> {
-        let caches = self.caches.lock().unwrap_or_else(PoisonError::into_inner);
+        let caches = self.caches.lock();
         caches.values().cloned().collect()
     }
 
@@ -92,7 +93,7 @@ impl Informers {
     /// Whether a cached object of any kind with this key could only be partly deserialized.
     pub(super) fn is_unreadable(&self, key: &Key) -> bool {
         let key = key.to_string();
-        let caches = self.caches.lock().unwrap_or_else(PoisonError::into_inner);
+        let caches = self.caches.lock();
         caches.values().any(|entry| entry.any.is_unreadable(&key))
     }
 
@@ -119,7 +120,7 @@ impl Informers {
         let mut waits = Vec::new();
         for (resource, key, expectation) in written {
             let entry = {
-                let caches = self.caches.lock().unwrap_or_else(PoisonError::into_inner);
+                let caches = self.caches.lock();
                 caches.get(&(resource, String::new())).cloned()
             };
             if let Some(entry) = entry {

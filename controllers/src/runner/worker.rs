@@ -10,8 +10,9 @@ use crate::action::{Action, Plan};
 use crate::object::Key;
 use futures::future::join_all;
 use kubeclient::{Degraded, Processing, Queue};
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use support::{Env, panics};
 use tokio::time::Instant;
@@ -199,6 +200,6 @@ impl Runner {
     }
 
     fn failures(&self) -> MutexGuard<'_, BTreeMap<Key, Failures>> {
-        self.failures.lock().unwrap_or_else(PoisonError::into_inner)
+        self.failures.lock()
     }
 }

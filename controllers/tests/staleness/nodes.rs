@@ -1,9 +1,10 @@
 //! Nodes: taints, evictions and pod address ranges.
 
 use crate::scene::{Scene, require, text};
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use support::Random;
 use test_api::{Api, Faults, Violation, World, Write, ready, seeds};
@@ -20,10 +21,7 @@ const CONTROLLERS: &[&str] = &[
 type Alive = Arc<Mutex<BTreeSet<String>>>;
 
 fn is_alive(alive: &Alive, node: &str) -> bool {
-    alive
-        .lock()
-        .unwrap_or_else(PoisonError::into_inner)
-        .contains(node)
+    alive.lock().contains(node)
 }
 
 fn check(write: &Write<'_>, alive: &Alive) -> Result<(), Violation> {
@@ -66,10 +64,7 @@ async fn agent(world: World, alive: Alive, name: &'static str) {
             "lastHeartbeatTime": now(), "lastTransitionTime": now()}]})
     };
     let renewed = || json!({"holderIdentity": name, "leaseDurationSeconds": 10, "renewTime": now()});
-    alive
-        .lock()
-        .unwrap_or_else(PoisonError::into_inner)
-        .insert(name.to_owned());
+    alive.lock().insert(name.to_owned());
     world.api.create(
         "nodes",
         json!({"metadata": {"name": name}, "spec": {}, "status": status()}),
@@ -117,7 +112,7 @@ fn story(seed: u64) {
         }
         scene.run_with_faults(2000..10_000).await;
         lost.abort();
-        alive.lock().unwrap_or_else(PoisonError::into_inner).remove("n4");
+        alive.lock().remove("n4");
         scene.run_with_faults(0..20_000).await;
         scene.also(agent(world.clone(), Arc::clone(&alive), "a0"));
         scene.run_with_faults(0..20_000).await;

@@ -2,9 +2,10 @@
 
 use crate::scene::{Scene, require, text};
 use jiff::Timestamp;
+use parking_lot::Mutex;
 use serde_json::json;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use test_api::{Faults, World, seeds};
 use tokio::time::sleep;
@@ -53,7 +54,7 @@ fn each_minute_has_one_start_even_if_the_leader_changes() {
                 };
                 let time = text(&job["metadata"]["annotations"][SCHEDULED]).parse::<Timestamp>();
                 let minute = time.map_err(|error| error.to_string())?.as_second() / 60;
-                let mut starts = seen.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut starts = seen.lock();
                 let count = starts.entry(minute).or_default();
                 *count += 1;
                 require(*count == 1, || format!("{} starts twice", write.key.name))
@@ -77,7 +78,7 @@ fn each_minute_has_one_start_even_if_the_leader_changes() {
                     })
                 })
                 .await;
-            let starts = starts.lock().unwrap_or_else(PoisonError::into_inner);
+            let starts = starts.lock();
             let (first, last) = (starts.keys().next(), starts.keys().last());
             let span = last.zip(first).map_or(0, |(last, first)| last - first + 1);
             let count = i64::try_from(starts.len()).unwrap_or(0);

@@ -4,9 +4,10 @@ use crate::fault::{Effect, Fault};
 use crate::layout::{Duty, Leaders};
 use crate::series::{Sample, Series, Source};
 use crate::time::{Period, clock, shown};
+use parking_lot::Mutex;
 use std::collections::BTreeSet;
 use std::fmt;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -116,7 +117,7 @@ impl Journal {
 
     pub(crate) fn with<T>(&self, access: impl FnOnce(&mut Record) -> T) -> T {
         // Ignore poisoning: the faults must still be ended after a panic.
-        access(&mut self.record.lock().unwrap_or_else(PoisonError::into_inner))
+        access(&mut self.record.lock())
     }
 }
 

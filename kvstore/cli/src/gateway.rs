@@ -5,9 +5,10 @@
 
 use crate::options::ConfigError;
 use crate::value;
+use parking_lot::Mutex;
 use std::process::ExitCode;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use support::telemetry;
 use tokio::io::copy_bidirectional;
@@ -216,12 +217,12 @@ impl Members {
 
 impl Member {
     fn is_avoided(&self) -> bool {
-        let until = self.avoided.lock().unwrap_or_else(PoisonError::into_inner);
+        let until = self.avoided.lock();
         until.is_some_and(|until| Instant::now() < until)
     }
 
     fn avoid(&self, until: Instant) {
-        *self.avoided.lock().unwrap_or_else(PoisonError::into_inner) = Some(until);
+        *self.avoided.lock() = Some(until);
     }
 }
 

@@ -3,9 +3,9 @@
 //! A waiter is woken once, when its own index is reached. A thousand waiters therefore cost a thousand wake-ups, where
 //! a broadcast would wake all of them for every batch.
 
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use tokio::sync::oneshot;
 
 /// Waiters by the index that they wait for, then by arrival.
@@ -64,6 +64,6 @@ impl AppliedIndex {
     }
 
     fn lock(&self) -> MutexGuard<'_, (u64, Waiters)> {
-        self.waiters.lock().unwrap_or_else(PoisonError::into_inner)
+        self.waiters.lock()
     }
 }

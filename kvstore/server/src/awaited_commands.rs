@@ -4,9 +4,9 @@
 //! `pkg/wait` and its request ids). While no request waits, applying a command only costs an atomic load.
 
 use crate::reply::Reply;
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use tokio::sync::oneshot;
 
 /// The waiting requests, by the number of their command.
@@ -57,7 +57,7 @@ impl AwaitedCommands {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, oneshot::Sender<Reply>>> {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+        self.waiting.lock()
     }
 }
 

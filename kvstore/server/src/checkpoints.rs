@@ -6,8 +6,8 @@
 use crate::background_read::{self, BackgroundRead};
 use kvstore_core::{ReadError, STATE_HASH_DEFINITION, state_hash};
 use kvstore_storage::StateCache;
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// How many recent hashes are kept for the leader to ask for.
 const KEPT: usize = 4;
@@ -99,6 +99,6 @@ impl Checkpoints {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, Stage>> {
-        self.stages.lock().unwrap_or_else(PoisonError::into_inner)
+        self.stages.lock()
     }
 }

@@ -10,9 +10,10 @@ use crate::store::Store;
 use bytes::Bytes;
 use kvstore_core::MemberId;
 use openraft::async_runtime::WatchReceiver as _;
+use parking_lot::Mutex;
 use proto::raftpb::{ProposeManyRequest, ProposeResponse};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 use tonic::{Code, Status};
@@ -77,7 +78,7 @@ impl Forwarder {
     }
 
     fn queue(&self, to: Target) -> mpsc::Sender<Proposal> {
-        let mut queues = self.queues.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut queues = self.queues.lock();
         let queue = queues.entry(to).or_insert_with_key(|target| {
             let (queue, proposals) = mpsc::channel(QUEUE);
             // The task ends when the last `Forwarder` is dropped.

@@ -4,8 +4,8 @@
 //! too long is safe, while one that expires too early isn't (etcd `server/lease/lessor.go`, `Promote`).
 
 use kvstore_core::{LeaseId, LeaseRecord};
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::sync::futures::Notified;
@@ -170,7 +170,7 @@ impl Lessor {
     }
 
     fn lock(&self) -> MutexGuard<'_, Option<Clock>> {
-        self.clock.lock().unwrap_or_else(PoisonError::into_inner)
+        self.clock.lock()
     }
 }
 

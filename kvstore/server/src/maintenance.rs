@@ -2,9 +2,10 @@
 
 use kvstore_core::{CompactionStep, Meta, Read, Revision, StoredBytes, compaction_done};
 use kvstore_storage::{Engine, StateView, StorageError};
+use parking_lot::Mutex;
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
@@ -76,19 +77,16 @@ impl MaintenanceState {
         &self,
         install: impl FnOnce() -> Result<(Arc<StateView>, &'a Arc<dyn Engine>), StorageError>,
     ) -> Result<(), StorageError> {
-        let mut replacements = self.replacements.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut replacements = self.replacements.lock();
         let (view, engine) = install()?;
         *replacements += 1;
-        self.compactions
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clear();
+        self.compactions.lock().clear();
         self.load(&*view, &**engine)
     }
 
     /// The number of times that the state has been replaced. Read it before planning a compaction step.
     pub fn replacements(&self) -> u64 {
-        *self.replacements.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.replacements.lock()
     }
 
     /// Calls `write` to write a compaction step, unless the number of replacements has changed from `planned`.
@@ -101,7 +99,7 @@ impl MaintenanceState {
         planned: u64,
         write: impl FnOnce() -> Result<(), StorageError>,
     ) -> Result<(), StorageError> {
-        let replacements = self.replacements.lock().unwrap_or_else(PoisonError::into_inner);
+        let replacements = self.replacements.lock();
         if *replacements != planned {
             return Ok(());
         }
@@ -113,7 +111,7 @@ impl MaintenanceState {
 
     /// Records a compaction at `revision`. `before` is the revision of the previous one.
     pub fn compaction(&self, revision: Revision, before: Revision) {
-        let mut compactions = self.compactions.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut compactions = self.compactions.lock();
         compactions.push_back((revision, before));
         if compactions.len() > REMEMBERED {
             compactions.pop_front();
@@ -123,7 +121,7 @@ impl MaintenanceState {
     /// The revision of the previous compaction if the store was compacted at `revision` not long ago. etcd keeps the
     /// hash that it computes during a compaction, and that one is based on the previous compaction.
     pub fn compaction_before(&self, revision: Revision) -> Option<Revision> {
-        let compactions = self.compactions.lock().unwrap_or_else(PoisonError::into_inner);
+        let compactions = self.compactions.lock();
         let found = compactions.iter().find(|(at, _)| *at == revision);
         found.map(|(_, before)| *before)
     }
@@ -166,7 +164,7 @@ impl MaintenanceState {
 
     /// The size of the engine's files in bytes, cached for up to a second.
     pub fn file_bytes(&self, engine: &dyn Engine) -> u64 {
-        let mut size = self.size.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut size = self.size.lock();
         match *size {
             Some((asked, bytes)) if asked.elapsed() < SIZE_AGE => bytes,
             _ => {

@@ -6,12 +6,13 @@ pub use link::{CallError, Link};
 
 use crate::config::MemberConfig;
 use kvstore_core::MemberId;
+use parking_lot::{Mutex, MutexGuard};
 use proto::raftpb::integrity_client::IntegrityClient;
 use proto::raftpb::leader_client::LeaderClient;
 use proto::raftpb::members_client::MembersClient;
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use support::Env;
 use support::tls::{ClientTls, is_from_another_ca};
@@ -209,7 +210,7 @@ impl Peers {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<MemberId, PeerState>> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+        self.known.lock()
     }
 }
 

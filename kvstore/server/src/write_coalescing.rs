@@ -4,11 +4,12 @@
 //! responses. Here, output is held while the connection's task runs, and sent when it pauses.
 
 use bytes::{Buf as _, BytesMut};
+use parking_lot::{Mutex, MutexGuard};
 use std::future::poll_fn;
 use std::io::{self, IoSlice};
 use std::iter;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
@@ -62,7 +63,7 @@ impl<S: AsyncWrite + Unpin> CoalescedStream<S> {
     }
 
     fn lock(&self) -> MutexGuard<'_, Coalescer<S>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 
@@ -160,9 +161,10 @@ mod tests {
     #![allow(clippy::unwrap_used)]
 
     use super::{CoalescedStream, HELD};
+    use parking_lot::Mutex;
     use std::io::{self, IoSlice};
     use std::pin::Pin;
-    use std::sync::{Arc, Mutex};
+    use std::sync::Arc;
     use std::task::{Context, Poll};
     use tokio::io::{AsyncWrite, AsyncWriteExt as _};
 
@@ -183,7 +185,7 @@ mod tests {
             }
             let taken = bytes.len().min(this.room.unwrap_or(usize::MAX));
             this.full = taken < bytes.len();
-            this.sizes.lock().unwrap().push(taken);
+            this.sizes.lock().push(taken);
             Poll::Ready(Ok(taken))
         }
 
@@ -226,7 +228,7 @@ mod tests {
         // Nobody runs the connection any more.
         write(stream.clone(), 1).await;
         write(stream, 2).await;
-        assert_eq!(*writes.sizes.lock().unwrap(), [30, 5, 1, 2]);
+        assert_eq!(*writes.sizes.lock(), [30, 5, 1, 2]);
     }
 
     #[tokio::test]
@@ -243,6 +245,6 @@ mod tests {
             stream.clone().shutdown().await.unwrap();
         };
         stream.during(connection).await;
-        assert_eq!(*writes.sizes.lock().unwrap(), [HELD, 20]);
+        assert_eq!(*writes.sizes.lock(), [HELD, 20]);
     }
 }

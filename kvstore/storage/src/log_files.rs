@@ -4,13 +4,14 @@
 //! it doesn't have to store a new size or new blocks. For the same reason, a file that is no longer needed is reused as
 //! the next one instead of being removed.
 
+use parking_lot::{Mutex, MutexGuard};
 use rustix::fs::FallocateFlags;
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 /// A directory with numbered files. Writes become durable with [`LogFiles::sync`]; everything else is durable when the
 /// call returns.
@@ -103,7 +104,7 @@ impl LogDir {
     }
 
     fn files(&self) -> MutexGuard<'_, BTreeMap<u64, Arc<File>>> {
-        self.open.lock().unwrap_or_else(PoisonError::into_inner)
+        self.open.lock()
     }
 
     fn file(&self, number: u64) -> io::Result<Arc<File>> {

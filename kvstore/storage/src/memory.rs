@@ -19,7 +19,8 @@ use bytes::Bytes;
 use disk_state::DiskState;
 use files::MemoryFiles;
 use kvstore_core::{Batch, Read, ReadError, Space};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use parking_lot::{Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 use view::{MemoryView, UNREADABLE};
 
@@ -189,7 +190,7 @@ impl MemoryDisk {
     }
 
     fn lock(&self) -> MutexGuard<'_, DiskState> {
-        self.disk_state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.disk_state.lock()
     }
 }
 
@@ -208,7 +209,7 @@ impl MemoryEngine {
         name: &'static str,
         operation: impl FnOnce(&mut DiskState) -> Result<(), &'static str>,
     ) -> Result<(), StorageError> {
-        let mut poison = self.poison.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut poison = self.poison.lock();
         if let Some(reason) = poison.as_ref() {
             return Err(StorageError::Poisoned(reason.clone()));
         }
@@ -322,7 +323,7 @@ impl Engine for MemoryEngine {
     }
 
     fn failure(&self) -> Option<StorageError> {
-        let poison = self.poison.lock().unwrap_or_else(PoisonError::into_inner);
+        let poison = self.poison.lock();
         let unreadable = self.disk.is_unreadable();
         let reason = poison
             .clone()

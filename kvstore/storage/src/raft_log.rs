@@ -26,10 +26,11 @@ use crate::error::StorageError;
 use crate::log_files::LogFiles;
 use index::{Index, Part};
 use kvstore_core::{APPLIED_KEY, Space};
+use parking_lot::{Mutex, MutexGuard};
 use prost::Message as _;
 use proto::raftpb::{Entry, LogFrame, LogId, Vote};
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 /// A frame holds at most this many bytes of entries, unless there is only one. Reading an entry reads its whole frame.
 const MAX_FRAME: usize = 64 << 10;
@@ -415,7 +416,7 @@ impl RaftLog {
     }
 
     fn lock_index(&self) -> MutexGuard<'_, Index> {
-        self.shared.index.lock().unwrap_or_else(PoisonError::into_inner)
+        self.shared.index.lock()
     }
 
     /// Locks the index. Fails if the disk has failed before.
@@ -428,7 +429,7 @@ impl RaftLog {
     }
 
     fn disk(&self) -> MutexGuard<'_, Disk> {
-        self.shared.disk.lock().unwrap_or_else(PoisonError::into_inner)
+        self.shared.disk.lock()
     }
 
     /// Poisons the log if `outcome` is an error, because the contents of the disk are unknown afterwards.

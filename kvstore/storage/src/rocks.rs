@@ -21,6 +21,7 @@ use crate::raft_log::{FORMAT, FORMAT_KEY};
 use bytes::Bytes;
 use kvstore_core::{Batch, Cursor, Read, ReadError, Space};
 use log_location::LogLocation;
+use parking_lot::Mutex;
 use rocksdb::{
     BlockBasedOptions, Cache, ColumnFamily, ColumnFamilyDescriptor, DB, DBCompressionType, DBRawIterator,
     DBRecoveryMode, ErrorKind, FlushOptions, Options, ReadOptions, ReadTier, SnapshotWithThreadMode,
@@ -32,7 +33,7 @@ use std::error::Error;
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt as _;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 /// The key of the byte that says which side holds the state; 0 if it is missing. It isn't part of a snapshot.
 const SIDE_KEY: &[u8] = b"side";
@@ -245,7 +246,7 @@ impl RocksEngine {
         name: &'static str,
         operation: impl FnOnce() -> Result<T, rocksdb::Error>,
     ) -> Result<T, StorageError> {
-        let poison = || self.poison.lock().unwrap_or_else(PoisonError::into_inner);
+        let poison = || self.poison.lock();
         if let Some(reason) = poison().as_ref() {
             return Err(StorageError::Poisoned(reason.clone()));
         }
@@ -261,7 +262,7 @@ impl RocksEngine {
 
     fn poison(&self, operation: &'static str, reason: &str) {
         tracing::error!(operation, reason, "disk failure; stopping the store");
-        let mut poison = self.poison.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut poison = self.poison.lock();
         poison.get_or_insert_with(|| reason.to_owned());
     }
 
@@ -385,7 +386,7 @@ impl Engine for RocksEngine {
     }
 
     fn failure(&self) -> Option<StorageError> {
-        let poison = self.poison.lock().unwrap_or_else(PoisonError::into_inner);
+        let poison = self.poison.lock();
         poison.clone().map(StorageError::Poisoned)
     }
 }

@@ -12,9 +12,10 @@ use crate::engine::{Engine, SharedRead};
 use crate::error::StorageError;
 use bytes::Bytes;
 use kvstore_core::{Batch, Cursor, Read, ReadError, Space};
+use parking_lot::{Mutex, MutexGuard};
 use rpds::RedBlackTreeMapSync;
 use std::ops::Bound;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 type Map = RedBlackTreeMapSync<Bytes, Bytes>;
 
@@ -111,7 +112,7 @@ impl StateCache {
     pub fn open_views(&self) -> usize {
         // Don't count the reference that this cache holds.
         let newest = Arc::strong_count(&self.current()) - 1;
-        let former = self.former.lock().unwrap_or_else(PoisonError::into_inner);
+        let former = self.former.lock();
         newest + former.iter().map(Weak::strong_count).sum::<usize>()
     }
 
@@ -123,7 +124,7 @@ impl StateCache {
         if batch.is_empty() {
             return Ok(());
         }
-        let _one_at_a_time = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _one_at_a_time = self.writing.lock();
         self.engine.write(batch)?;
         let mut pinned = self.view().pinned.clone();
         for write in &batch.0 {
@@ -152,7 +153,7 @@ impl StateCache {
         &self,
         replace: impl FnOnce(&dyn Engine) -> Result<(), StorageError>,
     ) -> Result<(), StorageError> {
-        let _one_at_a_time = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _one_at_a_time = self.writing.lock();
         replace(&*self.engine)?;
         self.show(StateView::load(&self.engine)?);
         Ok(())
@@ -160,7 +161,7 @@ impl StateCache {
 
     fn show(&self, view: StateView) {
         let before = std::mem::replace(&mut *self.current(), Arc::new(view));
-        let mut former = self.former.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut former = self.former.lock();
         former.retain(|view| view.strong_count() > 0);
         if Arc::strong_count(&before) > 1 {
             former.push(Arc::downgrade(&before));
@@ -171,7 +172,7 @@ impl StateCache {
     }
 
     fn current(&self) -> MutexGuard<'_, Arc<StateView>> {
-        self.current.lock().unwrap_or_else(PoisonError::into_inner)
+        self.current.lock()
     }
 }
 

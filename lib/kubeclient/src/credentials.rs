@@ -2,8 +2,9 @@
 
 use crate::servers::Servers;
 use http::HeaderValue;
+use parking_lot::{Mutex, RwLock};
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 use support::tls::{ClientTls, Identity, IdentityFiles, TlsError};
 use tokio::time::Instant;
@@ -68,7 +69,7 @@ impl WatchedFiles {
     }
 
     fn have_changed(&self) -> bool {
-        let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut seen = self.seen.lock();
         if seen.0.elapsed() < CHECK_INTERVAL {
             return false;
         }
@@ -118,7 +119,7 @@ impl ClientHandle {
     /// # Errors
     /// When they can't be parsed; the old ones stay.
     pub fn replace(&self, credentials: &Credentials) -> Result<(), ClientError> {
-        let mut active = self.active.write().unwrap_or_else(PoisonError::into_inner);
+        let mut active = self.active.write();
         let next = active.generation + 1;
         *active = Arc::new(activate(self.ca_pem.as_deref(), credentials, next)?);
         Ok(())
@@ -141,7 +142,7 @@ impl ClientHandle {
                 }
             }
         }
-        Arc::clone(&self.active.read().unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&self.active.read())
     }
 }
 

@@ -5,8 +5,9 @@
 //! - A key is never processed twice at the same time. If it is added while it is being processed, it waits.
 //! - Work that is abandoned is queued again, so no key is forgotten.
 
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use support::Random;
 use tokio::sync::Notify;
@@ -208,7 +209,7 @@ impl<T: Ord + Clone> Queue<T> {
     }
 
     fn state(&self) -> MutexGuard<'_, State<T>> {
-        self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.state.lock()
     }
 }
 

@@ -1,6 +1,7 @@
 //! The list of API servers. Clients keep working after all the original servers have been replaced.
 
-use std::sync::{Arc, PoisonError, RwLock};
+use parking_lot::RwLock;
+use std::sync::Arc;
 
 /// `host:port` of the API servers; clones share one list, which may be replaced while clients use it.
 #[derive(Debug, Clone)]
@@ -24,13 +25,13 @@ impl Servers {
     /// Replaces the discovered servers. An empty list is ignored: it must be wrong, since a server has sent it.
     pub fn learn(&self, servers: Vec<String>) {
         if !servers.is_empty() {
-            *self.0.learned.write().unwrap_or_else(PoisonError::into_inner) = servers;
+            *self.0.learned.write() = servers;
         }
     }
 
     /// Returns the discovered servers, or the configured ones if none has been discovered.
     pub fn current(&self) -> Vec<String> {
-        let learned = self.0.learned.read().unwrap_or_else(PoisonError::into_inner);
+        let learned = self.0.learned.read();
         if learned.is_empty() {
             self.0.first.clone()
         } else {
@@ -40,7 +41,7 @@ impl Servers {
 
     /// The approximate number of servers.
     pub(crate) fn count(&self) -> usize {
-        let learned = self.0.learned.read().unwrap_or_else(PoisonError::into_inner);
+        let learned = self.0.learned.read();
         learned.len().max(self.0.first.len())
     }
 

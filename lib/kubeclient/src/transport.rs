@@ -34,9 +34,10 @@ use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt as _, BodyStream, Full, StreamBody};
 use hyper::body::Incoming;
 use outage::Outage;
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use support::Env;
 use support::panics::{self, Panicked};
@@ -225,7 +226,7 @@ impl Transport {
         if !is_watch(uri) || !response.status().is_success() {
             return response.map(UnsyncBoxBody::new);
         }
-        let mut watched = self.0.watched.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut watched = self.0.watched.lock();
         let end = watched.entry(connection.server().to_owned()).or_default().clone();
         response.map(|body| {
             StreamBody::new(BodyStream::new(body).take_until(end.cancelled_owned())).boxed_unsync()
@@ -310,7 +311,7 @@ impl Transport {
     }
 
     fn choice(&self) -> MutexGuard<'_, Choice> {
-        self.0.choice.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.choice.lock()
     }
 
     fn order(&self) -> Vec<String> {
@@ -331,7 +332,7 @@ impl Transport {
         self.0.calls.drop_if(|current| current.server() != server);
         let is_left = |other: &str| other != server && !self.choice().is_unconfirmed_suspect(other);
         self.0.watches.drop_if(|current| is_left(current.server()));
-        let mut watched = self.0.watched.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut watched = self.0.watched.lock();
         for (from, end) in watched.extract_if(.., |other, _| is_left(other)) {
             tracing::debug!(from, to = server, "moving watches to another API server");
             end.cancel();

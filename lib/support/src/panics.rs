@@ -8,12 +8,12 @@
 //!   after one of its tasks has died.
 //! - Values that a panic's message quotes are not logged, because they may be secrets.
 
+use parking_lot::Mutex;
 use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::panic::{self, AssertUnwindSafe};
 use std::pin::Pin;
-use std::sync::{Mutex, PoisonError};
 use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::task::JoinHandle;
@@ -45,7 +45,7 @@ pub fn contain<T>(unit: &'static str, work: impl FnOnce() -> T) -> Result<T, Pan
     let result = panic::catch_unwind(AssertUnwindSafe(work));
     UNIT.set(outer);
     result.map_err(|_| {
-        let mut counts = COUNTS.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut counts = COUNTS.lock();
         *counts.entry(unit).or_default() += 1;
         Panicked { unit }
     })
@@ -107,7 +107,7 @@ pub fn metrics() -> String {
     let mut text = "# HELP trireme_panics_total Panics that ended a unit of work.\n\
                     # TYPE trireme_panics_total counter\n"
         .to_owned();
-    for (unit, count) in COUNTS.lock().unwrap_or_else(PoisonError::into_inner).iter() {
+    for (unit, count) in COUNTS.lock().iter() {
         let _infallible = writeln!(text, "trireme_panics_total{{unit=\"{unit}\"}} {count}");
     }
     text

@@ -1,9 +1,10 @@
 //! Seeded randomness, passed down from the process or the simulation.
 
+use parking_lot::Mutex;
 use rand::{Rng as _, RngCore, SeedableRng};
 use rand_chacha::ChaCha20Rng;
 use std::ops::Range;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// A shared ChaCha20 generator: cryptographically strong when seeded by the operating system, exactly
@@ -74,7 +75,7 @@ impl Random {
 
     fn with<T>(&self, draw: impl FnOnce(&mut ChaCha20Rng) -> T) -> T {
         // A poisoned lock is ignored, because the generator stays usable after a panic.
-        draw(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
+        draw(&mut self.0.lock())
     }
 }
 

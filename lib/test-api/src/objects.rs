@@ -7,9 +7,10 @@ pub(crate) use writing::{Deletion, Subresource};
 use crate::call::Call;
 use crate::kinds::Kind;
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use support::{Env, WallClock};
 use tokio::sync::watch;
 
@@ -264,7 +265,7 @@ impl Api {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.state.lock()
     }
 
     fn now(&self) -> String {

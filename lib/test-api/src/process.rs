@@ -11,8 +11,9 @@ use crate::world::{World, chance};
 use futures::future::pending;
 use http::{HeaderValue, Method, Request};
 use kube::client::Body;
+use parking_lot::Mutex;
 use std::future::Future;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use support::{Env, Random};
 use tokio::time::{Instant, sleep, sleep_until};
@@ -121,7 +122,7 @@ impl Process {
     }
 
     fn state<T>(&self, with: impl FnOnce(&mut State) -> T) -> T {
-        with(&mut self.0.state.lock().unwrap_or_else(PoisonError::into_inner))
+        with(&mut self.0.state.lock())
     }
 
     pub(crate) async fn send(self, request: Request<Body>) -> Result<ApiResponse, BoxError> {

@@ -5,11 +5,11 @@
 //! outgoing connections (`net.ipv4.ip_local_port_range` starts at 32768 unless changed), and each belongs to one
 //! process until it ends.
 
+use parking_lot::Mutex;
 use std::net::{Ipv4Addr, TcpListener};
 use std::ops::Range;
 use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::net::{SocketAddr, UnixListener};
-use std::sync::{Mutex, PoisonError};
 
 /// The ports to allocate: above those of well-known services, and below node ports (30000) and ephemeral ports.
 const PORTS: Range<u16> = 12_000..30_000;
@@ -45,7 +45,7 @@ fn claim(port: u16) -> bool {
     let Ok(claim) = UnixListener::bind_addr(&name) else {
         return false;
     };
-    CLAIMS.lock().unwrap_or_else(PoisonError::into_inner).push(claim);
+    CLAIMS.lock().push(claim);
     TcpListener::bind((Ipv4Addr::UNSPECIFIED, port)).is_ok()
 }
 

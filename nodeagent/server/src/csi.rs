@@ -4,8 +4,9 @@ mod driver;
 
 pub(crate) use driver::Driver;
 
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 /// The registered CSI drivers.
 #[derive(Default)]
@@ -34,12 +35,12 @@ impl CsiDrivers {
     /// Returns the lock to hold while a volume is mounted or unmounted, because all pods of the node share the staged
     /// volume.
     pub fn lock_for(&self, volume: &str) -> Arc<tokio::sync::Mutex<()>> {
-        let mut locks = self.locks.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut locks = self.locks.lock();
         locks.retain(|_, lock| Arc::strong_count(lock) > 1);
         Arc::clone(locks.entry(volume.to_owned()).or_default())
     }
 
-    fn locked(&self) -> std::sync::MutexGuard<'_, BTreeMap<String, Driver>> {
-        self.by_name.lock().unwrap_or_else(PoisonError::into_inner)
+    fn locked(&self) -> parking_lot::MutexGuard<'_, BTreeMap<String, Driver>> {
+        self.by_name.lock()
     }
 }

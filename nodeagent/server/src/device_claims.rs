@@ -12,10 +12,11 @@ use kube::{Api, Client};
 use nodeagent_core::{
     ClaimError, ClaimTable, ClaimedDevice, PodClaim, PodContainer, PodModel, drivers_for, pod_claims,
 };
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 const FILE: &str = "device-claims.json";
 
@@ -77,13 +78,13 @@ impl DeviceClaims {
         driver.ok_or_else(|| DraError::NoDriver(name.to_owned()))
     }
 
-    fn drivers(&self) -> std::sync::MutexGuard<'_, BTreeMap<String, DeviceDriver>> {
-        self.drivers.lock().unwrap_or_else(PoisonError::into_inner)
+    fn drivers(&self) -> parking_lot::MutexGuard<'_, BTreeMap<String, DeviceDriver>> {
+        self.drivers.lock()
     }
 
     /// Returns the lock to hold while a claim is prepared or unprepared.
     fn lock_for(&self, claim: &str) -> Arc<tokio::sync::Mutex<()>> {
-        let mut locks = self.locks.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut locks = self.locks.lock();
         locks.retain(|_, lock| Arc::strong_count(lock) > 1);
         Arc::clone(locks.entry(claim.to_owned()).or_default())
     }

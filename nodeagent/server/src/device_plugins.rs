@@ -23,12 +23,13 @@ use nodeagent_core::{
     device_requests,
 };
 use offers::State;
+use parking_lot::{Mutex, MutexGuard};
 use plugin::Plugin;
 use registration::Registered;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use tokio::sync::{Notify, mpsc};
 
 const FILE: &str = "device-plugins.json";
@@ -107,11 +108,11 @@ impl DevicePlugins {
     }
 
     fn locked(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     fn lock_for(&self, resource: &str) -> Arc<tokio::sync::Mutex<()>> {
-        let mut locks = self.locks.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut locks = self.locks.lock();
         Arc::clone(locks.entry(resource.to_owned()).or_default())
     }
 

@@ -19,9 +19,10 @@ use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kube::Api;
 use kubeclient::{Informer, Store};
 use nodeagent_core::{DnsOutcome, DnsZone, Forwarding, finish_chase, respond, server_failure};
+use parking_lot::RwLock;
 use records::sync_zone;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 use support::Env;
 use tokio_util::sync::CancellationToken;
 use upstream::{Transport, Upstream};
@@ -156,7 +157,7 @@ impl Shared {
     async fn handle(&self, query: &[u8], transport: Transport) -> Option<Vec<u8>> {
         let over_udp = transport == Transport::Udp;
         let outcome = {
-            let zone = self.zone.read().unwrap_or_else(PoisonError::into_inner);
+            let zone = self.zone.read();
             respond(&zone, query, over_udp)
         };
         let known = self.services.is_synced() && self.slices.is_synced();

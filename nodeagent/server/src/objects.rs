@@ -6,10 +6,11 @@ use k8s_openapi::NamespaceResourceScope;
 use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolume, PersistentVolumeClaim, Secret};
 use kube::api::{Api, PostParams};
 use kube::{Client, Resource};
+use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
 use std::fmt::Debug;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -97,7 +98,7 @@ impl Objects {
         let key = (namespace.to_owned(), name.to_owned());
         let now = Instant::now();
         {
-            let entries = cache.0.lock().unwrap_or_else(PoisonError::into_inner);
+            let entries = cache.0.lock();
             // Only existing objects are cached, because a missing one may be created at any moment.
             if let Some((at, Some(object))) = entries.get(&key)
                 && now.duration_since(*at) < FRESH
@@ -107,7 +108,7 @@ impl Objects {
         }
         let api: Api<K> = Api::namespaced(self.client.clone(), namespace);
         let object = api.get_opt(name).await?.map(Arc::new);
-        let mut entries = cache.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut entries = cache.0.lock();
         entries.retain(|_, (at, _)| now.duration_since(*at) < FRESH);
         entries.insert(key, (now, object.clone()));
         Ok(object)

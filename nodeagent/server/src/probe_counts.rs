@@ -1,8 +1,8 @@
 //! Counts probe results for the metric `prober_probe_total`.
 
 use nodeagent_core::{ProbeKind, ProbeOutcome};
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 
 /// The labels of a counter: container name, probe kind and result.
 type Series = (String, ProbeKind, &'static str);
@@ -18,17 +18,17 @@ impl ProbeCounts {
             ProbeOutcome::Failure(_) => "failed",
             ProbeOutcome::Unknown(_) => "unknown",
         };
-        let mut counts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut counts = self.0.lock();
         let pod = counts.entry(uid.to_owned()).or_default();
         *pod.entry((container.to_owned(), kind, result)).or_default() += 1;
     }
 
     pub fn of_pod(&self, uid: &str) -> BTreeMap<Series, u64> {
-        let counts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let counts = self.0.lock();
         counts.get(uid).cloned().unwrap_or_default()
     }
 
     pub fn forget(&self, uid: &str) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).remove(uid);
+        self.0.lock().remove(uid);
     }
 }

@@ -1,11 +1,12 @@
 //! Continuous writes with stock `kubectl` through `trireme balancer`.
 
 use crate::{Machine, wait};
+use parking_lot::{Mutex, MutexGuard};
 use std::ffi::OsString;
 use std::path::Path;
 use std::process::{Command, Stdio};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
@@ -140,5 +141,5 @@ fn note(notes: &Mutex<Notes>, name: String, answer: Result<(), String>) {
 }
 
 fn locked(notes: &Mutex<Notes>) -> MutexGuard<'_, Notes> {
-    notes.lock().unwrap_or_else(PoisonError::into_inner)
+    notes.lock()
 }

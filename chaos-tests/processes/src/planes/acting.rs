@@ -5,7 +5,8 @@ use chaos_store::stage::{Board, Stage};
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::Client;
 use kube::api::Api;
-use std::sync::{Arc, Mutex, PoisonError};
+use parking_lot::Mutex;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
@@ -24,7 +25,7 @@ pub struct Seen(Arc<Mutex<Leaders>>);
 impl Seen {
     /// Adds the leader of the store, which the board knows.
     pub fn with(&self, board: &Board, names: &[&'static str]) -> Leaders {
-        let mut acting = self.0.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let mut acting = self.0.lock().clone();
         let leader = board.leader();
         let place = leader.and_then(|leader| names.iter().position(|name| *name == leader));
         acting.extend(place.map(|place| (Duty::Store, place)));
@@ -32,7 +33,7 @@ impl Seen {
     }
 
     fn note(&self, duty: Duty, place: Option<usize>) {
-        let mut acting = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut acting = self.0.lock();
         match place {
             Some(place) => acting.insert(duty, place),
             None => acting.remove(&duty),

@@ -4,9 +4,10 @@ use super::balancer;
 use super::keys::Keys;
 use chaos_store::history::now;
 use chaos_store::stage::Board;
+use parking_lot::Mutex;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::process::Command;
 use tokio::time::timeout;
@@ -30,7 +31,7 @@ pub struct Calls(Arc<Mutex<Vec<Call>>>);
 
 impl Calls {
     pub fn take(&self) -> Vec<Call> {
-        std::mem::take(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
+        std::mem::take(&mut self.0.lock())
     }
 }
 
@@ -93,11 +94,7 @@ impl Kubectl {
             returned: now(),
             error,
         };
-        self.calls
-            .0
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .push(call);
+        self.calls.0.lock().push(call);
         succeeded
     }
 }

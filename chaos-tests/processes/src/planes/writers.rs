@@ -5,8 +5,9 @@ use chaos_store::stage::Board;
 use k8s_openapi::api::core::v1::ConfigMap;
 use kube::Client;
 use kube::api::{Api, Patch, PatchParams, PostParams};
+use parking_lot::Mutex;
 use serde_json::json;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use support::Random;
 use tokio::time::{sleep, timeout};
@@ -32,14 +33,11 @@ pub struct Records(Arc<Mutex<Vec<Written>>>);
 
 impl Records {
     fn add(&self, written: Written) {
-        self.0
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .push(written);
+        self.0.lock().push(written);
     }
 
     pub fn take(&self) -> Vec<Written> {
-        std::mem::take(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
+        std::mem::take(&mut self.0.lock())
     }
 }
 

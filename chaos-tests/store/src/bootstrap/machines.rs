@@ -4,8 +4,9 @@ use crate::history::now;
 use crate::members::{Exit, Exits};
 use kvstore_server::{ClusterPeer, DataDir, InitialState, Member, MemberConfig, bootstrap_restored_cluster};
 use kvstore_storage::{Engine, MemoryDisk};
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use support::{Env, Random};
 use tokio_util::sync::CancellationToken;
@@ -81,7 +82,7 @@ impl Machines {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Sets a member's initial state. It takes effect at the next start.

@@ -5,11 +5,12 @@ use super::at_present;
 use super::machines::{Machines, Order};
 use crate::outcome::Violation;
 use kvstore_server::InitialState;
+use parking_lot::Mutex;
 use proto::etcdserverpb::cluster_client::ClusterClient;
 use proto::etcdserverpb::kv_client::KvClient;
 use proto::etcdserverpb::{MemberAddRequest, MemberListRequest, PutRequest, RangeRequest};
 use std::ops::Range;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use support::{Env, Random};
 use tokio::time::{Instant, sleep, timeout};
@@ -30,11 +31,11 @@ pub struct EventLog(Arc<Mutex<Vec<String>>>);
 
 impl EventLog {
     pub fn push(&self, line: String) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).push(line);
+        self.0.lock().push(line);
     }
 
     pub fn take(&self) -> Vec<String> {
-        std::mem::take(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
+        std::mem::take(&mut self.0.lock())
     }
 }
 

@@ -3,8 +3,9 @@
 use k8s_openapi::api::core::v1::Pod;
 use kube::api::ListParams;
 use kube::{Api, Client};
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 #[derive(Default)]
 pub struct LivePods {
@@ -27,7 +28,7 @@ impl LivePods {
     pub async fn list(&self, client: &Client, namespace: &str) -> Result<Vec<Arc<Pod>>, kube::Error> {
         use std::sync::atomic::Ordering::SeqCst;
         let shared = {
-            let mut all = self.namespaces.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut all = self.namespaces.lock();
             // Drop the entries that no caller is using, because most namespaces aren't listed again.
             all.retain(|_, shared| Arc::strong_count(shared) > 1);
             Arc::clone(all.entry(namespace.to_owned()).or_default())

@@ -10,11 +10,12 @@ use futures::future::{join_all, try_join_all};
 use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::Api;
+use parking_lot::Mutex;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 use trireme_config::api;
@@ -319,7 +320,7 @@ struct Sighting {
 impl Sightings {
     /// Replaces the previous report of the machine `witness`. If `said` is `None`, the report is only removed.
     fn note(&self, duty: Duty, witness: usize, said: Option<(u64, Option<usize>)>) {
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.0.lock();
         all.retain(|sighting| (sighting.duty, sighting.witness) != (duty, witness));
         all.extend(said.map(|(recency, leader)| Sighting {
             duty,
@@ -330,7 +331,7 @@ impl Sightings {
     }
 
     fn leaders(&self) -> Leaders {
-        let all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let all = self.0.lock();
         let latest = |duty: Duty| {
             let of_duty = all.iter().filter(|sighting| sighting.duty == duty);
             Some((duty, of_duty.max_by_key(|sighting| sighting.recency)?.leader?))

@@ -8,9 +8,10 @@ use chaos_engine::{Durability, Journal, LostWrite, SeriesId, Source};
 use k8s_openapi::api::core::v1::{ConfigMap, Namespace};
 use kube::ResourceExt as _;
 use kube::api::{Api, DeleteParams, ListParams, ObjectMeta, Patch, PatchParams, PostParams};
+use parking_lot::Mutex;
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
@@ -105,7 +106,7 @@ impl Writes {
             };
             let error = written.await.err().map(|error| explain(&error));
             if error.is_none() {
-                let mut acknowledged = self.acknowledged.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut acknowledged = self.acknowledged.lock();
                 acknowledged.insert(key, journal.now());
             }
             for series in &series {
@@ -118,11 +119,7 @@ impl Writes {
     /// Checks that every acknowledged write can be read at the API endpoint, and from each server if `everywhere` is
     /// set.
     pub async fn verify(&self, everywhere: bool, patience: Duration) -> Durability {
-        let acknowledged = self
-            .acknowledged
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone();
+        let acknowledged = self.acknowledged.lock().clone();
         let mut lost = Vec::new();
         for address in self
             .addresses

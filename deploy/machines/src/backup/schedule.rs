@@ -9,9 +9,9 @@ use crate::cli::operations::Schedule;
 use crate::passphrase::Passphrase;
 use anyhow::{Context as _, bail};
 use jiff::Timestamp;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 use tokio::time::sleep;
 use trireme_host::files;
@@ -131,7 +131,7 @@ pub async fn follow(keys: &Path) {
 
 /// Returns the backup interval and the time of the last success, in the Prometheus text format.
 pub fn metrics() -> String {
-    let found = *FOUND.lock().unwrap_or_else(PoisonError::into_inner);
+    let found = *FOUND.lock();
     let gauge = |name: &str, help: &str, value: Option<String>| {
         let sample = value.map(|value| format!("{name} {value}\n")).unwrap_or_default();
         format!("# HELP {name} {help}\n# TYPE {name} gauge\n{sample}")
@@ -147,7 +147,7 @@ pub fn metrics() -> String {
 }
 
 fn publish(plan: Option<&Plan>, last: Option<Timestamp>) {
-    *FOUND.lock().unwrap_or_else(PoisonError::into_inner) = plan.map(|plan| Found {
+    *FOUND.lock() = plan.map(|plan| Found {
         every_seconds: plan.every_seconds,
         last,
     });

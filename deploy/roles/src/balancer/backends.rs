@@ -1,7 +1,8 @@
 //! The known state of the API servers, and the order in which a new connection tries them.
 
+use parking_lot::RwLock;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
@@ -60,7 +61,7 @@ impl Backends {
 
     /// Replaces the list of servers and returns the added ones. Existing servers keep their state.
     pub fn replace(&self, addresses: &[String]) -> Vec<Arc<Backend>> {
-        let mut servers = self.servers.write().unwrap_or_else(PoisonError::into_inner);
+        let mut servers = self.servers.write();
         let mut new = Vec::new();
         let next = addresses.iter().map(|address| {
             let present = servers.iter().find(|server| server.address == *address);
@@ -118,10 +119,7 @@ impl Backends {
     }
 
     pub fn all(&self) -> Vec<Arc<Backend>> {
-        self.servers
-            .read()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
+        self.servers.read().clone()
     }
 }
 
@@ -142,11 +140,11 @@ impl Backend {
 
     /// Returns the timeout `base`, extended by twice this server's measured response time.
     pub fn patience(&self, base: Duration) -> Duration {
-        base + *self.answer_time.read().unwrap_or_else(PoisonError::into_inner) * 2
+        base + *self.answer_time.read() * 2
     }
 
     pub fn answers_within(&self, time: Duration) {
-        *self.answer_time.write().unwrap_or_else(PoisonError::into_inner) = time.min(SLOWEST);
+        *self.answer_time.write() = time.min(SLOWEST);
     }
 
     /// Records the result of a probe that got a response.

@@ -5,9 +5,9 @@ use crate::reply::Reply;
 use kvstore_core::{
     AuthState, Authorizer, Command, Gate, Identity, PermissionCache, Read, ReadError, Response, auth_state,
 };
+use parking_lot::{Mutex, MutexGuard, RwLock};
 use proto::etcdserverpb::RequestHeader;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError, RwLock};
 use std::time::Duration;
 
 /// The user of commands that a member proposes by itself.
@@ -52,7 +52,7 @@ impl AuthKeeper {
 
     /// The gate that authorizes commands before they change the state.
     pub fn gate(&self) -> MutexGuard<'_, Gate> {
-        self.gate.lock().unwrap_or_else(PoisonError::into_inner)
+        self.gate.lock()
     }
 
     /// Creates and drops tokens as instructed by an applied command. The `index` of the entry is part of a token.
@@ -103,7 +103,7 @@ impl AuthKeeper {
         let gate = Gate::open(view)?;
         let state = gate.state();
         *self.gate() = gate;
-        *self.permissions.write().unwrap_or_else(PoisonError::into_inner) = PermissionCache::default();
+        *self.permissions.write() = PermissionCache::default();
         self.tokens.clear();
         self.after(state);
         Ok(())
@@ -134,15 +134,11 @@ impl AuthKeeper {
                 revision: revision.unwrap_or(state.revision),
             },
         };
-        let cached = self
-            .permissions
-            .read()
-            .unwrap_or_else(PoisonError::into_inner)
-            .cached(state, &identity);
+        let cached = self.permissions.read().cached(state, &identity);
         if cached.is_some() {
             return Ok(cached);
         }
-        let mut permissions = self.permissions.write().unwrap_or_else(PoisonError::into_inner);
+        let mut permissions = self.permissions.write();
         permissions.authorizer(view, state, identity).map(Some)
     }
 

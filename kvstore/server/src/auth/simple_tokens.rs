@@ -1,8 +1,8 @@
 //! Simple tokens: random strings that every member learns through the log (etcd `server/auth/simple_token.go`). They
 //! are kept in memory only, so a restarted member has forgotten them.
 
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use support::Random;
 use tokio::time::Instant;
@@ -89,7 +89,7 @@ impl SimpleTokens {
     }
 
     fn lock(&self) -> MutexGuard<'_, Tokens> {
-        self.tokens.lock().unwrap_or_else(PoisonError::into_inner)
+        self.tokens.lock()
     }
 }
 

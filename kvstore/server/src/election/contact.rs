@@ -7,8 +7,8 @@ use super::voter::{Candidate, LONGEST_PROMISE, LogEnd, Voter};
 use crate::config::MemberConfig;
 use kvstore_core::MemberId;
 use kvstore_storage::RaftLog;
+use parking_lot::{Mutex, MutexGuard};
 use proto::raftpb::LogId;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use support::{Bug, InjectedBug};
 use tokio::sync::Notify;
@@ -97,7 +97,7 @@ impl Contact {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

@@ -7,11 +7,12 @@ use crate::raft::node_out;
 use crate::status;
 use kvstore_core::{MemberId, MemberIds, is_removed_member, recovered_at};
 use kvstore_storage::{Engine, StorageError};
+use parking_lot::{Mutex, MutexGuard};
 use proto::raftpb::{
     AdmitRequest, AdmitResponse, ChangeRequest, ChangeResponse, DescribeRequest, DescribeResponse, Identity,
     Standing, members_server,
 };
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use support::Random;
 use tonic::{Request, Response, Status};
 
@@ -94,7 +95,7 @@ impl IdentityStore {
     }
 
     fn lock(&self) -> MutexGuard<'_, Identity> {
-        self.identity.lock().unwrap_or_else(PoisonError::into_inner)
+        self.identity.lock()
     }
 
     fn describe(&self, from: MemberId) -> Result<DescribeResponse, Status> {

@@ -7,8 +7,8 @@
 
 use crate::consensus::ClusterStatus;
 use kvstore_core::MemberId;
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -44,7 +44,7 @@ impl PeerHealth {
     /// Records which members are silent now: those that haven't responded for `timeout`.
     pub fn observe(&self, cluster: &ClusterStatus, timeout: Duration) {
         let now = Instant::now();
-        let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut seen = self.seen.lock();
         if !cluster.leads {
             seen.leads_since = None;
             return;
@@ -65,7 +65,7 @@ impl PeerHealth {
     /// which silence is noticed.
     pub fn is_steady(&self, id: MemberId, timeout: Duration) -> bool {
         let enough = self.interval.saturating_sub(timeout);
-        let seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
+        let seen = self.seen.lock();
         let silent = seen.silent.get(&id);
         !self.is_enabled()
             || self.started.elapsed() >= enough && silent.is_none_or(|at| at.elapsed() >= enough)

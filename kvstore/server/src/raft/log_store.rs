@@ -8,12 +8,13 @@ use kvstore_storage::RaftLog;
 use openraft::OptionalSend;
 use openraft::alias::{EntryOf, LogIdOf, VoteOf};
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
+use parking_lot::{Mutex, MutexGuard};
 use prometheus::IntGauge;
 use prost::Message as _;
 use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, RangeBounds};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use support::{Bug, InjectedBug};
 
 /// The maximum size of the entries in a replication message; a single entry may exceed it. Messages are small, so that
@@ -49,7 +50,7 @@ impl LogStore {
     }
 
     fn recent(&self) -> MutexGuard<'_, LogCache> {
-        self.recent.lock().unwrap_or_else(PoisonError::into_inner)
+        self.recent.lock()
     }
 
     fn remember(&self, entries: Vec<EntryOf<TypeConfig>>) {

@@ -6,8 +6,9 @@
 
 use crate::received_state::ReceivedState;
 use kvstore_storage::{Engine, StagedState, StateDigest, StorageError};
+use parking_lot::Mutex;
 use proto::raftpb::{SnapshotChunk, SnapshotMeta, Vote};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 use tonic::{Status, Streaming};
 
@@ -46,7 +47,7 @@ impl SnapshotReceiver {
     ) -> Result<ReceivedSnapshot, Status> {
         let broken_off = CancellationToken::new();
         {
-            let mut arriving = self.arriving.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut arriving = self.arriving.lock();
             std::mem::replace(&mut *arriving, broken_off.clone()).cancel();
         }
         let arrive = async {

@@ -11,9 +11,10 @@
 
 use super::event::{Behind, CatchUp, EncodedEvents, Interest, Message, Published, Subscription};
 use kvstore_core::{HistoryPage, Revision, WatchIndex};
+use parking_lot::{Mutex, MutexGuard};
 use proto::mvccpb::Event;
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use support::{Bug, InjectedBug};
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{Notify, mpsc};
@@ -502,7 +503,7 @@ impl WatchHub {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

@@ -14,7 +14,7 @@ use k8s_openapi::api::coordination::v1::Lease;
 use kube::api::{GetParams, PostParams};
 use kube::core::Request;
 use kube::{Client, Resource as _};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use parking_lot::{Mutex, MutexGuard};
 use std::time::Duration;
 
 /// The maximum number of copies of a hedged request, including the first.
@@ -69,7 +69,7 @@ impl LeaseRequests {
     }
 
     pub(super) fn times(&self) -> MutexGuard<'_, WriteTimes> {
-        self.times.lock().unwrap_or_else(PoisonError::into_inner)
+        self.times.lock()
     }
 
     pub(super) async fn read(&self) -> Result<Option<Reply>, LeaseError> {

@@ -6,8 +6,9 @@
 //! - `old` of a change equals `new` of the previous change of the same key.
 
 use super::store::{ObjectKey, Store};
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use tokio::sync::Notify;
 
 /// One object's difference from what the subscriber saw last.
@@ -99,7 +100,7 @@ impl<K> Pending<K> {
         self.notify.notify_one();
     }
 
-    fn dirty(&self) -> std::sync::MutexGuard<'_, Dirty<K>> {
-        self.dirty.lock().unwrap_or_else(PoisonError::into_inner)
+    fn dirty(&self) -> parking_lot::MutexGuard<'_, Dirty<K>> {
+        self.dirty.lock()
     }
 }

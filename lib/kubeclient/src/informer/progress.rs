@@ -2,7 +2,7 @@
 
 use crate::degraded::Degraded;
 use kube::runtime::watcher::Error;
-use std::sync::{Mutex, PoisonError};
+use parking_lot::Mutex;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -78,12 +78,12 @@ impl Progress {
     }
 
     fn outage(&self) -> Option<Outage> {
-        let outage = *self.outage.lock().unwrap_or_else(PoisonError::into_inner);
+        let outage = *self.outage.lock();
         outage.filter(|outage| outage.last.elapsed() < RECOVERED)
     }
 
     fn set_outage(&self, outage: Option<Outage>) {
-        *self.outage.lock().unwrap_or_else(PoisonError::into_inner) = outage;
+        *self.outage.lock() = outage;
     }
 }
 

@@ -2,8 +2,9 @@
 
 use super::changes::{Changes, Pending};
 use crate::adapter::is_unreadable;
+use parking_lot::{Mutex, RwLock};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError, RwLock, Weak};
+use std::sync::{Arc, Weak};
 use tokio::sync::watch;
 
 /// `namespace/name`, or `name` alone for a resource without namespaces.
@@ -82,20 +83,20 @@ impl<K> Store<K> {
     /// Returns all current objects and then every change; see [`Changes`].
     pub fn subscribe(&self) -> Changes<K> {
         // Writers notify while they hold the write lock, so no change falls between this snapshot and the registration.
-        let objects = self.0.objects.read().unwrap_or_else(PoisonError::into_inner);
+        let objects = self.0.objects.read();
         let pending = Arc::new(Pending::new(objects.keys().cloned()));
-        let mut subscribers = self.0.subscribers.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut subscribers = self.0.subscribers.lock();
         subscribers.retain(|subscriber| subscriber.strong_count() > 0);
         subscribers.push(Arc::downgrade(&pending));
         Changes::new(self.clone(), pending)
     }
 
     pub(super) fn read<T>(&self, look: impl FnOnce(&BTreeMap<ObjectKey, Arc<K>>) -> T) -> T {
-        look(&self.0.objects.read().unwrap_or_else(PoisonError::into_inner))
+        look(&self.0.objects.read())
     }
 
     fn notify(&self, key: &str, old: Option<&Arc<K>>) {
-        let subscribers = self.0.subscribers.lock().unwrap_or_else(PoisonError::into_inner);
+        let subscribers = self.0.subscribers.lock();
         for subscriber in subscribers.iter().filter_map(Weak::upgrade) {
             subscriber.changed(key, old);
         }
@@ -124,12 +125,7 @@ impl<K: kube::Resource> Writer<K> {
     pub fn apply(&self, mut object: K) {
         object.meta_mut().managed_fields = None;
         let key = object_key(&object);
-        let mut objects = self
-            .store
-            .0
-            .objects
-            .write()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut objects = self.store.0.objects.write();
         if objects
             .get(&key)
             .is_some_and(|old| is_last_readable(&**old, &object))
@@ -143,12 +139,7 @@ impl<K: kube::Resource> Writer<K> {
     /// Removes one object.
     pub fn delete(&self, object: &K) {
         let key = object_key(object);
-        let mut objects = self
-            .store
-            .0
-            .objects
-            .write()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut objects = self.store.0.objects.write();
         if let Some(old) = objects.remove(&key) {
             self.store.notify(&key, Some(&old));
         }
@@ -156,12 +147,7 @@ impl<K: kube::Resource> Writer<K> {
 
     /// Replaces the contents with `listed` and marks the store as synced.
     pub fn replace(&self, listed: Vec<K>) {
-        let mut objects = self
-            .store
-            .0
-            .objects
-            .write()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut objects = self.store.0.objects.write();
         let mut before = std::mem::take(&mut *objects);
         for mut object in listed {
             let key = object_key(&object);

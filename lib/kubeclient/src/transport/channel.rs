@@ -1,7 +1,7 @@
 //! A channel holds the connection that one class of requests shares: watches, or all other calls.
 
 use super::connection::Connection;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use parking_lot::{Mutex, MutexGuard};
 
 #[derive(Default)]
 pub(super) struct Channel {
@@ -27,6 +27,6 @@ impl Channel {
     }
 
     fn current(&self) -> MutexGuard<'_, Option<Connection>> {
-        self.current.lock().unwrap_or_else(PoisonError::into_inner)
+        self.current.lock()
     }
 }

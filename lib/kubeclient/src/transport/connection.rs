@@ -8,8 +8,9 @@ use http_body_util::Full;
 use hyper::body::Incoming;
 use hyper::client::conn::{TrySendError, http1, http2};
 use hyper_util::rt::{TokioIo, TokioTimer};
+use parking_lot::Mutex;
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use support::tls::ClientTls;
 use support::{BoxedIo, Env, panics};
@@ -60,10 +61,7 @@ impl Connection {
 
     /// Whether the server supports fencing. `None` before the first response.
     pub(super) fn understands_fences(&self) -> Option<bool> {
-        *self
-            .understands_fences
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        *self.understands_fences.lock()
     }
 
     pub(super) fn is_same(&self, other: &Self) -> bool {
@@ -76,10 +74,7 @@ impl Connection {
     ) -> Result<Response<Incoming>, TrySendError<Request<Full<Bytes>>>> {
         let response = self.sender.clone().try_send_request(request).await?;
         let understands = Some(response.headers().contains_key(FENCE));
-        *self
-            .understands_fences
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner) = understands;
+        *self.understands_fences.lock() = understands;
         Ok(response)
     }
 }

@@ -1,7 +1,7 @@
 //! Logs a warning when a client can't reach any API server.
 
+use parking_lot::{Mutex, MutexGuard};
 use std::error::Error;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -41,6 +41,6 @@ impl Outage {
     }
 
     fn times(&self) -> MutexGuard<'_, Option<Times>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }

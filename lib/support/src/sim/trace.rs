@@ -1,8 +1,9 @@
 //! A running hash over everything that crosses the simulated network.
 
+use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::hash::{DefaultHasher, Hash, Hasher};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The number of recent events that are kept for a failure report.
@@ -43,7 +44,7 @@ impl Trace {
     pub fn record(&self, host: &Arc<str>, kind: &'static str, bytes: &[u8]) {
         let at = turmoil::sim_elapsed().unwrap_or(Duration::ZERO);
         tracing::trace!(target: "network", connection = %host, kind, length = bytes.len());
-        let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.0.lock();
         (at, &**host, kind, bytes).hash(&mut state.hasher);
         state.events += 1;
         if state.recent.len() == KEPT_LINES {
@@ -60,7 +61,7 @@ impl Trace {
     }
 
     pub fn summary(&self) -> TraceSummary {
-        let state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let state = self.0.lock();
         TraceSummary {
             hash: state.hasher.finish(),
             events: state.events,
@@ -71,7 +72,6 @@ impl Trace {
     pub fn recent(&self) -> Vec<String> {
         self.0
             .lock()
-            .unwrap_or_else(PoisonError::into_inner)
             .recent
             .iter()
             .map(|line| {

@@ -5,9 +5,10 @@
 //! again.
 
 use super::TlsError;
+use parking_lot::{Mutex, RwLock};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::SystemTime;
 
 type Build<C> = dyn Fn() -> Result<C, TlsError> + Send + Sync;
@@ -67,17 +68,17 @@ impl<C> Reloading<C> {
         if let Some(source) = &self.source {
             self.reload_if_changed(source);
         }
-        Arc::clone(&self.current.read().unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&self.current.read())
     }
 
     pub fn replace(&self, config: C) {
-        *self.current.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(config);
+        *self.current.write() = Arc::new(config);
     }
 
     fn reload_if_changed(&self, source: &Source<C>) {
         let now = stamps(&source.files);
         // The lock is held during the reload, so that a concurrent handshake waits for the new configuration.
-        let mut seen = source.seen.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut seen = source.seen.lock();
         if *seen == now {
             return;
         }

@@ -5,7 +5,7 @@ use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kubeclient::{Change, Changes};
 use nodeagent_core::DnsZone;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use support::panics;
 
 pub(super) async fn sync_zone(
@@ -30,6 +30,6 @@ pub(super) async fn sync_zone(
 
 /// Applies one change to the zone. A panic affects only that object's records, until its next change.
 fn update(shared: &Shared, change: impl FnOnce(&mut DnsZone)) {
-    let mut zone = shared.zone.write().unwrap_or_else(PoisonError::into_inner);
+    let mut zone = shared.zone.write();
     let _logged = panics::contain("DNS update", || change(&mut zone));
 }

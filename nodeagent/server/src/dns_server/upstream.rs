@@ -3,10 +3,10 @@
 
 use super::tcp::{read_message, write_message};
 use nodeagent_core::{DnsCache, Forwarding, question_name};
+use parking_lot::{Mutex, RwLock};
 use std::collections::BTreeMap;
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
-use std::sync::{Mutex, PoisonError, RwLock};
 use std::time::Duration;
 use support::Env;
 use tokio::net::UdpSocket;
@@ -59,19 +59,19 @@ impl Upstream {
 
     /// Replaces the resolvers. Cached responses of the previous ones are discarded.
     pub(super) fn set_forwarding(&self, forwarding: Forwarding) {
-        *self.forwarding.write().unwrap_or_else(PoisonError::into_inner) = forwarding;
+        *self.forwarding.write() = forwarding;
         self.clear_caches();
     }
 
     /// Replaces the node's own resolvers, and clears the caches.
     pub(super) fn set_defaults(&self, resolvers: Vec<SocketAddr>) {
-        *self.defaults.write().unwrap_or_else(PoisonError::into_inner) = resolvers;
+        *self.defaults.write() = resolvers;
         self.clear_caches();
     }
 
     fn clear_caches(&self) {
         for cache in [&self.udp_cache, &self.tcp_cache] {
-            *cache.lock().unwrap_or_else(PoisonError::into_inner) = DnsCache::default();
+            *cache.lock() = DnsCache::default();
         }
     }
 
@@ -82,18 +82,12 @@ impl Upstream {
             Transport::Tcp => &self.tcp_cache,
         };
         let now = || self.started.elapsed();
-        let cached = cache
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .get(query, now());
+        let cached = cache.lock().get(query, now());
         if cached.is_some() {
             return cached;
         }
         let response = self.query_resolvers(query, transport).await?;
-        cache
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .put(query, &response, now());
+        cache.lock().put(query, &response, now());
         Some(response)
     }
 
@@ -119,19 +113,16 @@ impl Upstream {
                 continue;
             }
             let until = Instant::now() + PAUSE;
-            self.silent
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-                .insert(server, until);
+            self.silent.lock().insert(server, until);
         }
         None
     }
 
     fn resolvers(&self, query: &[u8]) -> Vec<SocketAddr> {
         let name = question_name(query).unwrap_or_default();
-        let forwarding = self.forwarding.read().unwrap_or_else(PoisonError::into_inner);
+        let forwarding = self.forwarding.read();
         let named = forwarding.resolvers(&name);
-        let defaults = self.defaults.read().unwrap_or_else(PoisonError::into_inner);
+        let defaults = self.defaults.read();
         let all = if named.is_empty() {
             defaults.as_slice()
         } else {
@@ -142,7 +133,7 @@ impl Upstream {
     }
 
     fn is_silent(&self, server: SocketAddr) -> bool {
-        let silent = self.silent.lock().unwrap_or_else(PoisonError::into_inner);
+        let silent = self.silent.lock();
         silent.get(&server).is_some_and(|until| Instant::now() < *until)
     }
 

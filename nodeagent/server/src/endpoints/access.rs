@@ -10,10 +10,10 @@ use http::{Method, Request, StatusCode, header};
 use k8s_openapi::api::authentication::v1::{TokenReview, TokenReviewSpec, UserInfo};
 use k8s_openapi::api::authorization::v1::{ResourceAttributes, SubjectAccessReview, SubjectAccessReviewSpec};
 use kube::api::{Api, PostParams};
+use parking_lot::Mutex;
 use sha2::{Digest as _, Sha256};
 use std::collections::BTreeMap;
 use std::error::Error;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 use support::tls::PeerIdentity;
 use tokio::time::Instant;
@@ -36,14 +36,14 @@ impl<K, V> Default for TtlCache<K, V> {
 
 impl<K: Ord, V: Clone> TtlCache<K, V> {
     fn get(&self, key: &K) -> Option<V> {
-        let entries = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let entries = self.0.lock();
         let (response, until) = entries.get(key)?;
         (*until > Instant::now()).then(|| response.clone())
     }
 
     fn insert(&self, key: K, response: V, ttl: Duration) {
         let now = Instant::now();
-        let mut entries = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut entries = self.0.lock();
         if entries.len() >= MAX_ENTRIES {
             entries.retain(|_, (_, until)| *until > now);
         }

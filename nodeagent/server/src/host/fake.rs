@@ -11,11 +11,11 @@ use nodeagent_core::{
     ClassShares, FileEntry, Headroom, LinuxResources, NfsShare, NodeResources, PodCgroups, PodRoutes,
     RouteOrigin, Uplink,
 };
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
 use support::BoxedIo;
 
 const INODES: i64 = 1_000_000;
@@ -106,8 +106,8 @@ impl FakeHost {
         self.locked().refuse_connections = refuse;
     }
 
-    fn locked(&self) -> std::sync::MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    fn locked(&self) -> parking_lot::MutexGuard<'_, State> {
+        self.state.lock()
     }
 }
 

@@ -4,8 +4,9 @@
 
 use crate::host::network::notifications::{Received, Subscription};
 use nodeagent_core::{Watched, changed_tables};
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use support::panics::{self, Panicked};
 use tokio::sync::Notify;
 use tokio_util::task::AbortOnDropHandle;
@@ -123,7 +124,7 @@ impl Shared {
     }
 
     fn locked(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

@@ -3,11 +3,12 @@
 use super::interference::Observer;
 use crate::host::network::notifications::netlink_socket;
 use nodeagent_core::{netlink_outcome, table_request};
+use parking_lot::Mutex;
 use rustix::io::Errno;
 use rustix::net::{RecvFlags, SendFlags, SocketFlags, netlink, recv, send};
 use std::io;
 use std::os::fd::OwnedFd;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 /// A netlink socket that is kept open, because closing it blocks until the kernel has cleaned up after the last change.
 #[derive(Debug, Clone, Default)]
@@ -50,7 +51,7 @@ impl Netlink {
     ) -> io::Result<T> {
         let socket = Arc::clone(&self.socket);
         let work = move || {
-            let mut socket = socket.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut socket = socket.lock();
             // The socket is put back only on success, because a failure may leave unread responses in it.
             let (open, port) = match socket.take() {
                 Some(open) => open,

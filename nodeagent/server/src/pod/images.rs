@@ -7,8 +7,8 @@ use crate::context::Context;
 use crate::runtime::{ImageInfo, RuntimeError};
 use kubeclient::EventKind;
 use nodeagent_core::{CredentialId, PodModel};
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -151,12 +151,12 @@ async fn may_use(
 }
 
 impl Pulls {
-    fn allowed(&self) -> std::sync::MutexGuard<'_, BTreeSet<String>> {
-        self.allowed.lock().unwrap_or_else(PoisonError::into_inner)
+    fn allowed(&self) -> parking_lot::MutexGuard<'_, BTreeSet<String>> {
+        self.allowed.lock()
     }
 
-    fn locked(&self) -> std::sync::MutexGuard<'_, BTreeMap<String, FailedPulls>> {
-        self.failed.lock().unwrap_or_else(PoisonError::into_inner)
+    fn locked(&self) -> parking_lot::MutexGuard<'_, BTreeMap<String, FailedPulls>> {
+        self.failed.lock()
     }
 
     /// Returns the remaining back-off for an image, and the error that caused it.

@@ -14,8 +14,9 @@ use nodeagent_core::{
     ClassShares, PodModel, ResizePending, class_shares, has_same_requests, os_mismatch, rejection,
     resize_pending,
 };
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use support::panics;
 use tokio::sync::{mpsc, watch};
@@ -67,7 +68,7 @@ impl PodManager {
 
     /// Returns the views of all pods on this node, ordered by UID.
     pub fn views(&self) -> Vec<PodView> {
-        let workers = self.workers.lock().unwrap_or_else(PoisonError::into_inner);
+        let workers = self.workers.lock();
         workers.values().filter_map(|h| h.view.borrow().clone()).collect()
     }
 
@@ -96,10 +97,7 @@ impl PodManager {
         cancel: CancellationToken,
     ) {
         // If an earlier run panicked, its workers have ended with it.
-        self.workers
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clear();
+        self.workers.lock().clear();
         let mut knows_services = false;
         let mut tasks: JoinSet<String> = JoinSet::new();
         let mut changes = pods.subscribe();
@@ -200,7 +198,7 @@ impl PodManager {
         let others: Vec<Arc<Pod>> = others
             .filter(|other| other.metadata.uid.as_deref() != Some(uid))
             .collect();
-        let mut workers = self.workers.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut workers = self.workers.lock();
         let handle = workers.get_mut(uid)?;
         if has_same_requests(&handle.pod, pod) {
             handle.resize_pending = false;
@@ -218,7 +216,7 @@ impl PodManager {
     /// Retries the resizes that are waiting for free resources.
     async fn retry_resizes(&self, tasks: &mut JoinSet<String>) {
         let waiting: Vec<Arc<Pod>> = {
-            let workers = self.workers.lock().unwrap_or_else(PoisonError::into_inner);
+            let workers = self.workers.lock();
             let waiting = workers.values().filter(|handle| handle.resize_pending);
             let views = waiting.filter_map(|handle| handle.view.borrow().clone());
             views.map(|view| Arc::clone(&view.model.pod)).collect()
@@ -250,7 +248,7 @@ impl PodManager {
 
     /// Returns the pods that haven't terminated.
     fn active(&self) -> Vec<Arc<Pod>> {
-        let workers = self.workers.lock().unwrap_or_else(PoisonError::into_inner);
+        let workers = self.workers.lock();
         let active = workers.values().filter(|handle| {
             let view = handle.view.borrow();
             let ended = view.as_ref().and_then(|v| v.status.phase.clone());
@@ -294,10 +292,7 @@ impl PodManager {
             commands,
             view: views,
         };
-        self.workers
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .insert(uid.clone(), handle);
+        self.workers.lock().insert(uid.clone(), handle);
         tasks.spawn(async move {
             let _logged = panics::contained("pod worker", worker.run(receiver))
                 .instrument(span)
@@ -308,16 +303,13 @@ impl PodManager {
 
     fn forget(&self, uid: &str) {
         self.context.probes.forget(uid);
-        self.workers
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .remove(uid);
+        self.workers.lock().remove(uid);
     }
 
     /// Sends a command to a pod's worker. Returns false if there is no such worker.
     async fn send(&self, uid: &str, command: Command) -> bool {
         let commands = {
-            let workers = self.workers.lock().unwrap_or_else(PoisonError::into_inner);
+            let workers = self.workers.lock();
             workers.get(uid).map(|h| h.commands.clone())
         };
         match commands {
@@ -372,7 +364,7 @@ impl PodManager {
         let mut uids = host.pod_cgroups(&config.cgroup_root).await;
         uids.extend(host.list_directory(&config.pods_dir()).await.unwrap_or_default());
         {
-            let workers = self.workers.lock().unwrap_or_else(PoisonError::into_inner);
+            let workers = self.workers.lock();
             let is_uid =
                 |name: &str| !name.is_empty() && name.chars().all(|c| c.is_ascii_hexdigit() || c == '-');
             uids.retain(|uid| is_uid(uid) && !workers.contains_key(uid));
@@ -405,7 +397,7 @@ impl PodManager {
     /// to find them.
     async fn release_orphaned_devices(&self, tasks: &mut JoinSet<String>) {
         let is_known = |uid: &str| {
-            let workers = self.workers.lock().unwrap_or_else(PoisonError::into_inner);
+            let workers = self.workers.lock();
             workers.contains_key(uid)
         };
         let context = &self.context;

@@ -22,9 +22,9 @@ use nodeagent_core::{
     UserRange, Waiting, cgroup_resources, handler_target, has_strict_groups, linux_resources, parse_stream,
     qos_class, resolv_conf, sandbox_config,
 };
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -127,7 +127,7 @@ pub(super) struct ActionState {
 impl ActionState {
     /// Counts a failure of `what`, and returns it with an exponential back-off of up to 15 s, as in the kubelet.
     pub fn failure(&self, what: &str, reason: &str, message: impl Into<String>) -> ActionError {
-        let mut failures = self.failures.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut failures = self.failures.lock();
         let count = failures.entry(what.to_owned()).or_default();
         let seconds = (1 << (*count).min(4)).min(MAX_RETRY_SECONDS);
         *count += 1;
@@ -136,12 +136,12 @@ impl ActionState {
 
     /// Marks the container as stopping. Returns true on the first call, so that its preStop hook runs only once.
     pub fn is_first_stop(&self, id: &str) -> bool {
-        let mut hooked = self.hooked.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut hooked = self.hooked.lock();
         hooked.insert(id.to_owned())
     }
 
     pub fn succeeded(&self, what: &str) {
-        let mut failures = self.failures.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut failures = self.failures.lock();
         failures.remove(what);
     }
 }

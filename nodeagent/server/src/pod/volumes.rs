@@ -26,9 +26,9 @@ use nodeagent_core::{
     BindingError, CsiVolume, MountedVolume, PodModel, TooLarge, VolumeError, VolumePlan, VolumeTable,
     has_files, volume_plan,
 };
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
 use tokens::Tokens;
 
 /// The file in a pod's directory that lists its mounted volumes.
@@ -258,8 +258,8 @@ impl PodVolumes {
         }
     }
 
-    fn locked(&self) -> std::sync::MutexGuard<'_, VolumeTable> {
-        self.table.lock().unwrap_or_else(PoisonError::into_inner)
+    fn locked(&self) -> parking_lot::MutexGuard<'_, VolumeTable> {
+        self.table.lock()
     }
 }
 

@@ -14,9 +14,10 @@ use nodeagent_core::{
     ContainerConfig, ContainerState, LinuxResources, ObservedContainer, ObservedSandbox, PodObservation,
     SandboxConfig, annotation,
 };
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use support::WallClock;
 
@@ -106,11 +107,11 @@ impl FakeRuntime {
         .collect()
     }
 
-    fn locked(&self) -> std::sync::MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    fn locked(&self) -> parking_lot::MutexGuard<'_, State> {
+        self.state.lock()
     }
 
-    fn enter(&self) -> Result<std::sync::MutexGuard<'_, State>> {
+    fn enter(&self) -> Result<parking_lot::MutexGuard<'_, State>> {
         let mut state = self.locked();
         if state.behaviour.down {
             return Err(RuntimeError::Unavailable("fake runtime is down".to_owned()));

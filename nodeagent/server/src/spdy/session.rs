@@ -5,9 +5,10 @@ use super::frame::{
 };
 use super::headers::{Decoder, Encoder, Headers};
 use bytes::Bytes;
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use support::BoxedIo;
 use support::panics::{self, Panicked};
 use tokio::io::{AsyncWriteExt as _, ReadHalf, WriteHalf};
@@ -172,8 +173,8 @@ async fn send(outgoing: &mpsc::Sender<Outgoing>, message: Outgoing) -> io::Resul
     sent.map_err(|_| io::Error::from(io::ErrorKind::BrokenPipe))
 }
 
-fn lock(readers: &Readers) -> std::sync::MutexGuard<'_, BTreeMap<u32, mpsc::Sender<Unread>>> {
-    readers.lock().unwrap_or_else(PoisonError::into_inner)
+fn lock(readers: &Readers) -> parking_lot::MutexGuard<'_, BTreeMap<u32, mpsc::Sender<Unread>>> {
+    readers.lock()
 }
 
 async fn write_all(mut io: WriteHalf<BoxedIo>, mut outgoing: mpsc::Receiver<Outgoing>) {

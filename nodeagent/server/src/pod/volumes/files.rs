@@ -2,10 +2,10 @@
 
 use crate::context::Context;
 use nodeagent_core::{Budget, FileEntry, TooLarge};
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
-use std::sync::{Mutex, PoisonError};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 /// The size limit for all such volumes of a pod. Most are in memory, which doesn't count against the pod's limits.
@@ -39,10 +39,7 @@ impl FileLimits {
     /// Charges `files` to the pod's limit, replacing the volume's previous charge.
     pub fn reserve(&self, volume: &str, files: &BTreeMap<String, FileEntry>) -> Result<(), TooLarge> {
         let bytes: usize = files.iter().map(|(path, file)| file.size(path)).sum();
-        let mut all = self
-            .bytes_by_volume
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.bytes_by_volume.lock();
         let others = all.values().sum::<usize>() - all.get(volume).unwrap_or(&0);
         Budget::new("the files in the pod's volumes", MAX_POD_BYTES).spend(others + bytes)?;
         all.insert(volume.to_owned(), bytes);

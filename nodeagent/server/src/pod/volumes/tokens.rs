@@ -6,8 +6,8 @@ use k8s_openapi::api::authentication::v1::{
     BoundObjectReference, TokenRequest, TokenRequestSpec, TokenRequestStatus,
 };
 use nodeagent_core::{FileEntry, PodModel, TokenProjection};
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 use tokio::time::{Duration, Instant};
 
 /// A token is rotated after this fraction of its lifetime, or after a day if that is sooner.
@@ -77,8 +77,8 @@ impl Tokens {
         }
     }
 
-    fn locked(&self) -> std::sync::MutexGuard<'_, BTreeMap<(String, String), Token>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    fn locked(&self) -> parking_lot::MutexGuard<'_, BTreeMap<(String, String), Token>> {
+        self.0.lock()
     }
 }
 
