@@ -10,9 +10,10 @@ use quantity::Quantity;
 use serde_json::Value;
 
 use super::check;
-use super::pod::fields::{indexed, label_selector, required_name, supported};
+use super::pod::fields::{label_selector, required_name};
 use crate::field_error::{ErrorList, FieldError, FieldPath};
 use crate::names;
+use crate::validation::check::{items, supported};
 
 pub(super) fn autoscaler(object: &Value) -> ErrorList {
     let path = FieldPath::new("spec");
@@ -34,7 +35,7 @@ pub(super) fn autoscaler(object: &Value) -> ErrorList {
         errors.push(FieldError::invalid(&path.child("maxReplicas"), max, why));
     }
     errors.extend(reference(spec.scale_target_ref(), &path.child("scaleTargetRef")));
-    for (metric, path) in indexed(spec.metrics(), &path.child("metrics")) {
+    for (metric, path) in items(spec.metrics(), &path.child("metrics")) {
         errors.extend(metric_spec(metric, &path));
     }
     for direction in [Behavior::SCALE_UP, Behavior::SCALE_DOWN] {
@@ -205,7 +206,7 @@ fn scaling_rules(rules: HPAScalingRules<'_>, path: &FieldPath) -> ErrorList {
     if policies.is_empty() {
         errors.push(FieldError::required(&path, "must specify at least one Policy"));
     }
-    for (policy, path) in indexed(policies, &path) {
+    for (policy, path) in items(policies, &path) {
         let kinds = ["Percent", "Pods"];
         errors.extend(supported(policy.type_(), &path.child("type"), &kinds));
         for (field, number) in [

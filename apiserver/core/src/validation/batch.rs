@@ -12,11 +12,12 @@ use kubeview::{Items, List, View};
 use serde_json::Value;
 
 use self::failure_policy::{failure_policy, success_policy};
-use super::pod::fields::{indexed, label_selector, supported, tree_of};
+use super::pod::fields::label_selector;
 use super::{check, pod, workload};
 use crate::field_error::{ErrorList, FieldError, FieldPath};
 use crate::label_selector::LabelSelector;
 use crate::names;
+use crate::validation::check::{items, supported, tree_of};
 
 const INDEXED: &str = "Indexed";
 const MAX_PARALLELISM_INDEXED: i64 = 100_000;
@@ -284,7 +285,7 @@ pub(super) fn job_status(new: &Value) -> ErrorList {
         UncountedTerminatedPods::FAILED,
     ] {
         let uids: List<&str> = status.uncounted_terminated_pods().get_as(list);
-        for (uid, path) in indexed(uids, &path.child("uncountedTerminatedPods").child(list)) {
+        for (uid, path) in items(uids, &path.child("uncountedTerminatedPods").child(list)) {
             if uid.is_empty() {
                 errors.push(FieldError::invalid(&path, uid, "must not be empty"));
             } else if !seen.insert(uid) {

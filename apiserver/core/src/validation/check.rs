@@ -9,26 +9,6 @@ use serde_json::Value;
 use crate::field_error::{ErrorList, FieldError, FieldPath};
 use crate::{label_selector, names, tree};
 
-pub(super) trait Name: Copy + AsRef<str> {}
-impl<F: Copy + AsRef<str>> Name for F {}
-
-/// A struct whose fields are named by `F`.
-pub(super) trait Holder<'a, F>: Copy {
-    fn tree(self, field: F) -> Option<&'a Value>;
-}
-
-impl<'a> Holder<'a, &str> for &'a Value {
-    fn tree(self, field: &str) -> Option<&'a Value> {
-        tree::at(self, &[field])
-    }
-}
-
-impl<'a, V: View<'a>> Holder<'a, Field<V>> for V {
-    fn tree(self, field: Field<V>) -> Option<&'a Value> {
-        self.get(field)
-    }
-}
-
 pub(super) const IMMUTABLE: &str = "field is immutable";
 pub(super) const NEGATIVE: &str = "must be greater than or equal to 0";
 
@@ -183,43 +163,34 @@ pub(super) fn port(value: Option<&Value>, path: &FieldPath) -> ErrorList {
     }
 }
 
-pub(super) fn protocol<'a, F: Name>(
-    holder: impl Holder<'a, F>,
-    field: F,
-    path: &FieldPath,
-) -> Option<FieldError> {
-    one_of(holder, field, path, &["SCTP", "TCP", "UDP"])
+pub(super) fn protocol<'a, V: View<'a>>(view: V, field: Field<V>, path: &FieldPath) -> Option<FieldError> {
+    one_of(view, field, path, &["SCTP", "TCP", "UDP"])
 }
 
 /// Checks that `field` is set to one of the `supported` values.
-pub(super) fn one_of<'a, F: Name>(
-    holder: impl Holder<'a, F>,
-    field: F,
+pub(super) fn one_of<'a, V: View<'a>>(
+    view: V,
+    field: Field<V>,
     path: &FieldPath,
     supported: &[&str],
 ) -> Option<FieldError> {
-    required(holder, field, path).or_else(|| optional_one_of(holder, field, path, supported))
+    required(view, field, path).or_else(|| optional_one_of(view, field, path, supported))
 }
 
 /// Checks that `field` is unset or one of the `supported` values.
-pub(super) fn optional_one_of<'a, F: Name>(
-    holder: impl Holder<'a, F>,
-    field: F,
+pub(super) fn optional_one_of<'a, V: View<'a>>(
+    view: V,
+    field: Field<V>,
     path: &FieldPath,
     supported: &[&str],
 ) -> Option<FieldError> {
-    let text = holder.tree(field)?.as_str().unwrap_or("");
+    let text = view.get(field)?.as_str().unwrap_or("");
     (!supported.contains(&text)).then(|| FieldError::not_supported(&path.child(field), text, supported))
 }
 
 /// Checks that `field` is a non-empty string.
-pub(super) fn required<'a, F: Name>(
-    holder: impl Holder<'a, F>,
-    field: F,
-    path: &FieldPath,
-) -> Option<FieldError> {
-    holder
-        .tree(field)
+pub(super) fn required<'a, V: View<'a>>(view: V, field: Field<V>, path: &FieldPath) -> Option<FieldError> {
+    view.get(field)
         .and_then(Value::as_str)
         .unwrap_or("")
         .is_empty()
@@ -227,31 +198,20 @@ pub(super) fn required<'a, F: Name>(
 }
 
 /// Checks that none of `fields` is a negative number.
-pub(super) fn not_negative<'a, F: Name>(
-    holder: impl Holder<'a, F>,
-    fields: &[F],
-    path: &FieldPath,
-) -> ErrorList {
-    let negative = |&field: &F| {
-        let number = holder.tree(field)?.as_i64().filter(|number| *number < 0)?;
+pub(super) fn not_negative<'a, V: View<'a>>(view: V, fields: &[Field<V>], path: &FieldPath) -> ErrorList {
+    let negative = |&field: &Field<V>| {
+        let number = view.get(field)?.as_i64().filter(|number| *number < 0)?;
         Some(FieldError::invalid(&path.child(field), number, NEGATIVE))
     };
     fields.iter().filter_map(negative).collect()
 }
 
 /// Checks that none of `fields` has changed.
-pub(super) fn immutable<'a, F: Name, H: Holder<'a, F>>(
-    new: H,
-    old: H,
-    fields: &[F],
-    path: &FieldPath,
-) -> ErrorList {
-    let changed = fields
-        .iter()
-        .filter(|&&field| !tree::same(new.tree(field), old.tree(field)));
-    changed
+pub(super) fn immutable<'a, V: View<'a>>(new: V, old: V, fields: &[Field<V>], path: &FieldPath) -> ErrorList {
+    let modified = fields.iter().filter(|&&field| changed(new, old, field));
+    modified
         .map(|field| {
-            let now = new.tree(*field).cloned().unwrap_or(Value::Null);
+            let now = new.get(*field).cloned().unwrap_or(Value::Null);
             FieldError::invalid(&path.child(field), now, IMMUTABLE)
         })
         .collect()
@@ -263,12 +223,8 @@ pub(super) fn quantity(value: &Value, path: &FieldPath) -> Result<Quantity, Fiel
 }
 
 /// Validates a user or group ID.
-pub(super) fn user_id<'a, F: Name>(
-    holder: impl Holder<'a, F>,
-    field: F,
-    path: &FieldPath,
-) -> Option<FieldError> {
-    let id = holder.tree(field)?.as_i64()?;
+pub(super) fn user_id<'a, V: View<'a>>(view: V, field: Field<V>, path: &FieldPath) -> Option<FieldError> {
+    let id = view.get(field)?.as_i64()?;
     id_in_range(id, &path.child(field))
 }
 
@@ -278,12 +234,8 @@ pub(super) fn id_in_range(id: i64, path: &FieldPath) -> Option<FieldError> {
 }
 
 /// Validates a file mode, which must be between 0 and 0777.
-pub(super) fn file_mode<'a, F: Name>(
-    holder: impl Holder<'a, F>,
-    field: F,
-    path: &FieldPath,
-) -> Option<FieldError> {
-    let mode = holder.tree(field)?.as_i64()?;
+pub(super) fn file_mode<'a, V: View<'a>>(view: V, field: Field<V>, path: &FieldPath) -> Option<FieldError> {
+    let mode = view.get(field)?.as_i64()?;
     let why = "must be a number between 0 and 0777 (octal), both inclusive";
     (!(0..=0o777).contains(&mode)).then(|| FieldError::invalid(&path.child(field), mode, why))
 }
@@ -313,12 +265,8 @@ pub(super) fn unreserved_path(file: &str, path: &FieldPath) -> ErrorList {
 }
 
 /// Checks that `field` is a non-negative integer or a percentage.
-pub(super) fn int_or_percent<'a, F: Name>(
-    holder: impl Holder<'a, F>,
-    field: F,
-    path: &FieldPath,
-) -> ErrorList {
-    let Some(value) = holder.tree(field) else {
+pub(super) fn int_or_percent<'a, V: View<'a>>(view: V, field: Field<V>, path: &FieldPath) -> ErrorList {
+    let Some(value) = view.get(field) else {
         return ErrorList::new();
     };
     let path = path.child(field);
@@ -336,12 +284,12 @@ pub(super) fn int_or_percent<'a, F: Name>(
 }
 
 /// Checks that `field`, if it is a percentage, is at most 100%.
-pub(super) fn at_most_100_percent<'a, F: Name>(
-    holder: impl Holder<'a, F>,
-    field: F,
+pub(super) fn at_most_100_percent<'a, V: View<'a>>(
+    view: V,
+    field: Field<V>,
     path: &FieldPath,
 ) -> Option<FieldError> {
-    let value = holder.tree(field)?;
+    let value = view.get(field)?;
     let text = value.as_str().filter(|text| is_percent(text))?;
     let over = text.trim_end_matches('%').parse::<u64>().is_ok_and(|n| n <= 100);
     (!over).then(|| FieldError::invalid(&path.child(field), text, "must not be greater than 100%"))
@@ -353,8 +301,8 @@ fn is_percent(text: &str) -> bool {
 }
 
 /// Whether `field` is absent, 0 or 0%.
-pub(super) fn is_zero<'a, F: Name>(holder: impl Holder<'a, F>, field: F) -> bool {
-    match holder.tree(field) {
+pub(super) fn is_zero<'a, V: View<'a>>(view: V, field: Field<V>) -> bool {
+    match view.get(field) {
         Some(Value::String(text)) => text.trim_end_matches('%').parse().unwrap_or(0) == 0,
         Some(value) => value.as_i64().unwrap_or(0) == 0,
         None => true,
@@ -398,6 +346,7 @@ fn collect_differences(old: Option<&Value>, new: Option<&Value>, path: &FieldPat
 mod tests {
     use super::*;
     use kubeview::apps_v1::RollingUpdateDeployment as Update;
+    use kubeview::apps_v1::RollingUpdateDeployment as Rolling;
     use serde_json::json;
 
     fn texts(errors: impl IntoIterator<Item = FieldError>) -> Vec<String> {

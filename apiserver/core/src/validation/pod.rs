@@ -26,10 +26,11 @@ use kubeview::meta_v1::ObjectMeta;
 use serde_json::Value;
 
 use self::containers::{PodContext, image_padding};
-use self::fields::{indexed, required_label, supported};
+use self::fields::required_label;
 use super::check;
 use crate::field_error::{ErrorList, FieldError, FieldPath};
 use crate::pod::MIRROR;
+use crate::validation::check::{items, supported};
 use crate::{metadata, names};
 
 pub(super) use affinity::{node_selector, taint_effect};
@@ -60,8 +61,8 @@ fn any(pod: Pod<'_>) -> ErrorList {
     let mut errors = annotations(pod.cast(), &FieldPath::new("metadata.annotations"));
     errors.extend(pod_spec(spec, Some(pod.metadata().name()), &path));
     if spec.service_account_name().is_empty() {
-        for (volume, path) in indexed(spec.volumes(), &path.child("volumes")) {
-            for (source, path) in indexed(volume.projected().sources(), &path.child("projected.sources")) {
+        for (volume, path) in items(spec.volumes(), &path.child("volumes")) {
+            for (source, path) in items(volume.projected().sources(), &path.child("projected.sources")) {
                 if source.service_account_token().is_set() {
                     let why = "must not be specified when serviceAccountName is not set";
                     errors.push(FieldError::forbidden(&path.child("serviceAccountToken"), why));
@@ -70,7 +71,7 @@ fn any(pod: Pod<'_>) -> ErrorList {
         }
     }
     for list in [PodSpec::CONTAINERS, PodSpec::INIT_CONTAINERS] {
-        for (container, path) in indexed(spec.get_as(list), &path.child(list)) {
+        for (container, path) in items(spec.get_as(list), &path.child(list)) {
             errors.extend(image_padding(container, &path));
         }
     }
@@ -151,7 +152,7 @@ fn pod_spec(spec: PodSpec<'_>, pod: Option<&str>, path: &FieldPath) -> ErrorList
         errors.extend(affinity::affinity(affinity, &path.child("affinity")));
     }
     errors.extend(dns_config(spec, &path.child("dnsConfig")));
-    for (gate, path) in indexed(spec.readiness_gates(), &path.child("readinessGates")) {
+    for (gate, path) in items(spec.readiness_gates(), &path.child("readinessGates")) {
         let path = path.child("conditionType");
         errors.extend(check::qualified_name(gate.condition_type(), &path));
     }
@@ -159,9 +160,9 @@ fn pod_spec(spec: PodSpec<'_>, pod: Option<&str>, path: &FieldPath) -> ErrorList
     errors.extend(affinity::spread(spec, &path.child("topologySpreadConstraints")));
     errors.extend(single_fields(spec, path));
     errors.extend(affinity::tolerations(spec, path));
-    for (alias, path) in indexed(spec.host_aliases(), &path.child("hostAliases")) {
+    for (alias, path) in items(spec.host_aliases(), &path.child("hostAliases")) {
         errors.extend(check::ip(alias.ip(), &path.child("ip")));
-        for (name, path) in indexed(alias.hostnames(), &path.child("hostnames")) {
+        for (name, path) in items(alias.hostnames(), &path.child("hostnames")) {
             errors.extend(check::subdomain(name, &path));
         }
     }
@@ -211,7 +212,7 @@ fn single_fields(spec: PodSpec<'_>, path: &FieldPath) -> ErrorList {
 fn resource_claims(spec: PodSpec<'_>, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
     let mut names = BTreeSet::new();
-    for (claim, path) in indexed(spec.resource_claims(), &path.child("resourceClaims")) {
+    for (claim, path) in items(spec.resource_claims(), &path.child("resourceClaims")) {
         let name = claim.name();
         if name.is_empty() || names.insert(name) {
             errors.extend(required_label(name, &path.child("name")));
@@ -243,8 +244,8 @@ fn host_network_ports(spec: PodSpec<'_>, is_pod: bool, path: &FieldPath) -> Erro
     if !spec.host_network() {
         return errors;
     }
-    for (container, path) in indexed(spec.containers(), &path.child("containers")) {
-        for (port, path) in indexed(container.ports(), &path.child("ports")) {
+    for (container, path) in items(spec.containers(), &path.child("containers")) {
+        for (port, path) in items(container.ports(), &path.child("ports")) {
             let host = port.host_port();
             if host != port.container_port() && (is_pod || host != 0) {
                 let why = "must match `containerPort` when `hostNetwork` is true";
@@ -278,7 +279,7 @@ fn dns_config(spec: PodSpec<'_>, path: &FieldPath) -> ErrorList {
         let why = format!("must not have more than {MAX_NAMESERVERS} nameservers");
         errors.push(FieldError::invalid(&server_path, servers.as_slice(), why));
     }
-    for (server, path) in indexed(servers, &server_path) {
+    for (server, path) in items(servers, &server_path) {
         errors.extend(check::ip(server, &path));
     }
     let (searches, search_path) = (config.searches(), path.child("searches"));
@@ -292,13 +293,13 @@ fn dns_config(spec: PodSpec<'_>, path: &FieldPath) -> ErrorList {
         );
         errors.push(FieldError::invalid(&search_path, searches.as_slice(), why));
     }
-    for (search, path) in indexed(searches, &search_path).filter(|(search, _)| *search != ".") {
+    for (search, path) in items(searches, &search_path).filter(|(search, _)| *search != ".") {
         // Unlike other DNS names, search domains may contain underscores.
         let search = search.strip_suffix('.').unwrap_or(search);
         let reasons = names::dns1123_subdomain(&search.replace('_', "a"), false);
         errors.extend(check::invalid(&path, search, reasons));
     }
-    for (option, path) in indexed(config.options(), &path.child("options")) {
+    for (option, path) in items(config.options(), &path.child("options")) {
         if option.name().is_empty() {
             errors.push(FieldError::required(&path, "must not be empty"));
         }
@@ -309,7 +310,7 @@ fn dns_config(spec: PodSpec<'_>, path: &FieldPath) -> ErrorList {
 fn scheduling_gates(spec: PodSpec<'_>, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
     let mut seen = BTreeSet::new();
-    for (gate, path) in indexed(spec.scheduling_gates(), &path.child("schedulingGates")) {
+    for (gate, path) in items(spec.scheduling_gates(), &path.child("schedulingGates")) {
         errors.extend(check::qualified_name(gate.name(), &path));
         if !seen.insert(gate.name()) {
             errors.push(FieldError::duplicate(&path, gate.name()));

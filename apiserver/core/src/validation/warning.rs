@@ -13,9 +13,9 @@ use kubeview::{Map, Object, View};
 use quantity::Quantity;
 use serde_json::Value;
 
-use super::pod::fields::indexed;
 use crate::field_error::FieldPath;
 use crate::pod::template_path;
+use crate::validation::check::items;
 use crate::{names, tree};
 
 /// Returns the warnings for a created or updated object. As in upstream, workloads get warnings on update only if their
@@ -112,7 +112,7 @@ fn deprecated_label(key: &str) -> Option<&'static str> {
 
 /// Warns about deprecated labels in a node selector term.
 fn deprecated_labels_in_term(term: NodeSelectorTerm<'_>, path: &FieldPath) -> Vec<String> {
-    indexed(term.match_expressions(), &path.child("matchExpressions"))
+    items(term.match_expressions(), &path.child("matchExpressions"))
         .filter_map(|(expression, path)| {
             let key = expression.key();
             Some(format!("{path}.key: {key} is {}", deprecated_label(key)?))
@@ -158,7 +158,7 @@ fn volume(volume: PersistentVolume<'_>) -> Vec<String> {
         ));
     }
     let terms = spec.node_affinity().required().node_selector_terms();
-    for (term, path) in indexed(terms, &path.child("nodeAffinity.required.nodeSelectorTerms")) {
+    for (term, path) in items(terms, &path.child("nodeAffinity.required.nodeSelectorTerms")) {
         warnings.extend(deprecated_labels_in_term(term, &path));
     }
     warnings.extend(pod::deprecated_sources(spec.cast(), &path));

@@ -10,11 +10,12 @@ use kubeview::apps_v1::{
 use kubeview::core_v1::{PodSpec, PodTemplateSpec, ReplicationController, ReplicationControllerSpec, Volume};
 use serde_json::{Value, json};
 
-use super::pod::fields::{self, indexed, label_selector, supported, tree_of};
+use super::pod::fields::{self, label_selector};
 use super::{check, pod, storage};
 use crate::field_error::{ErrorList, FieldError, FieldPath};
 use crate::label_selector::LabelSelector;
 use crate::tree;
+use crate::validation::check::{items, supported, tree_of};
 
 /// Checks that a workload's selector is present, valid, not empty, and matches the labels of its pod template. The
 /// specs of all workloads in the group `apps` have these two fields of a ReplicaSet's.
@@ -200,7 +201,7 @@ pub(super) fn stateful_set(object: &Value) -> ErrorList {
     let claimed = with_claimed_volumes(spec);
     let pod = claimed.as_ref().map_or(spec.template(), PodTemplateSpec::new);
     errors.extend(template(pod, "StatefulSet", &path));
-    for (claim, path) in indexed(spec.volume_claim_templates(), &path.child("volumeClaimTemplates")) {
+    for (claim, path) in items(spec.volume_claim_templates(), &path.child("volumeClaimTemplates")) {
         let labels = claim.metadata().labels();
         errors.extend(fields::labels(labels, &path.child("metadata.labels")));
         errors.extend(storage::claim_spec(tree_of(claim.spec()), &path.child("spec")));

@@ -8,8 +8,8 @@ use kubeview::batch_v1::{
 };
 
 use super::super::check;
-use super::super::pod::fields::{at_most, indexed};
 use crate::field_error::{ErrorList, FieldError, FieldPath};
+use crate::validation::check::{at_most, items};
 
 const MAX_RULES: usize = 20;
 const MAX_EXIT_CODES: usize = 255;
@@ -19,7 +19,7 @@ const MAX_INDEXES: usize = 64 * 1024;
 pub(super) fn failure_policy(spec: JobSpec<'_>, path: &FieldPath) -> ErrorList {
     let (rules, path) = (spec.pod_failure_policy().rules(), path.child("rules"));
     let mut errors = Vec::from_iter(at_most(rules.len(), MAX_RULES, &path));
-    for (rule, path) in indexed(rules, &path) {
+    for (rule, path) in items(rules, &path) {
         let actions = ["Count", "FailIndex", "FailJob", "Ignore"];
         errors.extend(check::one_of(rule, Rule::ACTION, &path, &actions));
         if rule.action() == "FailIndex" && spec.backoff_limit_per_index().is_none() {
@@ -39,7 +39,7 @@ pub(super) fn failure_policy(spec: JobSpec<'_>, path: &FieldPath) -> ErrorList {
         }
         let path = path.child("onPodConditions");
         errors.extend(at_most(patterns.len(), MAX_PATTERNS, &path));
-        for (pattern, path) in indexed(patterns, &path) {
+        for (pattern, path) in items(patterns, &path) {
             errors.extend(check::qualified_name(pattern.type_(), &path.child("type")));
             let states = ["False", "True", "Unknown"];
             errors.extend(check::one_of(pattern, Pattern::STATUS, &path, &states));
@@ -65,7 +65,7 @@ fn exit_codes(codes: ExitCodes<'_>, spec: JobSpec<'_>, path: &FieldPath) -> Erro
     }
     errors.extend(at_most(values.len(), MAX_EXIT_CODES, &path));
     let mut previous: Option<i64> = None;
-    for (value, path) in indexed(values, &path) {
+    for (value, path) in items(values, &path) {
         if codes.operator() == "In" && value == 0 {
             let why = "must not be 0 for the In operator";
             errors.push(FieldError::invalid(&path, value, why));
@@ -98,7 +98,7 @@ pub(super) fn success_policy(spec: JobSpec<'_>, path: &FieldPath) -> ErrorList {
         errors.push(FieldError::required(&path, why));
     }
     let completions = spec.completions().unwrap_or(0);
-    for (rule, path) in indexed(rules, &path) {
+    for (rule, path) in items(rules, &path) {
         errors.extend(success_rule(rule, completions, &path));
     }
     errors

@@ -11,8 +11,9 @@ use kubeview::{Field, List, View};
 use serde_json::Value;
 
 use super::super::check;
-use super::fields::{indexed, label_selector, supported, tree_of};
+use super::fields::label_selector;
 use crate::field_error::{ErrorList, FieldError, FieldPath};
+use crate::validation::check::{items, supported, tree_of};
 use crate::{names, tree};
 
 const REQUIRED: &str = "requiredDuringSchedulingIgnoredDuringExecution";
@@ -26,7 +27,7 @@ pub(super) fn affinity(affinity: Affinity<'_>, path: &FieldPath) -> ErrorList {
         errors.extend(node_selector(selector, &node_path.child(REQUIRED)));
     }
     let preferred = node.preferred_during_scheduling_ignored_during_execution();
-    for (term, path) in indexed(preferred, &node_path.child(PREFERRED)) {
+    for (term, path) in items(preferred, &node_path.child(PREFERRED)) {
         errors.extend(weight(term.weight(), &path));
         // Invalid label values are allowed in preferred terms; they just never match.
         errors.extend(node_term(term.preference(), false, &path.child("preference")));
@@ -34,11 +35,11 @@ pub(super) fn affinity(affinity: Affinity<'_>, path: &FieldPath) -> ErrorList {
     for kind in [Affinity::POD_AFFINITY, Affinity::POD_ANTI_AFFINITY] {
         let (affinity, path) = (affinity.get_as::<PodAffinity>(kind), path.child(kind));
         let required = affinity.required_during_scheduling_ignored_during_execution();
-        for (term, path) in indexed(required, &path.child(REQUIRED)) {
+        for (term, path) in items(required, &path.child(REQUIRED)) {
             errors.extend(pod_term(term, &path));
         }
         let preferred = affinity.preferred_during_scheduling_ignored_during_execution();
-        for (term, path) in indexed(preferred, &path.child(PREFERRED)) {
+        for (term, path) in items(preferred, &path.child(PREFERRED)) {
             errors.extend(weight(term.weight(), &path));
             errors.extend(pod_term(term.pod_affinity_term(), &path.child("podAffinityTerm")));
         }
@@ -60,15 +61,15 @@ pub(in super::super) fn node_selector(selector: &Value, path: &FieldPath) -> Err
         return vec![FieldError::required(&path, why)];
     }
     let validate_term = |(term, path)| node_term(term, true, &path);
-    indexed(terms, &path).flat_map(validate_term).collect()
+    items(terms, &path).flat_map(validate_term).collect()
 }
 
 fn node_term(term: NodeSelectorTerm<'_>, check_values: bool, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
-    for (requirement, path) in indexed(term.match_expressions(), &path.child("matchExpressions")) {
+    for (requirement, path) in items(term.match_expressions(), &path.child("matchExpressions")) {
         errors.extend(node_requirement(requirement, check_values, &path));
     }
-    for (requirement, path) in indexed(term.match_fields(), &path.child("matchFields")) {
+    for (requirement, path) in items(term.match_fields(), &path.child("matchFields")) {
         match requirement.operator() {
             "In" | "NotIn" if requirement.values().len() != 1 => {
                 let why = "must be only one value when `operator` is 'In' or 'NotIn' for node field selector";
@@ -78,7 +79,7 @@ fn node_term(term: NodeSelectorTerm<'_>, check_values: bool, path: &FieldPath) -
             other => errors.push(unknown_operator(other, &path)),
         }
         if requirement.key() == "metadata.name" {
-            for (name, path) in indexed(requirement.values(), &path.child("values")) {
+            for (name, path) in items(requirement.values(), &path.child("values")) {
                 errors.extend(check::subdomain(name, &path));
             }
         } else {
@@ -114,7 +115,7 @@ fn node_requirement(requirement: NodeSelectorRequirement, check_values: bool, pa
     }
     errors.extend(check::qualified_name(requirement.key(), &path.child("key")));
     if check_values {
-        for (value, path) in indexed(values, &values_path) {
+        for (value, path) in items(values, &values_path) {
             errors.extend(check::invalid(&path, value, names::label_value(value)));
         }
     }
@@ -136,7 +137,7 @@ fn pod_term(term: PodAffinityTerm<'_>, path: &FieldPath) -> ErrorList {
             errors.push(FieldError::forbidden(&path, NO_SELECTOR));
             continue;
         }
-        for (key, path) in indexed(keys, &path) {
+        for (key, path) in items(keys, &path) {
             errors.extend(check::qualified_name(key, &path));
             if field == Term::MATCH_LABEL_KEYS && term.mismatch_label_keys().contains(key) {
                 let why = "exists in both matchLabelKeys and mismatchLabelKeys";
@@ -154,7 +155,7 @@ fn pod_term(term: PodAffinityTerm<'_>, path: &FieldPath) -> ErrorList {
 
 pub(super) fn tolerations(spec: PodSpec<'_>, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
-    for (toleration, path) in indexed(spec.tolerations(), &path.child("tolerations")) {
+    for (toleration, path) in items(spec.tolerations(), &path.child("tolerations")) {
         let (operator, operator_path) = (toleration.operator(), path.child("operator"));
         let (key, value, effect) = (toleration.key(), toleration.value(), toleration.effect());
         if !key.is_empty() {
@@ -200,7 +201,7 @@ pub(super) fn spread<'a>(spec: PodSpec<'a>, path: &FieldPath) -> ErrorList {
     let constraints = spec.topology_spread_constraints();
     let kind = |constraint: Constraint<'a>| (constraint.topology_key(), constraint.when_unsatisfiable());
     let last: BTreeMap<_, usize> = constraints.iter().map(kind).zip(0..).collect();
-    for (i, (constraint, path)) in indexed(constraints, path).enumerate() {
+    for (i, (constraint, path)) in items(constraints, path).enumerate() {
         let skew = constraint.max_skew();
         if skew <= 0 {
             errors.push(FieldError::invalid(&path.child("maxSkew"), skew, POSITIVE));
@@ -247,7 +248,7 @@ fn spread_keys(constraint: Constraint<'_>, path: &FieldPath) -> ErrorList {
     let expressions = selector.match_expressions().iter().map(|item| item.key());
     let repeated: BTreeSet<&str> = expressions.filter(|key| !selected.insert(key)).collect();
     let mut errors = ErrorList::new();
-    for (key, path) in indexed(keys, path) {
+    for (key, path) in items(keys, path) {
         errors.extend(check::qualified_name(key, &path));
         if repeated.contains(key) {
             let why = "exists in both matchLabelKeys and labelSelector";
@@ -269,7 +270,7 @@ pub(super) fn narrowed<'a>(new: NodeAffinity<'a>, old: NodeAffinity<'a>, path: &
         return vec![FieldError::invalid(&path, now.as_slice(), why)];
     }
     let mut errors = ErrorList::new();
-    for ((now, path), before) in indexed(now, &path).zip(before) {
+    for ((now, path), before) in items(now, &path).zip(before) {
         let kept = |field: Field<NodeSelectorTerm<'a>>| {
             let [now, before] = [now, before].map(|term| term.get_as::<List<&Value>>(field).as_slice());
             now.starts_with(before)

@@ -7,10 +7,11 @@ use kubeview::core_v1::{Container, ContainerPort, PodSpec, VolumeMount};
 use kubeview::{Field, View};
 
 use super::super::check;
-use super::fields::{at_most, indexed, required_label, supported};
+use super::fields::required_label;
 use super::mounts::Volumes;
 use super::{environment, handlers, mounts, resources, security};
 use crate::field_error::{ErrorList, FieldError, FieldPath};
+use crate::validation::check::{at_most, items, supported};
 use crate::{names, tree};
 
 pub(super) const PULL_POLICIES: [&str; 3] = ["Always", "IfNotPresent", "Never"];
@@ -36,7 +37,7 @@ fn regular(context: &PodContext<'_>, path: &FieldPath) -> ErrorList {
     }
     let (mut errors, mut conflicts) = (ErrorList::new(), ErrorList::new());
     let (mut names, mut ports) = (BTreeSet::new(), BTreeSet::new());
-    for (container, path) in indexed(context.spec.containers(), path) {
+    for (container, path) in items(context.spec.containers(), path) {
         errors.extend(common(container, context, &path));
         if !names.insert(container.name()) {
             errors.push(FieldError::duplicate(&path.child("name"), container.name()));
@@ -60,7 +61,7 @@ const ONLY_SIDECARS: [Field<Container>; 4] = [
 fn init(context: &PodContext<'_>, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
     let mut names: BTreeSet<_> = context.spec.containers().iter().map(Container::name).collect();
-    for (container, path) in indexed(context.spec.init_containers(), path) {
+    for (container, path) in items(context.spec.init_containers(), path) {
         errors.extend(common(container, context, &path));
         errors.extend(restart_policy(container, &path));
         let name = container.name();
@@ -101,7 +102,7 @@ fn ephemeral(context: &PodContext<'_>, path: &FieldPath) -> ErrorList {
     let targets = spec.containers().iter().chain(spec.init_containers());
     let targets: BTreeSet<_> = targets.map(Container::name).collect();
     let mut names = targets.clone();
-    for (container, path) in indexed(spec.ephemeral_containers(), path) {
+    for (container, path) in items(spec.ephemeral_containers(), path) {
         let target = container.target_container_name();
         let container: Container = container.cast();
         errors.extend(common(container, context, &path));
@@ -117,7 +118,7 @@ fn ephemeral(context: &PodContext<'_>, path: &FieldPath) -> ErrorList {
                 errors.push(FieldError::forbidden(&path.child(field), WHY));
             }
         }
-        for (mount, path) in indexed(container.volume_mounts(), &path.child("volumeMounts")) {
+        for (mount, path) in items(container.volume_mounts(), &path.child("volumeMounts")) {
             for field in [VolumeMount::SUB_PATH, VolumeMount::SUB_PATH_EXPR] {
                 if !mount.get_as::<&str>(field).is_empty() {
                     errors.push(FieldError::forbidden(&path.child(field), WHY));
@@ -159,7 +160,7 @@ fn common(container: Container<'_>, context: &PodContext<'_>, path: &FieldPath) 
 fn ports(container: Container<'_>, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
     let mut seen = BTreeSet::new();
-    for (port, path) in indexed(container.ports(), &path.child("ports")) {
+    for (port, path) in items(container.ports(), &path.child("ports")) {
         let name = port.name();
         if !name.is_empty() {
             let problems = check::invalid(&path.child("name"), name, names::port_name(name));
@@ -183,7 +184,7 @@ fn ports(container: Container<'_>, path: &FieldPath) -> ErrorList {
 /// Reports host ports that are already in `taken`, and adds the container's to it.
 fn host_ports(container: Container<'_>, taken: &mut BTreeSet<String>, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
-    for (port, path) in indexed(container.ports(), &path.child("ports")) {
+    for (port, path) in items(container.ports(), &path.child("ports")) {
         let key = format!("{}/{}/{}", port.protocol(), port.host_ip(), port.host_port());
         if port.host_port() != 0 && !taken.insert(key.clone()) {
             errors.push(FieldError::duplicate(&path.child("hostPort"), key));
@@ -196,7 +197,7 @@ fn resize_policy(container: Container<'_>, spec: PodSpec<'_>, path: &FieldPath) 
     let mut errors = ErrorList::new();
     let mut seen = BTreeSet::new();
     let list_path = path.child("resizePolicy");
-    for (policy, path) in indexed(container.resize_policy(), &list_path) {
+    for (policy, path) in items(container.resize_policy(), &list_path) {
         let (resource, restart) = (policy.resource_name(), policy.restart_policy());
         if !seen.insert(resource) {
             errors.push(FieldError::duplicate(&path, resource));
@@ -235,7 +236,7 @@ fn restart_policy(container: Container<'_>, path: &FieldPath) -> ErrorList {
     }
     let path = path.child("restartPolicyRules");
     errors.extend(at_most(rules.len(), MAX_RESTART_RULES, &path));
-    for (rule, path) in indexed(rules, &path) {
+    for (rule, path) in items(rules, &path) {
         let actions = ["Restart", "RestartAllContainers"];
         errors.extend(supported(rule.action(), &path.child("action"), &actions));
         let (codes, path) = (rule.exit_codes(), path.child("exitCodes"));

@@ -10,13 +10,14 @@ use kubeview::core_v1::{
 use quantity::Quantity;
 
 use super::super::check;
-use super::fields::{all_containers, indexed, required_name, supported};
+use super::fields::{all_containers, required_name};
 use crate::field_error::{ErrorList, FieldError, FieldPath};
 use crate::names;
+use crate::validation::check::{items, supported};
 
 pub(super) fn variables(container: Container<'_>, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
-    for (variable, path) in indexed(container.env(), &path.child("env")) {
+    for (variable, path) in items(container.env(), &path.child("env")) {
         let name = variable.name();
         errors.extend(required_name(name, &path.child("name"), names::env_var_name));
         if variable.value_from().is_set() {
@@ -93,7 +94,7 @@ pub(super) fn file_volumes(spec: PodSpec<'_>, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
     let volumes: BTreeMap<_, _> = spec.volumes().iter().map(|it| (it.name(), it)).collect();
     for (container, path) in all_containers(spec, path) {
-        for (variable, path) in indexed(container.env(), &path.child("env")) {
+        for (variable, path) in items(container.env(), &path.child("env")) {
             let Some(file) = variable.value_from().file_key_ref().present() else {
                 continue;
             };
@@ -114,7 +115,7 @@ pub(super) fn file_volumes(spec: PodSpec<'_>, path: &FieldPath) -> ErrorList {
 pub(super) fn bulk_sources(container: Container<'_>, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
     let list_path = path.child("envFrom");
-    for (source, path) in indexed(container.env_from(), &list_path) {
+    for (source, path) in items(container.env_from(), &list_path) {
         let prefix = source.prefix();
         if !prefix.is_empty() {
             let reasons = names::env_var_name(prefix);

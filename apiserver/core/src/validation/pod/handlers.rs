@@ -4,8 +4,8 @@ use kubeview::core_v1::{Container, HTTPGetAction, Lifecycle, LifecycleHandler, P
 use kubeview::{Field, View};
 
 use super::super::check;
-use super::fields::supported;
 use crate::field_error::{ErrorList, FieldError, FieldPath};
+use crate::validation::check::supported;
 
 const PROBES: [Field<Container>; 3] = [
     Container::LIVENESS_PROBE,

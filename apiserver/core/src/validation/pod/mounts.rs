@@ -6,8 +6,8 @@ use kubeview::View;
 use kubeview::core_v1::{Container, Volume, VolumeDevice, VolumeMount};
 
 use super::super::check;
-use super::fields::{indexed, supported};
 use crate::field_error::{ErrorList, FieldError, FieldPath};
+use crate::validation::check::{items, supported};
 
 /// The volumes of a pod that are valid, by name.
 pub(super) type Volumes<'a> = BTreeMap<&'a str, Volume<'a>>;
@@ -17,7 +17,7 @@ pub(super) fn mounts(container: Container<'_>, volumes: &Volumes<'_>, path: &Fie
     let list_path = path.child("volumeMounts");
     let devices = container.volume_devices();
     let mut mount_points = BTreeSet::new();
-    for (mount, path) in indexed(container.volume_mounts(), &list_path) {
+    for (mount, path) in items(container.volume_mounts(), &list_path) {
         let (name, point) = (mount.name(), mount.mount_path());
         let (name_path, point_path) = (path.child("name"), path.child("mountPath"));
         errors.extend(check::required(mount, VolumeMount::NAME, &path));
@@ -95,7 +95,7 @@ pub(super) fn devices(container: Container<'_>, volumes: &Volumes<'_>, path: &Fi
     let mut errors = ErrorList::new();
     let mounts = container.volume_mounts();
     let (mut names, mut paths) = (BTreeSet::new(), BTreeSet::new());
-    for (device, path) in indexed(container.volume_devices(), &path.child("volumeDevices")) {
+    for (device, path) in items(container.volume_devices(), &path.child("volumeDevices")) {
         let (name, file) = (device.name(), device.device_path());
         let (name_path, file_path) = (path.child("name"), path.child("devicePath"));
         errors.extend(check::required(device, VolumeDevice::NAME, &path));

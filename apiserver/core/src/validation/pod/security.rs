@@ -7,8 +7,8 @@ use kubeview::View;
 use kubeview::core_v1::{Container, PodSecurityContext, PodSpec, SeccompProfile, SecurityContext};
 
 use super::super::check;
-use super::fields::{indexed, supported};
 use crate::field_error::{ErrorList, FieldError, FieldPath};
+use crate::validation::check::{items, supported};
 
 pub(super) fn pod(spec: PodSpec<'_>, path: &FieldPath) -> ErrorList {
     let mut errors = pod_context(spec, &path.child("securityContext"));
@@ -36,7 +36,7 @@ fn pod_context(spec: PodSpec<'_>, path: &FieldPath) -> ErrorList {
     for field in [Context::FS_GROUP, Context::RUN_AS_USER, Context::RUN_AS_GROUP] {
         errors.extend(check::user_id(context, field, path));
     }
-    for (group, path) in indexed(context.supplemental_groups(), &path.child("supplementalGroups")) {
+    for (group, path) in items(context.supplemental_groups(), &path.child("supplementalGroups")) {
         errors.extend(check::id_in_range(group, &path));
     }
     errors.extend(sysctls(spec, &path.child("sysctls")));
@@ -55,7 +55,7 @@ fn sysctls(spec: PodSpec<'_>, path: &FieldPath) -> ErrorList {
     const MAX: usize = 253;
     let mut errors = ErrorList::new();
     let mut seen = BTreeSet::new();
-    for (sysctl, path) in indexed(spec.security_context().sysctls(), path) {
+    for (sysctl, path) in items(spec.security_context().sysctls(), path) {
         let path = path.child("name");
         let name = sysctl.name();
         if name.is_empty() {

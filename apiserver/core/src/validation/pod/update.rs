@@ -10,11 +10,11 @@ use kubeview::{Edit, Field, List, Map, View};
 use serde_json::{Value, json};
 
 use super::super::check;
-use super::fields::{indexed, tree_of};
 use super::{APP_ARMOR, MIRROR, affinity, any};
 use crate::field_error::{ErrorList, FieldError, FieldPath};
 use crate::pod::qos_class;
 use crate::tree;
+use crate::validation::check::{items, tree_of};
 
 const MAY_CHANGE: &str = "pod updates may not change fields other than `spec.containers[*].image`,\
                           `spec.initContainers[*].image`,`spec.activeDeadlineSeconds`,\
@@ -114,7 +114,7 @@ fn only_added_tolerations<'a>(new: PodSpec<'a>, old: PodSpec<'a>, path: &FieldPa
 fn only_removed_gates(new: PodSpec<'_>, old: PodSpec<'_>, path: &FieldPath) -> ErrorList {
     let before: BTreeSet<&str> = old.scheduling_gates().iter().map(|gate| gate.name()).collect();
     let mut errors = ErrorList::new();
-    for (gate, path) in indexed(new.scheduling_gates(), path) {
+    for (gate, path) in items(new.scheduling_gates(), path) {
         let name = gate.name();
         if !before.contains(name) {
             let why = format!("only deletion is allowed, but found new scheduling gate '{name}'");
@@ -156,7 +156,7 @@ pub(in super::super) fn status(new: &Value, old: &Value) -> ErrorList {
     let (new, old, path) = (Pod::new(new), Pod::new(old), FieldPath::new("status"));
     let mut errors = fixed_annotations(new, old);
     let status = new.status();
-    for (condition, path) in indexed(status.conditions(), &FieldPath::new("metadata.conditions")) {
+    for (condition, path) in items(status.conditions(), &FieldPath::new("metadata.conditions")) {
         errors.extend(check::qualified_name(condition.type_(), &path.child("Type")));
     }
     let nominated = status.nominated_node_name();
@@ -187,7 +187,7 @@ fn state_transitions(new: PodStatus, old: Pod, list: Field<PodStatus>, path: &Fi
     let now: List<ContainerStatus> = new.get_as(list);
     let ended = |status: ContainerStatus| status.state().terminated().is_set();
     let is_ephemeral = list == PodStatus::EPHEMERAL_CONTAINER_STATUSES;
-    for (before, path) in indexed(old.status().get_as(list), path) {
+    for (before, path) in items(old.status().get_as(list), path) {
         if ended(before)
             && (is_ephemeral || !may_restart(old.spec(), before))
             && now.iter().any(|now| now.name() == before.name() && !ended(now))
@@ -284,7 +284,7 @@ pub(in super::super) fn resize(new: &Value, old: &Value) -> ErrorList {
         errors.push(FieldError::forbidden(&path, why));
     }
     let init_path = path.child("initContainers");
-    for ((now, path), before) in indexed(new.init_containers(), &init_path).zip(old.init_containers()) {
+    for ((now, path), before) in items(new.init_containers(), &init_path).zip(old.init_containers()) {
         errors.extend(removed(now.resources(), before.resources(), &path, "resource"));
         if changes_others(now.resources(), before.resources()) {
             let why = "only cpu and memory resources for init or sidecar containers are mutable";
@@ -298,7 +298,7 @@ pub(in super::super) fn resize(new: &Value, old: &Value) -> ErrorList {
             errors.push(FieldError::forbidden(&path, why));
         }
     }
-    for ((now, at), before) in indexed(new.containers(), &path.child("containers")).zip(old.containers()) {
+    for ((now, at), before) in items(new.containers(), &path.child("containers")).zip(old.containers()) {
         errors.extend(removed(now.resources(), before.resources(), &at, "resource"));
         if changes_others(now.resources(), before.resources()) {
             let why = "only cpu and memory resources are mutable";

@@ -14,9 +14,10 @@ use serde_json::Value;
 use super::super::{check, storage};
 use super::containers::PULL_POLICIES;
 use super::environment::{field_reference, resource_reference};
-use super::fields::{indexed, label_selector, required_label, tree_of};
+use super::fields::{label_selector, required_label};
 use super::mounts::Volumes;
 use crate::field_error::{ErrorList, FieldError, FieldPath};
+use crate::validation::check::{items, tree_of};
 use crate::{names, tree};
 
 /// Validates the volume source at a path.
@@ -76,7 +77,7 @@ pub(super) fn all<'a>(spec: PodSpec<'a>, pod: Option<&str>, path: &FieldPath) ->
         .iter()
         .filter_map(|volume| created_claim(volume, pod));
     let created: BTreeSet<String> = created.collect();
-    for (volume, path) in indexed(spec.volumes(), path) {
+    for (volume, path) in items(spec.volumes(), path) {
         let name = volume.name();
         let mut problems = source(volume, pod, &path);
         problems.extend(required_label(name, &path.child("name")));
@@ -282,7 +283,7 @@ fn default_mode(source: &Value, path: &FieldPath) -> ErrorList {
 
 fn key_items<'a>(items: List<'a, KeyToPath<'a>>, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
-    for (item, path) in indexed(items, &path.child("items")) {
+    for (item, path) in items(items, &path.child("items")) {
         errors.extend(required(tree_of(item), &[KeyToPath::KEY, KeyToPath::PATH], &path));
         errors.extend(check::unreserved_path(item.path(), &path.child("path")));
         errors.extend(check::file_mode(item, KeyToPath::MODE, &path));
@@ -332,7 +333,7 @@ fn projected(source: &Value, path: &FieldPath) -> ErrorList {
     let mut errors = default_mode(source, path);
     let mut files = BTreeSet::new();
     let projections = v1::ProjectedVolumeSource::new(source).sources();
-    for (source, source_path) in indexed(projections, &path.child("sources")) {
+    for (source, source_path) in items(projections, &path.child("sources")) {
         let mut sources = 0;
         // Each projected file's path, with the value to report if the path is a duplicate.
         let mut written = Vec::new();

@@ -7,10 +7,11 @@ use kubeview::core_v1::{
 };
 use kubeview::{Field, List, View};
 
-use super::super::pod::fields::{all_containers, indexed, tree_of};
+use super::super::pod::fields::all_containers;
 use super::super::pod::{APP_ARMOR, CONTAINER_SECCOMP, SECCOMP};
 use super::{deprecated_label, deprecated_labels_in_term, fractional, fractional_storage};
 use crate::field_error::FieldPath;
+use crate::validation::check::{items, tree_of};
 
 /// Volume paths and ports are compared pairwise. To bound the work, each is compared with at most this many others.
 const MAX_COMPARED: usize = 100;
@@ -57,13 +58,13 @@ pub(super) fn for_pod(pod: PodTemplateSpec<'_>, at: &FieldPath) -> Vec<String> {
     warnings.extend(annotations(pod, &at.child("metadata.annotations")));
     warnings.extend(volumes(spec, path));
     let mut seen = BTreeSet::new();
-    for (alias, path) in indexed(spec.host_aliases(), &path.child("hostAliases")) {
+    for (alias, path) in items(spec.host_aliases(), &path.child("hostAliases")) {
         if !seen.insert(alias.ip()) {
             warnings.push(format!("{path}.ip: duplicate ip {:?}", alias.ip()));
         }
     }
     seen.clear();
-    for (secret, path) in indexed(spec.image_pull_secrets(), &path.child("imagePullSecrets")) {
+    for (secret, path) in items(spec.image_pull_secrets(), &path.child("imagePullSecrets")) {
         if !seen.insert(secret.name()) {
             warnings.push(format!("{path}.name: duplicate name {:?}", secret.name()));
         }
@@ -104,16 +105,16 @@ fn placement(spec: PodSpec<'_>, path: &FieldPath) -> Vec<String> {
     );
     let required = nodes.required_during_scheduling_ignored_during_execution();
     let terms_path = at.child(REQUIRED).child("nodeSelectorTerms");
-    for (term, path) in indexed(required.node_selector_terms(), &terms_path) {
+    for (term, path) in items(required.node_selector_terms(), &terms_path) {
         warnings.extend(deprecated_labels_in_term(term, &path));
     }
     let preferred = nodes.preferred_during_scheduling_ignored_during_execution();
-    for (term, path) in indexed(preferred, &at.child(PREFERRED)) {
+    for (term, path) in items(preferred, &at.child(PREFERRED)) {
         let path = path.child("preference");
         warnings.extend(deprecated_labels_in_term(term.preference(), &path));
     }
     let constraints = spec.topology_spread_constraints();
-    for (constraint, path) in indexed(constraints, &path.child("topologySpreadConstraints")) {
+    for (constraint, path) in items(constraints, &path.child("topologySpreadConstraints")) {
         let key = constraint.topology_key();
         warnings.extend(deprecated_label(key).map(|why| format!("{path}.topologyKey: {key} is {why}")));
         if !constraint.label_selector().is_set() {
@@ -124,13 +125,13 @@ fn placement(spec: PodSpec<'_>, path: &FieldPath) -> Vec<String> {
         let affinity: PodAffinity = spec.affinity().get_as(kind);
         let path = path.child("affinity").child(kind);
         let required = affinity.required_during_scheduling_ignored_during_execution();
-        for (term, path) in indexed(required, &path.child(REQUIRED)) {
+        for (term, path) in items(required, &path.child(REQUIRED)) {
             if !term.label_selector().is_set() {
                 warnings.push(format!("{path}.labelSelector: {SELECTOR}"));
             }
         }
         let preferred = affinity.preferred_during_scheduling_ignored_during_execution();
-        for (term, path) in indexed(preferred, &path.child(PREFERRED)) {
+        for (term, path) in items(preferred, &path.child(PREFERRED)) {
             if !term.pod_affinity_term().label_selector().is_set() {
                 warnings.push(format!("{path}.podAffinityTerm.labelSelector: {SELECTOR}"));
             }
@@ -170,7 +171,7 @@ fn annotations(pod: PodTemplateSpec<'_>, path: &FieldPath) -> Vec<String> {
 
 fn volumes(spec: PodSpec<'_>, path: &FieldPath) -> Vec<String> {
     let mut warnings = Vec::new();
-    for (volume, path) in indexed(spec.volumes(), &path.child("volumes")) {
+    for (volume, path) in items(spec.volumes(), &path.child("volumes")) {
         warnings.extend(deprecated_sources(volume, &path));
         if volume.git_repo().is_set() {
             let why = "deprecated in v1.11, and disabled by default in v1.33+";
@@ -254,7 +255,7 @@ fn files<'a>(items: List<'a, impl View<'a>>, source: &str) -> Vec<(&'a str, Stri
 fn hidden_variables(container: Container<'_>, path: &FieldPath) -> Vec<String> {
     let mut warnings = Vec::new();
     let mut seen = BTreeSet::new();
-    for (variable, path) in indexed(container.env(), &path.child("env")) {
+    for (variable, path) in items(container.env(), &path.child("env")) {
         let (name, value) = (variable.name(), variable.value());
         let reference = format!("$({name})");
         let builds_on_it =
@@ -274,7 +275,7 @@ fn ports(spec: PodSpec<'_>, path: &FieldPath) -> Vec<String> {
     let mut seen: Vec<(ContainerPort, FieldPath)> = Vec::new();
     let mut names: BTreeMap<&str, FieldPath> = BTreeMap::new();
     for (container, path) in all_containers(spec, path) {
-        for (port, path) in indexed(container.ports(), &path.child("ports")) {
+        for (port, path) in items(container.ports(), &path.child("ports")) {
             if !port.host_ip().is_empty() && port.host_port() == 0 {
                 warnings.push(format!("{path}: hostIP set without hostPort: {}", tree_of(port)));
             }
