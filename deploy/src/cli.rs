@@ -6,7 +6,7 @@ use std::ffi::OsString;
 use trireme_config::{config_file, flags};
 use trireme_local::minikube;
 use trireme_machines::doctor;
-use trireme_machines::given_flags::Given;
+use trireme_machines::given_flags::GivenFlags;
 
 /// A highly available Kubernetes control plane, its node agents and its store.
 #[derive(Debug, Parser)]
@@ -65,7 +65,7 @@ impl Cli {
             && let Some((name, matches)) = matches.subcommand()
             && let Some(command) = program.find_subcommand(name)
         {
-            machine.given = Given::of(command, matches);
+            machine.given = GivenFlags::of(command, matches);
         }
         Ok(cli)
     }

@@ -98,8 +98,8 @@ async fn token(access: &kubeconfig::Access) -> anyhow::Result<String> {
         access.credentials.clone(),
     )?;
     let request = http::Request::post(TOKEN_PATH).body(Vec::new())?;
-    let answer = api::bounded(client.request_text(request)).await;
-    match answer {
+    let response = api::bounded(client.request_text(request)).await;
+    match response {
         Err(error) if api::is_status(&error, 404) => {
             bail!(
                 "the API server at {} has no console: it is an older Trireme or another Kubernetes; \
@@ -107,7 +107,7 @@ async fn token(access: &kubeconfig::Access) -> anyhow::Result<String> {
                 access.server
             )
         }
-        answer => answer.with_context(|| format!("failed to sign in at {}", access.server)),
+        response => response.with_context(|| format!("failed to sign in at {}", access.server)),
     }
 }
 
@@ -168,9 +168,9 @@ async fn hand_over(connection: TcpStream, secret: &str, url: &str) -> std::io::R
     } else {
         "404 Not Found".to_owned()
     };
-    let answer = format!("HTTP/1.1 {head}\r\ncontent-length: 0\r\nconnection: close\r\n\r\n");
+    let response = format!("HTTP/1.1 {head}\r\ncontent-length: 0\r\nconnection: close\r\n\r\n");
     let mut connection = connection.into_inner().into_inner();
-    connection.write_all(answer.as_bytes()).await?;
+    connection.write_all(response.as_bytes()).await?;
     connection.shutdown().await?;
     Ok(known)
 }
@@ -189,9 +189,9 @@ mod tests {
             let mut client = TcpStream::connect(address).await.expect("connected");
             let request = format!("GET {path} HTTP/1.1\r\nhost: x\r\n\r\n");
             client.write_all(request.as_bytes()).await.expect("sent");
-            let mut answer = String::new();
-            client.read_to_string(&mut answer).await.expect("an answer");
-            answer
+            let mut response = String::new();
+            client.read_to_string(&mut response).await.expect("an answer");
+            response
         };
         let asking = async {
             let _unused = TcpStream::connect(address).await.expect("connected");

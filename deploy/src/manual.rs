@@ -23,7 +23,7 @@ pub enum Command {
     /// Write the manual pages to a folder
     Man {
         /// Created if it doesn't exist
-        folder: PathBuf,
+        directory: PathBuf,
     },
     /// Print the version of this program and of the Kubernetes API that it implements
     Version,
@@ -56,10 +56,10 @@ pub fn run(command: &Command, cli: clap::Command) -> anyhow::Result<()> {
             print!("{}", systemd::unit(*part, program, &config));
             Ok(())
         }
-        Command::Man { folder } => {
+        Command::Man { directory } => {
             let written =
-                std::fs::create_dir_all(folder).and_then(|()| clap_mangen::generate_to(cli, folder));
-            written.with_context(|| format!("failed to write manual pages to {}", folder.display()))
+                std::fs::create_dir_all(directory).and_then(|()| clap_mangen::generate_to(cli, directory));
+            written.with_context(|| format!("failed to write manual pages to {}", directory.display()))
         }
     }
 }
@@ -80,8 +80,8 @@ mod tests {
 
     #[test]
     fn bash_completes_commands_and_flags() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let script = folder.path().join("trireme");
+        let directory = tempfile::tempdir().expect("a folder");
+        let script = directory.path().join("trireme");
         std::fs::write(&script, completion(Shell::Bash, Cli::command())).expect("written");
         // Bash passes the command, the word to complete, and the previous word.
         let complete = |words: &[&str]| {
@@ -105,16 +105,16 @@ mod tests {
 
     #[test]
     fn every_command_has_a_manual_page() {
-        let folder = tempfile::tempdir().expect("a folder");
+        let directory = tempfile::tempdir().expect("a folder");
         run(
             &Command::Man {
-                folder: folder.path().to_owned(),
+                directory: directory.path().to_owned(),
             },
             Cli::command(),
         )
         .expect("written");
         for (page, flag) in [("trireme-up.1", "topology"), ("trireme-backup-save.1", "key")] {
-            let text = std::fs::read_to_string(folder.path().join(page)).expect(page);
+            let text = std::fs::read_to_string(directory.path().join(page)).expect(page);
             assert!(text.contains(flag), "{page}: {text}");
         }
     }

@@ -58,19 +58,19 @@ exec env -i container=other PATH="$PATH" /lib/systemd/systemd --unit=basic.targe
 pub struct Booted {
     namespace: String,
     pub address: String,
-    folder: PathBuf,
+    directory: PathBuf,
     /// The parent process of systemd.
     parent: Child,
 }
 
 impl Booted {
-    pub(crate) fn new(folder: PathBuf, namespace: String, address: String, data: &str) -> Self {
-        std::fs::create_dir_all(&folder).expect("a folder");
+    pub(crate) fn new(directory: PathBuf, namespace: String, address: String, data: &str) -> Self {
+        std::fs::create_dir_all(&directory).expect("a folder");
         // `ip netns exec` would hide the control groups.
         let parent = Command::new("nsenter")
             .arg(format!("--net=/run/netns/{namespace}"))
             .args(["sh", "-c", ENTER, "sh"])
-            .arg(&folder)
+            .arg(&directory)
             .args([&namespace, data])
             .env("BOOT", BOOT)
             .stdin(Stdio::null())
@@ -80,7 +80,7 @@ impl Booted {
         Self {
             namespace,
             address,
-            folder,
+            directory,
             parent,
         }
     }
@@ -125,11 +125,11 @@ impl Drop for Booted {
         let groups = format!("*/{}*", self.namespace);
         let find = ["/sys/fs/cgroup", "-depth", "-type", "d", "-path", &groups];
         quietly("find", &[&find[..], &["-exec", "rmdir", "{}", ";"]].concat());
-        remove(&self.folder);
+        remove(&self.directory);
     }
 }
 
 /// Removes a directory without entering other file systems, because a mount may linger for a moment.
-fn remove(folder: &Path) {
-    quietly("rm", &["-rf", "--one-file-system", &folder.to_string_lossy()]);
+fn remove(directory: &Path) {
+    quietly("rm", &["-rf", "--one-file-system", &directory.to_string_lossy()]);
 }

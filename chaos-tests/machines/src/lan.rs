@@ -12,7 +12,7 @@ static LANS: AtomicUsize = AtomicUsize::new(0);
 pub struct Lan {
     /// The common prefix of the names of its namespaces.
     name: String,
-    folder: tempfile::TempDir,
+    directory: tempfile::TempDir,
     program: PathBuf,
 }
 
@@ -25,7 +25,7 @@ impl Lan {
         let number = LANS.fetch_add(1, Ordering::Relaxed);
         let lan = Self {
             name: format!("tm{}-{number}", std::process::id()),
-            folder: tempfile::tempdir().expect("a folder"),
+            directory: tempfile::tempdir().expect("a folder"),
             program: program.into(),
         };
         run("ip", &["netns", "add", &lan.switch()]);
@@ -37,9 +37,9 @@ impl Lan {
             run_words(&format!("ip -n {} {line}", lan.switch()));
         }
         // Mount namespaces can only be pinned on a private mount.
-        let folder = lan.folder.path().to_str().expect("plain");
-        run("mount", &["--bind", folder, folder]);
-        run("mount", &["--make-private", folder]);
+        let directory = lan.directory.path().to_str().expect("plain");
+        run("mount", &["--bind", directory, directory]);
+        run("mount", &["--make-private", directory]);
         lan
     }
 
@@ -49,7 +49,7 @@ impl Lan {
     /// When a system command fails.
     pub fn machine(&self, number: u8) -> Machine {
         let (namespace, address) = self.plug_in(number);
-        Machine::new(self.folder_of(number), namespace, address, &self.program)
+        Machine::new(self.directory_of(number), namespace, address, &self.program)
     }
 
     /// Like [`Lan::machine`], but with systemd, which manages what `trireme init` and `trireme join` set up.
@@ -59,11 +59,11 @@ impl Lan {
     /// When a system command fails.
     pub fn booted_machine(&self, number: u8, data: &str) -> Booted {
         let (namespace, address) = self.plug_in(number);
-        Booted::new(self.folder_of(number), namespace, address, data)
+        Booted::new(self.directory_of(number), namespace, address, data)
     }
 
-    fn folder_of(&self, number: u8) -> PathBuf {
-        self.folder.path().join(format!("m{number}"))
+    fn directory_of(&self, number: u8) -> PathBuf {
+        self.directory.path().join(format!("m{number}"))
     }
 
     /// Creates a network namespace that is connected to the switch. Returns its name and address.
@@ -98,7 +98,7 @@ impl Lan {
 impl Drop for Lan {
     fn drop(&mut self) {
         quietly("ip", &["netns", "delete", &self.switch()]);
-        quietly("umount", &["-l", &self.folder.path().to_string_lossy()]);
+        quietly("umount", &["-l", &self.directory.path().to_string_lossy()]);
     }
 }
 
@@ -130,7 +130,7 @@ pub fn quietly(program: &str, args: &[&str]) {
 }
 
 /// Creates a directory and returns its path.
-pub fn folder(path: &Path) -> PathBuf {
+pub fn directory(path: &Path) -> PathBuf {
     std::fs::create_dir_all(path).expect("a folder");
     path.to_owned()
 }

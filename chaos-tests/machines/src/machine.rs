@@ -1,6 +1,6 @@
 //! A machine on which tests run commands as an operator would.
 
-use crate::lan::{folder, quietly, run};
+use crate::lan::{directory, quietly, run};
 use crate::processes;
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -8,7 +8,7 @@ use std::process::{Child, Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
 /// The directories of which each machine has its own copy.
-const FOLDERS: [&str; 8] = [
+const DIRECTORIES: [&str; 8] = [
     "/etc/trireme",
     "/var/lib/trireme-server",
     "/var/lib/trireme-agent",
@@ -22,7 +22,7 @@ const FOLDERS: [&str; 8] = [
 const PATIENCE: Duration = Duration::from_secs(180);
 
 pub struct Machine {
-    folder: PathBuf,
+    directory: PathBuf,
     namespace: String,
     pub address: String,
     /// The machine's own copy of `trireme`, which an upgrade may replace.
@@ -34,7 +34,7 @@ pub struct Machine {
 impl Machine {
     pub(crate) fn new(path: PathBuf, namespace: String, address: String, program: &Path) -> Self {
         let machine = Self {
-            folder: folder(&path),
+            directory: directory(&path),
             namespace,
             address,
             program: path.join("trireme"),
@@ -42,19 +42,19 @@ impl Machine {
         };
         machine.install(program);
         for name in ["mnt", "uts"] {
-            File::create(machine.folder.join(name)).expect("a file");
+            File::create(machine.directory.join(name)).expect("a file");
         }
         // Network namespaces of pods are files in /run/netns.
         let mut script = "set -e; mount --make-rshared /; mount -t tmpfs tmpfs /run/netns".to_owned();
-        for (number, place) in FOLDERS.iter().enumerate() {
+        for (number, place) in DIRECTORIES.iter().enumerate() {
             std::fs::create_dir_all(place).expect("a mount point");
-            let own = folder(&machine.folder.join(number.to_string()));
+            let own = directory(&machine.directory.join(number.to_string()));
             script.push_str(&format!("; mount --bind {} {place}", own.display()));
         }
         script.push_str(&format!("; hostname {}", machine.namespace));
-        let pin = |what: &str| format!("--{what}={}", machine.folder.join(&what[..3]).display());
+        let pin = |what: &str| format!("--{what}={}", machine.directory.join(&what[..3]).display());
         // `mount` is pinned in `mnt`.
-        let mounts = format!("--mount={}", machine.folder.join("mnt").display());
+        let mounts = format!("--mount={}", machine.directory.join("mnt").display());
         unshare(&[&mounts, &pin("uts"), "sh", "-c", &script]);
         machine
     }
@@ -76,12 +76,12 @@ impl Machine {
     /// # Panics
     /// When the file isn't in one of the machine's own directories.
     pub fn path(&self, file: &str) -> PathBuf {
-        let (number, rest) = FOLDERS
+        let (number, rest) = DIRECTORIES
             .iter()
             .enumerate()
             .find_map(|(number, place)| Some((number, file.strip_prefix(place)?)))
             .expect("in one of the machine's folders");
-        self.folder
+        self.directory
             .join(number.to_string())
             .join(rest.trim_start_matches('/'))
     }
@@ -97,7 +97,7 @@ impl Machine {
     /// When it can't be mounted.
     pub fn resolves(&self, hosts: &[(&str, &str)]) {
         let lines = hosts.iter().map(|(name, address)| format!("{address} {name}\n"));
-        let file = self.folder.join("hosts");
+        let file = self.directory.join("hosts");
         std::fs::write(
             &file,
             format!("127.0.0.1 localhost\n{}", lines.collect::<String>()),
@@ -117,8 +117,8 @@ impl Machine {
         let mut command = Command::new("nsenter");
         command
             .arg(format!("--net=/run/netns/{}", self.namespace))
-            .arg(format!("--mount={}", self.folder.join("mnt").display()))
-            .arg(format!("--uts={}", self.folder.join("uts").display()))
+            .arg(format!("--mount={}", self.directory.join("mnt").display()))
+            .arg(format!("--uts={}", self.directory.join("uts").display()))
             .args(["--", program])
             .args(args)
             .stdin(Stdio::null());
@@ -160,7 +160,7 @@ impl Machine {
     }
 
     pub fn log(&self) -> PathBuf {
-        self.folder.join("log")
+        self.directory.join("log")
     }
 
     /// Runs a command that must succeed. Returns its output.
@@ -276,7 +276,7 @@ impl Drop for Machine {
         }
         self.kill();
         for name in ["mnt", "uts"] {
-            quietly("umount", &["-l", &self.folder.join(name).to_string_lossy()]);
+            quietly("umount", &["-l", &self.directory.join(name).to_string_lossy()]);
         }
         quietly("ip", &["netns", "delete", &self.namespace]);
         // Remove the cgroups of the machine's pods, innermost first, because only empty ones can be removed.

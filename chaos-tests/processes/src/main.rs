@@ -108,14 +108,14 @@ fn store(arguments: &Arguments) -> anyhow::Result<u8> {
     let mut workload = Options::of_seed(1, usize::from(arguments.members)).workload;
     workload.change("etcd=3,kubernetes=3,leases=2,watchers=2,pace-ms=5,transfers=1,compactions=1")?;
     workload.change(arguments.workload.as_deref().unwrap_or_default())?;
-    let folder = tempfile::tempdir()?;
+    let directory = tempfile::tempdir()?;
     let plan = Plan {
         seed: arguments.seed,
         program: program(arguments.program.as_deref())?,
         members: usize::from(arguments.members),
         trouble: trouble(arguments, 2_500)?,
         workload,
-        base: folder.path().to_owned(),
+        base: directory.path().to_owned(),
     };
     println!(
         "seed {}, {} members, {:?} of trouble, workload [{}]",
@@ -132,14 +132,14 @@ fn store(arguments: &Arguments) -> anyhow::Result<u8> {
         }
         Ok(report)
     };
-    conclude(arguments, folder.path(), running, violation)
+    conclude(arguments, directory.path(), running, violation)
 }
 
 fn plane(arguments: &Arguments, topology: Topology) -> anyhow::Result<u8> {
     let mut workload = USERS;
     workload.change(arguments.workload.as_deref().unwrap_or_default())?;
     let beside = std::env::current_exe()?.with_file_name("trireme");
-    let folder = tempfile::tempdir()?;
+    let directory = tempfile::tempdir()?;
     let plan = planes::Plan {
         seed: arguments.seed,
         program: arguments.program.as_ref().map_or(beside, PathBuf::from),
@@ -149,20 +149,20 @@ fn plane(arguments: &Arguments, topology: Topology) -> anyhow::Result<u8> {
         workload,
         writers: WRITERS,
         kubectl: !arguments.no_kubectl,
-        base: folder.path().to_owned(),
+        base: directory.path().to_owned(),
     };
     println!(
         "seed {}, {topology} with {} nodes, {:?} of trouble, workload [{}]",
         plan.seed, plan.nodes, plan.trouble.duration, plan.workload
     );
     let violation = |report: &planes::Report| report.violation.clone();
-    conclude(arguments, folder.path(), planes::run(plan), violation)
+    conclude(arguments, directory.path(), planes::run(plan), violation)
 }
 
 /// Runs to the end and prints the report. Returns the exit code.
 fn conclude<R: Display>(
     arguments: &Arguments,
-    folder: &Path,
+    directory: &Path,
     running: impl Future<Output = anyhow::Result<R>>,
     violation: impl Fn(&R) -> Option<Violation>,
 ) -> anyhow::Result<u8> {
@@ -170,7 +170,7 @@ fn conclude<R: Display>(
     let local = tokio::task::LocalSet::new();
     let report = runtime.block_on(local.run_until(running));
     if let Some(logs) = &arguments.logs {
-        keep_logs(folder, logs)?;
+        keep_logs(directory, logs)?;
     }
     let report = report?;
     println!("{report}");

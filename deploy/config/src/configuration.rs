@@ -414,8 +414,8 @@ pub fn agent(options: &Agent) -> anyhow::Result<NodeAgentConfig> {
     let mut config = NodeAgentConfig::new(
         &options.name,
         options.address,
-        options.folders.data.clone(),
-        options.folders.run.clone(),
+        options.directories.data.clone(),
+        options.directories.run.clone(),
     );
     config.api_servers = api_servers(options);
     config.labels = options.place.labels();
@@ -463,7 +463,7 @@ pub fn agent(options: &Agent) -> anyhow::Result<NodeAgentConfig> {
 
 /// Returns the API servers that the agent saved in an earlier run, then those in its flags.
 pub fn api_servers(options: &Agent) -> Vec<String> {
-    let learned = std::fs::read_to_string(options.folders.data.join(LEARNED)).unwrap_or_default();
+    let learned = std::fs::read_to_string(options.directories.data.join(LEARNED)).unwrap_or_default();
     let mut servers: Vec<String> = learned
         .lines()
         .filter(|line| !line.is_empty())
@@ -543,7 +543,8 @@ mod tests {
             panic!("another command");
         };
         let config = super::agent(&agent).expect("good");
-        let defaults = NodeAgentConfig::new("n", agent.address, agent.folders.data, agent.folders.run);
+        let defaults =
+            NodeAgentConfig::new("n", agent.address, agent.directories.data, agent.directories.run);
         assert_eq!(config.lease_renewal, defaults.lease_renewal);
         assert_eq!(config.status_interval, defaults.status_interval);
     }
@@ -571,18 +572,18 @@ mod tests {
 
     #[test]
     fn members_are_refused_by_the_names_of_our_own_flags() {
-        let refusal = |members: &str| {
+        let rejection = |members: &str| {
             let line = format!("trireme server --pki /p --address 10.0.0.2 --name b {members}");
             let server = server(&line);
             server.store_flags(&[]).expect_err("refused").to_string()
         };
         assert_eq!(
-            refusal("--member b:10.0.0.2"),
+            rejection("--member b:10.0.0.2"),
             "--member b:10.0.0.2: not NAME=ADDRESS"
         );
-        let alone = refusal("--member a=10.0.0.1");
+        let alone = rejection("--member a=10.0.0.1");
         assert!(alone.contains("--name is b, but no --member"), "{alone}");
-        let elsewhere = refusal("--member b=10.0.0.3");
+        let elsewhere = rejection("--member b=10.0.0.3");
         assert!(elsewhere.contains("--address says 10.0.0.2"), "{elsewhere}");
     }
 
@@ -612,8 +613,8 @@ mod tests {
         assert_eq!(flags.last().expect("flags"), "--election-timeout=2500");
         tuned.timers.check().expect("good");
         let hasty = server(&format!("{line} --heartbeat-interval 500 --election-timeout 600"));
-        let refusal = hasty.timers.check().expect_err("refused").to_string();
-        assert!(refusal.contains("5 times"), "{refusal}");
+        let rejection = hasty.timers.check().expect_err("refused").to_string();
+        assert!(rejection.contains("5 times"), "{rejection}");
     }
 
     #[test]

@@ -13,7 +13,7 @@ pub use timers::StoreTimers;
 
 use crate::flags::protection::Protection;
 use crate::flags::ranges::Ranges;
-use crate::machine::{AgentFolders, Folders};
+use crate::machine::{AgentDirectories, Directories};
 use clap::{ArgMatches, Args, FromArgMatches, Parser, Subcommand, ValueEnum};
 use serde::{Deserialize, Serialize, Serializer};
 use std::fmt::Display;
@@ -407,7 +407,7 @@ pub struct Agent {
     pub place: Location,
     #[command(flatten)]
     #[serde(flatten)]
-    pub folders: AgentFolders,
+    pub directories: AgentDirectories,
     #[command(flatten)]
     #[serde(flatten)]
     pub runtime: AgentRuntime,
@@ -493,19 +493,19 @@ pub enum ServerAction {
     /// List servers and store members: leader, lag, failures
     List {
         #[command(flatten)]
-        folders: Folders,
+        directories: Directories,
     },
     /// Remove a lost server or store member from the cluster
     Remove {
         /// Name or address
         name: String,
         #[command(flatten)]
-        folders: Folders,
+        directories: Directories,
     },
     /// Continue with only this machine's data after most servers were lost for good
     ResetQuorum {
         #[command(flatten)]
-        folders: Folders,
+        directories: Directories,
     },
 }
 

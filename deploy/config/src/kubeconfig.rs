@@ -93,7 +93,7 @@ pub fn has_context(path: &Path) -> bool {
     !Kubeconfig::parse(&bytes).is_ok_and(|config| config.current_context.is_empty())
 }
 
-fn access(config: Kubeconfig, folder: &Path) -> anyhow::Result<Access> {
+fn access(config: Kubeconfig, directory: &Path) -> anyhow::Result<Access> {
     let text = |pem| match pem {
         Some(Pem::Text(text)) => Ok(Some(text)),
         Some(Pem::File(file)) => files::read(&file).map(Some),
@@ -111,11 +111,11 @@ fn access(config: Kubeconfig, folder: &Path) -> anyhow::Result<Access> {
     let has_port = server
         .rsplit_once(':')
         .is_some_and(|(_, port)| port.parse::<u16>().is_ok());
-    let credentials = match (text(user.certificate(folder)?)?, text(user.key(folder)?)?) {
+    let credentials = match (text(user.certificate(directory)?)?, text(user.key(directory)?)?) {
         (Some(cert_pem), Some(key_pem)) => Credentials::Certificate(Identity { cert_pem, key_pem }),
         _ if !user.token.is_empty() => Credentials::Token(user.token),
         _ if !user.token_file.is_empty() => {
-            Credentials::Token(files::read(&folder.join(&user.token_file))?.trim().to_owned())
+            Credentials::Token(files::read(&directory.join(&user.token_file))?.trim().to_owned())
         }
         _ => bail!("the user has neither a certificate nor a token"),
     };
@@ -131,7 +131,7 @@ fn access(config: Kubeconfig, folder: &Path) -> anyhow::Result<Access> {
         } else {
             format!("{server}:443")
         },
-        ca_pem: text(cluster.ca(folder)?)?.context(without_ca)?,
+        ca_pem: text(cluster.ca(directory)?)?.context(without_ca)?,
         credentials,
     })
 }
@@ -266,8 +266,8 @@ mod tests {
 
     #[test]
     fn other_entries_survive_adding_and_removing_ours() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let path = folder.path().join("config");
+        let directory = tempfile::tempdir().expect("a folder");
+        let path = directory.path().join("config");
         std::fs::write(&path, THEIRS).expect("written");
         let identity = Identity {
             cert_pem: "cert".to_owned(),
@@ -305,8 +305,8 @@ mod tests {
 
     #[test]
     fn comments_and_a_namespace_in_our_context_stay() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let path = folder.path().join("config");
+        let directory = tempfile::tempdir().expect("a folder");
+        let path = directory.path().join("config");
         let theirs = "# Mine\nkind: Config\nclusters:\n  # Careful\n  - name: prod  # Frankfurt\n    cluster: {server: 'https://p'}\n\n\
                       users:\n- name: prod\n  user: {exec: {command: login}}\ncontexts:\n- name: prod\n  context: {cluster: prod}\n\
                       current-context: \"\"\nmy-key: [1]\n";
@@ -331,8 +331,8 @@ mod tests {
 
     #[test]
     fn a_file_that_is_not_a_kubeconfig_is_not_changed() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let path = folder.path().join("config");
+        let directory = tempfile::tempdir().expect("a folder");
+        let path = directory.path().join("config");
         std::fs::write(&path, "just text").expect("written");
         assert!(remove(&path, "trireme").is_err());
         assert_eq!(std::fs::read_to_string(&path).expect("a file"), "just text");
@@ -340,8 +340,8 @@ mod tests {
 
     #[test]
     fn a_handwritten_file_means_the_same_after_a_change() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let path = folder.path().join("config");
+        let directory = tempfile::tempdir().expect("a folder");
+        let path = directory.path().join("config");
         let text = "\u{feff}current-context: no
 contexts: [{name: no, context: {cluster: c, user: u}}]
 users: [{name: u, user: {token: 0123}}]

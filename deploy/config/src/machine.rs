@@ -12,7 +12,7 @@ pub(crate) const AGENT_RUN: &str = "/run/trireme-agent";
 
 /// The folders of a machine. They are absolute, because units don't run in the user's folder.
 #[derive(Debug, Clone, Args)]
-pub struct Folders {
+pub struct Directories {
     /// Folder for keys, certificates and configuration
     #[arg(long, value_name = "FOLDER", default_value = "/etc/trireme", value_parser = absolute)]
     pub pki: PathBuf,
@@ -53,7 +53,7 @@ impl Part {
     }
 }
 
-impl Folders {
+impl Directories {
     pub fn config(&self, part: Part) -> PathBuf {
         config(&self.pki, part)
     }
@@ -63,8 +63,8 @@ impl Folders {
         admin_conf(&self.pki)
     }
 
-    pub fn agent(&self) -> AgentFolders {
-        AgentFolders {
+    pub fn agent(&self) -> AgentDirectories {
+        AgentDirectories {
             data: self.agent_data.clone(),
             run: self.agent_run.clone(),
         }
@@ -153,7 +153,7 @@ pub fn check_name(name: &str) -> anyhow::Result<()> {
 /// The folders of an agent.
 #[derive(Debug, Clone, Args, Serialize)]
 #[serde(rename_all = "kebab-case")]
-pub struct AgentFolders {
+pub struct AgentDirectories {
     /// Folder for persistent data: images, volumes, certificates
     #[arg(long, value_name = "FOLDER", default_value = "/var/lib/trireme-agent")]
     pub data: PathBuf,

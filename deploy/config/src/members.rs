@@ -4,7 +4,7 @@
 use crate::flags::Server;
 use crate::pki::{Holder, Pki};
 use anyhow::{Context as _, bail};
-use apiserver_server::store_health::{StoreHealth, judge, observe};
+use apiserver_server::store_health::{StoreHealth, evaluate, observe};
 use proto::etcdserverpb::cluster_client::ClusterClient;
 use proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use proto::etcdserverpb::{
@@ -63,11 +63,11 @@ impl Members {
     /// # Errors
     /// Fails if no member responds, or there is no quorum.
     pub async fn list(&self) -> anyhow::Result<Vec<Member>> {
-        let answer = self.ask(|channel| async move {
+        let response = self.ask(|channel| async move {
             let request = MemberListRequest { linearizable: true };
             ClusterClient::new(channel).member_list(request).await
         });
-        Ok(answer
+        Ok(response
             .await
             .context("failed to list the store's members")?
             .members)
@@ -79,7 +79,7 @@ impl Members {
             .endpoints
             .iter()
             .map(|endpoint| (endpoint.clone(), self.channel(endpoint)));
-        judge(&observe(known.collect(), |endpoint| Some(self.channel(endpoint))).await)
+        evaluate(&observe(known.collect(), |endpoint| Some(self.channel(endpoint))).await)
     }
 
     /// Returns the status of the member at `endpoint`.
@@ -94,7 +94,7 @@ impl Members {
     }
 
     /// Identifies the member that belongs to `server`. `known` is the server's saved member list.
-    pub async fn own(&self, server: &Server, known: &[KnownMember]) -> Own {
+    pub async fn own(&self, server: &Server, known: &[KnownMember]) -> OwnMember {
         let is_at_its_address = ip::is_local(server.address);
         let saved = known.iter().find(|member| member.is_of(server));
         let mut id = saved.and_then(|member| member.id);
@@ -107,7 +107,7 @@ impl Members {
         let saved = saved.filter(|member| member.id.is_none());
         let mut peer_urls = saved.map(|member| member.peer_urls.clone()).unwrap_or_default();
         peer_urls.extend(is_at_its_address.then(|| server.peer_url()));
-        Own {
+        OwnMember {
             id,
             peer_urls,
             is_at_its_address,
@@ -119,14 +119,14 @@ impl Members {
     /// # Errors
     /// Fails if the store rejects the request, or no member responds.
     pub async fn update(&self, id: u64, peer_url: &str) -> anyhow::Result<()> {
-        let answer = self.ask(|channel| {
+        let response = self.ask(|channel| {
             let peer_ur_ls = vec![peer_url.to_owned()];
             async move {
                 let request = MemberUpdateRequest { id, peer_ur_ls };
                 ClusterClient::new(channel).member_update(request).await
             }
         });
-        answer
+        response
             .await
             .map(drop)
             .context("failed to change the member's address")
@@ -146,14 +146,14 @@ impl Members {
                 return Ok(members);
             }
             let urls = vec![peer_url.to_owned()];
-            let answer = self.ask(|channel| {
+            let response = self.ask(|channel| {
                 let request = MemberAddRequest {
                     peer_ur_ls: urls.clone(),
                     is_learner: false,
                 };
                 async move { ClusterClient::new(channel).member_add(request).await }
             });
-            Ok(answer.await?.members)
+            Ok(response.await?.members)
         })
         .await
         .context("failed to add a member to the store")
@@ -168,12 +168,12 @@ impl Members {
             if !self.list().await?.iter().any(|member| member.id == id) {
                 return Ok(());
             }
-            let answer = self.ask(|channel| async move {
+            let response = self.ask(|channel| async move {
                 ClusterClient::new(channel)
                     .member_remove(MemberRemoveRequest { id })
                     .await
             });
-            answer.await.map(drop)
+            response.await.map(drop)
         })
         .await
         .context("failed to remove a member from the store")
@@ -208,7 +208,7 @@ impl Members {
         let mut last = None;
         for endpoint in &self.endpoints {
             match timeout(ANSWER, question(self.channel(endpoint))).await {
-                Ok(Ok(answer)) => return Ok(answer.into_inner()),
+                Ok(Ok(response)) => return Ok(response.into_inner()),
                 Ok(Err(status)) => last = Some(format!("{endpoint}: {}", status.message())),
                 Err(_) => last = Some(format!("{endpoint}: no answer within {} s", ANSWER.as_secs())),
             }
@@ -222,7 +222,7 @@ impl Members {
 }
 
 /// Identifies this machine's member. Its address may have changed, and a replacement may have taken its name.
-pub struct Own {
+pub struct OwnMember {
     pub id: Option<u64>,
     /// Identifies a member whose id is unknown: it has never run, or an earlier release saved the list.
     peer_urls: Vec<String>,
@@ -230,7 +230,7 @@ pub struct Own {
     pub is_at_its_address: bool,
 }
 
-impl Own {
+impl OwnMember {
     pub fn among<'a>(&self, members: &'a [Member]) -> Option<&'a Member> {
         let has_url = |member: &&Member| member.peer_ur_ls.iter().any(|url| self.peer_urls.contains(url));
         let by_id = members.iter().find(|member| Some(member.id) == self.id);
@@ -311,7 +311,7 @@ fn file(pki: &Path) -> PathBuf {
 
 #[cfg(test)]
 mod tests {
-    use super::{Member, Own};
+    use super::{Member, OwnMember};
 
     #[test]
     fn a_member_is_recognised_by_its_id_and_not_by_its_name() {
@@ -321,7 +321,7 @@ mod tests {
             peer_ur_ls: vec![address.to_owned()],
             ..Member::default()
         };
-        let own = Own {
+        let own = OwnMember {
             id: Some(7),
             peer_urls: vec!["new".to_owned()],
             is_at_its_address: true,

@@ -52,14 +52,14 @@ pub const SHARED_BY_STORES: [&str; 2] = ["store-ca.crt", "store-ca.key"];
 /// The directory with a cluster's keys.
 #[derive(Debug, Clone)]
 pub struct Pki {
-    folder: PathBuf,
+    directory: PathBuf,
     /// Validity of newly issued certificates.
     validity: Duration,
 }
 
 /// The validity period of a certificate.
 #[derive(Debug, Clone)]
-pub struct Life {
+pub struct Validity {
     /// The certificate's file name, without the extension.
     pub name: &'static str,
     pub from: Timestamp,
@@ -178,9 +178,9 @@ impl Holder {
 }
 
 impl Pki {
-    pub fn new(folder: &Path) -> Self {
+    pub fn new(directory: &Path) -> Self {
         Self {
-            folder: folder.to_owned(),
+            directory: directory.to_owned(),
             validity: VALIDITY,
         }
     }
@@ -206,7 +206,7 @@ impl Pki {
     /// # Errors
     /// Fails in the same cases as [`Pki::ensure`].
     pub fn ensure_named(&self, names: &Names, random: &Random, now: Timestamp) -> anyhow::Result<()> {
-        files::private_folder(&self.folder)?;
+        files::private_directory(&self.directory)?;
         self.ensure_authority("ca", "kubernetes", now)?;
         self.ensure_authority("store-ca", "trireme-store", now)?;
         self.issue(&OF_SERVERS, names, now)?;
@@ -322,20 +322,20 @@ impl Pki {
     }
 
     /// Returns the validity period of each leaf certificate in the directory.
-    pub fn ends(&self) -> Vec<Life> {
+    pub fn ends(&self) -> Vec<Validity> {
         self.lives(OF_SERVERS.iter().map(|holder| holder.file()))
     }
 
     /// Returns the validity periods of the CAs, which aren't renewed automatically.
-    pub fn authorities(&self) -> Vec<Life> {
+    pub fn authorities(&self) -> Vec<Validity> {
         self.lives(["ca", "store-ca"].into_iter())
     }
 
-    fn lives(&self, names: impl Iterator<Item = &'static str>) -> Vec<Life> {
+    fn lives(&self, names: impl Iterator<Item = &'static str>) -> Vec<Validity> {
         let life = |name: &'static str| {
             let text = files::read(&self.path(&format!("{name}.crt"))).ok()?;
             let certificate = Certificate::parse(&text).ok()?;
-            Some(Life {
+            Some(Validity {
                 name,
                 from: Timestamp::from_second(certificate.from).ok()?,
                 until: Timestamp::from_second(certificate.until).ok()?,
@@ -540,7 +540,7 @@ impl Pki {
     }
 
     fn path(&self, file: &str) -> PathBuf {
-        self.folder.join(file)
+        self.directory.join(file)
     }
 }
 
@@ -622,8 +622,8 @@ mod tests {
 
     #[test]
     fn what_is_good_stays_and_what_is_due_is_renewed() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let pki = Pki::new(folder.path());
+        let directory = tempfile::tempdir().expect("a folder");
+        let pki = Pki::new(directory.path());
         let (now, random) = (Timestamp::now(), Random::from_os());
         let addresses = ["10.200.0.1".parse().expect("an address")];
         pki.ensure(&addresses, &random, now).expect("made");
@@ -661,8 +661,8 @@ mod tests {
 
     #[test]
     fn a_new_address_is_added_to_those_that_a_certificate_has() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let pki = Pki::new(folder.path());
+        let directory = tempfile::tempdir().expect("a folder");
+        let pki = Pki::new(directory.path());
         for address in ["10.0.0.1", "10.0.0.4"] {
             let address = [address.parse().expect("an address")];
             pki.ensure(&address, &Random::from_os(), Timestamp::now())
@@ -678,8 +678,8 @@ mod tests {
 
     #[test]
     fn a_running_server_renews_what_is_due_and_adds_new_endpoints_only() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let (pki, now) = (Pki::new(folder.path()), Timestamp::now());
+        let directory = tempfile::tempdir().expect("a folder");
+        let (pki, now) = (Pki::new(directory.path()), Timestamp::now());
         pki.ensure(&[], &Random::from_os(), now).expect("made");
         let wanted = Names::of(&["10.0.0.9".parse().expect("an address")]);
         let renew = |endpoints: &[String], now| {
@@ -696,11 +696,11 @@ mod tests {
 
     #[test]
     fn an_authority_that_is_lost_is_not_replaced_in_silence() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let pki = Pki::new(folder.path());
+        let directory = tempfile::tempdir().expect("a folder");
+        let pki = Pki::new(directory.path());
         pki.ensure(&[], &Random::from_os(), Timestamp::now())
             .expect("made");
-        std::fs::remove_file(folder.path().join("ca.crt")).expect("removed");
+        std::fs::remove_file(directory.path().join("ca.crt")).expect("removed");
         let error = pki
             .ensure(&[], &Random::from_os(), Timestamp::now())
             .expect_err("refused");
@@ -709,11 +709,11 @@ mod tests {
 
     #[test]
     fn secrets_are_for_the_owner_only() {
-        let folder = tempfile::tempdir().expect("a folder");
-        Pki::new(folder.path())
+        let directory = tempfile::tempdir().expect("a folder");
+        Pki::new(directory.path())
             .ensure(&[], &Random::from_os(), Timestamp::now())
             .expect("made");
-        for entry in std::fs::read_dir(folder.path()).expect("a folder").flatten() {
+        for entry in std::fs::read_dir(directory.path()).expect("a folder").flatten() {
             let mode = entry.metadata().expect("a file").permissions().mode() & 0o777;
             let public = entry.path().extension().is_some_and(|e| e == "crt" || e == "pub");
             assert_eq!(

@@ -2,14 +2,14 @@
 
 use crate::config_file;
 use crate::flags::{Agent, Cli, Command, Server, ServerRole};
-use crate::machine::{AGENT_DATA, AGENT_RUN, Folders, Part, SERVER_DATA, check_name};
+use crate::machine::{AGENT_DATA, AGENT_RUN, Directories, Part, SERVER_DATA, check_name};
 use crate::pki::Names;
 use anyhow::{Context as _, bail, ensure};
 use clap::{CommandFactory as _, Parser as _};
 use std::path::{Path, PathBuf};
 use trireme_host::files;
 
-impl Folders {
+impl Directories {
     /// Returns the directories from the machine's saved configuration.
     ///
     /// # Errors
@@ -27,7 +27,7 @@ impl Folders {
         };
         let (store, node) = (
             server.map(|server| &server.data),
-            agent.map(|agent| &agent.folders),
+            agent.map(|agent| &agent.directories),
         );
         Ok(Self {
             pki: self.pki.clone(),

@@ -73,7 +73,7 @@ pub fn remove(path: &Path) -> anyhow::Result<()> {
 /// Syncs the parent directory of `path`, which makes its directory entry durable.
 fn sync_parent(path: &Path) -> std::io::Result<()> {
     let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty());
-    match File::open(parent.unwrap_or(Path::new("."))).and_then(|folder| folder.sync_all()) {
+    match File::open(parent.unwrap_or(Path::new("."))).and_then(|directory| directory.sync_all()) {
         // Some file systems can't sync directories, and a directory may be writable without being readable.
         Err(error) if matches!(error.kind(), InvalidInput | Unsupported | PermissionDenied) => Ok(()),
         synced => synced,
@@ -147,9 +147,9 @@ pub fn create_secret(path: &Path) -> anyhow::Result<File> {
 ///
 /// # Errors
 /// Fails if a parent can't be written.
-pub fn private_folder(path: &Path) -> anyhow::Result<()> {
+pub fn private_directory(path: &Path) -> anyhow::Result<()> {
     let attempt = || {
-        let is_new = |folder: &&Path| !folder.as_os_str().is_empty() && !folder.exists();
+        let is_new = |directory: &&Path| !directory.as_os_str().is_empty() && !directory.exists();
         let new: Vec<&Path> = path.ancestors().take_while(is_new).collect();
         std::fs::DirBuilder::new()
             .recursive(true)
@@ -171,7 +171,7 @@ pub fn private_folder(path: &Path) -> anyhow::Result<()> {
 ///
 /// # Errors
 /// Fails if something in it can't be removed.
-pub fn remove_folder(path: &Path) -> anyhow::Result<()> {
+pub fn remove_directory(path: &Path) -> anyhow::Result<()> {
     match std::fs::remove_dir_all(path) {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
             Err(error).with_context(|| format!("failed to remove {}", path.display()))
@@ -182,7 +182,7 @@ pub fn remove_folder(path: &Path) -> anyhow::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use super::{PUBLIC, SECRET, create_secret, private_folder, write};
+    use super::{PUBLIC, SECRET, create_secret, private_directory, write};
     use std::fs::Permissions;
     use std::os::unix::fs::PermissionsExt as _;
     use std::path::Path;
@@ -193,18 +193,18 @@ mod tests {
 
     #[test]
     fn an_existing_directory_becomes_private_unless_it_is_shared() {
-        let folder = tempfile::tempdir().expect("a folder");
+        let directory = tempfile::tempdir().expect("a folder");
         for (before, after) in [(0o755, 0o700), (0o1777, 0o1777)] {
-            std::fs::set_permissions(folder.path(), Permissions::from_mode(before)).expect("changed");
-            private_folder(folder.path()).expect("made");
-            assert_eq!(mode(folder.path()), after);
+            std::fs::set_permissions(directory.path(), Permissions::from_mode(before)).expect("changed");
+            private_directory(directory.path()).expect("made");
+            assert_eq!(mode(directory.path()), after);
         }
     }
 
     #[test]
     fn a_secret_does_not_inherit_the_mode_of_the_file_that_it_replaces() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let path = folder.path().join("backup");
+        let directory = tempfile::tempdir().expect("a folder");
+        let path = directory.path().join("backup");
         write(&path, b"earlier", PUBLIC).expect("written");
         create_secret(&path).expect("created");
         assert_eq!(mode(&path), SECRET);

@@ -25,13 +25,13 @@ struct Mount<'a> {
 ///
 /// # Errors
 /// Fails if something is still mounted afterwards.
-pub fn unmount_below(folder: &Path) -> anyhow::Result<()> {
-    let folder = resolved(folder);
-    let mut points = mounts_below(&table()?, &folder);
+pub fn unmount_below(directory: &Path) -> anyhow::Result<()> {
+    let directory = resolved(directory);
+    let mut points = mounts_below(&table()?, &directory);
     while let Some(point) = points.first() {
         points.iter().try_for_each(|point| detach(point))?;
         // Read the table again, because unmounting may have uncovered other mounts.
-        let left = mounts_below(&table()?, &folder);
+        let left = mounts_below(&table()?, &directory);
         ensure!(left.len() < points.len(), "failed to unmount {}", point.display());
         points = left;
     }
@@ -42,9 +42,9 @@ pub fn unmount_below(folder: &Path) -> anyhow::Result<()> {
 ///
 /// # Errors
 /// Fails if the mount can't be detached.
-pub fn unmount_from_itself(folder: &Path) -> anyhow::Result<()> {
-    match folder.canonicalize() {
-        Ok(folder) if is_bound_on_itself(&table()?, &folder) => detach(&folder),
+pub fn unmount_from_itself(directory: &Path) -> anyhow::Result<()> {
+    match directory.canonicalize() {
+        Ok(directory) if is_bound_on_itself(&table()?, &directory) => detach(&directory),
         _ => Ok(()),
     }
 }
@@ -83,17 +83,17 @@ fn mounts(table: &[u8]) -> impl DoubleEndedIterator<Item = Mount<'_>> {
 }
 
 /// Returns the mount points at or below `folder`, most recent first.
-fn mounts_below(table: &[u8], folder: &Path) -> Vec<PathBuf> {
+fn mounts_below(table: &[u8], directory: &Path) -> Vec<PathBuf> {
     let points = mounts(table).rev().map(|mount| mount.point);
-    points.filter(|point| point.starts_with(folder)).collect()
+    points.filter(|point| point.starts_with(directory)).collect()
 }
 
-fn is_bound_on_itself(table: &[u8], folder: &Path) -> bool {
-    let Some(mount) = mounts(table).rfind(|mount| mount.point == folder) else {
+fn is_bound_on_itself(table: &[u8], directory: &Path) -> bool {
+    let Some(mount) = mounts(table).rfind(|mount| mount.point == directory) else {
         return false;
     };
     mounts(table).any(|parent| {
-        let covered = folder
+        let covered = directory
             .strip_prefix(&parent.point)
             .map(|rest| parent.root.join(rest));
         parent.id == mount.parent && parent.device == mount.device && covered.as_ref() == Ok(&mount.root)
@@ -126,13 +126,13 @@ pub fn remove_cgroups(name: &str) {
 
 /// Returns every process in a top-level cgroup and its descendants.
 pub fn members_of_cgroup(name: &str) -> Vec<Identity> {
-    let (mut folders, mut found) = (groups(name), BTreeSet::new());
-    while let Some(folder) = folders.pop() {
-        let members = std::fs::read_to_string(folder.join("cgroup.procs")).unwrap_or_default();
+    let (mut directories, mut found) = (groups(name), BTreeSet::new());
+    while let Some(directory) = directories.pop() {
+        let members = std::fs::read_to_string(directory.join("cgroup.procs")).unwrap_or_default();
         found.extend(members.lines().filter_map(|pid| Identity::of(pid.parse().ok()?)));
-        let below = std::fs::read_dir(&folder).into_iter().flatten().flatten();
+        let below = std::fs::read_dir(&directory).into_iter().flatten().flatten();
         let below = below.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));
-        folders.extend(below.map(|entry| entry.path()));
+        directories.extend(below.map(|entry| entry.path()));
     }
     found.into_iter().collect()
 }
@@ -183,15 +183,15 @@ mod tests {
     /// Reproduces the mounts under systemd, where a volume is listed twice.
     #[test]
     fn a_mount_below_shared_ones_goes_at_once_and_through_a_link() {
-        let folder = tempfile::tempdir().expect("a folder");
+        let directory = tempfile::tempdir().expect("a folder");
         let script = "cd \"$0\"; mkdir -p root/pods/volume; ln -s . link; mount --bind --make-shared root root; \
                       mount --rbind root/pods root/pods; mount -t tmpfs tmpfs root/pods/volume";
-        run("sh", &["-ec", script, &folder.path().to_string_lossy()]).expect("this test needs root");
-        let count = |path| mounts_below(&table().expect("mounts"), &folder.path().join(path)).len();
+        run("sh", &["-ec", script, &directory.path().to_string_lossy()]).expect("this test needs root");
+        let count = |path| mounts_below(&table().expect("mounts"), &directory.path().join(path)).len();
         let before = count("root/pods/volume");
-        let unmounted = unmount_below(&folder.path().join("link/root/pods"));
+        let unmounted = unmount_below(&directory.path().join("link/root/pods"));
         let after = count("root/pods");
-        unmount_below(folder.path()).expect("cleaned up");
+        unmount_below(directory.path()).expect("cleaned up");
         unmounted.expect("unmounted");
         assert_eq!((before, after), (2, 0));
     }

@@ -25,14 +25,14 @@ pub fn explain(error: &anyhow::Error) -> String {
     let mut texts: Vec<String> = Vec::new();
     for cause in error.chain() {
         // Stop at a server's status message, because the client's error adds nothing to it.
-        let answer = cause
+        let response = cause
             .downcast_ref::<tonic::Status>()
             .map(|status| status.message().to_owned());
         let (text, is_last) = match cause.downcast_ref::<kube::Error>() {
             // Skip this error, because it only wraps its cause.
             Some(kube::Error::Service(_)) => continue,
             Some(kube::Error::Api(status)) => (status.message.clone(), true),
-            _ => answer.map_or_else(|| (cause.to_string(), false), |message| (message, true)),
+            _ => response.map_or_else(|| (cause.to_string(), false), |message| (message, true)),
         };
         if !texts.iter().any(|known| known.contains(&text)) {
             texts.push(text);

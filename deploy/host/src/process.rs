@@ -112,9 +112,9 @@ pub struct Processes {
 }
 
 impl Processes {
-    pub fn new(run_folder: &Path, logs: &Path) -> Self {
+    pub fn new(run_directory: &Path, logs: &Path) -> Self {
         Self {
-            records: run_folder.join("processes"),
+            records: run_directory.join("processes"),
             logs: logs.to_owned(),
         }
     }
@@ -139,8 +139,8 @@ impl Processes {
         if let Some(running) = self.find(launch.name) {
             return Ok(running);
         }
-        files::private_folder(&self.records)?;
-        files::private_folder(&self.logs)?;
+        files::private_directory(&self.records)?;
+        files::private_directory(&self.logs)?;
         let log = self.open_log(launch.name)?;
         // setsid and nsenter both exec the next program, so the pid stays the same. `ip netns exec` isn't used, because
         // it would also change the mount namespace and hide the cgroups.

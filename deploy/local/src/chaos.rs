@@ -227,11 +227,12 @@ fn setting(cluster: &Cluster, options: &Run, plan: String) -> Setting {
 
 /// Removes the reports of an earlier run, so that they can't be mistaken for this run's. Also checks that the files can
 /// be written.
-fn remove_reports(folder: &Path) -> anyhow::Result<()> {
-    std::fs::create_dir_all(folder).with_context(|| format!("failed to create {}", folder.display()))?;
+fn remove_reports(directory: &Path) -> anyhow::Result<()> {
+    std::fs::create_dir_all(directory)
+        .with_context(|| format!("failed to create {}", directory.display()))?;
     for (file, _) in REPORTS {
-        files::write(&folder.join(file), b"", files::PUBLIC)?;
-        std::fs::remove_file(folder.join(file))?;
+        files::write(&directory.join(file), b"", files::PUBLIC)?;
+        std::fs::remove_file(directory.join(file))?;
     }
     Ok(())
 }

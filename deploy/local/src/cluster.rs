@@ -67,7 +67,7 @@ pub struct Cluster {
 impl Cluster {
     fn new(profile: Profile) -> Self {
         Self {
-            processes: Processes::new(&profile.run_folder(), &profile.logs()),
+            processes: Processes::new(&profile.run_directory(), &profile.logs()),
             profile,
             // This fails only without `/proc`, and then nothing here works anyway.
             program: std::env::current_exe().unwrap_or_else(|_| "trireme".into()),
@@ -162,7 +162,7 @@ impl Cluster {
 
     /// The socket of a node's container runtime.
     pub fn runtime_socket(&self, node: &Machine) -> PathBuf {
-        self.profile.run_folder_of(node).join("containerd.sock")
+        self.profile.run_directory_of(node).join("containerd.sock")
     }
 
     /// Starts the components that aren't running, and waits until all are ready.
@@ -370,12 +370,12 @@ impl Cluster {
 
     fn forget_machine(&self, machine: &Machine) -> anyhow::Result<()> {
         network::remove_node(&self.profile, machine)?;
-        for folder in [
-            self.profile.run_folder_of(machine),
-            self.profile.folder_of(machine),
+        for directory in [
+            self.profile.run_directory_of(machine),
+            self.profile.directory_of(machine),
         ] {
-            leftovers::unmount_below(&folder)?;
-            files::remove_folder(&folder)?;
+            leftovers::unmount_below(&directory)?;
+            files::remove_directory(&directory)?;
         }
         leftovers::remove_cgroups(&format!("trireme-{}", machine.name));
         leftovers::remove_cgroups(&disk::control_group(machine));
@@ -398,10 +398,10 @@ pub async fn up(options: &Up) -> anyhow::Result<()> {
         Some(profile) => profile,
         None => Profile::create(name, options.topology)?,
     };
-    let folder = profile.folder();
+    let directory = profile.directory();
     let planned = plan(profile, options);
     if is_new && planned.is_err() {
-        files::remove_folder(&folder)?;
+        files::remove_directory(&directory)?;
     }
     planned?.launch().await
 }
@@ -600,9 +600,9 @@ pub async fn delete(name: &str) -> anyhow::Result<()> {
     for path in kubeconfig::paths()? {
         kubeconfig::remove(&path, &cluster.profile.context())?;
     }
-    for folder in [cluster.profile.run_folder(), cluster.profile.folder()] {
-        leftovers::unmount_below(&folder)?;
-        files::remove_folder(&folder)?;
+    for directory in [cluster.profile.run_directory(), cluster.profile.directory()] {
+        leftovers::unmount_below(&directory)?;
+        files::remove_directory(&directory)?;
     }
     println!("cluster `{name}` is deleted");
     Ok(())

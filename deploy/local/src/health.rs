@@ -4,7 +4,7 @@ use crate::access;
 use crate::cli::Status;
 use crate::cluster::{Cluster, fault, pause};
 use crate::profile::{self, Machine, Profile, Role};
-use crate::visitor::Visitor;
+use crate::visitor::UserAccess;
 use serde::Serialize;
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -75,7 +75,7 @@ pub async fn status(options: &Status) -> anyhow::Result<ExitCode> {
         Which::Any(_) => return elsewhere(options).await,
     };
     let name = &*name;
-    let report = match Visitor::of(name)? {
+    let report = match UserAccess::of(name)? {
         Some(visitor) => visit(name, &visitor).await?,
         None if Profile::load(name)?.is_none() => Report {
             profile: name,
@@ -96,7 +96,7 @@ pub async fn status(options: &Status) -> anyhow::Result<ExitCode> {
 }
 
 /// Builds the report for a non-root user, who can't see processes or faults.
-async fn visit<'a>(name: &'a str, visitor: &Visitor) -> anyhow::Result<Report<'a>> {
+async fn visit<'a>(name: &'a str, visitor: &UserAccess) -> anyhow::Result<Report<'a>> {
     let overview = if visitor.is_stopped() {
         None
     } else {
@@ -148,7 +148,7 @@ async fn overview(cluster: &Cluster) -> Option<Overview> {
         .servers
         .iter()
         .chain(&profile.stores)
-        .map(|machine| profile.folder_of(machine).join("root/etc/trireme"))
+        .map(|machine| profile.directory_of(machine).join("root/etc/trireme"))
         .collect();
     Some(Overview::for_status(&cluster.access().ok()?, &keys).await)
 }

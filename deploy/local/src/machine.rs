@@ -14,7 +14,7 @@ use trireme_host::command::run;
 use trireme_host::{files, process};
 
 /// The directories that are private to each node: those of `trireme`, the kubelet and CNI plugins.
-const FOLDERS: &[&str] = &[
+const DIRECTORIES: &[&str] = &[
     "/etc/trireme",
     "/var/lib/trireme-agent",
     "/var/lib/trireme-server",
@@ -53,19 +53,19 @@ pub fn make(profile: &Profile, node: &Machine) -> anyhow::Result<()> {
         return Ok(());
     }
     files.prepare()?;
-    let folder = profile.folder_of(node);
-    let mut binds: Vec<(PathBuf, PathBuf)> = FOLDERS
+    let directory = profile.directory_of(node);
+    let mut binds: Vec<(PathBuf, PathBuf)> = DIRECTORIES
         .iter()
-        .map(|target| (own(&folder, target), target.into()))
+        .map(|target| (own(&directory, target), target.into()))
         .collect();
-    binds.push((profile.run_folder_of(node), RUN.into()));
+    binds.push((profile.run_directory_of(node), RUN.into()));
     for (source, target) in &binds {
-        for folder in [source, target] {
-            std::fs::create_dir_all(folder)
-                .with_context(|| format!("failed to create {}", folder.display()))?;
+        for directory in [source, target] {
+            std::fs::create_dir_all(directory)
+                .with_context(|| format!("failed to create {}", directory.display()))?;
         }
     }
-    let names = own(&folder, RESOLV_CONF);
+    let names = own(&directory, RESOLV_CONF);
     std::fs::create_dir_all(names.parent().context("the path has no parent directory")?)?;
     files::write(&names, name_servers().as_bytes(), files::PUBLIC)?;
     if Path::new(RESOLV_CONF).exists() {
@@ -98,8 +98,8 @@ pub fn make(profile: &Profile, node: &Machine) -> anyhow::Result<()> {
 
 /// Whether a network plugin has been installed on the node.
 pub fn has_network_plugin(profile: &Profile, node: &Machine) -> bool {
-    let folder = own(&profile.folder_of(node), NETWORK_CONFIGURATION);
-    std::fs::read_dir(folder).is_ok_and(|mut files| files.next().is_some())
+    let directory = own(&profile.directory_of(node), NETWORK_CONFIGURATION);
+    std::fs::read_dir(directory).is_ok_and(|mut files| files.next().is_some())
 }
 
 /// Runs `unshare`. If that fails, retries it pinned to each CPU in turn. A mount namespace can only be bind-mounted in
@@ -142,18 +142,18 @@ pub fn is_namespace(path: &Path) -> bool {
 
 /// The files that pin a node's mount and UTS namespaces.
 struct Files {
-    folder: PathBuf,
+    directory: PathBuf,
     mounts: PathBuf,
     host_name: PathBuf,
 }
 
 impl Files {
     fn of(profile: &Profile, node: &Machine) -> Self {
-        let folder = profile.run_folder().join("machines").join(&node.name);
+        let directory = profile.run_directory().join("machines").join(&node.name);
         Self {
-            mounts: folder.join("mnt"),
-            host_name: folder.join("uts"),
-            folder,
+            mounts: directory.join("mnt"),
+            host_name: directory.join("uts"),
+            directory,
         }
     }
 
@@ -161,10 +161,10 @@ impl Files {
     /// to other namespaces (mount_namespaces(7)).
     fn prepare(&self) -> anyhow::Result<()> {
         self.remove()?;
-        files::private_folder(&self.folder)?;
-        let folder = self.folder.to_string_lossy();
-        run("mount", &["--bind", &folder, &folder])?;
-        run("mount", &["--make-private", &folder])?;
+        files::private_directory(&self.directory)?;
+        let directory = self.directory.to_string_lossy();
+        run("mount", &["--bind", &directory, &directory])?;
+        run("mount", &["--make-private", &directory])?;
         for file in [&self.mounts, &self.host_name] {
             File::create(file).with_context(|| format!("failed to create {}", file.display()))?;
         }
@@ -172,14 +172,14 @@ impl Files {
     }
 
     fn remove(&self) -> anyhow::Result<()> {
-        trireme_host::leftovers::unmount_below(&self.folder)?;
-        files::remove_folder(&self.folder)
+        trireme_host::leftovers::unmount_below(&self.directory)?;
+        files::remove_directory(&self.directory)
     }
 }
 
 /// Where the node's own copy of `path` is on the host.
-fn own(folder: &Path, path: &str) -> PathBuf {
-    folder.join("root").join(path.trim_start_matches('/'))
+fn own(directory: &Path, path: &str) -> PathBuf {
+    directory.join("root").join(path.trim_start_matches('/'))
 }
 
 /// Returns the resolv.conf(5) for a node. If the host's names a local stub resolver, uses systemd's upstream servers

@@ -156,7 +156,7 @@ impl Profile {
     /// When its file can't be read or was written by a newer release.
     pub fn load(name: &str) -> anyhow::Result<Option<Self>> {
         check_name(name)?;
-        let path = folder(name).join("profile.json");
+        let path = directory(name).join("profile.json");
         let text = match std::fs::read_to_string(&path) {
             Ok(text) => text,
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
@@ -188,7 +188,7 @@ impl Profile {
     /// When all slots are taken or the state directory can't be written.
     pub fn create(name: &str, topology: Option<Topology>) -> anyhow::Result<Self> {
         check_name(name)?;
-        files::private_folder(Path::new(STATE_ROOT))?;
+        files::private_directory(Path::new(STATE_ROOT))?;
         let _slots = lock_file(&Path::new(STATE_ROOT).join("slots.lock"), "assigning a subnet")?;
         let taken: Vec<u8> = list()?.iter().map(|profile| profile.slot).collect();
         // Take the lowest free slot. The first cluster gets 0, and so the addresses that the documentation shows.
@@ -209,7 +209,7 @@ impl Profile {
             regions: None,
             store_disk_mib: None,
         };
-        files::private_folder(&profile.folder())?;
+        files::private_directory(&profile.directory())?;
         profile.save()?;
         Ok(profile)
     }
@@ -274,7 +274,7 @@ impl Profile {
         }
         let text = serde_json::to_string_pretty(&stored)?;
         files::write(
-            &self.folder().join("profile.json"),
+            &self.directory().join("profile.json"),
             text.as_bytes(),
             files::PUBLIC,
         )
@@ -321,51 +321,51 @@ impl Profile {
     }
 
     /// The directory for persistent state.
-    pub fn folder(&self) -> PathBuf {
-        folder(&self.name)
+    pub fn directory(&self) -> PathBuf {
+        directory(&self.name)
     }
 
     /// The directory for state that a reboot may remove: sockets and process records.
-    pub fn run_folder(&self) -> PathBuf {
+    pub fn run_directory(&self) -> PathBuf {
         Path::new(RUN_ROOT).join(&self.name)
     }
 
     /// The directory with the administrator's keys and the CA certificate.
     pub fn pki(&self) -> PathBuf {
-        let beside_switch = self.folder().join("pki");
+        let beside_switch = self.directory().join("pki");
         let mut of_servers = self
             .servers
             .iter()
-            .map(|server| self.folder_of(server).join("root/etc/trireme"));
+            .map(|server| self.directory_of(server).join("root/etc/trireme"));
         of_servers
-            .find(|folder| folder.join("admin.key").exists())
+            .find(|directory| directory.join("admin.key").exists())
             .unwrap_or(beside_switch)
     }
 
     pub fn logs(&self) -> PathBuf {
-        self.folder().join("logs")
+        self.directory().join("logs")
     }
 
     pub fn store(&self) -> PathBuf {
-        self.folder().join("store")
+        self.directory().join("store")
     }
 
     /// The directory for a machine's persistent state: images, pods and certificates.
-    pub fn folder_of(&self, node: &Machine) -> PathBuf {
-        self.folder().join("nodes").join(&node.name)
+    pub fn directory_of(&self, node: &Machine) -> PathBuf {
+        self.directory().join("nodes").join(&node.name)
     }
 
     /// The directory for a machine's sockets and runtime state.
-    pub fn run_folder_of(&self, node: &Machine) -> PathBuf {
-        self.run_folder().join("nodes").join(&node.name)
+    pub fn run_directory_of(&self, node: &Machine) -> PathBuf {
+        self.run_directory().join("nodes").join(&node.name)
     }
 
     /// Where a machine's agent keeps its data.
     pub fn agent_data(&self, machine: &Machine) -> PathBuf {
-        let folder = self.folder_of(machine);
+        let directory = self.directory_of(machine);
         match self.topology {
-            None => folder,
-            Some(_) => folder.join("root/var/lib/trireme-agent"),
+            None => directory,
+            Some(_) => directory.join("root/var/lib/trireme-agent"),
         }
     }
 
@@ -454,7 +454,7 @@ pub struct Guard(#[expect(dead_code, reason = "holds the lock while open")] File
 /// When the name is invalid, or the lock file can't be created or locked.
 pub fn lock(name: &str) -> anyhow::Result<Guard> {
     check_name(name)?;
-    files::private_folder(Path::new(RUN_ROOT))?;
+    files::private_directory(Path::new(RUN_ROOT))?;
     lock_file(
         &Path::new(RUN_ROOT).join(format!("{name}.lock")),
         &format!("changing profile `{name}`"),
@@ -512,7 +512,7 @@ pub fn lan_namespace(name: &str) -> String {
 
 /// Whether the current user lacks permission to read the profile's files.
 pub fn is_hidden(name: &str) -> bool {
-    let found = folder(name).join("profile.json").try_exists();
+    let found = directory(name).join("profile.json").try_exists();
     found.is_err_and(|error| error.kind() == std::io::ErrorKind::PermissionDenied)
 }
 
@@ -535,7 +535,7 @@ fn unreadable(error: std::io::Error, path: &Path) -> anyhow::Error {
     }
 }
 
-fn folder(name: &str) -> PathBuf {
+fn directory(name: &str) -> PathBuf {
     Path::new(STATE_ROOT).join(name)
 }
 

@@ -3,7 +3,7 @@
 use crate::cli;
 use crate::cluster::Cluster;
 use crate::profile::Profile;
-use crate::visitor::{self, Visitor};
+use crate::visitor::{self, UserAccess};
 use anyhow::bail;
 use k8s_openapi::api::core::v1::Service;
 use std::io::IsTerminal as _;
@@ -73,7 +73,7 @@ pub async fn show(options: &cli::Service) -> anyhow::Result<()> {
 
 /// Connects to the local cluster. If the default one doesn't exist, connects to the cluster that kubectl uses.
 fn connect(name: &str) -> anyhow::Result<kube::Client> {
-    if let Some(visitor) = Visitor::of(name)? {
+    if let Some(visitor) = UserAccess::of(name)? {
         return Ok(visitor.access()?.client);
     }
     if name == DEFAULT_PROFILE

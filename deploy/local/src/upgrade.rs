@@ -105,7 +105,7 @@ async fn replace(
     let Some(previous) = previous else {
         return Err(error);
     };
-    let kept = cluster.profile.folder().join("trireme.previous");
+    let kept = cluster.profile.directory().join("trireme.previous");
     release::duplicate(
         Path::new(&format!("/proc/self/fd/{}", previous.as_raw_fd())),
         &kept,
@@ -196,8 +196,8 @@ async fn wait(access: &Access, server: &str) -> anyhow::Result<()> {
     };
     api::wait_for(PATIENCE, || async {
         let request = http::Request::get(path).body(Vec::new())?;
-        let answer = api::bounded(client.request_text(request)).await;
-        Ok(answer.map(drop).map_err(|error| format!("{server}: {error:#}")))
+        let response = api::bounded(client.request_text(request)).await;
+        Ok(response.map(drop).map_err(|error| format!("{server}: {error:#}")))
     })
     .await
 }

@@ -10,13 +10,13 @@ use trireme_config::{api, kubeconfig};
 use trireme_machines::access::Access;
 use trireme_machines::setup::CONTROL_PLANE;
 
-pub struct Visitor {
+pub struct UserAccess {
     name: String,
     pub context: String,
     pub entry: kubeconfig::Access,
 }
 
-impl Visitor {
+impl UserAccess {
     /// Reads the cluster's context from the user's kubeconfig. Returns `None` if the user may read the cluster's own
     /// files.
     ///

@@ -49,10 +49,13 @@ impl Access {
     /// Fails if the files can't be used.
     pub fn by_kubeconfig(file: &Path) -> anyhow::Result<Self> {
         let remote = Self::remote(&kubeconfig::read(file)?)?;
-        let folder = file.parent().unwrap_or(Path::new("."));
+        let directory = file.parent().unwrap_or(Path::new("."));
         Ok(Self {
-            stores: stores(folder)?.unwrap_or_default(),
-            keys: folder.join("server.yaml").exists().then(|| folder.to_owned()),
+            stores: stores(directory)?.unwrap_or_default(),
+            keys: directory
+                .join("server.yaml")
+                .exists()
+                .then(|| directory.to_owned()),
             ..remote
         })
     }

@@ -120,7 +120,7 @@ async fn source(agent: &Agent) -> Option<IpAddr> {
 /// # Errors
 /// Fails if the directory can't be written.
 pub fn forget_serving_certificate(agent: &Agent) -> anyhow::Result<()> {
-    files::remove(&agent.folders.data.join("pki/kubelet-server.pem"))
+    files::remove(&agent.directories.data.join("pki/kubelet-server.pem"))
 }
 
 /// Issues a server's certificates for its new address and endpoints. The `former` address is dropped from them, because

@@ -8,8 +8,8 @@ mod reconfigure;
 use crate::access::client_of;
 use crate::cli::{Cluster, Command, CreateToken, Target, TokenCommand};
 use crate::token::{Token, authority_hash};
-use crate::tokens::{self, Right, Source};
-use crate::{leave, rights, rotation};
+use crate::tokens::{self, Source, TokenRole};
+use crate::{leave, permissions, rotation};
 use anyhow::{Context as _, bail};
 use support::Env;
 use trireme_config::machine::{self, Part};
@@ -52,11 +52,13 @@ fn administrator(target: &Target, local: LocalClient) -> anyhow::Result<kube::Cl
 async fn create_token(options: &CreateToken, local: LocalClient) -> anyhow::Result<()> {
     let (env, target) = (Env::production(), &options.target);
     let right = match (options.for_server, options.for_store) {
-        (true, _) => Right::Server,
-        (_, true) => Right::Store,
-        _ => Right::Node,
+        (true, _) => TokenRole::Server,
+        (_, true) => TokenRole::Store,
+        _ => TokenRole::Node,
     };
-    let hours = options.hours.unwrap_or(if right == Right::Node { 24 } else { 1 });
+    let hours = options
+        .hours
+        .unwrap_or(if right == TokenRole::Node { 24 } else { 1 });
     let client = administrator(target, local)?;
     let hash = match target.cluster() {
         // The token needs no CA hash: a local cluster is only reachable from this machine, and its nodes already have
@@ -75,9 +77,9 @@ async fn create_token(options: &CreateToken, local: LocalClient) -> anyhow::Resu
                 "the cluster's keys are being replaced: create a token when `trireme keys rotate` has finished"
             );
         }
-        rights::publish(&client, &server.network, &server.own_store()?).await?;
+        permissions::publish(&client, &server.network, &server.own_store()?).await?;
     }
-    if right == Right::Node {
+    if right == TokenRole::Node {
         let token = Token::new(&env.random, hash, false);
         tokens::put(&client, &env.random, &token, right, hours, None).await?;
         let plain = token.authority.is_empty();

@@ -2,7 +2,7 @@
 
 pub mod operations;
 
-use crate::given_flags::Given;
+use crate::given_flags::GivenFlags;
 use crate::token::{Token, TokenParser};
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use std::net::IpAddr;
@@ -12,7 +12,7 @@ use trireme_config::flags::{
     AgentRuntime, ClusterNetwork, ConfigFile, ExternalStore, Location, NodeMonitoring, StoreTimers,
     Tolerations, VirtualIp, duration,
 };
-use trireme_config::machine::Folders;
+use trireme_config::machine::Directories;
 
 /// The profile that commands use if none is given.
 pub const DEFAULT_PROFILE: &str = "trireme";
@@ -80,11 +80,11 @@ pub struct Machine {
     #[command(flatten)]
     pub timers: StoreTimers,
     #[command(flatten)]
-    pub folders: Folders,
+    pub directories: Directories,
     #[command(flatten)]
     pub runtime: AgentRuntime,
     #[arg(skip)]
-    pub given: Given,
+    pub given: GivenFlags,
 }
 
 #[derive(Debug, Clone, Args)]
@@ -133,7 +133,7 @@ pub struct Join {
 #[derive(Debug, Clone, Args)]
 pub struct Leave {
     #[command(flatten)]
-    pub folders: Folders,
+    pub directories: Directories,
     /// Leave even if this machine may have the only copy of the cluster's data
     #[arg(long)]
     pub delete_cluster: bool,

@@ -24,7 +24,7 @@ const PATIENCE: Duration = Duration::from_secs(5);
 const OF_API_SERVERS: &str = "kubernetes.default.svc";
 
 /// An unverified server. It has only proved that it has the private key for its certificate.
-pub struct Stranger {
+pub struct UnverifiedServer {
     /// `host:port` as the user gave it.
     called: String,
     peer: SocketAddr,
@@ -58,7 +58,7 @@ pub async fn handshake(address: &str, stream: TcpStream) -> anyhow::Result<TlsSt
     Ok(TlsConnector::from(Arc::new(config)).connect(name, stream).await?)
 }
 
-impl Stranger {
+impl UnverifiedServer {
     /// Connects to `address` (`host:port`) and records the server's certificate chain.
     ///
     /// # Errors
@@ -81,7 +81,7 @@ impl Stranger {
     }
 
     /// Returns the CA certificate with this hash from the server's chain, in PEM. The caller must then call
-    /// [`Stranger::verify`].
+    /// [`UnverifiedServer::verify`].
     ///
     /// # Errors
     /// Fails if the chain has no such certificate.
@@ -212,7 +212,7 @@ impl ServerCertVerifier for SignatureOnly {
 
 #[cfg(test)]
 mod tests {
-    use super::Stranger;
+    use super::UnverifiedServer;
     use crate::token::authority_hash;
     use jiff::Timestamp;
     use support::tls::{Identity, ServerTls};
@@ -220,15 +220,15 @@ mod tests {
     use trireme_config::pki::{Holder, Pki};
 
     fn keys() -> (tempfile::TempDir, Pki) {
-        let folder = tempfile::tempdir().expect("a folder");
-        let pki = Pki::new(folder.path());
+        let directory = tempfile::tempdir().expect("a folder");
+        let pki = Pki::new(directory.path());
         let address = "10.0.0.1".parse().expect("an address");
         pki.ensure(&[address], &Random::from_os(), Timestamp::now())
             .expect("made");
-        (folder, pki)
+        (directory, pki)
     }
 
-    async fn server_with(identity: &Identity) -> Stranger {
+    async fn server_with(identity: &Identity) -> UnverifiedServer {
         let tls = ServerTls::new(identity, None, false).expect("tls");
         let listener = Env::production().net.listen("127.0.0.1:0").await.expect("a port");
         let address = listener.local_addr().expect("an address").to_string();
@@ -237,12 +237,12 @@ mod tests {
             // The client disconnects without a request.
             let _ended = tls.accept(stream).await;
         });
-        Stranger::at(&address).await.expect("a handshake")
+        UnverifiedServer::at(&address).await.expect("a handshake")
     }
 
     #[tokio::test]
     async fn only_the_authority_that_the_token_names_is_taken() {
-        let ((_folder, pki), (_other_folder, other)) = (keys(), keys());
+        let ((_directory, pki), (_other_directory, other)) = (keys(), keys());
         let server = server_with(&pki.identity(Holder::ApiServer).expect("an identity")).await;
         let (ca, other) = (pki.ca().expect("a CA"), other.ca().expect("a CA"));
         let found = server.authority(&authority_hash(&ca).expect("a hash"));
@@ -260,7 +260,7 @@ mod tests {
 
     #[tokio::test]
     async fn showing_the_authority_is_not_enough() {
-        let (_folder, pki) = keys();
+        let (_directory, pki) = keys();
         let ca = pki.ca().expect("a CA");
         let mut identity = pki.identity(Holder::StoreMember).expect("an identity");
         identity.cert_pem += &ca;
@@ -269,7 +269,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_name_that_the_certificate_lacks_leads_to_an_address_that_it_has() {
-        let (_folder, pki) = keys();
+        let (_directory, pki) = keys();
         let mut server = server_with(&pki.identity(Holder::ApiServer).expect("an identity")).await;
         let ca = pki.ca().expect("a CA");
         server.called = "m1.example.com:6443".to_owned();

@@ -27,7 +27,7 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use trireme_config::flags::{AgentRuntime, ClusterNetwork};
-use trireme_config::machine::{Folders, Part};
+use trireme_config::machine::{Directories, Part};
 use trireme_host::ip;
 
 /// Exit code if a check finds an error. `trireme status` uses the same code for an unhealthy cluster.
@@ -57,7 +57,7 @@ pub struct Doctor {
     #[arg(short, long, value_enum, default_value_t)]
     output: Output,
     #[command(flatten)]
-    folders: Folders,
+    directories: Directories,
     #[command(flatten)]
     network: ClusterNetwork,
     #[command(flatten)]
@@ -69,7 +69,7 @@ pub struct Doctor {
 /// # Errors
 /// Fails if the machine's configuration can't be read, or the flags don't apply to it.
 pub async fn run(options: &Doctor) -> anyhow::Result<ExitCode> {
-    let folders = &options.folders;
+    let directories = &options.directories;
     let findings = match &options.kubeconfig {
         Some(file) => {
             ensure!(
@@ -83,10 +83,10 @@ pub async fn run(options: &Doctor) -> anyhow::Result<ExitCode> {
         }
         None => {
             let (mut subject, mut of_cluster) = (options.subject()?, Vec::new());
-            if subject.pki.is_some() && folders.admin().exists() {
-                (of_cluster, subject) = cluster::examine(&folders.admin(), subject).await?;
+            if subject.pki.is_some() && directories.admin().exists() {
+                (of_cluster, subject) = cluster::examine(&directories.admin(), subject).await?;
             } else if subject.pki.is_some() && subject.node.is_some() {
-                of_cluster.push(cluster::own_node(&folders.node()?).await);
+                of_cluster.push(cluster::own_node(&directories.node()?).await);
             }
             [examine(&subject).await, of_cluster].concat()
         }
@@ -125,28 +125,32 @@ impl Doctor {
 
     /// Describes the machine from its saved configuration, or from the flags if it isn't set up.
     fn subject(&self) -> anyhow::Result<Subject> {
-        let folders = &self.folders;
-        let has = |part| folders.config(part).try_exists();
-        let server = has(Part::Server)?.then(|| folders.server()).transpose()?;
-        let agent = has(Part::Agent)?.then(|| folders.node()).transpose()?;
+        let directories = &self.directories;
+        let has = |part| directories.config(part).try_exists();
+        let server = has(Part::Server)?.then(|| directories.server()).transpose()?;
+        let agent = has(Part::Agent)?.then(|| directories.node()).transpose()?;
         if server.is_some() || agent.is_some() {
             ensure!(
                 !self.describes_machine(),
                 "this machine is part of a cluster already; `trireme doctor` without arguments checks it as it is set up"
             );
-            return Ok(Subject::of_machine(&folders.pki, server.as_ref(), agent.as_ref()));
+            return Ok(Subject::of_machine(
+                &directories.pki,
+                server.as_ref(),
+                agent.as_ref(),
+            ));
         }
         let first = self.server.as_deref().map(discovery::with_port);
         let is_server = self.as_server || first.is_none();
         let detected = || ip::towards(first.as_deref().unwrap_or(ip::ELSEWHERE)).ok();
         let node = Node {
-            data: folders.agent_data.clone(),
+            data: directories.agent_data.clone(),
             runtime: self.runtime.clone(),
         };
         Ok(Subject {
             address: self.address.or_else(detected),
             listen: Subject::default_listen(is_server),
-            member: (is_server || self.as_store).then(|| folders.server_data.clone()),
+            member: (is_server || self.as_store).then(|| directories.server_data.clone()),
             node: (!self.as_store && !self.no_node).then_some(node),
             network: Some(self.network.clone()),
             servers: first.into_iter().collect(),

@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::process::{Child, Command};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
-use trireme_config::machine::{Folders, Part};
+use trireme_config::machine::{Directories, Part};
 use trireme_roles::member::REMOVED;
 
 /// Delay before a restart. It equals `RestartSec` in the systemd units.
@@ -30,7 +30,7 @@ impl Children {
     ///
     /// # Errors
     /// Fails if this program can't be found.
-    pub fn start(folders: &Folders, parts: &[Part]) -> anyhow::Result<Self> {
+    pub fn start(directories: &Directories, parts: &[Part]) -> anyhow::Result<Self> {
         let program = std::env::current_exe().context("failed to find this program")?;
         let supervise = |part: &Part| {
             let running = Running {
@@ -40,7 +40,7 @@ impl Children {
             let mut command = Command::new(&program);
             command
                 .args([part.role(), "--config"])
-                .arg(folders.config(*part))
+                .arg(directories.config(*part))
                 .env(PARENT, std::process::id().to_string())
                 .stdin(Stdio::null());
             let (stop, guard) = (running.stop.clone(), running.ended.clone().drop_guard());

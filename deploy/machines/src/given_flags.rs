@@ -38,7 +38,7 @@ const ADDED: &str = "endpoint";
 
 /// The settings that the user gave on the command line or with `--config`, by flag name.
 #[derive(Debug, Clone, Default)]
-pub struct Given(BTreeMap<String, Value>);
+pub struct GivenFlags(BTreeMap<String, Value>);
 
 /// A setting whose value changes.
 #[derive(Debug, PartialEq)]
@@ -54,7 +54,7 @@ pub struct Applied {
     pub changes: Vec<Change>,
 }
 
-impl Given {
+impl GivenFlags {
     pub fn of(command: &Command, matches: &ArgMatches) -> Self {
         let mut given = BTreeMap::new();
         for argument in command.get_arguments() {
@@ -70,9 +70,9 @@ impl Given {
             if matches.value_source(id) == Some(ValueSource::DefaultValue) {
                 continue;
             }
-            let is_folder = RENAMED.iter().any(|(renamed, ..)| *renamed == flag);
+            let is_directory = RENAMED.iter().any(|(renamed, ..)| *renamed == flag);
             let mut values = values.map(|value| match std::path::absolute(value) {
-                Ok(path) if is_folder => Value::from(path.to_string_lossy()),
+                Ok(path) if is_directory => Value::from(path.to_string_lossy()),
                 _ => Value::from(value.to_string_lossy()),
             });
             let value = match argument.get_action() {
@@ -150,16 +150,16 @@ impl Given {
         let after = settings(part, &edited(&wanted)?)?;
         wanted.retain(|(_, key, _)| before.get(*key) != after.get(*key));
         let value = |settings: &Map<String, Value>, key: &str| settings.get(key).cloned().unwrap_or_default();
-        let refusals = wanted.iter().filter_map(|(flag, key, _)| {
+        let rejections = wanted.iter().filter_map(|(flag, key, _)| {
             let saved = shown(&value(&before, key));
             Some(format!(
                 "--{flag} differs from this machine's setting ({saved}): {}",
                 why_fixed(key)?
             ))
         });
-        let refusals: Vec<String> = refusals.collect();
-        if !refusals.is_empty() {
-            bail!("nothing was changed:\n  {}", refusals.join("\n  "));
+        let rejections: Vec<String> = rejections.collect();
+        if !rejections.is_empty() {
+            bail!("nothing was changed:\n  {}", rejections.join("\n  "));
         }
         let changes = wanted.iter().map(|(_, key, _)| Change {
             key: (*key).to_owned(),
@@ -247,20 +247,20 @@ fn settings(part: Part, text: &str) -> anyhow::Result<Map<String, Value>> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Given, OF_COMMAND, OF_JOIN, Part, key, role};
+    use super::{GivenFlags, OF_COMMAND, OF_JOIN, Part, key, role};
     use crate::cli::Cli;
     use clap::CommandFactory as _;
 
     const SERVER: &str =
         "# Ours\npki: /p\naddress: 10.0.0.1\nname: m1 # in rack 4\nendpoint:\n- a\nanonymous-auth: false\n";
 
-    fn given(line: &str) -> Given {
+    fn given(line: &str) -> GivenFlags {
         let program = Cli::command();
         let matches = program
             .clone()
             .get_matches_from(format!("trireme {line}").split(' '));
         let (name, matches) = matches.subcommand().expect("a command");
-        Given::of(program.find_subcommand(name).expect("it exists"), matches)
+        GivenFlags::of(program.find_subcommand(name).expect("it exists"), matches)
     }
 
     #[test]
@@ -310,7 +310,7 @@ mod tests {
     #[test]
     fn all_flags_that_cannot_change_are_named() {
         let flags = given("init --name m2 --pod-cidr 10.1.0.0/16 --server-data /disk --zone z");
-        let refusal = flags
+        let rejection = flags
             .apply(Part::Server, SERVER)
             .err()
             .expect("refused")
@@ -321,7 +321,7 @@ mod tests {
             "--pod-cidr differs",
             "--server-data differs",
         ] {
-            assert!(refusal.contains(words), "{refusal}");
+            assert!(rejection.contains(words), "{rejection}");
         }
     }
 

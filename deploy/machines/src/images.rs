@@ -33,7 +33,7 @@ pub async fn load(access: &Access, archive: &[u8]) -> anyhow::Result<Vec<String>
         .as_deref()
         .map(|keys| keep(keys, archive))
         .transpose()?;
-    let (mut names, mut refusals, mut missed) = (None, Vec::new(), Vec::new());
+    let (mut names, mut rejections, mut missed) = (None, Vec::new(), Vec::new());
     for node in nodes {
         let name = node.metadata.name.clone().unwrap_or_default();
         match async { send(&agent_of(access, &node)?, archive).await }.await {
@@ -42,7 +42,7 @@ pub async fn load(access: &Access, archive: &[u8]) -> anyhow::Result<Vec<String>
                 names = Some(loaded);
             }
             Err(error) if matches!(error.downcast_ref(), Some(kube::Error::Api(_))) => {
-                refusals.push(format!("node {name}: {}", explain(&error)));
+                rejections.push(format!("node {name}: {}", explain(&error)));
             }
             Err(error) => {
                 println!("{name}: not reached: {}", explain(&error));
@@ -50,12 +50,12 @@ pub async fn load(access: &Access, archive: &[u8]) -> anyhow::Result<Vec<String>
             }
         }
     }
-    if !refusals.is_empty() {
+    if !rejections.is_empty() {
         // If no node accepted the archive, delete it. Otherwise the server would keep sending a corrupt archive.
         if let (Some(file), None) = (&kept, &names) {
             files::remove(file)?;
         }
-        bail!("{}", refusals.join("; "));
+        bail!("{}", rejections.join("; "));
     }
     match (missed.join(", "), kept) {
         (missed, _) if missed.is_empty() => {}
@@ -85,7 +85,7 @@ pub fn agent_of(access: &Access, node: &Node) -> anyhow::Result<kube::Client> {
 pub async fn send(agent: &kube::Client, archive: &[u8]) -> anyhow::Result<Vec<String>> {
     let request = http::Request::post("/images/import").body(archive.to_vec())?;
     match timeout(PATIENCE, agent.request_text(request)).await {
-        Ok(answer) => Ok(serde_json::from_str(&answer?)?),
+        Ok(response) => Ok(serde_json::from_str(&response?)?),
         Err(_) => bail!("it takes longer than {} minutes", PATIENCE.as_secs() / 60),
     }
 }
@@ -97,9 +97,9 @@ pub fn kept(server_data: &Path) -> PathBuf {
 
 fn keep(keys: &Path, archive: &[u8]) -> anyhow::Result<PathBuf> {
     let server = server_of(&files::read(&config(keys, Part::Server))?)?;
-    let folder = kept(&server.data);
-    files::private_folder(&folder)?;
-    let file = folder.join(format!("{}.tar", hex::encode(Sha256::digest(archive))));
+    let directory = kept(&server.data);
+    files::private_directory(&directory)?;
+    let file = directory.join(format!("{}.tar", hex::encode(Sha256::digest(archive))));
     files::write(&file, archive, files::PUBLIC)?;
     Ok(file)
 }

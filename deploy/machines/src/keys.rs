@@ -31,10 +31,10 @@ pub fn run(keys: &Keys) -> anyhow::Result<()> {
     }
 }
 
-fn list(folder: &Path) -> anyhow::Result<()> {
-    let (now, mut ends) = (Timestamp::now(), Pki::new(folder).ends());
+fn list(directory: &Path) -> anyhow::Result<()> {
+    let (now, mut ends) = (Timestamp::now(), Pki::new(directory).ends());
     if ends.is_empty() {
-        bail!("{} contains no certificates", folder.display());
+        bail!("{} contains no certificates", directory.display());
     }
     ends.sort_by_key(|end| end.until);
     println!("{:<28} {:<12} DAYS LEFT", "CERTIFICATE", "ENDS");
@@ -52,26 +52,26 @@ fn list(folder: &Path) -> anyhow::Result<()> {
 }
 
 /// Renews all certificates of this machine's server. Its components reload them while they run.
-fn renew(folder: &Path) -> anyhow::Result<()> {
-    let file = folder.join("server.yaml");
+fn renew(directory: &Path) -> anyhow::Result<()> {
+    let file = directory.join("server.yaml");
     let server = server_of(&files::read(&file)?).with_context(|| {
         format!(
             "in {}; nodes renew their certificates by themselves",
             file.display()
         )
     })?;
-    let pki = Pki::new(folder).with_validity(server.certificate_validity);
+    let pki = Pki::new(directory).with_validity(server.certificate_validity);
     let holders = if server.store_only {
         &OF_STORES[..]
     } else {
         &OF_SERVERS[..]
     };
     if !pki.can_issue(holders) {
-        bail!("the keys of the CAs aren't in {}", folder.display());
+        bail!("the keys of the CAs aren't in {}", directory.display());
     }
     let issued = pki.issue_anew(holders, &server.names()?, Timestamp::now())?;
     if !server.store_only {
-        write_kubeconfig(folder, &server)?;
+        write_kubeconfig(directory, &server)?;
     }
     println!("renewed: {}", issued.join(", "));
     Ok(())

@@ -25,7 +25,7 @@ use tokio::time::timeout;
 use trireme_config::api;
 use trireme_config::configuration::{API_PORT, api_servers};
 use trireme_config::flags::{Agent, Server};
-use trireme_config::machine::{Folders, Part};
+use trireme_config::machine::{Directories, Part};
 use trireme_config::members::{self, KnownMember, Members};
 use trireme_config::pki::{Holder, Pki};
 use trireme_config::store::Notes;
@@ -48,9 +48,9 @@ const FORGETTING: Duration = Duration::from_secs(20);
 /// Fails if a safety check rejects the command, or a step fails.
 pub async fn leave(options: &Leave) -> anyhow::Result<()> {
     sudo::require_root()?;
-    let pki = &options.folders.pki;
+    let pki = &options.directories.pki;
     let is_continued = pki.join(LEAVE_MARKER).exists();
-    if options.folders.parts().is_empty() && !is_continued {
+    if options.directories.parts().is_empty() && !is_continued {
         if !pki.join("ca.crt").exists() {
             println!(
                 "this machine isn't part of a cluster: {} has no configuration",
@@ -66,8 +66,8 @@ pub async fn leave(options: &Leave) -> anyhow::Result<()> {
         );
     }
     let machine = Leaving::read(options, is_continued)?;
-    let folders = &machine.folders;
-    verdict::of_volumes(options, &traces::volumes(folders)?)?;
+    let directories = &machine.directories;
+    verdict::of_volumes(options, &traces::volumes(directories)?)?;
     if let Some(agent) = machine.agent.as_ref().filter(|_| !options.force) {
         agent.runtime.reach().await.context(WITHOUT_RUNTIME)?;
     }
@@ -114,7 +114,7 @@ pub async fn leave(options: &Leave) -> anyhow::Result<()> {
 /// The leaving machine's saved configuration.
 struct Leaving {
     env: Env,
-    folders: Folders,
+    directories: Directories,
     server: Option<Server>,
     agent: Option<Agent>,
 }
@@ -130,13 +130,13 @@ impl Leaving {
                 read => read.context("correct the file, or leave with --force"),
             }
         }
-        let (given, may_lack) = (&options.folders, options.force || is_continued);
+        let (given, may_lack) = (&options.directories, options.force || is_continued);
         let has = |part| given.config(part).exists();
         let server = usable(has(Part::Server).then(|| given.server()), may_lack)?;
         let agent = usable(has(Part::Agent).then(|| given.node()), may_lack)?;
         Ok(Self {
             env: Env::production(),
-            folders: given.as_saved(server.as_ref(), agent.as_ref())?,
+            directories: given.as_saved(server.as_ref(), agent.as_ref())?,
             server,
             agent,
         })
@@ -144,10 +144,10 @@ impl Leaving {
 
     /// Determines whether other machines have the cluster's data. With `--force`, the member list isn't requested.
     async fn copies(&self, options: &Leave) -> Copies {
-        let has_store = self.folders.server_data.join("CURRENT").exists();
+        let has_store = self.directories.server_data.join("CURRENT").exists();
         let Some(server) = &self.server else {
             // On a worker, a store in that directory is only ours if `init` or `join --server` was attempted.
-            let was_server = self.folders.pki.join("store-ca.key").exists();
+            let was_server = self.directories.pki.join("store-ca.key").exists();
             return Copies::unasked(has_store && was_server);
         };
         if !server.external.urls.is_empty() {
@@ -211,7 +211,7 @@ impl Leaving {
     }
 
     async fn stop(&self, options: &Leave) -> anyhow::Result<()> {
-        let pki = &self.folders.pki;
+        let pki = &self.directories.pki;
         for part in [Part::Agent, Part::Server] {
             if systemd::is_installed(pki, part) {
                 systemd::remove(part)?;
@@ -226,7 +226,7 @@ impl Leaving {
                 released => released.context(WITHOUT_RUNTIME)?,
             }
         }
-        traces::end_pods(&self.folders, self.agent.as_ref()).await
+        traces::end_pods(&self.directories, self.agent.as_ref()).await
     }
 
     /// Deletes the Node and the server's record. Failures are only printed, so that the machine is still cleaned up.
@@ -287,22 +287,22 @@ impl Leaving {
     }
 
     fn remove_files(&self, keep_volumes: bool) -> anyhow::Result<()> {
-        let folders = &self.folders;
-        if self.agent.is_some() || folders.config(Part::Agent).exists() {
-            traces::remove_node_files(folders, keep_volumes)?;
+        let directories = &self.directories;
+        if self.agent.is_some() || directories.config(Part::Agent).exists() {
+            traces::remove_node_files(directories, keep_volumes)?;
         }
         // Delete the store before its keys, because the keys show that the cluster has an external store.
-        if folders.config(Part::Server).exists() || folders.pki.join("store-ca.key").exists() {
-            traces::empty(&folders.server_data, &[])?;
+        if directories.config(Part::Server).exists() || directories.pki.join("store-ca.key").exists() {
+            traces::empty(&directories.server_data, &[])?;
         }
         let last = [
-            folders.config(Part::Agent),
-            folders.config(Part::Server),
-            folders.pki.join(LEAVE_MARKER),
+            directories.config(Part::Agent),
+            directories.config(Part::Server),
+            directories.pki.join(LEAVE_MARKER),
         ];
         let names = last.iter().filter_map(|file| file.file_name()?.to_str());
-        traces::empty(&folders.pki, &names.chain([REGISTRIES]).collect::<Vec<_>>())?;
+        traces::empty(&directories.pki, &names.chain([REGISTRIES]).collect::<Vec<_>>())?;
         last.iter().try_for_each(|file| files::remove(file))?;
-        traces::empty(&folders.pki, &[REGISTRIES])
+        traces::empty(&directories.pki, &[REGISTRIES])
     }
 }

@@ -192,7 +192,7 @@ fn named_in(value: &Value) -> Vec<&str> {
 /// Creates a missing parent directory as private. An existing one keeps its mode, because it may have other uses.
 fn make_parent(path: &Path) -> anyhow::Result<()> {
     match path.parent() {
-        Some(parent) if path.is_absolute() && !parent.exists() => files::private_folder(parent),
+        Some(parent) if path.is_absolute() && !parent.exists() => files::private_directory(parent),
         _ => Ok(()),
     }
 }
@@ -207,9 +207,9 @@ mod tests {
     #[test]
     fn files_return_with_those_that_they_name() {
         let top = tempfile::tempdir().expect("a folder");
-        let folder = top.path().join("etc");
-        std::fs::create_dir(&folder).expect("made");
-        let at = |name: &str| folder.join(name);
+        let directory = top.path().join("etc");
+        std::fs::create_dir(&directory).expect("made");
+        let at = |name: &str| directory.join(name);
         let authorizers = format!("authorizers: [{{kubeConfigFile: {}}}]", at("webhook").display());
         let contents = [
             ("policy", "rules: []"),
@@ -222,11 +222,11 @@ mod tests {
         }
         let text = "pki: /p\naddress: 10.0.0.1\naudit-policy-file: @/policy\naudit-log-path: @/logs/audit\n\
                     authorization-config: @/authorizers";
-        let server = server_of(&text.replace('@', &folder.to_string_lossy())).expect("a server");
+        let server = server_of(&text.replace('@', &directory.to_string_lossy())).expect("a server");
         let named = NamedFiles::of(&server, Path::new("/")).expect("read");
         assert_eq!(named.left_out().collect::<Vec<_>>(), [at("gone")]);
 
-        std::fs::remove_dir_all(&folder).expect("removed");
+        std::fs::remove_dir_all(&directory).expect("removed");
         assert_eq!(NamedFiles::default().missing(&server).expect("listed").len(), 2);
         let gone = Missing {
             setting: "authorization-config".to_owned(),

@@ -122,7 +122,7 @@ impl Overview {
     pub async fn for_status(access: &Access, keys: &[PathBuf]) -> Self {
         let mut overview = Self::of(access, keys).await;
         overview.round_trips = round_trips::measure(access, &overview).await;
-        overview.regions = regions::judge(&overview);
+        overview.regions = regions::evaluate(&overview);
         overview
     }
 
@@ -195,11 +195,11 @@ fn node(node: Node) -> Part {
     }
 }
 
-fn certificates<'a>(folders: impl Iterator<Item = &'a PathBuf>) -> Vec<Certificate> {
+fn certificates<'a>(directories: impl Iterator<Item = &'a PathBuf>) -> Vec<Certificate> {
     let mut ends = Vec::new();
-    for folder in folders {
-        for end in Pki::new(folder).ends() {
-            let file = folder.join(format!("{}.crt", end.name));
+    for directory in directories {
+        for end in Pki::new(directory).ends() {
+            let file = directory.join(format!("{}.crt", end.name));
             ends.push((end.until, file.display().to_string()));
         }
     }

@@ -108,7 +108,7 @@ impl Running {
             .file_name()?
             .to_str()?
             .starts_with("trireme")
-            .then_some(machine.folders.pki)
+            .then_some(machine.directories.pki)
     }
 }
 

@@ -3,7 +3,7 @@
 use crate::{processes, quorum, systemd, unfinished};
 use anyhow::{Context as _, bail, ensure};
 use support::Env;
-use trireme_config::machine::{Folders, Part};
+use trireme_config::machine::{Directories, Part};
 use trireme_config::members::{self, KnownMember};
 use trireme_config::pki::Pki;
 use trireme_roles::member::recover_store;
@@ -12,8 +12,8 @@ use trireme_roles::member::recover_store;
 ///
 /// # Errors
 /// Fails if this machine has no member, the store still has a quorum, or the member is still running.
-pub async fn reset_quorum(folders: &Folders) -> anyhow::Result<()> {
-    let (server, pki) = (folders.server()?, &folders.pki);
+pub async fn reset_quorum(directories: &Directories) -> anyhow::Result<()> {
+    let (server, pki) = (directories.server()?, &directories.pki);
     unfinished::reject_if_restoring(pki)?;
     ensure!(
         server.external.urls.is_empty(),
@@ -52,7 +52,7 @@ pub async fn reset_quorum(folders: &Folders) -> anyhow::Result<()> {
         server.name, recovered.cluster
     );
     if has_unit {
-        systemd::start(folders, &folders.parts())?;
+        systemd::start(directories, &directories.parts())?;
     } else {
         println!("start this server as usual");
     }

@@ -17,12 +17,12 @@ use crate::{address, processes, quorum, setup, systemd, unfinished};
 use anyhow::{Context as _, bail, ensure};
 use exchange::Exchange;
 use kvstore_backup_cli::RestoreOptions;
-use settings::{Former, Settings};
+use settings::{PreviousConfig, Settings};
 use std::fs::File;
 use std::os::fd::AsRawFd as _;
 use support::Env;
 use trireme_config::flags::{Keys, Server};
-use trireme_config::machine::{Folders, Part};
+use trireme_config::machine::{Directories, Part};
 use trireme_config::members::{self, KnownMember};
 use trireme_config::pki::{Pki, SHARED};
 use trireme_config::saved;
@@ -37,15 +37,15 @@ use trireme_roles::member::{bootstrap_store, recover_store};
 /// become ready.
 pub async fn restore(options: &Restore) -> anyhow::Result<()> {
     sudo::require_root()?;
-    unfinished::reject_if_leaving(&options.machine.folders.pki)?;
+    unfinished::reject_if_leaving(&options.machine.directories.pki)?;
     let env = Env::production();
-    let former = Former::read(&options.machine.folders)?;
+    let former = PreviousConfig::read(&options.machine.directories)?;
     let machine = former.machine(&options.machine);
-    let folders = &machine.folders;
-    let exchange = Exchange::begin(folders)?;
+    let directories = &machine.directories;
+    let exchange = Exchange::begin(directories)?;
     let may_replace = options.replace || exchange.is_repeated();
     if !may_replace {
-        refuse_used(folders)?;
+        refuse_used(directories)?;
     }
     let passphrase = options.passphrase.read(false)?;
     let steps = Steps::begin("restoring a cluster:");
@@ -55,7 +55,7 @@ pub async fn restore(options: &Restore) -> anyhow::Result<()> {
     let settings = Settings::new(options, machine.clone(), &contents, &former)?;
     let server = &settings.server;
     let subject = Subject::planned(Some(server), settings.agent.as_ref());
-    if folders.parts().is_empty() {
+    if directories.parts().is_empty() {
         doctor::require(&subject).await?;
     } else {
         doctor::require_to_start(&subject).await?;
@@ -68,8 +68,8 @@ pub async fn restore(options: &Restore) -> anyhow::Result<()> {
         steps.step("looking for the former servers", looking).await?;
     }
 
-    if !folders.parts().is_empty() {
-        let stopping = processes::stop(&folders.pki);
+    if !directories.parts().is_empty() {
+        let stopping = processes::stop(&directories.pki);
         steps
             .step("stopping this machine's server and agent", stopping)
             .await?;
@@ -86,15 +86,15 @@ pub async fn restore(options: &Restore) -> anyhow::Result<()> {
     init::start(&steps, &settings.init, support::shutdown_signal()?).await
 }
 
-fn refuse_used(folders: &Folders) -> anyhow::Result<()> {
+fn refuse_used(directories: &Directories) -> anyhow::Result<()> {
     ensure!(
-        folders.parts().is_empty(),
+        directories.parts().is_empty(),
         "this machine belongs to a cluster. --replace restores the backup in its place; `trireme init` starts it as it is"
     );
     ensure!(
-        !exchange::has_store(&folders.server_data),
+        !exchange::has_store(&directories.server_data),
         "{} already contains a store; --replace sets it aside",
-        folders.server_data.display()
+        directories.server_data.display()
     );
     Ok(())
 }
@@ -139,7 +139,7 @@ fn stage(
 
 /// Returns `host:port` of the former cluster's store members on other machines, if this machine replaces one of its
 /// servers. Returns none for a copy at another address, which doesn't affect the original.
-fn others(server: &Server, former: &Former, contents: &Contents) -> anyhow::Result<Vec<String>> {
+fn others(server: &Server, former: &PreviousConfig, contents: &Contents) -> anyhow::Result<Vec<String>> {
     let own = server.peer_url();
     let is_own = |member: &KnownMember| member.peer_urls.contains(&own);
     let mut known = contents.about.members.clone();
@@ -198,26 +198,26 @@ async fn install(
     contents: &Contents,
 ) -> anyhow::Result<Vec<String>> {
     let (server, machine) = (&settings.server, &settings.init.machine);
-    let folders = &machine.folders;
+    let directories = &machine.directories;
     let mut remarks = contents.named.put_back(server)?;
     remarks.extend(exchange.swap()?);
-    setup::write_kubeconfig(&folders.pki, server)?;
+    setup::write_kubeconfig(&directories.pki, server)?;
     bootstrap_store(server)
         .await
         .context("failed to start the store")?;
     if let Some(plan) = &settings.schedule {
-        plan.install(&folders.pki)?;
+        plan.install(&directories.pki)?;
     }
-    address::note_detected(&folders.pki, None)?;
+    address::note_detected(&directories.pki, None)?;
     if let Some(agent) = &settings.agent {
         setup::prepare_node_of_server(machine, server, agent)?;
     } else {
-        if systemd::program(&folders.pki, Part::Agent).is_some() {
+        if systemd::program(&directories.pki, Part::Agent).is_some() {
             systemd::remove(Part::Agent)?;
         }
-        files::remove(&folders.config(Part::Agent))?;
+        files::remove(&directories.config(Part::Agent))?;
     }
-    folders.write(Part::Server, server)?;
+    directories.write(Part::Server, server)?;
     exchange.finish()?;
     Ok(remarks)
 }

@@ -12,7 +12,7 @@ use support::Env;
 use tokio::time::timeout;
 use trireme_config::api;
 use trireme_config::flags::{Server, ServerAction};
-use trireme_config::machine::Folders;
+use trireme_config::machine::Directories;
 use trireme_config::members::{DEDICATED, Members};
 use trireme_config::pki::Pki;
 use trireme_config::store::Notes;
@@ -26,9 +26,9 @@ const CONNECTING: Duration = Duration::from_secs(2);
 /// Returns the subcommand's error.
 pub async fn run(action: &ServerAction) -> anyhow::Result<()> {
     match action {
-        ServerAction::List { folders } => list(folders).await,
-        ServerAction::Remove { name, folders } => remove(name, folders).await,
-        ServerAction::ResetQuorum { folders } => reset_quorum(folders).await,
+        ServerAction::List { directories } => list(directories).await,
+        ServerAction::Remove { name, directories } => remove(name, directories).await,
+        ServerAction::ResetQuorum { directories } => reset_quorum(directories).await,
     }
 }
 
@@ -47,17 +47,17 @@ pub fn store(env: &Env, server: &Server) -> anyhow::Result<Members> {
     Members::new(env, &Pki::new(&server.keys.pki), server.store_endpoints(&known))
 }
 
-async fn list(folders: &Folders) -> anyhow::Result<()> {
-    let server = folders.server()?;
+async fn list(directories: &Directories) -> anyhow::Result<()> {
+    let server = directories.server()?;
     let overview = if server.store_only {
         // A dedicated store member has no access to the API, so query the store directly.
-        let known = trireme_config::members::known(&folders.pki)?;
+        let known = trireme_config::members::known(&directories.pki)?;
         Overview {
             store: overview::store(&store(&Env::production(), &server)?, known).await,
             ..Overview::default()
         }
     } else {
-        let access = Access::by_kubeconfig(&folders.admin())?;
+        let access = Access::by_kubeconfig(&directories.admin())?;
         Overview::of_control_plane(&access).await.0
     };
     if server.external.is_ours() {
@@ -145,9 +145,9 @@ pub fn address(member: &Member) -> &str {
     member.peer_ur_ls.first().map_or("", |url| host(url))
 }
 
-async fn remove(name: &str, folders: &Folders) -> anyhow::Result<()> {
+async fn remove(name: &str, directories: &Directories) -> anyhow::Result<()> {
     let env = Env::production();
-    let server = folders.server()?;
+    let server = directories.server()?;
     let notes = Notes::new(&env, &server)?;
     let dedicated = format!("{DEDICATED}{name}");
     let is_meant = |own: &str, address: &str| own == name || own == dedicated || address == name;
@@ -193,7 +193,7 @@ async fn remove(name: &str, folders: &Folders) -> anyhow::Result<()> {
         println!("{name} is no longer a server of the cluster");
     }
     if !name.starts_with(DEDICATED) {
-        let client = client_of(&env, &folders.admin())?;
+        let client = client_of(&env, &directories.admin())?;
         api::forget_node(&client, name)
             .await
             .context("failed to remove its node")?;

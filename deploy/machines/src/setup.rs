@@ -46,15 +46,15 @@ impl Started {
     /// # Errors
     /// Fails if systemd rejects the request, or this program can't be found.
     pub fn new(machine: &Machine) -> anyhow::Result<Self> {
-        let (folders, parts) = (&machine.folders, machine.folders.parts());
+        let (directories, parts) = (&machine.directories, machine.directories.parts());
         if !machine.foreground {
             if systemd::is_running() {
-                systemd::start(folders, &parts)?;
+                systemd::start(directories, &parts)?;
                 return Ok(Self::BySystemd);
             }
             println!("  systemd isn't running: everything runs in the foreground until SIGTERM or Ctrl-C");
         }
-        Ok(Self::Here(Children::start(folders, &parts)?))
+        Ok(Self::Here(Children::start(directories, &parts)?))
     }
 
     /// Stops foreground parts after a failure. Parts under systemd are left alone, and systemd keeps restarting them.
@@ -82,23 +82,23 @@ impl Started {
 /// # Errors
 /// Fails if a file can't be written.
 pub fn prepare_node_of_server(machine: &Machine, server: &Server, agent: &Agent) -> anyhow::Result<()> {
-    let folders = &machine.folders;
-    let file = folders.agent_data.join("pki/kubelet-client.pem");
+    let directories = &machine.directories;
+    let file = directories.agent_data.join("pki/kubelet-client.pem");
     if !file.exists() {
         let identity = Pki::new(&server.keys.pki).node_identity(&agent.name, Timestamp::now())?;
-        files::private_folder(&folders.agent_data.join("pki"))?;
+        files::private_directory(&directories.agent_data.join("pki"))?;
         let text = format!("{}{}", identity.cert_pem, identity.key_pem);
         files::write(&file, text.as_bytes(), files::SECRET)?;
     }
-    folders.write(Part::Agent, agent)
+    directories.write(Part::Agent, agent)
 }
 
 /// Writes the administrator's kubeconfig, with a context for this server and one for each endpoint.
 ///
 /// # Errors
 /// Fails if a key is missing or the file can't be written.
-pub fn write_kubeconfig(folder: &Path, server: &Server) -> anyhow::Result<()> {
-    let pki = Pki::new(folder);
+pub fn write_kubeconfig(directory: &Path, server: &Server) -> anyhow::Result<()> {
+    let pki = Pki::new(directory);
     let (ca_pem, identity) = (pki.ca()?, pki.identity(Holder::Admin)?);
     let endpoints = server.shared_endpoints().into_iter().map(|endpoint| {
         let address = match endpoint.parse::<std::net::IpAddr>() {
@@ -115,7 +115,7 @@ pub fn write_kubeconfig(folder: &Path, server: &Server) -> anyhow::Result<()> {
             ca_pem: &ca_pem,
             identity: &identity,
         };
-        kubeconfig::add(&admin_conf(folder), &entry)?;
+        kubeconfig::add(&admin_conf(directory), &entry)?;
     }
     Ok(())
 }
@@ -249,7 +249,7 @@ pub async fn node_reports(env: &Env, agent: &Agent, since: Option<Timestamp>) ->
 /// # Errors
 /// Fails if a file can't be read.
 pub fn as_node(env: &Env, agent: &Agent) -> anyhow::Result<Option<kube::Client>> {
-    let file = agent.folders.data.join("pki/kubelet-client.pem");
+    let file = agent.directories.data.join("pki/kubelet-client.pem");
     if !file.exists() {
         return Ok(None);
     }

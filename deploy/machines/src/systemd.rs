@@ -3,7 +3,7 @@
 use anyhow::Context as _;
 use sha2::{Digest as _, Sha256};
 use std::path::{Path, PathBuf};
-use trireme_config::machine::{Folders, Part, config};
+use trireme_config::machine::{Directories, Part, config};
 use trireme_host::command;
 use trireme_roles::member::REMOVED;
 
@@ -23,10 +23,10 @@ pub fn is_running() -> bool {
 ///
 /// # Errors
 /// Fails if a unit can't be written, or systemd rejects it.
-pub fn start(folders: &Folders, parts: &[Part]) -> anyhow::Result<()> {
+pub fn start(directories: &Directories, parts: &[Part]) -> anyhow::Result<()> {
     let program = std::env::current_exe().context("failed to find this program")?;
     for part in parts {
-        let text = unit(*part, &program, &folders.config(*part));
+        let text = unit(*part, &program, &directories.config(*part));
         trireme_host::files::write(&file(*part), text.as_bytes(), trireme_host::files::PUBLIC)?;
     }
     command::run("systemctl", &["daemon-reload"])?;
@@ -260,9 +260,9 @@ mod tests {
 
     #[test]
     fn systemd_understands_the_units() {
-        let folder = tempfile::tempdir().expect("a folder");
+        let directory = tempfile::tempdir().expect("a folder");
         for part in [Part::Server, Part::Agent] {
-            let file = folder.path().join(part.unit());
+            let file = directory.path().join(part.unit());
             let text = unit(
                 part,
                 Path::new("/bin/true"),

@@ -5,7 +5,7 @@
 
 use crate::bundle::Bundle;
 use crate::named_files::NamedFiles;
-use crate::rights::{self, JOINERS, SYSTEM, create};
+use crate::permissions::{self, JOINERS, SYSTEM, create};
 use crate::token::Token;
 use anyhow::{Context as _, bail};
 use base64::Engine as _;
@@ -32,13 +32,13 @@ const STORES: &str = "system:bootstrappers:trireme:stores";
 
 /// The kind of machine that may join with a token.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Right {
+pub enum TokenRole {
     Node,
     Server,
     Store,
 }
 
-impl Right {
+impl TokenRole {
     fn group(self) -> &'static str {
         match self {
             Self::Node => JOINERS,
@@ -81,11 +81,11 @@ pub async fn put(
     client: &kube::Client,
     random: &Random,
     token: &Token,
-    right: Right,
+    right: TokenRole,
     hours: u32,
     source: Option<&Source<'_>>,
 ) -> anyhow::Result<()> {
-    rights::allow(client).await?;
+    permissions::allow(client).await?;
     let expiration = Timestamp::now()
         .checked_add(i64::from(hours).hours())?
         .strftime("%Y-%m-%dT%H:%M:%SZ")
@@ -121,15 +121,15 @@ pub async fn put(
         json!([{"apiGroups": [""], "resources": ["secrets"], "resourceNames": [shared], "verbs": ["get"]}]);
     let user = format!("system:bootstrap:{}", token.id);
     let subjects = json!([{"apiGroup": "rbac.authorization.k8s.io", "kind": "User", "name": user}]);
-    rights::let_read(client, &shared, &owners, &rules, &subjects).await
+    permissions::let_read(client, &shared, &owners, &rules, &subjects).await
 }
 
-fn bundle(right: Right, source: &Source<'_>) -> anyhow::Result<Bundle> {
+fn bundle(right: TokenRole, source: &Source<'_>) -> anyhow::Result<Bundle> {
     let read = |name: &&str| anyhow::Ok(((*name).to_owned(), files::read(&source.pki.join(name))?));
     let more = EXTERNAL
         .iter()
         .chain([&VOUCHED])
-        .filter(|name| right == Right::Server && source.pki.join(name).exists());
+        .filter(|name| right == TokenRole::Server && source.pki.join(name).exists());
     Ok(Bundle {
         files: right
             .files()
@@ -139,8 +139,8 @@ fn bundle(right: Right, source: &Source<'_>) -> anyhow::Result<Bundle> {
             .collect::<anyhow::Result<_>>()?,
         server: source.server.clone(),
         named: match right {
-            Right::Server => NamedFiles::of(&server_of(&source.server)?, Path::new("/"))?,
-            Right::Node | Right::Store => NamedFiles::default(),
+            TokenRole::Server => NamedFiles::of(&server_of(&source.server)?, Path::new("/"))?,
+            TokenRole::Node | TokenRole::Store => NamedFiles::default(),
         },
     })
 }
@@ -149,7 +149,7 @@ fn bundle(right: Right, source: &Source<'_>) -> anyhow::Result<Bundle> {
 ///
 /// # Errors
 /// Fails if the token is for another kind of machine, or has expired.
-pub async fn fetch(client: &kube::Client, token: &Token, right: Right) -> anyhow::Result<Bundle> {
+pub async fn fetch(client: &kube::Client, token: &Token, right: TokenRole) -> anyhow::Result<Bundle> {
     let word = right.word();
     let Some(key) = &token.key else {
         bail!("this token is for nodes; create one with `trireme token create --{word}`");
@@ -201,7 +201,7 @@ pub async fn list(client: &kube::Client) -> anyhow::Result<Vec<Listed>> {
             value.unwrap_or_default()
         };
         let groups = text("auth-extra-groups");
-        let known = [Right::Node, Right::Server, Right::Store];
+        let known = [TokenRole::Node, TokenRole::Server, TokenRole::Store];
         let right = known
             .iter()
             .find(|right| groups.split(',').any(|group| group.trim() == right.group()));
@@ -232,6 +232,6 @@ pub async fn delete(client: &kube::Client, id: &str) -> anyhow::Result<()> {
         Err(error) if is_status(&error, 404) => {
             bail!("there is no token {id}; `trireme token list` lists them")
         }
-        answer => answer.map(drop),
+        response => response.map(drop),
     }
 }

@@ -56,8 +56,8 @@ mod tests {
 
     #[test]
     fn every_certificate_and_authority_has_its_end() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let (pki, now) = (Pki::new(folder.path()), Timestamp::now());
+        let directory = tempfile::tempdir().expect("a folder");
+        let (pki, now) = (Pki::new(directory.path()), Timestamp::now());
         pki.ensure(&[], &Random::from_os(), now).expect("made");
         let text = ends(&pki);
         for name in ["ca", "store-ca", "apiserver", "admin"] {

@@ -147,17 +147,17 @@ fn or_error(text: anyhow::Result<String>) -> String {
 
 struct Archive {
     tar: tar::Builder<GzEncoder<File>>,
-    folder: String,
+    directory: String,
     time: u64,
     mask: Mask,
 }
 
 impl Archive {
-    fn create(path: &Path, folder: String, now: Timestamp, mask: Mask) -> anyhow::Result<Self> {
+    fn create(path: &Path, directory: String, now: Timestamp, mask: Mask) -> anyhow::Result<Self> {
         let file = files::create_secret(path)?;
         Ok(Self {
             tar: tar::Builder::new(GzEncoder::new(file, Compression::default())),
-            folder,
+            directory,
             time: u64::try_from(now.as_second()).unwrap_or_default(),
             mask,
         })
@@ -169,7 +169,7 @@ impl Archive {
         header.set_mode(0o644);
         header.set_mtime(self.time);
         header.set_size(text.len() as u64);
-        let path = format!("{}/{name}", self.folder);
+        let path = format!("{}/{name}", self.directory);
         self.tar
             .append_data(&mut header, path, text.as_bytes())
             .with_context(|| format!("failed to add {name}"))

@@ -83,8 +83,8 @@ fn a_bundle_has_no_secrets(world: &World) {
     ];
     world.kubectl(&[&arguments[..], &more].concat());
 
-    let folder = tempfile::tempdir().expect("a folder");
-    let file = folder.path().join("bundle.tar.gz");
+    let directory = tempfile::tempdir().expect("a folder");
+    let file = directory.path().join("bundle.tar.gz");
     world.trireme(&["debug", "bundle", &file.to_string_lossy()]);
     let mut tar = Command::new("tar");
     tar.arg("--extract").arg("--to-stdout").arg("--file").arg(&file);

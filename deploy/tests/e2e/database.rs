@@ -142,8 +142,8 @@ impl Database {
 
 /// Debian's place for the programs of one major version.
 fn programs() -> PathBuf {
-    let versions = std::fs::read_dir("/usr/lib/postgresql").map(|folder| {
-        let all = folder.filter_map(|entry| Some(entry.ok()?.path().join("bin")));
+    let versions = std::fs::read_dir("/usr/lib/postgresql").map(|directory| {
+        let all = directory.filter_map(|entry| Some(entry.ok()?.path().join("bin")));
         all.filter(|path| path.join("postgres").exists()).max()
     });
     versions

@@ -70,9 +70,9 @@ struct Specification(PathBuf);
 
 impl Specification {
     fn write(driver: &str) -> Self {
-        let folder = Path::new("/etc/cdi");
-        std::fs::create_dir_all(folder).expect("a folder for CDI specifications");
-        let path = folder.join(format!("{driver}.json"));
+        let directory = Path::new("/etc/cdi");
+        std::fs::create_dir_all(directory).expect("a folder for CDI specifications");
+        let path = directory.join(format!("{driver}.json"));
         let lamp = r#"{"path": "/dev/lamp", "hostPath": "/dev/null"}"#;
         let edits = format!(r#"{{"env": ["LAMP=on"], "deviceNodes": [{lamp}]}}"#);
         let text = format!(
@@ -100,13 +100,13 @@ fn node(world: &World) -> String {
 }
 
 /// A folder of the node's `/var/lib/kubelet`, as this test reaches it.
-struct Folder {
+struct Directory {
     /// Through the open folder, because the path of a socket is limited to 107 characters.
     short: PathBuf,
     _open: std::fs::File,
 }
 
-impl Folder {
+impl Directory {
     fn open(world: &World, node: &str, name: &str) -> Self {
         let path = Path::new("/var/lib/trireme")
             .join(&world.profile)
@@ -134,9 +134,9 @@ fn one_device_serves_one_pod_after_the_other() {
     let threads = tokio::runtime::Runtime::new().expect("threads");
     let driver = DeviceDriver::new(&driver_name);
     {
-        let folder = Folder::open(&world, &node, "plugins_registry");
+        let directory = Directory::open(&world, &node, "plugins_registry");
         let _inside = threads.enter();
-        driver.serve(&folder.short.join("lamp-reg.sock"));
+        driver.serve(&directory.short.join("lamp-reg.sock"));
     }
 
     world.apply(&manifest(&driver_name, &node), &[]);
@@ -199,10 +199,12 @@ fn pods_share_the_devices_of_a_plugin() {
     let world = World::up("plugins", 1);
     load_busybox(&world);
     let node = node(&world);
-    let folder = Folder::open(&world, &node, "device-plugins");
+    let directory = Directory::open(&world, &node, "device-plugins");
     let threads = tokio::runtime::Runtime::new().expect("threads");
     let plugin = DevicePlugin::new("example.com/test", &["t0", "t1"]);
-    let _running = threads.block_on(plugin.start(&folder.short)).expect("registered");
+    let _running = threads
+        .block_on(plugin.start(&directory.short))
+        .expect("registered");
     let allocatable = [
         "get",
         "nodes",

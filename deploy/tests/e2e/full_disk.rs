@@ -28,13 +28,13 @@ fn a_full_disk_heals_by_itself() {
     let disk = world.file("disk", "");
     let file = std::fs::File::options().write(true).open(&disk).expect("a file");
     file.set_len(DISK_BYTES).expect("a sparse file");
-    let folder = format!("/var/lib/trireme/{profile}/nodes/{profile}-1");
-    std::fs::create_dir_all(&folder).expect("the node's folder");
+    let directory = format!("/var/lib/trireme/{profile}/nodes/{profile}-1");
+    std::fs::create_dir_all(&directory).expect("the node's folder");
     let mut format = Command::new("mkfs.ext4");
     format.args(["-q", "-m", "0"]).arg(&disk);
     succeed(format);
     let mut mount = Command::new("mount");
-    mount.args(["-o", "loop"]).arg(&disk).arg(&folder);
+    mount.args(["-o", "loop"]).arg(&disk).arg(&directory);
     succeed(mount);
     // Deleting the cluster unmounts it.
     println!("{}", world.trireme(&["up", "--nodes", "1"]));

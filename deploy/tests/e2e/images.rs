@@ -19,8 +19,8 @@ impl Image {
             layer: tar::Builder::new(Vec::new()),
             added: BTreeSet::new(),
         };
-        for folder in ["tmp", "var/run", "etc"] {
-            image.folder(folder, if folder == "tmp" { 0o1777 } else { 0o755 });
+        for directory in ["tmp", "var/run", "etc"] {
+            image.directory(directory, if directory == "tmp" { 0o1777 } else { 0o755 });
         }
         let busybox = std::fs::read("/bin/busybox").expect("busybox-static is installed");
         image.file("bin/busybox", &busybox, 0o755);
@@ -38,7 +38,7 @@ impl Image {
         image
     }
 
-    pub fn folder(&mut self, path: &str, mode: u32) {
+    pub fn directory(&mut self, path: &str, mode: u32) {
         let mut header = tar::Header::new_gnu();
         header.set_entry_type(tar::EntryType::Directory);
         header.set_mode(mode);

@@ -60,20 +60,20 @@ fn report(what: &str, mut times: Vec<Duration>) {
 /// A store and an API server.
 struct Plane {
     _processes: Vec<Running>,
-    folder: tempfile::TempDir,
+    directory: tempfile::TempDir,
     pki: PathBuf,
     api: String,
 }
 
 impl Plane {
     fn start() -> Self {
-        let folder = tempfile::tempdir().expect("a folder");
-        let pki = make_keys(folder.path());
+        let directory = tempfile::tempdir().expect("a folder");
+        let pki = make_keys(directory.path());
         let (client, peer, api) = (free_port(), free_port(), free_port());
         let url = |port: u16| format!("https://127.0.0.1:{port}");
         let mut store = trireme();
         store.arg("kvstore").arg("--pki").arg(&pki);
-        store.arg("--data-dir").arg(folder.path().join("store"));
+        store.arg("--data-dir").arg(directory.path().join("store"));
         store.args(["--name", "m1", "--initial-cluster", &format!("m1={}", url(peer))]);
         for (flag, port) in [
             ("--listen-client-urls", client),
@@ -94,12 +94,12 @@ impl Plane {
             &format!("127.0.0.1:{client}"),
         ]);
         let processes = vec![
-            Running::start(store, folder.path(), "store"),
-            Running::start(server, folder.path(), "apiserver"),
+            Running::start(store, directory.path(), "store"),
+            Running::start(server, directory.path(), "apiserver"),
         ];
         let plane = Self {
             _processes: processes,
-            folder,
+            directory,
             pki,
             api: format!("127.0.0.1:{api}"),
         };
@@ -125,12 +125,12 @@ impl Plane {
         command
             .args(["--server", &format!("https://{}", self.api)])
             .args(args);
-        command.env("HOME", self.folder.path());
+        command.env("HOME", self.directory.path());
         command
     }
 
     fn apply(&self, object: &serde_json::Value) {
-        let path = self.folder.path().join("object.json");
+        let path = self.directory.path().join("object.json");
         std::fs::write(&path, object.to_string()).expect("a file");
         succeed(self.kubectl(&["apply", "-f", &path.to_string_lossy()]));
     }
@@ -197,8 +197,8 @@ impl Candidates {
         command.args(["--server", &plane.api]);
         self.started += 1;
         let name = format!("{}-{}", self.role, self.started);
-        let running = Running::start(command, plane.folder.path(), &name);
-        let log = plane.folder.path().join(format!("{name}.log"));
+        let running = Running::start(command, plane.directory.path(), &name);
+        let log = plane.directory.path().join(format!("{name}.log"));
         assert!(wait(|| exists(&log.to_string_lossy())));
         self.running.push((log, running));
         std::thread::sleep(Duration::from_secs(3));

@@ -14,10 +14,11 @@ const OF_ALARMS: &str = "etcd_debugging_server_alarms";
 /// The cluster must have several members of the store, a topology, and a pod.
 pub fn every_named_metric_is_served(world: &World) {
     let served = served(world);
-    let folder = Path::new(&std::env::var_os("CARGO_MANIFEST_DIR").expect("set by cargo")).join("monitoring");
-    let mut expressions = rules(&folder.join("alerts.yaml"));
+    let directory =
+        Path::new(&std::env::var_os("CARGO_MANIFEST_DIR").expect("set by cargo")).join("monitoring");
+    let mut expressions = rules(&directory.join("alerts.yaml"));
     assert!(expressions.len() > 5, "{expressions:?}");
-    for entry in std::fs::read_dir(folder.join("dashboards")).expect("a folder") {
+    for entry in std::fs::read_dir(directory.join("dashboards")).expect("a folder") {
         let found = panels(&entry.expect("a file").path());
         assert!(found.len() > 5, "{found:?}");
         expressions.extend(found);

@@ -88,8 +88,8 @@ fn program() -> PathBuf {
 
 /// The program and the libraries that it loads, as `docker save` packs an image.
 fn image(program: &Path) -> Vec<u8> {
-    let folder = tempfile::tempdir().expect("a folder");
-    let stripped = folder.path().join("operator");
+    let directory = tempfile::tempdir().expect("a folder");
+    let stripped = directory.path().join("operator");
     let mut strip = Command::new("strip");
     strip.arg("-o").arg(&stripped).arg(program);
     succeed(strip);

@@ -122,8 +122,9 @@ fn sections(page: &str) -> Vec<(String, String)> {
 
 /// The manifests on all pages.
 fn manifests() -> Vec<(String, String)> {
-    let folder = std::fs::read_dir(root().join("docs")).expect("the documentation");
-    let pages = folder.map(|entry| format!("docs/{}", entry.expect("a page").file_name().to_string_lossy()));
+    let directory = std::fs::read_dir(root().join("docs")).expect("the documentation");
+    let pages =
+        directory.map(|entry| format!("docs/{}", entry.expect("a page").file_name().to_string_lossy()));
     let mut found = Vec::new();
     for page in pages {
         let text = std::fs::read_to_string(root().join(&page)).expect("text");
@@ -162,25 +163,25 @@ fn commands((page, heading): (&str, &str)) -> Vec<Typed> {
 
 /// A user's shell, in a folder with a copy of `deploy/monitoring`.
 struct User {
-    folder: tempfile::TempDir,
+    directory: tempfile::TempDir,
     path: String,
 }
 
 impl User {
     fn new() -> Self {
-        let folder = tempfile::tempdir().expect("a folder");
-        symlink(env!("CARGO_BIN_EXE_trireme"), folder.path().join("trireme")).expect("a link");
-        std::fs::create_dir(folder.path().join("deploy")).expect("a folder");
+        let directory = tempfile::tempdir().expect("a folder");
+        symlink(env!("CARGO_BIN_EXE_trireme"), directory.path().join("trireme")).expect("a link");
+        std::fs::create_dir(directory.path().join("deploy")).expect("a folder");
         let mut copy = Command::new("cp");
         copy.arg("-r").arg(root().join("deploy/monitoring"));
         succeed({
-            copy.arg(folder.path().join("deploy"));
+            copy.arg(directory.path().join("deploy"));
             copy
         });
         let path = std::env::var("PATH").expect("a PATH");
         Self {
-            path: format!("{}:{path}", folder.path().display()),
-            folder,
+            path: format!("{}:{path}", directory.path().display()),
+            directory,
         }
     }
 
@@ -195,7 +196,7 @@ impl User {
         let mut shell = Command::new("bash");
         shell
             .args(["-e", "-o", "pipefail", "-c", &script])
-            .current_dir(self.folder.path())
+            .current_dir(self.directory.path())
             .env("PATH", &self.path)
             .env("KUBECONFIG", world.kubeconfig())
             .env("TRIREME_PROFILE", &world.profile);
@@ -243,8 +244,9 @@ fn the_example_of_high_availability_can_be_followed() {
 
 #[test]
 fn every_section_with_commands_is_run_or_says_why_not() {
-    let folder = std::fs::read_dir(root().join("docs")).expect("the documentation");
-    let pages = folder.map(|entry| format!("docs/{}", entry.expect("a page").file_name().to_string_lossy()));
+    let directory = std::fs::read_dir(root().join("docs")).expect("the documentation");
+    let pages =
+        directory.map(|entry| format!("docs/{}", entry.expect("a page").file_name().to_string_lossy()));
     let mut found = BTreeSet::new();
     for page in pages.chain([README.to_owned()]) {
         let with_commands = sections(&page)

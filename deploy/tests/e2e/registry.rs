@@ -8,13 +8,13 @@ fn a_pod_runs_an_image_that_its_node_pulled_from_a_registry() {
     // The mirror's address depends on the cluster's, so the cluster is created first and gets the mirror later.
     let world = World::up("registry", 1);
     let host = host_address(&world);
-    let folder = tempfile::tempdir().expect("a folder");
-    let config = folder.path().join("registry.yml");
+    let directory = tempfile::tempdir().expect("a folder");
+    let config = directory.path().join("registry.yml");
     std::fs::write(
         &config,
         format!(
             "version: 0.1\nlog: {{level: warn}}\nstorage: {{filesystem: {{rootdirectory: {}}}}}\nhttp: {{addr: \"{host}:5000\"}}\n",
-            folder.path().join("data").display()
+            directory.path().join("data").display()
         ),
     )
     .expect("a configuration");

@@ -157,11 +157,11 @@ fn read(name: &str) -> String {
 }
 
 fn unpack(name: &str) -> TempDir {
-    let folder = tempfile::tempdir().expect("a folder");
+    let directory = tempfile::tempdir().expect("a folder");
     let mut tar = Command::new("tar");
-    tar.args(["-xpJf", &sample(name), "-C"]).arg(folder.path());
+    tar.args(["-xpJf", &sample(name), "-C"]).arg(directory.path());
     succeed(tar);
-    folder
+    directory
 }
 
 /// Runs the calling test again, in namespaces with no cluster but that of `sample`. There it runs `body`.

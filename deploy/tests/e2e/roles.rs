@@ -7,8 +7,8 @@ use test_ports::free_port;
 
 #[test]
 fn three_members_serve_etcdctl_and_keep_every_write_when_one_is_killed() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let pki = make_keys(folder.path());
+    let directory = tempfile::tempdir().expect("a folder");
+    let pki = make_keys(directory.path());
     let ports: Vec<(u16, u16)> = (0..3).map(|_| (free_port(), free_port())).collect();
     let url = |port: u16| format!("https://127.0.0.1:{port}");
     let start = |number: usize| {
@@ -17,7 +17,7 @@ fn three_members_serve_etcdctl_and_keep_every_write_when_one_is_killed() {
             .args(["kvstore", "--pki"])
             .arg(&pki)
             .arg("--data-dir")
-            .arg(folder.path().join(format!("m{number}")));
+            .arg(directory.path().join(format!("m{number}")));
         let (client, peer) = (url(ports[number].0), url(ports[number].1));
         command.args(["--name", &format!("m{number}")]);
         command.args([
@@ -37,7 +37,7 @@ fn three_members_serve_etcdctl_and_keep_every_write_when_one_is_killed() {
             .map(|(other, (_, peer))| format!("m{other}={}", url(*peer)))
             .collect();
         command.args(["--initial-cluster", &members.join(",")]);
-        Running::start(command, folder.path(), &format!("m{number}"))
+        Running::start(command, directory.path(), &format!("m{number}"))
     };
     let mut members: Vec<Option<Running>> = (0..3).map(|number| Some(start(number))).collect();
     let etcdctl = |args: &[&str]| {
@@ -89,8 +89,8 @@ fn three_members_serve_etcdctl_and_keep_every_write_when_one_is_killed() {
 /// Volumes of containers often belong to another user.
 #[test]
 fn a_store_starts_on_a_directory_that_it_does_not_own() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let data = folder.path().join("data");
+    let directory = tempfile::tempdir().expect("a folder");
+    let data = directory.path().join("data");
     let mut install = Command::new("install");
     install.args(["-d", "-m", "777", "-o", "65534"]).arg(&data);
     succeed(install);
@@ -111,7 +111,7 @@ fn a_store_starts_on_a_directory_that_it_does_not_own() {
         "--advertise-client-urls",
         &client,
     ]);
-    let store = Running::start(store, folder.path(), "store");
+    let store = Running::start(store, directory.path(), "store");
     let log = || std::fs::read_to_string(&store.log).expect("a log");
     assert!(wait(|| log().contains("ready to serve client requests")));
     assert!(log().contains("failed to make the directory private"));
@@ -119,11 +119,11 @@ fn a_store_starts_on_a_directory_that_it_does_not_own() {
 
 #[test]
 fn the_api_server_runs_on_a_stock_etcd() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let pki = make_keys(folder.path());
+    let directory = tempfile::tempdir().expect("a folder");
+    let pki = make_keys(directory.path());
     let (client, peer, api) = (free_port(), free_port(), free_port());
     let mut etcd = Command::new("etcd");
-    etcd.arg("--data-dir").arg(folder.path().join("etcd"));
+    etcd.arg("--data-dir").arg(directory.path().join("etcd"));
     let url = |port: u16| format!("http://127.0.0.1:{port}");
     etcd.args([
         "--listen-client-urls",
@@ -138,7 +138,7 @@ fn the_api_server_runs_on_a_stock_etcd() {
         &url(peer),
     ]);
     etcd.args(["--initial-cluster", &format!("default={}", url(peer))]);
-    let _etcd = Running::start(etcd, folder.path(), "etcd");
+    let _etcd = Running::start(etcd, directory.path(), "etcd");
     let mut server = trireme();
     server
         .args(["apiserver", "--address", "127.0.0.1", "--plain-store", "--pki"])
@@ -149,14 +149,14 @@ fn the_api_server_runs_on_a_stock_etcd() {
         "--store",
         &format!("127.0.0.1:{client}"),
     ]);
-    let _server = Running::start(server, folder.path(), "apiserver");
+    let _server = Running::start(server, directory.path(), "apiserver");
     let kubectl = |args: &[&str]| {
         let mut command = Command::new("kubectl");
         command.arg("--kubeconfig").arg(pki.join("admin.conf"));
         command
             .args(["--server", &format!("https://127.0.0.1:{api}")])
             .args(args)
-            .env("HOME", folder.path());
+            .env("HOME", directory.path());
         command
     };
     let ready = || {
@@ -192,8 +192,8 @@ pub fn trireme() -> Command {
     Command::new(env!("CARGO_BIN_EXE_trireme"))
 }
 
-pub fn make_keys(folder: &Path) -> std::path::PathBuf {
-    let pki = folder.join("pki");
+pub fn make_keys(directory: &Path) -> std::path::PathBuf {
+    let pki = directory.join("pki");
     let mut command = trireme();
     command
         .arg("keys")
@@ -211,8 +211,8 @@ pub struct Running {
 }
 
 impl Running {
-    pub fn start(mut command: Command, folder: &Path, name: &str) -> Self {
-        let log = folder.join(format!("{name}.log"));
+    pub fn start(mut command: Command, directory: &Path, name: &str) -> Self {
+        let log = directory.join(format!("{name}.log"));
         let file = std::fs::File::options()
             .create(true)
             .append(true)

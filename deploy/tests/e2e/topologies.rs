@@ -65,8 +65,8 @@ fn three_servers_survive_a_loss_an_upgrade_and_a_restore() {
         "sealed",
         "--from-literal=word=open",
     ]);
-    let folder = tempfile::tempdir().expect("a folder");
-    let file = |name: &str| folder.path().join(name).to_string_lossy().into_owned();
+    let directory = tempfile::tempdir().expect("a folder");
+    let file = |name: &str| directory.path().join(name).to_string_lossy().into_owned();
     let (key, backup) = (file("key"), file("backup"));
     std::fs::write(&key, "a passphrase\n").expect("a file");
     timed("a backup", || {

@@ -76,8 +76,8 @@ impl Collector {
 
 #[test]
 fn a_request_is_traced_from_the_client_to_the_store() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let pki = make_keys(folder.path());
+    let directory = tempfile::tempdir().expect("a folder");
+    let pki = make_keys(directory.path());
     let collector = Collector::default();
     let runtime = Runtime::new().expect("a runtime");
     let listener = runtime
@@ -90,7 +90,7 @@ fn a_request_is_traced_from_the_client_to_the_store() {
     let url = |port: u16| format!("https://127.0.0.1:{port}");
     let mut store = trireme();
     store.arg("kvstore").arg("--pki").arg(&pki);
-    store.arg("--data-dir").arg(folder.path().join("store"));
+    store.arg("--data-dir").arg(directory.path().join("store"));
     store.args(["--listen-client-urls", &url(client)]);
     store.args(["--advertise-client-urls", &url(client)]);
     store.args(["--listen-peer-urls", &url(peer)]);
@@ -103,7 +103,7 @@ fn a_request_is_traced_from_the_client_to_the_store() {
         endpoint.trim_start_matches("http://"),
     ]);
     store.env("OTEL_BSP_SCHEDULE_DELAY", "100");
-    let _store = Running::start(store, folder.path(), "store");
+    let _store = Running::start(store, directory.path(), "store");
     let mut server = trireme();
     server
         .args(["apiserver", "--address", "127.0.0.1", "--pki"])
@@ -112,7 +112,7 @@ fn a_request_is_traced_from_the_client_to_the_store() {
     server.args(["--store", &format!("127.0.0.1:{client}")]);
     server.env("OTEL_EXPORTER_OTLP_ENDPOINT", &endpoint);
     server.env("OTEL_BSP_SCHEDULE_DELAY", "100");
-    let _server = Running::start(server, folder.path(), "apiserver");
+    let _server = Running::start(server, directory.path(), "apiserver");
 
     let curl = |path: &str| {
         let mut curl = Command::new("curl");

@@ -15,7 +15,7 @@ const POLL: Duration = Duration::from_millis(100);
 /// A running cluster.
 pub struct World {
     pub profile: String,
-    folder: tempfile::TempDir,
+    directory: tempfile::TempDir,
 }
 
 impl World {
@@ -40,7 +40,7 @@ impl World {
     pub fn existing(profile: &str) -> Self {
         Self {
             profile: profile.to_owned(),
-            folder: tempfile::tempdir().expect("a temporary folder"),
+            directory: tempfile::tempdir().expect("a temporary folder"),
         }
     }
 
@@ -70,7 +70,7 @@ impl World {
         command
             .args(args)
             .env("KUBECONFIG", self.kubeconfig())
-            .env("HOME", self.folder.path());
+            .env("HOME", self.directory.path());
         command
     }
 
@@ -93,7 +93,7 @@ impl World {
     }
 
     pub fn file(&self, name: &str, content: &str) -> PathBuf {
-        let path = self.folder.path().join(name);
+        let path = self.directory.path().join(name);
         std::fs::write(&path, content).expect("a file in the temporary folder");
         path
     }
@@ -116,7 +116,7 @@ impl World {
     }
 
     pub fn kubeconfig(&self) -> PathBuf {
-        self.folder.path().join("config")
+        self.directory.path().join("config")
     }
 }
 

@@ -18,10 +18,13 @@ fn planned_work_fails_no_write_and_nothing_is_lost() {
 
 #[test]
 fn a_cluster_of_77c4e30_becomes_highly_available_and_keeps_everything() {
-    let folder = tempfile::tempdir().expect("a folder");
+    let directory = tempfile::tempdir().expect("a folder");
     let archive = Path::new(&std::env::var_os("CARGO_MANIFEST_DIR").expect("set by cargo"))
         .join("tests/e2e/released/77c4e30.tar.xz");
-    let target = folder.path().to_string_lossy();
+    let target = directory.path().to_string_lossy();
     run("tar", &["-xJf", &archive.to_string_lossy(), "-C", &target]);
-    check(&grow_released(&folder.path().join("trireme"), Path::new(TRIREME)));
+    check(&grow_released(
+        &directory.path().join("trireme"),
+        Path::new(TRIREME),
+    ));
 }

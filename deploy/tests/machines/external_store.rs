@@ -10,7 +10,7 @@ fn a_stock_etcd_is_the_store_of_five_machines() {
     let etcd = lan.machine(9);
     // Its own keys, like those of an existing etcd.
     etcd.trireme("keys --pki /etc/trireme --address 10.77.0.9");
-    let folder = "/etc/trireme";
+    let directory = "/etc/trireme";
     let url = "https://10.77.0.9:2379";
     let mut command = etcd.command(
         "etcd",
@@ -18,9 +18,9 @@ fn a_stock_etcd_is_the_store_of_five_machines() {
             "--data-dir=/var/lib/trireme-server/etcd",
             &format!("--listen-client-urls={url}"),
             &format!("--advertise-client-urls={url}"),
-            &format!("--cert-file={folder}/store-member.crt"),
-            &format!("--key-file={folder}/store-member.key"),
-            &format!("--trusted-ca-file={folder}/store-ca.crt"),
+            &format!("--cert-file={directory}/store-member.crt"),
+            &format!("--key-file={directory}/store-member.key"),
+            &format!("--trusted-ca-file={directory}/store-ca.crt"),
             "--client-cert-auth",
         ],
     );
@@ -38,7 +38,7 @@ fn a_stock_etcd_is_the_store_of_five_machines() {
     ] {
         std::fs::write(
             keys.path().join(to),
-            etcd.run("cat", &[&format!("{folder}/{from}")]),
+            etcd.run("cat", &[&format!("{directory}/{from}")]),
         )
         .expect("written");
     }

@@ -12,8 +12,8 @@ const MACHINES: [(&str, u8); 5] = [("m1", 1), ("m2", 2), ("m3", 3), ("w1", 4), (
 
 /// The commands of a section: the machine, and what is typed there.
 fn commands(page: &str, heading: &str) -> Vec<(String, String)> {
-    let folder = std::env::var_os("CARGO_MANIFEST_DIR").expect("set by cargo");
-    let page = Path::new(&folder).join("../docs").join(page);
+    let directory = std::env::var_os("CARGO_MANIFEST_DIR").expect("set by cargo");
+    let page = Path::new(&directory).join("../docs").join(page);
     let page = std::fs::read_to_string(page).expect("the page");
     let section = page.split("\n## ").find(|section| section.starts_with(heading));
     let blocks = section.expect(heading).split("```console\n").skip(1);
@@ -171,8 +171,8 @@ fn revision(server: &Machine) -> u64 {
 }
 
 fn a_release_that_does_not_start_is_taken_back_and_stops_the_others(cluster: &mut Cluster) {
-    let folder = tempfile::tempdir().expect("a folder");
-    let broken = folder.path().join("broken");
+    let directory = tempfile::tempdir().expect("a folder");
+    let broken = directory.path().join("broken");
     let script = "#!/bin/sh\n[ \"$1\" = --version ] && exec echo trireme 9.9.9\necho a library is missing >&2\nexit 1\n";
     std::fs::write(&broken, script).expect("written");
     std::fs::set_permissions(&broken, std::fs::Permissions::from_mode(0o755)).expect("changed");

@@ -20,7 +20,7 @@ const PODS: usize = 5;
 /// When a step fails. The cluster is deleted even then.
 pub fn run(root: &Path, release: bool) -> anyhow::Result<()> {
     rocksdb::ensure(root)?;
-    let (folder, flags): (_, &[&str]) = if release {
+    let (directory, flags): (_, &[&str]) = if release {
         ("release", &["--release"])
     } else {
         ("debug", &[])
@@ -30,7 +30,7 @@ pub fn run(root: &Path, release: bool) -> anyhow::Result<()> {
             .args(["build", "--locked", "-p", "trireme"])
             .args(flags),
     )?;
-    let trireme = shell::target_dir(root)?.join(folder).join("trireme");
+    let trireme = shell::target_dir(root)?.join(directory).join("trireme");
     let bench = Bench {
         trireme: trireme.to_string_lossy().into_owned(),
         kubeconfig: std::env::temp_dir().join(format!("trireme-bench-{}", std::process::id())),

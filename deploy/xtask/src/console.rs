@@ -18,11 +18,11 @@ const NODE_PACKAGE: &str = "node@22";
 /// When the source has errors, a test fails, or the committed files are outdated.
 pub fn check(root: &Path) -> anyhow::Result<()> {
     let path = search_path()?;
-    let folder = root.join("apiserver/console");
+    let directory = root.join("apiserver/console");
     let npm = |args: &[&str]| {
         shell::run(
             Command::new("npm")
-                .current_dir(&folder)
+                .current_dir(&directory)
                 .env("PATH", &path)
                 .args(args),
         )
@@ -30,7 +30,7 @@ pub fn check(root: &Path) -> anyhow::Result<()> {
     npm(&["ci", "--no-audit", "--no-fund"])?;
     npm(&["run", "check"])?;
     npm(&["test"])?;
-    let built = folder.join("node_modules/.built");
+    let built = directory.join("node_modules/.built");
     npm(&[
         "run",
         "build",
@@ -39,7 +39,7 @@ pub fn check(root: &Path) -> anyhow::Result<()> {
         "--outDir",
         "node_modules/.built",
     ])?;
-    let (built, committed) = (files(&built)?, files(&folder.join("dist"))?);
+    let (built, committed) = (files(&built)?, files(&directory.join("dist"))?);
     let names = built.keys().chain(committed.keys());
     let mut other: Vec<&str> = names
         .filter(|name| built.get(*name) != committed.get(*name))
@@ -88,8 +88,8 @@ fn node_version() -> Option<u32> {
         .ok()
 }
 
-fn files(folder: &Path) -> anyhow::Result<BTreeMap<String, Vec<u8>>> {
-    let entries = std::fs::read_dir(folder).with_context(|| format!("reading {}", folder.display()))?;
+fn files(directory: &Path) -> anyhow::Result<BTreeMap<String, Vec<u8>>> {
+    let entries = std::fs::read_dir(directory).with_context(|| format!("reading {}", directory.display()))?;
     entries
         .map(|entry| {
             let entry = entry?;

@@ -32,7 +32,7 @@ struct Release {
     time: String,
     binary: PathBuf,
     /// The output directory.
-    folder: PathBuf,
+    directory: PathBuf,
 }
 
 /// Builds and packs the binary.
@@ -55,12 +55,12 @@ pub fn pack(root: &Path, binary: PathBuf, platform: Platform) -> anyhow::Result<
         platform,
         time: commit_time(root)?,
         binary,
-        folder: shell::target_dir(root)?.join("package"),
+        directory: shell::target_dir(root)?.join("package"),
     };
-    if release.folder.exists() {
-        fs::remove_dir_all(&release.folder).context("removing the last package")?;
+    if release.directory.exists() {
+        fs::remove_dir_all(&release.directory).context("removing the last package")?;
     }
-    fs::create_dir_all(&release.folder)?;
+    fs::create_dir_all(&release.directory)?;
     let files = shell::step("pack", || {
         let bill = release.write_bill(root)?;
         let archive = release.archive(root, &bill)?;
@@ -68,11 +68,11 @@ pub fn pack(root: &Path, binary: PathBuf, platform: Platform) -> anyhow::Result<
         Ok([release.debian(root, &bill)?, archive, installer, bill])
     })?;
     let mut sums = Command::new("sha256sum");
-    sums.current_dir(&release.folder).args(&files);
+    sums.current_dir(&release.directory).args(&files);
     let sums = shell::output(&mut sums)?;
-    fs::write(release.folder.join("SHA256SUMS"), &sums)?;
-    println!("\n{}:\n{sums}", release.folder.display());
-    Ok(release.folder.join(&files[0]))
+    fs::write(release.directory.join("SHA256SUMS"), &sums)?;
+    println!("\n{}:\n{sums}", release.directory.display());
+    Ok(release.directory.join(&files[0]))
 }
 
 /// Builds the binary that packages contain, and returns its path.
@@ -137,7 +137,7 @@ impl Release {
         let name = format!("{}.cdx.json", self.name());
         let bill = bill_of_materials::of(root, &self.version, self.platform)?;
         fs::write(
-            self.folder.join(&name),
+            self.directory.join(&name),
             serde_json::to_string_pretty(&bill)? + "\n",
         )?;
         Ok(name)
@@ -180,14 +180,14 @@ impl Release {
         write(&documents.join("copyright"), &fs::read(root.join("LICENSE"))?)?;
         write(
             &documents.join("bill-of-materials.cdx.json"),
-            &fs::read(self.folder.join(bill))?,
+            &fs::read(self.directory.join(bill))?,
         )?;
-        copy_folder(&root.join("docs"), &documents.join("docs"))?;
-        copy_folder(&root.join("deploy/monitoring"), &documents.join("monitoring"))
+        copy_directory(&root.join("docs"), &documents.join("docs"))?;
+        copy_directory(&root.join("deploy/monitoring"), &documents.join("monitoring"))
     }
 
     fn debian(&self, root: &Path, bill: &str) -> anyhow::Result<String> {
-        let stage = self.folder.join("debian");
+        let stage = self.directory.join("debian");
         self.stage(root, bill, &stage.join("usr"), "/usr")?;
         let library = newest_symbol(&stage.join("usr/bin/trireme"))?;
         let size = kibibytes(&stage)?;
@@ -207,18 +207,18 @@ impl Release {
         let name = format!("trireme_{}_{}.deb", self.version, self.platform.debian);
         let mut build = Command::new("dpkg-deb");
         build.args(["--root-owner-group", "-Zzstd", "-z9", "--build"]);
-        build.arg(&stage).arg(self.folder.join(&name));
+        build.arg(&stage).arg(self.directory.join(&name));
         shell::run(build.env("SOURCE_DATE_EPOCH", &self.time))?;
         fs::remove_dir_all(&stage)?;
         Ok(name)
     }
 
     fn archive(&self, root: &Path, bill: &str) -> anyhow::Result<String> {
-        let (folder, name) = (self.name(), format!("{}.tar.gz", self.name()));
-        let stage = self.folder.join(&folder);
+        let (directory, name) = (self.name(), format!("{}.tar.gz", self.name()));
+        let stage = self.directory.join(&directory);
         self.stage(root, bill, &stage, "/usr/local")?;
         readable_by_all(&stage)?;
-        let tar = self.folder.join(format!("{folder}.tar"));
+        let tar = self.directory.join(format!("{directory}.tar"));
         let mut pack = Command::new("tar");
         pack.args([
             "--create",
@@ -229,8 +229,11 @@ impl Release {
             "--format=gnu",
         ]);
         pack.arg(format!("--mtime=@{}", self.time));
-        pack.arg("--file").arg(&tar).arg("--directory").arg(&self.folder);
-        shell::run(pack.arg(&folder))?;
+        pack.arg("--file")
+            .arg(&tar)
+            .arg("--directory")
+            .arg(&self.directory);
+        shell::run(pack.arg(&directory))?;
         shell::run(Command::new("gzip").args(["--no-name", "--force"]).arg(&tar))?;
         fs::remove_dir_all(&stage)?;
         Ok(name)
@@ -239,7 +242,7 @@ impl Release {
     /// Writes the script that installs this archive. The script contains the archive's checksum and rejects any other
     /// file.
     fn installer(&self, root: &Path, archive: &str) -> anyhow::Result<String> {
-        let sum = shell::output(Command::new("sha256sum").arg(self.folder.join(archive)))?;
+        let sum = shell::output(Command::new("sha256sum").arg(self.directory.join(archive)))?;
         let sum = sum.split_whitespace().next().context("sha256sum prints a sum")?;
         let template = fs::read_to_string(root.join(PACKAGING).join("install.sh"))?;
         let script = fill(
@@ -251,7 +254,7 @@ impl Release {
                 ("SHA256", sum),
             ],
         );
-        fs::write(self.folder.join("install.sh"), script)?;
+        fs::write(self.directory.join("install.sh"), script)?;
         Ok("install.sh".to_owned())
     }
 }
@@ -264,18 +267,18 @@ fn fill(template: &str, values: &[(&str, &str)]) -> String {
 }
 
 fn write(path: &Path, content: &[u8]) -> anyhow::Result<()> {
-    let folder = path.parent().context("a file is in a folder")?;
-    fs::create_dir_all(folder)
+    let directory = path.parent().context("a file is in a folder")?;
+    fs::create_dir_all(directory)
         .and_then(|()| fs::write(path, content))
         .with_context(|| format!("writing {}", path.display()))
 }
 
-fn copy_folder(from: &Path, to: &Path) -> anyhow::Result<()> {
+fn copy_directory(from: &Path, to: &Path) -> anyhow::Result<()> {
     for entry in fs::read_dir(from).with_context(|| format!("reading {}", from.display()))? {
         let entry = entry?;
         let target = to.join(entry.file_name());
         if entry.file_type()?.is_dir() {
-            copy_folder(&entry.path(), &target)?;
+            copy_directory(&entry.path(), &target)?;
         } else {
             write(&target, &fs::read(entry.path())?)?;
         }
@@ -284,15 +287,15 @@ fn copy_folder(from: &Path, to: &Path) -> anyhow::Result<()> {
 }
 
 /// Makes all files world-readable, regardless of the builder's umask.
-fn readable_by_all(folder: &Path) -> anyhow::Result<()> {
-    shell::run(Command::new("chmod").args(["-R", "u=rwX,go=rX"]).arg(folder))
+fn readable_by_all(directory: &Path) -> anyhow::Result<()> {
+    shell::run(Command::new("chmod").args(["-R", "u=rwX,go=rX"]).arg(directory))
 }
 
 /// Returns the installed size as dpkg counts it, independent of the file system: each file is rounded up to whole KiB,
 /// and each directory counts as one.
-fn kibibytes(folder: &Path) -> anyhow::Result<u64> {
+fn kibibytes(directory: &Path) -> anyhow::Result<u64> {
     let mut sum = 1;
-    for entry in fs::read_dir(folder)? {
+    for entry in fs::read_dir(directory)? {
         let entry = entry?;
         sum += if entry.file_type()?.is_dir() {
             kibibytes(&entry.path())?
@@ -378,21 +381,21 @@ mod tests {
 
     #[test]
     fn a_package_does_not_depend_on_the_builders_umask_or_file_system() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let inside = folder.path().join("usr/bin");
+        let directory = tempfile::tempdir().expect("a folder");
+        let inside = directory.path().join("usr/bin");
         std::fs::create_dir_all(&inside).expect("made");
         let (program, text) = (inside.join("program"), inside.join("text"));
         for (file, mode) in [(&program, 0o700), (&text, 0o600)] {
             std::fs::write(file, [0; 1025]).expect("written");
             std::fs::set_permissions(file, std::fs::Permissions::from_mode(mode)).expect("changed");
         }
-        readable_by_all(folder.path()).expect("changed");
+        readable_by_all(directory.path()).expect("changed");
         let mode = |path: &Path| std::fs::metadata(path).expect("there").permissions().mode() & 0o777;
         assert_eq!(
             (mode(&inside), mode(&program), mode(&text)),
             (0o755, 0o755, 0o644)
         );
-        assert_eq!(kibibytes(folder.path()).expect("counted"), 3 + 2 + 2);
+        assert_eq!(kibibytes(directory.path()).expect("counted"), 3 + 2 + 2);
     }
 
     /// The real install script, with an archive whose program only prints its version.
@@ -401,8 +404,8 @@ mod tests {
     impl Installer {
         /// `machine` is the architecture that the archive is for.
         fn new(machine: &str) -> Self {
-            let folder = tempfile::tempdir().expect("a folder");
-            let path = folder.path();
+            let directory = tempfile::tempdir().expect("a folder");
+            let path = directory.path();
             let run = |program: &str, arguments: &[&str]| {
                 let output = Command::new(program).args(arguments).current_dir(path).output();
                 let output = output.expect(program);
@@ -425,7 +428,7 @@ mod tests {
                 ("SHA256", sum.split(' ').next().expect("a sum")),
             ];
             std::fs::write(path.join("install.sh"), fill(&template, &values)).expect("written");
-            Self(folder)
+            Self(directory)
         }
 
         fn prefix(&self) -> PathBuf {

@@ -24,8 +24,8 @@ impl Paths {
 
     /// Adds the flags that remap these paths to a `cargo build` command.
     pub fn remove_from(&self, build: &mut Command) {
-        let flags = self.0.iter().map(|(folder, name)| {
-            let flag = format!("--remap-path-prefix={}={name}", folder.display());
+        let flags = self.0.iter().map(|(directory, name)| {
+            let flag = format!("--remap-path-prefix={}={name}", directory.display());
             serde_json::Value::String(flag).to_string()
         });
         let flags: Vec<String> = flags.collect();
@@ -40,7 +40,7 @@ impl Paths {
 
     /// Returns the flags that remap the paths for C and C++ compilers.
     fn c_flags(&self) -> Vec<String> {
-        let flag = |(folder, name): &(PathBuf, &str)| c_flag(folder, name);
+        let flag = |(directory, name): &(PathBuf, &str)| c_flag(directory, name);
         self.0.iter().map(flag).collect()
     }
 }
@@ -53,13 +53,13 @@ pub fn c_flag_of_libraries() -> anyhow::Result<String> {
     Ok(c_flag(&cargo_home()?, "/cargo"))
 }
 
-fn c_flag(folder: &Path, name: &str) -> String {
-    format!("-ffile-prefix-map={}={name}", folder.display())
+fn c_flag(directory: &Path, name: &str) -> String {
+    format!("-ffile-prefix-map={}={name}", directory.display())
 }
 
 fn cargo_home() -> anyhow::Result<PathBuf> {
-    if let Some(folder) = env::var_os("CARGO_HOME") {
-        return Ok(folder.into());
+    if let Some(directory) = env::var_os("CARGO_HOME") {
+        return Ok(directory.into());
     }
     let home = env::var_os("HOME").context("neither CARGO_HOME nor HOME is set")?;
     Ok(PathBuf::from(home).join(".cargo"))
@@ -81,21 +81,23 @@ mod tests {
     const MAIN: &str = r#"include!(concat!(env!("OUT_DIR"), "/made.rs"));
         fn main() { println!("{} {}", file!(), place()); }"#;
 
-    fn build(folder: &Path) -> Vec<u8> {
-        std::fs::create_dir_all(folder.join("src")).expect("made");
+    fn build(directory: &Path) -> Vec<u8> {
+        std::fs::create_dir_all(directory.join("src")).expect("made");
         for (file, text) in [
             ("Cargo.toml", MANIFEST),
             ("build.rs", BUILD),
             ("src/main.rs", MAIN),
         ] {
-            std::fs::write(folder.join(file), text).expect("written");
+            std::fs::write(directory.join(file), text).expect("written");
         }
-        let target = folder.join("target");
+        let target = directory.join("target");
         let mut cargo = Command::new("cargo");
-        cargo.current_dir(folder).args(["build", "--quiet", "--offline"]);
+        cargo
+            .current_dir(directory)
+            .args(["build", "--quiet", "--offline"]);
         cargo.env("CARGO_TARGET_DIR", &target);
         cargo.env("CARGO_BUILD_BUILD_DIR", &target);
-        Paths::of(folder, &target)
+        Paths::of(directory, &target)
             .expect("folders")
             .remove_from(&mut cargo);
         assert!(cargo.status().expect("cargo").success());
@@ -104,9 +106,9 @@ mod tests {
 
     #[test]
     fn builds_in_different_folders_give_the_same_program() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let first = build(&folder.path().join("a"));
-        let second = build(&folder.path().join("another/place"));
+        let directory = tempfile::tempdir().expect("a folder");
+        let first = build(&directory.path().join("a"));
+        let second = build(&directory.path().join("another/place"));
         assert!(first == second, "the programs differ");
     }
 }

@@ -71,24 +71,24 @@ pub fn library(root: &Path, compiler: Option<String>) -> anyhow::Result<PathBuf>
         .context("a C++ compiler is needed; `cargo xtask setup` installs it")?;
     let machine = shell::output(Command::new(&compiler).arg("-dumpmachine"))?;
     let flags = flags(&machine);
-    let folder = shell::cache()?.join("rocksdb").join(format!(
+    let directory = shell::cache()?.join("rocksdb").join(format!(
         "{}-{compiler}{}-{:08x}",
         sources.version,
         version.trim(),
         fingerprint(&flags),
     ));
-    if folder.join("librocksdb.a").is_file() {
-        println!("RocksDB {} is at {}", sources.version, folder.display());
+    if directory.join("librocksdb.a").is_file() {
+        println!("RocksDB {} is at {}", sources.version, directory.display());
     } else {
-        build(&sources, &compiler, &flags, &folder)?;
+        build(&sources, &compiler, &flags, &directory)?;
     }
-    Ok(folder)
+    Ok(directory)
 }
 
 /// Where cargo unpacked the C++ sources.
 struct Sources {
     version: String,
-    crate_folder: PathBuf,
+    crate_directory: PathBuf,
     lz4: PathBuf,
 }
 
@@ -109,35 +109,35 @@ impl Sources {
         let lz4 = package(&metadata, "lz4-sys")?;
         Ok(Self {
             version: rocksdb.0,
-            crate_folder: rocksdb.1,
+            crate_directory: rocksdb.1,
             lz4: lz4.1.join("liblz4/lib"),
         })
     }
 
     /// Returns the absolute paths of the C++ source files.
     fn files(&self) -> anyhow::Result<Vec<PathBuf>> {
-        let list = self.crate_folder.join("rocksdb_lib_sources.txt");
+        let list = self.crate_directory.join("rocksdb_lib_sources.txt");
         let text = std::fs::read_to_string(&list).with_context(|| format!("reading {}", list.display()))?;
         let mut files: Vec<PathBuf> = text
             .split_whitespace()
             // The crate has its own `build_version.cc`, with the version filled in.
             .filter(|file| *file != "util/build_version.cc")
-            .map(|file| self.crate_folder.join("rocksdb").join(file))
+            .map(|file| self.crate_directory.join("rocksdb").join(file))
             .collect();
         ensure!(!files.is_empty(), "{} names no file", list.display());
-        files.push(self.crate_folder.join("build_version.cc"));
+        files.push(self.crate_directory.join("build_version.cc"));
         Ok(files)
     }
 
     fn includes(&self) -> Vec<String> {
         [
-            self.crate_folder.join("rocksdb/include"),
-            self.crate_folder.join("rocksdb"),
-            self.crate_folder.clone(),
+            self.crate_directory.join("rocksdb/include"),
+            self.crate_directory.join("rocksdb"),
+            self.crate_directory.clone(),
             self.lz4.clone(),
         ]
         .iter()
-        .map(|folder| format!("-I{}", folder.display()))
+        .map(|directory| format!("-I{}", directory.display()))
         .collect()
     }
 }
@@ -154,10 +154,10 @@ fn package(metadata: &Value, name: &str) -> anyhow::Result<(String, PathBuf)> {
     let manifest = found["manifest_path"]
         .as_str()
         .context("a package has a manifest")?;
-    let folder = Path::new(manifest)
+    let directory = Path::new(manifest)
         .parent()
         .context("a manifest is in a folder")?;
-    Ok((version.to_owned(), folder.to_owned()))
+    Ok((version.to_owned(), directory.to_owned()))
 }
 
 /// Returns the compiler flags for `machine`, which is the output of the compiler's `-dumpmachine`.
@@ -176,9 +176,9 @@ fn fingerprint(flags: &[&str]) -> u32 {
     (hasher.finish() >> 32) as u32
 }
 
-fn build(sources: &Sources, compiler: &str, flags: &[&str], folder: &Path) -> anyhow::Result<()> {
+fn build(sources: &Sources, compiler: &str, flags: &[&str], directory: &Path) -> anyhow::Result<()> {
     let start = Instant::now();
-    let mut work = folder.as_os_str().to_owned();
+    let mut work = directory.as_os_str().to_owned();
     work.push(format!(".{}.partial", std::process::id()));
     let work = PathBuf::from(work);
     std::fs::create_dir_all(&work).with_context(|| format!("making {}", work.display()))?;
@@ -222,16 +222,16 @@ fn build(sources: &Sources, compiler: &str, flags: &[&str], folder: &Path) -> an
     for leftover in jobs.iter().chain(&objects) {
         std::fs::remove_file(leftover)?;
     }
-    match std::fs::rename(&work, folder) {
+    match std::fs::rename(&work, directory) {
         Ok(()) => {}
         // Another clone built the same library meanwhile.
-        Err(_) if folder.join("librocksdb.a").is_file() => std::fs::remove_dir_all(&work)?,
-        Err(error) => return Err(error).with_context(|| format!("moving it to {}", folder.display())),
+        Err(_) if directory.join("librocksdb.a").is_file() => std::fs::remove_dir_all(&work)?,
+        Err(error) => return Err(error).with_context(|| format!("moving it to {}", directory.display())),
     }
     println!(
         "RocksDB built in {} at {}",
         shell::seconds(start.elapsed()),
-        folder.display()
+        directory.display()
     );
     Ok(())
 }
@@ -267,14 +267,14 @@ fn compile(sources: &[PathBuf], command: impl Fn(&Path) -> Command + Sync) -> an
 }
 
 /// Points `.build/rocksdb` at `folder`.
-fn link(root: &Path, folder: &Path) -> anyhow::Result<()> {
+fn link(root: &Path, directory: &Path) -> anyhow::Result<()> {
     let link = root.join(".build/rocksdb");
-    if std::fs::read_link(&link).is_ok_and(|target| target == folder) {
+    if std::fs::read_link(&link).is_ok_and(|target| target == directory) {
         return Ok(());
     }
     std::fs::create_dir_all(root.join(".build"))?;
     if link.symlink_metadata().is_ok() {
         std::fs::remove_file(&link).with_context(|| format!("replacing {}", link.display()))?;
     }
-    std::os::unix::fs::symlink(folder, &link).with_context(|| format!("making {}", link.display()))
+    std::os::unix::fs::symlink(directory, &link).with_context(|| format!("making {}", link.display()))
 }

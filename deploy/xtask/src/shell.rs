@@ -68,7 +68,7 @@ pub fn find(program: &str) -> Option<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     std::env::split_paths(&path)
         .chain(["/usr/sbin", "/sbin"].map(PathBuf::from))
-        .map(|folder| folder.join(program))
+        .map(|directory| directory.join(program))
         .find(|file| file.is_file())
 }
 
@@ -97,8 +97,8 @@ pub fn in_workspace(program: impl AsRef<std::ffi::OsStr>, root: &Path) -> Comman
 /// # Errors
 /// When neither `TRIREME_CACHE` nor `HOME` is set.
 pub fn cache() -> anyhow::Result<PathBuf> {
-    if let Some(folder) = std::env::var_os("TRIREME_CACHE") {
-        return Ok(folder.into());
+    if let Some(directory) = std::env::var_os("TRIREME_CACHE") {
+        return Ok(directory.into());
     }
     let home = std::env::var_os("HOME").context("neither TRIREME_CACHE nor HOME is set")?;
     Ok(PathBuf::from(home).join(".cache/trireme"))

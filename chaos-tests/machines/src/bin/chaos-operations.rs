@@ -36,7 +36,7 @@ fn main() -> anyhow::Result<ExitCode> {
         )
     })?;
     let report = match (arguments.released, arguments.from) {
-        (Some(folder), _) => operations::grow_released(&folder, &program),
+        (Some(directory), _) => operations::grow_released(&directory, &program),
         (_, Some(old)) => operations::upgrade_from(&std::path::absolute(old)?, &program),
         _ => operations::day_two(&program),
     };

@@ -15,7 +15,7 @@ const RELEASED: &str = "released";
 ///
 /// # Panics
 /// When a command fails.
-pub fn grow_released(folder: &Path, program: &Path) -> Report {
+pub fn grow_released(directory: &Path, program: &Path) -> Report {
     let lan = Lan::new(program);
     let machine = |number| {
         let mut machine = lan.machine(number);
@@ -25,8 +25,11 @@ pub fn grow_released(folder: &Path, program: &Path) -> Report {
         machine
     };
     let mut servers = [machine(1), machine(2), machine(3)];
-    copy(&folder.join("pki"), &servers[0].path("/etc/trireme"));
-    copy(&folder.join("store"), &servers[0].path("/var/lib/trireme-server"));
+    copy(&directory.join("pki"), &servers[0].path("/etc/trireme"));
+    copy(
+        &directory.join("store"),
+        &servers[0].path("/var/lib/trireme-server"),
+    );
     let [first, others @ ..] = &mut servers;
     first.start(&format!("init --no-node --address {}", first.address));
     first.says("ready", 1);

@@ -40,8 +40,8 @@ impl Work {
 
     /// Upgrades all machines at once. They take turns by themselves.
     pub fn upgrade(&mut self, program: &Path, machines: &[&Machine]) {
-        let folder = tempfile::tempdir().expect("a folder");
-        let release = folder.path().join("trireme");
+        let directory = tempfile::tempdir().expect("a folder");
+        let release = directory.path().join("trireme");
         // A different file with the same program stands in for another release.
         run(
             "strip",

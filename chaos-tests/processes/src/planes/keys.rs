@@ -13,7 +13,7 @@ const VALIDITY: Duration = Duration::from_secs(24 * 3600);
 
 /// The directory with all keys.
 pub struct Keys {
-    folder: PathBuf,
+    directory: PathBuf,
 }
 
 impl Keys {
@@ -21,9 +21,9 @@ impl Keys {
     ///
     /// # Errors
     /// When the program can't be started or fails.
-    pub fn make(program: &Path, folder: &Path, addresses: &[String]) -> anyhow::Result<Self> {
+    pub fn make(program: &Path, directory: &Path, addresses: &[String]) -> anyhow::Result<Self> {
         let mut command = Command::new(program);
-        command.arg("keys").arg("--pki").arg(folder);
+        command.arg("keys").arg("--pki").arg(directory);
         for address in addresses {
             command.args(["--address", address]);
         }
@@ -39,32 +39,32 @@ impl Keys {
             String::from_utf8_lossy(&output.stderr)
         );
         Ok(Self {
-            folder: folder.to_owned(),
+            directory: directory.to_owned(),
         })
     }
 
     /// The keys of a machine that is a server.
-    pub fn of_server(folder: &Path) -> Self {
+    pub fn of_server(directory: &Path) -> Self {
         Self {
-            folder: folder.to_owned(),
+            directory: directory.to_owned(),
         }
     }
 
-    pub fn folder(&self) -> &Path {
-        &self.folder
+    pub fn directory(&self) -> &Path {
+        &self.directory
     }
 
     /// The administrator's kubeconfig.
     pub fn kubeconfig(&self) -> PathBuf {
-        self.folder.join("admin.conf")
+        self.directory.join("admin.conf")
     }
 
     pub fn ca_file(&self) -> PathBuf {
-        self.folder.join("ca.crt")
+        self.directory.join("ca.crt")
     }
 
     fn read(&self, file: &str) -> anyhow::Result<String> {
-        let path = self.folder.join(file);
+        let path = self.directory.join(file);
         std::fs::read_to_string(&path).with_context(|| path.display().to_string())
     }
 

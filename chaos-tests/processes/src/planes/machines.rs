@@ -57,7 +57,7 @@ impl Machines {
                 lines
                     .into_iter()
                     .map(|mut line| {
-                        line.extend(["--pki".to_owned(), keys.folder().display().to_string()]);
+                        line.extend(["--pki".to_owned(), keys.directory().display().to_string()]);
                         Launch {
                             name: format!("{}-{}", machine.name, line[0]),
                             program: program.into(),

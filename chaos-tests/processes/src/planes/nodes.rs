@@ -30,7 +30,7 @@ impl Nodes {
     pub fn start(
         names: &[&'static str],
         servers: &[String],
-        (keys, folder): (&Keys, &Path),
+        (keys, directory): (&Keys, &Path),
         env: &dyn Fn() -> Env,
     ) -> anyhow::Result<Self> {
         let mut nodes = Self {
@@ -44,7 +44,7 @@ impl Nodes {
             let runtime = FakeRuntime::new(Arc::clone(&env.clock), &format!("10.244.{number}"));
             let runtime = Arc::new(runtime);
             nodes.runtimes.push((name, Arc::clone(&runtime)));
-            let (data, run) = (folder.join(name), folder.join(name).join("run"));
+            let (data, run) = (directory.join(name), directory.join(name).join("run"));
             let mut config = NodeAgentConfig::new(name, address.into(), data, run);
             config.api_servers = servers.to_vec();
             config.ca_pem = Some(keys.ca()?);

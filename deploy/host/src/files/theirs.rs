@@ -37,7 +37,7 @@ pub fn write_theirs(path: &Path, content: &[u8]) -> anyhow::Result<()> {
                 replaced => replaced,
             },
             Err(error) if error.kind() == ErrorKind::NotFound => {
-                replace(&target, content, None, make_folders(&target)?)
+                replace(&target, content, None, make_directories(&target)?)
             }
             Err(error) => Err(error),
         }
@@ -60,11 +60,11 @@ fn behind_links(path: &Path) -> io::Result<PathBuf> {
 
 /// Creates the missing parent directories of a new file. Returns the owner for the file, or `None` to keep this
 /// process's user.
-fn make_folders(file: &Path) -> io::Result<Option<Owner>> {
+fn make_directories(file: &Path) -> io::Result<Option<Owner>> {
     let missing: Vec<&Path> = file
         .ancestors()
         .skip(1)
-        .take_while(|folder| !folder.exists())
+        .take_while(|directory| !directory.exists())
         .collect();
     let existing = file
         .ancestors()
@@ -80,13 +80,13 @@ fn make_folders(file: &Path) -> io::Result<Option<Owner>> {
             gid: existing.gid(),
         }),
     };
-    for folder in missing.iter().rev() {
+    for directory in missing.iter().rev() {
         std::fs::DirBuilder::new()
             .recursive(true)
             .mode(0o750)
-            .create(folder)?;
+            .create(directory)?;
         if let Some(owner) = owner {
-            lchown(folder, Some(owner.uid), Some(owner.gid))?;
+            lchown(directory, Some(owner.uid), Some(owner.gid))?;
         }
     }
     Ok(owner)
@@ -149,26 +149,26 @@ mod tests {
     use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown, symlink};
     use std::path::Path;
 
-    fn rights(path: &Path) -> (u32, u32, u32) {
+    fn permissions(path: &Path) -> (u32, u32, u32) {
         let found = path.metadata().expect("it exists");
         (found.uid(), found.gid(), found.mode() & 0o777)
     }
 
     #[test]
     fn a_file_keeps_owner_mode_and_links() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let [file, soft, hard] = ["file", "soft", "hard"].map(|name| folder.path().join(name));
+        let directory = tempfile::tempdir().expect("a folder");
+        let [file, soft, hard] = ["file", "soft", "hard"].map(|name| directory.path().join(name));
         fs::write(&file, "the first text").expect("written");
         chown(&file, Some(1234), Some(5678)).expect("this test needs root");
         fs::set_permissions(&file, fs::Permissions::from_mode(0o640)).expect("changed");
         symlink("file", &soft).expect("a link");
         write_theirs(&soft, b"the second").expect("written");
         assert!(soft.is_symlink());
-        assert_eq!(rights(&file), (1234, 5678, 0o640));
+        assert_eq!(permissions(&file), (1234, 5678, 0o640));
         fs::hard_link(&file, &hard).expect("a link");
         write_theirs(&soft, b"third").expect("written");
         assert_eq!(fs::read(hard).expect("read"), b"third");
-        assert_eq!(fs::read_dir(folder.path()).expect("listed").count(), 3);
+        assert_eq!(fs::read_dir(directory.path()).expect("listed").count(), 3);
     }
 
     #[test]
@@ -176,7 +176,10 @@ mod tests {
         let home = tempfile::tempdir().expect("a folder");
         chown(home.path(), Some(1234), Some(5678)).expect("this test needs root");
         write_theirs(&home.path().join(".kube/config"), b"text").expect("written");
-        assert_eq!(rights(&home.path().join(".kube/config")), (1234, 5678, 0o600));
-        assert_eq!(rights(&home.path().join(".kube")).0, 1234);
+        assert_eq!(
+            permissions(&home.path().join(".kube/config")),
+            (1234, 5678, 0o600)
+        );
+        assert_eq!(permissions(&home.path().join(".kube")).0, 1234);
     }
 }

@@ -44,7 +44,7 @@ pub struct Build {
     #[arg(short, long)]
     pub file: Option<PathBuf>,
     /// Folder with everything that the build needs
-    pub folder: PathBuf,
+    pub directory: PathBuf,
 }
 
 /// Parses minikube's `--driver`, which selects where nodes run. Here they always run in namespaces of this machine,

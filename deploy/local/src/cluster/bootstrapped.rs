@@ -228,7 +228,7 @@ impl Cluster {
         for (flag, value) in [
             ("--listen", self.profile.api_address()),
             ("--kubeconfig", text(&keys.join("admin.conf"))),
-            ("--keep", text(&self.profile.folder().join("servers"))),
+            ("--keep", text(&self.profile.directory().join("servers"))),
         ] {
             args.extend([flag.to_owned(), value]);
         }
@@ -322,8 +322,8 @@ impl Cluster {
             Role::Node => "agent.yaml",
             Role::Server | Role::Store => "server.yaml",
         };
-        let folder = self.profile.folder_of(machine).join("root/etc/trireme");
-        folder.join(file).exists()
+        let directory = self.profile.directory_of(machine).join("root/etc/trireme");
+        directory.join(file).exists()
     }
 
     /// Creates a join token by running `trireme token create` on the first server, as an administrator would.

@@ -24,7 +24,7 @@ const BLOCK_BYTES: u64 = 1024;
 /// The disk of one machine.
 pub struct Disk<'a> {
     machine: &'a Machine,
-    folder: PathBuf,
+    directory: PathBuf,
     mebibytes: u32,
 }
 
@@ -33,7 +33,7 @@ impl<'a> Disk<'a> {
     pub fn of(profile: &Profile, machine: &'a Machine) -> Option<Self> {
         Some(Self {
             machine,
-            folder: profile.folder_of(machine),
+            directory: profile.directory_of(machine),
             mebibytes: profile.store_disk_mib.filter(|_| profile.has_member(machine))?,
         })
     }
@@ -43,9 +43,13 @@ impl<'a> Disk<'a> {
     /// # Errors
     /// When the system has no loop devices or no `mkfs.ext4`.
     pub fn mount(&self) -> anyhow::Result<()> {
-        let (image, top, data) = (self.folder.join("disk.img"), self.top(), self.folder.join(DATA));
-        files::private_folder(&top)?;
-        files::private_folder(&data)?;
+        let (image, top, data) = (
+            self.directory.join("disk.img"),
+            self.top(),
+            self.directory.join(DATA),
+        );
+        files::private_directory(&top)?;
+        files::private_directory(&data)?;
         if !image.exists() {
             let blank = image.with_extension("new");
             files::create_secret(&blank)?.set_len(u64::from(self.mebibytes) << 20)?;
@@ -65,7 +69,7 @@ impl<'a> Disk<'a> {
         if !is_mount_point(&data) {
             // Bind-mount a subdirectory, so that the store doesn't see the filler file or `lost+found`.
             let inner = top.join("data");
-            files::private_folder(&inner)?;
+            files::private_directory(&inner)?;
             run(
                 "mount",
                 &["--bind", &inner.to_string_lossy(), &data.to_string_lossy()],
@@ -178,7 +182,7 @@ impl<'a> Disk<'a> {
     }
 
     fn top(&self) -> PathBuf {
-        self.folder.join("disk")
+        self.directory.join("disk")
     }
 
     fn filler(&self) -> PathBuf {
@@ -192,10 +196,10 @@ pub fn control_group(machine: &Machine) -> String {
     format!("trireme-{}_disk", machine.name)
 }
 
-fn is_mount_point(folder: &Path) -> bool {
+fn is_mount_point(directory: &Path) -> bool {
     let device = |path: &Path| fs::metadata(path).ok().map(|metadata| metadata.dev());
-    device(folder).is_some_and(|own| {
-        folder
+    device(directory).is_some_and(|own| {
+        directory
             .parent()
             .and_then(device)
             .is_some_and(|parent| parent != own)
@@ -276,7 +280,7 @@ mod tests {
 
     #[test]
     fn a_folder_on_the_hosts_disk_is_never_filled() {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let machine = Machine {
             name: "blue-store-1".to_owned(),
             number: 1,
@@ -284,7 +288,7 @@ mod tests {
         };
         let disk = Disk {
             machine: &machine,
-            folder: folder.path().to_owned(),
+            directory: directory.path().to_owned(),
             // With size 0, nothing is allocated even if the mount check is broken.
             mebibytes: 0,
         };

@@ -110,7 +110,7 @@ pub async fn end_all(cluster: &Cluster) -> anyhow::Result<()> {
 /// When the list can't be read.
 pub fn list(profile: &Profile) -> anyhow::Result<Vec<String>> {
     let mut lines = load(profile)?.describe();
-    let processes = process::Processes::new(&profile.run_folder(), &profile.logs());
+    let processes = process::Processes::new(&profile.run_directory(), &profile.logs());
     if forwarder::file(profile).exists() && processes.find(FORWARDER).is_none() {
         lines.push("the process that delays packets has ended, so they are dropped".to_owned());
     }
@@ -147,7 +147,7 @@ fn inhabitants(profile: &Profile, name: &str) -> Vec<Identity> {
 
 /// The file that lists the network faults. Like the network, it is removed by `trireme stop` and by a reboot.
 fn file(profile: &Profile) -> PathBuf {
-    profile.run_folder().join("faults.json")
+    profile.run_directory().join("faults.json")
 }
 
 fn load(profile: &Profile) -> anyhow::Result<Links> {
@@ -196,7 +196,7 @@ pub async fn restore_delays(cluster: &Cluster) -> anyhow::Result<()> {
 pub async fn set_links(cluster: &Cluster, links: &Links) -> anyhow::Result<()> {
     cluster.ensure_started()?;
     let profile = &cluster.profile;
-    files::private_folder(&profile.run_folder())?;
+    files::private_directory(&profile.run_directory())?;
     switch::apply(cluster, links).await?;
     files::write(&file(profile), &serde_json::to_vec(links)?, files::PUBLIC)
 }

@@ -83,7 +83,7 @@ pub async fn configure(cluster: &Cluster, delays: &Delays) -> anyhow::Result<()>
 
 /// Returns the path of the delay file, which exists from the first delay until the cluster stops.
 pub fn file(profile: &Profile) -> PathBuf {
-    profile.run_folder().join("delays.json")
+    profile.run_directory().join("delays.json")
 }
 
 /// Runs the forwarder process. Returns only on an error.
@@ -201,8 +201,8 @@ mod tests {
 
     #[test]
     fn frames_wait_as_long_as_the_current_file_says() {
-        let folder = tempfile::tempdir().unwrap();
-        let file = folder.path().join("delays.json");
+        let directory = tempfile::tempdir().unwrap();
+        let file = directory.path().join("delays.json");
         let (mut table, mut now) = (Table::new(&file), Instant::now());
         let (there, back) = (
             [2, 0, 0, 0, 0, 11, 2, 0, 0, 0, 0, 10, 8],

@@ -24,7 +24,7 @@ impl Cluster {
             names = image::import(&self.runtime_socket(machine), archive)
                 .with_context(|| format!("node {}", machine.name))?;
         }
-        files::private_folder(&self.kept())?;
+        files::private_directory(&self.kept())?;
         files::write(&self.kept().join(&file), archive, files::PUBLIC)?;
         for machine in self.profile.with_runtime() {
             self.note_image(machine, &file)?;
@@ -41,7 +41,7 @@ impl Cluster {
     }
 
     fn kept(&self) -> PathBuf {
-        self.profile.folder().join("images")
+        self.profile.directory().join("images")
     }
 
     fn own_images(&self, machine: &Machine) -> PathBuf {
@@ -63,9 +63,9 @@ impl Cluster {
     }
 
     fn note_image(&self, machine: &Machine, file: &str) -> anyhow::Result<()> {
-        let folder = self.own_images(machine);
-        files::private_folder(&folder)?;
-        let (kept, own) = (self.kept().join(file), folder.join(file));
+        let directory = self.own_images(machine);
+        files::private_directory(&directory)?;
+        let (kept, own) = (self.kept().join(file), directory.join(file));
         let noted = match std::fs::hard_link(&kept, &own) {
             Err(error) if error.kind() == ErrorKind::AlreadyExists => Ok(()),
             // The node's directory is on another file system, so copy the archive instead.
@@ -77,6 +77,6 @@ impl Cluster {
             }
             result => result,
         };
-        noted.with_context(|| format!("failed to put {file} into {}", folder.display()))
+        noted.with_context(|| format!("failed to put {file} into {}", directory.display()))
     }
 }

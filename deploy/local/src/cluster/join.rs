@@ -3,7 +3,7 @@
 use jiff::Timestamp;
 use support::Random;
 use trireme_machines::token::Token;
-use trireme_machines::tokens::{self, Right};
+use trireme_machines::tokens::{self, TokenRole};
 
 /// Creates a bootstrap token for nodes that is valid for `hours`.
 ///
@@ -16,6 +16,6 @@ pub async fn create_token(
     hours: u32,
 ) -> anyhow::Result<String> {
     let token = Token::new(random, String::new(), false);
-    tokens::put(client, random, &token, Right::Node, hours, None).await?;
+    tokens::put(client, random, &token, TokenRole::Node, hours, None).await?;
     Ok(token.bootstrap())
 }

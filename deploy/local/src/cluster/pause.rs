@@ -53,7 +53,7 @@ pub fn resume(cluster: &Cluster) {
 }
 
 fn marker(profile: &Profile) -> PathBuf {
-    profile.run_folder().join("paused")
+    profile.run_directory().join("paused")
 }
 
 /// Signals every process in the cluster's namespaces that runs the Trireme binary.

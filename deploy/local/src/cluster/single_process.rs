@@ -13,7 +13,7 @@ use trireme_host::files;
 use trireme_host::output::explain;
 use trireme_host::process::Launch;
 use trireme_host::steps::Steps;
-use trireme_machines::rights;
+use trireme_machines::permissions;
 
 /// How long the bootstrap tokens of the cluster's nodes are valid.
 const LOCAL_TOKEN_HOURS: u32 = 1;
@@ -80,17 +80,17 @@ impl Cluster {
     }
 
     async fn start_agents(&self, client: &kube::Client) -> anyhow::Result<()> {
-        rights::allow(client).await?;
+        permissions::allow(client).await?;
         let mut token = None;
         for node in &self.profile.nodes {
-            let folder = self.profile.folder_of(node);
+            let directory = self.profile.directory_of(node);
             // A node that has joined already needs a token if its certificate expired while the cluster was stopped.
             if self.processes.find(&node.name).is_none() {
                 let token = match &token {
                     Some(token) => token,
                     None => token.insert(self.token(client, LOCAL_TOKEN_HOURS).await?),
                 };
-                files::private_folder(&folder)?;
+                files::private_directory(&directory)?;
                 files::write(&self.token_file(node), token.as_bytes(), files::SECRET)?;
             }
             self.start_agent(node)?;
@@ -99,7 +99,7 @@ impl Cluster {
     }
 
     fn token_file(&self, node: &Machine) -> PathBuf {
-        self.profile.folder_of(node).join("join-token")
+        self.profile.directory_of(node).join("join-token")
     }
 
     pub(super) fn start_agent(&self, node: &Machine) -> anyhow::Result<()> {
@@ -113,8 +113,8 @@ impl Cluster {
             ("--server", profile.api_address()),
             ("--ca", text(profile.pki().join("ca.crt"))),
             ("--token-file", text(self.token_file(node))),
-            ("--data", text(profile.folder_of(node))),
-            ("--run", text(profile.run_folder_of(node))),
+            ("--data", text(profile.directory_of(node))),
+            ("--run", text(profile.run_directory_of(node))),
         ] {
             args.extend([flag.to_owned(), value]);
         }

@@ -116,12 +116,12 @@ fn check(name: &str, values: &[String]) -> anyhow::Result<()> {
 }
 
 fn path() -> anyhow::Result<PathBuf> {
-    let folder = match std::env::var_os("XDG_CONFIG_HOME") {
-        Some(folder) if !folder.is_empty() => PathBuf::from(folder),
+    let directory = match std::env::var_os("XDG_CONFIG_HOME") {
+        Some(directory) if !directory.is_empty() => PathBuf::from(directory),
         _ => PathBuf::from(std::env::var_os("HOME").context("neither XDG_CONFIG_HOME nor HOME is set")?)
             .join(".config"),
     };
-    Ok(folder.join("trireme/up.yaml"))
+    Ok(directory.join("trireme/up.yaml"))
 }
 
 fn load(path: &Path) -> anyhow::Result<Map<String, Value>> {

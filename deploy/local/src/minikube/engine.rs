@@ -22,7 +22,7 @@ pub fn build(options: &Build) -> anyhow::Result<()> {
     if let Some(file) = &options.file {
         build.arg("--file").arg(file);
     }
-    let built = build.arg(&options.folder).status();
+    let built = build.arg(&options.directory).status();
     let built = built.with_context(|| format!("failed to start {engine}"))?;
     ensure!(built.success(), "{engine} build failed ({built})");
     let saved = Command::new(engine)

@@ -3,7 +3,7 @@
 use super::Kubectl;
 use crate::cluster::Cluster;
 use crate::profile;
-use crate::visitor::Visitor;
+use crate::visitor::UserAccess;
 use anyhow::anyhow;
 use std::os::unix::process::CommandExt as _;
 use std::process::Command;
@@ -14,7 +14,7 @@ use std::process::Command;
 /// When there is no such cluster, or kubectl can't be started.
 pub fn run(options: &Kubectl) -> anyhow::Result<()> {
     let name = &options.selected.profile;
-    match Visitor::of(name)? {
+    match UserAccess::of(name)? {
         Some(visitor) => visitor.ensure_started()?,
         None => Cluster::open(name)?.ensure_serving()?,
     }

@@ -39,7 +39,8 @@ struct Found {
 #[serde(rename_all = "kebab-case")]
 pub struct Plan {
     every_seconds: u64,
-    pub folder: PathBuf,
+    #[serde(rename = "folder")]
+    pub directory: PathBuf,
     keep: usize,
     /// File whose content is the passphrase.
     pub key_file: PathBuf,
@@ -66,8 +67,8 @@ impl Plan {
     /// Fails if a directory can't be written.
     pub fn install(&self, keys: &Path) -> anyhow::Result<()> {
         // Keep the mode of an existing directory, which may have other uses. Each backup file is private anyway.
-        if !self.folder.is_dir() {
-            files::private_folder(&self.folder)?;
+        if !self.directory.is_dir() {
+            files::private_directory(&self.directory)?;
         }
         files::write(&keys.join(FILE), yaml::to_string(self)?.as_bytes(), files::PUBLIC)
     }
@@ -92,13 +93,13 @@ pub fn set(options: &Schedule) -> anyhow::Result<()> {
     if !options.pki.join("server.yaml").exists() {
         bail!("this machine isn't a server: run the command on a server");
     }
-    let (Some(folder), Some(key_file)) = (&options.folder, &options.key_file) else {
+    let (Some(directory), Some(key_file)) = (&options.directory, &options.key_file) else {
         bail!("--folder and --key-file are required");
     };
     let absolute = |path: &PathBuf| std::path::absolute(path);
     let plan = Plan {
         every_seconds: options.every.as_secs(),
-        folder: absolute(folder)?,
+        directory: absolute(directory)?,
         keep: options.keep,
         key_file: absolute(key_file)?,
     };
@@ -110,7 +111,7 @@ pub fn set(options: &Schedule) -> anyhow::Result<()> {
     };
     println!(
         "this server backs up the cluster to {} every {every} and keeps the last {}",
-        plan.folder.display(),
+        plan.directory.display(),
         plan.keep
     );
     Ok(())
@@ -159,7 +160,7 @@ async fn look(keys: &Path) -> anyhow::Result<()> {
         return Ok(());
     };
     let now = Timestamp::now();
-    let saved = saved(&plan.folder, now);
+    let saved = saved(&plan.directory, now);
     let newest = saved.as_ref().ok().and_then(|saved| saved.last());
     publish(Some(&plan), newest.map(|(time, _)| *time));
     let mut saved = saved?;
@@ -171,7 +172,7 @@ async fn look(keys: &Path) -> anyhow::Result<()> {
     }
     let access = Access::by_kubeconfig(&keys.join("admin.conf"))?;
     let passphrase = plan.passphrase()?;
-    let path = plan.folder.join(now.strftime(NAME).to_string());
+    let path = plan.directory.join(now.strftime(NAME).to_string());
     let bytes = write(&access, &path, &passphrase, Staleness::Refused)
         .await?
         .bytes;
@@ -185,9 +186,11 @@ async fn look(keys: &Path) -> anyhow::Result<()> {
 }
 
 /// Lists the scheduled backups in `folder` that are dated up to `now`, oldest first.
-fn saved(folder: &Path, now: Timestamp) -> anyhow::Result<Vec<(Timestamp, PathBuf)>> {
+fn saved(directory: &Path, now: Timestamp) -> anyhow::Result<Vec<(Timestamp, PathBuf)>> {
     let mut found = Vec::new();
-    for entry in std::fs::read_dir(folder).with_context(|| format!("failed to read {}", folder.display()))? {
+    for entry in
+        std::fs::read_dir(directory).with_context(|| format!("failed to read {}", directory.display()))?
+    {
         let entry = entry?;
         if let Ok(time) = time_of(&entry.file_name().to_string_lossy())
             && time <= now
@@ -214,16 +217,16 @@ mod tests {
         let time = Timestamp::from_second(1_800_000_000).expect("a time");
         let name = time.strftime(NAME).to_string();
         assert_eq!(time_of(&name).expect("a name"), time);
-        let folder = tempfile::tempdir().expect("a folder");
+        let directory = tempfile::tempdir().expect("a folder");
         for other in [
             "mine.backup",
             "trireme-20990101T000000Z.backup",
             &format!("{name}.new.part"),
             &name,
         ] {
-            std::fs::write(folder.path().join(other), "").expect("a file");
+            std::fs::write(directory.path().join(other), "").expect("a file");
         }
-        let found = saved(folder.path(), time).expect("read");
-        assert_eq!(found, [(time, folder.path().join(&name))]);
+        let found = saved(directory.path(), time).expect("read");
+        assert_eq!(found, [(time, directory.path().join(&name))]);
     }
 }

@@ -10,8 +10,8 @@ use crate::cli::{Init, Machine};
 use crate::doctor::{self, Subject};
 use crate::setup::{self, Started};
 use crate::token::{Token, authority_hash};
-use crate::tokens::{self, Right, Source};
-use crate::{rights, unfinished, upgrade};
+use crate::tokens::{self, Source, TokenRole};
+use crate::{permissions, unfinished, upgrade};
 use anyhow::{Context as _, bail, ensure};
 use jiff::Timestamp;
 use proto::etcdserverpb::RangeRequest;
@@ -45,12 +45,12 @@ pub async fn init(options: &Init, cancel: CancellationToken) -> anyhow::Result<(
     let machine = &options.machine;
     sudo::require_root()?;
     let env = Env::production();
-    let folders = &machine.folders;
-    unfinished::reject_if_restoring(&folders.pki)?;
-    crate::unfinished::reject_if_leaving(&folders.pki)?;
+    let directories = &machine.directories;
+    unfinished::reject_if_restoring(&directories.pki)?;
+    crate::unfinished::reject_if_leaving(&directories.pki)?;
     let steps;
-    if folders.config(Part::Server).exists() {
-        let server = folders.server()?;
+    if directories.config(Part::Server).exists() {
+        let server = directories.server()?;
         ensure!(
             !server.store_only,
             "this machine is a store member; `trireme join ADDRESS --store` starts it"
@@ -64,7 +64,7 @@ pub async fn init(options: &Init, cancel: CancellationToken) -> anyhow::Result<(
         }
     } else {
         ensure!(
-            !folders.config(Part::Agent).exists() || folders.node()?.token_file.is_none(),
+            !directories.config(Part::Agent).exists() || directories.node()?.token_file.is_none(),
             "this machine is a node of a cluster; run `trireme leave` first"
         );
         let server = plan(options)?;
@@ -95,7 +95,7 @@ pub async fn init(options: &Init, cancel: CancellationToken) -> anyhow::Result<(
 /// Returns the error of the step that failed.
 pub async fn start(steps: &Steps, options: &Init, cancel: CancellationToken) -> anyhow::Result<()> {
     let (env, machine) = (Env::production(), &options.machine);
-    let server = machine.folders.server()?;
+    let server = machine.directories.server()?;
     let since = env.clock.now();
     let started = Started::new(machine)?;
     let result = tokio::select! {
@@ -133,13 +133,13 @@ pub fn plan(options: &Init) -> anyhow::Result<Server> {
     Ok(Server {
         file: ConfigFile::default(),
         keys: Keys {
-            pki: machine.folders.pki.clone(),
+            pki: machine.directories.pki.clone(),
         },
         address,
         listen: vec![format!("0.0.0.0:{}", trireme_config::configuration::API_PORT)],
         endpoints: options.endpoints.clone(),
         virtual_ip: options.virtual_ip,
-        data: machine.folders.server_data.clone(),
+        data: machine.directories.server_data.clone(),
         name,
         members: Vec::new(),
         store_state: StoreState::Existing,
@@ -157,20 +157,20 @@ pub fn plan(options: &Init) -> anyhow::Result<Server> {
 
 /// Creates everything that must exist before the parts are started.
 async fn found(env: &Env, steps: &Steps, options: &Init, server: &Server) -> anyhow::Result<()> {
-    let folders = &options.machine.folders;
-    let pki = Pki::new(&folders.pki).with_validity(server.certificate_validity);
+    let directories = &options.machine.directories;
+    let pki = Pki::new(&directories.pki).with_validity(server.certificate_validity);
     if server.data.join("CURRENT").exists() && pki.ca().is_err() {
         bail!(
             "{} contains a store, but {} has no keys for it: restore them, or choose another directory with --server-data",
             server.data.display(),
-            folders.pki.display()
+            directories.pki.display()
         );
     }
     let mut server = server.clone();
     let keys = async {
         pki.ensure_named(&saved::names(&server)?, &env.random, Timestamp::now())?;
-        server.external = keep_files(&server.external, &folders.pki)?;
-        setup::write_kubeconfig(&folders.pki, &server)
+        server.external = keep_files(&server.external, &directories.pki)?;
+        setup::write_kubeconfig(&directories.pki, &server)
     };
     steps.step("creating keys and certificates", keys).await?;
     if server.external.urls.is_empty() {
@@ -185,7 +185,7 @@ async fn found(env: &Env, steps: &Steps, options: &Init, server: &Server) -> any
     if !options.machine.no_node {
         setup::prepare_node_of_server(&options.machine, &server, &agent(&options.machine, &server))?;
     }
-    folders.write(Part::Server, &server)
+    directories.write(Part::Server, &server)
 }
 
 /// Checks that the external store is empty. A new cluster has new keys, so it couldn't read old Secrets or verify old
@@ -203,7 +203,7 @@ async fn must_be_empty(env: &Env, server: &Server) -> anyhow::Result<()> {
             ..RangeRequest::default()
         };
         match timeout(ANSWER, client.range(request)).await {
-            Ok(Ok(answer)) => match answer.into_inner().count {
+            Ok(Ok(response)) => match response.into_inner().count {
                 0 => return Ok(()),
                 count => bail!(
                     "the store at {endpoint} holds a cluster already ({count} objects): join one of its servers, or \
@@ -269,10 +269,10 @@ pub fn agent(machine: &Machine, server: &Server) -> Agent {
         name: server.name.clone(),
         address: server.address,
         servers: vec![server.api_address()],
-        ca: machine.folders.pki.join("ca.crt"),
+        ca: machine.directories.pki.join("ca.crt"),
         token_file: None,
         place: machine.place.clone(),
-        folders: machine.folders.agent(),
+        directories: machine.directories.agent(),
         runtime: machine.runtime.clone(),
         pods: AgentPods::default(),
         node_lease_duration_seconds: 12,
@@ -292,17 +292,17 @@ async fn get_ready(
         setup::wait_for_member(env, steps, server).await?;
     }
     let client = setup::wait_for_server(env, steps, server).await?;
-    let folders = &options.machine.folders;
+    let directories = &options.machine.directories;
     let letting = async {
-        rights::publish(&client, &server.network, &server.own_store()?).await?;
+        permissions::publish(&client, &server.network, &server.own_store()?).await?;
         upgrade::offer_to_nodes(&client).await?;
         if options.no_tokens {
             return Ok(None);
         }
-        let hash = authority_hash(&Pki::new(&folders.pki).ca()?)?;
+        let hash = authority_hash(&Pki::new(&directories.pki).ca()?)?;
         let source = Source {
-            pki: &folders.pki,
-            server: files::read(&folders.config(Part::Server))?,
+            pki: &directories.pki,
+            server: files::read(&directories.config(Part::Server))?,
         };
         let (for_servers, for_nodes) = (
             Token::new(&env.random, hash.clone(), true),
@@ -314,24 +314,27 @@ async fn get_ready(
                 client,
                 random,
                 &for_servers,
-                Right::Server,
+                TokenRole::Server,
                 SERVER_HOURS,
                 Some(&source)
             ),
-            tokens::put(client, random, &for_nodes, Right::Node, NODE_HOURS, None),
+            tokens::put(client, random, &for_nodes, TokenRole::Node, NODE_HOURS, None),
         )?;
         anyhow::Ok(Some((for_servers, for_nodes)))
     };
     let tokens = steps.step("allowing machines to join", letting).await?;
-    if folders.config(Part::Agent).exists() {
-        let agent = folders.node()?;
+    if directories.config(Part::Agent).exists() {
+        let agent = directories.node()?;
         setup::wait_for_node(env, steps, &agent, since).await?;
         setup::mark_server(&client, &agent.name)
             .await
             .context("failed to label the node")?;
     }
     steps.finish("ready");
-    println!("\nkubectl --kubeconfig {} get nodes\n", folders.admin().display());
+    println!(
+        "\nkubectl --kubeconfig {} get nodes\n",
+        directories.admin().display()
+    );
     let Some((for_servers, for_nodes)) = tokens else {
         println!("machines join with a token from `trireme token create`");
         return Ok(());

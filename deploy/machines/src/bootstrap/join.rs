@@ -7,12 +7,12 @@
 use super::init;
 use crate::bootstrap::reconfigure;
 use crate::cli::{Join, Machine};
-use crate::discovery::{self, Stranger};
+use crate::discovery::{self, UnverifiedServer};
 use crate::doctor::{self, Subject};
-use crate::rights::{self, Settings};
+use crate::permissions::{self, Settings};
 use crate::setup::{self, Started};
 use crate::token::{Token, hash_of};
-use crate::tokens::{self, Right};
+use crate::tokens::{self, TokenRole};
 use crate::{address, unfinished};
 use anyhow::{Context as _, bail, ensure};
 use jiff::Timestamp;
@@ -37,8 +37,8 @@ use trireme_host::{files, ip, sudo};
 pub async fn join(options: &Join, cancel: CancellationToken) -> anyhow::Result<()> {
     let machine = &options.machine;
     sudo::require_root()?;
-    unfinished::reject_if_restoring(&machine.folders.pki)?;
-    crate::unfinished::reject_if_leaving(&machine.folders.pki)?;
+    unfinished::reject_if_restoring(&machine.directories.pki)?;
+    crate::unfinished::reject_if_leaving(&machine.directories.pki)?;
     ensure!(
         !machine.no_node || options.as_server || options.as_store,
         "--no-node needs --server: a machine without either would have nothing to do"
@@ -50,7 +50,7 @@ pub async fn join(options: &Join, cancel: CancellationToken) -> anyhow::Result<(
     } else {
         Part::Agent
     };
-    if !machine.folders.config(last).exists() {
+    if !machine.directories.config(last).exists() {
         let joining = Joining::new(&env, options)?;
         steps = Steps::begin(&format!(
             "joining {} to the cluster of {}:",
@@ -82,11 +82,11 @@ pub async fn join(options: &Join, cancel: CancellationToken) -> anyhow::Result<(
 
 /// Applies the arguments of a repeated `join` to a machine that has already joined.
 async fn repeat(env: &Env, options: &Join) -> anyhow::Result<()> {
-    let (machine, folders) = (&options.machine, &options.machine.folders);
-    let server = folders
+    let (machine, directories) = (&options.machine, &options.machine.directories);
+    let server = directories
         .config(Part::Server)
         .exists()
-        .then(|| folders.server())
+        .then(|| directories.server())
         .transpose()?;
     if let Some(server) = &server {
         let role = if server.store_only {
@@ -104,21 +104,21 @@ async fn repeat(env: &Env, options: &Join) -> anyhow::Result<()> {
             "this machine has joined as a {role}; run `trireme leave` to join in another role"
         );
     }
-    let ca_pem = files::read(&folders.pki.join("ca.crt"))?;
+    let ca_pem = files::read(&directories.pki.join("ca.crt"))?;
     let is_ours = |token: &Token| {
         let authorities = pem::parse_many(&ca_pem).unwrap_or_default();
         authorities
             .iter()
             .any(|ca| hash_of(ca.contents()).is_ok_and(|hash| hash == token.authority))
     };
-    let worker = server.is_none().then(|| folders.node()).transpose()?;
+    let worker = server.is_none().then(|| directories.node()).transpose()?;
     let (first, mut given) = (discovery::with_port(&options.server), machine.given.clone());
     let is_new_address = worker
         .as_ref()
         .is_some_and(|agent| !api_servers(agent).contains(&first));
     // A token from before a key rotation also has an unknown CA hash, so check the server's certificate instead.
     if is_new_address || options.token.as_ref().is_some_and(|token| !is_ours(token)) {
-        match Stranger::at(&first).await {
+        match UnverifiedServer::at(&first).await {
             Ok(stranger) => {
                 let address = stranger.verify(&ca_pem).with_context(|| {
                     format!("{first} isn't a server of this machine's cluster; run `trireme leave` to join another one")
@@ -154,7 +154,7 @@ struct Contact {
 struct Joining<'a> {
     env: &'a Env,
     machine: &'a Machine,
-    right: Right,
+    right: TokenRole,
     token: &'a Token,
     /// `host:port` of the server to contact first.
     first: String,
@@ -179,11 +179,11 @@ impl<'a> Joining<'a> {
             None => ip::towards(&first)?,
         };
         let right = match (options.as_server, options.as_store) {
-            (true, _) => Right::Server,
-            (_, true) => Right::Store,
-            _ => Right::Node,
+            (true, _) => TokenRole::Server,
+            (_, true) => TokenRole::Store,
+            _ => TokenRole::Node,
         };
-        if right == Right::Node && machine.timers.is_set() {
+        if right == TokenRole::Node && machine.timers.is_set() {
             bail!(
                 "--heartbeat-interval and --election-timeout need --server or --store: a node has no store member"
             );
@@ -217,22 +217,22 @@ impl<'a> Joining<'a> {
         }
         let (client, store) = (&contact.client, contact.settings.store.clone());
         match self.right {
-            Right::Node => self.prepare_node(&agent, &contact.ca_pem),
-            Right::Server => self.prepare_server(steps, client, store).await,
-            Right::Store => self.prepare_store(steps, client, store, &contact.ca_pem).await,
+            TokenRole::Node => self.prepare_node(&agent, &contact.ca_pem),
+            TokenRole::Server => self.prepare_server(steps, client, store).await,
+            TokenRole::Store => self.prepare_store(steps, client, store, &contact.ca_pem).await,
         }
     }
 
     async fn contact(&self, steps: &Steps) -> anyhow::Result<Contact> {
         let finding = async {
-            let stranger = Stranger::at(&self.first).await?;
+            let stranger = UnverifiedServer::at(&self.first).await?;
             let ca_pem = stranger.authority(&self.token.authority)?;
             Ok((stranger.verify(&ca_pem)?, ca_pem))
         };
         let (address, ca_pem) = steps.step("checking the cluster's CA", finding).await?;
         let credentials = Credentials::Token(self.token.bootstrap());
         let client = api::client(self.env, std::slice::from_ref(&address), &ca_pem, credentials)?;
-        let asking = rights::settings(&client);
+        let asking = permissions::settings(&client);
         let settings = steps.step("asking for the cluster's settings", asking).await?;
         Ok(Contact {
             address,
@@ -243,20 +243,21 @@ impl<'a> Joining<'a> {
     }
 
     fn has_node(&self) -> bool {
-        self.right != Right::Store && !self.machine.no_node
+        self.right != TokenRole::Store && !self.machine.no_node
     }
 
     fn subject(&self, contact: Option<&Contact>) -> Subject {
-        let folders = &self.machine.folders;
+        let directories = &self.machine.directories;
         let store = contact.map_or(&[][..], |contact| &contact.settings.store);
         // The cluster lists no members if its store is external.
-        let has_member = self.right == Right::Store || self.right == Right::Server && !store.is_empty();
+        let has_member =
+            self.right == TokenRole::Store || self.right == TokenRole::Server && !store.is_empty();
         let mut subject = Subject {
             address: Some(self.address),
-            listen: Subject::default_listen(self.right == Right::Server),
-            member: has_member.then(|| folders.server_data.clone()),
+            listen: Subject::default_listen(self.right == TokenRole::Server),
+            member: has_member.then(|| directories.server_data.clone()),
             node: self.has_node().then(|| doctor::Node {
-                data: folders.agent_data.clone(),
+                data: directories.agent_data.clone(),
                 runtime: self.machine.runtime.clone(),
             }),
             network: contact.map(|contact| contact.settings.network.clone()),
@@ -271,16 +272,16 @@ impl<'a> Joining<'a> {
 
     /// Builds the configuration of a worker's agent.
     fn agent(&self, contact: &Contact) -> Agent {
-        let folders = &self.machine.folders;
+        let directories = &self.machine.directories;
         Agent {
             file: ConfigFile::default(),
             name: self.name.clone(),
             address: self.address,
             servers: vec![contact.address.clone()],
-            ca: folders.pki.join("ca.crt"),
-            token_file: Some(folders.pki.join("join-token")),
+            ca: directories.pki.join("ca.crt"),
+            token_file: Some(directories.pki.join("join-token")),
             place: self.machine.place.clone(),
-            folders: folders.agent(),
+            directories: directories.agent(),
             runtime: self.machine.runtime.clone(),
             pods: AgentPods::default(),
             node_lease_duration_seconds: 12,
@@ -290,15 +291,15 @@ impl<'a> Joining<'a> {
     }
 
     fn prepare_node(&self, agent: &Agent, ca_pem: &str) -> anyhow::Result<()> {
-        let folders = &self.machine.folders;
-        files::private_folder(&folders.pki)?;
+        let directories = &self.machine.directories;
+        files::private_directory(&directories.pki)?;
         files::write(&agent.ca, ca_pem.as_bytes(), files::PUBLIC)?;
         if let Some(file) = &agent.token_file {
             files::write(file, self.token.bootstrap().as_bytes(), files::SECRET)?;
         }
-        let follows = self.machine.address.is_none() && !folders.config(Part::Server).exists();
-        address::note_detected(&folders.pki, follows.then_some(self.address))?;
-        folders.write(Part::Agent, agent)
+        let follows = self.machine.address.is_none() && !directories.config(Part::Server).exists();
+        address::note_detected(&directories.pki, follows.then_some(self.address))?;
+        directories.write(Part::Agent, agent)
     }
 
     async fn prepare_server(
@@ -307,24 +308,24 @@ impl<'a> Joining<'a> {
         client: &kube::Client,
         store: Vec<String>,
     ) -> anyhow::Result<()> {
-        let folders = &self.machine.folders;
-        let pki = Pki::new(&folders.pki);
+        let directories = &self.machine.directories;
+        let pki = Pki::new(&directories.pki);
         let getting = async {
-            let bundle = tokens::fetch(client, self.token, Right::Server).await?;
+            let bundle = tokens::fetch(client, self.token, TokenRole::Server).await?;
             let first = saved::server_of(&bundle.server)
                 .context("failed to read the first server's configuration")?;
             let server = self.server(&first);
-            files::private_folder(&folders.pki)?;
+            files::private_directory(&directories.pki)?;
             for (name, text) in &bundle.files {
                 let public = name.ends_with(".crt") || name.ends_with(".pub");
                 let mode = if public { files::PUBLIC } else { files::SECRET };
-                files::write(&folders.pki.join(name), text.as_bytes(), mode)?;
+                files::write(&directories.pki.join(name), text.as_bytes(), mode)?;
             }
             for remark in bundle.named.put_back(&server)? {
                 eprintln!("{remark}");
             }
             pki.ensure_named(&saved::names(&server)?, &self.env.random, Timestamp::now())?;
-            setup::write_kubeconfig(&folders.pki, &server)?;
+            setup::write_kubeconfig(&directories.pki, &server)?;
             anyhow::Ok(server)
         };
         let mut server = steps
@@ -339,11 +340,11 @@ impl<'a> Joining<'a> {
         }
         if !self.machine.no_node {
             // The machine may have been a worker with an auto-detected address. A server's address is fixed.
-            address::note_detected(&folders.pki, None)?;
+            address::note_detected(&directories.pki, None)?;
             let agent = init::agent(self.machine, &server);
             setup::prepare_node_of_server(self.machine, &server, &agent)?;
         }
-        folders.write(Part::Server, &server)
+        directories.write(Part::Server, &server)
     }
 
     async fn prepare_store(
@@ -353,17 +354,17 @@ impl<'a> Joining<'a> {
         store: Vec<String>,
         ca_pem: &str,
     ) -> anyhow::Result<()> {
-        let folders = &self.machine.folders;
-        let pki = Pki::new(&folders.pki);
+        let directories = &self.machine.directories;
+        let pki = Pki::new(&directories.pki);
         let getting = async {
-            let bundle = tokens::fetch(client, self.token, Right::Store).await?;
+            let bundle = tokens::fetch(client, self.token, TokenRole::Store).await?;
             let first = saved::server_of(&bundle.server)
                 .context("failed to read the first server's configuration")?;
             let mut server = self.server(&first);
             server.name = format!("{DEDICATED}{}", self.name);
             server.store_only = true;
-            files::private_folder(&folders.pki)?;
-            files::write(&folders.pki.join("ca.crt"), ca_pem.as_bytes(), files::PUBLIC)?;
+            files::private_directory(&directories.pki)?;
+            files::write(&directories.pki.join("ca.crt"), ca_pem.as_bytes(), files::PUBLIC)?;
             for name in trireme_config::pki::SHARED_BY_STORES {
                 let text = bundle
                     .files
@@ -374,7 +375,7 @@ impl<'a> Joining<'a> {
                 } else {
                     files::SECRET
                 };
-                files::write(&folders.pki.join(name), text.as_bytes(), mode)?;
+                files::write(&directories.pki.join(name), text.as_bytes(), mode)?;
             }
             pki.issue(&OF_STORES, &server.names()?, Timestamp::now())?;
             anyhow::Ok((server, first.external))
@@ -391,19 +392,19 @@ impl<'a> Joining<'a> {
         server.external = ExternalStore::default();
         let joining = self.join_store(&pki, &server, store);
         steps.step("joining the store", joining).await?;
-        folders.write(Part::Server, &server)
+        directories.write(Part::Server, &server)
     }
 
     /// Derives this machine's configuration from that of another server.
     fn server(&self, first: &Server) -> Server {
-        let folders = &self.machine.folders;
+        let directories = &self.machine.directories;
         let mut server = Server {
             file: ConfigFile::default(),
             keys: Keys {
-                pki: folders.pki.clone(),
+                pki: directories.pki.clone(),
             },
             address: self.address,
-            data: folders.server_data.clone(),
+            data: directories.server_data.clone(),
             name: self.name.clone(),
             members: Vec::new(),
             store_state: StoreState::Existing,
@@ -419,7 +420,7 @@ impl<'a> Joining<'a> {
         // The bundle contains copies of these files, so point to those in the PKI directory.
         let here = |file: &mut Option<std::path::PathBuf>| {
             if let Some(name) = file.as_ref().and_then(|file| file.file_name()) {
-                *file = Some(folders.pki.join(name));
+                *file = Some(directories.pki.join(name));
             }
         };
         here(&mut server.external.store_ca);
@@ -457,10 +458,10 @@ impl<'a> Joining<'a> {
 }
 
 async fn get_ready(env: &Env, steps: &Steps, machine: &Machine, since: Timestamp) -> anyhow::Result<()> {
-    let (folders, parts) = (&machine.folders, machine.folders.parts());
+    let (directories, parts) = (&machine.directories, machine.directories.parts());
     let mut admin = None;
     if parts.contains(&Part::Server) {
-        let server = folders.server()?;
+        let server = directories.server()?;
         // The API server can be ready before the local member is, because it uses the other members. Wait until the
         // local member votes, so that the cluster tolerates the loss of another one.
         if server.external.urls.is_empty() {
@@ -471,7 +472,7 @@ async fn get_ready(env: &Env, steps: &Steps, machine: &Machine, since: Timestamp
         }
     }
     if parts.contains(&Part::Agent) {
-        let agent = folders.node()?;
+        let agent = directories.node()?;
         setup::wait_for_node(env, steps, &agent, since).await?;
         if let Some(client) = &admin {
             setup::mark_server(client, &agent.name)

@@ -5,14 +5,14 @@
 
 use crate::cli::Machine;
 use crate::doctor::{self, Subject};
-use crate::given_flags::{Applied, Given};
+use crate::given_flags::{Applied, GivenFlags};
 use crate::{address, processes};
 use anyhow::{Context as _, bail, ensure};
 use std::net::{IpAddr, SocketAddr};
 use support::Env;
 use trireme_config::configuration;
 use trireme_config::flags::{Agent, Server};
-use trireme_config::machine::{Folders, Part};
+use trireme_config::machine::{Directories, Part};
 use trireme_config::members::{CLIENT_PORT, Members};
 use trireme_config::pki::Pki;
 use trireme_config::saved::{agent_of, server_of};
@@ -29,20 +29,20 @@ struct Changed<T> {
 ///
 /// # Errors
 /// Fails if a flag can't be applied, or the machine couldn't run with it.
-pub async fn apply(env: &Env, machine: &Machine, given: &Given) -> anyhow::Result<()> {
-    let folders = &machine.folders;
-    if let Some(running) = processes::supervisor(&folders.pki) {
+pub async fn apply(env: &Env, machine: &Machine, given: &GivenFlags) -> anyhow::Result<()> {
+    let directories = &machine.directories;
+    if let Some(running) = processes::supervisor(&directories.pki) {
         bail!(
             "this machine is already being run by process {}; stop that first",
             running.identity.pid
         );
     }
     ensure!(
-        !(machine.no_node && folders.config(Part::Agent).exists()),
+        !(machine.no_node && directories.config(Part::Agent).exists()),
         "--no-node: this machine has a node. `kubectl drain` keeps pods away from it, `trireme leave` removes it"
     );
-    let server = changed(folders, Part::Server, given, server_of)?;
-    let mut agent = changed(folders, Part::Agent, given, agent_of)?;
+    let server = changed(directories, Part::Server, given, server_of)?;
+    let mut agent = changed(directories, Part::Agent, given, agent_of)?;
     let moved = server
         .as_ref()
         .filter(|server| server.before.address != server.after.address);
@@ -57,10 +57,10 @@ pub async fn apply(env: &Env, machine: &Machine, given: &Given) -> anyhow::Resul
         server_text = Some(listening(&applied.text, before, after.address)?);
         let mut given = given.clone();
         given.insert("server", vec![after.api_address()].into());
-        agent = changed(folders, Part::Agent, &given, agent_of)?;
+        agent = changed(directories, Part::Agent, &given, agent_of)?;
     }
-    check(folders, server.as_ref(), agent.as_ref()).await?;
-    given.warn_of_unused(&folders.parts());
+    check(directories, server.as_ref(), agent.as_ref()).await?;
+    given.warn_of_unused(&directories.parts());
 
     let changes = server.iter().map(|server| (Part::Server, &server.applied));
     let changes = changes.chain(agent.iter().map(|agent| (Part::Agent, &agent.applied)));
@@ -83,10 +83,10 @@ pub async fn apply(env: &Env, machine: &Machine, given: &Given) -> anyhow::Resul
             address::forget_serving_certificate(after)?;
         }
         if machine.address.is_some() {
-            address::note_detected(&folders.pki, None)?;
+            address::note_detected(&directories.pki, None)?;
         }
         if !applied.changes.is_empty() {
-            files::write_theirs(&folders.config(Part::Agent), applied.text.as_bytes())?;
+            files::write_theirs(&directories.config(Part::Agent), applied.text.as_bytes())?;
         }
     }
     if let (
@@ -102,19 +102,19 @@ pub async fn apply(env: &Env, machine: &Machine, given: &Given) -> anyhow::Resul
             address::certify(after, moved.map(|_| before.address))?;
         }
         if !applied.changes.is_empty() {
-            files::write_theirs(&folders.config(Part::Server), text.as_bytes())?;
+            files::write_theirs(&directories.config(Part::Server), text.as_bytes())?;
         }
     }
     Ok(())
 }
 
 fn changed<T>(
-    folders: &Folders,
+    directories: &Directories,
     part: Part,
-    given: &Given,
+    given: &GivenFlags,
     parse: fn(&str) -> anyhow::Result<T>,
 ) -> anyhow::Result<Option<Changed<T>>> {
-    let file = folders.config(part);
+    let file = directories.config(part);
     if !file.exists() {
         return Ok(None);
     }
@@ -129,7 +129,7 @@ fn changed<T>(
 }
 
 async fn check(
-    folders: &Folders,
+    directories: &Directories,
     server: Option<&Changed<Server>>,
     agent: Option<&Changed<Agent>>,
 ) -> anyhow::Result<()> {
@@ -146,7 +146,7 @@ async fn check(
         server.timers.check()?;
     }
     agent.map_or(Ok(()), configuration::check_agent)?;
-    doctor::require_to_start(&Subject::of_machine(&folders.pki, server, agent)).await
+    doctor::require_to_start(&Subject::of_machine(&directories.pki, server, agent)).await
 }
 
 /// Fails if the server's member still runs at its old address, so that a cloned machine can't take its place.

@@ -94,9 +94,9 @@ pub struct Schedule {
     /// Interval between backups
     #[arg(long, value_name = "DURATION", default_value = "6h", value_parser = duration)]
     pub every: Duration,
-    /// Folder for the backups
-    #[arg(long, required_unless_present = "off")]
-    pub folder: Option<PathBuf>,
+    /// Directory for the backups
+    #[arg(long = "folder", value_name = "FOLDER", required_unless_present = "off")]
+    pub directory: Option<PathBuf>,
     /// Number of backups to keep
     #[arg(long, default_value_t = 28)]
     pub keep: usize,

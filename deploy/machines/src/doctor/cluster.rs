@@ -45,7 +45,7 @@ pub async fn examine(kubeconfig: &Path, mut subject: Subject) -> anyhow::Result<
             .peers
             .extend(agents.map(|address| ("node agent", format!("{address}:{AGENT_PORT}"))));
     }
-    Ok((judge(&overview), subject))
+    Ok((evaluate(&overview), subject))
 }
 
 /// Checks a worker's own node, which is all that a worker can see of the cluster.
@@ -72,7 +72,7 @@ pub async fn own_node(agent: &Agent) -> Finding {
     }
 }
 
-fn judge(overview: &Overview) -> Vec<Finding> {
+fn evaluate(overview: &Overview) -> Vec<Finding> {
     let mut findings = store(overview);
     for (check, section, parts) in [
         (SERVERS, Section::Servers, &overview.servers),
@@ -184,7 +184,7 @@ fn versions(overview: &Overview) -> Finding {
 #[cfg(test)]
 mod tests {
     use super::super::finding::Verdict::{Error, Ok, Unknown, Warning};
-    use super::{Overview, Section, judge, versions};
+    use super::{Overview, Section, evaluate, versions};
     use crate::overview::Part;
 
     fn servers(releases: &[Option<&str>]) -> Overview {
@@ -217,7 +217,7 @@ mod tests {
         overview.unknown = [Section::Store, Section::Nodes]
             .map(|section| (section, "no answer".to_owned()))
             .into();
-        let verdicts: Vec<_> = judge(&overview)
+        let verdicts: Vec<_> = evaluate(&overview)
             .iter()
             .map(|finding| (finding.check, finding.verdict))
             .collect();

@@ -33,37 +33,40 @@ struct Space {
 }
 
 pub fn examine(subject: &Subject) -> Vec<Finding> {
-    let folders = subject
+    let directories = subject
         .member
         .iter()
         .chain(subject.node.iter().map(|node| &node.data));
-    let mut findings: Vec<_> = folders
-        .map(|folder| space(folder, measure_space(existing(folder))))
+    let mut findings: Vec<_> = directories
+        .map(|directory| space(directory, measure_space(existing(directory))))
         .collect();
-    if let Some(folder) = &subject.member {
-        let is_memory = rustix::fs::statfs(existing(folder)).is_ok_and(|found| found.f_type == TMPFS);
+    if let Some(directory) = &subject.member {
+        let is_memory = rustix::fs::statfs(existing(directory)).is_ok_and(|found| found.f_type == TMPFS);
         findings.push(if is_memory {
             SYNC.warning(
-                format!("{} is in memory, so a reboot loses the store", folder.display()),
+                format!(
+                    "{} is in memory, so a reboot loses the store",
+                    directory.display()
+                ),
                 "choose a folder on a disk with --server-data",
             )
         } else {
-            sync(folder, measure_syncs(existing(folder)))
+            sync(directory, measure_syncs(existing(directory)))
         });
     }
     findings
 }
 
 /// Returns `folder` or its nearest existing ancestor.
-fn existing(folder: &Path) -> &Path {
-    folder
+fn existing(directory: &Path) -> &Path {
+    directory
         .ancestors()
-        .find(|folder| folder.exists())
-        .unwrap_or(folder)
+        .find(|directory| directory.exists())
+        .unwrap_or(directory)
 }
 
-fn measure_space(folder: &Path) -> io::Result<Space> {
-    let found = rustix::fs::statvfs(folder)?;
+fn measure_space(directory: &Path) -> io::Result<Space> {
+    let found = rustix::fs::statvfs(directory)?;
     Ok(Space {
         free_bytes: found.f_bavail.saturating_mul(found.f_frsize),
         bytes: found.f_blocks.saturating_mul(found.f_frsize),
@@ -73,9 +76,9 @@ fn measure_space(folder: &Path) -> io::Result<Space> {
 }
 
 /// Measures sync latency by appending to an unnamed file, as the store appends to its log.
-fn measure_syncs(folder: &Path) -> io::Result<Vec<Duration>> {
+fn measure_syncs(directory: &Path) -> io::Result<Vec<Duration>> {
     let flags = OFlags::TMPFILE | OFlags::WRONLY | OFlags::CLOEXEC;
-    let mut file = File::from(rustix::fs::open(folder, flags, Mode::RUSR | Mode::WUSR)?);
+    let mut file = File::from(rustix::fs::open(directory, flags, Mode::RUSR | Mode::WUSR)?);
     let (began, mut times) = (Instant::now(), Vec::new());
     while times.len() < SYNCS && began.elapsed() < MEASURING {
         file.write_all(&[1; 2048])?;
@@ -86,13 +89,13 @@ fn measure_syncs(folder: &Path) -> io::Result<Vec<Duration>> {
     Ok(times)
 }
 
-fn space(folder: &Path, measured: io::Result<Space>) -> Finding {
-    let folder = folder.display();
+fn space(directory: &Path, measured: io::Result<Space>) -> Finding {
+    let directory = directory.display();
     let space = match measured {
         Ok(space) => space,
-        Err(error) => return SPACE.unknown(format!("{folder}: {error}")),
+        Err(error) => return SPACE.unknown(format!("{directory}: {error}")),
     };
-    let message = format!("{} MiB are free for {folder}", space.free_bytes / MIB);
+    let message = format!("{} MiB are free for {directory}", space.free_bytes / MIB);
     let repair = "delete files there, or mount a larger disk";
     let is_low = |free: u64, all: u64| free < all / 100 * EVICTION_PERCENT;
     if space.free_bytes < NEEDED_BYTES {
@@ -101,7 +104,7 @@ fn space(folder: &Path, measured: io::Result<Space>) -> Finding {
         SPACE.warning(format!("only {message}"), repair)
     } else if is_low(space.free_inodes, space.inodes) {
         SPACE.warning(
-            format!("only {} inodes are free for {folder}", space.free_inodes),
+            format!("only {} inodes are free for {directory}", space.free_inodes),
             repair,
         )
     } else {
@@ -109,17 +112,17 @@ fn space(folder: &Path, measured: io::Result<Space>) -> Finding {
     }
 }
 
-fn sync(folder: &Path, measured: io::Result<Vec<Duration>>) -> Finding {
-    let folder = folder.display();
+fn sync(directory: &Path, measured: io::Result<Vec<Duration>>) -> Finding {
+    let directory = directory.display();
     let mut times = match measured {
         Ok(times) => times,
-        Err(error) => return SYNC.unknown(format!("failed to write to {folder}: {error}")),
+        Err(error) => return SYNC.unknown(format!("failed to write to {directory}: {error}")),
     };
     times.sort_unstable();
     let (Some(median), Some(slowest)) = (times.get(times.len() / 2), times.last()) else {
         return SYNC.unknown("no sync was measured");
     };
-    let message = format!("a sync in {folder} takes {median:.1?}, at most {slowest:.1?}");
+    let message = format!("a sync in {directory} takes {median:.1?}, at most {slowest:.1?}");
     if *median <= GOOD_SYNC {
         return SYNC.ok(message);
     }
@@ -139,7 +142,7 @@ mod tests {
 
     #[test]
     fn disks_are_judged_by_space_inodes_and_the_median_sync() {
-        let folder = Path::new("/d");
+        let directory = Path::new("/d");
         let disk = |free_mib, mib, free_inodes, inodes| {
             let measured = Space {
                 free_bytes: free_mib * MIB,
@@ -147,9 +150,10 @@ mod tests {
                 free_inodes,
                 inodes,
             };
-            space(folder, io::Result::Ok(measured))
+            space(directory, io::Result::Ok(measured))
         };
-        let syncs = |times: [u64; 3]| sync(folder, io::Result::Ok(times.map(Duration::from_millis).into()));
+        let syncs =
+            |times: [u64; 3]| sync(directory, io::Result::Ok(times.map(Duration::from_millis).into()));
         for (finding, verdict) in [
             (disk(5000, 10_000, 0, 0), Ok),
             (disk(10, 10_000, 0, 0), Error),
@@ -158,7 +162,10 @@ mod tests {
             (disk(5000, 10_000, 10, 1000), Warning),
             (syncs([90, 1, 2]), Ok),
             (syncs([30, 1, 20]), Warning),
-            (sync(folder, Err(io::ErrorKind::PermissionDenied.into())), Unknown),
+            (
+                sync(directory, Err(io::ErrorKind::PermissionDenied.into())),
+                Unknown,
+            ),
         ] {
             assert_eq!(finding.verdict, verdict, "{finding}");
         }

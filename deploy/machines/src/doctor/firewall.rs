@@ -19,7 +19,7 @@ enum Firewall {
 }
 
 pub fn examine(subject: &Subject) -> Finding {
-    judge(&find(), &subject.open_ports())
+    evaluate(&find(), &subject.open_ports())
 }
 
 fn find() -> Firewall {
@@ -65,7 +65,7 @@ fn dropping(listing: &str) -> Option<Vec<String>> {
     dropping.map(name).collect()
 }
 
-fn judge(firewall: &Firewall, ports: &[Port]) -> Finding {
+fn evaluate(firewall: &Firewall, ports: &[Port]) -> Finding {
     let closed = |is_open: &dyn Fn(Port) -> bool| -> Vec<String> {
         let closed = ports.iter().filter(|port| !is_open(**port));
         closed
@@ -150,7 +150,7 @@ fn covers(open: &str, (number, protocol): Port) -> bool {
 #[cfg(test)]
 mod tests {
     use super::super::finding::Verdict;
-    use super::{Firewall, Port, dropping, judge};
+    use super::{Firewall, Port, dropping, evaluate};
 
     const PORTS: [Port; 4] = [(6443, "tcp"), (2380, "tcp"), (10250, "tcp"), (8472, "udp")];
 
@@ -159,7 +159,7 @@ mod tests {
         let ufw = "Status: active\nDefault: deny (incoming), allow (outgoing), deny (routed)\n\n\
                    To  Action  From\n--  ------  ----\n6443  ALLOW IN  Anywhere\n2379:2380/tcp  ALLOW IN  10.0.0.0/24\n\
                    8472/tcp  ALLOW IN  Anywhere\n10250/tcp (v6)  ALLOW IN  Anywhere (v6)\n";
-        let repair = |firewall| judge(&firewall, &PORTS).repair;
+        let repair = |firewall| evaluate(&firewall, &PORTS).repair;
         let expected = "sudo ufw allow 10250/tcp && sudo ufw allow 8472/udp";
         assert_eq!(repair(Firewall::Ufw(ufw.to_owned())).as_deref(), Some(expected));
         assert_eq!(
@@ -172,7 +172,7 @@ mod tests {
             repair(Firewall::Firewalld(zone.to_owned())).as_deref(),
             Some(expected)
         );
-        assert_eq!(judge(&Firewall::Unknown, &PORTS).verdict, Verdict::Unknown);
+        assert_eq!(evaluate(&Firewall::Unknown, &PORTS).verdict, Verdict::Unknown);
     }
 
     #[test]

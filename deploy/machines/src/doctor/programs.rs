@@ -136,9 +136,9 @@ pub fn kubectl() -> Finding {
 pub fn find(program: &str) -> Option<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let of_root = OF_ROOT.iter().filter(|_| !rustix::process::geteuid().is_root());
-    let folders = std::env::split_paths(&path).chain(of_root.map(PathBuf::from));
-    folders
-        .map(|folder| folder.join(Path::new(program)))
+    let directories = std::env::split_paths(&path).chain(of_root.map(PathBuf::from));
+    directories
+        .map(|directory| directory.join(Path::new(program)))
         .find(|file| file.is_file())
 }
 

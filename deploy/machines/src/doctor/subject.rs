@@ -73,7 +73,7 @@ impl Subject {
             listen: listen.filter_map(|listen| listen.parse().ok()).collect(),
             member: with_member.map(|server| server.data.clone()),
             node: agent.map(|agent| Node {
-                data: agent.folders.data.clone(),
+                data: agent.directories.data.clone(),
                 runtime: agent.runtime.clone(),
             }),
             network: network.cloned(),

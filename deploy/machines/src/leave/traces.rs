@@ -7,7 +7,7 @@ use std::io::ErrorKind::NotFound;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use trireme_config::flags::Agent;
-use trireme_config::machine::Folders;
+use trireme_config::machine::Directories;
 use trireme_host::process::{self, Identity};
 use trireme_host::{files, leftovers};
 
@@ -30,8 +30,8 @@ const LOGS: [&str; 2] = ["/var/log/pods", "/var/log/containers"];
 ///
 /// # Errors
 /// Fails if the volumes directory can't be read.
-pub fn volumes(folders: &Folders) -> anyhow::Result<Vec<PathBuf>> {
-    let mut volumes = entries(&folders.agent_data.join(VOLUMES))?;
+pub fn volumes(directories: &Directories) -> anyhow::Result<Vec<PathBuf>> {
+    let mut volumes = entries(&directories.agent_data.join(VOLUMES))?;
     volumes.retain(|volume| !volume.ends_with("lost+found"));
     Ok(volumes)
 }
@@ -41,8 +41,8 @@ pub fn volumes(folders: &Folders) -> anyhow::Result<Vec<PathBuf>> {
 /// # Errors
 /// Fails if the runtime doesn't respond, or rejects the request.
 pub async fn release_runtime(agent: &Agent) -> anyhow::Result<()> {
-    let folders = agent.folders.clone();
-    let mut config = NodeAgentConfig::new(&agent.name, agent.address, folders.data, folders.run);
+    let directories = agent.directories.clone();
+    let mut config = NodeAgentConfig::new(&agent.name, agent.address, directories.data, directories.run);
     agent.runtime.locate(&mut config);
     nodeagent_server::remove_pods(&config).await
 }
@@ -51,13 +51,17 @@ pub async fn release_runtime(agent: &Agent) -> anyhow::Result<()> {
 ///
 /// # Errors
 /// Fails if a process doesn't exit.
-pub async fn end_pods(folders: &Folders, agent: Option<&Agent>) -> anyhow::Result<()> {
+pub async fn end_pods(directories: &Directories, agent: Option<&Agent>) -> anyhow::Result<()> {
     let group = agent.map(|agent| format!("trireme-{}", agent.name));
     if let Some(group) = &group {
         process::end(&leftovers::members_of_cgroup(group), CONTAINERS).await?;
     }
     // Now only the containerd shims are left. Find them by the socket path in their arguments.
-    process::end(&with_argument(&folders.agent_run.join("containerd.sock")), STOP).await?;
+    process::end(
+        &with_argument(&directories.agent_run.join("containerd.sock")),
+        STOP,
+    )
+    .await?;
     group.inspect(|group| leftovers::remove_cgroups(group));
     Ok(())
 }
@@ -66,7 +70,7 @@ pub async fn end_pods(folders: &Folders, agent: Option<&Agent>) -> anyhow::Resul
 ///
 /// # Errors
 /// Fails if something can't be unmounted or removed.
-pub fn remove_node_files(folders: &Folders, keep_volumes: bool) -> anyhow::Result<()> {
+pub fn remove_node_files(directories: &Directories, keep_volumes: bool) -> anyhow::Result<()> {
     let kubelet = Path::new(KUBELET);
     // Remove these first, because volumes from the data directory are mounted below them.
     OF_KUBELET
@@ -74,9 +78,13 @@ pub fn remove_node_files(folders: &Folders, keep_volumes: bool) -> anyhow::Resul
         .try_for_each(|name| remove(&kubelet.join(name)))?;
     leftovers::unmount_from_itself(kubelet)?;
     let _has_other_files = std::fs::remove_dir(kubelet);
-    empty(&folders.agent_run, &[])?;
-    empty(&folders.agent_data, if keep_volumes { &[VOLUMES] } else { &[] })?;
-    LOGS.iter().try_for_each(|folder| empty(Path::new(folder), &[]))
+    empty(&directories.agent_run, &[])?;
+    empty(
+        &directories.agent_data,
+        if keep_volumes { &[VOLUMES] } else { &[] },
+    )?;
+    LOGS.iter()
+        .try_for_each(|directory| empty(Path::new(directory), &[]))
 }
 
 /// Removes all entries of `folder` except those in `kept`. Also removes `folder` itself, unless it is a mount point or
@@ -84,11 +92,11 @@ pub fn remove_node_files(folders: &Folders, keep_volumes: bool) -> anyhow::Resul
 ///
 /// # Errors
 /// Fails if something can't be unmounted or removed.
-pub fn empty(folder: &Path, kept: &[&str]) -> anyhow::Result<()> {
-    let mut entries = entries(folder)?;
+pub fn empty(directory: &Path, kept: &[&str]) -> anyhow::Result<()> {
+    let mut entries = entries(directory)?;
     entries.retain(|path| !kept.iter().any(|name| path.ends_with(name)));
     entries.iter().try_for_each(|path| remove(path))?;
-    let _mounted = std::fs::remove_dir(folder);
+    let _mounted = std::fs::remove_dir(directory);
     Ok(())
 }
 
@@ -96,18 +104,18 @@ pub fn empty(folder: &Path, kept: &[&str]) -> anyhow::Result<()> {
 fn remove(path: &Path) -> anyhow::Result<()> {
     leftovers::unmount_below(path)?;
     if path.symlink_metadata().is_ok_and(|found| found.is_dir()) {
-        files::remove_folder(path)
+        files::remove_directory(path)
     } else {
         files::remove(path)
     }
 }
 
-fn entries(folder: &Path) -> anyhow::Result<Vec<PathBuf>> {
+fn entries(directory: &Path) -> anyhow::Result<Vec<PathBuf>> {
     let listed =
-        std::fs::read_dir(folder).and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect());
+        std::fs::read_dir(directory).and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect());
     let mut paths: Vec<PathBuf> = match listed {
         Err(error) if error.kind() == NotFound => Vec::new(),
-        listed => listed.with_context(|| format!("failed to read {}", folder.display()))?,
+        listed => listed.with_context(|| format!("failed to read {}", directory.display()))?,
     };
     paths.sort();
     Ok(paths)

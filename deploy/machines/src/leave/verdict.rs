@@ -156,8 +156,8 @@ mod tests {
             Copies::OfKeys { elsewhere: false },
         ] {
             for flags in ["", "--force"] {
-                let refusal = of_data(&leave(flags), &copies).expect_err("refused").to_string();
-                assert!(refusal.contains("only copy"), "{copies:?}: {refusal}");
+                let rejection = of_data(&leave(flags), &copies).expect_err("refused").to_string();
+                assert!(rejection.contains("only copy"), "{copies:?}: {rejection}");
             }
             let departure = of_data(&leave("--delete-cluster"), &copies).expect("allowed");
             assert_eq!((departure.member, departure.tells_cluster), (None, false));
@@ -174,8 +174,8 @@ mod tests {
 
     #[test]
     fn a_minority_needs_force() {
-        let refusal = of_data(&leave(""), &data(true, no_quorum())).expect_err("refused");
-        assert!(refusal.to_string().contains("--force"), "{refusal}");
+        let rejection = of_data(&leave(""), &data(true, no_quorum())).expect_err("refused");
+        assert!(rejection.to_string().contains("--force"), "{rejection}");
         let forced = of_data(&leave("--force"), &data(true, Membership::Unasked)).expect("allowed");
         assert!(!forced.tells_cluster);
     }
@@ -184,10 +184,10 @@ mod tests {
     fn volumes_are_named_unless_a_flag_decides() {
         let volumes = ["/v/pvc-1".into(), "/v/pvc-2".into()];
         for flags in ["", "--force --delete-cluster"] {
-            let refusal = of_volumes(&leave(flags), &volumes)
+            let rejection = of_volumes(&leave(flags), &volumes)
                 .expect_err("refused")
                 .to_string();
-            assert!(refusal.contains("  /v/pvc-1\n  /v/pvc-2\n"), "{refusal}");
+            assert!(rejection.contains("  /v/pvc-1\n  /v/pvc-2\n"), "{rejection}");
         }
         for flags in ["--keep-volumes", "--delete-volumes"] {
             of_volumes(&leave(flags), &volumes).expect("allowed");

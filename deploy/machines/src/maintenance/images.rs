@@ -81,14 +81,19 @@ async fn look(server: &Server, complete: &mut Complete) -> anyhow::Result<()> {
 
 /// Lists the loaded archives on this machine by file name, which is the archive's digest.
 fn archives(server: &Server) -> anyhow::Result<BTreeMap<String, PathBuf>> {
-    let mut folders = vec![kept(&server.data)];
+    let mut directories = vec![kept(&server.data)];
     let agent = config(&server.keys.pki, Part::Agent);
     if agent.exists() {
-        folders.push(agent_options(&files::read(&agent)?)?.folders.data.join("images"));
+        directories.push(
+            agent_options(&files::read(&agent)?)?
+                .directories
+                .data
+                .join("images"),
+        );
     }
-    let entries = folders
+    let entries = directories
         .iter()
-        .flat_map(|folder| std::fs::read_dir(folder).into_iter().flatten().flatten());
+        .flat_map(|directory| std::fs::read_dir(directory).into_iter().flatten().flatten());
     let named = entries.map(|entry| (entry.file_name().to_string_lossy().into_owned(), entry.path()));
     // Skip archives that aren't named by digest: they were placed there for this node only.
     let is_loaded = |name: &str| {

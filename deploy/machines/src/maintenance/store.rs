@@ -5,7 +5,7 @@
 //! them before its own member leaves. The [`moving`] file records that the member was removed for the migration, and
 //! not because the server was removed from the cluster.
 
-use crate::{overview, rights};
+use crate::{overview, permissions};
 use proto::etcdserverpb::Member;
 use serde_json::Value;
 use std::time::Duration;
@@ -44,7 +44,7 @@ async fn once(env: &Env, server: &Server, client: Option<&kube::Client>) -> anyh
     let known: Vec<KnownMember> = members.iter().map(KnownMember::from).collect();
     members::remember(pki, &known)?;
     let Some(client) = client else { return Ok(()) };
-    rights::publish_store(client, &clients(&known)).await?;
+    permissions::publish_store(client, &clients(&known)).await?;
     if let Some(own) = leaves_next(server, &members)
         && all_are_healthy(&store).await
         && api_server_uses(client, &known).await?

@@ -59,7 +59,7 @@ impl Left {
 }
 
 /// Evaluates every region that has a store member, an API server or a node. The result is sorted by name.
-pub(super) fn judge(overview: &Overview) -> Vec<Region> {
+pub(super) fn evaluate(overview: &Overview) -> Vec<Region> {
     let places = || {
         let parts = overview.servers.iter().chain(&overview.nodes);
         let members = overview.store.iter().map(|member| &member.place);

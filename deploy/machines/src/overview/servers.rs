@@ -46,8 +46,8 @@ pub async fn answers(client: &kube::Client) -> Result<(), String> {
 }
 
 /// Summarizes the failed checks in a `/readyz` response. Any other text is only joined into one line.
-pub(super) fn failed_checks(answer: &str) -> String {
-    let failed = answer
+pub(super) fn failed_checks(response: &str) -> String {
+    let failed = response
         .lines()
         .filter_map(|line| line.strip_prefix("[-]")?.split_once(" failed: "));
     let say = |(check, reason): (&str, &str)| {
@@ -65,7 +65,7 @@ pub(super) fn failed_checks(answer: &str) -> String {
     };
     let said: Vec<String> = failed.map(say).collect();
     if said.is_empty() {
-        return answer.split_whitespace().collect::<Vec<_>>().join(" ");
+        return response.split_whitespace().collect::<Vec<_>>().join(" ");
     }
     said.join("; ")
 }

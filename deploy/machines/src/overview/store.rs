@@ -50,8 +50,8 @@ pub(super) async fn health(access: &Access) -> anyhow::Result<StoreHealth> {
         return Ok(with_names(members.health().await, members::known(keys)?));
     }
     let request = http::Request::get("/console/api/store").body(Vec::new())?;
-    let answer = tokio::time::timeout(THROUGH_API, access.client.request_text(request)).await;
-    let text = answer.ok().context("the API server doesn't answer")??;
+    let response = tokio::time::timeout(THROUGH_API, access.client.request_text(request)).await;
+    let text = response.ok().context("the API server doesn't answer")??;
     serde_json::from_str(&text)
         .ok()
         .context("the API server runs an earlier release")

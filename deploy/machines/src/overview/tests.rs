@@ -131,7 +131,7 @@ fn spread(regions: &[&str]) -> Overview {
 }
 
 fn survives(overview: &Overview) -> Vec<Option<bool>> {
-    regions::judge(overview)
+    regions::evaluate(overview)
         .iter()
         .map(|region| region.survives_loss)
         .collect()

@@ -13,7 +13,7 @@ use anyhow::Context as _;
 use jiff::Timestamp;
 use std::fs::File;
 use std::path::{Path, PathBuf};
-use trireme_config::machine::{Folders, Part, moving};
+use trireme_config::machine::{Directories, Part, moving};
 use trireme_config::pki::{OF_SERVERS, Pki};
 use trireme_host::files;
 
@@ -35,7 +35,7 @@ pub fn has_store(data: &Path) -> bool {
 
 /// One restore attempt. Its staging directories are removed when it is dropped.
 pub struct Exchange {
-    folders: Folders,
+    directories: Directories,
     /// A file lock that prevents concurrent restores.
     _lock: File,
 }
@@ -45,19 +45,19 @@ impl Exchange {
     ///
     /// # Errors
     /// Fails if another restore is running, or a directory can't be written.
-    pub fn begin(folders: &Folders) -> anyhow::Result<Self> {
-        files::private_folder(&folders.pki)?;
-        let lock =
-            File::open(&folders.pki).with_context(|| format!("failed to open {}", folders.pki.display()))?;
+    pub fn begin(directories: &Directories) -> anyhow::Result<Self> {
+        files::private_directory(&directories.pki)?;
+        let lock = File::open(&directories.pki)
+            .with_context(|| format!("failed to open {}", directories.pki.display()))?;
         lock.try_lock()
             .context("another `trireme restore` is running on this machine")?;
-        files::private_folder(&folders.server_data)?;
+        files::private_directory(&directories.server_data)?;
         let exchange = Self {
-            folders: folders.clone(),
+            directories: directories.clone(),
             _lock: lock,
         };
         exchange.clear()?;
-        files::private_folder(&exchange.keys())?;
+        files::private_directory(&exchange.keys())?;
         Ok(exchange)
     }
 
@@ -68,12 +68,12 @@ impl Exchange {
 
     /// Returns the staging directory for the new keys.
     pub fn keys(&self) -> PathBuf {
-        self.folders.pki.join(STAGE)
+        self.directories.pki.join(STAGE)
     }
 
     /// Returns the staging directory for the new store.
     pub fn store(&self) -> PathBuf {
-        self.folders.server_data.join(STAGE)
+        self.directories.server_data.join(STAGE)
     }
 
     /// Moves the new files into place. Returns a notice for each directory in which former files were set aside.
@@ -81,19 +81,19 @@ impl Exchange {
     /// # Errors
     /// Fails if a directory can't be written.
     pub fn swap(&self) -> anyhow::Result<Vec<String>> {
-        let Folders {
+        let Directories {
             pki,
             server_data,
             agent_data,
             ..
-        } = &self.folders;
+        } = &self.directories;
         if !self.is_repeated() {
             let name = format!("{REPLACED}{}", Timestamp::now().strftime("%Y%m%dT%H%M%S%.3fZ"));
             files::write(&self.marker(), name.as_bytes(), files::PUBLIC)?;
         }
         let name = files::read(&self.marker())?;
         // The configuration files are copied instead of moved, because a repeated attempt reads them.
-        let configurations = [Part::Server, Part::Agent].map(|part| self.folders.config(part));
+        let configurations = [Part::Server, Part::Agent].map(|part| self.directories.config(part));
         let keys = set_aside(&pki.join(&name), &self.former_keys(), &configurations);
         let keys = keys.with_context(|| format!("failed to set aside the keys in {}", pki.display()))?;
         let store = self
@@ -101,18 +101,18 @@ impl Exchange {
             .and_then(|store| set_aside(&server_data.join(&name), &store, &[]));
         let store =
             store.with_context(|| format!("failed to set aside the store in {}", server_data.display()))?;
-        for (stage, folder) in [(self.keys(), pki), (self.store(), server_data)] {
+        for (stage, directory) in [(self.keys(), pki), (self.store(), server_data)] {
             let moved =
-                entries(&stage).and_then(|new| new.iter().try_for_each(|path| move_into(path, folder)));
-            moved.with_context(|| format!("failed to write {}", folder.display()))?;
+                entries(&stage).and_then(|new| new.iter().try_for_each(|path| move_into(path, directory)));
+            moved.with_context(|| format!("failed to write {}", directory.display()))?;
         }
         OF_NODE
             .iter()
             .try_for_each(|name| files::remove(&agent_data.join(name)))?;
-        let remark = |(what, folder): (&str, Option<PathBuf>)| {
+        let remark = |(what, directory): (&str, Option<PathBuf>)| {
             Some(format!(
                 "the former {what} in {}; delete that when it isn't needed",
-                folder?.display()
+                directory?.display()
             ))
         };
         let former = [("keys and settings are", keys), ("store is", store)];
@@ -126,25 +126,25 @@ impl Exchange {
     pub fn finish(self) -> anyhow::Result<()> {
         let name = files::read(&self.marker())?;
         files::remove(&self.marker())?;
-        for folder in [&self.folders.pki, &self.folders.server_data] {
+        for directory in [&self.directories.pki, &self.directories.server_data] {
             // This succeeds only if nothing was set aside.
-            let _used = std::fs::remove_dir(folder.join(&name));
+            let _used = std::fs::remove_dir(directory.join(&name));
         }
         Ok(())
     }
 
     fn marker(&self) -> PathBuf {
-        self.folders.pki.join(RESTORE_MARKER)
+        self.directories.pki.join(RESTORE_MARKER)
     }
 
     fn clear(&self) -> anyhow::Result<()> {
-        files::remove_folder(&self.keys())?;
-        files::remove_folder(&self.store())
+        files::remove_directory(&self.keys())?;
+        files::remove_directory(&self.store())
     }
 
     /// Lists the former cluster's files in the PKI directory. The user's own files, such as a passphrase, are excluded.
     fn former_keys(&self) -> Vec<PathBuf> {
-        let pki = &self.folders.pki;
+        let pki = &self.directories.pki;
         let identities = OF_SERVERS.map(|holder| Pki::new(pki).identity_files(holder));
         let named = key_names().chain(OF_CLUSTER).map(|name| pki.join(name));
         named
@@ -155,7 +155,7 @@ impl Exchange {
     }
 
     fn former_store(&self) -> anyhow::Result<Vec<PathBuf>> {
-        let data = &self.folders.server_data;
+        let data = &self.directories.server_data;
         let stays = [self.store(), images::kept(data), data.join("lost+found")];
         let is_replaced = |path: &Path| {
             path.file_name()
@@ -186,11 +186,11 @@ fn set_aside(aside: &Path, moved: &[PathBuf], copied: &[PathBuf]) -> anyhow::Res
         // back.
         if !moved.is_empty() {
             let later = aside.join(format!("attempt-{}", entries(aside)?.len()));
-            files::private_folder(&later)?;
+            files::private_directory(&later)?;
             moved.iter().try_for_each(|path| move_into(path, &later))?;
         }
     } else {
-        files::private_folder(&partial)?;
+        files::private_directory(&partial)?;
         for path in copied.iter().filter(|path| path.exists()) {
             let copy = partial.join(path.file_name().unwrap_or_default());
             files::write(&copy, &std::fs::read(path)?, files::SECRET)?;
@@ -201,13 +201,13 @@ fn set_aside(aside: &Path, moved: &[PathBuf], copied: &[PathBuf]) -> anyhow::Res
     Ok((!entries(aside)?.is_empty()).then(|| aside.to_owned()))
 }
 
-fn move_into(path: &Path, folder: &Path) -> anyhow::Result<()> {
-    let moved = files::rename(path, &folder.join(path.file_name().unwrap_or_default()));
+fn move_into(path: &Path, directory: &Path) -> anyhow::Result<()> {
+    let moved = files::rename(path, &directory.join(path.file_name().unwrap_or_default()));
     moved.with_context(|| format!("failed to move {}", path.display()))
 }
 
-fn entries(folder: &Path) -> anyhow::Result<Vec<PathBuf>> {
-    std::fs::read_dir(folder)?
+fn entries(directory: &Path) -> anyhow::Result<Vec<PathBuf>> {
+    std::fs::read_dir(directory)?
         .map(|entry| Ok(entry?.path()))
         .collect()
 }
@@ -218,18 +218,18 @@ mod tests {
     use crate::unfinished::reject_if_restoring;
     use std::fs::{create_dir_all, read_to_string, write};
     use std::path::{Path, PathBuf};
-    use trireme_config::machine::Folders;
+    use trireme_config::machine::Directories;
 
-    fn attempt(folders: &Folders, content: &str) -> Exchange {
-        let exchange = Exchange::begin(folders).expect("begun");
+    fn attempt(directories: &Directories, content: &str) -> Exchange {
+        let exchange = Exchange::begin(directories).expect("begun");
         create_dir_all(exchange.store()).expect("made");
         write(exchange.keys().join("ca.key"), content).expect("written");
         write(exchange.store().join("CURRENT"), content).expect("written");
         exchange
     }
 
-    fn aside(folder: &Path) -> PathBuf {
-        let mut found = entries(folder).expect("a folder");
+    fn aside(directory: &Path) -> PathBuf {
+        let mut found = entries(directory).expect("a folder");
         found.retain(|path| path.to_string_lossy().contains(REPLACED));
         assert_eq!(found.len(), 1, "{found:?}");
         found.remove(0)
@@ -239,7 +239,7 @@ mod tests {
     fn an_interrupted_exchange_is_repeated_and_keeps_the_former_files() {
         let top = tempfile::tempdir().expect("a folder");
         let at = |name: &str| top.path().join(name);
-        let folders = Folders {
+        let directories = Directories {
             pki: at("pki"),
             server_data: at("data"),
             agent_data: at("agent"),
@@ -253,27 +253,27 @@ mod tests {
         }
         let read = |path: PathBuf| read_to_string(path).expect("a file");
 
-        drop(attempt(&folders, "refused"));
-        reject_if_restoring(&folders.pki).expect("nothing has changed");
+        drop(attempt(&directories, "refused"));
+        reject_if_restoring(&directories.pki).expect("nothing has changed");
         assert_eq!(read(at("data/CURRENT")), "former");
 
-        let first = attempt(&folders, "first");
-        assert!(Exchange::begin(&folders).is_err());
+        let first = attempt(&directories, "first");
+        assert!(Exchange::begin(&directories).is_err());
         first.swap().expect("swapped");
         write(at("data/8.sst"), "first").expect("written");
         drop(first);
-        reject_if_restoring(&folders.pki).expect_err("it was interrupted");
+        reject_if_restoring(&directories.pki).expect_err("it was interrupted");
 
-        let second = attempt(&folders, "second");
+        let second = attempt(&directories, "second");
         assert!(second.is_repeated());
         assert_eq!(second.swap().expect("swapped").len(), 2);
         second.finish().expect("finished");
-        reject_if_restoring(&folders.pki).expect("it is finished");
+        reject_if_restoring(&directories.pki).expect("it is finished");
         assert_eq!([read(at("pki/ca.key")), read(at("data/CURRENT"))], ["second"; 2]);
         assert!(!at("data/7.sst").exists() && !at("data/8.sst").exists());
         assert_eq!(read(aside(&at("data")).join("attempt-2/8.sst")), "first");
-        for (folder, name) in former.map(|path| path.split_once('/').expect("a folder")) {
-            assert_eq!(read(aside(&at(folder)).join(name)), "former");
+        for (directory, name) in former.map(|path| path.split_once('/').expect("a folder")) {
+            assert_eq!(read(aside(&at(directory)).join(name)), "former");
         }
         for name in staying {
             assert_eq!(read(at(name)), "former");

@@ -13,14 +13,14 @@ use serde_json::{Map, Value};
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 use trireme_config::flags::{Agent, Server};
-use trireme_config::machine::{Folders, Part};
+use trireme_config::machine::{Directories, Part};
 use trireme_config::members::DEDICATED;
 use trireme_config::saved::{agent_of, server_of};
 use trireme_roles::virtual_ip;
 
 /// This machine's configuration before the restore.
 #[derive(Default)]
-pub struct Former {
+pub struct PreviousConfig {
     pub server: Option<Server>,
     agent: Option<Agent>,
     schedule: Option<Plan>,
@@ -37,16 +37,16 @@ pub struct Settings {
     pub remarks: Vec<String>,
 }
 
-impl Former {
+impl PreviousConfig {
     /// # Errors
     /// Fails if a configuration file is corrupt.
-    pub fn read(folders: &Folders) -> anyhow::Result<Self> {
-        let has = |part| folders.config(part).exists();
+    pub fn read(directories: &Directories) -> anyhow::Result<Self> {
+        let has = |part| directories.config(part).exists();
         let read = || {
             anyhow::Ok(Self {
-                server: has(Part::Server).then(|| folders.server()).transpose()?,
-                agent: has(Part::Agent).then(|| folders.node()).transpose()?,
-                schedule: Plan::read(&folders.pki)?,
+                server: has(Part::Server).then(|| directories.server()).transpose()?,
+                agent: has(Part::Agent).then(|| directories.node()).transpose()?,
+                schedule: Plan::read(&directories.pki)?,
             })
         };
         read().context("this machine's configuration can't be read; correct or remove the file")
@@ -58,8 +58,8 @@ impl Former {
         if let Some(agent) = &self.agent {
             machine.name.get_or_insert_with(|| agent.name.clone());
             machine.address.get_or_insert(agent.address);
-            machine.folders.agent_data.clone_from(&agent.folders.data);
-            machine.folders.agent_run.clone_from(&agent.folders.run);
+            machine.directories.agent_data.clone_from(&agent.directories.data);
+            machine.directories.agent_run.clone_from(&agent.directories.run);
         }
         let of_server = self.server.as_ref().map(|server| &server.place);
         if let Some(place) = of_server.or(self.agent.as_ref().map(|agent| &agent.place)) {
@@ -70,7 +70,7 @@ impl Former {
             let name = server.name.strip_prefix(DEDICATED).unwrap_or(&server.name);
             machine.name.get_or_insert_with(|| name.to_owned());
             machine.address.get_or_insert(server.address);
-            machine.folders.server_data.clone_from(&server.data);
+            machine.directories.server_data.clone_from(&server.data);
             machine.no_node |= self.agent.is_none();
         }
         machine
@@ -84,7 +84,7 @@ impl Settings {
         options: &Restore,
         machine: Machine,
         contents: &Contents,
-        former: &Former,
+        former: &PreviousConfig,
     ) -> anyhow::Result<Self> {
         let init = Init {
             machine,
@@ -127,18 +127,18 @@ impl Settings {
         // original's backups.
         let is_copy = former.server.is_none() && saved_by(contents)? != Some(server.address);
         let (shared, saved_schedule) = match saved_schedule {
-            Some(plan) if is_copy && has_files(&plan.folder) => (Some(plan), None),
+            Some(plan) if is_copy && has_files(&plan.directory) => (Some(plan), None),
             other => (None, other),
         };
         remarks.extend(shared.map(|plan| {
             format!(
                 "NOT RESTORED: the schedule of backups, because {} may still be used by the server that saved this one",
-                plan.folder.display()
+                plan.directory.display()
             )
         }));
         let schedule = former.schedule.clone().or(saved_schedule);
         remarks.push(match &schedule {
-            Some(plan) => format!("scheduled backups continue in {}", plan.folder.display()),
+            Some(plan) => format!("scheduled backups continue in {}", plan.directory.display()),
             None => "no backups are scheduled; `trireme backup schedule` does that".to_owned(),
         });
         let agent = (!init.machine.no_node).then(|| agent(&init.machine, &server, contents, former));
@@ -146,8 +146,11 @@ impl Settings {
         let static_pods = agent
             .as_ref()
             .and_then(|agent| agent.pods.pod_manifest_path.as_ref());
-        if let Some(folder) = static_pods.filter(|folder| !folder.exists()) {
-            remarks.push(format!("NOT RESTORED: the static pods in {}", folder.display()));
+        if let Some(directory) = static_pods.filter(|directory| !directory.exists()) {
+            remarks.push(format!(
+                "NOT RESTORED: the static pods in {}",
+                directory.display()
+            ));
         }
         remarks.push("images and the contents of volumes aren't part of a backup".to_owned());
         Ok(Self {
@@ -168,8 +171,8 @@ pub fn saved_by(contents: &Contents) -> anyhow::Result<Option<IpAddr>> {
     Ok(saved(contents)?.map(|server| server.address))
 }
 
-fn has_files(folder: &Path) -> bool {
-    std::fs::read_dir(folder).is_ok_and(|mut entries| entries.next().is_some())
+fn has_files(directory: &Path) -> bool {
+    std::fs::read_dir(directory).is_ok_and(|mut entries| entries.next().is_some())
 }
 
 fn saved(contents: &Contents) -> anyhow::Result<Option<Server>> {
@@ -222,7 +225,12 @@ fn on_this_machine(saved: Server, new: Server, remarks: &mut Vec<String>) -> Ser
 }
 
 /// Builds the agent's configuration from this machine's former agent, or else from the agent in the backup.
-fn agent(machine: &Machine, server: &Server, contents: &Contents, former: &Former) -> anyhow::Result<Agent> {
+fn agent(
+    machine: &Machine,
+    server: &Server,
+    contents: &Contents,
+    former: &PreviousConfig,
+) -> anyhow::Result<Agent> {
     let new = init::agent(machine, server);
     let saved = contents.agent.as_deref().map(agent_of).transpose();
     let saved = saved.context("failed to read the agent's configuration in the backup")?;
@@ -238,7 +246,7 @@ fn agent(machine: &Machine, server: &Server, contents: &Contents, former: &Forme
         servers: new.servers,
         ca: new.ca,
         token_file: new.token_file,
-        folders: new.folders,
+        directories: new.directories,
         network: new.network,
         place: new.place,
         ..kept
@@ -288,7 +296,7 @@ fn values(server: &Server) -> anyhow::Result<Map<String, Value>> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Former, Settings, values};
+    use super::{PreviousConfig, Settings, values};
     use crate::backup::archive::Contents;
     use crate::cli::operations::Command;
     use crate::cli::{AnyCommand, Cli};
@@ -298,7 +306,7 @@ mod tests {
     const SAVED: &str = "pki: /old\naddress: 10.0.0.1\nname: old\nlisten: [10.0.0.1:6443]\nanonymous-auth: false\n\
                          oidc-issuer-url: https://id.example.com\noidc-client-id: k\nservice-cidr: 10.43.0.0/16\n";
 
-    fn restored(saved: &str, former: &Former, flags: &[&str]) -> Settings {
+    fn restored(saved: &str, former: &PreviousConfig, flags: &[&str]) -> Settings {
         let words = [&["trireme", "restore", "FILE"], flags].concat();
         let AnyCommand::Operations(Command::Restore(options)) = Cli::parse_from(words).command else {
             panic!("another command");
@@ -312,7 +320,11 @@ mod tests {
 
     #[test]
     fn only_the_settings_that_describe_the_machine_change() {
-        let settings = restored(SAVED, &Former::default(), &["--name=new", "--address=10.0.0.2"]);
+        let settings = restored(
+            SAVED,
+            &PreviousConfig::default(),
+            &["--name=new", "--address=10.0.0.2"],
+        );
         let (before, after) = (server_of(SAVED).expect("a server"), &settings.server);
         let (before, mut changed) = (values(&before).expect("values"), values(after).expect("values"));
         changed.retain(|name, value| before.get(name) != Some(value));
@@ -326,7 +338,11 @@ mod tests {
     #[test]
     fn a_setting_without_its_file_is_left_out_and_named() {
         let saved = format!("{SAVED}audit-policy-file: /nowhere/policy\naudit-log-path: /nowhere/log\n");
-        let settings = restored(&saved, &Former::default(), &["--name=new", "--address=10.0.0.2"]);
+        let settings = restored(
+            &saved,
+            &PreviousConfig::default(),
+            &["--name=new", "--address=10.0.0.2"],
+        );
         let protection = &settings.server.protection;
         assert!(protection.audit_log_path.is_none() && protection.oidc_issuer_url.is_some());
         let remark = &settings.remarks[0];
@@ -343,9 +359,9 @@ mod tests {
     #[test]
     fn a_server_keeps_its_name_and_folders_and_is_told_what_changes() {
         let own = "pki: /etc/trireme\naddress: 10.0.0.3\nname: mine\ndata: /disk\nstore-state: existing";
-        let former = Former {
+        let former = PreviousConfig {
             server: Some(server_of(own).expect("a server")),
-            ..Former::default()
+            ..PreviousConfig::default()
         };
         let settings = restored(SAVED, &former, &[]);
         let server = &settings.server;

@@ -49,10 +49,10 @@ impl Key {
         })
     }
 
-    fn read(folder: &Path, public: &str, private: &str) -> anyhow::Result<Self> {
+    fn read(directory: &Path, public: &str, private: &str) -> anyhow::Result<Self> {
         Ok(Self {
-            public: files::read(&folder.join(public))?,
-            private: files::read(&folder.join(private))?,
+            public: files::read(&directory.join(public))?,
+            private: files::read(&directory.join(private))?,
         })
     }
 
@@ -131,13 +131,13 @@ impl Keys {
     /// # Errors
     /// Fails if a key is missing or corrupt.
     pub fn make(
-        folder: &Path,
+        directory: &Path,
         front_proxy: Option<Key>,
         random: &Random,
         now: Timestamp,
     ) -> anyhow::Result<Self> {
         let api = Pair {
-            old: Key::read(folder, "ca.crt", "ca.key").context("the CA's key is missing")?,
+            old: Key::read(directory, "ca.crt", "ca.key").context("the CA's key is missing")?,
             new: Key::authority("kubernetes", random, now)?,
         };
         let pair = rcgen::KeyPair::generate()?;
@@ -153,11 +153,11 @@ impl Keys {
             vouched,
             api,
             store: Pair {
-                old: Key::read(folder, "store-ca.crt", "store-ca.key")?,
+                old: Key::read(directory, "store-ca.crt", "store-ca.key")?,
                 new: Key::authority("trireme-store", random, now)?,
             },
             accounts: Pair {
-                old: Key::read(folder, "sa.pub", "sa.key")?,
+                old: Key::read(directory, "sa.pub", "sa.key")?,
                 new: Key {
                     public: pair.public_key_pem(),
                     private: pair.serialize_pem(),
@@ -165,7 +165,7 @@ impl Keys {
             },
             front_proxy: front_proxy.transpose()?,
             encryption: Some(Encryption {
-                old: files::read(&folder.join(ENCRYPTION_KEY))?.trim().to_owned(),
+                old: files::read(&directory.join(ENCRYPTION_KEY))?.trim().to_owned(),
                 new: new_encryption_key(random),
             }),
         })
@@ -204,10 +204,10 @@ impl Sealed {
     ///
     /// # Errors
     /// Fails if the directory has no encryption key.
-    pub fn new(keys: &Keys, id: &str, folder: &Path, random: &Random) -> anyhow::Result<Self> {
+    pub fn new(keys: &Keys, id: &str, directory: &Path, random: &Random) -> anyhow::Result<Self> {
         let for_stores = serde_json::to_vec(&keys.store)?;
         let sealed = |key: &Key| bundle::seal(&for_stores, key.private.trim(), id, random);
-        let own = Pki::new(folder).encryption_keys()?;
+        let own = Pki::new(directory).encryption_keys()?;
         let for_servers = serde_json::to_vec(keys)?;
         let anew = |encryption: &Encryption| bundle::seal(&for_servers, &encryption.new, id, random);
         Ok(Self {
@@ -221,8 +221,8 @@ impl Sealed {
     ///
     /// # Errors
     /// Fails if `folder` isn't the PKI directory of one of this cluster's servers.
-    pub fn keys(&self, id: &str, folder: &Path) -> anyhow::Result<Keys> {
-        for own in Pki::new(folder).encryption_keys()? {
+    pub fn keys(&self, id: &str, directory: &Path) -> anyhow::Result<Keys> {
+        for own in Pki::new(directory).encryption_keys()? {
             for sealed in [&self.servers, &self.servers_anew] {
                 if !sealed.is_empty()
                     && let Some(text) = bundle::open(sealed, &hex::encode(own), id)?
@@ -238,14 +238,14 @@ impl Sealed {
     ///
     /// # Errors
     /// Fails if none of the keys in `folder` decrypts the rotation's keys.
-    pub fn files(&self, id: &str, step: Step, folder: &Path, store_only: bool) -> anyhow::Result<Files> {
+    pub fn files(&self, id: &str, step: Step, directory: &Path, store_only: bool) -> anyhow::Result<Files> {
         let mut files = Files::new();
         let mut add = |public: &'static str, private: &'static str, key: Key| {
             files.insert(public, key.public);
             files.insert(private, key.private);
         };
         if store_only {
-            let own = files::read(&folder.join("store-ca.key"))?;
+            let own = files::read(&directory.join("store-ca.key"))?;
             for sealed in &self.stores {
                 if let Some(text) = bundle::open(sealed, own.trim(), id)? {
                     let pair: Pair = serde_json::from_slice(&text)?;
@@ -255,7 +255,7 @@ impl Sealed {
             }
             anyhow::bail!("store-ca.key isn't the cluster's");
         }
-        let keys = self.keys(id, folder)?;
+        let keys = self.keys(id, directory)?;
         add("ca.crt", "ca.key", keys.api.after(step));
         add("store-ca.crt", "store-ca.key", keys.store.after(step));
         add("sa.pub", "sa.key", keys.accounts.after(step));
@@ -277,30 +277,32 @@ mod tests {
     use support::Random;
     use trireme_config::pki::{Holder, Names, OF_SERVERS, Pki, is_issued_by};
 
-    fn folder() -> tempfile::TempDir {
-        let folder = tempfile::tempdir().expect("a folder");
+    fn directory() -> tempfile::TempDir {
+        let directory = tempfile::tempdir().expect("a folder");
         let (random, now) = (Random::from_os(), Timestamp::now());
-        Pki::new(folder.path()).ensure(&[], &random, now).expect("made");
-        folder
+        Pki::new(directory.path())
+            .ensure(&[], &random, now)
+            .expect("made");
+        directory
     }
 
-    fn write(folder: &Path, sealed: &Sealed, step: Step, store_only: bool) {
-        for (name, text) in sealed.files("id", step, folder, store_only).expect("opened") {
-            std::fs::write(folder.join(name), text).expect("written");
+    fn write(directory: &Path, sealed: &Sealed, step: Step, store_only: bool) {
+        for (name, text) in sealed.files("id", step, directory, store_only).expect("opened") {
+            std::fs::write(directory.join(name), text).expect("written");
         }
     }
 
     #[test]
     fn each_step_leaves_a_folder_that_can_issue_and_the_last_one_nothing_old() {
-        let folder = folder();
-        let pki = Pki::new(folder.path());
+        let directory = directory();
+        let pki = Pki::new(directory.path());
         let (random, now, names) = (Random::from_os(), Timestamp::now(), Names::of(&[]));
         let before = pki.ca().expect("an authority");
         let encrypted_with = pki.encryption_keys().expect("a key");
-        let keys = Keys::make(folder.path(), None, &random, now).expect("made");
-        let sealed = Sealed::new(&keys, "id", folder.path(), &random).expect("sealed");
+        let keys = Keys::make(directory.path(), None, &random, now).expect("made");
+        let sealed = Sealed::new(&keys, "id", directory.path(), &random).expect("sealed");
         let issuer = |step: Step| {
-            write(folder.path(), &sealed, step, false);
+            write(directory.path(), &sealed, step, false);
             pki.issue_anew(&OF_SERVERS, &names, now).expect("issued");
             pki.identity(Holder::Admin).expect("an identity").cert_pem
         };
@@ -319,12 +321,12 @@ mod tests {
         );
         assert_eq!(pki.encryption_keys().expect("a key"), known[1..]);
         // A server that has finished the rotation can still decrypt the record.
-        assert!(sealed.keys("id", folder.path()).is_ok());
+        assert!(sealed.keys("id", directory.path()).is_ok());
     }
 
     #[test]
     fn members_of_the_store_can_go_on_from_any_step_and_read_nothing_else() {
-        let (server, member) = (folder(), tempfile::tempdir().expect("a folder"));
+        let (server, member) = (directory(), tempfile::tempdir().expect("a folder"));
         for name in trireme_config::pki::SHARED_BY_STORES {
             std::fs::copy(server.path().join(name), member.path().join(name)).expect("copied");
         }
@@ -335,7 +337,11 @@ mod tests {
             write(member.path(), &sealed, step, true);
         }
         assert!(sealed.files("id", Step::Forget, member.path(), false).is_err());
-        assert!(sealed.files("id", Step::Forget, folder().path(), true).is_err());
+        assert!(
+            sealed
+                .files("id", Step::Forget, directory().path(), true)
+                .is_err()
+        );
         assert!(
             sealed
                 .files("another", Step::Forget, server.path(), false)

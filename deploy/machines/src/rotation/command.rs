@@ -10,7 +10,7 @@ use super::{front_proxy, secrets};
 use crate::access::Access;
 use crate::cli::operations::Rotate;
 use crate::overview::Overview;
-use crate::{records, rights, servers, tokens};
+use crate::{permissions, records, servers, tokens};
 use anyhow::{Context as _, ensure};
 use apiserver_server::store_health::host;
 use base64::Engine as _;
@@ -293,7 +293,7 @@ impl Rotation {
         let rules = json!([{"apiGroups": [""], "resources": ["configmaps"], "resourceNames": [AUTHORITIES], "verbs": ["get"]}]);
         let nodes =
             json!([{"apiGroup": "rbac.authorization.k8s.io", "kind": "Group", "name": "system:nodes"}]);
-        rights::let_read(&client, AUTHORITIES, &Value::Null, &rules, &nodes).await
+        permissions::let_read(&client, AUTHORITIES, &Value::Null, &rules, &nodes).await
     }
 
     /// Re-encrypts the stored Secrets. All API servers must already encrypt with the new key.

@@ -100,8 +100,8 @@ fn are_in(pki: &Path, files: &Files) -> bool {
 fn prepare(env: &Env, server: &Server, shared: &Files, step: Step) -> anyhow::Result<()> {
     let pki = &server.keys.pki;
     let next = pki.join(NEXT);
-    files::remove_folder(&next)?;
-    files::private_folder(&next)?;
+    files::remove_directory(&next)?;
+    files::private_directory(&next)?;
     for (name, text) in shared {
         files::write(&next.join(name), text.as_bytes(), mode(name))?;
     }
@@ -162,7 +162,7 @@ pub fn finish(server: &Server) -> anyhow::Result<()> {
     if admin_conf(pki).exists() && !server.store_only {
         write_kubeconfig(pki, server)?;
     }
-    files::remove_folder(&next)
+    files::remove_directory(&next)
 }
 
 #[cfg(test)]
@@ -175,8 +175,8 @@ mod tests {
 
     #[test]
     fn a_machine_that_is_interrupted_has_all_old_or_all_new_files() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let (env, path) = (Env::production(), folder.path());
+        let directory = tempfile::tempdir().expect("a folder");
+        let (env, path) = (Env::production(), directory.path());
         let text = format!("pki: {}\naddress: 10.0.0.1\nname: m", path.display());
         let server = server_of(&text).expect("a server");
         let (pki, now) = (Pki::new(path), env.clock.now());

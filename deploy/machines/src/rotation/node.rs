@@ -93,7 +93,7 @@ async fn look(env: &Env, agent: &Agent, used: &str, confirmed: &mut bool) -> any
         Found::Quiet
     };
     if published.trim() == used.trim() {
-        if !*confirmed && has_certificates_of(&agent.folders.data, used)? {
+        if !*confirmed && has_certificates_of(&agent.directories.data, used)? {
             let nodes: Api<Node> = Api::all(client);
             let patch = json!({"metadata": {"annotations": {TRUSTS: fingerprint(used)}}});
             bounded(nodes.patch(&agent.name, &PatchParams::default(), &Patch::Merge(patch))).await?;
@@ -114,7 +114,7 @@ async fn look(env: &Env, agent: &Agent, used: &str, confirmed: &mut bool) -> any
 
 fn is_of_server(ca: &Path) -> bool {
     ca.parent()
-        .is_some_and(|folder| config(folder, Part::Server).exists())
+        .is_some_and(|directory| config(directory, Part::Server).exists())
 }
 
 /// Whether the first CA in `authorities` issued both of the node's certificates.

@@ -15,8 +15,8 @@ use trireme_config::store::Notes;
 pub async fn encrypt_anew(store: &Notes, pki: &Path, random: &Random) -> anyhow::Result<Vec<String>> {
     let mut unreadable = Vec::new();
     let keys = Pki::new(pki).encryption_keys()?;
-    for folder in SEALED_PREFIXES {
-        for key in store.keys(folder).await? {
+    for directory in SEALED_PREFIXES {
+        for key in store.keys(directory).await? {
             while let Some(found) = store.bytes(&key).await? {
                 let anew = match reseal(&keys, random, &key, &found.content) {
                     Ok(Some(anew)) => anew,

@@ -150,8 +150,8 @@ mod tests {
 
     #[test]
     fn the_previous_program_is_kept_and_can_be_put_back() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let at = |name: &str| folder.path().join(name);
+        let directory = tempfile::tempdir().expect("a folder");
+        let at = |name: &str| directory.path().join(name);
         let both = || ["trireme", "trireme.previous"].map(|name| read_to_string(at(name)).expect(name));
         write(at("trireme"), "old").expect("written");
         write(at("next"), "new").expect("written");
@@ -172,8 +172,8 @@ mod tests {
 
     #[test]
     fn after_a_package_manager_the_running_program_is_the_previous_one() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let (path, running) = (folder.path().join("trireme"), folder.path().join("exe"));
+        let directory = tempfile::tempdir().expect("a folder");
+        let (path, running) = (directory.path().join("trireme"), directory.path().join("exe"));
         write(&path, "new").expect("written");
         write(&running, "old").expect("written");
         let installed = release(path.clone()).install(&path, Some(&running));

@@ -4,7 +4,7 @@
 //! - Nodes have no access to the store; they share a ConfigMap. One node tries a release, and then all others follow at once.
 //! - A server reports a failure in both records. Servers never depend on what a node has written.
 
-use crate::rights::{self, SYSTEM};
+use crate::permissions::{self, SYSTEM};
 use anyhow::{Context as _, ensure};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::ConfigMap;
@@ -122,8 +122,8 @@ pub async fn offer_to_nodes(admin: &kube::Client) -> anyhow::Result<()> {
     let rules = json!([{"apiGroups": [""], "resources": ["configmaps"], "resourceNames": [NAME], "verbs": ["get", "patch"]}]);
     let nodes = json!([{"apiGroup": "rbac.authorization.k8s.io", "kind": "Group", "name": "system:nodes"}]);
     let map = json!({"metadata": {"name": NAME, "namespace": SYSTEM}});
-    rights::create::<ConfigMap>(&Api::namespaced(admin.clone(), SYSTEM), map).await?;
-    rights::let_read(admin, NAME, &Value::Null, &rules, &nodes).await
+    permissions::create::<ConfigMap>(&Api::namespaced(admin.clone(), SYSTEM), map).await?;
+    permissions::let_read(admin, NAME, &Value::Null, &rules, &nodes).await
 }
 
 impl Board {

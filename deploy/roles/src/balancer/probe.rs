@@ -75,12 +75,12 @@ impl Prober {
     async fn ask_again_and_again(&self) {
         loop {
             let (began, mut cut_off) = (Instant::now(), pin!(self.is_cut_off()));
-            let answer = tokio::select! {
+            let response = tokio::select! {
                 biased;
-                answer = timeout(self.server.patience(PATIENCE), self.ask()) => Some(answer),
+                response = timeout(self.server.patience(PATIENCE), self.ask()) => Some(response),
                 () = &mut cut_off => None,
             };
-            match answer {
+            match response {
                 None => self.server.silent(),
                 Some(Ok(Ok(()))) => {
                     self.server.answers_within(began.elapsed());
