@@ -21,6 +21,8 @@ use crate::user::UserInfo;
 use crate::verbs::Writer;
 use apiserver_core::{ApiError, GroupVersionKind, RequestInfo, Resource, tree};
 use hooks::ReinvocationOrder;
+use kubeview::meta_v1::ObjectMeta;
+use kubeview::{Object, View};
 use objects::prepare;
 use serde_json::{Value, json};
 use subject::Subject;
@@ -156,8 +158,10 @@ pub(crate) async fn connect(
     let options = connect_options(&kind, parts.uri.query().unwrap_or_default(), info);
     // An options object has no metadata, so the name and the namespace come from the request.
     let mut about = options.clone();
-    tree::set(&mut about, &["metadata", "name"], info.name.as_str());
-    tree::set(&mut about, &["metadata", "namespace"], info.namespace.as_str());
+    let mut edit = Object::edit(&mut about);
+    edit.metadata().set(ObjectMeta::NAME, info.name.as_str());
+    edit.metadata()
+        .set(ObjectMeta::NAMESPACE, info.namespace.as_str());
     let subject = Subject::new(state, resource, &writer, Operation::Connect, &about, None).await?;
     let mut options = options;
     hooks::mutate(

@@ -24,6 +24,8 @@ use base64::engine::general_purpose::STANDARD;
 use http::request::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue, Request};
 use hyper::body::Incoming;
+use kubeview::View;
+use kubeview::apiregistration_v1::APIService;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -77,21 +79,17 @@ struct Remote {
 impl Remote {
     /// Reads an APIService. Returns `None` for a local one, which has no Service.
     fn from_api_service(object: &Value) -> Option<Self> {
-        let spec = object.get("spec")?;
-        let service = tree::at(spec, &["service"])?;
-        let text = |value: &Value, field: &str| tree::text(value, &[field]).to_owned();
-        let bundle = STANDARD
-            .decode(tree::text(spec, &["caBundle"]))
-            .unwrap_or_default();
+        let spec = APIService::new(object).spec();
+        let service = spec.service().present()?;
+        let bundle = STANDARD.decode(spec.ca_bundle()).unwrap_or_default();
         Some(Self {
             name: tree::name(object).to_owned(),
-            group: text(spec, "group"),
-            version: text(spec, "version"),
-            namespace: text(service, "namespace"),
-            service: text(service, "name"),
-            port: tree::int(service, &["port"]).unwrap_or(443),
-            ca_pem: (!tree::flag(spec, &["insecureSkipTLSVerify"]))
-                .then(|| String::from_utf8_lossy(&bundle).into_owned()),
+            group: spec.group().to_owned(),
+            version: spec.version().to_owned(),
+            namespace: service.namespace().to_owned(),
+            service: service.name().to_owned(),
+            port: service.port().unwrap_or(443),
+            ca_pem: (!spec.insecure_skip_tls_verify()).then(|| String::from_utf8_lossy(&bundle).into_owned()),
             unavailable: Some("its availability hasn't been checked yet".to_owned()),
         })
     }

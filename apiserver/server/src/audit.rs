@@ -13,6 +13,8 @@ use bytes::Bytes;
 use http::HeaderMap;
 use http_body_util::BodyExt as _;
 use jiff::Timestamp;
+use kubeview::meta_v1::ObjectMeta;
+use kubeview::{Object, View};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::fs::{File, OpenOptions, Permissions};
@@ -209,7 +211,7 @@ impl Record {
         let mut event = json!({
             "kind": "Event", "apiVersion": "audit.k8s.io/v1", "level": wanted.level.name(), "auditID": request.id,
             "requestURI": request.uri.path_and_query().map_or("/", |uri| uri.as_str()), "verb": info.verb,
-            "user": user_json(request.user), "sourceIPs": [request.remote.ip().to_string()],
+            "user": request.user.to_json(), "sourceIPs": [request.remote.ip().to_string()],
             "userAgent": agent.and_then(|agent| agent.to_str().ok()).unwrap_or_default(),
             "requestReceivedTimestamp": time(env),
         });
@@ -246,7 +248,7 @@ impl Record {
 
     /// Records the impersonated user, and the verb that allowed a constrained impersonation.
     pub(crate) fn impersonates(&mut self, user: &UserInfo, constraint: Option<&str>) {
-        self.event["impersonatedUser"] = user_json(user);
+        self.event["impersonatedUser"] = user.to_json();
         if let Some(constraint) = constraint {
             self.event["authenticationMetadata"] = json!({"impersonationConstraint": constraint});
         }
@@ -316,9 +318,11 @@ impl Record {
             kubeschema::json::parse(body).ok()?
         };
         if self.wanted.omit_managed_fields {
-            tree::remove(&mut object, &["metadata", "managedFields"]);
+            Object::edit(&mut object)
+                .metadata()
+                .remove(ObjectMeta::MANAGED_FIELDS);
             for item in tree::list_mut(&mut object, &["items"]) {
-                tree::remove(item, &["metadata", "managedFields"]);
+                Object::edit(item).metadata().remove(ObjectMeta::MANAGED_FIELDS);
             }
         }
         Some(object)
@@ -352,17 +356,6 @@ impl Drop for Open {
 
 fn time(env: &Env) -> String {
     env.clock.now().strftime("%Y-%m-%dT%H:%M:%S%.6fZ").to_string()
-}
-
-fn user_json(user: &UserInfo) -> Value {
-    let mut user_json = json!({"username": user.username, "groups": user.groups});
-    if !user.uid.is_empty() {
-        user_json["uid"] = json!(user.uid);
-    }
-    if !user.extra.is_empty() {
-        user_json["extra"] = json!(user.extra);
-    }
-    user_json
 }
 
 #[cfg(test)]

@@ -11,6 +11,9 @@ use apiserver_core::authorization::{
     ClaimStatusChange, Escalation, EscalationCheck, RoleRef, Rule, rules_of,
 };
 use apiserver_core::{ApiError, FieldError, FieldPath, Resource, tree};
+use kubeview::View;
+use kubeview::meta_v1::TypeMeta;
+use kubeview::rbac_v1::ClusterRole;
 use serde_json::Value;
 
 const RBAC: &str = "rbac.authorization.k8s.io";
@@ -81,8 +84,12 @@ impl Write<'_> {
         }
         self.holds(&rules_of(self.new), "rules")?;
         // An aggregated ClusterRole can gain any rule later, so writing one needs all permissions.
-        let aggregates =
-            |role: &Value| !tree::list(role, &["aggregationRule", "clusterRoleSelectors"]).is_empty();
+        let aggregates = |role: &Value| {
+            !ClusterRole::new(role)
+                .aggregation_rule()
+                .cluster_role_selectors()
+                .is_empty()
+        };
         if (aggregates(self.new) || old.is_some_and(aggregates))
             && self.holds(&[everything()], "rules").is_err()
         {
@@ -163,7 +170,7 @@ impl Write<'_> {
 
     /// Returns the verb for which the request was authorized.
     fn verb(&self) -> &'static str {
-        match tree::text(&self.writer.options, &["kind"]) {
+        match TypeMeta::new(&self.writer.options).kind() {
             "PatchOptions" => "patch",
             "UpdateOptions" => "update",
             _ => "create",

@@ -20,4 +20,4 @@ pub(crate) use dispatch::not_allowed;
 pub(crate) use handler::HandlerChain;
 pub(crate) use in_flight::{Charge, Transfer};
 pub(crate) use preconditions::Term;
-pub(crate) use render::{list_response, object_response, partial, value_response};
+pub(crate) use render::{list_response, object_response, value_response};

@@ -4,8 +4,9 @@
 //! but can't work gives the reason in an annotation.
 
 use crate::state::State;
-use apiserver_core::tree;
 use jiff::{SignedDuration, Timestamp};
+use kubeview::View;
+use kubeview::coordination_v1::Lease;
 use serde_json::Value;
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -58,17 +59,22 @@ pub(crate) async fn metrics(state: &State) -> String {
 }
 
 fn check_lease(lease: &Value, now: Timestamp) -> Result<(), NotWorking> {
-    let holder = tree::text(lease, &["spec", "holderIdentity"]);
+    let lease = Lease::new(lease);
+    let holder = lease.spec().holder_identity().unwrap_or("");
     if holder.is_empty() {
         return Err(NotWorking::NoLeader);
     }
-    let renewed = tree::text(lease, &["spec", "renewTime"]).parse::<Timestamp>();
-    let seconds = tree::int(lease, &["spec", "leaseDurationSeconds"]).unwrap_or(0);
+    let renewed = lease.spec().renew_time().unwrap_or("").parse::<Timestamp>();
+    let seconds = lease.spec().lease_duration_seconds().unwrap_or(0);
     let within = SignedDuration::from_secs(seconds.clamp(*RENEWED_WITHIN.start(), *RENEWED_WITHIN.end()));
     if !renewed.is_ok_and(|at| now.duration_since(at).abs() <= within) {
         return Err(NotWorking::NotRenewed);
     }
-    let reported = tree::text(lease, &["metadata", "annotations", DEGRADED_ANNOTATION]);
+    let reported = lease
+        .metadata()
+        .annotations()
+        .get(DEGRADED_ANNOTATION)
+        .unwrap_or("");
     match reported.strip_suffix(&format!(" {holder}")) {
         Some(reason) => Err(NotWorking::Reported(reason.to_owned())),
         None => Ok(()),

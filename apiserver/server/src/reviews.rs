@@ -6,12 +6,18 @@ use crate::authz::{AccessDecision, AccessRequest, allowed};
 use crate::handler_chain::{Call, not_allowed, value_response};
 use crate::http::Response;
 use crate::state::State;
-use crate::user::UserInfo;
+use crate::user::{UserInfo, owned};
 use apiserver_core::authorization::RuleSet;
 use apiserver_core::options::{WriteKind, WriteOptions};
-use apiserver_core::{ApiError, FieldError, FieldPath, Resource, tree};
+use apiserver_core::{ApiError, FieldError, FieldPath, Resource};
+use kubeview::View;
+use kubeview::authentication_v1::TokenReview;
+use kubeview::authorization_v1::{
+    SelfSubjectRulesReview, SubjectAccessReview, SubjectAccessReviewSpec, SubjectAccessReviewStatus,
+    SubjectRulesReviewStatus,
+};
+use kubeview::meta_v1::ObjectMeta;
 use serde_json::{Value, json};
-use std::collections::BTreeMap;
 
 pub(crate) async fn handle(
     state: &State,
@@ -31,11 +37,13 @@ pub(crate) async fn handle(
     }
     let options = WriteOptions::from_query(call.query(), WriteKind::Create)?;
     let mut review = call.decode_object(&resource.gvk(), options.field_validation)?;
+    // The three kinds of access reviews share these fields.
+    let spec = SubjectAccessReview::new(&review).spec();
     let status = match resource.gvr.resource.as_str() {
-        "selfsubjectaccessreviews" => review_access(state, &review, &call.user).await?,
-        "subjectaccessreviews" => review_access(state, &review, &subject(&review)?).await?,
+        "selfsubjectaccessreviews" => review_access(state, spec, &call.user).await?,
+        "subjectaccessreviews" => review_access(state, spec, &subject(spec)?).await?,
         "localsubjectaccessreviews" => {
-            let namespace = tree::text(&review, &["spec", "resourceAttributes", "namespace"]);
+            let namespace = spec.resource_attributes().namespace();
             if namespace != call.info.namespace {
                 let path = FieldPath::new("spec.resourceAttributes.namespace");
                 let error = FieldError::invalid(
@@ -50,57 +58,56 @@ pub(crate) async fn handle(
                     &[error],
                 ));
             }
-            review_access(state, &review, &subject(&review)?).await?
+            review_access(state, spec, &subject(spec)?).await?
         }
         "selfsubjectrulesreviews" => rules(state, &review, &call.user)?,
-        "selfsubjectreviews" => json!({"userInfo": user_json(&call.user)}),
+        "selfsubjectreviews" => json!({"userInfo": call.user.to_json()}),
         "tokenreviews" => token(state, &review).await?,
         _ => return Err(not_allowed(resource, &call.info.verb)),
     };
+    let mut edit = SubjectAccessReview::edit(&mut review);
     if resource.gvr.resource == "selfsubjectreviews" {
-        tree::set(&mut review, &["metadata", "creationTimestamp"], call.now_text());
+        edit.metadata()
+            .set(ObjectMeta::CREATION_TIMESTAMP, call.now_text());
     }
-    tree::set(&mut review, &["status"], status);
-    if !review["metadata"].is_object() {
-        review["metadata"] = json!({});
-    }
+    edit.set(SubjectAccessReview::STATUS, status);
+    edit.metadata().ensure();
     Ok(value_response(201, &review, call.accepted))
 }
 
-async fn review_access(state: &State, review: &Value, user: &UserInfo) -> Result<Value, ApiError> {
-    let attributes = tree::at(review, &["spec", "resourceAttributes"]);
-    let plain = tree::at(review, &["spec", "nonResourceAttributes"]);
-    let access = match (attributes, plain) {
+async fn review_access(
+    state: &State,
+    spec: SubjectAccessReviewSpec<'_>,
+    user: &UserInfo,
+) -> Result<Value, ApiError> {
+    let access = match (
+        spec.resource_attributes().present(),
+        spec.non_resource_attributes().present(),
+    ) {
         (Some(attributes), None) => {
-            let text = |field: &str| tree::text(attributes, &[field]).to_owned();
-            let field_equals = tree::list(attributes, &["fieldSelector", "requirements"])
+            let fields = attributes.field_selector().requirements();
+            let field_equals = fields
                 .iter()
-                .filter(|requirement| requirement["operator"] == "In")
-                .filter_map(|requirement| match tree::list(requirement, &["values"]) {
-                    [value] => Some((
-                        tree::text(requirement, &["key"]).to_owned(),
-                        value.as_str()?.to_owned(),
-                    )),
-                    _ => None,
-                })
+                .filter(|field| field.operator() == "In" && field.values().len() == 1)
+                .filter_map(|field| Some((field.key().to_owned(), field.values().first()?.to_owned())))
                 .collect();
             AccessRequest {
-                verb: text("verb"),
+                verb: attributes.verb().to_owned(),
                 path: String::new(),
-                group: text("group"),
-                version: text("version"),
-                resource: text("resource"),
-                subresource: text("subresource"),
-                namespace: text("namespace"),
-                name: text("name"),
+                group: attributes.group().to_owned(),
+                version: attributes.version().to_owned(),
+                resource: attributes.resource().to_owned(),
+                subresource: attributes.subresource().to_owned(),
+                namespace: attributes.namespace().to_owned(),
+                name: attributes.name().to_owned(),
                 field_equals,
-                field_selector: tree::list(attributes, &["fieldSelector", "requirements"]).to_vec(),
-                label_selector: tree::list(attributes, &["labelSelector", "requirements"]).to_vec(),
+                field_selector: fields.as_slice().to_vec(),
+                label_selector: attributes.label_selector().requirements().as_slice().to_vec(),
             }
         }
         (None, Some(plain)) => AccessRequest {
-            verb: tree::text(plain, &["verb"]).to_owned(),
-            path: tree::text(plain, &["path"]).to_owned(),
+            verb: plain.verb().to_owned(),
+            path: plain.path().to_owned(),
             ..AccessRequest::default()
         },
         _ => {
@@ -124,23 +131,22 @@ async fn review_access(state: &State, review: &Value, user: &UserInfo) -> Result
         error,
     } = allowed(state, user, &access).await?;
     let mut status = json!({"allowed": allowed});
+    let mut edit = SubjectAccessReviewStatus::edit(&mut status);
     if denied {
-        status["denied"] = json!(true);
+        edit.set(SubjectAccessReviewStatus::DENIED, true);
     }
     if !reason.is_empty() {
-        status["reason"] = json!(reason);
+        edit.set(SubjectAccessReviewStatus::REASON, reason);
     }
     if !error.is_empty() {
-        status["evaluationError"] = json!(error);
+        edit.set(SubjectAccessReviewStatus::EVALUATION_ERROR, error);
     }
     Ok(status)
 }
 
 /// Returns the user in the `spec` of a `SubjectAccessReview`.
-fn subject(review: &Value) -> Result<UserInfo, ApiError> {
-    let username = tree::text(review, &["spec", "user"]).to_owned();
-    let groups: Vec<String> = texts(tree::list(review, &["spec", "groups"]));
-    if username.is_empty() && groups.is_empty() {
+fn subject(spec: SubjectAccessReviewSpec<'_>) -> Result<UserInfo, ApiError> {
+    if spec.user().is_empty() && spec.groups().is_empty() {
         let error = FieldError::invalid(
             &FieldPath::new("spec.user"),
             "",
@@ -153,28 +159,19 @@ fn subject(review: &Value) -> Result<UserInfo, ApiError> {
             &[error],
         ));
     }
-    let extra: BTreeMap<String, Vec<String>> = tree::map(review, &["spec", "extra"])
-        .into_iter()
-        .flatten()
-        .map(|(key, values)| (key.clone(), texts(values.as_array().map_or(&[], Vec::as_slice))))
-        .collect();
+    let extra = spec.extra().iter();
     Ok(UserInfo {
-        username,
-        uid: tree::text(review, &["spec", "uid"]).to_owned(),
-        groups,
-        extra,
+        username: spec.user().to_owned(),
+        uid: spec.uid().to_owned(),
+        groups: owned(spec.groups()),
+        extra: extra
+            .map(|(key, values)| (key.to_owned(), owned(values)))
+            .collect(),
     })
 }
 
-fn texts(values: &[Value]) -> Vec<String> {
-    values
-        .iter()
-        .filter_map(|value| value.as_str().map(str::to_owned))
-        .collect()
-}
-
 fn rules(state: &State, review: &Value, user: &UserInfo) -> Result<Value, ApiError> {
-    let namespace = tree::text(review, &["spec", "namespace"]);
+    let namespace = SelfSubjectRulesReview::new(review).spec().namespace();
     if namespace.is_empty() {
         return Err(ApiError::bad_request("no namespace on request"));
     }
@@ -188,30 +185,21 @@ fn rules(state: &State, review: &Value, user: &UserInfo) -> Result<Value, ApiErr
     let mut status = json!({"resourceRules": set.resource_rules, "nonResourceRules": set.non_resource_rules,
         "incomplete": false});
     if state.authorizers.has_webhook() {
-        status["incomplete"] = json!(true);
-        status["evaluationError"] = json!("webhook authorizer does not support user rule resolution");
+        let mut status = SubjectRulesReviewStatus::edit(&mut status);
+        status.set(SubjectRulesReviewStatus::INCOMPLETE, true);
+        let why = "webhook authorizer does not support user rule resolution";
+        status.set(SubjectRulesReviewStatus::EVALUATION_ERROR, why);
     }
     Ok(status)
 }
 
-fn user_json(user: &UserInfo) -> Value {
-    let mut value = json!({"username": user.username, "groups": user.groups});
-    if !user.uid.is_empty() {
-        value["uid"] = json!(user.uid);
-    }
-    if !user.extra.is_empty() {
-        value["extra"] = json!(user.extra);
-    }
-    value
-}
-
 async fn token(state: &State, review: &Value) -> Result<Value, ApiError> {
-    let mut audiences = texts(tree::list(review, &["spec", "audiences"]));
-    let has_audiences = !audiences.is_empty();
-    if !has_audiences {
+    let spec = TokenReview::new(review).spec();
+    let mut audiences = owned(spec.audiences());
+    if audiences.is_empty() {
         audiences.push(state.tokens.issuer().to_owned());
     }
-    let token = tree::text(review, &["spec", "token"]);
+    let token = spec.token();
     if token.is_empty() {
         return Err(ApiError::bad_request(
             "token is required for TokenReview in authentication",
@@ -220,7 +208,7 @@ async fn token(state: &State, review: &Value) -> Result<Value, ApiError> {
     match crate::authn::authenticate_token(state, token, &audiences).await? {
         Some((mut user, common)) => {
             user.groups.push("system:authenticated".to_owned());
-            Ok(json!({"authenticated": true, "user": user_json(&user), "audiences": common}))
+            Ok(json!({"authenticated": true, "user": user.to_json(), "audiences": common}))
         }
         None => Ok(json!({"user": {}, "error": "invalid bearer token"})),
     }

@@ -15,6 +15,8 @@ use crate::verbs::Writer;
 use apiserver_core::service_ip::{Allocated, ServiceAllocator, Taken, released};
 use apiserver_core::{ApiError, Resource, tree};
 use ipnet::IpNet;
+use kubeview::View;
+use kubeview::networking_v1::ServiceCIDR;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -120,16 +122,16 @@ pub(crate) async fn reserve(
 async fn more_networks(state: &State) -> Result<Vec<IpNet>, ApiError> {
     let ranges = state.filled("networking.k8s.io", "v1", "servicecidrs").await?;
     let ranges = ranges.list(&Filter::default()).0;
-    let is_ready = |range: &Value| {
-        let mut conditions = tree::list(range, &["status", "conditions"]).iter();
-        tree::at(range, &["metadata", "deletionTimestamp"]).is_none()
-            && conditions.any(|condition| condition["type"] == "Ready" && condition["status"] == "True")
-    };
     let mut networks = Vec::new();
     for range in ranges.iter().map(|entry| entry.shared()) {
-        if is_ready(&range) {
-            let cidrs = tree::list(&range, &["spec", "cidrs"]).iter();
-            networks.extend(cidrs.filter_map(|cidr| cidr.as_str()?.parse::<IpNet>().ok()));
+        let range = ServiceCIDR::new(&range);
+        let is_ready = range
+            .status()
+            .conditions()
+            .iter()
+            .any(|c| c.type_() == "Ready" && c.status() == "True");
+        if is_ready && range.metadata().deletion_timestamp().is_none() {
+            networks.extend(range.spec().cidrs().iter().flat_map(str::parse::<IpNet>));
         }
     }
     let own = state.config.service_networks();

@@ -179,10 +179,9 @@ async fn objects(state: &State) -> Result<(), ApiError> {
         objects_of("apiservices"),
     )
     .await?;
-    let mut cidr = json!({"metadata": {"name": "kubernetes"}});
     let ranges = state.config.service_networks().into_iter();
     let ranges: Vec<String> = ranges.map(|range| range.trunc().to_string()).collect();
-    cidr["spec"] = json!({"cidrs": ranges});
+    let cidr = json!({"metadata": {"name": "kubernetes"}, "spec": {"cidrs": ranges}});
     ensure(state, "networking.k8s.io", "servicecidrs", cidr).await?;
     ensure(state, "", "services", kubernetes_service(state)).await?;
     ensure(state, "", "configmaps", authentication_config(state)).await

@@ -11,10 +11,12 @@ use crate::verbs::filter;
 use apiserver_core::options::ListOptions;
 use apiserver_core::registry::aggregated_resources;
 use apiserver_core::usage::{GROUP, Reading, VERSION};
-use apiserver_core::{ApiError, Resource, tree};
+use apiserver_core::{ApiError, Resource};
 use futures::StreamExt as _;
 use http::{Request, StatusCode};
 use jiff::SignedDuration;
+use kubeview::View;
+use kubeview::core_v1::Pod;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -66,12 +68,13 @@ pub(crate) async fn handle(state: &State, resource: &Resource, call: &Call) -> R
         .iter()
         .map(|entry| entry.value())
         .map(|object| {
-            let path: &[&str] = if of_nodes {
-                &["metadata", "name"]
+            let pod = Pod::new(&object);
+            let node = if of_nodes {
+                pod.metadata().name()
             } else {
-                &["spec", "nodeName"]
+                pod.spec().node_name()
             };
-            (tree::text(&object, path).to_owned(), object)
+            (node.to_owned(), object)
         })
         .collect();
     let readings = readings(state, objects.iter().map(|(node, _)| node.as_str())).await?;

@@ -1,5 +1,7 @@
 //! The authenticated user of a request.
 
+use kubeview::{List, View, authentication_v1};
+use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -10,7 +12,24 @@ pub(crate) struct UserInfo {
     pub extra: BTreeMap<String, Vec<String>>,
 }
 
+/// Copies a list of groups, audiences or extra values.
+pub(crate) fn owned(list: List<'_, &str>) -> Vec<String> {
+    list.iter().map(str::to_owned).collect()
+}
+
 impl UserInfo {
+    /// Returns the user as an `authentication.k8s.io/v1` UserInfo.
+    pub(crate) fn to_json(&self) -> Value {
+        let mut user = json!({"username": self.username, "groups": self.groups});
+        let mut edit = authentication_v1::UserInfo::edit(&mut user);
+        if !self.uid.is_empty() {
+            edit.set(authentication_v1::UserInfo::UID, self.uid.as_str());
+        }
+        if !self.extra.is_empty() {
+            edit.set(authentication_v1::UserInfo::EXTRA, json!(self.extra));
+        }
+        user
+    }
     pub(crate) fn anonymous() -> Self {
         Self {
             username: "system:anonymous".to_owned(),

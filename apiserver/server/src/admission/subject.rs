@@ -7,6 +7,8 @@ use crate::user::UserInfo;
 use crate::verbs::{Writer, fetch};
 use apiserver_core::admission::{Review, User};
 use apiserver_core::{ApiError, GroupVersionKind, Resource, tree};
+use kubeview::View;
+use kubeview::meta_v1::TypeMeta;
 use serde_json::Value;
 use std::sync::Arc;
 
@@ -44,7 +46,7 @@ impl<'a> Subject<'a> {
             tree::namespace(about).to_owned()
         };
         let kind = match resource.subresource(&writer.subresource) {
-            Some(subresource) if tree::text(about, &["kind"]) == subresource.kind.kind => {
+            Some(subresource) if TypeMeta::new(about).kind() == subresource.kind.kind => {
                 subresource.kind.clone()
             }
             _ => resource.gvk(),

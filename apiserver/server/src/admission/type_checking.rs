@@ -7,6 +7,8 @@ use crate::state::State;
 use crate::verbs::{Next, Ownership, Writer, change_object};
 use apiserver_core::admission::policy::type_checking::warnings;
 use apiserver_core::{ApiError, Resource, tree};
+use kubeview::admissionregistration_v1::{ValidatingAdmissionPolicy, ValidatingAdmissionPolicyStatus};
+use kubeview::{Object, View};
 use serde_json::{Value, json};
 use std::sync::Arc;
 use std::time::Duration;
@@ -63,8 +65,8 @@ async fn check_policy(state: &State, resource: &Resource, policy: &Value) {
 }
 
 fn is_current(policy: &Value) -> bool {
-    let generation = tree::int(policy, &["metadata", "generation"]);
-    tree::int(policy, &["status", "observedGeneration"]) == generation
+    let policy = ValidatingAdmissionPolicy::new(policy);
+    policy.status().observed_generation() == policy.metadata().generation()
 }
 
 async fn write(state: &State, resource: &Resource, policy: &Value) -> Result<(), ApiError> {
@@ -76,14 +78,17 @@ async fn write(state: &State, resource: &Resource, policy: &Value) -> Result<(),
         let mut new = current.clone();
         if !is_current(current) {
             let found = warnings(current, &state.registry());
-            let generation = tree::int(current, &["metadata", "generation"]).unwrap_or(0);
-            tree::set(&mut new, &["status", "observedGeneration"], generation);
+            let generation = Object::new(current).metadata().generation();
+            let mut edit = ValidatingAdmissionPolicy::edit(&mut new);
+            edit.status()
+                .set(ValidatingAdmissionPolicyStatus::OBSERVED_GENERATION, generation);
             let checking = if found.is_empty() {
                 json!({})
             } else {
                 json!({"expressionWarnings": found})
             };
-            tree::set(&mut new, &["status", "typeChecking"], checking);
+            edit.status()
+                .set(ValidatingAdmissionPolicyStatus::TYPE_CHECKING, checking);
         }
         Ok(Next {
             object: new,

@@ -7,10 +7,12 @@ use crate::streaming::exchange;
 use crate::verbs::{Next, Ownership, Writer, change_object, fetch};
 use apiserver_core::custom::conditions::set_condition;
 use apiserver_core::registry::aggregated_resources;
-use apiserver_core::{ApiError, Resource, tree};
+use apiserver_core::{ApiError, Resource};
 use bytes::Bytes;
 use http::header::{ACCEPT, ETAG, HOST, IF_NONE_MATCH};
 use http::{Request, StatusCode};
+use kubeview::View;
+use kubeview::apiregistration_v1::APIService;
 use serde_json::Value;
 use std::sync::Arc;
 use std::time::Duration;
@@ -118,7 +120,7 @@ pub(super) async fn write_condition(
         let mut object = current
             .cloned()
             .ok_or_else(|| ApiError::not_found(&services.group_resource(), name))?;
-        if tree::at(&object, &["spec", "service"]).is_some() {
+        if APIService::new(&object).spec().service().is_set() {
             set_condition(&mut object, "Available", status, reason, message, &now);
         }
         Ok(Next {

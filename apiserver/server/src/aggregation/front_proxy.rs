@@ -11,9 +11,11 @@ use crate::startup::earlier_release_runs;
 use crate::state::State;
 use crate::verbs::{Next, Ownership, Writer, change_object, delete_object, fetch};
 use apiserver_core::options::DeleteOptions;
-use apiserver_core::{ApiError, Resource, tree};
+use apiserver_core::{ApiError, Resource};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use kubeview::View;
+use kubeview::core_v1::{ConfigMap, Secret};
 use serde_json::{Value, json};
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
@@ -42,7 +44,7 @@ pub(super) async fn refresh(state: &State, in_use: &mut Option<FrontProxyCa>) ->
     };
     if earlier_release_runs(state).await? {
         let earlier = STANDARD
-            .decode(tree::text(&secret, &["data", "tls.crt"]))
+            .decode(Secret::new(&secret).data().get("tls.crt").unwrap_or(""))
             .map_err(ApiError::internal)?;
         return publish(
             state,
@@ -81,7 +83,7 @@ fn built_in(state: &State, resource: &str) -> Result<Arc<Resource>, ApiError> {
 async fn publish(state: &State, ca_pem: &str) -> Result<(), ApiError> {
     let maps = built_in(state, "configmaps")?;
     let published = fetch(state, &maps, NAMESPACE, CONFIG).await?;
-    if tree::text(&published, &["data", TRUSTED]) == ca_pem {
+    if ConfigMap::new(&published).data().get(TRUSTED).unwrap_or("") == ca_pem {
         return Ok(());
     }
     let mut writer = Writer::loopback(state.now());
@@ -106,7 +108,9 @@ async fn publish(state: &State, ca_pem: &str) -> Result<(), ApiError> {
                 json!(["X-Remote-Extra-"]).to_string(),
             ),
         ] {
-            tree::set(&mut object, &["data", key], value);
+            ConfigMap::edit(&mut object)
+                .map_mut(ConfigMap::DATA)
+                .insert(key.to_owned(), value.into());
         }
         Ok(Next {
             object,

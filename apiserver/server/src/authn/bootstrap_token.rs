@@ -5,9 +5,11 @@
 use crate::state::State;
 use crate::user::UserInfo;
 use crate::verbs::fetch_for_update;
-use apiserver_core::{ApiError, tree};
+use apiserver_core::ApiError;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use kubeview::View;
+use kubeview::core_v1::Secret;
 use serde_json::Value;
 use subtle::ConstantTimeEq as _;
 
@@ -40,16 +42,17 @@ pub(super) async fn authenticate(state: &State, token: &str) -> Result<Option<Us
 }
 
 fn user_of(object: &Value, id: &str, secret: &str, now: jiff::Timestamp) -> Option<UserInfo> {
+    let object = Secret::new(object);
     let data = |key: &str| {
-        let text = tree::text(object, &["data", key]);
+        let text = object.data().get(key).unwrap_or("");
         STANDARD
             .decode(text)
             .ok()
             .and_then(|bytes| String::from_utf8(bytes).ok())
             .unwrap_or_default()
     };
-    if tree::text(object, &["type"]) != SECRET_TYPE
-        || tree::at(object, &["metadata", "deletionTimestamp"]).is_some()
+    if object.type_() != SECRET_TYPE
+        || object.metadata().deletion_timestamp().is_some()
         || !bool::from(data("token-secret").as_bytes().ct_eq(secret.as_bytes()))
         || data("token-id") != id
         || data("usage-bootstrap-authentication") != "true"

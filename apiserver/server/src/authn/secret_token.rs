@@ -10,6 +10,8 @@ use crate::verbs::fetch_for_update;
 use apiserver_core::{ApiError, tree};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use kubeview::core_v1::Secret;
+use kubeview::{Object, View};
 use serde_json::Value;
 use subtle::ConstantTimeEq as _;
 
@@ -27,7 +29,7 @@ pub(super) async fn authenticate(
         return Ok(None);
     }
     let same_token = |secret: &Value| {
-        let stored = STANDARD.decode(tree::text(secret, &["data", "token"]));
+        let stored = STANDARD.decode(Secret::new(secret).data().get("token").unwrap_or(""));
         let is_same = stored.is_ok_and(|stored| bool::from(stored.ct_eq(token.as_bytes())));
         is_same && tree::label(secret, INVALID_SINCE).is_none()
     };
@@ -58,7 +60,7 @@ async fn exists_and_passes(
     let Some(resource) = registry.lookup("", "v1", resource) else {
         return Ok(false);
     };
-    let lives = |object: &Value| tree::at(object, &["metadata", "deletionTimestamp"]).is_none();
+    let lives = |object: &Value| Object::new(object).metadata().deletion_timestamp().is_none();
     let cache = state.filled("", "v1", &resource.gvr.resource).await?;
     let key = resource.key(namespace, name);
     if let Some(entry) = key.strip_prefix(&cache.prefix).and_then(|key| cache.get(key)) {

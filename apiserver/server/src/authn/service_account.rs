@@ -9,6 +9,7 @@ use crate::user::UserInfo;
 use crate::verbs::fetch_for_update;
 use apiserver_core::{ApiError, tree};
 use jiff::{SignedDuration, Timestamp};
+use kubeview::{Object, View};
 use serde_json::Value;
 use std::collections::BTreeMap;
 
@@ -124,7 +125,7 @@ async fn exists(
 /// Whether the object's `deletionTimestamp` has passed by more than the leeway. A finalizer or a lost node can keep a
 /// deleted object in the store. A pod's timestamp includes its grace period.
 fn is_deleted(object: &Value, now: Timestamp) -> bool {
-    match tree::text(object, &["metadata", "deletionTimestamp"]) {
+    match Object::new(object).metadata().deletion_timestamp().unwrap_or("") {
         "" => false,
         time => !time
             .parse()

@@ -2,12 +2,12 @@
 //!
 //! Follows `apiserver/plugin/pkg/authenticator/token/webhook` (Kubernetes 1.36).
 
-use crate::user::UserInfo;
+use crate::user::{UserInfo, owned};
 use crate::webhook::{ResponseCache, ReviewServer};
 use anyhow::ensure;
-use apiserver_core::tree;
+use kubeview::View;
+use kubeview::authentication_v1::TokenReview;
 use serde_json::{Value, json};
-use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 use support::Env;
@@ -78,20 +78,15 @@ fn owner(
     audiences: &[String],
     own: &str,
 ) -> Result<Option<(UserInfo, Vec<String>)>, String> {
-    let status = tree::at(response, &["status"]).ok_or("the webhook's response has no status")?;
-    if !tree::flag(status, &["authenticated"]) {
-        return match tree::text(status, &["error"]) {
+    let status = TokenReview::new(response).status().present();
+    let status = status.ok_or("the webhook's response has no status")?;
+    if !status.authenticated() {
+        return match status.error() {
             "" => Ok(None),
             error => Err(error.to_owned()),
         };
     }
-    let texts = |value: &Value| -> Vec<String> {
-        let items = value.as_array().into_iter().flatten();
-        items
-            .filter_map(|item| item.as_str().map(str::to_owned))
-            .collect()
-    };
-    let named = texts(&status["audiences"]);
+    let named = status.audiences();
     let good_for: Vec<String> = audiences
         .iter()
         .filter(|audience| {
@@ -106,20 +101,18 @@ fn owner(
     if good_for.is_empty() {
         return Ok(None);
     }
-    let user = &status["user"];
-    if tree::text(user, &["username"]).is_empty() {
+    let user = status.user();
+    if user.username().is_empty() {
         return Err("the webhook's response has no username".to_owned());
     }
-    let extra: BTreeMap<String, Vec<String>> = tree::map(user, &["extra"])
-        .into_iter()
-        .flatten()
-        .map(|(key, values)| (key.to_lowercase(), texts(values)))
-        .collect();
+    let extra = user.extra().iter();
     let user = UserInfo {
-        username: tree::text(user, &["username"]).to_owned(),
-        uid: tree::text(user, &["uid"]).to_owned(),
-        groups: texts(&user["groups"]),
-        extra,
+        username: user.username().to_owned(),
+        uid: user.uid().to_owned(),
+        groups: owned(user.groups()),
+        extra: extra
+            .map(|(key, values)| (key.to_lowercase(), owned(values)))
+            .collect(),
     };
     Ok(Some((user, good_for)))
 }

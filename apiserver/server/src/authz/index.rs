@@ -6,6 +6,7 @@ use apiserver_core::ApiError;
 use apiserver_core::authorization::{
     Attributes, Decision, NodeAuthorizer, NodeGraph, RbacIndex, Rule, Subject, rules_of,
 };
+use kubeview::{Object, View};
 use std::collections::BTreeSet;
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
@@ -44,7 +45,7 @@ impl Authorizer {
             .unwrap_or_default();
         let rules = roles
             .iter()
-            .find(|role| role["metadata"]["name"] == "system:node")
+            .find(|role| Object::new(role).metadata().name() == "system:node")
             .map(rules_of);
         Self {
             rbac: RwLock::default(),

@@ -8,7 +8,8 @@ use crate::webhook::{ResponseCache, ReviewServer};
 use anyhow::ensure;
 use apiserver_cel::{Env as Expressions, Program, Run, Type, Value as CelValue};
 use apiserver_core::authorization::Decision;
-use apiserver_core::tree;
+use kubeview::View;
+use kubeview::authorization_v1::{SubjectAccessReview, SubjectAccessReviewSpec};
 use serde_json::{Value, json};
 use std::path::PathBuf;
 use std::time::Duration;
@@ -84,7 +85,8 @@ impl WebhookAuthorizer {
             Err(error) => return self.failed(error),
         }
         if self.version == "v1beta1"
-            && let Some(groups) = tree::remove(&mut spec, &["groups"])
+            && let Some(groups) =
+                SubjectAccessReviewSpec::edit(&mut spec).remove(SubjectAccessReviewSpec::GROUPS)
         {
             spec["group"] = groups;
         }
@@ -178,9 +180,10 @@ fn spec(user: &UserInfo, access: &AccessRequest) -> Value {
 }
 
 fn decision(response: &Value) -> Result<Decision, String> {
-    let status = tree::at(response, &["status"]).ok_or("the webhook's response has no status")?;
-    let reason = tree::text(status, &["reason"]).to_owned();
-    match (tree::flag(status, &["allowed"]), tree::flag(status, &["denied"])) {
+    let status = SubjectAccessReview::new(response).status().present();
+    let status = status.ok_or("the webhook's response has no status")?;
+    let reason = status.reason().to_owned();
+    match (status.allowed(), status.denied()) {
         (true, true) => Err("webhook subject access review returned both allow and deny response".to_owned()),
         (true, false) => Ok(Decision::Allow(reason)),
         (false, true) => Ok(Decision::Deny(reason)),

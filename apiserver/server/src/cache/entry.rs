@@ -3,6 +3,7 @@
 use crate::store::{Defect, read_object};
 use apiserver_core::custom::Definition;
 use bytes::Bytes;
+use kubeview::{Object, View};
 use serde_json::{Map, Value};
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
@@ -46,25 +47,15 @@ impl Entry {
             _ => None,
         };
         let stored = completed.as_deref().unwrap_or(stored);
-        let metadata = &value["metadata"];
-        let text = |field: &str| {
-            metadata
-                .get(field)
-                .and_then(Value::as_str)
-                .unwrap_or_default()
-                .to_owned()
-        };
-        let labels = metadata
-            .get("labels")
-            .and_then(Value::as_object)
-            .into_iter()
-            .flatten()
-            .filter_map(|(key, value)| Some((key.clone(), value.as_str()?.to_owned())))
+        let metadata = Object::new(&value).metadata();
+        let labels = metadata.labels().iter();
+        let labels = labels
+            .map(|(key, value)| (key.to_owned(), value.to_owned()))
             .collect();
         Ok(Self {
             key,
-            namespace: text("namespace"),
-            name: text("name"),
+            namespace: metadata.namespace().to_owned(),
+            name: metadata.name().to_owned(),
             labels,
             fields: (decoding.fields)(&value),
             revision,

@@ -3,7 +3,10 @@
 //! Follows apiextensions-apiserver/pkg/apiserver/conversion/webhook_converter.go (Kubernetes 1.36).
 
 use crate::state::State;
-use apiserver_core::{ApiError, GroupVersionKind, Resource, tree};
+use apiserver_core::{ApiError, GroupVersionKind, Resource};
+use kubeview::apiextensions_v1::{ConversionReview, WebhookConversion};
+use kubeview::meta_v1::{ObjectMeta, TypeMeta};
+use kubeview::{Object, View};
 use serde_json::{Value, json};
 use std::pin::Pin;
 use std::time::Duration;
@@ -29,7 +32,7 @@ pub(crate) async fn to_version(
     };
     let api_version = wanted.api_version();
     let foreign: Vec<usize> = (0..objects.len())
-        .filter(|index| tree::text(&objects[*index], &["apiVersion"]) != api_version)
+        .filter(|index| TypeMeta::new(&objects[*index]).api_version() != api_version)
         .collect();
     for batch in foreign.chunks(BATCH) {
         let originals: Vec<Value> = batch.iter().map(|index| objects[*index].take()).collect();
@@ -52,7 +55,7 @@ async fn convert_batch(
     let uid = state.env.random.uuid();
     let review = json!({"apiVersion": "apiextensions.k8s.io/v1", "kind": "ConversionReview",
         "request": {"uid": uid, "desiredAPIVersion": api_version, "objects": originals}});
-    let client = webhook.get("clientConfig").unwrap_or(&Value::Null);
+    let client = WebhookConversion::new(webhook).get_as(WebhookConversion::CLIENT_CONFIG);
     let mut reply = call(state, client, &review).await?;
     read(&mut reply, &uid, &originals, api_version)
 }
@@ -75,17 +78,17 @@ fn call<'a>(
 /// Validates a `ConversionReview` response and returns its objects. Metadata other than labels and annotations is
 /// restored from the originals.
 fn read(reply: &mut Value, uid: &str, originals: &[Value], api_version: &str) -> Result<Vec<Value>, String> {
-    let response = reply.get_mut("response").map(Value::take).unwrap_or_default();
-    if tree::text(&response, &["uid"]) != uid {
+    let response = ConversionReview::new(reply).response();
+    if response.uid() != uid {
         return Err("expected the uid of the request in the response".to_owned());
     }
-    if tree::text(&response, &["result", "status"]) != "Success" {
-        return Err(match tree::text(&response, &["result", "message"]) {
+    if response.result().status() != "Success" {
+        return Err(match response.result().message() {
             "" => "the webhook gave no reason".to_owned(),
             message => message.to_owned(),
         });
     }
-    let converted = tree::list(&response, &["convertedObjects"]);
+    let converted = response.converted_objects();
     if converted.len() != originals.len() {
         return Err(format!(
             "webhook returned {} objects, expected {}",
@@ -103,24 +106,21 @@ fn read(reply: &mut Value, uid: &str, originals: &[Value], api_version: &str) ->
 
 fn restored(converted: &Value, original: &Value, api_version: &str) -> Result<Value, String> {
     for (field, expected) in [
-        ("apiVersion", api_version),
-        ("kind", tree::text(original, &["kind"])),
+        (TypeMeta::API_VERSION, api_version),
+        (TypeMeta::KIND, TypeMeta::new(original).kind()),
     ] {
-        let found = tree::text(converted, &[field]);
+        let found: &str = TypeMeta::new(converted).get_as(field);
         if found != expected {
             return Err(format!("invalid {field} (expected {expected}, received {found})"));
         }
     }
     let mut object = converted.clone();
-    let mut metadata = original.get("metadata").cloned().unwrap_or_default();
-    for field in ["labels", "annotations"] {
-        tree::restore(
-            &mut metadata,
-            converted.get("metadata").unwrap_or(&Value::Null),
-            &[field],
-        );
+    let mut edit = Object::edit(&mut object);
+    edit.set(Object::METADATA, Object::new(original).metadata().raw().cloned());
+    for field in [ObjectMeta::LABELS, ObjectMeta::ANNOTATIONS] {
+        edit.metadata()
+            .copy_from(Object::new(converted).metadata(), field);
     }
-    tree::set(&mut object, &["metadata"], metadata);
     Ok(object)
 }
 

@@ -2,10 +2,12 @@
 
 use super::Call;
 use crate::http::{Accepted, Encoding, Response, View, bytes_response, encode, negotiate};
-use apiserver_core::table::partial_list;
+use apiserver_core::table::{partial_list, partial_object};
 use apiserver_core::{ApiError, Resource};
 use http::header::RETRY_AFTER;
 use http::{HeaderMap, HeaderValue, StatusCode};
+use kubeview::View as _;
+use kubeview::meta_v1::TypeMeta;
 use serde_json::{Value, json};
 
 /// The default for clients without an `Accept` header.
@@ -98,21 +100,15 @@ pub(crate) fn view_of_object(
     value: &Value,
 ) -> Result<Option<Value>, ApiError> {
     // The Status that a deletion returns is never converted.
-    if value["kind"] == "Status" {
+    if TypeMeta::new(value).kind() == "Status" {
         return Ok(None);
     }
     Ok(match call.accepted.view {
         View::Object | View::Discovery(_) => None,
-        View::PartialMetadata(version) => Some(partial(value, version)),
+        View::PartialMetadata(version) => Some(partial_object(value, version)),
         View::Table(version) => {
             let options = crate::verbs::table_options(call, version)?;
             Some(crate::verbs::table_of_one(resource, value, options))
         }
     })
-}
-
-/// Returns the `PartialObjectMetadata` of an object.
-pub(crate) fn partial(value: &Value, version: &str) -> Value {
-    let metadata = value.get("metadata").cloned().unwrap_or_else(|| json!({}));
-    json!({"kind": "PartialObjectMetadata", "apiVersion": format!("meta.k8s.io/{version}"), "metadata": metadata})
 }

@@ -59,10 +59,7 @@ pub(crate) async fn repair(state: &State, suspects: &mut BTreeMap<String, i64>) 
                 name.parse().is_ok_and(|port| ports.contains(&port))
             } else {
                 let ours = serde_json::from_slice::<Value>(&stored.value).is_ok_and(|object| {
-                    tree::text(
-                        &object,
-                        &["metadata", "labels", "ipaddress.kubernetes.io/managed-by"],
-                    ) == "ipallocator.k8s.io"
+                    tree::label(&object, "ipaddress.kubernetes.io/managed-by") == Some("ipallocator.k8s.io")
                 });
                 !ours || name.parse().is_ok_and(|ip| ips.contains(&ip))
             };

@@ -12,6 +12,9 @@ use apiserver_core::options::DeleteOptions;
 use apiserver_core::{ApiError, Reason, tree};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use kubeview::View;
+use kubeview::core_v1::Secret;
+use kubeview::meta_v1::ObjectMeta;
 use serde_json::{Value, json};
 use std::sync::Arc;
 use std::time::Duration;
@@ -101,19 +104,23 @@ async fn account_changed(state: &State, event: &Event) {
 /// changes.
 fn completed(secret: &Value, uid: &str, ca: &str, token: impl FnOnce() -> Option<String>) -> Option<Value> {
     let mut new = secret.clone();
+    let data = |key: &str| Secret::new(secret).data().get(key).unwrap_or("");
+    let mut edit = Secret::edit(&mut new);
     let mut set = |key: &str, value: &str| {
         let encoded = STANDARD.encode(value);
-        if tree::text(secret, &["data", key]) != encoded {
-            tree::set(&mut new, &["data", key], encoded);
+        if data(key) != encoded {
+            edit.map_mut(Secret::DATA).insert(key.to_owned(), encoded.into());
         }
     };
     set("ca.crt", ca);
     set("namespace", tree::namespace(secret));
-    if tree::text(secret, &["data", "token"]).is_empty() {
+    if data("token").is_empty() {
         set("token", &token()?);
     }
     if tree::annotation(secret, ACCOUNT_UID) != Some(uid) {
-        tree::set(&mut new, &["metadata", "annotations", ACCOUNT_UID], uid);
+        edit.metadata()
+            .map_mut(ObjectMeta::ANNOTATIONS)
+            .insert(ACCOUNT_UID.to_owned(), uid.into());
     }
     (new != *secret).then_some(new)
 }
@@ -121,7 +128,7 @@ fn completed(secret: &Value, uid: &str, ca: &str, token: impl FnOnce() -> Option
 async fn fill(state: &State, secret: &Value) -> Result<(), ApiError> {
     let (namespace, name) = (tree::namespace(secret), tree::name(secret));
     let account = tree::annotation(secret, ACCOUNT).unwrap_or_default();
-    if account.is_empty() || tree::at(secret, &["metadata", "deletionTimestamp"]).is_some() {
+    if account.is_empty() || Secret::new(secret).metadata().deletion_timestamp().is_some() {
         return Ok(());
     }
     let accounts = built_in(state, "", "serviceaccounts")?;

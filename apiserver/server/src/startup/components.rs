@@ -7,6 +7,9 @@
 //! same names, so that documentation and tools written for it apply.
 
 use apiserver_core::tree;
+use kubeview::View;
+use kubeview::meta_v1::ObjectMeta;
+use kubeview::rbac_v1::{ClusterRole, RoleBinding, RoleRef};
 use serde_json::{Value, json};
 
 /// Prefix of the default roles that upstream makes for each controller.
@@ -20,7 +23,7 @@ pub(super) fn controllers_role(roles: &[Value]) -> Value {
     let of_controllers = roles
         .iter()
         .filter(|role| tree::name(role).starts_with(CONTROLLER_ROLES));
-    for rule in of_controllers.flat_map(|role| tree::list(role, &["rules"])) {
+    for rule in of_controllers.flat_map(|role| ClusterRole::new(role).rules().as_slice()) {
         if !rules.contains(rule) {
             rules.push(rule.clone());
         }
@@ -56,10 +59,7 @@ pub(super) fn cluster_info_role() -> Value {
 }
 
 pub(super) fn cluster_info_binding() -> Value {
-    let mut binding = binding(CLUSTER_INFO, CLUSTER_INFO, ("User", "system:anonymous"));
-    binding["metadata"]["namespace"] = json!("kube-public");
-    binding["roleRef"]["kind"] = json!("Role");
-    binding
+    role_binding("kube-public", CLUSTER_INFO, ("User", "system:anonymous"))
 }
 
 /// Lets node agents, which serve cluster DNS, read the upstream resolvers in the ConfigMap `kube-system/kube-dns`.
@@ -72,10 +72,7 @@ pub(super) fn dns_role() -> Value {
 }
 
 pub(super) fn dns_binding() -> Value {
-    let mut binding = binding(DNS, DNS, NODES);
-    binding["metadata"]["namespace"] = json!("kube-system");
-    binding["roleRef"]["kind"] = json!("Role");
-    binding
+    role_binding("kube-system", DNS, NODES)
 }
 
 /// Lets nodes read what they need to enforce NetworkPolicies.
@@ -127,6 +124,15 @@ pub(super) fn bindings() -> Vec<Value> {
         ),
         binding("trireme:node-proxier", "system:node-proxier", NODES),
     ]
+}
+
+/// Binds the Role `name` in a RoleBinding of the same name.
+fn role_binding(namespace: &str, name: &str, subject: (&str, &str)) -> Value {
+    let mut binding = binding(name, name, subject);
+    let mut edit = RoleBinding::edit(&mut binding);
+    edit.metadata().set(ObjectMeta::NAMESPACE, namespace);
+    edit.role_ref().set(RoleRef::KIND, "Role");
+    binding
 }
 
 fn binding(name: &str, role: &str, (kind, subject): (&str, &str)) -> Value {

@@ -6,6 +6,8 @@ use crate::state::{State, read_error};
 use crate::verbs::{Ownership, Writer, create_object};
 use apiserver_core::{ApiError, Reason, Resource, tree};
 use futures::TryStreamExt as _;
+use kubeview::View;
+use kubeview::meta_v1::TypeMeta;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
@@ -54,8 +56,8 @@ pub(super) async fn create_all(
 ) -> Result<(), ApiError> {
     futures::stream::iter(objects.into_iter().map(Ok))
         .try_for_each_concurrent(CONCURRENT, |mut object| async move {
-            object["kind"] = json!(resource.kind);
-            object["apiVersion"] = json!(resource.api_version());
+            TypeMeta::edit(&mut object).set(TypeMeta::KIND, resource.kind.as_str());
+            TypeMeta::edit(&mut object).set(TypeMeta::API_VERSION, resource.api_version());
             let namespace = tree::namespace(&object).to_owned();
             let mut writer = Writer::loopback(state.now());
             match create_object(

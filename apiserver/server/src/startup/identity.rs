@@ -3,7 +3,9 @@
 use super::built_in;
 use crate::state::State;
 use crate::verbs::{Next, Ownership, Writer, change_object};
-use apiserver_core::{ApiError, tree};
+use apiserver_core::ApiError;
+use kubeview::View;
+use kubeview::coordination_v1::{Lease, LeaseSpec};
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
@@ -21,7 +23,9 @@ pub(super) async fn renew(state: &State) -> Result<(), ApiError> {
                     "apiserver.kubernetes.io/identity": "kube-apiserver"}},
                 "spec": {"holderIdentity": name, "leaseDurationSeconds": LIVES_SECONDS}})
         });
-        tree::set(&mut object, &["spec", "renewTime"], now.clone());
+        Lease::edit(&mut object)
+            .spec()
+            .set(LeaseSpec::RENEW_TIME, now.clone());
         Ok(Next {
             object,
             ownership: Ownership::Update,

@@ -6,7 +6,9 @@ use super::built_in;
 use crate::cache::Filter;
 use crate::state::{State, read_error};
 use crate::verbs::{Next, Ownership, Writer, change_object};
-use apiserver_core::{ApiError, tree};
+use apiserver_core::ApiError;
+use kubeview::View;
+use kubeview::apiregistration_v1::{APIService, APIServiceStatus};
 use serde_json::{Value, json};
 
 pub(super) async fn mark_available(state: &State) -> Result<(), ApiError> {
@@ -40,15 +42,21 @@ pub(super) async fn mark_available(state: &State) -> Result<(), ApiError> {
 
 /// Returns the APIService with the condition `Available` added, or `None` if it has that condition or isn't local.
 fn available(service: &Value, now: &str) -> Option<Value> {
-    let has = tree::list(service, &["status", "conditions"])
-        .iter()
-        .any(|condition| condition["type"] == "Available");
-    if has || tree::at(service, &["spec", "service"]).is_some() {
+    let view = APIService::new(service);
+    if view.spec().service().is_set()
+        || view
+            .status()
+            .conditions()
+            .iter()
+            .any(|c| c.type_() == "Available")
+    {
         return None;
     }
     let mut new = service.clone();
     let condition = json!({"type": "Available", "status": "True", "lastTransitionTime": now, "reason": "Local",
         "message": "Local APIServices are always available"});
-    tree::set(&mut new, &["status", "conditions"], json!([condition]));
+    APIService::edit(&mut new)
+        .status()
+        .set(APIServiceStatus::CONDITIONS, [condition]);
     Some(new)
 }

@@ -11,6 +11,9 @@ use crate::state::{State, read_error};
 use crate::verbs::{Next, Ownership, Writer, change_object};
 use apiserver_core::authorization::{EscalationCheck, rules_of};
 use apiserver_core::{ApiError, tree};
+use kubeview::meta_v1::ObjectMeta;
+use kubeview::rbac_v1::{ClusterRole, RoleBinding};
+use kubeview::{Object, View};
 use serde_json::Value;
 use std::collections::BTreeMap;
 
@@ -62,36 +65,38 @@ fn completed(present: &Value, desired: &Value) -> Option<Value> {
         return None;
     }
     let mut new = present.clone();
-    for field in ["labels", "annotations"] {
-        for (key, value) in tree::strings(desired, &["metadata", field]) {
-            if tree::text(present, &["metadata", field, key]) != value {
-                tree::set(&mut new, &["metadata", field, key], value);
+    for field in [ObjectMeta::LABELS, ObjectMeta::ANNOTATIONS] {
+        let [held, wanted]: [kubeview::Map<'_, &str>; 2] =
+            [present, desired].map(|object| Object::new(object).metadata().get_as(field));
+        for (key, value) in wanted.iter() {
+            if held.get(key).unwrap_or("") != value {
+                Object::edit(&mut new)
+                    .metadata()
+                    .map_mut(field)
+                    .insert(key.to_owned(), value.into());
             }
         }
     }
     let held = rules_of(present);
     let check = EscalationCheck::new(&held);
-    let lacking: Vec<Value> = tree::list(desired, &["rules"])
+    for (shown, rule) in ClusterRole::new(desired)
+        .rules()
+        .as_slice()
         .iter()
         .zip(rules_of(desired))
-        .filter(|(_, rule)| check.confirm(std::slice::from_ref(rule)).is_err())
-        .map(|(shown, _)| shown.clone())
-        .collect();
-    if !lacking.is_empty() {
-        tree::set(
-            &mut new,
-            &["rules"],
-            [tree::list(present, &["rules"]), &lacking].concat(),
-        );
+    {
+        if check.confirm(&[rule]).is_err() {
+            ClusterRole::edit(&mut new)
+                .list_mut(ClusterRole::RULES)
+                .push(shown.clone());
+        }
     }
-    let subjects = tree::list(present, &["subjects"]);
-    let absent: Vec<Value> = tree::list(desired, &["subjects"])
-        .iter()
-        .filter(|subject| !subjects.contains(subject))
-        .cloned()
-        .collect();
-    if !absent.is_empty() {
-        tree::set(&mut new, &["subjects"], [subjects, &absent].concat());
+    for subject in RoleBinding::new(desired).subjects().as_slice() {
+        if !RoleBinding::new(present).subjects().as_slice().contains(subject) {
+            RoleBinding::edit(&mut new)
+                .list_mut(RoleBinding::SUBJECTS)
+                .push(subject.clone());
+        }
     }
     (new != *present).then_some(new)
 }

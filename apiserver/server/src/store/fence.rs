@@ -7,6 +7,9 @@
 
 use bytes::Bytes;
 use jiff::Timestamp;
+use kubeview::View;
+use kubeview::coordination_v1::Lease;
+use kubeview::meta_v1::{ObjectMeta, TypeMeta};
 use proto::etcdserverpb::Compare;
 use proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use serde_json::{Value, json};
@@ -51,8 +54,9 @@ impl Fence {
     pub(super) fn is_named_in(&self, stored: &[u8]) -> bool {
         let lease = super::read_object(stored).unwrap_or_default();
         let time = |text: &str| text.parse::<Timestamp>().ok();
-        lease["spec"]["holderIdentity"] == self.holder
-            && lease["spec"]["acquireTime"].as_str().and_then(time) == time(&self.acquired)
+        let spec = Lease::new(&lease).spec();
+        spec.holder_identity() == Some(&self.holder)
+            && spec.acquire_time().and_then(time) == time(&self.acquired)
     }
 }
 
@@ -79,13 +83,13 @@ pub(super) fn begins_with(key: &str, beginning: &Bytes) -> [Compare; 2] {
 
 /// Serializes an election's Lease with its term first. Returns `None` for all other objects.
 pub(crate) fn term_first(object: &Value) -> Option<Vec<u8>> {
-    if object["kind"] != "Lease" || object["apiVersion"] != "coordination.k8s.io/v1" {
+    let (kind, lease) = (TypeMeta::new(object), Lease::new(object));
+    if kind.kind() != "Lease" || kind.api_version() != "coordination.k8s.io/v1" {
         return None;
     }
-    object["metadata"]["annotations"].get(ELECTION)?;
-    let spec = object["spec"].as_object()?;
-    let field = |name: &str| spec.get(name)?.as_str();
-    let mut text = beginning(field("holderIdentity")?, field("acquireTime")?);
+    lease.metadata().annotations().get(ELECTION)?;
+    let spec = lease.spec().raw()?.as_object()?;
+    let mut text = beginning(lease.spec().holder_identity()?, lease.spec().acquire_time()?);
     for (name, value) in spec {
         if name != "holderIdentity" && name != "acquireTime" {
             if value.is_object() || value.is_array() {
@@ -97,8 +101,8 @@ pub(crate) fn term_first(object: &Value) -> Option<Vec<u8>> {
     if text.len() > MAX_BEFORE_METADATA || object.as_object()?.len() != 4 {
         return None;
     }
-    let mut metadata = object["metadata"].clone();
-    metadata.as_object_mut()?.remove("resourceVersion");
+    let mut metadata = lease.metadata().raw()?.clone();
+    ObjectMeta::edit(&mut metadata).remove(ObjectMeta::RESOURCE_VERSION);
     Some(format!(r#"{text}}},"metadata":{metadata}}}"#).into_bytes())
 }
 

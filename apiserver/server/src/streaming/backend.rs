@@ -1,7 +1,9 @@
 //! Connections to node agents, pods and services.
 
 use crate::state::State;
-use apiserver_core::{ApiError, tree};
+use apiserver_core::ApiError;
+use kubeview::View;
+use kubeview::core_v1::Node;
 use serde_json::Value;
 use std::net::IpAddr;
 use std::time::Duration;
@@ -32,12 +34,14 @@ pub(super) struct Backend {
 impl Backend {
     /// Returns the backend for the agent of a Node.
     pub(super) fn for_node(node: &Value) -> Result<Self, ApiError> {
-        let addresses = tree::list(node, &["status", "addresses"]);
+        let status = Node::new(node).status();
+        let addresses = status.addresses().as_slice();
         let of_type = |wanted: &str| {
-            addresses
+            let found = status
+                .addresses()
                 .iter()
-                .find(|address| address["type"] == wanted)
-                .map(|address| tree::text(address, &["address"]).to_owned())
+                .find(|address| address.type_() == wanted);
+            found.map(|address| address.address().to_owned())
         };
         let host = ["InternalIP", "InternalDNS", "Hostname", "ExternalIP"]
             .into_iter()
@@ -47,7 +51,7 @@ impl Backend {
                 "no preferred addresses found; known addresses: {addresses:?}"
             ))
         })?;
-        let port = tree::int(node, &["status", "daemonEndpoints", "kubeletEndpoint", "Port"])
+        let port = Some(status.daemon_endpoints().kubelet_endpoint().port())
             .filter(|port| *port > 0)
             .unwrap_or(AGENT_PORT);
         Ok(Self {

@@ -6,6 +6,8 @@ use crate::state::State;
 use crate::verbs::fetch;
 use apiserver_core::request_info::{query_pairs, query_value, truthy};
 use apiserver_core::{ApiError, FieldError, FieldPath, RequestInfo, tree};
+use kubeview::core_v1::{Pod, PodSpec};
+use kubeview::{List, View};
 use serde_json::Value;
 
 const DEFAULT_CONTAINER: &str = "kubectl.kubernetes.io/default-container";
@@ -30,7 +32,7 @@ pub(super) async fn node_backend(state: &State, node: &str) -> Result<Backend, A
 /// Returns the target of an exec, attach or port-forward request.
 pub(super) async fn stream(state: &State, info: &RequestInfo, query: &str) -> Result<Target, ApiError> {
     let pod = fetch_built_in(state, "pods", &info.namespace, &info.name).await?;
-    let node = tree::text(&pod, &["spec", "nodeName"]);
+    let node = Pod::new(&pod).spec().node_name();
     if node.is_empty() {
         return Err(ApiError::bad_request(format!(
             "pod {} does not have a host assigned",
@@ -49,7 +51,7 @@ pub(super) async fn stream(state: &State, info: &RequestInfo, query: &str) -> Re
             path_and_query: path,
         });
     }
-    let phase = tree::text(&pod, &["status", "phase"]);
+    let phase = Pod::new(&pod).status().phase();
     if matches!(phase, "Succeeded" | "Failed") {
         let doing = if info.subresource == "exec" {
             "exec into"
@@ -145,7 +147,7 @@ pub(super) async fn log(state: &State, info: &RequestInfo, query: &str) -> Resul
         return Err(ApiError::invalid("", "PodLogOptions", &info.name, &errors));
     }
     let container = container(&pod, query)?;
-    let node = tree::text(&pod, &["spec", "nodeName"]);
+    let node = Pod::new(&pod).spec().node_name();
     if node.is_empty() {
         return Ok(None);
     }
@@ -164,13 +166,11 @@ pub(super) async fn log(state: &State, info: &RequestInfo, query: &str) -> Resul
 /// Returns the container named in the query, or else the pod's only container or its default container.
 fn container(pod: &Value, query: &str) -> Result<String, ApiError> {
     let pod_name = tree::name(pod);
-    let named = |field: &str| -> Vec<&str> {
-        tree::list(pod, &["spec", field])
-            .iter()
-            .map(|container| tree::text(container, &["name"]))
-            .collect()
+    let named = |field| -> Vec<&str> {
+        let containers: List<'_, kubeview::core_v1::Container<'_>> = Pod::new(pod).spec().get_as(field);
+        containers.iter().map(|container| container.name()).collect()
     };
-    let containers = named("containers");
+    let containers = named(PodSpec::CONTAINERS);
     let requested = query_value(query, "container").unwrap_or_default();
     if requested.is_empty() {
         if let [only] = containers.as_slice() {
@@ -185,15 +185,19 @@ fn container(pod: &Value, query: &str) -> Result<String, ApiError> {
             "a container name must be specified for pod {pod_name}, choose one of: [{}]",
             containers.join(" ")
         );
-        let inits = named("initContainers");
+        let inits = named(PodSpec::INIT_CONTAINERS);
         if !inits.is_empty() {
             text.push_str(&format!(" or one of the init containers: [{}]", inits.join(" ")));
         }
         return Err(ApiError::bad_request(text));
     }
-    let known = ["containers", "initContainers", "ephemeralContainers"]
-        .into_iter()
-        .any(|field| named(field).contains(&requested.as_str()));
+    let known = [
+        PodSpec::CONTAINERS,
+        PodSpec::INIT_CONTAINERS,
+        PodSpec::EPHEMERAL_CONTAINERS,
+    ]
+    .into_iter()
+    .any(|field| named(field).contains(&requested.as_str()));
     if known {
         Ok(requested)
     } else {

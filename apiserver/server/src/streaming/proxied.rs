@@ -6,8 +6,10 @@ use super::pod::node_backend;
 use crate::http::Response;
 use crate::state::State;
 use crate::verbs::fetch;
-use apiserver_core::{ApiError, RequestInfo, tree};
+use apiserver_core::{ApiError, RequestInfo};
 use http::request::Parts;
+use kubeview::View;
+use kubeview::core_v1::Pod;
 
 pub(super) async fn target(state: &State, info: &RequestInfo, parts: &Parts) -> Result<Target, ApiError> {
     // The name in the URL is `scheme:name:port`, `name:port` or `name`.
@@ -75,16 +77,14 @@ async fn pod(state: &State, namespace: &str, name: &str, port: &str) -> Result<B
         .lookup("", "v1", "pods")
         .ok_or_else(ApiError::path_not_found)?;
     let pod = fetch(state, pods, namespace, name).await?;
-    let ip = tree::text(&pod, &["status", "podIP"]);
+    let ip = Pod::new(&pod).status().pod_ip();
     if ip.is_empty() {
         return Err(ApiError::internal(format!("pod {name} has no address")));
     }
-    let first = tree::list(&pod, &["spec", "containers"])
-        .iter()
-        .flat_map(|container| tree::list(container, &["ports"]))
-        .find_map(|port| tree::int(port, &["containerPort"]));
+    let containers = Pod::new(&pod).spec().containers();
+    let first = containers.iter().find_map(|container| container.ports().first());
     let port = if port.is_empty() {
-        first.unwrap_or(80)
+        first.map_or(80, |port| port.container_port())
     } else {
         number(port)?
     };

@@ -4,7 +4,10 @@ use super::backend::Backend;
 use crate::cache::Filter;
 use crate::state::State;
 use crate::verbs::fetch;
-use apiserver_core::{ApiError, tree};
+use apiserver_core::ApiError;
+use kubeview::View;
+use kubeview::core_v1::{Pod, Service};
+use kubeview::discovery_v1::EndpointSlice;
 use serde_json::Value;
 use std::sync::Arc;
 
@@ -21,8 +24,8 @@ impl Endpoint {
     }
 
     fn belongs_to(&self, pod: &Value) -> bool {
-        let addresses = tree::list(pod, &["status", "podIPs"]);
-        pod["status"]["podIP"] == self.address || addresses.iter().any(|known| known["ip"] == self.address)
+        let status = Pod::new(pod).status();
+        status.pod_ip() == self.address || status.pod_ips().iter().any(|known| known.ip() == self.address)
     }
 }
 
@@ -62,16 +65,14 @@ pub(super) async fn ready_endpoints(
         .lookup("", "v1", "services")
         .ok_or_else(ApiError::path_not_found)?;
     let service = fetch(state, services, namespace, name).await?;
-    let ports = tree::list(&service, &["spec", "ports"]);
+    let ports = Service::new(&service).spec().ports();
     let chosen = ports.iter().find(|known| {
-        (port.is_empty() && ports.len() == 1)
-            || tree::text(known, &["name"]) == port
-            || tree::int(known, &["port"]).is_some_and(|number| number.to_string() == port)
+        (port.is_empty() && ports.len() == 1) || known.name() == port || known.port().to_string() == port
     });
     let chosen = chosen.ok_or_else(|| {
         ApiError::service_unavailable(format!("no service port {port:?} found for service {name:?}"))
     })?;
-    let port_name = tree::text(chosen, &["name"]);
+    let port_name = chosen.name();
     let slices = state.filled("discovery.k8s.io", "v1", "endpointslices").await?;
     let owner = name.to_owned();
     let filter = Filter {
@@ -84,21 +85,23 @@ pub(super) async fn ready_endpoints(
     let mut found = Vec::new();
     for entry in slices.list(&filter).0 {
         let slice = entry.value();
-        let number = tree::list(&slice, &["ports"])
+        let slice = EndpointSlice::new(&slice);
+        let port = slice
+            .ports()
             .iter()
-            .find(|known| tree::text(known, &["name"]) == port_name)
-            .and_then(|known| tree::int(known, &["port"]));
-        let Some(number) = number else { continue };
-        for endpoint in tree::list(&slice, &["endpoints"]) {
-            let ready = tree::at(endpoint, &["conditions", "ready"])
-                .and_then(Value::as_bool)
-                .unwrap_or(true);
-            if let (true, Some(address)) = (ready, tree::list(endpoint, &["addresses"]).first()) {
-                let target = &endpoint["targetRef"];
+            .find(|known| known.name().unwrap_or("") == port_name);
+        let Some(number) = port.and_then(|port| port.port()) else {
+            continue;
+        };
+        for endpoint in slice.endpoints() {
+            if let Some(address) = endpoint.addresses().first()
+                && endpoint.conditions().ready() != Some(false)
+            {
+                let target = endpoint.target_ref();
                 found.push(Endpoint {
-                    address: address.as_str().unwrap_or_default().to_owned(),
+                    address: address.to_owned(),
                     port: number,
-                    pod: (target["namespace"] == namespace).then(|| tree::text(target, &["name"]).to_owned()),
+                    pod: (target.namespace() == namespace).then(|| target.name().to_owned()),
                 });
             }
         }

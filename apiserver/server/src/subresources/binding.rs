@@ -11,6 +11,9 @@ use apiserver_core::options::{WriteKind, WriteOptions};
 use apiserver_core::{
     ApiError, FieldError, FieldPath, GroupResource, GroupVersionKind, Resource, status, tree,
 };
+use kubeview::View;
+use kubeview::core_v1::{Binding, Pod, PodCondition, PodSpec, PodStatus};
+use kubeview::meta_v1::ObjectMeta;
 use serde_json::{Value, json};
 
 fn kind() -> GroupVersionKind {
@@ -46,8 +49,8 @@ async fn bind(state: &State, pods: &Resource, call: &mut Call, name: &str) -> Re
             "name in URL does not match name in Binding object",
         ));
     }
-    let node = tree::text(&binding, &["target", "name"]).to_owned();
-    let target_kind = tree::text(&binding, &["target", "kind"]);
+    let node = Binding::new(&binding).target().name().to_owned();
+    let target_kind = Binding::new(&binding).target().kind();
     let mut errors = Vec::new();
     if !matches!(target_kind, "" | "Node") {
         let path = FieldPath::new("target.kind");
@@ -67,12 +70,14 @@ async fn bind(state: &State, pods: &Resource, call: &mut Call, name: &str) -> Re
     writer.subresource = "binding".to_owned();
     let now = writer.now_text();
     let namespace = call.info.namespace.clone();
-    tree::set(&mut binding, &["metadata", "name"], name.as_str());
-    tree::set(&mut binding, &["metadata", "namespace"], namespace.as_str());
-    let topology = topology_labels(state, &node).await?;
-    topology
-        .iter()
-        .for_each(|(label, value)| tree::set(&mut binding, &["metadata", "labels", label], value.as_str()));
+    let mut edit = Binding::edit(&mut binding);
+    edit.metadata().set(ObjectMeta::NAME, name.as_str());
+    edit.metadata().set(ObjectMeta::NAMESPACE, namespace.as_str());
+    for (label, value) in topology_labels(state, &node).await? {
+        edit.metadata()
+            .map_mut(ObjectMeta::LABELS)
+            .insert(label.to_owned(), value.into());
+    }
     // Policies and webhooks see the creation of the Binding, not the resulting update of the pod.
     admission::admit_posted(state, pods, &mut writer, &mut binding).await?;
     let uid = tree::uid(&binding).to_owned();
@@ -130,34 +135,34 @@ fn bound(
             tree::resource_version(pod)
         ));
     }
-    if tree::at(pod, &["metadata", "deletionTimestamp"]).is_some() {
+    if Pod::new(pod).metadata().deletion_timestamp().is_some() {
         return conflict(format!(
             "pod {name} is being deleted, cannot be assigned to a host"
         ));
     }
-    let assigned = tree::text(pod, &["spec", "nodeName"]);
+    let assigned = Pod::new(pod).spec().node_name();
     if !assigned.is_empty() {
         return conflict(format!("pod {name} is already assigned to node {assigned:?}"));
     }
-    if !tree::list(pod, &["spec", "schedulingGates"]).is_empty() {
+    if !Pod::new(pod).spec().scheduling_gates().is_empty() {
         return conflict(format!("pod {name} has non-empty .spec.schedulingGates"));
     }
     let mut new = pod.clone();
-    tree::set(&mut new, &["spec", "nodeName"], node);
-    tree::remove(&mut new, &["status", "nominatedNodeName"]);
-    for field in ["annotations", "labels"] {
-        for (key, value) in tree::strings(binding, &["metadata", field]) {
-            tree::set(&mut new, &["metadata", field, key], value);
+    let mut edit = Pod::edit(&mut new);
+    edit.spec().set(PodSpec::NODE_NAME, node);
+    for field in [ObjectMeta::ANNOTATIONS, ObjectMeta::LABELS] {
+        if let Some(Value::Object(entries)) = Binding::new(binding).metadata().get(field)
+            && !entries.is_empty()
+        {
+            edit.metadata().map_mut(field).extend(entries.clone());
         }
     }
+    let mut status = edit.status();
+    status.remove(PodStatus::NOMINATED_NODE_NAME);
     let condition =
         json!({"type": "PodScheduled", "status": "True", "lastProbeTime": null, "lastTransitionTime": now});
-    let mut conditions: Vec<Value> = tree::list(pod, &["status", "conditions"])
-        .iter()
-        .filter(|condition| condition["type"] != "PodScheduled")
-        .cloned()
-        .collect();
+    let conditions = status.list_mut(PodStatus::CONDITIONS);
+    conditions.retain(|old| PodCondition::new(old).type_() != "PodScheduled");
     conditions.push(condition);
-    tree::set(&mut new, &["status", "conditions"], conditions);
     Ok(new)
 }

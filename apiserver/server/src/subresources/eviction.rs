@@ -13,6 +13,10 @@ use apiserver_core::options::{DeleteOptions, WriteKind, WriteOptions};
 use apiserver_core::{ApiError, GroupVersionKind, Resource, status, tree};
 use bytes::Bytes;
 use kubeschema::protobuf;
+use kubeview::View;
+use kubeview::core_v1::{Pod, PodCondition, PodStatus};
+use kubeview::meta_v1::{ObjectMeta, TypeMeta};
+use kubeview::policy_v1::{Eviction, PodDisruptionBudget, PodDisruptionBudgetStatus};
 use serde_json::{Value, json};
 
 /// The maximum size of `disruptedPods`. More entries mean that the controller is behind (upstream:
@@ -31,13 +35,14 @@ pub(super) async fn create(state: &State, pods: &Resource, call: &mut Call) -> R
             "name in URL does not match name in Eviction object",
         ));
     }
-    let mut delete_options = DeleteOptions::read("", tree::at(&eviction, &["deleteOptions"]))?;
+    let mut delete_options = DeleteOptions::read("", Eviction::new(&eviction).delete_options().raw())?;
     delete_options.dry_run |= options.dry_run;
     let mut writer = Writer::from_call(call, &options);
     writer.dry_run = delete_options.dry_run;
     let pod = fetch(state, pods, &namespace, &name).await?;
-    tree::set(&mut eviction, &["metadata", "name"], name.as_str());
-    tree::set(&mut eviction, &["metadata", "namespace"], namespace.as_str());
+    let mut edit = Eviction::edit(&mut eviction);
+    edit.metadata().set(ObjectMeta::NAME, name.as_str());
+    edit.metadata().set(ObjectMeta::NAMESPACE, namespace.as_str());
     admission::admit_posted(state, pods, &mut writer, &mut eviction).await?;
     // The NodeRestriction plugin ensures that a node evicts only its own pods.
     admission::validate(state, pods, &mut writer, Operation::Create, Some(&eviction), None).await?;
@@ -70,8 +75,8 @@ fn newest_version(body: &Bytes, kind: &GroupVersionKind) -> Bytes {
     }
     // The YAML parser also reads JSON.
     match yaml::Document::parse(body).and_then(|document| document.root.to_json()) {
-        Ok(mut eviction) if eviction["apiVersion"] == OLD => {
-            eviction["apiVersion"] = json!(kind.api_version());
+        Ok(mut eviction) if TypeMeta::new(&eviction).api_version() == OLD => {
+            TypeMeta::edit(&mut eviction).set(TypeMeta::API_VERSION, kind.api_version());
             eviction.to_string().into()
         }
         _ => body.clone(),
@@ -110,33 +115,30 @@ async fn mark_disrupted(
 
 fn disrupted(pod: &Value, now: &str) -> Value {
     let mut new = pod.clone();
-    let conditions = tree::list(pod, &["status", "conditions"]).iter();
-    let mut conditions: Vec<Value> = conditions
-        .filter(|condition| condition["type"] != "DisruptionTarget")
-        .cloned()
-        .collect();
     let mut condition = json!({"type": "DisruptionTarget", "status": "True", "reason": "EvictionByEvictionAPI",
         "message": "Eviction API: evicting", "lastProbeTime": null, "lastTransitionTime": now});
-    if let Some(generation) = tree::int(pod, &["metadata", "generation"]) {
-        condition["observedGeneration"] = json!(generation);
+    if let Some(generation) = Pod::new(pod).metadata().get(ObjectMeta::GENERATION) {
+        PodCondition::edit(&mut condition).set(PodCondition::OBSERVED_GENERATION, generation.clone());
     }
+    let mut edit = Pod::edit(&mut new);
+    let mut status = edit.status();
+    let conditions = status.list_mut(PodStatus::CONDITIONS);
+    conditions.retain(|old| PodCondition::new(old).type_() != "DisruptionTarget");
     conditions.push(condition);
-    tree::set(&mut new, &["status", "conditions"], conditions);
     new
 }
 
 /// Whether the pod can be evicted without a budget check: it has ended, is pending, or is being deleted.
 fn ignores_budget(pod: &Value) -> bool {
-    matches!(
-        tree::text(pod, &["status", "phase"]),
-        "Succeeded" | "Failed" | "Pending"
-    ) || tree::at(pod, &["metadata", "deletionTimestamp"]).is_some()
+    matches!(Pod::new(pod).status().phase(), "Succeeded" | "Failed" | "Pending")
+        || Pod::new(pod).metadata().deletion_timestamp().is_some()
 }
 
 fn is_ready(pod: &Value) -> bool {
-    tree::list(pod, &["status", "conditions"])
+    let conditions = Pod::new(pod).status().conditions();
+    conditions
         .iter()
-        .any(|condition| condition["type"] == "Ready" && condition["status"] == "True")
+        .any(|c| c.type_() == "Ready" && c.status() == "True")
 }
 
 async fn spend_budget(state: &State, pod: &Value, writer: &mut Writer) -> Result<(), ApiError> {
@@ -159,7 +161,9 @@ async fn spend_budget(state: &State, pod: &Value, writer: &mut Writer) -> Result
     let mut matching = entries
         .iter()
         .map(|entry| convert(entry.value(), budgets))
-        .filter(|budget| LabelSelector::from_object(tree::at(budget, &["spec", "selector"])).matches(pod));
+        .filter(|budget| {
+            LabelSelector::from_object(PodDisruptionBudget::new(budget).spec().selector().raw()).matches(pod)
+        });
     let Some(budget) = matching.next() else {
         return Ok(());
     };
@@ -195,27 +199,28 @@ async fn spend_budget(state: &State, pod: &Value, writer: &mut Writer) -> Result
 /// Returns the budget after one more disruption, or an error if it allows none.
 fn spent(budget: &Value, pod: &str, ready: bool, now: &str) -> Result<Value, ApiError> {
     let name = tree::name(budget);
-    let number = |field: &str| tree::int(budget, &["status", field]).unwrap_or(0);
-    let (current, desired) = (number("currentHealthy"), number("desiredHealthy"));
+    let view = PodDisruptionBudget::new(budget);
+    let status = view.status();
+    let (current, desired) = (status.current_healthy(), status.desired_healthy());
     if !ready {
         // Evicting a pod that isn't ready doesn't reduce the number of healthy pods.
-        let always = tree::text(budget, &["spec", "unhealthyPodEvictionPolicy"]) == "AlwaysAllow";
+        let always = view.spec().unhealthy_pod_eviction_policy() == Some("AlwaysAllow");
         if always || (current >= desired && desired > 0) {
             return Ok(budget.clone());
         }
     }
-    if number("observedGeneration") < tree::int(budget, &["metadata", "generation"]).unwrap_or(0) {
+    if status.observed_generation() < view.metadata().generation() {
         return Err(ApiError::disruption_budget(format!(
             "Cannot evict pod as it would violate the pod's disruption budget. The disruption budget {name} is \
              still being processed by the server."
         ))
         .with_retry_after(10));
     }
-    let allowed = number("disruptionsAllowed");
+    let allowed = status.disruptions_allowed();
     if allowed < 0 {
         return Err(ApiError::internal("pdb disruptions allowed is negative"));
     }
-    if tree::map(budget, &["status", "disruptedPods"]).is_some_and(|pods| pods.len() > MAX_DISRUPTED) {
+    if status.disrupted_pods().len() > MAX_DISRUPTED {
         return Err(ApiError::internal(
             "DisruptedPods map too big - too many evictions not confirmed by PDB controller",
         ));
@@ -227,8 +232,12 @@ fn spent(budget: &Value, pod: &str, ready: bool, now: &str) -> Result<Value, Api
         )));
     }
     let mut new = budget.clone();
-    tree::set(&mut new, &["status", "disruptionsAllowed"], json!(allowed - 1));
-    tree::set(&mut new, &["status", "disruptedPods", pod], now);
+    let mut edit = PodDisruptionBudget::edit(&mut new);
+    let mut status = edit.status();
+    status.set(PodDisruptionBudgetStatus::DISRUPTIONS_ALLOWED, allowed - 1);
+    status
+        .map_mut(PodDisruptionBudgetStatus::DISRUPTED_PODS)
+        .insert(pod.to_owned(), now.into());
     Ok(new)
 }
 

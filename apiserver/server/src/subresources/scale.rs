@@ -11,6 +11,10 @@ use apiserver_core::label_selector::{LabelSelector, Operator, Requirement};
 use apiserver_core::options::{WriteKind, WriteOptions};
 use apiserver_core::patch::PatchType;
 use apiserver_core::{ApiError, FieldError, FieldPath, GroupVersionKind, Resource, tree};
+use kubeview::apps_v1::{ReplicaSet, ReplicaSetSpec};
+use kubeview::autoscaling_v1::{Scale, ScaleSpec, ScaleStatus};
+use kubeview::meta_v1::ObjectMeta;
+use kubeview::{Object, View};
 use serde_json::{Value, json};
 
 fn kind() -> GroupVersionKind {
@@ -81,42 +85,43 @@ pub(super) async fn change(
 
 /// Builds the `Scale` of a workload.
 pub(crate) fn scale_of(object: &Value, resource: &Resource) -> Value {
-    let mut metadata = json!({});
-    for field in ["name", "namespace", "uid", "resourceVersion", "creationTimestamp"] {
-        if let Some(value) = tree::at(object, &["metadata", field]) {
-            metadata[field] = value.clone();
-        }
+    // All built-in workloads have these fields of a ReplicaSet.
+    let workload = ReplicaSet::new(object);
+    let mut scale = json!({"kind": "Scale", "apiVersion": "autoscaling/v1", "metadata": {}, "spec": {}});
+    let mut edit = Scale::edit(&mut scale);
+    for field in [
+        ObjectMeta::NAME,
+        ObjectMeta::NAMESPACE,
+        ObjectMeta::UID,
+        ObjectMeta::RESOURCE_VERSION,
+        ObjectMeta::CREATION_TIMESTAMP,
+    ] {
+        edit.metadata().copy_from(workload.metadata(), field);
     }
     let paths = resource.defined_by.as_ref().and_then(|version| version.scale());
     // A ReplicationController's selector is a plain map, a custom resource's is a string, and all others are label
     // selectors.
-    let selector = match tree::at(object, &["spec", "selector"]) {
+    let labels = workload.spec().selector();
+    let is_label_selector =
+        labels.match_labels().raw().is_some() || labels.match_expressions().raw().is_some();
+    let selector = match labels.raw() {
         _ if paths.is_some() => paths.map_or("", |paths| paths.selector(object)).to_owned(),
         None => String::new(),
-        Some(selector)
-            if selector.get("matchLabels").is_some() || selector.get("matchExpressions").is_some() =>
-        {
-            selector_text(&LabelSelector::from_object(Some(selector)))
-        }
+        Some(selector) if is_label_selector => selector_text(&LabelSelector::from_object(Some(selector))),
         Some(selector) => selector_text(&LabelSelector::from_map(selector)),
     };
     let (wanted, present) = match paths {
         Some(paths) => (paths.spec_replicas(object), paths.status_replicas(object)),
-        None => (
-            tree::int(object, &["spec", "replicas"]),
-            tree::int(object, &["status", "replicas"]).unwrap_or(0),
-        ),
+        None => (workload.spec().replicas(), workload.status().replicas()),
     };
-    let mut status = json!({"replicas": present});
+    edit.status().set(ScaleStatus::REPLICAS, present);
     if !selector.is_empty() {
-        status["selector"] = json!(selector);
+        edit.status().set(ScaleStatus::SELECTOR, selector);
     }
-    let mut spec = json!({});
-    let replicas = wanted.unwrap_or(0);
-    if replicas != 0 {
-        spec["replicas"] = json!(replicas);
+    if let Some(replicas) = wanted.filter(|replicas| *replicas != 0) {
+        edit.spec().set(ScaleSpec::REPLICAS, replicas);
     }
-    json!({"kind": "Scale", "apiVersion": "autoscaling/v1", "metadata": metadata, "spec": spec, "status": status})
+    scale
 }
 
 /// Formats a selector in the syntax of the `labelSelector` parameter.
@@ -158,7 +163,7 @@ pub(crate) fn scaled(
             "the name of the object ({given}) does not match the name on the URL ({name})"
         )));
     }
-    let replicas = tree::int(scale, &["spec", "replicas"]).unwrap_or(0);
+    let replicas = Scale::new(scale).spec().replicas();
     if replicas < 0 {
         let error = FieldError::invalid(
             &FieldPath::new("spec.replicas"),
@@ -181,11 +186,15 @@ pub(crate) fn scaled(
     let mut new = current.clone();
     match resource.defined_by.as_ref().and_then(|version| version.scale()) {
         Some(paths) => paths.set_replicas(&mut new, replicas),
-        None => tree::set(&mut new, &["spec", "replicas"], replicas),
+        None => ReplicaSet::edit(&mut new)
+            .spec()
+            .set(ReplicaSetSpec::REPLICAS, replicas),
     }
     let version = tree::resource_version(scale);
     if !version.is_empty() {
-        tree::set(&mut new, &["metadata", "resourceVersion"], version);
+        Object::edit(&mut new)
+            .metadata()
+            .set(ObjectMeta::RESOURCE_VERSION, version);
     }
     Ok(new)
 }

@@ -10,6 +10,10 @@ use crate::state::State;
 use crate::verbs::{Writer, fetch};
 use apiserver_core::options::{WriteKind, WriteOptions};
 use apiserver_core::{ApiError, FieldError, FieldPath, GroupVersionKind, Resource, deletion, tree};
+use kubeview::View;
+use kubeview::authentication_v1::{TokenRequest, TokenRequestSpec};
+use kubeview::core_v1::Pod;
+use kubeview::meta_v1::ObjectMeta;
 use serde_json::{Value, json};
 
 const DEFAULT_SECONDS: i64 = 3600;
@@ -30,8 +34,9 @@ pub(super) async fn create(
     let mut request = call.decode_object(&kind, options.field_validation)?;
     let (namespace, name) = (call.info.namespace.clone(), call.info.name.clone());
     let account = fetch(state, accounts, &namespace, &name).await?;
-    tree::set(&mut request, &["metadata", "name"], name.as_str());
-    tree::set(&mut request, &["metadata", "namespace"], namespace.as_str());
+    let mut edit = TokenRequest::edit(&mut request);
+    edit.metadata().set(ObjectMeta::NAME, name.as_str());
+    edit.metadata().set(ObjectMeta::NAMESPACE, namespace.as_str());
     // The NodeRestriction plugin ensures that a node gets tokens only for its own pods.
     let mut writer = Writer::from_call(call, &options);
     admission::admit_posted(state, accounts, &mut writer, &mut request).await?;
@@ -44,7 +49,8 @@ pub(super) async fn create(
         None,
     )
     .await?;
-    let seconds = tree::int(&request, &["spec", "expirationSeconds"]).unwrap_or(DEFAULT_SECONDS);
+    let spec = TokenRequest::new(&request).spec();
+    let seconds = spec.expiration_seconds().unwrap_or(DEFAULT_SECONDS);
     let path = FieldPath::new("spec.expirationSeconds");
     let mut errors = Vec::new();
     if seconds < MIN_SECONDS {
@@ -69,10 +75,7 @@ pub(super) async fn create(
             &errors,
         ));
     }
-    let mut audiences: Vec<String> = tree::list(&request, &["spec", "audiences"])
-        .iter()
-        .filter_map(|audience| audience.as_str().map(str::to_owned))
-        .collect();
+    let mut audiences = crate::user::owned(spec.audiences());
     if audiences.is_empty() {
         audiences.push(state.tokens.issuer().to_owned());
     }
@@ -105,12 +108,13 @@ pub(super) async fn create(
     };
     let token = state.tokens.sign(&claims).map_err(ApiError::internal)?;
     let expires = jiff::Timestamp::from_second(now + seconds).map_err(ApiError::internal)?;
-    tree::set(&mut request, &["metadata", "creationTimestamp"], call.now_text());
-    tree::set(&mut request, &["spec", "expirationSeconds"], seconds);
-    tree::set(&mut request, &["spec", "audiences"], audiences);
-    tree::set(
-        &mut request,
-        &["status"],
+    let mut edit = TokenRequest::edit(&mut request);
+    edit.metadata()
+        .set(ObjectMeta::CREATION_TIMESTAMP, call.now_text());
+    edit.spec().set(TokenRequestSpec::EXPIRATION_SECONDS, seconds);
+    edit.spec().set(TokenRequestSpec::AUDIENCES, audiences);
+    edit.set(
+        TokenRequest::STATUS,
         json!({"token": token, "expirationTimestamp": deletion::rfc3339(expires)}),
     );
     Ok(value_response(201, &request, call.accepted))
@@ -124,15 +128,11 @@ async fn bind(
     account: &str,
     private: &mut PrivateClaims,
 ) -> Result<(), ApiError> {
-    let Some(bound) = tree::at(request, &["spec", "boundObjectRef"]) else {
+    let Some(bound) = TokenRequest::new(request).spec().bound_object_ref().present() else {
         return Ok(());
     };
-    let (kind, name, uid) = (
-        tree::text(bound, &["kind"]),
-        tree::text(bound, &["name"]),
-        tree::text(bound, &["uid"]),
-    );
-    let (plural, within) = match (tree::text(bound, &["apiVersion"]), kind) {
+    let (name, uid) = (bound.name(), bound.uid());
+    let (plural, within) = match (bound.api_version(), bound.kind()) {
         ("v1", "Pod") => ("pods", namespace),
         ("v1", "Secret") => ("secrets", namespace),
         ("v1", "Node") => ("nodes", ""),
@@ -164,12 +164,12 @@ async fn bind(
     };
     match plural {
         "pods" => {
-            if tree::text(&object, &["spec", "serviceAccountName"]) != account {
+            if Pod::new(&object).spec().service_account_name() != account {
                 return Err(ApiError::bad_request(format!(
                     "cannot bind token for serviceaccount {account:?} to pod running with different serviceaccount name"
                 )));
             }
-            let node = tree::text(&object, &["spec", "nodeName"]);
+            let node = Pod::new(&object).spec().node_name();
             if let (false, Some(nodes)) = (node.is_empty(), registry.lookup("", "v1", "nodes"))
                 && let Ok(found) = fetch(state, nodes, "", node).await
             {

@@ -10,6 +10,8 @@ use crate::state::{State, store_error};
 use crate::store::{Put, StoreError, Stored};
 use apiserver_core::options::{WriteKind, WriteOptions};
 use apiserver_core::{ApiError, Resource, limits, metadata, tree};
+use kubeview::certificates_v1::{CertificateSigningRequest, CertificateSigningRequestSpec};
+use kubeview::{Object, View};
 use serde_json::Value;
 
 /// How many generated names are tried before the creation fails (upstream's RetryGenerateName).
@@ -122,16 +124,14 @@ pub(crate) async fn create_object(
     }
     Err(ApiError::generate_name_conflict(
         &resource.group_resource(),
-        tree::text(&object, &["metadata", "generateName"]),
+        Object::new(&object).metadata().generate_name(),
     ))
 }
 
 /// Returns the stored object if it has our random UID, which proves that our write created it. Another client may have
 /// changed it since.
 fn ours(found: &Stored, uid: &str) -> Option<Value> {
-    parse(found)
-        .ok()
-        .filter(|object| tree::text(object, &["metadata", "uid"]) == uid)
+    parse(found).ok().filter(|object| tree::uid(object) == uid)
 }
 
 /// Runs all checks on the final object: size limits, validation, escalation, validating admission and quota.
@@ -147,13 +147,18 @@ async fn check(state: &State, resource: &Resource, writer: &mut Writer, new: &Va
 /// `pkg/registry/certificates/certificates/strategy.go` (1.36).
 fn name_requester(request: &mut Value, writer: &Writer) {
     let user = &writer.user;
-    tree::set(request, &["spec", "username"], user.username.clone());
+    let mut request = CertificateSigningRequest::edit(request);
+    let mut spec = request.spec();
+    spec.set(CertificateSigningRequestSpec::USERNAME, user.username.clone());
     if !user.uid.is_empty() {
-        tree::set(request, &["spec", "uid"], user.uid.clone());
+        spec.set(CertificateSigningRequestSpec::UID, user.uid.clone());
     }
-    tree::set(request, &["spec", "groups"], user.groups.clone());
+    spec.set(CertificateSigningRequestSpec::GROUPS, user.groups.clone());
     if !user.extra.is_empty() {
-        tree::set(request, &["spec", "extra"], serde_json::json!(user.extra));
+        spec.set(
+            CertificateSigningRequestSpec::EXTRA,
+            serde_json::json!(user.extra),
+        );
     }
 }
 

@@ -12,6 +12,8 @@ use apiserver_core::continue_token::ContinueToken;
 use apiserver_core::options::ListOptions;
 use apiserver_core::resource_version::{ReadAt, for_list};
 use apiserver_core::{ApiError, Resource};
+use kubeview::View;
+use kubeview::meta_v1::ListMeta;
 use serde_json::{Value, json};
 use std::sync::Arc;
 
@@ -30,10 +32,10 @@ impl Listed {
     pub(super) fn metadata(&self) -> Value {
         let mut metadata = json!({"resourceVersion": self.revision.to_string()});
         if let Some(token) = &self.continue_token {
-            metadata["continue"] = json!(token);
+            ListMeta::edit(&mut metadata).set(ListMeta::CONTINUE, token.as_str());
         }
         if let Some(remaining) = self.remaining {
-            metadata["remainingItemCount"] = json!(remaining);
+            ListMeta::edit(&mut metadata).set(ListMeta::REMAINING_ITEM_COUNT, remaining);
         }
         metadata
     }

@@ -4,14 +4,16 @@ use super::chunk::Chunks;
 use super::list::Listed;
 use super::object::{all_to_served_version, convert};
 use super::tables::{table, table_options};
-use crate::handler_chain::{Call, Charge, Transfer, partial};
+use crate::handler_chain::{Call, Charge, Transfer};
 use crate::http::{Compressible, Encoding, Response, View, bytes_response, encode, full, stream_body};
 use crate::state::State;
-use apiserver_core::table::{TableOptions, partial_list};
+use apiserver_core::table::{TableOptions, partial_list, partial_object};
 use apiserver_core::{ApiError, GroupVersionKind, Resource, tree};
 use bytes::Bytes;
 use http::StatusCode;
 use kubeschema::protobuf;
+use kubeview::View as _;
+use kubeview::meta_v1::TypeMeta;
 use serde_json::{Value, json};
 use std::sync::Arc;
 
@@ -138,7 +140,7 @@ impl Format {
         }
         match self.shape {
             Shape::Objects => object,
-            Shape::Metadata(version) => partial(&object, version),
+            Shape::Metadata(version) => partial_object(&object, version),
             Shape::Table(options) => {
                 let options = TableOptions {
                     headers: false,
@@ -196,10 +198,8 @@ impl Format {
     /// Encodes the whole list as protobuf, which can't be streamed because its length comes first. Returns `None` for a
     /// kind without a protobuf form.
     fn protobuf(&self, head: &Value, items: &[Bytes]) -> Option<Vec<u8>> {
-        let kind = GroupVersionKind::from_api_version(
-            tree::text(head, &["apiVersion"]),
-            tree::text(head, &["kind"]),
-        );
+        let kind =
+            GroupVersionKind::from_api_version(TypeMeta::new(head).api_version(), TypeMeta::new(head).kind());
         let lists_of_one = items
             .iter()
             .map(|item| json!({self.shape.field(): [self.value(item)]}));

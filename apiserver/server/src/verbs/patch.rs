@@ -8,6 +8,8 @@ use crate::state::State;
 use apiserver_core::options::{WriteKind, WriteOptions};
 use apiserver_core::patch::PatchType;
 use apiserver_core::{ApiError, Resource};
+use kubeview::meta_v1::ObjectMeta;
+use kubeview::{Object, View};
 use serde_json::Value;
 
 pub(crate) async fn patch(state: &State, resource: &Resource, call: &mut Call) -> Result<Response, ApiError> {
@@ -53,7 +55,7 @@ pub(crate) async fn patch(state: &State, resource: &Resource, call: &mut Call) -
 /// Sets the name of an object that apply creates to the name in the URL, or checks that they match.
 fn set_name(object: &mut Value, name: &str) -> Result<(), ApiError> {
     match apiserver_core::tree::name(object) {
-        "" => apiserver_core::tree::set(object, &["metadata", "name"], name),
+        "" => Object::edit(object).metadata().set(ObjectMeta::NAME, name),
         given if given != name => {
             return Err(ApiError::bad_request(format!(
                 "the name of the object ({given}) does not match the name on the URL ({name})"

@@ -6,6 +6,7 @@ use crate::http::Response;
 use crate::state::State;
 use apiserver_core::options::{WriteKind, WriteOptions};
 use apiserver_core::{ApiError, Resource, tree};
+use kubeview::{Object, View};
 use serde_json::Value;
 
 pub(crate) async fn update(
@@ -32,7 +33,7 @@ pub(crate) async fn update_object(
     name: &str,
     object: Value,
 ) -> Result<Changed, ApiError> {
-    if tree::name(&object).is_empty() && tree::text(&object, &["metadata", "generateName"]).is_empty() {
+    if tree::name(&object).is_empty() && Object::new(&object).metadata().generate_name().is_empty() {
         return Err(ApiError::bad_request("name must be provided"));
     }
     if tree::name(&object) != name {

@@ -6,12 +6,13 @@ use super::object::to_served_version;
 use super::selection::{after_conversion, filter};
 use super::tables::{table_of_one, table_options};
 use crate::cache::{Change, Entry, Event, Filter, Start, Subscription, WatchCache, watch_line};
-use crate::handler_chain::{Call, Charge, Transfer, partial};
+use crate::handler_chain::{Call, Charge, Transfer};
 use crate::http::{Encoding, Response, View, stream_body};
 use crate::state::{State, read_error};
 use apiserver_core::field_selector::FieldSelector;
 use apiserver_core::options::ListOptions;
 use apiserver_core::resource_version::{WatchFrom, for_watch};
+use apiserver_core::table::partial_object;
 use apiserver_core::{ApiError, Resource};
 use bytes::Bytes;
 use http::header::CONTENT_TYPE;
@@ -203,7 +204,7 @@ impl WatchView {
         let value = to_served_version(&self.state, value, &self.resource).await?;
         let object = match self.call.accepted.view {
             View::Object | View::Discovery(_) => value,
-            View::PartialMetadata(version) => partial(&value, version),
+            View::PartialMetadata(version) => partial_object(&value, version),
             View::Table(version) => {
                 let mut options = table_options(&self.call, version)?;
                 options.headers = !std::mem::replace(&mut self.columns_sent, true);

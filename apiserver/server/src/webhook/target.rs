@@ -1,8 +1,9 @@
 //! Parses the `clientConfig` of a webhook.
 
-use apiserver_core::tree;
 use base64::Engine as _;
 use http::Uri;
+use kubeview::View;
+use kubeview::admissionregistration_v1::WebhookClientConfig;
 use serde_json::Value;
 
 const HTTPS: i64 = 443;
@@ -31,17 +32,14 @@ pub(super) enum Route {
 
 /// Returns the target and the URL path of a `clientConfig`.
 pub(super) fn read(config: &Value) -> Result<(Target, String), String> {
-    let bundle = tree::text(config, &["caBundle"]);
-    let bundle = base64::engine::general_purpose::STANDARD.decode(bundle);
+    let config = WebhookClientConfig::new(config);
+    let bundle = base64::engine::general_purpose::STANDARD.decode(config.ca_bundle());
     let bundle = bundle.map_err(|error| format!("caBundle: {error}"))?;
     let ca_pem = String::from_utf8(bundle).map_err(|_| "caBundle: not PEM".to_owned())?;
-    if let Some(service) = tree::at(config, &["service"]) {
-        let text = |field: &str| tree::text(service, &[field]).to_owned();
-        let (namespace, name) = (text("namespace"), text("name"));
-        let port = tree::int(service, &["port"])
-            .filter(|port| *port > 0)
-            .unwrap_or(HTTPS);
-        let path = text("path");
+    if let Some(service) = config.service().present() {
+        let (namespace, name) = (service.namespace().to_owned(), service.name().to_owned());
+        let port = service.port().filter(|port| *port > 0).unwrap_or(HTTPS);
+        let path = service.path().unwrap_or("").to_owned();
         let target = Target {
             host: format!("{name}.{namespace}.svc:{port}"),
             route: Route::Service {
@@ -53,7 +51,7 @@ pub(super) fn read(config: &Value) -> Result<(Target, String), String> {
         };
         return Ok((target, if path.is_empty() { "/".to_owned() } else { path }));
     }
-    let url = tree::text(config, &["url"]);
+    let url = config.url().unwrap_or("");
     if url.is_empty() {
         return Err("webhook configuration must have either service or URL".to_owned());
     }
