@@ -4,21 +4,18 @@
 //! reinvocation. The validating plugins, policies and webhooks then check the final object. After a cache miss the
 //! plugins run again, but webhooks aren't called again for that reason.
 
-mod absences;
 mod cel_inputs;
-mod configurations;
 mod conversions;
 mod hooks;
 mod objects;
 mod plugins;
 mod subject;
-mod type_checking;
 
 use crate::audit::Annotations;
+use crate::scale::{scale_of, scaled};
 use crate::state::State;
-use crate::subresources::{scale_of, scaled};
 use crate::user::UserInfo;
-use crate::verbs::Writer;
+use crate::writer::Writer;
 use apiserver_core::{ApiError, GroupVersionKind, RequestInfo, Resource, tree};
 use hooks::ReinvocationOrder;
 use kubeview::meta_v1::ObjectMeta;
@@ -27,10 +24,7 @@ use objects::prepare;
 use serde_json::{Value, json};
 use subject::Subject;
 
-pub(crate) use absences::AbsenceCache;
 pub(crate) use apiserver_core::admission::Operation;
-pub(crate) use configurations::Configurations;
-pub(crate) use type_checking::check_types;
 
 /// Runs mutating admission on an object that is created or updated.
 pub(crate) async fn mutate(

@@ -13,10 +13,11 @@ mod openapi;
 
 pub use front_proxy_ca::FrontProxyCa;
 
+use crate::backend::connect_to_service;
 use crate::cache::{Filter, Start};
 use crate::http::Response;
-use crate::state::{State, read_error};
-use crate::streaming::{connect_to_service, proxy_request};
+use crate::state::{GroupVersion, Remote, State, read_error};
+use crate::streaming::proxy_request;
 use crate::user::UserInfo;
 use apiserver_core::{ApiError, GroupVersionResource, Resource, tree, usage};
 use base64::Engine as _;
@@ -29,10 +30,10 @@ use kubeview::apiregistration_v1::APIService;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
 use std::collections::BTreeMap;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 use support::BoxedIo;
-use support::tls::{ClientTls, Identity};
+use support::tls::ClientTls;
 use tokio_util::sync::CancellationToken;
 
 /// The interval between checks of all APIServices. A change of an APIService triggers a check at once.
@@ -40,41 +41,6 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// The delay before a retry after a store error.
 const RETRY: Duration = Duration::from_secs(1);
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// The state of API aggregation: the group versions that other servers serve.
-#[derive(Default)]
-pub(crate) struct Aggregation {
-    remotes: RwLock<Arc<BTreeMap<GroupVersion, Remote>>>,
-    documents: openapi::Documents,
-    /// The client certificate that this server presents to aggregated servers.
-    identity: RwLock<Option<Arc<Identity>>>,
-}
-
-impl Aggregation {
-    /// Returns the aggregated servers' parts of the OpenAPI v2 document.
-    pub(crate) fn documents(&self) -> Vec<Arc<Value>> {
-        self.documents.parts()
-    }
-}
-
-/// A group and a version, such as `metrics.k8s.io` and `v1beta1`.
-type GroupVersion = (String, String);
-
-/// An APIService that is backed by a Service.
-#[derive(Clone, Debug)]
-struct Remote {
-    /// The name of the APIService.
-    name: String,
-    group: String,
-    version: String,
-    namespace: String,
-    service: String,
-    port: i64,
-    /// The CA bundle for the server's certificate, in PEM. `None` accepts any certificate.
-    ca_pem: Option<String>,
-    /// Why the server is unavailable. Requests aren't proxied while this is set.
-    unavailable: Option<String>,
-}
 
 impl Remote {
     /// Reads an APIService. Returns `None` for a local one, which has no Service.

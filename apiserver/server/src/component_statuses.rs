@@ -3,7 +3,7 @@
 //! Upstream checks ports on its own machine. Here the scheduler and the controllers are healthy while they have a
 //! working leader, on any machine.
 
-use crate::handler_chain::{Call, list_response, object_response};
+use crate::call::{Call, list_response, object_response};
 use crate::http::Response;
 use crate::leaders;
 use crate::state::State;

@@ -6,19 +6,17 @@
 //! writes are idempotent.
 
 mod cleanup;
-mod conversion;
-
-pub(crate) use conversion::to_version;
 
 use crate::cache::{Filter, Start, WatchCache};
 use crate::state::{State, read_error};
-use crate::verbs::{Next, Ownership, Writer, change_object};
+use crate::verbs::{Next, Ownership, change_object};
+use crate::writer::Writer;
 use apiserver_core::custom::conditions::{self, Claimed};
 use apiserver_core::custom::{Definition, Source};
 use apiserver_core::{ApiError, RequestInfo, Resource};
 use serde_json::Value;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
@@ -26,19 +24,6 @@ use tokio_util::sync::CancellationToken;
 const RETRY: Duration = Duration::from_secs(1);
 /// How long discovery waits for the CRD cache to catch up. After that, it serves the CRDs that it has.
 const CATCH_UP: Duration = Duration::from_secs(1);
-
-/// The served CRDs by name, each with its revision.
-#[derive(Default)]
-pub(crate) struct ServedCrds {
-    known: Mutex<BTreeMap<String, (i64, Arc<Definition>)>>,
-}
-
-impl ServedCrds {
-    fn all(&self) -> Vec<Arc<Definition>> {
-        let known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
-        known.values().map(|(_, crd)| Arc::clone(crd)).collect()
-    }
-}
 
 /// Looks up the resource of a request. For an unknown one, catches up with the store first, because its CRD may be new.
 ///

@@ -1,12 +1,11 @@
 //! Serves discovery, `/version`, and the public keys of service account tokens.
 
-use crate::handler_chain::{Call, value_response};
+use crate::call::{Call, document_response, value_response};
 use crate::http::{Response, View, bytes_response, negotiate, negotiate_any};
 use crate::state::State;
 use apiserver_core::ApiError;
 use apiserver_core::discovery::{AggregatedVersion, Catalog, Document};
-use http::header::{ETAG, IF_NONE_MATCH, VARY};
-use http::{HeaderValue, StatusCode};
+use http::StatusCode;
 use serde_json::{Value, json};
 
 pub(crate) async fn handle(state: &State, call: &Call) -> Result<Response, ApiError> {
@@ -66,23 +65,6 @@ fn wants_aggregated(call: &Call) -> Option<AggregatedVersion> {
         View::Discovery(_) => Some(AggregatedVersion::V2beta1),
         _ => None,
     }
-}
-
-/// Responds with a document and its `ETag`, or with 304 if the client has it already.
-pub(crate) fn document_response(call: &Call, document: Document, content_type: &str) -> Response {
-    let known = call.header(IF_NONE_MATCH.as_str()) == document.etag;
-    let mut response = if known {
-        bytes_response(StatusCode::NOT_MODIFIED, content_type, Vec::new())
-    } else {
-        bytes_response(StatusCode::OK, content_type, document.body)
-    };
-    if let Ok(etag) = HeaderValue::from_str(&document.etag) {
-        response.headers_mut().insert(ETAG, etag);
-    }
-    response
-        .headers_mut()
-        .insert(VARY, HeaderValue::from_static("Accept"));
-    response
 }
 
 fn paths(catalog: &Catalog) -> Vec<String> {

@@ -3,10 +3,12 @@
 //!
 //! Follows pkg/registry/rbac/{role,rolebinding,clusterrole,clusterrolebinding}/policybased (Kubernetes 1.36).
 
-use crate::authz::{AccessRequest, allowed};
+use crate::access::allowed;
+use crate::authz::AccessRequest;
+use crate::objects::fetch;
 use crate::state::State;
 use crate::user::UserInfo;
-use crate::verbs::{Writer, fetch};
+use crate::writer::Writer;
 use apiserver_core::authorization::{
     ClaimStatusChange, Escalation, EscalationCheck, RoleRef, Rule, rules_of,
 };

@@ -1,41 +1,50 @@
 //! The Kubernetes API server. It serves the API over HTTP and keeps its objects in an etcd v3 store.
 //!
-//! A request passes through these layers:
-//! - `http` handles connections, bodies and content negotiation.
-//! - `handler_chain` applies `authn`, flow control and `authz`, and dispatches the resulting [`handler_chain::Call`].
-//! - `verbs` implements get, list, watch, create, update, patch and delete for all resources. `subresources`, `reviews`
-//!   and `streaming` handle requests that aren't about a stored object as a whole. `admission`, `ownership`,
-//!   `services`, `quota` and `escalation` are the steps of a write. `custom` serves the resources of CRDs.
-//! - `cache` has one watch cache for each resource, and `store` is the etcd v3 client.
-//!
-//! `console` serves the web console, and `startup` maintains the objects that the server itself needs.
+//! Each layer uses only those below it. From the top:
+//! - `handler_chain` applies `authn`, `flow_control` and `access`, and dispatches the resulting [`call::Call`].
+//! - `subresources`, `reviews`, `streaming` and `aggregation` handle requests that aren't about a stored object as a
+//!   whole. `custom` serves the resources of CRDs, `console` the web console, and `startup` maintains the objects that
+//!   the server itself needs.
+//! - `verbs` implements get, list, watch, create, update, patch and delete for all resources.
+//! - `admission`, `ownership`, `services` and `escalation` are steps of a write, whose user and options are in `writer`.
+//! - `objects` reads objects and converts their versions. `backend` connects to nodes, pods, Services and webhooks.
+//! - `state` holds what all requests share, including `authenticators`, `authz` and the clients in `webhook`.
+//! - `cache` has one watch cache for each resource, `store` is the etcd v3 client, and `http` handles connections,
+//!   bodies and content negotiation.
 //!
 //! The rules of each kind, such as defaults and validation, are in `apiserver_core`. Replicas share nothing but the
 //! store.
 
+mod access;
 mod admission;
 mod aggregation;
 mod audit;
+mod authenticators;
 mod authn;
 mod authz;
+mod backend;
 mod background;
 mod cache;
+mod call;
 mod component_statuses;
 mod config;
 mod console;
 mod custom;
 mod discovery;
 mod escalation;
+mod flow_control;
 mod handler_chain;
 mod health;
 mod http;
+mod in_flight;
 mod leaders;
 mod metrics;
+mod objects;
 mod openapi;
 mod ownership;
 mod patching;
-mod quota;
 mod reviews;
+mod scale;
 mod server;
 mod services;
 mod startup;
@@ -43,17 +52,19 @@ mod state;
 mod store;
 mod streaming;
 mod subresources;
+mod type_checking;
 mod usage;
 mod user;
 mod verbs;
 mod webhook;
+mod writer;
 
 pub mod store_health;
 
 pub use aggregation::FrontProxyCa;
 pub use apiserver_core::admission::DefaultTolerations;
 pub use audit::AuditLog;
-pub use authn::{Anonymous, OidcConfig, TokenWebhookConfig};
+pub use authenticators::{Anonymous, OidcConfig, TokenWebhookConfig};
 pub use authz::{AuthorizationWebhookConfig, AuthorizerConfig};
 pub use config::{
     ApiServerConfig, KubeletConfig, ServiceAccountConfig, ServingLimits, StaticUser, StoreConfig,

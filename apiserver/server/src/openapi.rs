@@ -1,7 +1,6 @@
 //! Serves `/openapi/v2` and `/openapi/v3`. The documents are generated at their first use and cached compressed.
 
-use crate::discovery::document_response;
-use crate::handler_chain::Call;
+use crate::call::{Call, document_response};
 use crate::http::{Response, bytes_response, empty};
 use crate::state::State;
 use apiserver_core::ApiError;

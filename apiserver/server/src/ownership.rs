@@ -1,6 +1,6 @@
 //! Field ownership (`managedFields`) of plain writes, and server-side apply.
 
-use crate::verbs::Writer;
+use crate::writer::Writer;
 use apiserver_core::apply::{self, decode_configuration, reset_fields, track_update};
 use apiserver_core::field_validation::Target;
 use apiserver_core::{ApiError, Resource};

@@ -1,6 +1,6 @@
 //! Applies JSON, merge, strategic merge and apply patches.
 
-use crate::verbs::Writer;
+use crate::writer::Writer;
 use apiserver_core::field_validation::Target;
 use apiserver_core::options::WriteOptions;
 use apiserver_core::patch::{PatchType, patch};

@@ -2,8 +2,9 @@
 //!
 //! Follows pkg/registry/{authorization,authentication} (Kubernetes 1.36).
 
-use crate::authz::{AccessDecision, AccessRequest, allowed};
-use crate::handler_chain::{Call, not_allowed, value_response};
+use crate::access::allowed;
+use crate::authz::{AccessDecision, AccessRequest};
+use crate::call::{Call, value_response};
 use crate::http::Response;
 use crate::state::State;
 use crate::user::{UserInfo, owned};
@@ -33,7 +34,7 @@ pub(crate) async fn handle(
             return crate::component_statuses::handle(state, resource, call).await;
         }
         (_, "create") => {}
-        (_, verb) => return Err(not_allowed(resource, verb)),
+        (_, verb) => return Err(resource.unsupported(verb)),
     }
     let options = WriteOptions::from_query(call.query(), WriteKind::Create)?;
     let mut review = call.decode_object(&resource.gvk(), options.field_validation)?;
@@ -63,7 +64,7 @@ pub(crate) async fn handle(
         "selfsubjectrulesreviews" => rules(state, &review, &call.user)?,
         "selfsubjectreviews" => json!({"userInfo": call.user.to_json()}),
         "tokenreviews" => token(state, &review).await?,
-        _ => return Err(not_allowed(resource, &call.info.verb)),
+        _ => return Err(resource.unsupported(&call.info.verb)),
     };
     let mut edit = SubjectAccessReview::edit(&mut review);
     if resource.gvr.resource == "selfsubjectreviews" {

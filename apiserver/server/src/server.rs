@@ -1,7 +1,7 @@
 //! Starts the API server's listeners and background tasks, and shuts them down gracefully.
 
 use crate::audit::AuditLog;
-use crate::authn::{
+use crate::authenticators::{
     Anonymous, Authenticators, Oidc, OidcConfig, TokenKeys, TokenWebhook, TokenWebhookConfig,
 };
 use crate::authz::{AuthorizerConfig, Authorizers};
@@ -328,9 +328,9 @@ impl BoundApiServer {
                 sync_members(&store).await
             });
         }
-        crate::authz::start_indexers(&state, &tasks, &work);
+        crate::access::start_indexers(&state, &tasks, &work);
         background.run("CRD loop", &state, crate::custom::run);
-        background.run("policy type checker", &state, crate::admission::check_types);
+        background.run("policy type checker", &state, crate::type_checking::check_types);
         background.run("aggregation loop", &state, crate::aggregation::run);
         background.run("token Secret loop", &state, |state, _| async move {
             crate::startup::sync_token_secrets(&state).await

@@ -11,7 +11,7 @@ pub(crate) use repair::repair;
 use crate::cache::Filter;
 use crate::state::{State, store_error};
 use crate::store::{Put, StoreError};
-use crate::verbs::Writer;
+use crate::writer::Writer;
 use apiserver_core::service_ip::{Allocated, ServiceAllocator, Taken, released};
 use apiserver_core::{ApiError, Resource, tree};
 use ipnet::IpNet;

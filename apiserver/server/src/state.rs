@@ -1,19 +1,33 @@
 //! The state that all requests share.
 
-use crate::admission::Configurations;
-use crate::aggregation::Aggregation;
-use crate::authn::{Authenticators, TokenKeys};
+mod absences;
+mod aggregation;
+mod configurations;
+mod crds;
+mod quota_queues;
+mod readings;
+
+pub(crate) use aggregation::{CachedDocument, GroupVersion, Remote};
+pub(crate) use quota_queues::Waiting;
+pub(crate) use readings::Pair;
+
+use crate::authenticators::{Authenticators, TokenKeys};
 use crate::authz::{Authorizer, Authorizers};
 use crate::cache::{Caches, Decoding, ReadError, WatchCache};
 use crate::config::ApiServerConfig;
-use crate::custom::ServedCrds;
 use crate::store::{EventLeases, StoreClient, StoreError, Unreadable};
+use absences::AbsenceCache;
+use aggregation::Aggregation;
 use apiserver_core::admission::DefaultTolerations;
 use apiserver_core::custom::Definition;
 use apiserver_core::discovery::Catalog;
 use apiserver_core::openapi::OpenApi;
 use apiserver_core::{ApiError, Reason, Registry, Resource};
+use configurations::Configurations;
+use crds::ServedCrds;
 use jiff::Timestamp;
+use quota_queues::QuotaQueues;
+use readings::NodeReadings;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use support::Env;
@@ -31,8 +45,8 @@ pub(crate) struct State {
     pub caches: Arc<Caches>,
     pub store_lists: Semaphore,
     pub event_leases: EventLeases,
-    pub quotas: crate::quota::QuotaQueues,
-    pub absences: crate::admission::AbsenceCache,
+    pub quotas: QuotaQueues,
+    pub absences: AbsenceCache,
     pub tokens: TokenKeys,
     /// The configured external authenticators, and the chain of authorizers.
     pub authenticators: Authenticators,
@@ -43,7 +57,7 @@ pub(crate) struct State {
     pub tolerations: DefaultTolerations,
     /// The aggregated API servers.
     pub aggregation: Aggregation,
-    pub readings: crate::usage::NodeReadings,
+    pub readings: NodeReadings,
     /// The CRDs that are served.
     pub crds: ServedCrds,
     /// The cached OpenAPI documents and the registry version that they are for. They are rebuilt at the first request
@@ -79,15 +93,15 @@ impl State {
             store,
             store_lists: Semaphore::new(STORE_LISTS),
             event_leases: EventLeases::default(),
-            quotas: crate::quota::QuotaQueues::default(),
-            absences: crate::admission::AbsenceCache::default(),
+            quotas: QuotaQueues::default(),
+            absences: AbsenceCache::default(),
             tokens,
             authenticators,
             authorizers,
             authorizer: Authorizer::new(),
             tolerations,
             aggregation: Aggregation::default(),
-            readings: crate::usage::NodeReadings::default(),
+            readings: NodeReadings::default(),
             crds: ServedCrds::default(),
             openapi: Mutex::default(),
             configurations: Configurations::default(),

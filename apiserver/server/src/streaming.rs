@@ -3,55 +3,34 @@
 //! After an upgrade, the server only copies bytes in both directions. The client and the backend speak the protocol
 //! (WebSocket channels or SPDY). Follows pkg/registry/core/pod/{strategy,rest} (Kubernetes 1.36).
 
-mod backend;
 mod forward;
 mod links;
 mod log;
 mod page;
 mod pod;
 mod proxied;
-mod service;
-mod unverified;
 
 pub(crate) use forward::{exchange, proxy_request};
 
-use crate::authz::{AccessRequest, allowed, forbidden};
+use crate::access::{allowed, forbidden};
+use crate::authz::AccessRequest;
+use crate::backend::Backend;
 use crate::http::{Body, Response};
 use crate::state::State;
 use crate::user::UserInfo;
 use apiserver_core::routes::Connect;
-use apiserver_core::{ApiError, Reason, RequestInfo};
+use apiserver_core::{ApiError, RequestInfo};
 use bytes::Bytes;
 use http::header::HOST;
 use http::request::Parts;
 use http::{HeaderValue, Request};
 use hyper::body::Incoming;
 use serde_json::Value;
-use support::BoxedIo;
 
 /// The destination of a proxied request: a backend and the path on it.
 struct Target {
-    backend: backend::Backend,
+    backend: Backend,
     path_and_query: String,
-}
-
-/// Opens a TCP connection to a ready endpoint of a Service. `port` is the Service's port number.
-///
-/// # Errors
-/// 503 when there is no such Service, port or endpoint, or the connection fails.
-pub(crate) async fn connect_to_service(
-    state: &State,
-    namespace: &str,
-    name: &str,
-    port: i64,
-) -> Result<BoxedIo, ApiError> {
-    let endpoints = service::ready_endpoints(state, namespace, name, &port.to_string()).await;
-    let endpoints = endpoints.map_err(|error| match error.reason {
-        Reason::NotFound => ApiError::service_unavailable(error.message),
-        _ => error,
-    })?;
-    let endpoint = endpoints.first().ok_or_else(|| service::no_endpoints(name))?;
-    endpoint.backend()?.connect(state).await
 }
 
 /// Sends a request to the agent of `node` and reads the whole response.
@@ -60,7 +39,7 @@ pub(crate) async fn query_node(
     node: &Value,
     mut request: Request<Body>,
 ) -> Result<(http::response::Parts, Bytes), ApiError> {
-    let backend = backend::Backend::for_node(node)?;
+    let backend = Backend::for_node(node)?;
     let host = HeaderValue::from_str(&backend.address).map_err(ApiError::internal)?;
     request.headers_mut().insert(HOST, host);
     exchange(backend.connect(state).await?, request).await

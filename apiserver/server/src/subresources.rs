@@ -5,7 +5,7 @@ mod eviction;
 mod scale;
 mod token;
 
-use crate::handler_chain::{Call, not_allowed};
+use crate::call::Call;
 use crate::http::Response;
 use crate::state::State;
 use crate::verbs;
@@ -13,7 +13,6 @@ use apiserver_core::routes::Verb;
 use apiserver_core::{ApiError, Resource};
 
 pub(crate) use binding::bind_by_body;
-pub(crate) use scale::{scale_of, scaled};
 
 pub(crate) async fn handle(
     state: &State,
@@ -38,6 +37,6 @@ pub(crate) async fn handle(
         (_, Verb::Patch) if subresource.kind.kind == resource.kind => {
             verbs::patch(state, resource, call).await
         }
-        _ => Err(not_allowed(resource, &call.info.verb)),
+        _ => Err(resource.unsupported(&call.info.verb)),
     }
 }

@@ -3,9 +3,9 @@
 //! Nodes are scraped on demand. The first request for a node takes a second, because CPU usage is the difference
 //! between two readings. An APIService for the group, such as that of metrics-server, takes precedence.
 
-use crate::handler_chain::{Call, list_response, object_response};
+use crate::call::{Call, list_response, object_response};
 use crate::http::{Response, empty};
-use crate::state::State;
+use crate::state::{Pair, State};
 use crate::streaming::query_node;
 use crate::verbs::filter;
 use apiserver_core::options::ListOptions;
@@ -19,7 +19,7 @@ use kubeview::View;
 use kubeview::core_v1::Pod;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 use tokio::sync::Mutex as AsyncMutex;
 
@@ -33,13 +33,6 @@ const PAUSE: Duration = Duration::from_secs(1);
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 /// The number of nodes that are scraped concurrently.
 const CONCURRENT: usize = 64;
-
-/// The last reading of a node, and the one before it.
-type Pair = (Arc<Reading>, Arc<Reading>);
-
-/// The last two readings of each node, by node name.
-#[derive(Default)]
-pub(crate) struct NodeReadings(Mutex<BTreeMap<String, Arc<AsyncMutex<Option<Pair>>>>>);
 
 /// Returns the resources of `metrics.k8s.io`.
 pub(crate) fn resources() -> Vec<Resource> {

@@ -30,6 +30,7 @@ impl UserInfo {
         }
         user
     }
+
     pub(crate) fn anonymous() -> Self {
         Self {
             username: "system:anonymous".to_owned(),
@@ -41,9 +42,7 @@ impl UserInfo {
     pub(crate) fn in_group(&self, group: &str) -> bool {
         self.groups.iter().any(|known| known == group)
     }
-}
 
-impl UserInfo {
     pub(crate) fn subject(&self) -> apiserver_core::authorization::Subject<'_> {
         apiserver_core::authorization::Subject {
             name: &self.username,

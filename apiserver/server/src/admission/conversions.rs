@@ -76,7 +76,7 @@ impl Conversions {
             if self.cached(&object, &kind).is_some() {
                 continue;
             }
-            let result = crate::custom::to_version(state, vec![object.clone()], &resource, &kind).await;
+            let result = crate::objects::to_version(state, vec![object.clone()], &resource, &kind).await;
             let converted = result.and_then(|objects| {
                 let object = objects.into_iter().next();
                 object.ok_or_else(|| ApiError::internal(format!("conversion to {kind} returned no object")))

@@ -2,9 +2,10 @@
 
 use super::cel_inputs::{DeferredAuthorizer, Parameters};
 use super::subject::Subject;
+use crate::backend;
 use crate::state::State;
-use crate::verbs::Writer;
-use crate::webhook::{Called, Phase, client};
+use crate::webhook::{Called, Phase};
+use crate::writer::Writer;
 use apiserver_core::admission::policy::{Surroundings, mutating, validating};
 use apiserver_core::admission::webhook::{Failure, Verdict, Webhook};
 use apiserver_core::admission::{Inputs, Matched, Reinvocation, Review};
@@ -310,7 +311,7 @@ async fn call_webhook(
 ) -> Result<Option<Verdict>, ApiError> {
     let started = Instant::now();
     let verdict = match body {
-        Ok(body) => client::call(state, &webhook.client, &body, webhook.timeout)
+        Ok(body) => backend::call_webhook(state, &webhook.client, &body, webhook.timeout)
             .await
             .map_err(|why| Failure::Call(format!("failed to call webhook: {why}")))
             .and_then(|response| webhook.verdict(&response, uid, phase == Phase::Admit)),

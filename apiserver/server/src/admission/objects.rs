@@ -2,9 +2,9 @@
 
 use super::cel_inputs::DeferredAuthorizer;
 use crate::authz::AccessRequest;
+use crate::objects::fetch_for_update;
 use crate::state::State;
 use crate::user::UserInfo;
-use crate::verbs::fetch_for_update;
 use apiserver_core::admission::Objects;
 use apiserver_core::authorization::Attributes;
 use apiserver_core::{ApiError, GroupResource, Resource};

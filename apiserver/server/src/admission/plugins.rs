@@ -3,7 +3,7 @@
 use super::Operation;
 use super::objects::ObjectLookup;
 use crate::state::State;
-use crate::verbs::Writer;
+use crate::writer::Writer;
 use apiserver_core::admission::{Context, Request};
 use apiserver_core::{ApiError, Resource, names, tree};
 use serde_json::Value;

@@ -2,9 +2,10 @@
 
 use super::Operation;
 use super::conversions::Conversions;
+use crate::objects::fetch;
 use crate::state::State;
 use crate::user::UserInfo;
-use crate::verbs::{Writer, fetch};
+use crate::writer::Writer;
 use apiserver_core::admission::{Review, User};
 use apiserver_core::{ApiError, GroupVersionKind, Resource, tree};
 use kubeview::View;

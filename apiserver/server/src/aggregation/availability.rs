@@ -2,9 +2,11 @@
 //! `kube-aggregator/pkg/controllers/status/remote`.
 
 use super::Remote;
+use crate::objects::fetch;
 use crate::state::State;
 use crate::streaming::exchange;
-use crate::verbs::{Next, Ownership, Writer, change_object, fetch};
+use crate::verbs::{Next, Ownership, change_object};
+use crate::writer::Writer;
 use apiserver_core::custom::conditions::set_condition;
 use apiserver_core::registry::aggregated_resources;
 use apiserver_core::{ApiError, Resource};

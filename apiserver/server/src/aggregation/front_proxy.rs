@@ -7,9 +7,11 @@
 //! only while such a server runs. Then the Secret is deleted.
 
 use super::FrontProxyCa;
+use crate::objects::fetch;
 use crate::startup::earlier_release_runs;
 use crate::state::State;
-use crate::verbs::{Next, Ownership, Writer, change_object, delete_object, fetch};
+use crate::verbs::{Next, Ownership, change_object, delete_object};
+use crate::writer::Writer;
 use apiserver_core::options::DeleteOptions;
 use apiserver_core::{ApiError, Resource};
 use base64::Engine as _;

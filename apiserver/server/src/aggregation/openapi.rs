@@ -2,45 +2,16 @@
 //! instead.
 
 use super::{GroupVersion, Remote, availability};
-use crate::state::State;
+use crate::state::{CachedDocument, State};
 use apiserver_core::openapi::part;
 use http::StatusCode;
 use serde_json::Value;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How long a fetched document is cached, as upstream. A failed fetch is retried at the next availability check.
-const REFRESH_INTERVAL: Duration = Duration::from_secs(60);
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
-
-#[derive(Default)]
-pub(super) struct Documents(Mutex<BTreeMap<GroupVersion, CachedDocument>>);
-
-struct CachedDocument {
-    /// When the document was fetched. `None` if the last attempt failed.
-    read: Option<Instant>,
-    etag: String,
-    part: Option<Arc<Value>>,
-}
-
-impl Documents {
-    pub(super) fn parts(&self) -> Vec<Arc<Value>> {
-        let known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        known.values().filter_map(|known| known.part.clone()).collect()
-    }
-
-    /// Returns the `ETag` to send (empty without a cached document), or `None` if no refresh is due.
-    fn due(&self, key: &GroupVersion) -> Option<String> {
-        let known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        match known.get(key) {
-            Some(known) if known.read.is_some_and(|read| read.elapsed() < REFRESH_INTERVAL) => None,
-            Some(known) => Some(known.etag.clone()),
-            None => Some(String::new()),
-        }
-    }
-}
 
 /// Refreshes the documents of the available servers where that is due. Returns whether any document has changed.
 pub(super) async fn update(state: &State, remotes: &BTreeMap<GroupVersion, Remote>) -> bool {

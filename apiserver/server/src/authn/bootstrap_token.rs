@@ -2,9 +2,9 @@
 //!
 //! Follows plugin/pkg/auth/authenticator/token/bootstrap (Kubernetes 1.36).
 
+use crate::objects::fetch_for_update;
 use crate::state::State;
 use crate::user::UserInfo;
-use crate::verbs::fetch_for_update;
 use apiserver_core::ApiError;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;

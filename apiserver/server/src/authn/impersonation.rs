@@ -5,7 +5,8 @@
 
 mod constrained;
 
-use crate::authz::{AccessRequest, allowed, forbidden};
+use crate::access::{allowed, forbidden};
+use crate::authz::AccessRequest;
 use crate::state::State;
 use crate::user::UserInfo;
 use apiserver_core::{ApiError, RequestInfo, names};

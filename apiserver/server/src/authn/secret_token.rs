@@ -3,10 +3,10 @@
 //!
 //! Follows pkg/serviceaccount/legacy.go (Kubernetes 1.36).
 
-use super::token_keys::SecretClaims;
+use crate::authenticators::SecretClaims;
+use crate::objects::fetch_for_update;
 use crate::state::State;
 use crate::user::UserInfo;
-use crate::verbs::fetch_for_update;
 use apiserver_core::{ApiError, tree};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;

@@ -3,10 +3,10 @@
 //!
 //! Follows pkg/serviceaccount/{jwt,claims}.go (Kubernetes 1.36).
 
-use super::ObjectRef;
+use crate::authenticators::ObjectRef;
+use crate::objects::fetch_for_update;
 use crate::state::State;
 use crate::user::UserInfo;
-use crate::verbs::fetch_for_update;
 use apiserver_core::{ApiError, tree};
 use jiff::{SignedDuration, Timestamp};
 use kubeview::{Object, View};

@@ -1,23 +1,19 @@
-//! The indexes of the RBAC and Node authorizers, kept up to date from the watch caches.
+//! The indexes of the RBAC and Node authorizers.
 
-use crate::cache::{Change, Entry, Filter, Start};
-use crate::state::State;
+use crate::cache::Entry;
 use apiserver_core::ApiError;
 use apiserver_core::authorization::{
     Attributes, Decision, NodeAuthorizer, NodeGraph, RbacIndex, Rule, Subject, rules_of,
 };
 use kubeview::{Object, View};
-use std::collections::BTreeSet;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::{PoisonError, RwLock};
 use std::time::Duration;
 use support::panics;
-use tokio::sync::{Mutex, watch};
-use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
+use tokio::sync::watch;
 
 const RBAC: &str = "rbac.authorization.k8s.io";
 /// The resources on which authorization depends, as group and resource.
-const INDEXED: [(&str, &str); 8] = [
+pub(crate) const INDEXED: [(&str, &str); 8] = [
     (RBAC, "clusterroles"),
     (RBAC, "clusterrolebindings"),
     (RBAC, "roles"),
@@ -57,8 +53,13 @@ impl Authorizer {
         }
     }
 
+    /// Records that one more resource has been indexed completely.
+    pub(crate) fn count_filled(&self) {
+        self.filled.send_modify(|filled| *filled += 1);
+    }
+
     /// Waits until all resources have been indexed.
-    pub(super) async fn ready(&self) -> Result<(), ApiError> {
+    pub(crate) async fn ready(&self) -> Result<(), ApiError> {
         if *self.filled.borrow() >= INDEXED.len() {
             return Ok(());
         }
@@ -91,7 +92,7 @@ impl Authorizer {
     }
 
     /// Adds or updates an object. If indexing it panics, the object grants nothing and other objects are unaffected.
-    fn upsert(&self, resource: &str, entry: &Entry) {
+    pub(crate) fn upsert(&self, resource: &str, entry: &Entry) {
         if panics::contain("authorizer", || self.index(resource, entry)).is_err() {
             self.remove(resource, &entry.namespace, &entry.name);
         }
@@ -113,7 +114,7 @@ impl Authorizer {
         }
     }
 
-    fn remove(&self, resource: &str, namespace: &str, name: &str) {
+    pub(crate) fn remove(&self, resource: &str, namespace: &str, name: &str) {
         let mut graph = self.graph.write().unwrap_or_else(PoisonError::into_inner);
         match resource {
             "pods" => graph.remove_pod(namespace, name),
@@ -125,72 +126,6 @@ impl Authorizer {
                 .write()
                 .unwrap_or_else(PoisonError::into_inner)
                 .remove(resource, namespace, name),
-        }
-    }
-}
-
-/// Spawns one task for each indexed resource. The tasks end when `cancel` is cancelled.
-pub(crate) fn start_indexers(state: &Arc<State>, tasks: &TaskTracker, cancel: &CancellationToken) {
-    for (group, resource) in INDEXED {
-        let (state, cancel) = (Arc::clone(state), cancel.clone());
-        tasks.spawn(async move {
-            let progress = Mutex::default();
-            tokio::select! {
-                biased;
-                () = cancel.cancelled() => {}
-                () = panics::supervise("authorizer", || sync_index(&state, group, resource, &progress)) => {}
-            }
-        });
-    }
-}
-
-/// The state of one indexing task. It survives a panic, so that objects deleted meanwhile are still removed from the
-/// index.
-#[derive(Default)]
-struct Progress {
-    known: BTreeSet<(String, String)>,
-    counted: bool,
-}
-
-async fn sync_index(state: &State, group: &str, resource: &str, progress: &Mutex<Progress>) {
-    let mut progress = progress.lock().await;
-    let Progress { known, counted } = &mut *progress;
-    loop {
-        let subscribed = match state.filled(group, "v1", resource).await {
-            Ok(cache) => cache.subscribe(Start::Snapshot, Filter::default()).ok(),
-            Err(_) => None,
-        };
-        let Some(mut subscription) = subscribed else {
-            tokio::time::sleep(Duration::from_millis(100)).await;
-            continue;
-        };
-        let mut present = BTreeSet::new();
-        for (_, event) in &subscription.initial {
-            if let Some(entry) = &event.current {
-                state.authorizer.upsert(resource, entry);
-                present.insert((entry.namespace.clone(), entry.name.clone()));
-            }
-        }
-        for (namespace, name) in known.difference(&present) {
-            state.authorizer.remove(resource, namespace, name);
-        }
-        *known = present;
-        if !std::mem::replace(counted, true) {
-            state.authorizer.filled.send_modify(|filled| *filled += 1);
-        }
-        // The queue closes when the cache loses its history. The outer loop then subscribes again.
-        while let Some((change, event)) = subscription.queue.recv().await {
-            match (change, &event.current, &event.previous) {
-                (Change::Deleted, _, Some(entry)) => {
-                    state.authorizer.remove(resource, &entry.namespace, &entry.name);
-                    known.remove(&(entry.namespace.clone(), entry.name.clone()));
-                }
-                (_, Some(entry), _) => {
-                    state.authorizer.upsert(resource, entry);
-                    known.insert((entry.namespace.clone(), entry.name.clone()));
-                }
-                _ => {}
-            }
         }
     }
 }

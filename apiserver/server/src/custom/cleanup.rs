@@ -3,7 +3,8 @@
 use super::change;
 use crate::cache::Filter;
 use crate::state::{State, read_error};
-use crate::verbs::{Writer, delete_object};
+use crate::verbs::delete_object;
+use crate::writer::Writer;
 use apiserver_core::custom::Definition;
 use apiserver_core::custom::conditions::{finish_deletion, set_condition};
 use apiserver_core::options::DeleteOptions;

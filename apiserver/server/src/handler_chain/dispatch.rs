@@ -1,9 +1,8 @@
 //! Dispatches a request to the handler of its verb.
 
-use super::call::Call;
 use super::handler::HandlerChain;
-use super::render::error_response;
 use super::warnings::add_warnings;
+use crate::call::{Call, error_response};
 use crate::http::{Response, negotiate, websocket_upgrade};
 use crate::state::State;
 use crate::verbs;
@@ -95,8 +94,4 @@ async fn main_resource(
         Verb::Delete => verbs::delete(state, resource, call).await,
         Verb::DeleteCollection => verbs::delete_collection(state, resource, call).await,
     }
-}
-
-pub(crate) fn not_allowed(resource: &Resource, verb: &str) -> ApiError {
-    resource.unsupported(verb)
 }

@@ -1,16 +1,15 @@
 //! The steps that every request passes, in their order.
 
-use super::call::Call;
 use super::dispatch::{dispatch, find_route};
-use super::flow_control::{FlowController, Seat};
-use super::in_flight::{InFlight, Kind, Transfer};
 use super::preconditions::{FENCE, require_store, term_of};
-use super::render::{PLAIN, api_error_response, error_response};
+use crate::access::authorize;
 use crate::audit::{AuditLog, AuditedRequest, Record};
 use crate::authn::{authenticate, impersonated};
-use crate::authz::authorize;
+use crate::call::{Call, PLAIN, api_error_response, error_response};
+use crate::flow_control::{FlowController, Seat};
 use crate::health::Health;
 use crate::http::{Handler, Peer, Response, bytes_response, compress, read_body};
+use crate::in_flight::{InFlight, Kind, Transfer};
 use crate::metrics::{Label, Metrics, MoreMetrics};
 use crate::state::State;
 use crate::user::UserInfo;

@@ -5,6 +5,7 @@ use crate::cache::CacheError;
 use crate::state::{State, read_error, store_error};
 use crate::store::Fence;
 use crate::user::UserInfo;
+use crate::writer::Term;
 use apiserver_core::request_info::query_value;
 use apiserver_core::{ApiError, RequestInfo};
 use http::HeaderName;
@@ -14,9 +15,6 @@ use std::sync::Arc;
 /// The fencing header. In a request, it names the leader's term on which the writes depend. In a response, it signals
 /// that this server supports fencing.
 pub(super) const FENCE: HeaderName = HeaderName::from_static("trireme-fence");
-
-/// The store key of a Lease, and the term that the Lease must still have.
-pub(crate) type Term = Arc<(String, Fence)>;
 
 /// Waits for stale caches to recover, or rejects the request. Authorization and admission depend on these caches.
 pub(super) async fn require_store(state: &State, info: &RequestInfo, query: &str) -> Result<(), ApiError> {
@@ -54,6 +52,6 @@ pub(super) async fn term_of(state: &State, user: &UserInfo, parts: &Parts) -> Re
     let leases = registry
         .lookup("coordination.k8s.io", "v1", "leases")
         .ok_or_else(|| ApiError::internal("the built-in resource leases is missing"))?;
-    crate::verbs::check_permission(state, user, "get", leases, (&fence.namespace, &fence.name)).await?;
+    crate::access::check_permission(state, user, "get", leases, (&fence.namespace, &fence.name)).await?;
     Ok(Some(Arc::new((leases.key(&fence.namespace, &fence.name), fence))))
 }

@@ -6,8 +6,10 @@
 
 use super::built_in;
 use crate::cache::{Change, Entry, Event, Filter, Start, Subscription};
+use crate::objects::fetch_for_update;
 use crate::state::State;
-use crate::verbs::{Next, Ownership, Writer, change_object, delete_object, fetch_for_update};
+use crate::verbs::{Next, Ownership, change_object, delete_object};
+use crate::writer::Writer;
 use apiserver_core::options::DeleteOptions;
 use apiserver_core::{ApiError, Reason, tree};
 use base64::Engine as _;

@@ -5,7 +5,8 @@
 
 use super::built_in;
 use crate::state::{State, store_error};
-use crate::verbs::{Next, Ownership, Writer, change_object};
+use crate::verbs::{Next, Ownership, change_object};
+use crate::writer::Writer;
 use apiserver_core::ApiError;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;

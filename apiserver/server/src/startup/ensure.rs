@@ -3,12 +3,13 @@
 use super::built_in;
 use crate::cache::Filter;
 use crate::state::{State, read_error};
-use crate::verbs::{Ownership, Writer, create_object};
+use crate::verbs::{Ownership, create_object};
+use crate::writer::Writer;
 use apiserver_core::{ApiError, Reason, Resource, tree};
 use futures::TryStreamExt as _;
 use kubeview::View;
 use kubeview::meta_v1::TypeMeta;
-use serde_json::{Value, json};
+use serde_json::Value;
 use std::collections::BTreeSet;
 
 /// The number of concurrent creations. The store commits them as a batch.

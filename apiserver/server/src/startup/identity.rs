@@ -2,7 +2,8 @@
 
 use super::built_in;
 use crate::state::State;
-use crate::verbs::{Next, Ownership, Writer, change_object};
+use crate::verbs::{Next, Ownership, change_object};
+use crate::writer::Writer;
 use apiserver_core::ApiError;
 use kubeview::View;
 use kubeview::coordination_v1::{Lease, LeaseSpec};

@@ -5,7 +5,8 @@
 use super::built_in;
 use crate::cache::Filter;
 use crate::state::{State, read_error};
-use crate::verbs::{Next, Ownership, Writer, change_object};
+use crate::verbs::{Next, Ownership, change_object};
+use crate::writer::Writer;
 use apiserver_core::ApiError;
 use kubeview::View;
 use kubeview::apiregistration_v1::{APIService, APIServiceStatus};

@@ -1,10 +1,9 @@
 //! Adapts the responses of a proxied server: redirects and links in web pages lead through the proxy.
 
-use super::Target;
 use super::links::View;
-use super::proxy_request;
-use crate::handler_chain::{Charge, Transfer};
+use super::{Target, proxy_request};
 use crate::http::{Body, Response, full, stream_body};
+use crate::in_flight::{Charge, Transfer};
 use crate::state::State;
 use apiserver_core::{ApiError, RequestInfo};
 use bytes::{Bytes, BytesMut};

@@ -1,9 +1,9 @@
 //! Maps a pod's exec, attach, port-forward and log requests to paths of its node agent.
 
 use super::Target;
-use super::backend::Backend;
+use crate::backend::Backend;
+use crate::objects::fetch;
 use crate::state::State;
-use crate::verbs::fetch;
 use apiserver_core::request_info::{query_pairs, query_value, truthy};
 use apiserver_core::{ApiError, FieldError, FieldPath, RequestInfo, tree};
 use kubeview::core_v1::{Pod, PodSpec};

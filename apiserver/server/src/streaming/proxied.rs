@@ -1,11 +1,11 @@
 //! The `proxy` subresource of pods, Services and nodes, for any method and any path.
 
 use super::Target;
-use super::backend::{Backend, Protocol};
 use super::pod::node_backend;
+use crate::backend::{Backend, Protocol};
 use crate::http::Response;
+use crate::objects::fetch;
 use crate::state::State;
-use crate::verbs::fetch;
 use apiserver_core::{ApiError, RequestInfo};
 use http::request::Parts;
 use kubeview::View;
@@ -34,7 +34,7 @@ pub(super) async fn target(state: &State, info: &RequestInfo, parts: &Parts) -> 
     let mut backend = match info.resource.as_str() {
         "nodes" => node_backend(state, name).await?,
         "pods" => pod(state, &info.namespace, name, port).await?,
-        _ => super::service::pod_backend(state, &info.namespace, name, port).await?,
+        _ => crate::backend::pod_backend(state, &info.namespace, name, port).await?,
     };
     if scheme == "https" && info.resource != "nodes" {
         backend.protocol = Protocol::Tls;

@@ -3,10 +3,11 @@
 //! Follows pkg/registry/core/pod/storage/storage.go, BindingREST (Kubernetes 1.36).
 
 use crate::admission;
-use crate::handler_chain::{Call, value_response};
+use crate::call::{Call, value_response};
 use crate::http::Response;
 use crate::state::State;
-use crate::verbs::{Next, Ownership, Writer, change_object};
+use crate::verbs::{Next, Ownership, change_object};
+use crate::writer::Writer;
 use apiserver_core::options::{WriteKind, WriteOptions};
 use apiserver_core::{
     ApiError, FieldError, FieldPath, GroupResource, GroupVersionKind, Resource, status, tree,

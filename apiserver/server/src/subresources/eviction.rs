@@ -4,10 +4,12 @@
 
 use crate::admission::{self, Operation};
 use crate::cache::Filter;
-use crate::handler_chain::{Call, decode_body, value_response};
+use crate::call::{Call, decode_body, value_response};
 use crate::http::Response;
+use crate::objects::{convert, fetch};
 use crate::state::{State, read_error};
-use crate::verbs::{Next, Ownership, Writer, change_object, convert, delete_object, fetch};
+use crate::verbs::{Next, Ownership, change_object, delete_object};
+use crate::writer::Writer;
 use apiserver_core::label_selector::LabelSelector;
 use apiserver_core::options::{DeleteOptions, WriteKind, WriteOptions};
 use apiserver_core::{ApiError, GroupVersionKind, Resource, status, tree};

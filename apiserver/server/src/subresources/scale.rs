@@ -2,20 +2,18 @@
 //!
 //! Follows pkg/registry/apps/deployment/storage/storage.go, ScaleREST (Kubernetes 1.36).
 
-use crate::handler_chain::{Call, value_response};
+use crate::call::{Call, value_response};
 use crate::http::Response;
+use crate::objects::fetch;
 use crate::patching::Patcher;
+use crate::scale::{scale_of, scaled};
 use crate::state::State;
-use crate::verbs::{Next, Ownership, Writer, change_object, fetch};
-use apiserver_core::label_selector::{LabelSelector, Operator, Requirement};
+use crate::verbs::{Next, Ownership, change_object};
+use crate::writer::Writer;
 use apiserver_core::options::{WriteKind, WriteOptions};
 use apiserver_core::patch::PatchType;
-use apiserver_core::{ApiError, FieldError, FieldPath, GroupVersionKind, Resource, tree};
-use kubeview::apps_v1::{ReplicaSet, ReplicaSetSpec};
-use kubeview::autoscaling_v1::{Scale, ScaleSpec, ScaleStatus};
-use kubeview::meta_v1::ObjectMeta;
-use kubeview::{Object, View};
-use serde_json::{Value, json};
+use apiserver_core::{ApiError, GroupVersionKind, Resource};
+use serde_json::Value;
 
 fn kind() -> GroupVersionKind {
     GroupVersionKind::new("autoscaling", "v1", "Scale")
@@ -81,120 +79,4 @@ pub(super) async fn change(
         &scale_of(changed.object(), resource),
         call.accepted,
     ))
-}
-
-/// Builds the `Scale` of a workload.
-pub(crate) fn scale_of(object: &Value, resource: &Resource) -> Value {
-    // All built-in workloads have these fields of a ReplicaSet.
-    let workload = ReplicaSet::new(object);
-    let mut scale = json!({"kind": "Scale", "apiVersion": "autoscaling/v1", "metadata": {}, "spec": {}});
-    let mut edit = Scale::edit(&mut scale);
-    for field in [
-        ObjectMeta::NAME,
-        ObjectMeta::NAMESPACE,
-        ObjectMeta::UID,
-        ObjectMeta::RESOURCE_VERSION,
-        ObjectMeta::CREATION_TIMESTAMP,
-    ] {
-        edit.metadata().copy_from(workload.metadata(), field);
-    }
-    let paths = resource.defined_by.as_ref().and_then(|version| version.scale());
-    // A ReplicationController's selector is a plain map, a custom resource's is a string, and all others are label
-    // selectors.
-    let labels = workload.spec().selector();
-    let is_label_selector =
-        labels.match_labels().raw().is_some() || labels.match_expressions().raw().is_some();
-    let selector = match labels.raw() {
-        _ if paths.is_some() => paths.map_or("", |paths| paths.selector(object)).to_owned(),
-        None => String::new(),
-        Some(selector) if is_label_selector => selector_text(&LabelSelector::from_object(Some(selector))),
-        Some(selector) => selector_text(&LabelSelector::from_map(selector)),
-    };
-    let (wanted, present) = match paths {
-        Some(paths) => (paths.spec_replicas(object), paths.status_replicas(object)),
-        None => (workload.spec().replicas(), workload.status().replicas()),
-    };
-    edit.status().set(ScaleStatus::REPLICAS, present);
-    if !selector.is_empty() {
-        edit.status().set(ScaleStatus::SELECTOR, selector);
-    }
-    if let Some(replicas) = wanted.filter(|replicas| *replicas != 0) {
-        edit.spec().set(ScaleSpec::REPLICAS, replicas);
-    }
-    scale
-}
-
-/// Formats a selector in the syntax of the `labelSelector` parameter.
-fn selector_text(selector: &LabelSelector) -> String {
-    let requirement = |requirement: &Requirement| {
-        let (key, values) = (&requirement.key, requirement.values.join(","));
-        match requirement.operator {
-            Operator::Exists => key.clone(),
-            Operator::DoesNotExist => format!("!{key}"),
-            Operator::In => format!("{key} in ({values})"),
-            Operator::NotIn => format!("{key} notin ({values})"),
-            Operator::Equals | Operator::DoubleEquals => format!("{key}={values}"),
-            Operator::NotEquals => format!("{key}!={values}"),
-            Operator::GreaterThan => format!("{key}>{values}"),
-            Operator::LessThan => format!("{key}<{values}"),
-        }
-    };
-    selector
-        .requirements
-        .iter()
-        .map(requirement)
-        .collect::<Vec<_>>()
-        .join(",")
-}
-
-/// Returns the workload with the replica count of `scale`.
-///
-/// # Errors
-/// When the `Scale` is invalid or belongs to another object.
-pub(crate) fn scaled(
-    current: &Value,
-    scale: &Value,
-    name: &str,
-    resource: &Resource,
-) -> Result<Value, ApiError> {
-    let given = tree::name(scale);
-    if !given.is_empty() && given != name {
-        return Err(ApiError::bad_request(format!(
-            "the name of the object ({given}) does not match the name on the URL ({name})"
-        )));
-    }
-    let replicas = Scale::new(scale).spec().replicas();
-    if replicas < 0 {
-        let error = FieldError::invalid(
-            &FieldPath::new("spec.replicas"),
-            replicas,
-            "must be greater than or equal to 0",
-        );
-        return Err(ApiError::invalid("autoscaling", "Scale", name, &[error]));
-    }
-    let uid = tree::uid(scale);
-    if !uid.is_empty() && uid != tree::uid(current) {
-        return Err(ApiError::conflict(
-            &resource.group_resource(),
-            name,
-            format!(
-                "Precondition failed: UID in precondition: {uid}, UID in object meta: {}",
-                tree::uid(current)
-            ),
-        ));
-    }
-    let mut new = current.clone();
-    match resource.defined_by.as_ref().and_then(|version| version.scale()) {
-        Some(paths) => paths.set_replicas(&mut new, replicas),
-        None => ReplicaSet::edit(&mut new)
-            .spec()
-            .set(ReplicaSetSpec::REPLICAS, replicas),
-    }
-    let version = tree::resource_version(scale);
-    if !version.is_empty() {
-        Object::edit(&mut new)
-            .metadata()
-            .set(ObjectMeta::RESOURCE_VERSION, version);
-    }
-    Ok(new)
 }

@@ -3,11 +3,12 @@
 //! Follows pkg/registry/core/serviceaccount/storage/token.go (Kubernetes 1.36).
 
 use crate::admission::{self, Operation};
-use crate::authn::{Claims, ObjectRef, PrivateClaims};
-use crate::handler_chain::{Call, value_response};
+use crate::authenticators::{Claims, ObjectRef, PrivateClaims};
+use crate::call::{Call, value_response};
 use crate::http::Response;
+use crate::objects::fetch;
 use crate::state::State;
-use crate::verbs::{Writer, fetch};
+use crate::writer::Writer;
 use apiserver_core::options::{WriteKind, WriteOptions};
 use apiserver_core::{ApiError, FieldError, FieldPath, GroupVersionKind, Resource, deletion, tree};
 use kubeview::View;

@@ -1,13 +1,14 @@
 //! Creates an object (POST).
 
-use super::object::{parse, set_resource_version, to_served_version, to_storage};
-use super::write::{Ownership, Writer};
+use super::write::Ownership;
 use crate::admission::{self, Operation};
-use crate::handler_chain::{Call, object_response};
+use crate::call::{Call, object_response};
 use crate::http::Response;
+use crate::objects::{parse, set_resource_version, to_served_version, to_storage};
 use crate::services;
 use crate::state::{State, store_error};
 use crate::store::{Put, StoreError, Stored};
+use crate::writer::Writer;
 use apiserver_core::options::{WriteKind, WriteOptions};
 use apiserver_core::{ApiError, Resource, limits, metadata, tree};
 use kubeview::certificates_v1::{CertificateSigningRequest, CertificateSigningRequestSpec};
@@ -140,7 +141,7 @@ async fn check(state: &State, resource: &Resource, writer: &mut Writer, new: &Va
     metadata::validate_create(new, resource)?;
     crate::escalation::check(state, resource, writer, new, None).await?;
     admission::validate(state, resource, writer, Operation::Create, Some(new), None).await?;
-    crate::quota::charge(state, resource, writer, new, None).await
+    super::quota::charge(state, resource, writer, new, None).await
 }
 
 /// Sets the requester of a CertificateSigningRequest to the authenticated user. Follows `PrepareForCreate` in

@@ -1,13 +1,14 @@
 //! Deletes one object (DELETE).
 
 use super::existing::{Attempt, Attempts, Existing, Step};
-use super::object::{set_resource_version, to_storage};
-use super::write::{Writer, pause};
+use super::write::pause;
 use crate::admission::{self, Operation};
-use crate::handler_chain::{Call, decode_body, object_response};
+use crate::call::{Call, decode_body, object_response};
 use crate::http::Response;
+use crate::objects::{set_resource_version, to_storage};
 use crate::state::{State, store_error};
 use crate::store::Put;
+use crate::writer::Writer;
 use apiserver_core::deletion::{self, DeletionOutcome};
 use apiserver_core::options::{DeleteOptions, FieldValidation, WriteOptions};
 use apiserver_core::{ApiError, GroupVersionKind, Resource, status, tree};

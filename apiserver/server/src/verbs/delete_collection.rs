@@ -2,10 +2,10 @@
 
 use super::delete::{Deleted, delete_object, delete_options};
 use super::list::{Listed, list_entries};
-use super::write::Writer;
-use crate::handler_chain::Call;
+use crate::call::Call;
 use crate::http::{Response, View};
 use crate::state::State;
+use crate::writer::Writer;
 use apiserver_core::options::{ListOptions, WriteOptions};
 use apiserver_core::{ApiError, Resource};
 use futures::{StreamExt as _, TryStreamExt as _};

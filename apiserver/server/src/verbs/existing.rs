@@ -5,7 +5,7 @@
 //! returns the newer state. A result without a write (an error or a no-op) is returned only after the store has
 //! confirmed the state. Follows `GuaranteedUpdate` in etcd3/store.go (Kubernetes 1.36).
 
-use super::object::{fetch_for_update, parse, to_served_version};
+use crate::objects::{fetch_for_update, parse, to_served_version};
 use crate::state::State;
 use crate::store::Stored;
 use apiserver_core::{ApiError, Resource};

@@ -1,9 +1,9 @@
 //! Reads one object (GET).
 
-use super::object::{parse, to_served_version};
 use crate::cache::Filter;
-use crate::handler_chain::Call;
+use crate::call::Call;
 use crate::http::{Encoding, Response, View, bytes_response};
+use crate::objects::{parse, to_served_version};
 use crate::state::{State, read_error, store_error};
 use crate::store::check_object;
 use apiserver_core::resource_version::{ReadAt, for_get};
@@ -71,7 +71,7 @@ pub(crate) async fn get(state: &State, resource: &Resource, call: &Call) -> Resu
         return Ok(bytes_response(StatusCode::OK, Encoding::Json.media_type(), json));
     }
     let value = to_served_version(state, value.unwrap_or_default(), resource).await?;
-    crate::handler_chain::object_response(call, resource, 200, &value)
+    crate::call::object_response(call, resource, 200, &value)
 }
 
 /// Whether the stored JSON can be sent without conversion or re-encoding.

@@ -1,11 +1,11 @@
 //! Lists objects. Lists are served from the watch cache, or from the store for revisions older than the cache's
 //! history.
 
-use super::object::all_to_served_version;
 use super::selection::{after_conversion, filter};
 use crate::cache::{Entry, Filter, Page, WatchCache};
-use crate::handler_chain::Call;
+use crate::call::Call;
 use crate::http::Response;
+use crate::objects::all_to_served_version;
 use crate::state::{State, read_error, store_error};
 use crate::store::StoreError;
 use apiserver_core::continue_token::ContinueToken;

@@ -2,10 +2,10 @@
 
 use super::chunk::Chunks;
 use super::list::Listed;
-use super::object::{all_to_served_version, convert};
-use super::tables::{table, table_options};
-use crate::handler_chain::{Call, Charge, Transfer};
+use crate::call::{Call, table, table_options};
 use crate::http::{Compressible, Encoding, Response, View, bytes_response, encode, full, stream_body};
+use crate::in_flight::{Charge, Transfer};
+use crate::objects::{all_to_served_version, convert};
 use crate::state::State;
 use apiserver_core::table::{TableOptions, partial_list, partial_object};
 use apiserver_core::{ApiError, GroupVersionKind, Resource, tree};

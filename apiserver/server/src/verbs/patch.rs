@@ -1,10 +1,11 @@
 //! Patches an object (PATCH), including server-side apply.
 
-use super::write::{Next, Ownership, Writer, change_object};
-use crate::handler_chain::{Call, object_response};
+use super::write::{Next, Ownership, change_object};
+use crate::call::{Call, object_response};
 use crate::http::Response;
 use crate::patching::Patcher;
 use crate::state::State;
+use crate::writer::Writer;
 use apiserver_core::options::{WriteKind, WriteOptions};
 use apiserver_core::patch::PatchType;
 use apiserver_core::{ApiError, Resource};

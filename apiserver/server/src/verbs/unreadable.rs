@@ -1,9 +1,9 @@
 //! Handles unreadable stored values: blocks the writes that they might affect, and deletes them on request.
 
-use super::write::check_permission;
+use crate::access::check_permission;
 use crate::audit::Annotations;
 use crate::cache::Filter;
-use crate::handler_chain::{Call, value_response};
+use crate::call::{Call, value_response};
 use crate::http::Response;
 use crate::state::{State, store_error};
 use crate::store::{Put, read_object};
@@ -88,7 +88,8 @@ pub(super) async fn delete(
         return Err(invalid("the object is readable; delete it without this option"));
     }
     if !options.dry_run {
-        let writer = super::Writer::from_call(call, &apiserver_core::options::WriteOptions::default());
+        let writer =
+            crate::writer::Writer::from_call(call, &apiserver_core::options::WriteOptions::default());
         let deleted = state.store.delete(&key, writer.guard(stored.mod_revision)).await;
         if let Put::Conflict(_) = deleted.map_err(|error| store_error(&error))? {
             return Err(ApiError::modified(&group_resource, name));

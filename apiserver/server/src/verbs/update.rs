@@ -1,9 +1,10 @@
 //! Replaces an object or one of its subresources (PUT).
 
-use super::write::{Changed, Next, Ownership, Writer, change_object};
-use crate::handler_chain::{Call, object_response};
+use super::write::{Changed, Next, Ownership, change_object};
+use crate::call::{Call, object_response};
 use crate::http::Response;
 use crate::state::State;
+use crate::writer::Writer;
 use apiserver_core::options::{WriteKind, WriteOptions};
 use apiserver_core::{ApiError, Resource, tree};
 use kubeview::{Object, View};

@@ -2,12 +2,12 @@
 
 use super::chunk::Chunks;
 use super::get::is_plain;
-use super::object::to_served_version;
 use super::selection::{after_conversion, filter};
-use super::tables::{table_of_one, table_options};
 use crate::cache::{Change, Entry, Event, Filter, Start, Subscription, WatchCache, watch_line};
-use crate::handler_chain::{Call, Charge, Transfer};
+use crate::call::{Call, table_of_one, table_options};
 use crate::http::{Encoding, Response, View, stream_body};
+use crate::in_flight::{Charge, Transfer};
+use crate::objects::to_served_version;
 use crate::state::{State, read_error};
 use apiserver_core::field_selector::FieldSelector;
 use apiserver_core::options::ListOptions;
@@ -20,7 +20,8 @@ use http::{HeaderValue, StatusCode};
 use serde_json::{Value, json};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::mpsc::{self, error::TryRecvError};
+use tokio::sync::mpsc::error::TryRecvError;
+use tokio::sync::mpsc::{self};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 

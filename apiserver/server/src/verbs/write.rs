@@ -4,137 +4,20 @@
 //! a conflict, start again. Follows registry/generic/registry/store.go (Kubernetes 1.36).
 
 use super::existing::{Attempt, Attempts, Existing, Step};
-use super::object::{set_resource_version, to_storage};
+use crate::access::check_permission;
 use crate::admission::{self, Operation};
-use crate::audit::Annotations;
-use crate::handler_chain::{Call, Term};
+use crate::objects::{set_resource_version, to_storage};
 use crate::services::{self, Reserved};
 use crate::state::{State, store_error};
-use crate::store::{Guard, Put};
-use crate::user::UserInfo;
-use apiserver_core::options::{FieldValidation, WriteOptions};
-use apiserver_core::{ApiError, RequestInfo, Resource, deletion, limits, metadata};
-use jiff::Timestamp;
-use serde_json::{Value, json};
+use crate::store::Put;
+use crate::writer::Writer;
+use apiserver_core::{ApiError, Resource, deletion, limits, metadata};
+use serde_json::Value;
 use std::time::Duration;
 
 /// The number of attempts without a delay. Later attempts wait for a random time, so that writers stop colliding.
 const QUICK_ATTEMPTS: u32 = 3;
 const LONGEST_PAUSE_MS: u64 = 100;
-
-/// The user and the options of a write.
-pub(crate) struct Writer {
-    pub user: UserInfo,
-    pub now: Timestamp,
-    /// The field manager for `managedFields`.
-    pub manager: String,
-    pub dry_run: bool,
-    /// The subresource that is written, or empty for the object itself.
-    pub subresource: String,
-    /// The options object that webhooks see, such as `CreateOptions`.
-    pub options: Value,
-    /// Whether policies and webhooks are skipped. True for the server's own writes, and for writes that result from an
-    /// admitted request.
-    pub admitted: bool,
-    pub warnings: Vec<String>,
-    /// The annotations for the audit log.
-    pub annotations: Annotations,
-    /// The leader's term on which the write depends.
-    pub term: Option<Term>,
-}
-
-impl Writer {
-    pub(crate) fn from_call(call: &Call, options: &WriteOptions) -> Self {
-        Self {
-            user: call.user.clone(),
-            now: call.now,
-            manager: call.manager(&options.field_manager),
-            dry_run: options.dry_run,
-            subresource: call.info.subresource.clone(),
-            options: options_object(&call.info.verb, options),
-            admitted: false,
-            warnings: Vec::new(),
-            annotations: Annotations::from_parts(&call.parts),
-            term: call.parts.extensions.get().cloned(),
-        }
-    }
-
-    /// Clones the writer with an empty list of warnings.
-    pub(crate) fn clone_without_warnings(&self) -> Self {
-        Self {
-            user: self.user.clone(),
-            now: self.now,
-            manager: self.manager.clone(),
-            dry_run: self.dry_run,
-            subresource: self.subresource.clone(),
-            options: self.options.clone(),
-            admitted: self.admitted,
-            warnings: Vec::new(),
-            annotations: self.annotations.clone(),
-            term: self.term.clone(),
-        }
-    }
-
-    /// Returns the writer for the server's own writes, like upstream's loopback user.
-    pub(crate) fn loopback(now: Timestamp) -> Self {
-        Self {
-            user: UserInfo {
-                username: "system:apiserver".to_owned(),
-                groups: vec!["system:masters".to_owned(), "system:authenticated".to_owned()],
-                ..UserInfo::default()
-            },
-            now,
-            manager: "kube-apiserver".to_owned(),
-            dry_run: false,
-            subresource: String::new(),
-            options: Value::Null,
-            admitted: true,
-            warnings: Vec::new(),
-            annotations: Annotations::default(),
-            term: None,
-        }
-    }
-
-    /// The conditions for writing a key that is at `revision`.
-    pub(super) fn guard(&self, revision: i64) -> Guard<'_> {
-        Guard {
-            revision,
-            term: self.term.as_deref(),
-        }
-    }
-
-    pub(crate) fn now_text(&self) -> String {
-        deletion::rfc3339(self.now)
-    }
-}
-
-/// Builds the API object for a request's options, such as `CreateOptions`.
-fn options_object(verb: &str, options: &WriteOptions) -> Value {
-    let kind = match verb {
-        "create" => "CreateOptions",
-        "update" => "UpdateOptions",
-        "patch" => "PatchOptions",
-        _ => "DeleteOptions",
-    };
-    let mut object = json!({"kind": kind, "apiVersion": "meta.k8s.io/v1"});
-    if options.dry_run {
-        object["dryRun"] = json!(["All"]);
-    }
-    if !options.field_manager.is_empty() {
-        object["fieldManager"] = json!(options.field_manager);
-    }
-    if kind != "DeleteOptions" {
-        object["fieldValidation"] = json!(match options.field_validation {
-            FieldValidation::Ignore => "Ignore",
-            FieldValidation::Warn => "Warn",
-            FieldValidation::Strict => "Strict",
-        });
-    }
-    if options.force {
-        object["force"] = json!(true);
-    }
-    object
-}
 
 /// Computes an object's next state from its current one, which is `None` if the object doesn't exist.
 pub(crate) trait Change: Send {
@@ -232,27 +115,6 @@ pub(crate) async fn change_object(
         }
     }
     Err(ApiError::modified(&resource.group_resource(), name))
-}
-
-/// Authorizes an additional verb that a request turns out to need.
-pub(crate) async fn check_permission(
-    state: &State,
-    user: &UserInfo,
-    verb: &str,
-    resource: &Resource,
-    (namespace, name): (&str, &str),
-) -> Result<(), ApiError> {
-    let request = RequestInfo {
-        is_resource_request: true,
-        verb: verb.to_owned(),
-        api_group: resource.gvr.group.clone(),
-        api_version: resource.gvr.version.clone(),
-        resource: resource.gvr.resource.clone(),
-        namespace: namespace.to_owned(),
-        name: name.to_owned(),
-        ..RequestInfo::default()
-    };
-    crate::authz::authorize(state, user, &request, "").await
 }
 
 /// Attempts to write the object's next state, on condition that it hasn't changed since `existing` was read.
@@ -367,5 +229,5 @@ async fn check(
     metadata::validate_change(new, old, resource, &writer.subresource)?;
     crate::escalation::check(state, resource, writer, new, Some(old)).await?;
     admission::validate(state, resource, writer, Operation::Update, Some(new), Some(old)).await?;
-    crate::quota::charge(state, resource, writer, new, Some(old)).await
+    super::quota::charge(state, resource, writer, new, Some(old)).await
 }

@@ -1,16 +1,12 @@
-//! Calls a webhook that is configured by a `clientConfig`.
+//! Sends a request to a webhook over an open connection.
 
 use super::Metrics;
 use super::connection::{Connection, Pool};
-use super::target::{self, Target};
-use crate::state::State;
 use bytes::Bytes;
 use http::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HOST, USER_AGENT};
 use http::{HeaderValue, Request, StatusCode};
 use http_body_util::{BodyExt as _, Full, Limited};
-use serde_json::Value;
-use std::time::Duration;
-use support::traces::{self, Span};
+use support::traces;
 
 /// The size limit of a webhook's response. It leaves room for a patch that repeats the largest object.
 const MAX_RESPONSE_BYTES: usize = 16 << 20;
@@ -18,100 +14,25 @@ const MAX_RESPONSE_BYTES: usize = 16 << 20;
 /// The connection pool and the metrics that all webhook calls share.
 #[derive(Default)]
 pub(crate) struct Client {
-    pool: Pool,
+    pub pool: Pool,
     pub metrics: Metrics,
 }
 
-/// Posts `review` to the webhook that `config` (a `clientConfig`) names, and parses the response.
-///
-/// # Errors
-/// When the call fails, the status isn't 2xx, or the response isn't JSON.
-pub(crate) async fn call(
-    state: &State,
-    config: &Value,
-    review: &Value,
-    timeout: Duration,
-) -> Result<Value, String> {
-    let (target, path) = target::read(config)?;
-    let path = format!("{path}?timeout={}s", timeout.as_secs());
-    let description = format!("Post \"https://{}{path}\"", target.host);
-    let body = Bytes::from(review.to_string());
-    let span = Span::for_call("webhook");
-    span.set("server.address", target.host.clone());
-    let exchange = tokio::time::timeout(timeout, exchange(state, &target, &path, &body));
-    // The future is boxed to save stack space, because it is awaited deep inside a request handler.
-    let response = span.run(Box::pin(exchange)).await;
-    if !matches!(&response, Ok(Ok((status, _))) if status.is_success()) {
-        span.fail("the webhook call failed".to_owned());
-    }
-    match response {
-        Ok(Ok((status, response))) if status.is_success() => kubeschema::json::parse(&response)
-            .map_err(|error| format!("failed to decode the response: {error}")),
-        Ok(Ok((StatusCode::NOT_FOUND, _))) => {
-            Err("the server could not find the requested resource".to_owned())
-        }
-        Ok(Ok((status, response))) => {
-            let text = String::from_utf8_lossy(&response);
-            let text: String = text.chars().take(1024).collect();
-            Err(format!(
-                "an error on the server ({text:?}) has prevented the request from succeeding: status {status}"
-            ))
-        }
-        Ok(Err(why)) => Err(format!("{description}: {why}")),
-        Err(_) => Err(format!("{description}: context deadline exceeded")),
-    }
-}
-
-async fn exchange(
-    state: &State,
-    target: &Target,
-    path: &str,
-    body: &Bytes,
-) -> Result<(StatusCode, Bytes), String> {
-    let pool = &state.webhooks.pool;
-    let message = Message {
-        host: &target.host,
-        path,
-        body,
-        authorization: None,
-    };
-    if let Some(mut connection) = pool.idle(target) {
-        match send(&mut connection, &message).await {
-            Ok(response) => {
-                pool.give_back(target, connection);
-                return Ok(response);
-            }
-            // The server had closed the idle connection, so a new one is opened.
-            Err(SendError::Unsent) => {}
-            Err(SendError::Failed(why)) => return Err(why),
-        }
-    }
-    let mut connection = pool.open(state, target).await?;
-    match send(&mut connection, &message).await {
-        Ok(response) => {
-            pool.give_back(target, connection);
-            Ok(response)
-        }
-        Err(SendError::Unsent) => Err("EOF".to_owned()),
-        Err(SendError::Failed(why)) => Err(why),
-    }
-}
-
-pub(super) enum SendError {
+pub(crate) enum SendError {
     /// The connection closed before any response arrived.
     Unsent,
     Failed(String),
 }
 
 /// An HTTP request to a webhook.
-pub(super) struct Message<'a> {
+pub(crate) struct Message<'a> {
     pub host: &'a str,
     pub path: &'a str,
     pub body: &'a Bytes,
     pub authorization: Option<HeaderValue>,
 }
 
-pub(super) async fn send(
+pub(crate) async fn send(
     connection: &mut Connection,
     message: &Message<'_>,
 ) -> Result<(StatusCode, Bytes), SendError> {

@@ -1,7 +1,6 @@
 //! Connections to webhooks, kept open between calls.
 
-use super::target::{Route, Target};
-use crate::state::State;
+use super::target::Target;
 use bytes::Bytes;
 use http_body_util::Full;
 use hyper::client::conn::http1::{SendRequest, handshake};
@@ -11,7 +10,7 @@ use std::sync::{Mutex, PoisonError};
 use support::BoxedIo;
 use support::tls::{ClientTls, Trust};
 
-pub(super) type Connection = SendRequest<Full<Bytes>>;
+pub(crate) type Connection = SendRequest<Full<Bytes>>;
 
 /// The maximum number of idle connections to one target.
 const IDLE: usize = 32;
@@ -20,7 +19,7 @@ const IDLE: usize = 32;
 const TARGETS: usize = 256;
 
 #[derive(Default)]
-pub(super) struct Pool {
+pub(crate) struct Pool {
     targets: Mutex<BTreeMap<Target, TargetPool>>,
 }
 
@@ -31,7 +30,7 @@ struct TargetPool {
 
 impl Pool {
     /// Takes an idle connection from the pool.
-    pub(super) fn idle(&self, target: &Target) -> Option<Connection> {
+    pub(crate) fn idle(&self, target: &Target) -> Option<Connection> {
         let mut targets = self.lock();
         let known = targets.get_mut(target)?;
         while let Some(connection) = known.idle.pop() {
@@ -42,7 +41,7 @@ impl Pool {
         None
     }
 
-    pub(super) fn give_back(&self, target: &Target, connection: Connection) {
+    pub(crate) fn give_back(&self, target: &Target, connection: Connection) {
         if let Some(known) = self.lock().get_mut(target)
             && known.idle.len() < IDLE
         {
@@ -50,27 +49,8 @@ impl Pool {
         }
     }
 
-    pub(super) async fn open(&self, state: &State, target: &Target) -> Result<Connection, String> {
-        let tls = self.tls(target)?;
-        let stream = match &target.route {
-            Route::Direct => {
-                let connected = state.env.net.connect(&target.host).await;
-                connected.map_err(|error| format!("dial tcp {}: {error}", target.host))?
-            }
-            Route::Service {
-                namespace,
-                name,
-                port,
-            } => {
-                let connected = crate::streaming::connect_to_service(state, namespace, name, *port).await;
-                connected.map_err(|error| error.message)?
-            }
-        };
-        open(stream, Some(&tls), &target.host).await
-    }
-
     /// Returns the target's TLS configuration. It is cached, so that the CA bundle is parsed only once.
-    fn tls(&self, target: &Target) -> Result<ClientTls, String> {
+    pub(crate) fn tls(&self, target: &Target) -> Result<ClientTls, String> {
         let mut targets = self.lock();
         if let Some(known) = targets.get(target) {
             return Ok(known.tls.clone());
@@ -104,7 +84,7 @@ impl Pool {
 
 /// Makes the TLS and HTTP/1.1 handshakes on `stream`. The server's certificate must be valid for the host in
 /// `certified`.
-pub(super) async fn open(
+pub(crate) async fn open(
     stream: BoxedIo,
     tls: Option<&ClientTls>,
     certified: &str,

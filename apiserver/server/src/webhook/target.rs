@@ -10,7 +10,7 @@ const HTTPS: i64 = 443;
 
 /// The destination of a webhook call. It is the key of the connection pool.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Target {
+pub(crate) struct Target {
     pub route: Route,
     /// The `host:port` for the `Host` header. The server's certificate must be valid for this host.
     pub host: String,
@@ -19,7 +19,7 @@ pub(super) struct Target {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Route {
+pub(crate) enum Route {
     /// Connects to the host of a URL.
     Direct,
     /// Connects to an endpoint of a Service.
@@ -31,7 +31,7 @@ pub(super) enum Route {
 }
 
 /// Returns the target and the URL path of a `clientConfig`.
-pub(super) fn read(config: &Value) -> Result<(Target, String), String> {
+pub(crate) fn read(config: &Value) -> Result<(Target, String), String> {
     let config = WebhookClientConfig::new(config);
     let bundle = base64::engine::general_purpose::STANDARD.decode(config.ca_bundle());
     let bundle = bundle.map_err(|error| format!("caBundle: {error}"))?;

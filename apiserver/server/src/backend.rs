@@ -1,5 +1,12 @@
 //! Connections to node agents, pods and services.
 
+mod service;
+mod unverified;
+mod webhook;
+
+pub(crate) use service::{connect_to_service, pod_backend};
+pub(crate) use webhook::call_webhook;
+
 use crate::state::State;
 use apiserver_core::ApiError;
 use kubeview::View;
@@ -15,7 +22,7 @@ const AGENT_PORT: i64 = 10250;
 
 /// The transport for connections to a backend.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Protocol {
+pub(crate) enum Protocol {
     /// Mutual TLS with this server's client certificate, for a node agent.
     Agent,
     Plain,
@@ -25,7 +32,7 @@ pub(super) enum Protocol {
 
 /// An address to connect to.
 #[derive(Debug)]
-pub(super) struct Backend {
+pub(crate) struct Backend {
     /// The backend's `host:port`.
     pub address: String,
     pub protocol: Protocol,
@@ -33,7 +40,7 @@ pub(super) struct Backend {
 
 impl Backend {
     /// Returns the backend for the agent of a Node.
-    pub(super) fn for_node(node: &Value) -> Result<Self, ApiError> {
+    pub(crate) fn for_node(node: &Value) -> Result<Self, ApiError> {
         let status = Node::new(node).status();
         let addresses = status.addresses().as_slice();
         let of_type = |wanted: &str| {
@@ -65,7 +72,7 @@ impl Backend {
     /// # Errors
     /// 400 for loopback, link-local and similar addresses. Otherwise a user who can write a status could reach services
     /// on this machine (upstream: apimachinery/pkg/util/proxy, IsProxyableIP).
-    pub(super) fn plain(host: &str, port: i64) -> Result<Self, ApiError> {
+    pub(crate) fn plain(host: &str, port: i64) -> Result<Self, ApiError> {
         let reachable = host.parse::<IpAddr>().is_ok_and(|ip| {
             let ip = ip.to_canonical();
             let link_local = match ip {
@@ -83,13 +90,13 @@ impl Backend {
         })
     }
 
-    pub(super) async fn connect(&self, state: &State) -> Result<BoxedIo, ApiError> {
+    pub(crate) async fn connect(&self, state: &State) -> Result<BoxedIo, ApiError> {
         let connecting = async {
             let stream = state.env.net.connect(&self.address).await?;
             match self.protocol {
                 Protocol::Agent => {}
                 Protocol::Plain => return Ok(stream),
-                Protocol::Tls => return super::unverified::connect(&self.address, stream).await,
+                Protocol::Tls => return unverified::connect(&self.address, stream).await,
             }
             match &state.config.kubelet {
                 // Only HTTP/1.1 is offered, because HTTP/2 has no upgrades.

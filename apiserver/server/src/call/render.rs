@@ -2,9 +2,10 @@
 
 use super::Call;
 use crate::http::{Accepted, Encoding, Response, View, bytes_response, encode, negotiate};
+use apiserver_core::discovery::Document;
 use apiserver_core::table::{partial_list, partial_object};
 use apiserver_core::{ApiError, Resource};
-use http::header::RETRY_AFTER;
+use http::header::{ETAG, IF_NONE_MATCH, RETRY_AFTER, VARY};
 use http::{HeaderMap, HeaderValue, StatusCode};
 use kubeview::View as _;
 use kubeview::meta_v1::TypeMeta;
@@ -86,8 +87,8 @@ pub(crate) fn list_response(call: &Call, resource: &Resource, items: &[Value]) -
         }
         View::PartialMetadata(version) => partial_list(items, json!({}), version),
         View::Table(version) => {
-            let options = crate::verbs::table_options(call, version)?;
-            crate::verbs::table(resource, items, json!({}), options)
+            let options = super::table_options(call, version)?;
+            super::table(resource, items, json!({}), options)
         }
     };
     Ok(value_response(200, &list, call.accepted))
@@ -107,8 +108,25 @@ pub(crate) fn view_of_object(
         View::Object | View::Discovery(_) => None,
         View::PartialMetadata(version) => Some(partial_object(value, version)),
         View::Table(version) => {
-            let options = crate::verbs::table_options(call, version)?;
-            Some(crate::verbs::table_of_one(resource, value, options))
+            let options = super::table_options(call, version)?;
+            Some(super::table_of_one(resource, value, options))
         }
     })
+}
+
+/// Responds with a document and its `ETag`, or with 304 if the client has it already.
+pub(crate) fn document_response(call: &Call, document: Document, content_type: &str) -> Response {
+    let known = call.header(IF_NONE_MATCH.as_str()) == document.etag;
+    let mut response = if known {
+        bytes_response(StatusCode::NOT_MODIFIED, content_type, Vec::new())
+    } else {
+        bytes_response(StatusCode::OK, content_type, document.body)
+    };
+    if let Ok(etag) = HeaderValue::from_str(&document.etag) {
+        response.headers_mut().insert(ETAG, etag);
+    }
+    response
+        .headers_mut()
+        .insert(VARY, HeaderValue::from_static("Accept"));
+    response
 }

@@ -1,4 +1,15 @@
-//! An authenticated request with its body, as the verb handlers receive it.
+//! An authenticated request with its body, as the verb handlers receive it, and the responses to it.
+
+mod decode;
+mod render;
+mod tables;
+
+pub(crate) use decode::decode_body;
+pub(crate) use render::{
+    PLAIN, api_error_response, document_response, error_response, list_response, object_response,
+    value_response,
+};
+pub(crate) use tables::{table, table_of_one, table_options};
 
 use crate::http::{Accepted, Peer};
 use crate::user::UserInfo;
@@ -68,8 +79,7 @@ impl Call {
             Some(resource) => resource.schema_of(expected),
             None => kubeschema::schema_for(&expected.group, &expected.version, &expected.kind),
         };
-        let decoded =
-            super::decode::decode_as(&self.content_type(), &self.body, expected, schema, validation)?;
+        let decoded = decode::decode_as(&self.content_type(), &self.body, expected, schema, validation)?;
         for warning in decoded.warnings {
             self.warn(warning);
         }

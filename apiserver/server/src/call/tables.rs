@@ -1,6 +1,6 @@
 //! Tables, as `kubectl get` shows them.
 
-use crate::handler_chain::Call;
+use super::Call;
 use apiserver_core::table::{IncludeObject, TableOptions, list_table, printer_for};
 use apiserver_core::{ApiError, Resource};
 use serde_json::{Value, json};

@@ -1,17 +1,18 @@
 //! The endpoints behind a Service. Follows `ResourceLocation` in `pkg/registry/core/service/storage` (1.36).
 
-use super::backend::Backend;
+use super::Backend;
 use crate::cache::Filter;
-use crate::state::State;
-use crate::verbs::fetch;
-use apiserver_core::ApiError;
+use crate::state::{State, store_error};
+use crate::store::read_object;
+use apiserver_core::{ApiError, Reason};
 use kubeview::View;
 use kubeview::core_v1::{Pod, Service};
 use kubeview::discovery_v1::EndpointSlice;
 use serde_json::Value;
 use std::sync::Arc;
+use support::BoxedIo;
 
-pub(super) struct Endpoint {
+struct Endpoint {
     address: String,
     port: i64,
     /// The pod in the endpoint's `targetRef`, if it is in the Service's namespace.
@@ -19,7 +20,7 @@ pub(super) struct Endpoint {
 }
 
 impl Endpoint {
-    pub(super) fn backend(&self) -> Result<Backend, ApiError> {
+    fn backend(&self) -> Result<Backend, ApiError> {
         Backend::plain(&self.address, self.port)
     }
 
@@ -31,7 +32,7 @@ impl Endpoint {
 
 /// Picks an endpoint for a user's proxy request. It must be a pod of the namespace, or anyone who can write an
 /// EndpointSlice could reach the API server's network.
-pub(super) async fn pod_backend(
+pub(crate) async fn pod_backend(
     state: &State,
     namespace: &str,
     name: &str,
@@ -49,12 +50,12 @@ pub(super) async fn pod_backend(
     found.ok_or_else(|| no_endpoints(name))?.backend()
 }
 
-pub(super) fn no_endpoints(name: &str) -> ApiError {
+fn no_endpoints(name: &str) -> ApiError {
     ApiError::service_unavailable(format!("no endpoints available for service {name:?}"))
 }
 
 /// The ready endpoints, beginning with a random one. `port` is the name or the number of the Service's port.
-pub(super) async fn ready_endpoints(
+async fn ready_endpoints(
     state: &State,
     namespace: &str,
     name: &str,
@@ -64,7 +65,10 @@ pub(super) async fn ready_endpoints(
     let services = registry
         .lookup("", "v1", "services")
         .ok_or_else(ApiError::path_not_found)?;
-    let service = fetch(state, services, namespace, name).await?;
+    let stored = state.store.get(&services.key(namespace, name)).await;
+    let (stored, _) = stored.map_err(|error| store_error(&error))?;
+    let stored = stored.ok_or_else(|| ApiError::not_found(&services.group_resource(), name))?;
+    let service = read_object(&stored.value).map_err(|defect| defect.at(&stored.key))?;
     let ports = Service::new(&service).spec().ports();
     let chosen = ports.iter().find(|known| {
         (port.is_empty() && ports.len() == 1) || known.name() == port || known.port().to_string() == port
@@ -113,4 +117,23 @@ pub(super) async fn ready_endpoints(
     let index = usize::try_from(state.env.random.below(0..count)).unwrap_or(0);
     found.rotate_left(index);
     Ok(found)
+}
+
+/// Opens a TCP connection to a ready endpoint of a Service. `port` is the Service's port number.
+///
+/// # Errors
+/// 503 when there is no such Service, port or endpoint, or the connection fails.
+pub(crate) async fn connect_to_service(
+    state: &State,
+    namespace: &str,
+    name: &str,
+    port: i64,
+) -> Result<BoxedIo, ApiError> {
+    let endpoints = ready_endpoints(state, namespace, name, &port.to_string()).await;
+    let endpoints = endpoints.map_err(|error| match error.reason {
+        Reason::NotFound => ApiError::service_unavailable(error.message),
+        _ => error,
+    })?;
+    let endpoint = endpoints.first().ok_or_else(|| no_endpoints(name))?;
+    endpoint.backend()?.connect(state).await
 }

@@ -30,7 +30,7 @@ pub(crate) struct Configurations {
 
 impl Configurations {
     /// Waits until the caches of all webhook configurations and policies are filled.
-    pub(super) async fn prepare(&self, state: &State) -> Result<(), ApiError> {
+    pub(crate) async fn prepare(&self, state: &State) -> Result<(), ApiError> {
         let mut caches = Vec::with_capacity(RESOURCES.len());
         for resource in RESOURCES {
             caches.push(state.filled(GROUP, "v1", resource).await?);
@@ -46,12 +46,12 @@ impl Configurations {
     }
 
     /// Whether any mutating webhook or policy exists.
-    pub(super) fn may_mutate(&self) -> bool {
+    pub(crate) fn may_mutate(&self) -> bool {
         self.any([0, 2])
     }
 
     /// Whether any validating webhook or policy exists.
-    pub(super) fn may_validate(&self) -> bool {
+    pub(crate) fn may_validate(&self) -> bool {
         self.any([1, 4])
     }
 
@@ -59,21 +59,21 @@ impl Configurations {
         self.caches.get()?.get(index).map(|cache| &**cache)
     }
 
-    pub(super) fn mutating_webhooks(&self) -> Arc<Vec<Webhook>> {
+    pub(crate) fn mutating_webhooks(&self) -> Arc<Vec<Webhook>> {
         self.mutating_webhooks
             .current([self.cache(0), None], |configurations, _| {
                 webhooks(configurations)
             })
     }
 
-    pub(super) fn validating_webhooks(&self) -> Arc<Vec<Webhook>> {
+    pub(crate) fn validating_webhooks(&self) -> Arc<Vec<Webhook>> {
         self.validating_webhooks
             .current([self.cache(1), None], |configurations, _| {
                 webhooks(configurations)
             })
     }
 
-    pub(super) fn mutating_policies(&self) -> Arc<Vec<MutatingPolicy>> {
+    pub(crate) fn mutating_policies(&self) -> Arc<Vec<MutatingPolicy>> {
         self.mutating_policies
             .current([self.cache(2), self.cache(3)], |policies, bindings| {
                 policies
@@ -83,7 +83,7 @@ impl Configurations {
             })
     }
 
-    pub(super) fn validating_policies(&self) -> Arc<Vec<ValidatingPolicy>> {
+    pub(crate) fn validating_policies(&self) -> Arc<Vec<ValidatingPolicy>> {
         self.validating_policies
             .current([self.cache(4), self.cache(5)], |policies, bindings| {
                 policies

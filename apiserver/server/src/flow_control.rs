@@ -63,7 +63,7 @@ pub(crate) struct Seat {
 impl Seat {
     /// Returns the response headers with the UIDs of the priority level and the flow schema. Unlike names, UIDs reveal
     /// nothing to users who may not read these objects.
-    pub(super) fn headers(&self) -> Vec<(HeaderName, HeaderValue)> {
+    pub(crate) fn headers(&self) -> Vec<(HeaderName, HeaderValue)> {
         let uids = [
             ("x-kubernetes-pf-flowschema-uid", &self.flow.schema_uid),
             ("x-kubernetes-pf-prioritylevel-uid", &self.flow.level_uid),
@@ -107,7 +107,7 @@ impl Drop for Waiting<'_> {
 }
 
 impl FlowController {
-    pub(super) fn new(limits: &ServingLimits) -> Self {
+    pub(crate) fn new(limits: &ServingLimits) -> Self {
         let mut defaults = kubeschema::startup_objects();
         let mut of = |resource: &str| defaults.remove(resource).unwrap_or_default();
         let levels = of(LEVELS);
@@ -129,7 +129,7 @@ impl FlowController {
     ///
     /// # Errors
     /// 429 when the queues are full or the wait times out.
-    pub(super) async fn enter(
+    pub(crate) async fn enter(
         self: &Arc<Self>,
         user: &UserInfo,
         info: &RequestInfo,

@@ -10,7 +10,7 @@ mod body;
 #[cfg(test)]
 mod tests;
 
-use super::flow_control::Seat;
+use crate::flow_control::Seat;
 use crate::user::UserInfo;
 use apiserver_core::ApiError;
 use std::collections::BTreeMap;
@@ -33,7 +33,7 @@ const MARGIN_BYTES: usize = 16 << 20;
 const STALL_SECONDS: u32 = 60;
 
 #[derive(Default)]
-pub(super) struct InFlight {
+pub(crate) struct InFlight {
     total: Arc<AtomicUsize>,
     open: Mutex<Open>,
 }
@@ -45,7 +45,7 @@ struct Open {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(crate) enum Kind {
     Read,
     /// A write, which can only be rejected before it is executed.
     Write,
@@ -77,7 +77,7 @@ impl InFlight {
     ///
     /// # Errors
     /// 429 for a write if the user exceeds the limit by more than the margin.
-    pub(super) fn begin(
+    pub(crate) fn begin(
         &self,
         user: &UserInfo,
         kind: Kind,
@@ -104,7 +104,7 @@ impl InFlight {
     }
 
     /// Checks every second for clients that have stopped reading. Runs until dropped.
-    pub(super) async fn watch_clients(&self) {
+    pub(crate) async fn watch_clients(&self) {
         loop {
             tokio::time::sleep(Duration::from_secs(1)).await;
             self.tick();
@@ -118,7 +118,7 @@ impl InFlight {
         open.users.retain(|_, bytes| Arc::strong_count(bytes) > 1);
     }
 
-    pub(super) fn metrics(&self) -> String {
+    pub(crate) fn metrics(&self) -> String {
         let name = "trireme_apiserver_response_bytes_in_flight";
         format!("# TYPE {name} gauge\n{name} {}\n", self.total.load(Relaxed))
     }

@@ -1,5 +1,9 @@
 //! Reads objects from the store and converts them between the stored and the served version.
 
+mod conversion;
+
+pub(crate) use conversion::to_version;
+
 use crate::cache::stored_bytes;
 use crate::state::{State, store_error};
 use crate::store::{Stored, read_object};
@@ -53,7 +57,7 @@ pub(crate) async fn all_to_served_version(
     resource: &Resource,
 ) -> Result<Vec<Value>, ApiError> {
     let values = values.into_iter().map(|value| convert(value, resource)).collect();
-    crate::custom::to_version(state, values, resource, &resource.gvk()).await
+    to_version(state, values, resource, &resource.gvk()).await
 }
 
 /// Converts an object from the version of `resource` to the storage version, and serializes it.
@@ -70,8 +74,7 @@ pub(crate) async fn to_storage(
     }
     let mut stored = value.clone();
     if resource.has_conversion_webhook() {
-        let mut converted =
-            crate::custom::to_version(state, vec![stored], resource, &resource.storage_kind).await?;
+        let mut converted = to_version(state, vec![stored], resource, &resource.storage_kind).await?;
         stored = converted
             .pop()
             .ok_or_else(|| ApiError::internal("the conversion webhook returned no object"))?;

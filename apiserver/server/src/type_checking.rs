@@ -4,7 +4,8 @@
 
 use crate::cache::{Filter, Start};
 use crate::state::State;
-use crate::verbs::{Next, Ownership, Writer, change_object};
+use crate::verbs::{Next, Ownership, change_object};
+use crate::writer::Writer;
 use apiserver_core::admission::policy::type_checking::warnings;
 use apiserver_core::{ApiError, Resource, tree};
 use kubeview::admissionregistration_v1::{ValidatingAdmissionPolicy, ValidatingAdmissionPolicyStatus};

@@ -115,7 +115,7 @@ pub enum Anonymous {
 }
 
 impl Anonymous {
-    pub(super) fn accepts(&self, path: &str) -> bool {
+    pub(crate) fn accepts(&self, path: &str) -> bool {
         match self {
             Self::Everywhere => true,
             Self::On(paths) => paths.iter().any(|known| known == path),

@@ -6,13 +6,13 @@
 //! Follows apiserver/pkg/admission/plugin/resourcequota/controller.go (Kubernetes 1.36).
 
 use crate::cache::Filter;
-use crate::state::{State, read_error};
-use crate::verbs::{Next, Ownership, Writer, change_object};
+use crate::state::{State, Waiting, read_error};
+use crate::verbs::{Next, Ownership, change_object};
+use crate::writer::Writer;
 use apiserver_core::admission::QuotaCharge;
 use apiserver_core::{ApiError, Resource, tree};
 use serde_json::Value;
-use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use support::Backoff;
 use tokio::sync::oneshot;
@@ -20,43 +20,6 @@ use tokio::time::Instant;
 
 /// How long a write waits for its quota evaluation, as upstream.
 const TIMEOUT: Duration = Duration::from_secs(10);
-
-/// The queues of writes that wait for quota evaluation, by namespace.
-#[derive(Default)]
-pub(crate) struct QuotaQueues(Mutex<BTreeMap<String, Arc<NamespaceQueue>>>);
-
-#[derive(Default)]
-struct NamespaceQueue {
-    waiting: Mutex<Vec<Waiting>>,
-    /// Held by the write that charges the quotas for the whole queue.
-    serving: tokio::sync::Mutex<()>,
-}
-
-struct Waiting {
-    charge: QuotaCharge,
-    dry_run: bool,
-    outcome: oneshot::Sender<Result<(), ApiError>>,
-}
-
-impl QuotaQueues {
-    fn for_namespace(&self, namespace: &str) -> Arc<NamespaceQueue> {
-        let mut queues = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        // Namespaces come and go, so empty queues are removed.
-        queues.retain(|name, queue| name == namespace || Arc::strong_count(queue) > 1);
-        Arc::clone(queues.entry(namespace.to_owned()).or_default())
-    }
-}
-
-impl NamespaceQueue {
-    fn enter(&self, waiting: Waiting) {
-        let mut queue = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
-        queue.push(waiting);
-    }
-
-    fn take(&self) -> Vec<Waiting> {
-        std::mem::take(&mut self.waiting.lock().unwrap_or_else(PoisonError::into_inner))
-    }
-}
 
 /// Charges the namespace's quotas with the usage of `new` minus that of `old`.
 ///

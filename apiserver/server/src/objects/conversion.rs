@@ -60,14 +60,13 @@ async fn convert_batch(
     read(&mut reply, &uid, &originals, api_version)
 }
 
-/// Calls the webhook. The future is boxed to break a recursion: resolving the webhook's Service reads objects, which
-/// may be converted.
+/// Calls the webhook. The future is boxed, because every read of an object would otherwise reserve space for it.
 fn call<'a>(
     state: &'a State,
     client: &'a Value,
     review: &'a Value,
 ) -> Pin<Box<dyn Future<Output = Result<Value, String>> + Send + 'a>> {
-    Box::pin(crate::webhook::client::call(
+    Box::pin(crate::backend::call_webhook(
         state,
         client,
         review,

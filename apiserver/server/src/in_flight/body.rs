@@ -19,18 +19,14 @@ impl Transfer {
     ///
     /// # Errors
     /// 429 for a large or streamed response, if the user is at the limit.
-    pub(in crate::handler_chain) fn admit(&self, response: Response) -> Result<Response, ApiError> {
+    pub(crate) fn admit(&self, response: Response) -> Result<Response, ApiError> {
         if !is_small(&response) {
             self.check()?;
         }
         Ok(response)
     }
 
-    pub(in crate::handler_chain) fn send(
-        self: Arc<Self>,
-        response: Response,
-        seat: Option<Seat>,
-    ) -> Response {
+    pub(crate) fn send(self: Arc<Self>, response: Response, seat: Option<Seat>) -> Response {
         if is_small(&response) {
             return response;
         }

@@ -1,0 +1,100 @@
+//! Authorizes requests: the group system:masters and health checks first, then the authorizers of `authz`.
+
+mod indexers;
+
+pub(crate) use indexers::start_indexers;
+
+use crate::authz::{AccessDecision, AccessRequest};
+use crate::state::State;
+use crate::user::UserInfo;
+use apiserver_core::authorization::forbidden_reason;
+use apiserver_core::{ApiError, GroupResource, Reason, RequestInfo, Resource};
+
+/// Decides whether `user` has the requested access.
+///
+/// # Errors
+/// 503 until the RBAC rules are loaded.
+pub(crate) async fn allowed(
+    state: &State,
+    user: &UserInfo,
+    access: &AccessRequest,
+) -> Result<AccessDecision, ApiError> {
+    if user.in_group("system:masters") {
+        return Ok(AccessDecision {
+            allowed: true,
+            ..AccessDecision::default()
+        });
+    }
+    // Health checks must work even if the rules can't be read.
+    if matches!(access.verb.as_str(), "get" | "head" | "options") && is_health(&access.path) {
+        return Ok(AccessDecision {
+            allowed: true,
+            ..AccessDecision::default()
+        });
+    }
+    state.authorizer.ready().await?;
+    Ok(state.authorizers.authorize(&state.authorizer, user, access).await)
+}
+
+/// Whether the path is a health check, which is always allowed (upstream's `--authorization-always-allow-paths`).
+fn is_health(path: &str) -> bool {
+    ["/healthz", "/livez", "/readyz"].iter().any(|known| {
+        path.strip_prefix(known)
+            .is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+    })
+}
+
+/// Authorizes a request.
+///
+/// # Errors
+/// 403 with upstream's message; 500 if a webhook failed that might have allowed the request.
+pub(crate) async fn authorize(
+    state: &State,
+    user: &UserInfo,
+    info: &RequestInfo,
+    query: &str,
+) -> Result<(), ApiError> {
+    let access = AccessRequest::from_request(info, query);
+    let result = allowed(state, user, &access).await?;
+    if result.allowed {
+        return Ok(());
+    }
+    if !result.error.is_empty() && !result.denied {
+        return Err(ApiError::internal(result.error));
+    }
+    Err(forbidden(user, &access, &result.reason))
+}
+
+/// Authorizes an additional verb that a request turns out to need.
+pub(crate) async fn check_permission(
+    state: &State,
+    user: &UserInfo,
+    verb: &str,
+    resource: &Resource,
+    (namespace, name): (&str, &str),
+) -> Result<(), ApiError> {
+    let request = RequestInfo {
+        is_resource_request: true,
+        verb: verb.to_owned(),
+        api_group: resource.gvr.group.clone(),
+        api_version: resource.gvr.version.clone(),
+        resource: resource.gvr.resource.clone(),
+        namespace: namespace.to_owned(),
+        name: name.to_owned(),
+        ..RequestInfo::default()
+    };
+    authorize(state, user, &request, "").await
+}
+
+pub(crate) fn forbidden(user: &UserInfo, access: &AccessRequest, reason: &str) -> ApiError {
+    let text = forbidden_reason(&access.attributes(user), reason);
+    if access.path.is_empty() {
+        ApiError::forbidden(
+            &GroupResource::new(&access.group, &access.resource),
+            &access.name,
+            text,
+        )
+    } else {
+        ApiError::new(403, Reason::Forbidden, format!("forbidden: {text}"))
+    }
+}

@@ -1,0 +1,78 @@
+//! Keeps the indexes of the RBAC and Node authorizers up to date from the watch caches.
+
+use crate::authz::INDEXED;
+use crate::cache::{Change, Filter, Start};
+use crate::state::State;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+use support::panics;
+use tokio::sync::Mutex;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+/// Spawns one task for each indexed resource. The tasks end when `cancel` is cancelled.
+pub(crate) fn start_indexers(state: &Arc<State>, tasks: &TaskTracker, cancel: &CancellationToken) {
+    for (group, resource) in INDEXED {
+        let (state, cancel) = (Arc::clone(state), cancel.clone());
+        tasks.spawn(async move {
+            let progress = Mutex::default();
+            tokio::select! {
+                biased;
+                () = cancel.cancelled() => {}
+                () = panics::supervise("authorizer", || sync_index(&state, group, resource, &progress)) => {}
+            }
+        });
+    }
+}
+
+/// The state of one indexing task. It survives a panic, so that objects deleted meanwhile are still removed from the
+/// index.
+#[derive(Default)]
+struct Progress {
+    known: BTreeSet<(String, String)>,
+    counted: bool,
+}
+
+async fn sync_index(state: &State, group: &str, resource: &str, progress: &Mutex<Progress>) {
+    let mut progress = progress.lock().await;
+    let Progress { known, counted } = &mut *progress;
+    loop {
+        let subscribed = match state.filled(group, "v1", resource).await {
+            Ok(cache) => cache.subscribe(Start::Snapshot, Filter::default()).ok(),
+            Err(_) => None,
+        };
+        let Some(mut subscription) = subscribed else {
+            tokio::time::sleep(Duration::from_millis(100)).await;
+            continue;
+        };
+        let mut present = BTreeSet::new();
+        for (_, event) in &subscription.initial {
+            if let Some(entry) = &event.current {
+                state.authorizer.upsert(resource, entry);
+                present.insert((entry.namespace.clone(), entry.name.clone()));
+            }
+        }
+        for (namespace, name) in known.difference(&present) {
+            state.authorizer.remove(resource, namespace, name);
+        }
+        *known = present;
+        if !std::mem::replace(counted, true) {
+            state.authorizer.count_filled();
+        }
+        // The queue closes when the cache loses its history. The outer loop then subscribes again.
+        while let Some((change, event)) = subscription.queue.recv().await {
+            match (change, &event.current, &event.previous) {
+                (Change::Deleted, _, Some(entry)) => {
+                    state.authorizer.remove(resource, &entry.namespace, &entry.name);
+                    known.remove(&(entry.namespace.clone(), entry.name.clone()));
+                }
+                (_, Some(entry), _) => {
+                    state.authorizer.upsert(resource, entry);
+                    known.insert((entry.namespace.clone(), entry.name.clone()));
+                }
+                _ => {}
+            }
+        }
+    }
+}

@@ -1,0 +1,15 @@
+//! The verifiers of tokens that need no stored objects: service account keys, OIDC issuers and the token webhook.
+
+mod claims;
+mod configuration;
+mod oidc;
+mod token_keys;
+mod token_webhook;
+
+pub use configuration::Anonymous;
+pub(crate) use configuration::Authenticators;
+pub(crate) use oidc::Oidc;
+pub use oidc::OidcConfig;
+pub(crate) use token_keys::{Claims, ObjectRef, PrivateClaims, SecretClaims, TokenKeys};
+pub(crate) use token_webhook::TokenWebhook;
+pub use token_webhook::TokenWebhookConfig;

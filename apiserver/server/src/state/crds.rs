@@ -1,0 +1,18 @@
+//! The CRDs that this replica serves.
+
+use apiserver_core::custom::Definition;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
+
+/// The served CRDs by name, each with its revision.
+#[derive(Default)]
+pub(crate) struct ServedCrds {
+    pub known: Mutex<BTreeMap<String, (i64, Arc<Definition>)>>,
+}
+
+impl ServedCrds {
+    pub(crate) fn all(&self) -> Vec<Arc<Definition>> {
+        let known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        known.values().map(|(_, crd)| Arc::clone(crd)).collect()
+    }
+}
