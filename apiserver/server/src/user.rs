@@ -30,6 +30,7 @@ impl UserInfo {
         }
         user
     }
+
     pub(crate) fn anonymous() -> Self {
         Self {
             username: "system:anonymous".to_owned(),
@@ -41,26 +42,7 @@ impl UserInfo {
     pub(crate) fn in_group(&self, group: &str) -> bool {
         self.groups.iter().any(|known| known == group)
     }
-}
 
-/// Copies a list of groups, audiences or extra values.
-pub(crate) fn owned(list: List<'_, &str>) -> Vec<String> {
-    list.iter().map(str::to_owned).collect()
-}
-
-impl UserInfo {
-    /// Returns the user as an `authentication.k8s.io/v1` UserInfo.
-    pub(crate) fn to_json(&self) -> Value {
-        let mut user = json!({"username": self.username, "groups": self.groups});
-        let mut edit = authentication_v1::UserInfo::edit(&mut user);
-        if !self.uid.is_empty() {
-            edit.set(authentication_v1::UserInfo::UID, self.uid.as_str());
-        }
-        if !self.extra.is_empty() {
-            edit.set(authentication_v1::UserInfo::EXTRA, json!(self.extra));
-        }
-        user
-    }
     pub(crate) fn subject(&self) -> apiserver_core::authorization::Subject<'_> {
         apiserver_core::authorization::Subject {
             name: &self.username,

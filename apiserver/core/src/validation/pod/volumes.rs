@@ -281,9 +281,9 @@ fn default_mode(source: &Value, path: &FieldPath) -> ErrorList {
     Vec::from_iter(check::file_mode(Source::new(source), Source::DEFAULT_MODE, path))
 }
 
-fn key_items<'a>(items: List<'a, KeyToPath<'a>>, path: &FieldPath) -> ErrorList {
+fn key_items<'a>(list: List<'a, KeyToPath<'a>>, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
-    for (item, path) in items(items, &path.child("items")) {
+    for (item, path) in items(list, &path.child("items")) {
         errors.extend(required(tree_of(item), &[KeyToPath::KEY, KeyToPath::PATH], &path));
         errors.extend(check::unreserved_path(item.path(), &path.child("path")));
         errors.extend(check::file_mode(item, KeyToPath::MODE, &path));
