@@ -30,7 +30,7 @@ use kubeview::apiregistration_v1::APIService;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
 use std::collections::BTreeMap;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use support::BoxedIo;
 use support::tls::ClientTls;
@@ -67,12 +67,7 @@ impl Remote {
 
     async fn connect(&self, state: &State) -> Result<BoxedIo, ApiError> {
         let stream = connect_to_service(state, &self.namespace, &self.service, self.port).await?;
-        let identity = state
-            .aggregation
-            .identity
-            .read()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone();
+        let identity = state.aggregation.identity.read().clone();
         let alpn: &[&[u8]] = &[b"http/1.1"];
         let tls = match &self.ca_pem {
             Some(ca) => ClientTls::with_alpn(ca, identity.as_deref(), alpn),
@@ -96,13 +91,7 @@ impl Remote {
 /// Returns the aggregated server for `path`, which is below `/apis/GROUP/VERSION` or is that version's OpenAPI
 /// document.
 fn remote_of(state: &State, path: &str) -> Option<Remote> {
-    let remotes = Arc::clone(
-        &state
-            .aggregation
-            .remotes
-            .read()
-            .unwrap_or_else(PoisonError::into_inner),
-    );
+    let remotes = Arc::clone(&state.aggregation.remotes.read());
     if remotes.is_empty() {
         return None;
     }
@@ -293,11 +282,7 @@ async fn check_all(state: &State, remotes: Vec<Remote>) -> Result<(), ApiError> 
             }
         });
     }
-    *state
-        .aggregation
-        .remotes
-        .write()
-        .unwrap_or_else(PoisonError::into_inner) = Arc::new(known.clone());
+    *state.aggregation.remotes.write() = Arc::new(known.clone());
     if openapi::update(state, &known).await {
         // An empty change of the registry invalidates the cached OpenAPI documents.
         state.change_registry(|_| {});

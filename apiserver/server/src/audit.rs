@@ -15,6 +15,7 @@ use http_body_util::BodyExt as _;
 use jiff::Timestamp;
 use kubeview::meta_v1::ObjectMeta;
 use kubeview::{Object, View};
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::fs::{File, OpenOptions, Permissions};
@@ -22,7 +23,7 @@ use std::io::Write as _;
 use std::net::SocketAddr;
 use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use support::Env;
 
 /// The size at which the log is rotated (upstream's `--audit-log-maxsize`), and the number of rotated files to keep.
@@ -64,7 +65,7 @@ impl AuditLog {
     }
 
     fn write(&self, event: &Value, now: Timestamp) {
-        let mut file = self.file.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut file = self.file.lock();
         if let Err(error) = file.append(&format!("{event}\n"), now) {
             tracing::error!(%error, path = %file.path.display(), "failed to write to the audit log; the event is lost");
         }
@@ -161,7 +162,7 @@ impl Annotations {
     /// Adds an annotation, unless its key is already set.
     pub(crate) fn add(&self, key: String, value: &str) {
         if let Some(kept) = &self.kept {
-            let mut kept = kept.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut kept = kept.lock();
             kept.entry(key).or_insert_with(|| value.to_owned());
         }
     }
@@ -336,7 +337,7 @@ impl Record {
         event["stage"] = json!(stage);
         event["stageTimestamp"] = json!(time(&self.env));
         if let Some(kept) = &self.annotations.kept {
-            let kept = kept.lock().unwrap_or_else(PoisonError::into_inner);
+            let kept = kept.lock();
             for (key, value) in kept.iter() {
                 event["annotations"][key] = json!(value);
             }

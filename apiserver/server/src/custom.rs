@@ -16,7 +16,7 @@ use apiserver_core::custom::{Crd, Source};
 use apiserver_core::{ApiError, RequestInfo, Resource};
 use serde_json::Value;
 use std::collections::BTreeMap;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
@@ -93,7 +93,7 @@ type Change = (Option<Arc<Crd>>, Option<Arc<Crd>>);
 
 /// Updates the registry with the CRDs in the cache.
 fn serve(state: &State, cache: &WatchCache) {
-    let mut known = state.crds.known.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut known = state.crds.known.lock();
     let (entries, _) = cache.list(&Filter::default());
     let mut changes: Vec<Change> = Vec::new();
     let mut now = BTreeMap::new();

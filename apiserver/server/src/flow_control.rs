@@ -10,10 +10,11 @@ use crate::user::UserInfo;
 use apiserver_core::flow_control::{Admission, Flow, FlowRequest, FlowSchemas, PriorityLevels};
 use apiserver_core::{ApiError, RequestInfo};
 use http::{HeaderName, HeaderValue};
+use parking_lot::{Mutex, MutexGuard, RwLock};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
 
@@ -122,7 +123,7 @@ impl FlowController {
     }
 
     fn queues(&self) -> MutexGuard<'_, QueueSet> {
-        self.queues.lock().unwrap_or_else(PoisonError::into_inner)
+        self.queues.lock()
     }
 
     /// Waits for a seat, which the request holds while it runs.
@@ -139,7 +140,7 @@ impl FlowController {
             info,
         };
         let flow = {
-            let schemas = self.schemas.read().unwrap_or_else(PoisonError::into_inner);
+            let schemas = self.schemas.read();
             schemas.classify(&request)
         };
         let rejected = || ApiError::too_many_requests("Too many requests, please try again later.", 1);
@@ -200,8 +201,7 @@ impl FlowController {
             {
                 // The defaults apply until the start-up objects have been created.
                 if !schema_objects.is_empty() && !level_objects.is_empty() {
-                    *self.schemas.write().unwrap_or_else(PoisonError::into_inner) =
-                        FlowSchemas::new(schema_objects, &level_objects);
+                    *self.schemas.write() = FlowSchemas::new(schema_objects, &level_objects);
                     self.queues().levels.configure(&level_objects);
                 }
                 tokio::select! {

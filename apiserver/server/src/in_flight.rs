@@ -13,10 +13,11 @@ mod tests;
 use crate::flow_control::Seat;
 use crate::user::UserInfo;
 use apiserver_core::ApiError;
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU32, AtomicUsize};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
@@ -83,7 +84,7 @@ impl InFlight {
         kind: Kind,
         hang_up: CancellationToken,
     ) -> Result<Arc<Transfer>, ApiError> {
-        let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut open = self.open.lock();
         let transfer = Arc::new(Transfer {
             kind,
             is_system: user.in_group("system:masters")
@@ -112,7 +113,7 @@ impl InFlight {
     }
 
     fn tick(&self) {
-        let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut open = self.open.lock();
         open.transfers
             .retain(|transfer| transfer.upgrade().inspect(|transfer| transfer.tick()).is_some());
         open.users.retain(|_, bytes| Arc::strong_count(bytes) > 1);
@@ -173,7 +174,7 @@ impl Transfer {
     }
 
     fn set_seat(&self, seat: Option<Seat>) {
-        *self.seat.lock().unwrap_or_else(PoisonError::into_inner) = seat;
+        *self.seat.lock() = seat;
     }
 
     fn tick(&self) {

@@ -26,10 +26,11 @@ use apiserver_core::{ApiError, Reason, Registry, Resource};
 use configurations::Configurations;
 use crds::ServedCrds;
 use jiff::Timestamp;
+use parking_lot::{Mutex, RwLock};
 use quota_queues::QuotaQueues;
 use readings::NodeReadings;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use support::Env;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
@@ -118,13 +119,13 @@ impl State {
     }
 
     pub(crate) fn registry(&self) -> Arc<Registry> {
-        let served = self.registry.read().unwrap_or_else(PoisonError::into_inner);
+        let served = self.registry.read();
         Arc::clone(&served.registry)
     }
 
     /// Changes the registry. Requests in progress continue with the previous state.
     pub(crate) fn change_registry(&self, change: impl FnOnce(&mut Registry)) {
-        let mut served = self.registry.write().unwrap_or_else(PoisonError::into_inner);
+        let mut served = self.registry.write();
         served.changes += 1;
         change(Arc::make_mut(&mut served.registry));
     }
@@ -132,10 +133,10 @@ impl State {
     /// Returns the OpenAPI documents for the current registry.
     pub(crate) fn openapi(&self) -> Arc<OpenApi> {
         let (registry, changes) = {
-            let served = self.registry.read().unwrap_or_else(PoisonError::into_inner);
+            let served = self.registry.read();
             (Arc::clone(&served.registry), served.changes)
         };
-        let mut known = self.openapi.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.openapi.lock();
         let documents = match &*known {
             Some((of, documents)) if *of >= changes => return Arc::clone(documents),
             Some((_, before)) => before.changed(Catalog::new(&registry)),

@@ -19,7 +19,7 @@ use kubeview::View;
 use kubeview::core_v1::Pod;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Mutex as AsyncMutex;
 
@@ -98,7 +98,7 @@ async fn readings<'a>(
         .filter_map(|name| Some((name, nodes.get(name)?.shared())))
         .collect();
     let slots: Vec<_> = {
-        let mut known = state.readings.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = state.readings.0.lock();
         known.retain(|name, _| nodes.get(name).is_some());
         let slot = |(name, node): (&str, Arc<Value>)| {
             let slot = Arc::clone(known.entry(name.to_owned()).or_default());

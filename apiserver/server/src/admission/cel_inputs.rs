@@ -10,9 +10,10 @@ use crate::user::UserInfo;
 use apiserver_cel::{Authorizer, Check, Decision};
 use apiserver_core::admission::policy::{ParamRef, Params};
 use apiserver_core::{GroupVersionKind, Resource, field_selector};
+use parking_lot::Mutex;
 use serde_json::Value;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 /// The CEL variable `authorizer`. It checks permissions of the request's user or of a service account.
 ///
@@ -37,14 +38,11 @@ impl<'a> DeferredAuthorizer<'a> {
 
     /// Calls the webhooks that the last evaluation needed. Returns false if it needed none.
     pub(super) async fn complete(&self) -> bool {
-        let pending = std::mem::take(&mut *self.pending.lock().unwrap_or_else(PoisonError::into_inner));
+        let pending = std::mem::take(&mut *self.pending.lock());
         for (user, access) in &pending {
             if let Err(webhook) = self.decide(user, access) {
                 let result = webhook.authorize(user, access).await;
-                let mut webhook_results = self
-                    .webhook_results
-                    .lock()
-                    .unwrap_or_else(PoisonError::into_inner);
+                let mut webhook_results = self.webhook_results.lock();
                 webhook_results.entry(key(user, access)).or_default().push(result);
             }
         }
@@ -62,7 +60,7 @@ impl<'a> DeferredAuthorizer<'a> {
         if let Ok(result) = self.decide(user, &access) {
             return Some(result);
         }
-        let mut pending = self.pending.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut pending = self.pending.lock();
         pending.push((user.clone(), access));
         None
     }
@@ -73,10 +71,7 @@ impl<'a> DeferredAuthorizer<'a> {
         access: &AccessRequest,
     ) -> Result<AccessDecision, &'a WebhookAuthorizer> {
         let webhook_results = {
-            let webhook_results = self
-                .webhook_results
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner);
+            let webhook_results = self.webhook_results.lock();
             webhook_results
                 .get(&key(user, access))
                 .cloned()

@@ -6,8 +6,8 @@
 
 use crate::state::State;
 use apiserver_core::{ApiError, GroupVersionKind, Resource, conversion};
+use parking_lot::Mutex;
 use serde_json::Value;
-use std::sync::{Mutex, PoisonError};
 
 #[derive(Default)]
 pub(super) struct Conversions {
@@ -46,7 +46,7 @@ impl Conversions {
         if let Some(cached) = self.cached(object, kind) {
             return cached;
         }
-        let mut pending = self.pending.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut pending = self.pending.lock();
         pending.push(Pending {
             resource: resource.clone(),
             object: object.clone(),
@@ -56,7 +56,7 @@ impl Conversions {
     }
 
     fn cached(&self, object: &Value, kind: &GroupVersionKind) -> Option<Result<Value, ApiError>> {
-        let cached = self.cached.lock().unwrap_or_else(PoisonError::into_inner);
+        let cached = self.cached.lock();
         let found = cached
             .iter()
             .find(|cached| cached.kind == *kind && cached.object == *object);
@@ -65,7 +65,7 @@ impl Conversions {
 
     /// Calls the webhooks for all pending conversions. Returns false if none was pending.
     pub(super) async fn complete(&self, state: &State) -> bool {
-        let pending = std::mem::take(&mut *self.pending.lock().unwrap_or_else(PoisonError::into_inner));
+        let pending = std::mem::take(&mut *self.pending.lock());
         let any = !pending.is_empty();
         for Pending {
             resource,
@@ -81,7 +81,7 @@ impl Conversions {
                 let object = objects.into_iter().next();
                 object.ok_or_else(|| ApiError::internal(format!("conversion to {kind} returned no object")))
             });
-            let mut cached = self.cached.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut cached = self.cached.lock();
             cached.push(Converted {
                 object,
                 kind,

@@ -8,9 +8,10 @@ use crate::user::UserInfo;
 use apiserver_core::admission::Objects;
 use apiserver_core::authorization::Attributes;
 use apiserver_core::{ApiError, GroupResource, Resource};
+use parking_lot::Mutex;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 /// The resources that plugins need. Their caches are filled before the first write is admitted.
 const PLUGIN_RESOURCES: [(&str, &str); 11] = [
@@ -71,7 +72,7 @@ impl<'a> ObjectLookup<'a> {
     /// Reads missing objects from the store and calls pending authorization webhooks. Returns whether the plugins must
     /// run again.
     pub(super) async fn fetch_missing(&mut self) -> Result<bool, ApiError> {
-        let missed = std::mem::take(&mut *self.missed.lock().unwrap_or_else(PoisonError::into_inner));
+        let missed = std::mem::take(&mut *self.missed.lock());
         let mut fetched_any = self.authorizer.complete().await;
         for key in missed {
             if self.fetched.contains_key(&key) {
@@ -86,7 +87,7 @@ impl<'a> ObjectLookup<'a> {
                 .insert(key, found.map(|(object, ..)| Arc::new(object)));
             fetched_any = true;
         }
-        let empty = std::mem::take(&mut *self.empty.lock().unwrap_or_else(PoisonError::into_inner));
+        let empty = std::mem::take(&mut *self.empty.lock());
         for (group, resource, namespace, _) in empty {
             let cache = self.state.filled(&group, "v1", &resource).await?;
             fetched_any |= self
@@ -135,10 +136,7 @@ impl Objects for ObjectLookup<'_> {
             .and_then(|key| cache.get(key))
             .map(|entry| entry.shared());
         if cached.is_none() {
-            self.missed
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-                .insert(key);
+            self.missed.lock().insert(key);
         }
         cached
     }
@@ -155,10 +153,7 @@ impl Objects for ObjectLookup<'_> {
         let (entries, _) = cache.list(&filter);
         if entries.is_empty() && !namespace.is_empty() {
             let key = [group, resource, namespace, ""].map(str::to_owned).into();
-            self.empty
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-                .insert(key);
+            self.empty.lock().insert(key);
         }
         entries.iter().map(|entry| entry.shared()).collect()
     }

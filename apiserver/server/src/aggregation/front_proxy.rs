@@ -19,7 +19,7 @@ use base64::engine::general_purpose::STANDARD;
 use kubeview::View;
 use kubeview::core_v1::{ConfigMap, Secret};
 use serde_json::{Value, json};
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use support::tls::{CertificateAuthority, CertificateRequest, Usage};
 
@@ -71,7 +71,7 @@ fn issue(state: &State, ca: &FrontProxyCa) -> Result<(), ApiError> {
     };
     let identity = issuer.issue(&request, state.now()).map_err(ApiError::internal)?;
     let own = &state.aggregation.identity;
-    *own.write().unwrap_or_else(PoisonError::into_inner) = Some(Arc::new(identity));
+    *own.write() = Some(Arc::new(identity));
     Ok(())
 }
 

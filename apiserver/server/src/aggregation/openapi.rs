@@ -7,7 +7,7 @@ use apiserver_core::openapi::part;
 use http::StatusCode;
 use serde_json::Value;
 use std::collections::BTreeMap;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -25,7 +25,7 @@ pub(super) async fn update(state: &State, remotes: &BTreeMap<GroupVersion, Remot
         (key, etag, result.unwrap_or(Fetched::None))
     }));
     let checks = checks.await;
-    let mut known = documents.0.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut known = documents.0.lock();
     let count = known.len();
     known.retain(|key, _| remotes.contains_key(key));
     let mut changed = known.len() != count;

@@ -6,7 +6,7 @@ use apiserver_core::authorization::{
     Attributes, Decision, NodeAuthorizer, NodeGraph, RbacIndex, Rule, Subject, rules_of,
 };
 use kubeview::{Object, View};
-use std::sync::{PoisonError, RwLock};
+use parking_lot::RwLock;
 use std::time::Duration;
 use support::panics;
 use tokio::sync::watch;
@@ -74,7 +74,7 @@ impl Authorizer {
     }
 
     pub(super) fn by_node(&self, attributes: &Attributes<'_>) -> Decision {
-        let graph = self.graph.read().unwrap_or_else(PoisonError::into_inner);
+        let graph = self.graph.read();
         self.node.authorize(attributes, &graph)
     }
 
@@ -84,7 +84,7 @@ impl Authorizer {
 
     /// Runs a closure on the current index of roles and bindings.
     pub(crate) fn with_rbac<T>(&self, read_index: impl FnOnce(&RbacIndex) -> T) -> T {
-        read_index(&self.rbac.read().unwrap_or_else(PoisonError::into_inner))
+        read_index(&self.rbac.read())
     }
 
     pub(crate) fn rules_for(&self, user: Subject<'_>, namespace: &str) -> Vec<Rule> {
@@ -100,32 +100,24 @@ impl Authorizer {
 
     fn index(&self, resource: &str, entry: &Entry) {
         let object = entry.value();
-        let mut graph = self.graph.write().unwrap_or_else(PoisonError::into_inner);
+        let mut graph = self.graph.write();
         match resource {
             "pods" => graph.upsert_pod(&object),
             "persistentvolumes" => graph.upsert_volume(&object),
             "volumeattachments" => graph.upsert_attachment(&object),
             "resourceslices" => graph.upsert_slice(&object),
-            _ => self
-                .rbac
-                .write()
-                .unwrap_or_else(PoisonError::into_inner)
-                .upsert(resource, &object),
+            _ => self.rbac.write().upsert(resource, &object),
         }
     }
 
     pub(crate) fn remove(&self, resource: &str, namespace: &str, name: &str) {
-        let mut graph = self.graph.write().unwrap_or_else(PoisonError::into_inner);
+        let mut graph = self.graph.write();
         match resource {
             "pods" => graph.remove_pod(namespace, name),
             "persistentvolumes" => graph.remove_volume(name),
             "volumeattachments" => graph.remove_attachment(name),
             "resourceslices" => graph.remove_slice(name),
-            _ => self
-                .rbac
-                .write()
-                .unwrap_or_else(PoisonError::into_inner)
-                .remove(resource, namespace, name),
+            _ => self.rbac.write().remove(resource, namespace, name),
         }
     }
 }

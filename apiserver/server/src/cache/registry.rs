@@ -3,8 +3,9 @@
 use super::reflector::reflect;
 use super::{CacheError, Decoding, WatchCache};
 use crate::store::{StoreClient, StoreError};
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use support::Env;
 use tokio::sync::watch;
@@ -62,7 +63,7 @@ impl Caches {
         decoding_id: &str,
         decoding: impl FnOnce() -> Decoding,
     ) -> Arc<WatchCache> {
-        let mut caches = self.by_prefix.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut caches = self.by_prefix.lock();
         match caches.get(prefix) {
             Some(running) if running.decoding == decoding_id => return Arc::clone(&running.cache),
             Some(running) => running.cancel.cancel(),
@@ -96,13 +97,13 @@ impl Caches {
 
     /// Returns the cache for the keys below `prefix`, if it has been started.
     pub(crate) fn running(&self, prefix: &str) -> Option<Arc<WatchCache>> {
-        let caches = self.by_prefix.lock().unwrap_or_else(PoisonError::into_inner);
+        let caches = self.by_prefix.lock();
         Some(Arc::clone(&caches.get(prefix)?.cache))
     }
 
     /// Stops the cache for the keys below `prefix` and ends its watches. Called when a CRD changes or is deleted.
     pub(crate) fn forget(&self, prefix: &str) {
-        let mut caches = self.by_prefix.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut caches = self.by_prefix.lock();
         if let Some(running) = caches.remove(prefix) {
             running.cancel.cancel();
         }
@@ -110,7 +111,7 @@ impl Caches {
 
     /// The number of unreadable values in the caches that have been started.
     pub(crate) fn unreadable_count(&self) -> usize {
-        let caches = self.by_prefix.lock().unwrap_or_else(PoisonError::into_inner);
+        let caches = self.by_prefix.lock();
         caches
             .values()
             .map(|running| running.cache.unreadable_count())

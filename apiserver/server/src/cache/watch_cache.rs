@@ -2,10 +2,11 @@
 
 use super::{Change, Entry, Event, Filter};
 use crate::store::{Defect, Unreadable};
+use parking_lot::RwLock;
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::Instant;
@@ -203,13 +204,13 @@ impl WatchCache {
 
     /// Starts a watch. No event is lost between `initial` and the queue.
     pub(crate) fn subscribe(&self, start: Start, filter: Filter) -> Result<Subscription, CacheError> {
-        let mut state = self.state.write().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.write();
         Self::add_watcher(&mut state, start, filter, false)
     }
 
     /// Like [`Self::subscribe`], but fails if the cache is stale or an unreadable value could match.
     pub(crate) fn subscribe_client(&self, start: Start, filter: Filter) -> Result<Subscription, CacheError> {
-        let mut state = self.state.write().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.write();
         if self.is_stale() {
             return Err(CacheError::Stale);
         }
@@ -299,7 +300,7 @@ impl WatchCache {
         unreadable: BTreeMap<String, Defect>,
         revision: i64,
     ) {
-        let mut state = self.state.write().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.write();
         *state = State {
             objects,
             unreadable,
@@ -313,7 +314,7 @@ impl WatchCache {
 
     /// Applies changes in order and queues their events for the watchers.
     pub(super) fn apply(&self, changes: Vec<(String, i64, Update)>, revision: i64) {
-        let mut state = self.state.write().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.write();
         let now = Instant::now();
         for (key, changed_at, update) in changes {
             let current = match update {
@@ -371,22 +372,18 @@ impl WatchCache {
     }
 
     pub(super) fn set_stale(&self, is_stale: bool) {
-        let mut state = self.state.write().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.write();
         self.is_stale.send_replace(is_stale);
         state.watchers.retain(|watcher| !(is_stale && watcher.is_client));
     }
 
     /// Ends all watches, at shutdown.
     pub(super) fn close(&self) {
-        self.state
-            .write()
-            .unwrap_or_else(PoisonError::into_inner)
-            .watchers
-            .clear();
+        self.state.write().watchers.clear();
     }
 
     fn read<T>(&self, look: impl FnOnce(&State) -> T) -> T {
-        look(&self.state.read().unwrap_or_else(PoisonError::into_inner))
+        look(&self.state.read())
     }
 }
 

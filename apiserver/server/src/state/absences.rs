@@ -4,8 +4,8 @@
 use crate::cache::WatchCache;
 use crate::state::{State, read_error, store_error};
 use apiserver_core::ApiError;
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -56,6 +56,6 @@ impl AbsenceCache {
     }
 
     fn confirmed(&self) -> MutexGuard<'_, BTreeMap<String, Instant>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }

@@ -1,8 +1,9 @@
 //! What this replica knows about aggregated API servers.
 
+use parking_lot::{Mutex, RwLock};
 use serde_json::Value;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::Duration;
 use support::tls::Identity;
 use tokio::time::Instant;
@@ -57,13 +58,13 @@ pub(crate) struct CachedDocument {
 
 impl Documents {
     pub(crate) fn parts(&self) -> Vec<Arc<Value>> {
-        let known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = self.0.lock();
         known.values().filter_map(|known| known.part.clone()).collect()
     }
 
     /// Returns the `ETag` to send (empty without a cached document), or `None` if no refresh is due.
     pub(crate) fn due(&self, key: &GroupVersion) -> Option<String> {
-        let known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = self.0.lock();
         match known.get(key) {
             Some(known) if known.read.is_some_and(|read| read.elapsed() < REFRESH_INTERVAL) => None,
             Some(known) => Some(known.etag.clone()),

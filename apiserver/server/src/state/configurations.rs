@@ -6,8 +6,9 @@ use apiserver_core::ApiError;
 use apiserver_core::admission::policy::mutating::MutatingPolicy;
 use apiserver_core::admission::policy::validating::ValidatingPolicy;
 use apiserver_core::admission::webhook::Webhook;
+use parking_lot::RwLock;
 use serde_json::Value;
-use std::sync::{Arc, OnceLock, PoisonError, RwLock};
+use std::sync::{Arc, OnceLock};
 
 const GROUP: &str = "admissionregistration.k8s.io";
 const RESOURCES: [&str; 6] = [
@@ -128,7 +129,7 @@ impl<T> Memo<T> {
     ) -> Arc<Vec<T>> {
         let count = |cache: Option<&WatchCache>| cache.map_or(0, WatchCache::len);
         {
-            let memoized = self.0.read().unwrap_or_else(PoisonError::into_inner);
+            let memoized = self.0.read();
             if memoized.inputs.is_empty() && count(caches[0]) == 0 {
                 return Arc::clone(&memoized.all);
             }
@@ -141,7 +142,7 @@ impl<T> Memo<T> {
         let (first, second) = (list(caches[0]), list(caches[1]));
         let entries = || first.iter().chain(&second);
         {
-            let memoized = self.0.read().unwrap_or_else(PoisonError::into_inner);
+            let memoized = self.0.read();
             let same = memoized.inputs.len() == first.len() + second.len()
                 && memoized
                     .inputs
@@ -154,7 +155,7 @@ impl<T> Memo<T> {
         }
         let objects = |entries: &[Arc<Entry>]| entries.iter().map(|entry| entry.shared()).collect::<Vec<_>>();
         let all = Arc::new(make(&objects(&first), &objects(&second)));
-        *self.0.write().unwrap_or_else(PoisonError::into_inner) = Memoized {
+        *self.0.write() = Memoized {
             inputs: entries().cloned().collect(),
             all: Arc::clone(&all),
         };

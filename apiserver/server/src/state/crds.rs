@@ -1,8 +1,9 @@
 //! The CRDs that this replica serves.
 
 use apiserver_core::custom::Crd;
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 /// The served CRDs by name, each with its revision.
 #[derive(Default)]
@@ -12,7 +13,7 @@ pub(crate) struct ServedCrds {
 
 impl ServedCrds {
     pub(crate) fn all(&self) -> Vec<Arc<Crd>> {
-        let known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = self.known.lock();
         known.values().map(|(_, crd)| Arc::clone(crd)).collect()
     }
 }

@@ -2,8 +2,9 @@
 
 use apiserver_core::ApiError;
 use apiserver_core::admission::QuotaCharge;
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use tokio::sync::oneshot;
 
 /// The queues of writes that wait for quota evaluation, by namespace.
@@ -25,7 +26,7 @@ pub(crate) struct Waiting {
 
 impl QuotaQueues {
     pub(crate) fn for_namespace(&self, namespace: &str) -> Arc<NamespaceQueue> {
-        let mut queues = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut queues = self.0.lock();
         // Namespaces come and go, so empty queues are removed.
         queues.retain(|name, queue| name == namespace || Arc::strong_count(queue) > 1);
         Arc::clone(queues.entry(namespace.to_owned()).or_default())
@@ -34,11 +35,11 @@ impl QuotaQueues {
 
 impl NamespaceQueue {
     pub(crate) fn enter(&self, waiting: Waiting) {
-        let mut queue = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut queue = self.waiting.lock();
         queue.push(waiting);
     }
 
     pub(crate) fn take(&self) -> Vec<Waiting> {
-        std::mem::take(&mut self.waiting.lock().unwrap_or_else(PoisonError::into_inner))
+        std::mem::take(&mut self.waiting.lock())
     }
 }

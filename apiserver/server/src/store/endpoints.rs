@@ -17,11 +17,12 @@ use crate::config::StoreConfig;
 use bytes::Bytes;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
+use parking_lot::RwLock;
 use proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use proto::etcdserverpb::{ResponseHeader, StatusRequest};
 use std::fmt::Write as _;
 use std::sync::atomic::{AtomicI64, AtomicU32, AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock, PoisonError, RwLock};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use support::Env;
 use support::tls::ClientTls;
@@ -48,13 +49,13 @@ pub(super) struct Endpoint {
 impl Endpoint {
     fn is_foreign(&self) -> bool {
         let foreign = self.foreign.read();
-        foreign.unwrap_or_else(PoisonError::into_inner).is_some()
+        foreign.is_some()
     }
 
     /// Records whether the endpoint belongs to another cluster, and logs when that changes.
     fn record_cluster(&self, cluster: u64, ours: Option<u64>) {
         let foreign = ours.is_some_and(|ours| ours != cluster).then_some(cluster);
-        let mut known = self.foreign.write().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.foreign.write();
         if std::mem::replace(&mut *known, foreign) == foreign {
             return;
         }
@@ -172,7 +173,7 @@ impl Endpoints {
     }
 
     fn table(&self) -> Table {
-        let table = self.table.read().unwrap_or_else(PoisonError::into_inner);
+        let table = self.table.read();
         table.clone()
     }
 
@@ -186,7 +187,7 @@ impl Endpoints {
 
     /// Replaces the members with these `host:port` addresses. An empty list is ignored.
     pub(super) fn replace(&self, addresses: &[String]) {
-        let mut table = self.table.write().unwrap_or_else(PoisonError::into_inner);
+        let mut table = self.table.write();
         let present = table.members.iter().map(|member| &member.address);
         if addresses.is_empty() || present.eq(addresses) {
             return;
@@ -207,12 +208,12 @@ impl Endpoints {
     }
 
     fn choose_now(&self, endpoint: &Arc<Endpoint>) {
-        let mut table = self.table.write().unwrap_or_else(PoisonError::into_inner);
+        let mut table = self.table.write();
         table.choose(endpoint);
     }
 
     fn known(&self) -> Option<Arc<StoreIdentity>> {
-        let identity = self.identity.read().unwrap_or_else(PoisonError::into_inner);
+        let identity = self.identity.read();
         identity.clone()
     }
 
@@ -231,7 +232,7 @@ impl Endpoints {
     pub(crate) fn foreign_endpoints(&self) -> String {
         let mut text = String::new();
         for member in self.members().iter() {
-            let foreign = *member.foreign.read().unwrap_or_else(PoisonError::into_inner);
+            let foreign = *member.foreign.read();
             if let Some(cluster) = foreign {
                 let separator = if text.is_empty() { "" } else { ", " };
                 // Writing to a String can't fail.
@@ -248,7 +249,7 @@ impl Endpoints {
     /// Returns the channel for new calls, and the choice to pass to [`Endpoints::reconsider`] or [`Endpoints::leave`]
     /// after a failure.
     pub(super) fn channel(&self) -> (Chosen, Channel) {
-        let table = self.table.read().unwrap_or_else(PoisonError::into_inner);
+        let table = self.table.read();
         let chosen = table.chosen.clone();
         let channel = chosen.endpoint.channel.clone();
         (chosen, channel)

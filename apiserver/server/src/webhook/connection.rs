@@ -5,8 +5,8 @@ use bytes::Bytes;
 use http_body_util::Full;
 use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 use support::BoxedIo;
 use support::tls::{ClientTls, Trust};
 
@@ -77,8 +77,8 @@ impl Pool {
         Ok(tls)
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, BTreeMap<Target, TargetPool>> {
-        self.targets.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> parking_lot::MutexGuard<'_, BTreeMap<Target, TargetPool>> {
+        self.targets.lock()
     }
 }
 

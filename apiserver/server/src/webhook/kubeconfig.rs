@@ -10,9 +10,9 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use http::{HeaderValue, StatusCode, Uri};
 use kubeconfig::{Kubeconfig, Pem, User};
+use parking_lot::Mutex;
 use serde_json::Value;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 use support::tls::{ClientTls, Identity, Trust};
 use support::{Backoff, Env};
@@ -233,12 +233,12 @@ impl ReviewServer {
                 .map_err(|error| format!("{error:#}"))?,
         };
         let idle = || {
-            let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut idle = self.idle.lock();
             idle.retain(|connection| !connection.is_closed());
             idle.pop()
         };
         let keep = |connection| {
-            let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut idle = self.idle.lock();
             if idle.len() < IDLE {
                 idle.push(connection);
             }

@@ -1,9 +1,9 @@
 //! Metrics of admission webhooks and policies, under upstream's names (`admission/metrics/metrics.go`,
 //! `policy/*/metrics`).
 
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 const BUCKETS: [f64; 6] = [0.005, 0.025, 0.1, 0.5, 1.0, 2.5];
@@ -75,7 +75,7 @@ impl Metrics {
             );
         }
         let seconds = call.took.as_secs_f64();
-        let mut durations = self.durations.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut durations = self.durations.lock();
         let histogram = durations
             .entry(format!("{labels},rejected=\"{rejected}\""))
             .or_default();
@@ -95,7 +95,7 @@ impl Metrics {
     }
 
     fn count(&self, name: &'static str, labels: String) {
-        let mut counters = self.counters.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut counters = self.counters.lock();
         *counters.entry((name, labels)).or_default() += 1;
     }
 
@@ -103,19 +103,14 @@ impl Metrics {
     pub(crate) fn render(&self, text: &mut String) {
         // The results of `writeln!` are ignored, because writing to a String can't fail.
         let mut last = "";
-        for ((name, labels), count) in self
-            .counters
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .iter()
-        {
+        for ((name, labels), count) in self.counters.lock().iter() {
             if *name != last {
                 let _ = writeln!(text, "# TYPE {name} counter");
                 last = name;
             }
             let _ = writeln!(text, "{name}{{{labels}}} {count}");
         }
-        let durations = self.durations.lock().unwrap_or_else(PoisonError::into_inner);
+        let durations = self.durations.lock();
         let name = "apiserver_admission_webhook_admission_duration_seconds";
         if !durations.is_empty() {
             let _ = writeln!(text, "# TYPE {name} histogram");

@@ -1,9 +1,10 @@
 //! A cache of webhook responses. Identical concurrent requests share one call.
 
+use parking_lot::Mutex;
 use serde_json::Value;
 use sha2::{Digest as _, Sha256};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::OnceCell;
 use tokio::time::Instant;
@@ -52,7 +53,7 @@ impl<T: Clone> ResponseCache<T> {
     fn cell(&self, key: Key) -> Arc<OnceCell<Cached<T>>> {
         let now = Instant::now();
         let good = |cell: &Arc<OnceCell<Cached<T>>>| cell.get().is_none_or(|cached| cached.until > now);
-        let mut entries = self.entries.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut entries = self.entries.lock();
         if let Some(cell) = entries.get(&key).filter(|cell| good(cell)) {
             return Arc::clone(cell);
         }

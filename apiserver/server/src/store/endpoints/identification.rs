@@ -7,8 +7,8 @@ use bytes::Bytes;
 use futures::future::join_all;
 use proto::etcdserverpb::request_op::Request as Op;
 use proto::etcdserverpb::{PutRequest, RangeRequest};
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 use tokio::time::timeout;
 
@@ -82,7 +82,7 @@ impl Endpoints {
             cluster: ours.cluster,
             record,
         });
-        *self.identity.write().unwrap_or_else(PoisonError::into_inner) = Some(Arc::clone(&identity));
+        *self.identity.write() = Some(Arc::clone(&identity));
         self.newest_revision.store(0, Ordering::Relaxed);
         self.choose_now(endpoint);
         Ok(identity)
