@@ -1,6 +1,6 @@
 //! The health of the store's members. The console, `trireme status`, upgrades and key rotations all use this one check.
 //!
-//! [`observe`] queries the members, and [`judge`] is a pure function of their reports.
+//! [`observe`] queries the members, and [`evaluate`] is a pure function of their reports.
 //!
 //! Invariants:
 //! - A member is healthy only if it makes progress: it passes a linearizable read, and applies what the leader had
@@ -15,4 +15,4 @@ mod verdict;
 
 pub use machine::{MACHINES, Machine, host};
 pub use probe::{Observation, observe};
-pub use verdict::{MemberHealth, Quorum, StoreHealth, judge, majority};
+pub use verdict::{MemberHealth, Quorum, StoreHealth, evaluate, majority};

@@ -12,7 +12,7 @@ use chaos_store::history::{self, History, now};
 use chaos_store::observer::{self, Report as ObserverReport};
 use chaos_store::stage::{Board, Stage};
 use chaos_store::workload::{OperatorTasks, etcd_user, kubernetes_user, lease_holder, operator, watcher};
-use chaos_store::{MEMBER_NAMES, Recording, Violation, Workload, judge, verdict};
+use chaos_store::{MEMBER_NAMES, Recording, Violation, Workload, check_history, verdict};
 use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -151,7 +151,7 @@ pub async fn run(plan: Plan) -> anyhow::Result<Report> {
     violation = violation.or(observed);
     let (mut revision, mut failed_check) = (0, false);
     if violation.is_none() {
-        match judge(&operations, &sessions) {
+        match check_history(&operations, &sessions) {
             Ok(last) => revision = last,
             Err(found) => (violation, failed_check) = (Some(found), true),
         }

@@ -53,7 +53,7 @@ pub use members::{Exit, Exits, NAMES as MEMBER_NAMES, Replacements, Terminator};
 pub use network_model::NetworkModel;
 pub use numbers::{one_of, parse_numbers};
 pub use options::{Options, Workload};
-pub use oracles::judge;
+pub use oracles::check_history;
 pub use outcome::{Class, Violation, verdict};
 pub use patience::patience;
 pub use program::{Common, Program, Smaller, Summary, World};

@@ -12,7 +12,7 @@ use crate::revision_history::RevisionHistory;
 ///
 /// # Errors
 /// The first violation found.
-pub fn judge(operations: &[Operation], sessions: &[WatchSession]) -> Result<i64, Violation> {
+pub fn check_history(operations: &[Operation], sessions: &[WatchSession]) -> Result<i64, Violation> {
     let revision_history = RevisionHistory::of(sessions)?;
     let causes = linearizability::check(operations, &revision_history)?;
     leases::check(operations, &revision_history, &causes)?;

@@ -4,7 +4,7 @@
 //! wrote it reads it.
 
 use crate::history::{Operation, WatchSession};
-use crate::oracles::judge;
+use crate::oracles::check_history;
 use crate::outcome::verdict;
 use crate::runner;
 use anyhow::Context as _;
@@ -96,7 +96,7 @@ impl Recheck {
         if self.print {
             recording.print()?;
         }
-        let violation = judge(&recording.operations, &recording.sessions).err();
+        let violation = check_history(&recording.operations, &recording.sessions).err();
         if let Some(violation) = &violation {
             println!("VIOLATION {violation}");
         }

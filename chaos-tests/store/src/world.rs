@@ -241,7 +241,7 @@ pub fn run(options: Options) -> Report {
     let mut violation = ended.err().or(observed);
     let (mut revision, mut failed_check) = (0, false);
     if violation.is_none() {
-        match oracles::judge(&operations, &sessions) {
+        match oracles::check_history(&operations, &sessions) {
             Ok(last) => revision = last,
             Err(found) => (violation, failed_check) = (Some(found), true),
         }

@@ -3,7 +3,7 @@
 #![allow(clippy::unwrap_used)]
 
 use chaos_store::history::{Answer, Operation, Outcome, Request, WatchSession};
-use chaos_store::{Recording, judge};
+use chaos_store::{Recording, check_history};
 use proto::etcdserverpb::{PutRequest, PutResponse, ResponseHeader, WatchCreateRequest, WatchResponse};
 use proto::mvccpb::{Event, KeyValue};
 use std::path::{Path, PathBuf};
@@ -98,7 +98,7 @@ fn check(path: &Path) -> (Option<i32>, String) {
 #[test]
 fn a_saved_history_breaks_the_same_promise() {
     let (recording, directory) = (one_put("a", "b"), tempfile::tempdir().unwrap());
-    let violation = judge(&recording.operations, &recording.sessions).unwrap_err();
+    let violation = check_history(&recording.operations, &recording.sessions).unwrap_err();
     let (code, text) = check(&saved(&recording, directory.path()));
     assert_eq!(code, Some(1), "{text}");
     assert!(text.contains(&format!("VIOLATION {violation}\nBROKEN")), "{text}");

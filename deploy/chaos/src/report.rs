@@ -136,7 +136,7 @@ impl Report {
         durability: &Durability,
         cut_short: Option<&str>,
     ) -> Self {
-        let promises = promises::judge(&setting.rules, layout, &record, durability, cut_short);
+        let promises = promises::evaluate(&setting.rules, layout, &record, durability, cut_short);
         let any = |outcome| promises.iter().any(|promise| promise.outcome == outcome);
         let verdict = match (any(Outcome::Broken), any(Outcome::Unchecked)) {
             (true, _) => Verdict::Failed,

@@ -119,7 +119,7 @@ pub async fn server(options: Server, cancel: CancellationToken) -> anyhow::Resul
     if options.external.urls.is_empty() {
         check_place(&options, &known)?;
         let member = Member::new(configuration::member(&options)?, Env::production());
-        store = member.as_ref().ok().and_then(Member::cluster);
+        store = member.as_ref().ok().and_then(Member::cluster).map(|id| id.0);
         if member.is_err() && !machine::moving(&options.keys.pki).exists() {
             // Start nothing else: the API server would use the members at the saved addresses, which may now belong to
             // another cluster.
@@ -191,7 +191,7 @@ fn check_place(options: &Server, known: &[members::KnownMember]) -> anyhow::Resu
     if options.store_state == StoreState::Existing && alone && !options.data.join("CURRENT").exists() {
         bail!(
             "{} holds no store, and no other member is known that would have the data. This server does not begin an \
-             empty one: restore a backup, or remove {} and found a new cluster with `trireme init`",
+             empty one: restore a backup, or remove {} and create a new cluster with `trireme init`",
             options.data.display(),
             options.keys.pki.display()
         );

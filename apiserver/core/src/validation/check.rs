@@ -346,7 +346,6 @@ fn collect_differences(old: Option<&Value>, new: Option<&Value>, path: &FieldPat
 mod tests {
     use super::*;
     use kubeview::apps_v1::RollingUpdateDeployment as Update;
-    use kubeview::apps_v1::RollingUpdateDeployment as Rolling;
     use serde_json::json;
 
     fn texts(errors: impl IntoIterator<Item = FieldError>) -> Vec<String> {

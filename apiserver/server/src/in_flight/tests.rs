@@ -61,7 +61,7 @@ async fn bytes_count_until_the_connection_drops_them() {
     drop(frame);
     all.tick();
     assert_eq!(all.total.load(Relaxed), 0);
-    assert!(all.open.lock().unwrap().users.is_empty());
+    assert!(all.open.lock().users.is_empty());
 }
 
 #[tokio::test]

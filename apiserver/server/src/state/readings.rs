@@ -1,8 +1,9 @@
 //! The resource usage that was last read from each node.
 
 use apiserver_core::usage::Reading;
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use tokio::sync::Mutex as AsyncMutex;
 
 /// The last reading of a node, and the one before it.

@@ -1,7 +1,7 @@
 //! Queries all members of the store concurrently and checks whether they make progress.
 
 use super::machine::{MACHINES, Machine};
-use super::verdict::{Quorum, judge};
+use super::verdict::{Quorum, evaluate};
 use futures::future::{join_all, select_ok};
 use proto::etcdserverpb::cluster_client::ClusterClient;
 use proto::etcdserverpb::kv_client::KvClient;
@@ -120,7 +120,7 @@ pub async fn observe(
     let readers =
         readers.filter(|(endpoint, _)| endpoint.report.as_ref().is_ok_and(|report| report.has_read));
     let writes: Vec<_> = readers.map(|(_, channel)| Box::pin(write(channel))).collect();
-    if !writes.is_empty() && judge(&observation).quorum == Quorum::Lost {
+    if !writes.is_empty() && evaluate(&observation).quorum == Quorum::Lost {
         observation.written = matches!(timeout(STEP_TIMEOUT, select_ok(writes)).await, Ok(Ok(_)));
     }
     observation

@@ -1,5 +1,5 @@
 use super::probe::{Endpoint, MemberReport, Observation};
-use super::{Machine, Quorum, judge};
+use super::{Machine, Quorum, evaluate};
 use proto::etcdserverpb::{Member, ResponseHeader, StatusResponse};
 
 const COMMITTED: u64 = 100;
@@ -56,7 +56,7 @@ fn a_quorum_is_more_than_half_of_the_voters() {
     let quorum = |size, silent| {
         let mut observation = store(size);
         silence(&mut observation, silent);
-        judge(&observation).quorum
+        evaluate(&observation).quorum
     };
     let kept = |spare| Quorum::Kept { spare };
     assert_eq!(
@@ -69,7 +69,7 @@ fn a_quorum_is_more_than_half_of_the_voters() {
     );
     let mut with_learner = store(3);
     reports(&mut with_learner).for_each(|report| report.members[2].is_learner = true);
-    assert_eq!(judge(&with_learner).quorum, kept(0));
+    assert_eq!(evaluate(&with_learner).quorum, kept(0));
 }
 
 #[test]
@@ -77,7 +77,7 @@ fn a_member_that_knows_its_leader_but_makes_no_progress_is_not_healthy() {
     let error = |change: fn(&mut MemberReport)| {
         let mut observation = store(3);
         change(reports(&mut observation).next().expect("m3"));
-        let health = judge(&observation);
+        let health = evaluate(&observation);
         assert_eq!(health.quorum, Quorum::Kept { spare: 0 });
         health.members[2].error.clone().expect("a reason")
     };
@@ -105,7 +105,7 @@ fn a_member_that_knows_its_leader_but_makes_no_progress_is_not_healthy() {
 fn a_silent_member_keeps_its_name_and_its_figures_are_unknown() {
     let mut observation = store(3);
     silence(&mut observation, 1);
-    let members = judge(&observation).members;
+    let members = evaluate(&observation).members;
     let names: Vec<_> = members
         .iter()
         .map(|member| (&*member.name, member.leader))
@@ -122,7 +122,7 @@ fn a_silent_member_keeps_its_name_and_its_figures_are_unknown() {
 fn members_that_cannot_be_seen_from_here_are_no_proof_of_a_lost_quorum() {
     let mut one_endpoint = store(3);
     one_endpoint.endpoints.truncate(1);
-    let health = judge(&one_endpoint);
+    let health = evaluate(&one_endpoint);
     assert_eq!(health.quorum, Quorum::Unknown);
     // A store moves only once its new members are among the endpoints.
     assert_eq!(
@@ -132,7 +132,7 @@ fn members_that_cannot_be_seen_from_here_are_no_proof_of_a_lost_quorum() {
     let mut cut_off = store(3);
     silence(&mut cut_off, 2);
     cut_off.written = true;
-    assert_eq!(judge(&cut_off).quorum, Quorum::Kept { spare: 0 });
+    assert_eq!(evaluate(&cut_off).quorum, Quorum::Kept { spare: 0 });
 }
 
 #[test]
@@ -140,7 +140,7 @@ fn an_alarm_belongs_to_the_store() {
     let mut observation = store(3);
     reports(&mut observation)
         .for_each(|report| report.status.errors = vec!["memberID:2 alarm:NOSPACE ".to_owned()]);
-    let health = judge(&observation);
+    let health = evaluate(&observation);
     assert_eq!(health.alarms, ["NOSPACE"]);
     assert_eq!(health.quorum, Quorum::Kept { spare: 1 });
 }
@@ -159,5 +159,5 @@ fn a_machine_leaves_with_its_member() {
     ];
     let mut observation = store(1);
     reports(&mut observation).for_each(|report| report.machines = records.to_vec());
-    assert_eq!(judge(&observation).machines, records[..2]);
+    assert_eq!(evaluate(&observation).machines, records[..2]);
 }

@@ -62,7 +62,7 @@ pub fn majority(voters: usize) -> usize {
     voters / 2 + 1
 }
 
-pub fn judge(observation: &Observation) -> StoreHealth {
+pub fn evaluate(observation: &Observation) -> StoreHealth {
     let newest = observation.newest();
     let listed = newest.map_or(&[][..], |report| &report.members);
     let mut members: Vec<MemberHealth> = (observation.endpoints.iter())

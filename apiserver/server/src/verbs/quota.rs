@@ -33,13 +33,13 @@ pub(crate) async fn charge(
     old: Option<&Value>,
 ) -> Result<(), ApiError> {
     let namespace = tree::namespace(new);
-    if state.env.sabotage.is(support::Bug::QuotaNotCharged) {
+    if state.env.injected_bug.is(support::Bug::QuotaNotCharged) {
         return Ok(());
     }
     if namespace.is_empty() || !has_quotas(state, resource, namespace, old).await? {
         return Ok(());
     }
-    let Some(charge) = QuotaCharge::for_write(resource, &writer.subresource, new, old) else {
+    let Some(charge) = QuotaCharge::of(resource, &writer.subresource, new, old) else {
         return Ok(());
     };
     let queue = state.quotas.for_namespace(namespace);

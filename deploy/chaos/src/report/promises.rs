@@ -34,7 +34,7 @@ pub struct Violation {
     pub faults: Vec<usize>,
 }
 
-pub fn judge(
+pub fn evaluate(
     rules: &Rules,
     layout: &Layout,
     record: &Record,

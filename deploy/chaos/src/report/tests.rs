@@ -26,7 +26,7 @@ fn record(writes: &str, probes: &str) -> Record {
     }
 }
 
-fn judge(record: Record, durability: &Durability, cut_short: Option<&str>) -> Report {
+fn evaluate(record: Record, durability: &Durability, cut_short: Option<&str>) -> Report {
     let limit = Duration::from_secs(5);
     let setting = Setting {
         cluster: "blue".to_owned(),
@@ -50,7 +50,7 @@ fn violations(report: &Report) -> Vec<&str> {
 
 #[test]
 fn short_outages_pass() {
-    let report = judge(
+    let report = evaluate(
         record("..xxx.........................", "...............xx.xxxx.x.x...."),
         &KEPT,
         None,
@@ -64,7 +64,7 @@ fn short_outages_pass() {
 
 #[test]
 fn a_long_outage_names_its_fault() {
-    let report = judge(record(WELL, "...............xxxxxxxxxxx...."), &KEPT, None);
+    let report = evaluate(record(WELL, "...............xxxxxxxxxxx...."), &KEPT, None);
     assert_eq!(
         violations(&report),
         ["no success for 11.0 s from 00:15.0 (connection refused), \
@@ -79,7 +79,7 @@ fn a_long_outage_names_its_fault() {
 
 #[test]
 fn an_outage_that_began_earlier_is_not_blamed_on_the_next_fault() {
-    let report = judge(record(WELL, "...........xxxxxxxxx.........."), &KEPT, None);
+    let report = evaluate(record(WELL, "...........xxxxxxxxx.........."), &KEPT, None);
     assert!(violations(&report)[0].contains("after fault 1,"), "{report}");
     let outages = report
         .faults
@@ -92,7 +92,7 @@ fn an_outage_that_began_earlier_is_not_blamed_on_the_next_fault() {
 fn a_slow_check_that_began_before_a_fault_counts_for_it() {
     let mut record = record(WELL, "............x");
     record.series[1].samples[12].period.to = Duration::from_secs(22);
-    let report = judge(record, &KEPT, None);
+    let report = evaluate(record, &KEPT, None);
     assert!(violations(&report)[0].contains("caused by fault 2,"), "{report}");
     let outages = report.faults.iter().map(|fault| fault.outage.unwrap().as_secs());
     assert_eq!(outages.collect::<Vec<_>>(), [0, 18]);
@@ -101,11 +101,11 @@ fn a_slow_check_that_began_before_a_fault_counts_for_it() {
 #[test]
 fn writes_may_stop_only_without_a_majority() {
     let mut record = record("..xxxxxxxx....................", WELL);
-    assert!(violations(&judge(record.clone(), &KEPT, None))[0].contains("caused by fault 1,"));
+    assert!(violations(&evaluate(record.clone(), &KEPT, None))[0].contains("caused by fault 1,"));
     record
         .incidents
         .insert(1, Incident::kill(&Layout::stacked(3), 3, 1, 2..10));
-    assert_eq!(judge(record, &KEPT, None).verdict, Verdict::Passed);
+    assert_eq!(evaluate(record, &KEPT, None).verdict, Verdict::Passed);
 }
 
 #[test]
@@ -117,7 +117,7 @@ fn a_lost_write_and_a_cluster_that_stays_ill_fail() {
     let mut record = record(WELL, WELL);
     record.incidents[1].recovered = None;
     record.unrecovered = Some("a node isn't ready".to_owned());
-    let report = judge(
+    let report = evaluate(
         record,
         &Durability::Checked {
             acknowledged: 30,
@@ -137,14 +137,14 @@ fn what_was_not_checked_does_not_pass() {
     let mut skipped = record(WELL, WELL);
     skipped.skipped.push((3, "no leader".to_owned()));
     for report in [
-        judge(
+        evaluate(
             record(WELL, WELL),
             &Durability::Unchecked("no answer".to_owned()),
             None,
         ),
-        judge(record(WELL, WELL), &KEPT, Some("interrupted")),
-        judge(record(WELL, ""), &KEPT, None),
-        judge(skipped, &KEPT, None),
+        evaluate(record(WELL, WELL), &KEPT, Some("interrupted")),
+        evaluate(record(WELL, ""), &KEPT, None),
+        evaluate(skipped, &KEPT, None),
     ] {
         assert_eq!(report.verdict, Verdict::Incomplete, "{report}");
         assert!(report.junit().contains(r#"errors="1""#));
@@ -157,7 +157,7 @@ fn the_text_of_users_stays_text() {
     let text = "<b>\"a\" & 'b'\u{1b}</b>";
     record.series[1].name = text.to_owned();
     record.series[1].samples[15].error = Some(text.to_owned());
-    let report = judge(record, &KEPT, None);
+    let report = evaluate(record, &KEPT, None);
     for output in [report.html(), report.junit()] {
         assert!(!output.contains("<b>") && !output.contains('\u{1b}'), "{output}");
         assert!(output.contains("&lt;b&gt;&quot;a&quot; &amp; &#39;b&#39;"));

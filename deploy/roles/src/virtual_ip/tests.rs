@@ -79,7 +79,7 @@ fn the_address_leaves_a_server_that_is_cut_off_unplugged_or_stopped() {
                 let holders = || all.iter().filter(|server| server.is_held.load(Relaxed)).count();
                 let taken_over = |_: &_| match healthy.iter().any(has_it) {
                     true => Ok(()),
-                    false => Err("no healthy server has the address".to_owned()),
+                    false => Err("no healthy server has the address".into()),
                 };
                 world.settles(taken_over).await;
                 // The former holder must have released the address once another server takes over.
