@@ -3,7 +3,7 @@
 //! It sees the host's files through an overlay that is discarded at the end. The data directory of containers
 //! is on a real disk.
 
-use crate::lan::quietly;
+use crate::host::quietly;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 

@@ -1,9 +1,9 @@
 //! An isolated LAN: a virtual switch and the machines that are connected to it.
 
 use crate::booted::Booted;
+use crate::host::{quietly, run, run_words};
 use crate::machine::Machine;
-use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::path::PathBuf;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// Number of LANs that this process has created.
@@ -100,37 +100,4 @@ impl Drop for Lan {
         quietly("ip", &["netns", "delete", &self.switch()]);
         quietly("umount", &["-l", &self.directory.path().to_string_lossy()]);
     }
-}
-
-/// Runs a command and returns its output.
-///
-/// # Panics
-/// If the command fails. The panic message contains its output.
-pub fn run(program: &str, args: &[&str]) -> String {
-    let output = Command::new(program)
-        .args(args)
-        .output()
-        .unwrap_or_else(|error| panic!("{program}: {error}"));
-    assert!(
-        output.status.success(),
-        "{program} {args:?}: {}",
-        String::from_utf8_lossy(&output.stderr)
-    );
-    String::from_utf8_lossy(&output.stdout).into_owned()
-}
-
-fn run_words(line: &str) {
-    let words: Vec<&str> = line.split(' ').collect();
-    run(words[0], &words[1..]);
-}
-
-/// Runs a cleanup command. Errors are ignored, because the object may already be gone.
-pub fn quietly(program: &str, args: &[&str]) {
-    let _output = Command::new(program).args(args).output();
-}
-
-/// Creates a directory and returns its path.
-pub fn directory(path: &Path) -> PathBuf {
-    std::fs::create_dir_all(path).expect("a folder");
-    path.to_owned()
 }

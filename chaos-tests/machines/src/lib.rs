@@ -5,11 +5,13 @@
 //! which ends the test.
 
 mod booted;
+mod host;
 mod lan;
 mod machine;
 pub mod operations;
 mod processes;
 
 pub use booted::Booted;
-pub use lan::{Lan, run};
+pub use host::run;
+pub use lan::Lan;
 pub use machine::{Machine, wait};

@@ -1,6 +1,6 @@
 //! A machine on which tests run commands as an operator would.
 
-use crate::lan::{directory, quietly, run};
+use crate::host::{directory, quietly, run};
 use crate::processes;
 use std::fs::File;
 use std::path::{Path, PathBuf};
