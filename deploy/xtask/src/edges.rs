@@ -33,8 +33,6 @@ const DEPLOY: &[&str] = &[
 ];
 /// A crate, and a crate of another component that its tests may use.
 const TEST_EXCEPTIONS: &[(&str, &str)] = &[
-    // The quota controller must count usage as the API server's admission does.
-    ("controllers", "apiserver-core"),
     // Some controllers are tested against a real API server.
     ("controllers", "apiserver-server"),
 ];

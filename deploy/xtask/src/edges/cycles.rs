@@ -19,6 +19,14 @@ type Graph<'a> = BTreeMap<&'a str, BTreeSet<&'a str>>;
 pub fn find(src: &Path) -> io::Result<BTreeSet<String>> {
     let mut sources = Sources::new();
     read(src, &[], &mut sources)?;
+    let mut tests = Vec::new();
+    for (parent, text) in &sources {
+        let declarations = text.split("#[cfg(test)]\n").skip(1);
+        let names =
+            declarations.filter_map(|text| text.lines().next()?.split_once("mod ")?.1.strip_suffix(';'));
+        tests.extend(names.map(|name| [&parent[..], &[name.to_owned()]].concat()));
+    }
+    sources.retain(|path, _| !tests.iter().any(|test| path.starts_with(test)));
     Ok(cycles(&sources))
 }
 
@@ -27,7 +35,7 @@ fn read(directory: &Path, parent: &[String], sources: &mut Sources) -> io::Resul
         let path = entry?.path();
         let name = path.file_stem().unwrap_or_default().to_string_lossy();
         let module = [parent, &[name.to_string()]].concat();
-        if name == "tests" || module == ["bin"] {
+        if module == ["bin"] {
             continue;
         }
         if path.is_dir() {
@@ -160,9 +168,12 @@ mod tests {
     fn comments_tests_and_submodules_of_the_same_name_make_no_cycle() {
         let files = [
             ("b.rs", "use crate::a::A;"),
-            ("a.rs", "/// [`crate::b`]\nmod tests {\n    use crate::b;\n}"),
+            (
+                "a.rs",
+                "/// [`crate::b`]\n#[cfg(test)]\nmod cases;\nmod tests {\n    use crate::b;\n}",
+            ),
             ("a/inner.rs", "use super::b::B;"),
-            ("a/tests.rs", "use crate::b;"),
+            ("a/cases.rs", "use crate::b;"),
         ];
         assert_eq!(cycles(&files), [""; 0]);
     }
