@@ -49,9 +49,8 @@ pub(crate) struct Ident {
 }
 
 /// What the checker has resolved an identifier to.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone)]
 pub(crate) enum Resolution {
-    #[default]
     Unresolved,
     /// A variable bound by a macro, as an index into the local scope.
     Local(usize),
@@ -151,7 +150,7 @@ impl Node {
     pub(crate) fn new(at: u32, kind: Kind) -> Self {
         Self {
             at,
-            depth: 1 + depth_below(&kind),
+            depth: 1 + kind.parts().iter().map(|node| node.depth).max().unwrap_or(0),
             ty: Type::Dyn,
             kind,
         }
@@ -240,18 +239,10 @@ impl Kind {
             }
             Self::Struct(made) => made.fields.iter_mut().map(|field| &mut field.value).collect(),
             Self::Fold(fold) => {
-                let fold = &mut **fold;
                 let parts = [&mut fold.range, &mut fold.body].into_iter();
                 parts.chain(&mut fold.filter).collect()
             }
-            Self::Bind(bind) => {
-                let bind = &mut **bind;
-                vec![&mut bind.value, &mut bind.body]
-            }
+            Self::Bind(bind) => vec![&mut bind.value, &mut bind.body],
         }
     }
-}
-
-fn depth_below(kind: &Kind) -> u16 {
-    kind.parts().into_iter().map(|node| node.depth).max().unwrap_or(0)
 }

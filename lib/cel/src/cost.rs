@@ -28,11 +28,6 @@ const PATTERN: f64 = 0.25;
 /// The cost of an authorization check. At most two fit within an expression's cost limit.
 const AUTHORIZATION: u64 = 350_000;
 
-#[allow(
-    clippy::cast_precision_loss,
-    clippy::cast_possible_truncation,
-    clippy::cast_sign_loss
-)]
 fn scaled(size: u64, factor: f64) -> u64 {
     (size as f64 * factor).ceil() as u64
 }

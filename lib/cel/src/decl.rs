@@ -45,11 +45,10 @@ pub const MAX_REQUEST_BYTES: u64 = 3 * 1024 * 1024;
 impl Decl {
     pub fn simple(ty: Type) -> Self {
         let (max_elements, min_size) = match ty {
-            Type::Bool => (0, 4),
+            Type::Bool | Type::Null => (0, 4),
             Type::String | Type::Bytes => (MAX_REQUEST_BYTES - 2, 2),
             Type::Duration => (0, 3),
             Type::Timestamp => (0, 12),
-            Type::Null => (0, 4),
             _ => (0, 1),
         };
         Self {
@@ -136,7 +135,7 @@ impl From<Type> for Decl {
 }
 
 /// The reserved words of CEL.
-const RESERVED: [&str; 21] = [
+pub(crate) const RESERVED: [&str; 21] = [
     "true",
     "false",
     "null",
@@ -160,6 +159,7 @@ const RESERVED: [&str; 21] = [
     "while",
 ];
 
+/// The escape sequences. `__` must be replaced first, because all replacements contain it.
 const ESCAPES: [(&str, &str); 4] = [
     ("__", "__underscores__"),
     (".", "__dot__"),
@@ -177,23 +177,12 @@ pub fn escape(name: &str) -> Option<String> {
     if RESERVED.contains(&name) {
         return Some(format!("__{name}__"));
     }
-    let mut escaped = String::with_capacity(name.len());
-    let mut rest = name;
-    'next: while let Some(c) = rest.chars().next() {
-        for (plain, code) in ESCAPES {
-            if let Some(after) = rest.strip_prefix(plain) {
-                escaped.push_str(code);
-                rest = after;
-                continue 'next;
-            }
-        }
-        if !c.is_ascii_alphanumeric() && c != '_' {
-            return None;
-        }
-        escaped.push(c);
-        rest = &rest[1..];
+    let mut escaped = name.to_owned();
+    for (plain, code) in ESCAPES {
+        escaped = escaped.replace(plain, code);
     }
-    Some(escaped)
+    let is_identifier = escaped.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
+    is_identifier.then_some(escaped)
 }
 
 /// Converts an escaped identifier back to the JSON field name.

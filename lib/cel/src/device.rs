@@ -76,9 +76,6 @@ pub fn device_env() -> Env {
 
 impl<'a> Device<'a> {
     /// Converts the device to the value of the CEL variable `device`.
-    ///
-    /// # Errors
-    /// Fails if a version attribute or a capacity can't be parsed.
     pub fn value(&self) -> Result<Value<'a>, DeviceError> {
         let mut attributes = Domains::new(self.driver);
         for (name, attribute) in &self.attributes {

@@ -18,6 +18,17 @@ pub struct Issue {
     pub message: String,
 }
 
+impl Issue {
+    pub(crate) fn new(at: u32, message: impl Into<String>) -> Self {
+        let message = message.into();
+        Self { at, message }
+    }
+
+    pub(crate) fn syntax(at: u32, message: impl fmt::Display) -> Self {
+        Self::new(at, format!("Syntax error: {message}"))
+    }
+}
+
 /// Source lines longer than this aren't quoted in the message.
 const MAX_SNIPPET_CHARS: usize = 16384;
 /// Once the message is this long, further errors are only counted, because each one quotes its source line.
@@ -87,12 +98,15 @@ impl CompileError {
 }
 
 /// An error during the evaluation of an expression.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error(transparent)]
 pub struct EvalError(Box<Cause>);
 
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 enum Cause {
+    #[error("operation cancelled: actual cost limit exceeded")]
     TooCostly,
+    #[error("{0}")]
     Failed(String),
 }
 
@@ -118,14 +132,3 @@ impl EvalError {
         *self.0 == Cause::TooCostly
     }
 }
-
-impl fmt::Display for EvalError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match &*self.0 {
-            Cause::TooCostly => f.write_str("operation cancelled: actual cost limit exceeded"),
-            Cause::Failed(message) => f.write_str(message),
-        }
-    }
-}
-
-impl std::error::Error for EvalError {}

@@ -63,19 +63,16 @@ impl Lexer<'_> {
         self.chars.get(self.at + ahead).copied()
     }
 
-    fn issue(&self, at: usize, message: impl Into<String>) -> Issue {
-        Issue {
-            at: position(at),
-            message: format!("Syntax error: {}", message.into()),
+    fn skip_while(&mut self, matches: impl Fn(char) -> bool) {
+        while self.peek(0).is_some_and(&matches) {
+            self.at += 1;
         }
     }
 
     fn skip_blanks(&mut self) {
         while let Some(c) = self.peek(0) {
             if c == '/' && self.peek(1) == Some('/') {
-                while self.peek(0).is_some_and(|c| c != '\n') {
-                    self.at += 1;
-                }
+                self.skip_while(|c| c != '\n');
             } else if matches!(c, ' ' | '\t' | '\r' | '\n' | '\u{c}') {
                 self.at += 1;
             } else {
@@ -93,12 +90,7 @@ impl Lexer<'_> {
             return Ok(Token::Literal(literal));
         }
         if first.is_ascii_alphabetic() || first == '_' {
-            while self
-                .peek(0)
-                .is_some_and(|c| c.is_ascii_alphanumeric() || c == '_')
-            {
-                self.at += 1;
-            }
+            self.skip_while(|c| c.is_ascii_alphanumeric() || c == '_');
             let word: String = self.chars[start..self.at].iter().collect();
             return Ok(match word.as_str() {
                 "in" => Token::Symbol("in"),
@@ -120,7 +112,10 @@ impl Lexer<'_> {
                 return Ok(Token::Symbol(symbol));
             }
         }
-        Err(self.issue(start, format!("token recognition error at: '{first}'")))
+        Err(Issue::syntax(
+            position(start),
+            format!("token recognition error at: '{first}'"),
+        ))
     }
 
     fn quoted(&mut self) -> Result<Token, Issue> {
@@ -135,7 +130,7 @@ impl Lexer<'_> {
                 _ => break,
             }
         }
-        Err(self.issue(start, "token recognition error at: '`'"))
+        Err(Issue::syntax(position(start), "token recognition error at: '`'"))
     }
 
     fn number(&mut self) -> Result<Literal, Issue> {
@@ -144,15 +139,13 @@ impl Lexer<'_> {
         let mut is_double = false;
         if hexadecimal {
             self.at += 2;
-            while self.peek(0).is_some_and(|c| c.is_ascii_hexdigit()) {
-                self.at += 1;
-            }
+            self.skip_while(|c| c.is_ascii_hexdigit());
         } else {
-            self.digits();
+            self.skip_while(|c| c.is_ascii_digit());
             if self.peek(0) == Some('.') && self.peek(1).is_some_and(|c| c.is_ascii_digit()) {
                 is_double = true;
                 self.at += 1;
-                self.digits();
+                self.skip_while(|c| c.is_ascii_digit());
             }
             let sign = usize::from(matches!(self.peek(1), Some('+' | '-')));
             if matches!(self.peek(0), Some('e' | 'E'))
@@ -160,7 +153,7 @@ impl Lexer<'_> {
             {
                 is_double = true;
                 self.at += 1 + sign;
-                self.digits();
+                self.skip_while(|c| c.is_ascii_digit());
             }
         }
         let text: String = self.chars[start..self.at].iter().collect();
@@ -173,32 +166,19 @@ impl Lexer<'_> {
             let parsed = text.parse().ok().filter(|number: &f64| number.is_finite());
             return parsed
                 .map(Literal::Double)
-                .ok_or_else(|| self.plain(start, "invalid double literal"));
+                .ok_or_else(|| Issue::new(position(start), "invalid double literal"));
         }
         if matches!(self.peek(0), Some('u' | 'U')) {
             self.at += 1;
             return u64::from_str_radix(digits, radix)
                 .map(Literal::Uint)
-                .map_err(|_| self.plain(start, "invalid uint literal"));
+                .map_err(|_| Issue::new(position(start), "invalid uint literal"));
         }
         // Accept `i64::MAX + 1` too: it is valid after a minus sign, which the parser checks.
         match u64::from_str_radix(digits, radix) {
             Ok(number) if number <= i64::MAX as u64 => Ok(Literal::Int(number.cast_signed())),
             Ok(LOWEST) => Ok(Literal::Int(i64::MIN)),
-            _ => Err(self.plain(start, "invalid int literal")),
-        }
-    }
-
-    fn plain(&self, at: usize, message: &str) -> Issue {
-        Issue {
-            at: position(at),
-            message: message.to_owned(),
-        }
-    }
-
-    fn digits(&mut self) {
-        while self.peek(0).is_some_and(|c| c.is_ascii_digit()) {
-            self.at += 1;
+            _ => Err(Issue::new(position(start), "invalid int literal")),
         }
     }
 
@@ -228,45 +208,51 @@ impl Lexer<'_> {
         let mut content = Content::default();
         loop {
             let Some(c) = self.peek(0) else {
-                return Err(self.issue(start, "token recognition error: unterminated string literal"));
+                return Err(Issue::syntax(
+                    position(start),
+                    "token recognition error: unterminated string literal",
+                ));
             };
             if c == quote && (!triple || (self.peek(1) == Some(quote) && self.peek(2) == Some(quote))) {
                 self.at += if triple { 3 } else { 1 };
                 break;
             }
             if !triple && matches!(c, '\n' | '\r') {
-                return Err(self.issue(start, "token recognition error: newline in string literal"));
+                return Err(Issue::syntax(
+                    position(start),
+                    "token recognition error: newline in string literal",
+                ));
             }
             self.at += 1;
             if c == '\\' && !raw {
                 self.escape(bytes, &mut content)?;
             } else {
-                if c == '\\'
-                    && raw
-                    && let Some(next) = self.peek(0).filter(|next| *next == quote)
-                {
-                    // A raw string keeps both the backslash and the quote.
-                    content.push(c);
-                    content.push(next);
-                    self.at += 1;
-                    continue;
-                }
                 content.push(c);
+                if c == '\\' && self.peek(0) == Some(quote) {
+                    // A raw string keeps both the backslash and the quote.
+                    content.push(quote);
+                    self.at += 1;
+                }
             }
         }
         Ok(Some(if bytes {
             Literal::Bytes(content.0)
         } else {
-            let text =
-                String::from_utf8(content.0).map_err(|_| self.issue(start, "invalid string literal"))?;
+            let text = String::from_utf8(content.0)
+                .map_err(|_| Issue::syntax(position(start), "invalid string literal"))?;
             Literal::String(text)
         }))
     }
 
     fn escape(&mut self, bytes: bool, content: &mut Content) -> Result<(), Issue> {
         let start = self.at - 1;
-        let unknown = |lexer: &Self| lexer.plain(start, "invalid string literal: unable to unescape string");
-        let c = self.peek(0).ok_or_else(|| unknown(self))?;
+        let unknown = || {
+            Issue::new(
+                position(start),
+                "invalid string literal: unable to unescape string",
+            )
+        };
+        let c = self.peek(0).ok_or_else(unknown)?;
         self.at += 1;
         let plain = match c {
             'a' => '\u{7}',
@@ -286,21 +272,21 @@ impl Lexer<'_> {
                         self.at -= 1;
                         (3, 8)
                     }
-                    _ => return Err(unknown(self)),
+                    _ => return Err(unknown()),
                 };
                 let mut code = 0;
                 for _ in 0..digits {
                     let digit = self.peek(0).and_then(|c| c.to_digit(radix));
-                    code = code * radix + digit.ok_or_else(|| unknown(self))?;
+                    code = code * radix + digit.ok_or_else(unknown)?;
                     self.at += 1;
                 }
                 if bytes {
-                    content.0.push(u8::try_from(code).map_err(|_| unknown(self))?);
+                    content.0.push(u8::try_from(code).map_err(|_| unknown())?);
                     return Ok(());
                 }
-                char::from_u32(code).ok_or_else(|| unknown(self))?
+                char::from_u32(code).ok_or_else(unknown)?
             }
-            _ => return Err(unknown(self)),
+            _ => return Err(unknown()),
         };
         content.push(plain);
         Ok(())

@@ -57,12 +57,11 @@ impl Overload {
     }
 }
 
-const FILES: [&[Function]; 14] = [
+const FILES: [&[Function]; 13] = [
     operators::FUNCTIONS,
     conversion::FUNCTIONS,
     strings::FUNCTIONS,
     lists::FUNCTIONS,
-    maps::FUNCTIONS,
     sets::FUNCTIONS,
     optionals::FUNCTIONS,
     times::FUNCTIONS,

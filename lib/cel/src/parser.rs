@@ -5,6 +5,7 @@
 mod macros;
 
 use crate::ast::{Element, Entry, Field, Kind, Literal, Node, Select, Struct};
+use crate::decl::RESERVED;
 use crate::error::Issue;
 use crate::lexer::{Lexeme, Token, lex};
 
@@ -13,37 +14,14 @@ pub(crate) const MAX_DEPTH: u16 = 250;
 /// The maximum length of an expression in characters, as in upstream.
 const MAX_LENGTH: usize = 100_000;
 
-/// The reserved words, which can't be used as identifiers.
-const RESERVED: [&str; 18] = [
-    "as",
-    "break",
-    "const",
-    "continue",
-    "else",
-    "for",
-    "function",
-    "if",
-    "import",
-    "let",
-    "loop",
-    "package",
-    "namespace",
-    "return",
-    "var",
-    "void",
-    "while",
-    "in",
-];
 const EXPECTED_TOKENS: &str = "{'[', '{', '(', '.', '-', '!', 'true', 'false', 'null', NUM_FLOAT, NUM_INT, NUM_UINT, STRING, \
                           BYTES, IDENTIFIER}";
 
 pub(crate) fn parse(source: &str) -> Result<Node, Issue> {
     let length = source.chars().count();
     if length > MAX_LENGTH {
-        return Err(Issue {
-            at: 0,
-            message: format!("expression code point size exceeds limit: size: {length}, limit {MAX_LENGTH}"),
-        });
+        let message = format!("expression code point size exceeds limit: size: {length}, limit {MAX_LENGTH}");
+        return Err(Issue::new(0, message));
     }
     let mut parser = Parser {
         lexemes: lex(source)?,
@@ -56,7 +34,7 @@ pub(crate) fn parse(source: &str) -> Result<Node, Issue> {
     if rest.token != Token::End {
         let only = parser.lexemes.len() == parser.next + 2;
         let what = if only { "extraneous" } else { "mismatched" };
-        return Err(syntax(
+        return Err(Issue::syntax(
             rest.at,
             format!("{what} input '{}' expecting <EOF>", rest.text),
         ));
@@ -73,13 +51,6 @@ struct Parser {
 }
 
 type Parsed = Result<Node, Issue>;
-
-fn syntax(at: u32, message: String) -> Issue {
-    Issue {
-        at,
-        message: format!("Syntax error: {message}"),
-    }
-}
 
 /// Returns the precedence and function name of a binary operator. `&&`, `||` and `?:` are parsed separately.
 fn binary(token: &Token) -> Option<(u8, &'static str)> {
@@ -128,7 +99,7 @@ impl Parser {
     fn expect(&mut self, symbol: &str) -> Result<u32, Issue> {
         self.take(symbol).ok_or_else(|| {
             let found = self.peek();
-            syntax(found.at, format!("missing '{symbol}' at '{}'", found.text))
+            Issue::syntax(found.at, format!("missing '{symbol}' at '{}'", found.text))
         })
     }
 
@@ -228,13 +199,11 @@ impl Parser {
 
     fn negate_literal(&mut self) {
         self.negated = Some(self.next);
-        if let Token::Literal(literal) = &mut self.lexemes[self.next].token {
-            match literal {
-                // The lexer has already turned the magnitude of `i64::MIN` into a negative number.
-                Literal::Int(number) => *number = number.checked_neg().unwrap_or(*number),
-                Literal::Double(number) => *number = -*number,
-                _ => {}
-            }
+        match &mut self.lexemes[self.next].token {
+            // The lexer has already turned the magnitude of `i64::MIN` into a negative number.
+            Token::Literal(Literal::Int(number)) => *number = number.checked_neg().unwrap_or(*number),
+            Token::Literal(Literal::Double(number)) => *number = -*number,
+            _ => {}
         }
     }
 
@@ -246,7 +215,7 @@ impl Parser {
                 let (name, quoted) = self.field_name()?;
                 if !optional && !quoted && self.is("(") {
                     let open = self.advance().at;
-                    let args = self.arguments(")")?;
+                    let args = self.arguments()?;
                     node = Self::bounded(macros::member(open, &name, node, args)?)?;
                     continue;
                 }
@@ -279,10 +248,7 @@ impl Parser {
         match found.token {
             Token::Identifier(name) => Ok((name, false)),
             Token::Quoted(name) => Ok((name, true)),
-            _ => Err(syntax(
-                found.at,
-                format!("no viable alternative at input '.{}'", found.text),
-            )),
+            _ => Err(not_a_name(&found)),
         }
     }
 
@@ -290,23 +256,17 @@ impl Parser {
         let found = self.advance();
         match found.token {
             Token::Literal(Literal::Int(i64::MIN)) if self.negated != self.next.checked_sub(1) => {
-                Err(Issue {
-                    at: found.at,
-                    message: "invalid int literal".to_owned(),
-                })
+                Err(Issue::new(found.at, "invalid int literal"))
             }
             Token::Literal(literal) => Self::make(found.at, Kind::Literal(literal)),
             Token::Identifier(name) => self.named(found.at, name),
-            Token::Symbol(".") => match self.advance() {
-                Lexeme {
-                    token: Token::Identifier(name),
-                    ..
-                } => self.named(found.at, name),
-                other => Err(syntax(
-                    other.at,
-                    format!("no viable alternative at input '.{}'", other.text),
-                )),
-            },
+            Token::Symbol(".") => {
+                let next = self.advance();
+                match next.token {
+                    Token::Identifier(name) => self.named(found.at, name),
+                    _ => Err(not_a_name(&next)),
+                }
+            }
             Token::Symbol("(") => {
                 let inner = self.expression()?;
                 self.expect(")")?;
@@ -326,7 +286,7 @@ impl Parser {
                 Self::make(found.at, Kind::List(items))
             }
             Token::Symbol("{") => self.map(found.at),
-            _ => Err(syntax(
+            _ => Err(Issue::syntax(
                 found.at,
                 format!("mismatched input '{}' expecting {EXPECTED_TOKENS}", found.text),
             )),
@@ -335,28 +295,25 @@ impl Parser {
 
     fn named(&mut self, at: u32, name: String) -> Parsed {
         if RESERVED.contains(&name.as_str()) {
-            return Err(Issue {
-                at,
-                message: format!("reserved identifier: {name}"),
-            });
+            return Err(Issue::new(at, format!("reserved identifier: {name}")));
         }
         if !self.is("(") {
             return Ok(Node::ident(at, &name));
         }
         let open = self.advance().at;
-        let args = self.arguments(")")?;
+        let args = self.arguments()?;
         Self::bounded(macros::global(open, &name, args)?)
     }
 
-    fn arguments(&mut self, end: &str) -> Result<Vec<Node>, Issue> {
+    fn arguments(&mut self) -> Result<Vec<Node>, Issue> {
         let mut found = Vec::new();
-        if self.take(end).is_some() {
+        if self.take(")").is_some() {
             return Ok(found);
         }
         loop {
             found.push(self.expression()?);
             if self.take(",").is_none() {
-                self.expect(end)?;
+                self.expect(")")?;
                 return Ok(found);
             }
         }
@@ -402,11 +359,14 @@ impl Parser {
     }
 }
 
+/// The error for a token after a dot that isn't a name.
+fn not_a_name(found: &Lexeme) -> Issue {
+    let message = format!("no viable alternative at input '.{}'", found.text);
+    Issue::syntax(found.at, message)
+}
+
 fn too_deep(at: u32) -> Issue {
-    Issue {
-        at,
-        message: format!("expression recursion limit exceeded: {MAX_DEPTH}"),
-    }
+    Issue::new(at, format!("expression recursion limit exceeded: {MAX_DEPTH}"))
 }
 
 #[cfg(test)]

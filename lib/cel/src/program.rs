@@ -289,15 +289,8 @@ impl<'a> Run<'a> {
         let result = match &call.regex {
             Some(pattern) => search(&call.function, pattern, &args),
             None => {
-                let overload = match call.overloads.as_slice() {
-                    [only] if only.accepts(&args) => Some(only),
-                    [_] => None,
-                    several => several.iter().find(|overload| overload.accepts(&args)),
-                };
-                overload.map_or_else(
-                    || Err(EvalError::no_such_overload()),
-                    |overload| (overload.call)(&args),
-                )
+                let overload = call.overloads.iter().find(|overload| overload.accepts(&args));
+                (overload.ok_or_else(EvalError::no_such_overload)?.call)(&args)
             }
         }?;
         self.charge(cost::of_result(call, &result))?;

@@ -5,7 +5,7 @@
 
 use crate::decl::{Decl, DeclKind, ListKind, MAX_REQUEST_BYTES, escape};
 use crate::types::Type;
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -29,7 +29,7 @@ impl Decl {
         }
         let ty = schema.get("type").and_then(Value::as_str).unwrap_or_default();
         if resource || (ty == "object" && flag(schema, "x-kubernetes-embedded-resource")) {
-            return Self::object_from(&with_metadata(schema), name);
+            return Some(Self::object_from(&with_metadata(schema), name));
         }
         match ty {
             "array" => Self::list_from(schema, name),
@@ -39,7 +39,7 @@ impl Decl {
                     let most = bound(schema, "maxProperties").unwrap_or(LONGEST / (of.min_size + 6));
                     Some(Self::map(of, most))
                 }
-                _ => Self::object_from(schema, name),
+                _ => Some(Self::object_from(schema, name)),
             },
             "string" => Some(Self::text_from(schema)),
             "boolean" => Some(Self::simple(Type::Bool)),
@@ -54,11 +54,11 @@ impl Decl {
         let max_elements = bound(schema, "maxItems").unwrap_or(LONGEST / (of.min_size + 1));
         let kind = match schema.get("x-kubernetes-list-type").and_then(Value::as_str) {
             Some("set") => ListKind::Set,
-            Some("map") => {
-                let keys = schema.get("x-kubernetes-list-map-keys").and_then(Value::as_array);
-                let keys = keys.into_iter().flatten().filter_map(Value::as_str);
-                ListKind::Map(keys.map(str::to_owned).collect())
-            }
+            Some("map") => ListKind::Map(
+                strings(schema, "x-kubernetes-list-map-keys")
+                    .map(str::to_owned)
+                    .collect(),
+            ),
             _ => ListKind::Atomic,
         };
         Some(Self {
@@ -68,22 +68,11 @@ impl Decl {
         })
     }
 
-    fn object_from(schema: &Value, name: &str) -> Option<Self> {
-        let none = Map::new();
-        let properties = schema
-            .get("properties")
-            .and_then(Value::as_object)
-            .unwrap_or(&none);
-        let required: Vec<&str> = schema
-            .get("required")
-            .and_then(Value::as_array)
-            .into_iter()
-            .flatten()
-            .filter_map(Value::as_str)
-            .collect();
+    fn object_from(schema: &Value, name: &str) -> Self {
+        let required: Vec<&str> = strings(schema, "required").collect();
         let mut min_size = 2;
         let mut fields = BTreeMap::new();
-        for (field, schema) in properties {
+        for (field, schema) in schema["properties"].as_object().into_iter().flatten() {
             let Some(decl) = Self::from_schema(schema, &format!("{name}.{field}"), false) else {
                 continue;
             };
@@ -94,14 +83,14 @@ impl Decl {
                 fields.insert(escaped, Arc::new(decl));
             }
         }
-        Some(Self {
+        Self {
             kind: DeclKind::Object {
                 name: Arc::from(name),
                 fields,
             },
             max_elements: 0,
             min_size,
-        })
+        }
     }
 
     fn text_from(schema: &Value) -> Self {
@@ -113,12 +102,10 @@ impl Decl {
             "date-time" => (Type::Timestamp, 32, 21),
             _ => {
                 let listed = schema.get("enum").and_then(Value::as_array);
-                let longest = listed.filter(|listed| !listed.is_empty()).map(|listed| {
-                    let lengths = listed
-                        .iter()
-                        .filter_map(|value| Some(value.as_str()?.len() as u64));
-                    lengths.max().unwrap_or(0)
-                });
+                let lengths = strings(schema, "enum").map(|value| value.len() as u64);
+                let longest = listed
+                    .filter(|listed| !listed.is_empty())
+                    .map(|_| lengths.max().unwrap_or(0));
                 let most = length_of(schema).or(longest).unwrap_or(LONGEST);
                 (Type::String, most, 2)
             }
@@ -133,6 +120,11 @@ impl Decl {
 
 fn flag(schema: &Value, name: &str) -> bool {
     schema.get(name).and_then(Value::as_bool).unwrap_or(false)
+}
+
+fn strings<'s>(schema: &'s Value, name: &str) -> impl Iterator<Item = &'s str> {
+    let list = schema.get(name).and_then(Value::as_array);
+    list.into_iter().flatten().filter_map(Value::as_str)
 }
 
 fn bound(schema: &Value, name: &str) -> Option<u64> {

@@ -71,15 +71,6 @@ impl Deref for Text<'_> {
     }
 }
 
-impl<'a> From<Cow<'a, str>> for Text<'a> {
-    fn from(text: Cow<'a, str>) -> Self {
-        match text {
-            Cow::Borrowed(text) => Self::Borrowed(text),
-            Cow::Owned(text) => Self::Owned(text.into()),
-        }
-    }
-}
-
 #[derive(Debug, Clone)]
 pub enum List<'a> {
     Json(&'a [serde_json::Value], Option<&'a Decl>),
@@ -157,10 +148,7 @@ impl<'a> List<'a> {
         (0..self.len()).filter_map(|index| self.get(index))
     }
 
-    /// Returns all items of the list.
-    ///
-    /// # Errors
-    /// Fails if an item doesn't match its declared type.
+    /// Returns all items, or an error if one doesn't match its declared type.
     pub(crate) fn items(&self) -> Result<Cow<'_, [Value<'a>]>, EvalError> {
         match self {
             Self::Owned(items) => Ok(Cow::Borrowed(items)),
@@ -200,9 +188,9 @@ impl<'a> MapValue<'a> {
                 fields.get(&**name).map(|value| Value::read(value, of))
             }
             (Self::Json(..), _) => None,
-            (Self::Owned(entries), key) => order::find(entries, key).cloned().map(Ok),
+            (Self::Owned(entries), key) => entries.get(key).cloned().map(Ok),
             (Self::Nested(entries), key) => {
-                let found = order::find(entries, key).cloned();
+                let found = entries.get(key).cloned();
                 Some(Ok(found.unwrap_or_else(|| Value::map(BTreeMap::new()))))
             }
         }
@@ -211,7 +199,7 @@ impl<'a> MapValue<'a> {
     /// Whether the key exists, for the operator `in`.
     pub(crate) fn contains(&self, key: &Key<'_>) -> bool {
         match self {
-            Self::Nested(entries) => order::find(entries, key).is_some(),
+            Self::Nested(entries) => entries.contains_key(key),
             _ => self.get(key).is_some(),
         }
     }
@@ -278,7 +266,6 @@ impl<'a> Value<'a> {
             Self::Int(value) => Ok(Key::Int(*value)),
             Self::Uint(value) => Ok(Key::Uint(*value)),
             Self::String(value) => Ok(Key::String(value.clone())),
-            #[allow(clippy::cast_possible_truncation)]
             Self::Double(value) if value.fract() == 0.0 && value.abs() < 9e18 => Ok(Key::Int(*value as i64)),
             other => Err(EvalError::new(format!("unsupported key type: {}", other.ty()))),
         }

@@ -41,13 +41,3 @@ struct Fields {
     /// Whether the day of the month or the day of the week is `*`. If so, both must match; otherwise one is enough.
     any_day: bool,
 }
-
-impl Schedule {
-    /// Parses a schedule in the time zone `zone`, unless the text names another one (`TZ=...`).
-    ///
-    /// # Errors
-    /// When the text isn't a valid schedule.
-    pub fn parse(text: &str, zone: TimeZone) -> Result<Self, ParseError> {
-        parse::schedule(text, zone)
-    }
-}

@@ -39,22 +39,25 @@ const WEEKDAYS: Bounds = Bounds {
     names: &["sun", "mon", "tue", "wed", "thu", "fri", "sat"],
 };
 
-pub(crate) fn schedule(text: &str, zone: TimeZone) -> Result<Schedule, ParseError> {
-    if text.is_empty() {
-        return Err(ParseError::Empty);
+impl Schedule {
+    /// Parses a schedule in the time zone `zone`, unless the text names another one (`TZ=...`).
+    pub fn parse(text: &str, zone: TimeZone) -> Result<Self, ParseError> {
+        if text.is_empty() {
+            return Err(ParseError::Empty);
+        }
+        let (mut rest, mut zone) = (text, zone);
+        if let Some(named) = text.strip_prefix("TZ=").or(text.strip_prefix("CRON_TZ=")) {
+            let (name, tail) = named.split_once(' ').unwrap_or((named, ""));
+            zone = zone::zone(name).ok_or_else(|| ParseError::UnknownZone(name.to_owned()))?;
+            rest = tail.trim();
+        }
+        let when = if rest.starts_with('@') {
+            descriptor(rest)?
+        } else {
+            fields(rest)?
+        };
+        Ok(Self { when, zone })
     }
-    let (mut rest, mut zone) = (text, zone);
-    if let Some(named) = text.strip_prefix("TZ=").or(text.strip_prefix("CRON_TZ=")) {
-        let (name, tail) = named.split_once(' ').unwrap_or((named, ""));
-        zone = zone::zone(name).ok_or_else(|| ParseError::UnknownZone(name.to_owned()))?;
-        rest = tail.trim();
-    }
-    let when = if rest.starts_with('@') {
-        descriptor(rest)?
-    } else {
-        fields(rest)?
-    };
-    Ok(Schedule { when, zone })
 }
 
 fn fields(text: &str) -> Result<When, ParseError> {

@@ -159,10 +159,7 @@ fn activate(
 ) -> Result<ActiveCredentials, ClientError> {
     let identity = match credentials {
         Credentials::Certificate(identity) => Some(identity.clone()),
-        Credentials::Files(files) => Some(Identity {
-            cert_pem: text(&files.cert)?,
-            key_pem: text(&files.key)?,
-        }),
+        Credentials::Files(files) => Some(files.read()?),
         Credentials::Token(_) | Credentials::Anonymous => None,
     };
     let tls = |alpn: &[u8]| {
@@ -184,13 +181,6 @@ fn activate(
         http2_tls: tls(b"h2")?,
         http1_tls: tls(b"http/1.1")?,
         authorization,
-    })
-}
-
-fn text(file: &Path) -> Result<String, TlsError> {
-    std::fs::read_to_string(file).map_err(|source| TlsError::File {
-        path: file.display().to_string(),
-        source,
     })
 }
 

@@ -66,7 +66,11 @@ where
     /// Starts an informer for all objects of `api`. The list isn't paginated, because our API servers serve it from
     /// memory.
     pub fn all(api: Api<K>, env: &Env) -> Self {
-        Self::new(api, everything(), env)
+        let config = watcher::Config {
+            page_size: None,
+            ..watcher::Config::default()
+        };
+        Self::new(api, config, env)
     }
 
     fn over<S>(resource: &str, start: impl Fn() -> S + Send + Sync + 'static, env: &Env) -> Self
@@ -125,13 +129,6 @@ where
     /// Returns all current objects and then every change; see [`Changes`].
     pub fn subscribe(&self) -> Changes<K> {
         self.store.subscribe()
-    }
-}
-
-fn everything() -> watcher::Config {
-    watcher::Config {
-        page_size: None,
-        ..watcher::Config::default()
     }
 }
 

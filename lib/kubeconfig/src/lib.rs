@@ -96,9 +96,6 @@ struct NamedUser {
 
 impl Kubeconfig {
     /// Parses a kubeconfig.
-    ///
-    /// # Errors
-    /// When the text isn't YAML, or a value has the wrong type.
     pub fn parse(bytes: &[u8]) -> Result<Self, Error> {
         Ok(yaml::from_slice(bytes)?)
     }
@@ -132,47 +129,45 @@ impl Kubeconfig {
 
 impl Cluster {
     /// Returns the cluster's CA bundle. A relative path is resolved against `directory`, the kubeconfig's directory.
-    ///
-    /// # Errors
-    /// When the embedded data can't be decoded.
     pub fn ca(&self, directory: &Path) -> Result<Option<Pem>, Error> {
-        let embedded = Pem::embedded("certificate-authority", &self.certificate_authority_data)?;
-        Ok(embedded.or_else(|| Pem::file(directory, &self.certificate_authority)))
+        Pem::choose(
+            "certificate-authority",
+            &self.certificate_authority_data,
+            &self.certificate_authority,
+            directory,
+        )
     }
 }
 
 impl User {
-    /// Returns the user's client certificate.
-    ///
-    /// # Errors
-    /// As [`Cluster::ca`].
+    /// Returns the user's client certificate, in the same way as [`Cluster::ca`].
     pub fn certificate(&self, directory: &Path) -> Result<Option<Pem>, Error> {
-        let embedded = Pem::embedded("client-certificate", &self.client_certificate_data)?;
-        Ok(embedded.or_else(|| Pem::file(directory, &self.client_certificate)))
+        Pem::choose(
+            "client-certificate",
+            &self.client_certificate_data,
+            &self.client_certificate,
+            directory,
+        )
     }
 
-    /// Returns the user's private key.
-    ///
-    /// # Errors
-    /// As [`Cluster::ca`].
+    /// Returns the user's private key, in the same way as [`Cluster::ca`].
     pub fn key(&self, directory: &Path) -> Result<Option<Pem>, Error> {
-        let embedded = Pem::embedded("client-key", &self.client_key_data)?;
-        Ok(embedded.or_else(|| Pem::file(directory, &self.client_key)))
+        Pem::choose("client-key", &self.client_key_data, &self.client_key, directory)
     }
 }
 
 impl Pem {
-    fn embedded(key: &'static str, data: &str) -> Result<Option<Self>, Error> {
+    /// Returns the embedded `data` of `key` if there is any, otherwise the path of `file`.
+    fn choose(key: &'static str, data: &str, file: &str, directory: &Path) -> Result<Option<Self>, Error> {
         // The `base64` program wraps its output, and Go ignores the line breaks.
         let bytes = STANDARD.decode(data.replace(['\r', '\n'], "")).ok();
         let text = bytes
             .and_then(|bytes| String::from_utf8(bytes).ok())
             .ok_or(Error::Base64 { key })?;
-        Ok((!text.is_empty()).then_some(Self::Text(text)))
-    }
-
-    fn file(directory: &Path, name: &str) -> Option<Self> {
-        (!name.is_empty()).then(|| Self::File(directory.join(name)))
+        if !text.is_empty() {
+            return Ok(Some(Self::Text(text)));
+        }
+        Ok((!file.is_empty()).then(|| Self::File(directory.join(file))))
     }
 }
 

@@ -5,7 +5,7 @@
 //! schema itself and are not here.
 
 use crate::schema::{
-    AnyKind, Field, GroupVersionKind, ListKind, Name, Presence, Scalar, Strategy, Table, Type, TypeDef,
+    AnyKind, Field, GroupVersionKind, ListKind, Name, Presence, Scalar, Table, Type, TypeDef,
 };
 use serde_json::{Map, Value};
 use std::borrow::Cow;
@@ -46,23 +46,18 @@ fn object_def(
     if let Some(properties) = schema.get("properties").and_then(Value::as_object) {
         for (name, property) in properties {
             let ty = field_type(table, property, name, depth + 1);
-            let mut new = field(name.clone(), ty);
+            let mut new = Field::new(name.clone(), ty, Presence::Optional);
             new.default = property.get("default").cloned();
             fields.push(new);
         }
     }
     if resource {
         fields.retain(|f| !["apiVersion", "kind", "metadata"].contains(&f.json.as_ref()));
-        fields.push(field("apiVersion".into(), Type::Scalar(Scalar::String)));
-        fields.push(field("kind".into(), Type::Scalar(Scalar::String)));
-        if let Some(id) = crate::builtin().names.get("meta.v1.ObjectMeta") {
-            fields.push(field(
-                "metadata".into(),
-                Type::Builtin {
-                    id: *id,
-                    atomic: false,
-                },
-            ));
+        let mut add = |name: &'static str, ty| fields.push(Field::new(name, ty, Presence::Optional));
+        add("apiVersion", Type::Scalar(Scalar::String));
+        add("kind", Type::Scalar(Scalar::String));
+        if let Some(&id) = crate::builtin().names.get("meta.v1.ObjectMeta") {
+            add("metadata", Type::Builtin { id, atomic: false });
         }
     }
     fields.sort_by(|a, b| a.json.cmp(&b.json));
@@ -73,17 +68,6 @@ fn object_def(
         preserve_unknown: flag(schema, "x-kubernetes-preserve-unknown-fields"),
         resource,
         ..TypeDef::default()
-    }
-}
-
-fn field(name: String, ty: Type) -> Field {
-    Field {
-        json: Cow::Owned(name),
-        ty,
-        presence: Presence::Optional,
-        strategy: Strategy::default(),
-        merge_key: None,
-        default: None,
     }
 }
 

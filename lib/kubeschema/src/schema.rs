@@ -167,6 +167,19 @@ pub struct Field {
     pub default: Option<Value>,
 }
 
+impl Field {
+    pub(crate) fn new(json: impl Into<Name>, ty: Type, presence: Presence) -> Self {
+        Self {
+            json: json.into(),
+            ty,
+            presence,
+            strategy: Strategy::default(),
+            merge_key: None,
+            default: None,
+        }
+    }
+}
+
 /// One field of a message, in the protobuf view.
 #[derive(Clone, Debug)]
 pub struct Wire {
@@ -246,6 +259,15 @@ impl Table {
             .map(|(i, def)| (TypeId(i as u32), def))
     }
 
+    fn object(&self, id: TypeId, atomic: bool) -> ObjectRef<'_> {
+        let def = self.def(id);
+        ObjectRef {
+            table: self,
+            def,
+            atomic: atomic || def.atomic,
+        }
+    }
+
     pub(crate) fn push(&mut self, def: TypeDef) -> TypeId {
         let id = TypeId(self.types.len() as u32);
         self.names.insert(def.name.clone(), id);
@@ -293,14 +315,8 @@ pub struct ObjectRef<'t> {
 
 impl<'t> ObjectRef<'t> {
     pub fn field(&self, json: &str) -> Option<(&'t Field, Schema<'t>)> {
-        let field = self.def.field(json)?;
-        Some((
-            field,
-            Schema {
-                table: self.table,
-                ty: &field.ty,
-            },
-        ))
+        let (table, field) = (self.table, self.def.field(json)?);
+        Some((field, Schema { table, ty: &field.ty }))
     }
 
     pub fn fields(&self) -> impl Iterator<Item = (&'t Field, Schema<'t>)> + use<'t> {
@@ -327,23 +343,8 @@ impl<'t> Schema<'t> {
                 value: Schema { table, ty: value },
                 atomic: *atomic,
             },
-            Type::Object { id, atomic } => {
-                let def = table.def(*id);
-                Shape::Object(ObjectRef {
-                    table,
-                    def,
-                    atomic: *atomic || def.atomic,
-                })
-            }
-            Type::Builtin { id, atomic } => {
-                let table = builtin();
-                let def = table.def(*id);
-                Shape::Object(ObjectRef {
-                    table,
-                    def,
-                    atomic: *atomic || def.atomic,
-                })
-            }
+            Type::Object { id, atomic } => Shape::Object(table.object(*id, *atomic)),
+            Type::Builtin { id, atomic } => Shape::Object(builtin().object(*id, *atomic)),
         }
     }
 

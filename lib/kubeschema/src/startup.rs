@@ -1,6 +1,6 @@
 //! The objects that an API server creates when it starts, without server-set metadata.
 
-use serde_json::{Map, Value};
+use serde_json::Value;
 use std::collections::BTreeMap;
 
 static STARTUP: &str = include_str!("../data/startup.json");
@@ -11,14 +11,7 @@ static STARTUP: &str = include_str!("../data/startup.json");
 /// Objects that depend on the cluster (`services`, `endpoints`, `endpointslices`, `servicecidrs`, `ipaddresses`) carry
 /// example addresses: use them only as templates.
 pub fn startup_objects() -> BTreeMap<String, Vec<Value>> {
-    let table: Map<String, Value> = serde_json::from_str(STARTUP).unwrap_or_default();
-    table
-        .into_iter()
-        .map(|(resource, objects)| match objects {
-            Value::Array(objects) => (resource, objects),
-            other => (resource, vec![other]),
-        })
-        .collect()
+    serde_json::from_str(STARTUP).unwrap_or_default()
 }
 
 /// The start-up objects of one resource, each completed with `apiVersion` and `kind`.

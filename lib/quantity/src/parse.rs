@@ -17,9 +17,6 @@ pub enum ParseQuantityError {
 
 impl Quantity {
     /// Parses a JSON string or number. Whitespace around a string is ignored.
-    ///
-    /// # Errors
-    /// When the value isn't a quantity.
     pub fn from_value(value: &Value) -> Result<Self, ParseQuantityError> {
         match value {
             Value::String(text) => text.trim().parse(),

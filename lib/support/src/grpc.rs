@@ -1,6 +1,5 @@
 //! gRPC client channels and server connections over the injected network, with or without TLS.
 
-use crate::net::first_byte;
 use crate::tls::{ClientTls, PeerIdentity, ServerTls};
 use crate::{BoxedIo, Env, Listener};
 use hyper_util::rt::TokioIo;
@@ -10,7 +9,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncBufReadExt as _, AsyncRead, AsyncWrite, BufReader, ReadBuf};
 use tokio::sync::mpsc;
 use tonic::transport::server::Connected;
 use tonic::transport::{Channel, Endpoint, Uri};
@@ -74,22 +73,33 @@ fn connector(
     tower::service_fn(move |_: Uri| {
         let (env, target, tls) = (env.clone(), target.clone(), tls.clone());
         async move {
-            let connect = async {
-                let stream = env.net.connect(&target).await?;
-                match tls {
-                    Some(tls) => tls.connect(&target, stream).await,
-                    None => Ok(stream),
-                }
-            };
-            match tokio::time::timeout(CONNECT_TIMEOUT, connect).await {
-                Ok(stream) => stream.map(TokioIo::new),
-                Err(_) => Err(io::Error::new(
-                    io::ErrorKind::TimedOut,
-                    format!("timed out connecting to {target}"),
-                )),
-            }
+            let stream = connect(&env, &target, tls.as_ref(), CONNECT_TIMEOUT).await;
+            stream.map(TokioIo::new)
         }
     })
+}
+
+/// Connects to `address` (`host:port`). The timeout includes the TLS handshake, if there is one.
+pub async fn connect(
+    env: &Env,
+    address: &str,
+    tls: Option<&ClientTls>,
+    timeout: Duration,
+) -> io::Result<BoxedIo> {
+    let connect = async {
+        let stream = env.net.connect(address).await?;
+        match tls {
+            Some(tls) => tls.connect(address, stream).await,
+            None => Ok(stream),
+        }
+    };
+    let timed_out = |_| {
+        io::Error::new(
+            io::ErrorKind::TimedOut,
+            format!("timed out connecting to {address}"),
+        )
+    };
+    tokio::time::timeout(timeout, connect).await.map_err(timed_out)?
 }
 
 /// The peer of an accepted connection.
@@ -174,10 +184,14 @@ impl Security {
         match self {
             Self::Plain => Ok((stream, None)),
             Self::Tls(tls) => tls.accept(stream).await,
-            Self::Either(tls) => match first_byte(stream).await? {
-                (Some(Self::HANDSHAKE), stream) => tls.accept(stream).await,
-                (_, stream) => Ok((stream, None)),
-            },
+            Self::Either(tls) => {
+                // The buffer holds only the first byte, so later reads bypass it.
+                let mut stream = BufReader::with_capacity(1, stream);
+                match stream.fill_buf().await? {
+                    [Self::HANDSHAKE] => tls.accept(Box::new(stream)).await,
+                    _ => Ok((Box::new(stream), None)),
+                }
+            }
         }
     }
 }

@@ -27,7 +27,9 @@ pub use any_authority::AnyAuthority;
 pub use backoff::Backoff;
 pub use clock::{SystemClock, WallClock};
 pub use env::Env;
-pub use grpc::{ConnectInfo, Incoming, Security, grpc_channel, incoming, incoming_with, upload_channel};
+pub use grpc::{
+    ConnectInfo, Incoming, Security, connect, grpc_channel, incoming, incoming_with, upload_channel,
+};
 pub use injected_bug::{Bug, InjectedBug};
 pub use net::{BlackholeNetwork, BoxedIo, Io, Listener, Network, TokioNetwork};
 pub use private_directory::private_directory;

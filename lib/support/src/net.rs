@@ -1,11 +1,9 @@
 //! TCP behind a trait, so that a simulation can replace the network.
 
 mod cut;
-mod first_byte;
 mod unix_socket;
 
 pub use cut::BlackholeNetwork;
-pub(crate) use first_byte::first_byte;
 
 use async_trait::async_trait;
 use std::io;

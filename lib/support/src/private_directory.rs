@@ -7,9 +7,6 @@ use std::path::Path;
 
 /// Creates `path` with mode 0700. If it exists, its group and other users lose their permissions. Missing parents get the
 /// usual mode.
-///
-/// # Errors
-/// When it can't be created, or its mode can't be changed.
 pub fn private_directory(path: &Path) -> io::Result<()> {
     if let Some(parent) = path.parent() {
         std::fs::create_dir_all(parent)?;

@@ -27,7 +27,7 @@ impl Random {
     }
 
     pub fn u64(&self) -> u64 {
-        self.with(RngCore::next_u64)
+        self.0.lock().next_u64()
     }
 
     /// Returns a uniformly distributed number in `range`, or its start if it is empty.
@@ -35,25 +35,24 @@ impl Random {
         if range.is_empty() {
             return range.start;
         }
-        self.with(|rng| rng.random_range(range))
+        self.0.lock().random_range(range)
     }
 
     /// Returns `base` plus a random part of up to `fraction` of it.
     pub fn jitter(&self, base: Duration, fraction: f64) -> Duration {
-        base + base.mul_f64(self.with(|rng| rng.random_range(0.0..1.0)) * fraction)
+        base + base.mul_f64(self.0.lock().random_range(0.0..1.0) * fraction)
     }
 
     pub fn fill(&self, bytes: &mut [u8]) {
-        self.with(|rng| rng.fill_bytes(bytes));
+        self.0.lock().fill_bytes(bytes);
     }
 
     /// `length` characters drawn from `alphabet` (ASCII).
     pub fn characters(&self, alphabet: &[u8], length: usize) -> String {
-        self.with(|rng| {
-            (0..length)
-                .map(|_| char::from(alphabet[rng.random_range(0..alphabet.len())]))
-                .collect()
-        })
+        let mut rng = self.0.lock();
+        (0..length)
+            .map(|_| char::from(alphabet[rng.random_range(0..alphabet.len())]))
+            .collect()
     }
 
     /// A random (version 4) UUID in its usual text form.
@@ -71,11 +70,6 @@ impl Random {
             &hex[16..20],
             &hex[20..]
         )
-    }
-
-    fn with<T>(&self, draw: impl FnOnce(&mut ChaCha20Rng) -> T) -> T {
-        // A poisoned lock is ignored, because the generator stays usable after a panic.
-        draw(&mut self.0.lock())
     }
 }
 

@@ -5,9 +5,6 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
 /// Returns a token that is cancelled when the process gets SIGTERM or SIGINT. Must be called inside a tokio runtime.
-///
-/// # Errors
-/// When the signals can't be caught.
 pub fn shutdown_signal() -> io::Result<CancellationToken> {
     let (mut terminate, mut interrupt) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
     let cancel = CancellationToken::new();

@@ -61,20 +61,16 @@ impl Default for Logging {
     }
 }
 
-/// Installs the process-wide subscriber, which writes to standard error. A second call is ignored: the
-/// first one wins.
+/// Installs the process-wide subscriber, which writes to standard error. Later calls are ignored.
 pub fn init(format: Format) {
     let logging = Logging {
         format,
         ..Logging::default()
     };
-    init_with(&logging).expect("standard error needs no opening");
+    init_with(&logging).expect("only a file output can fail to open");
 }
 
 /// Like [`init`], with a custom filter and outputs.
-///
-/// # Errors
-/// When a file can't be opened.
 pub fn init_with(logging: &Logging) -> io::Result<()> {
     let filter = EnvFilter::try_from_env("TRIREME_LOG").unwrap_or_else(|_| EnvFilter::new(&logging.filter));
     let builder = tracing_subscriber::fmt()

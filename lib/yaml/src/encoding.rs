@@ -4,9 +4,6 @@ use crate::Error;
 use std::borrow::Cow;
 
 /// Decodes UTF-16 if the bytes start with its byte order mark. UTF-8 is returned unchanged.
-///
-/// # Errors
-/// When the bytes are neither.
 pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, Error> {
     let text = match bytes {
         [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes).map(Cow::Owned),

@@ -7,9 +7,6 @@ use serde::Serialize;
 const LINE_WIDTH: usize = 1 << 30;
 
 /// Serializes a value as one YAML document. Strings that look like another type, such as `no` and `1_000`, are quoted.
-///
-/// # Errors
-/// When serializing the value fails.
 pub fn to_string(value: &impl Serialize) -> Result<String, Error> {
     let write = |blocks: bool| {
         let options =

@@ -34,6 +34,14 @@ struct NodeEstimate<'e> {
 const ONE: CostEstimate = CostEstimate::fixed(1);
 
 impl NodeEstimate<'_> {
+    /// The estimate for a value about which nothing but its cost is known.
+    fn from_cost(cost: CostEstimate) -> Self {
+        Self {
+            cost,
+            ..Self::default()
+        }
+    }
+
     fn size(&self) -> CostEstimate {
         self.size.unwrap_or(CostEstimate::UNKNOWN)
     }
@@ -44,12 +52,13 @@ impl<'e> Estimator<'e> {
         let mut estimate = self.part(node);
         estimate.size = estimate
             .size
-            .or_else(|| {
-                let most = estimate.decl?.max_elements;
-                Some(CostEstimate { min: 0, max: most })
-            })
+            .or_else(|| estimate.decl.map(declared_size))
             .or_else(|| node.ty.is_scalar().then_some(ONE));
         estimate
+    }
+
+    fn estimate_all<'n>(&mut self, nodes: impl IntoIterator<Item = &'n Node>) -> Vec<NodeEstimate<'e>> {
+        nodes.into_iter().map(|node| self.estimate(node)).collect()
     }
 
     fn part(&mut self, node: &Node) -> NodeEstimate<'e> {
@@ -72,10 +81,7 @@ impl<'e> Estimator<'e> {
                     decl: self.env.variable_decl(&ident.name).map(|decl| &**decl),
                     ..NodeEstimate::default()
                 },
-                _ => NodeEstimate {
-                    cost: ONE,
-                    ..NodeEstimate::default()
-                },
+                _ => NodeEstimate::from_cost(ONE),
             },
             Kind::Select(select) => {
                 let operand = self.estimate(&select.operand);
@@ -91,18 +97,9 @@ impl<'e> Estimator<'e> {
                 }
             }
             Kind::Logic(_, terms) => {
-                let costs: Vec<CostEstimate> = terms.iter().map(|term| self.estimate(term).cost).collect();
-                let most = costs
-                    .iter()
-                    .copied()
-                    .fold(CostEstimate::default(), CostEstimate::add);
-                NodeEstimate {
-                    cost: CostEstimate {
-                        min: costs.first().map_or(0, |first| first.min),
-                        max: most.max,
-                    },
-                    ..NodeEstimate::default()
-                }
+                let terms = self.estimate_all(terms);
+                let least = terms.first().map_or(0, |first| first.cost.min);
+                NodeEstimate::from_cost(CostEstimate::new(least, total(&terms).max))
             }
             Kind::Conditional(parts) => {
                 let [condition, yes, no] = [0, 1, 2].map(|at| self.estimate(&parts[at]));
@@ -115,38 +112,27 @@ impl<'e> Estimator<'e> {
             }
             Kind::Call(call) => self.call(call),
             Kind::List(items) => {
-                let items: Vec<NodeEstimate<'_>> =
-                    items.iter().map(|item| self.estimate(&item.value)).collect();
-                let of = either_sizes(items.iter());
+                let items = self.estimate_all(items.iter().map(|item| &item.value));
                 NodeEstimate {
                     cost: total(&items).add(CostEstimate::fixed(LIST)),
                     size: Some(CostEstimate::fixed(items.len() as u64)),
-                    parts: Some((ONE, of)),
+                    parts: Some((ONE, either_sizes(&items))),
                     decl: None,
                 }
             }
             Kind::Map(entries) => {
-                let keys: Vec<NodeEstimate<'_>> =
-                    entries.iter().map(|entry| self.estimate(&entry.key)).collect();
-                let values: Vec<NodeEstimate<'_>> =
-                    entries.iter().map(|entry| self.estimate(&entry.value)).collect();
+                let keys = self.estimate_all(entries.iter().map(|entry| &entry.key));
+                let values = self.estimate_all(entries.iter().map(|entry| &entry.value));
                 NodeEstimate {
                     cost: total(&keys).add(total(&values)).add(CostEstimate::fixed(MAP)),
                     size: Some(CostEstimate::fixed(keys.len() as u64)),
-                    parts: Some((either_sizes(keys.iter()), either_sizes(values.iter()))),
+                    parts: Some((either_sizes(&keys), either_sizes(&values))),
                     decl: None,
                 }
             }
             Kind::Struct(made) => {
-                let fields: Vec<NodeEstimate<'_>> = made
-                    .fields
-                    .iter()
-                    .map(|field| self.estimate(&field.value))
-                    .collect();
-                NodeEstimate {
-                    cost: total(&fields).add(CostEstimate::fixed(STRUCT)),
-                    ..NodeEstimate::default()
-                }
+                let fields = self.estimate_all(made.fields.iter().map(|field| &field.value));
+                NodeEstimate::from_cost(total(&fields).add(CostEstimate::fixed(STRUCT)))
             }
             Kind::Fold(fold) => self.fold(fold),
             Kind::Bind(bind) => {
@@ -180,21 +166,11 @@ impl<'e> Estimator<'e> {
         let (start, round, result) = match fold.kind {
             FoldKind::All | FoldKind::Exists => {
                 let condition = if fold.kind == FoldKind::All { 2 } else { 3 };
-                let step = CostEstimate {
-                    min: 1,
-                    max: body.cost.max.saturating_add(1),
-                };
+                let step = CostEstimate::new(1, body.cost.max.saturating_add(1));
                 (0, fixed(condition).add(step), 1)
             }
-            FoldKind::ExistsOne => (0, body.cost.add(CostEstimate { min: 1, max: 2 }), 2),
-            FoldKind::Filter => (
-                LIST,
-                body.cost.add(CostEstimate {
-                    min: 1,
-                    max: LIST + 3,
-                }),
-                1,
-            ),
+            FoldKind::ExistsOne => (0, body.cost.add(CostEstimate::new(1, 2)), 2),
+            FoldKind::Filter => (LIST, body.cost.add(CostEstimate::new(1, LIST + 3)), 1),
             FoldKind::List => (LIST, choice(filter, body.cost.add(fixed(LIST + 2))), 1),
             FoldKind::Map => (MAP, choice(filter, body.cost.add(fixed(3))), 1),
             FoldKind::MapEntry => (MAP, choice(filter, body.cost.add(fixed(2))), 1),
@@ -216,9 +192,7 @@ impl<'e> Estimator<'e> {
     }
 
     fn call(&mut self, call: &Call) -> NodeEstimate<'e> {
-        let mut args: Vec<NodeEstimate<'e>> = Vec::with_capacity(call.args.len() + 1);
-        args.extend(call.target.iter().map(|target| self.estimate(target)));
-        args.extend(call.args.iter().map(|arg| self.estimate(arg)));
+        let args = self.estimate_all(call.target.iter().chain(&call.args));
         let spent = total(&args);
         if call.function == "dyn" {
             return NodeEstimate {
@@ -226,10 +200,7 @@ impl<'e> Estimator<'e> {
                 ..args[0]
             };
         }
-        let mut cost = CostEstimate {
-            min: u64::MAX,
-            max: 0,
-        };
+        let mut cost = CostEstimate::new(u64::MAX, 0);
         let mut size: Option<CostEstimate> = None;
         for overload in &call.overloads {
             let (own, result) = of_overload(call, overload, &args);
@@ -256,15 +227,19 @@ impl<'e> Estimator<'e> {
     }
 }
 
+fn declared_size(decl: &Decl) -> CostEstimate {
+    CostEstimate::new(0, decl.max_elements)
+}
+
 fn total(parts: &[NodeEstimate<'_>]) -> CostEstimate {
     parts
         .iter()
         .fold(CostEstimate::default(), |sum, part| sum.add(part.cost))
 }
 
-fn either_sizes<'k>(mut parts: impl Iterator<Item = &'k NodeEstimate<'k>>) -> CostEstimate {
-    let first = parts.next().map_or(CostEstimate::default(), NodeEstimate::size);
-    parts.fold(first, |sum, part| sum.either(part.size()))
+fn either_sizes(parts: &[NodeEstimate<'_>]) -> CostEstimate {
+    let sizes = parts.iter().map(NodeEstimate::size);
+    sizes.reduce(CostEstimate::either).unwrap_or_default()
 }
 
 type Parts = Option<(CostEstimate, CostEstimate)>;
@@ -286,10 +261,7 @@ fn parts_of<'e>(of: &NodeEstimate<'e>, ty: &Type) -> (NodeEstimate<'e>, NodeEsti
         _ => None,
     });
     let part = |size: Option<CostEstimate>, decl: Option<&'e Decl>| NodeEstimate {
-        size: size.or_else(|| {
-            let max = decl?.max_elements;
-            Some(CostEstimate { min: 0, max })
-        }),
+        size: size.or_else(|| decl.map(declared_size)),
         decl,
         ..NodeEstimate::default()
     };
@@ -317,7 +289,6 @@ fn of_overload(
     match call.function.as_str() {
         "check" => plain(fixed(AUTHORIZATION)),
         "fieldSelector" | "labelSelector" => {
-            #[allow(clippy::cast_precision_loss)]
             let requirements = size(1).scaled(0.5).scaled((LIST + STRUCT) as f64);
             plain(fixed(LIST).add(once(1)).add(requirements))
         }
@@ -343,10 +314,7 @@ fn of_overload(
         ),
         "split" => {
             let most = literal(1).unwrap_or(size(0).max);
-            (
-                size(0).scaled(2.0 * TRAVERSAL),
-                Some(CostEstimate { min: 0, max: most }),
-            )
+            (size(0).scaled(2.0 * TRAVERSAL), Some(CostEstimate::new(0, most)))
         }
         "join" => {
             let item = parts_of(&args[0], ty(0)).1.size();
@@ -362,17 +330,14 @@ fn of_overload(
         }
         "matches" | "find" | "findAll" => {
             let cost = size(0).add(ONE).scaled(TRAVERSAL).times(size(1).scaled(PATTERN));
-            let found = CostEstimate {
-                min: 0,
-                max: size(0).max,
-            };
+            let found = CostEstimate::new(0, size(0).max);
             (cost, (call.function != "matches").then_some(found))
         }
         "cidr" | "isIP" | "isCIDR" | "quantity" | "isQuantity" | "semver" | "isSemver" => plain(once(0)),
         "ip" if *ty(0) == Type::String => plain(once(0)),
         "ip.isCanonical" => plain(size(0).scaled(2.0 * TRAVERSAL)),
         "containsIP" | "containsCIDR" => {
-            let address = CostEstimate { min: 4, max: 16 };
+            let address = CostEstimate::new(4, 16);
             let mut cost = address.add(address).scaled(TRAVERSAL);
             if call.function == "containsCIDR" {
                 cost = cost.add(address.scaled(TRAVERSAL)).add(ONE);
@@ -384,28 +349,20 @@ fn of_overload(
             })
         }
         "validate" => plain(once(1).scaled(128.0 * PATTERN)),
-        "format" | "strings.quote" | "startsWith" | "endsWith" => {
-            let at = usize::from(matches!(call.function.as_str(), "startsWith" | "endsWith"));
+        "format" => plain(once(0)),
+        "startsWith" | "endsWith" => plain(once(1)),
+        "strings.quote" => {
             let quoted = CostEstimate {
                 min: size(0).min.saturating_add(2),
                 max: size(0).max.saturating_mul(2).saturating_add(2),
             };
-            (once(at), (call.function == "strings.quote").then_some(quoted))
+            (once(0), Some(quoted))
         }
         "bytes" if *ty(0) == Type::String => (
             once(0),
-            Some(CostEstimate {
-                min: size(0).min,
-                max: size(0).max.saturating_mul(4),
-            }),
+            Some(CostEstimate::new(size(0).min, size(0).max.saturating_mul(4))),
         ),
-        "string" if *ty(0) == Type::Bytes => (
-            once(0),
-            Some(CostEstimate {
-                min: size(0).min / 4,
-                max: size(0).max,
-            }),
-        ),
+        "string" if *ty(0) == Type::Bytes => (once(0), Some(CostEstimate::new(size(0).min / 4, size(0).max))),
         "contains" => plain(once(0).times(once(1))),
         "@in" if matches!(ty(1), Type::List(_)) => plain(size(1)),
         "_+_" => match ty(0) {
@@ -422,10 +379,7 @@ fn of_overload(
                 return plain(ONE);
             }
             let most = size(0).max.min(size(1).max);
-            let compared = CostEstimate {
-                min: u64::from(most > 0),
-                max: most,
-            };
+            let compared = CostEstimate::new(u64::from(most > 0), most);
             plain(compared.scaled(TRAVERSAL))
         }
         "sets.contains" | "sets.intersects" => plain(size(0).times(size(1)).add(ONE)),

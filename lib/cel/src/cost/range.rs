@@ -9,16 +9,14 @@ pub struct CostEstimate {
 
 impl CostEstimate {
     /// The range of a size about which nothing is known.
-    pub(super) const UNKNOWN: Self = Self {
-        min: 0,
-        max: u64::MAX,
-    };
+    pub(super) const UNKNOWN: Self = Self::new(0, u64::MAX);
+
+    pub(super) const fn new(min: u64, max: u64) -> Self {
+        Self { min, max }
+    }
 
     pub(super) const fn fixed(value: u64) -> Self {
-        Self {
-            min: value,
-            max: value,
-        }
+        Self::new(value, value)
     }
 
     pub(super) fn add(self, other: Self) -> Self {
@@ -37,22 +35,11 @@ impl CostEstimate {
 
     /// Multiplies both bounds by `factor`, rounding up.
     pub(super) fn scaled(self, factor: f64) -> Self {
-        #[allow(
-            clippy::cast_precision_loss,
-            clippy::cast_possible_truncation,
-            clippy::cast_sign_loss
-        )]
-        let scaled = |value: u64| (value as f64 * factor).ceil() as u64;
-        Self {
-            min: scaled(self.min),
-            max: scaled(self.max),
-        }
+        Self::new(super::scaled(self.min, factor), super::scaled(self.max, factor))
     }
 
+    /// Returns the smallest range that contains both.
     pub(super) fn either(self, other: Self) -> Self {
-        Self {
-            min: self.min.min(other.min),
-            max: self.max.max(other.max),
-        }
+        Self::new(self.min.min(other.min), self.max.max(other.max))
     }
 }

@@ -82,7 +82,6 @@ pub(super) const FUNCTIONS: &[Function] = &[
             "(string) -> double",
             "(uint) -> double",
         ],
-        #[allow(clippy::cast_precision_loss)]
         call: |args| match &args[0] {
             Value::Int(value) => Ok(Value::Double(*value as f64)),
             Value::Uint(value) => Ok(Value::Double(*value as f64)),
@@ -157,7 +156,6 @@ fn out_of_range(ty: &str) -> EvalError {
     EvalError::new(format!("{ty} overflow"))
 }
 
-#[allow(clippy::cast_possible_truncation)]
 fn to_int<'a>(args: &[Value<'a>]) -> Outcome<'a> {
     let converted = match &args[0] {
         Value::Int(value) => Some(*value),
@@ -171,11 +169,6 @@ fn to_int<'a>(args: &[Value<'a>]) -> Outcome<'a> {
     converted.map(Value::Int).ok_or_else(|| out_of_range("integer"))
 }
 
-#[allow(
-    clippy::cast_possible_truncation,
-    clippy::cast_sign_loss,
-    clippy::cast_precision_loss
-)]
 fn to_uint<'a>(args: &[Value<'a>]) -> Outcome<'a> {
     let converted = match &args[0] {
         Value::Uint(value) => Some(*value),
@@ -231,8 +224,12 @@ pub(super) fn double(value: f64) -> String {
     if value == 0.0 || (1e-4..1e21).contains(&size) {
         return value.to_string();
     }
-    let text = format!("{value:e}");
-    let (digits, exponent) = text.split_once('e').unwrap_or((&text, "0"));
+    with_go_exponent(&format!("{value:e}"))
+}
+
+/// Rewrites a number in scientific notation as Go prints it: the exponent has a sign and at least two digits.
+pub(super) fn with_go_exponent(text: &str) -> String {
+    let (digits, exponent) = text.split_once('e').unwrap_or((text, "0"));
     let (sign, exponent) = match exponent.strip_prefix('-') {
         Some(exponent) => ('-', exponent),
         None => ('+', exponent),

@@ -124,21 +124,19 @@ fn whole(prefix: &str) -> String {
 }
 
 fn qualified(text: &str) -> Vec<String> {
-    let part = match text.split_once('/') {
-        None => text,
-        Some((prefix, part)) if !part.contains('/') => {
-            let mut wrong: Vec<String> = if prefix.is_empty() {
-                vec!["prefix part must be non-empty".to_owned()]
-            } else {
-                let wrong = name(prefix, &SUBDOMAIN).into_iter();
-                wrong.map(|why| format!("prefix part {why}")).collect()
-            };
-            wrong.extend(name(part, &NAME_PART));
-            return wrong;
+    let (prefix, part) = match text.split_once('/') {
+        None => return name(text, &NAME_PART),
+        Some((_, part)) if part.contains('/') => {
+            return vec!["a qualified name must contain at most one '/'".to_owned()];
         }
-        Some(_) => return vec!["a qualified name must contain at most one '/'".to_owned()],
+        Some(parts) => parts,
     };
-    name(part, &NAME_PART)
+    let wrong = match prefix {
+        "" => vec!["must be non-empty".to_owned()],
+        _ => name(prefix, &SUBDOMAIN),
+    };
+    let wrong = wrong.into_iter().map(|why| format!("prefix part {why}"));
+    wrong.chain(name(part, &NAME_PART)).collect()
 }
 
 fn unless(right: bool, message: &str) -> Vec<String> {

@@ -1,6 +1,6 @@
 //! String formatting, as in `"%s".format([...])`. Follows `ext/formatting.go` of `cel-go`.
 
-use super::conversion::{double, plain};
+use super::conversion::{double, plain, with_go_exponent};
 use crate::error::EvalError;
 use crate::value::Value;
 
@@ -50,7 +50,6 @@ fn precision(text: &str) -> Result<(usize, &str), EvalError> {
     Ok((digits, &text[end..]))
 }
 
-#[allow(clippy::cast_precision_loss)]
 fn clause(verb: char, precision: usize, value: &Value<'_>) -> Option<String> {
     let number = match value {
         Value::Int(value) => Some(*value as f64),
@@ -70,12 +69,7 @@ fn clause(verb: char, precision: usize, value: &Value<'_>) -> Option<String> {
             if verb == 'f' {
                 return Some(format!("{number:.precision$}"));
             }
-            let text = format!("{number:.precision$e}");
-            let (digits, exponent) = text.split_once('e')?;
-            let (sign, exponent) = exponent
-                .strip_prefix('-')
-                .map_or(('+', exponent), |rest| ('-', rest));
-            Some(format!("{digits}e{sign}{exponent:0>2}"))
+            Some(with_go_exponent(&format!("{number:.precision$e}")))
         }
         ('b', Value::Bool(value)) => Some(u8::from(*value).to_string()),
         ('b', Value::Uint(value)) => Some(format!("{value:b}")),

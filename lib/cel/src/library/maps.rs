@@ -1,18 +1,8 @@
 //! Map insertion, which the macros `transformMap` and `transformMapEntry` use.
 
-use super::Function;
 use crate::error::EvalError;
 use crate::value::{Key, MapValue, Outcome, Value};
 use std::collections::BTreeMap;
-
-pub(super) const FUNCTIONS: &[Function] = &[Function {
-    name: "cel.@mapInsert",
-    signatures: &[
-        "(map<A, B>, A, B) -> map<A, B>",
-        "(map<A, B>, map<A, B>) -> map<A, B>",
-    ],
-    call: |_| Err(EvalError::no_such_overload()),
-}];
 
 /// Inserts an entry, and fails if the key already exists.
 pub(crate) fn insert<'a>(

@@ -93,44 +93,21 @@ pub(super) const FUNCTIONS: &[Function] = &[
     },
     Function {
         name: "containsIP",
-        signatures: &["cidr.(ip) -> bool"],
-        call: |args| match args {
-            [Value::Cidr(network, length), Value::Ip(address)] => {
-                Ok(Value::Bool(contains(*network, *length, *address)))
-            }
-            _ => Err(EvalError::no_such_overload()),
-        },
-    },
-    Function {
-        name: "containsIP",
-        signatures: &["cidr.(string) -> bool"],
-        call: |args| match args {
-            [Value::Cidr(network, length), Value::String(text)] => {
-                Ok(Value::Bool(contains(*network, *length, address(text)?)))
+        signatures: &["cidr.(ip) -> bool", "cidr.(string) -> bool"],
+        call: |args| match &args[1] {
+            Value::Ip(address) => contains(&args[0], (*address, bits(*address))),
+            Value::String(text) => {
+                address(text).and_then(|address| contains(&args[0], (address, bits(address))))
             }
             _ => Err(EvalError::no_such_overload()),
         },
     },
     Function {
         name: "containsCIDR",
-        signatures: &["cidr.(cidr) -> bool"],
-        call: |args| match args {
-            [Value::Cidr(network, length), Value::Cidr(inner, inner_length)] => Ok(Value::Bool(
-                length <= inner_length && contains(*network, *length, *inner),
-            )),
-            _ => Err(EvalError::no_such_overload()),
-        },
-    },
-    Function {
-        name: "containsCIDR",
-        signatures: &["cidr.(string) -> bool"],
-        call: |args| match args {
-            [Value::Cidr(network, length), Value::String(text)] => {
-                let (inner, inner_length) = range(text)?;
-                Ok(Value::Bool(
-                    *length <= inner_length && contains(*network, *length, inner),
-                ))
-            }
+        signatures: &["cidr.(cidr) -> bool", "cidr.(string) -> bool"],
+        call: |args| match &args[1] {
+            Value::Cidr(address, length) => contains(&args[0], (*address, *length)),
+            Value::String(text) => contains(&args[0], range(text)?),
             _ => Err(EvalError::no_such_overload()),
         },
     },
@@ -225,6 +202,13 @@ fn masked(address: IpAddr, length: u8) -> IpAddr {
     }
 }
 
-fn contains(network: IpAddr, length: u8, address: IpAddr) -> bool {
-    network.is_ipv4() == address.is_ipv4() && masked(network, length) == masked(address, length)
+/// Whether `cidr` contains the whole range with this address and prefix length.
+fn contains<'a>(cidr: &Value<'a>, (address, inner_length): (IpAddr, u8)) -> Outcome<'a> {
+    let Value::Cidr(network, length) = *cidr else {
+        return Err(EvalError::no_such_overload());
+    };
+    let may_fit = length <= inner_length && network.is_ipv4() == address.is_ipv4();
+    Ok(Value::Bool(
+        may_fit && masked(network, length) == masked(address, length),
+    ))
 }

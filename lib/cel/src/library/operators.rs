@@ -173,10 +173,10 @@ pub(super) const FUNCTIONS: &[Function] = &[
 ];
 
 fn compare_with<'a>(args: &[Value<'a>], wanted: fn(Ordering) -> bool) -> Outcome<'a> {
-    let number = |value: &Value<'_>| matches!(value, Value::Double(value) if value.is_nan());
+    let is_nan = |value: &Value<'_>| matches!(value, Value::Double(value) if value.is_nan());
     match args[0].compare(&args[1]) {
         Some(order) => Ok(Value::Bool(wanted(order))),
-        None if args.iter().any(number) => Err(EvalError::new("NaN values cannot be ordered")),
+        None if args.iter().any(is_nan) => Err(EvalError::new("NaN values cannot be ordered")),
         None => Err(EvalError::no_such_overload()),
     }
 }
@@ -250,28 +250,24 @@ fn subtract<'a>(args: &[Value<'a>]) -> Outcome<'a> {
 }
 
 fn contains<'a>(args: &[Value<'a>]) -> Outcome<'a> {
-    let found = match &args[1] {
+    match &args[1] {
         Value::List(list) => {
-            let mut found = false;
             for item in list.iter() {
-                found |= item?.equals(&args[0]);
-                if found {
-                    break;
+                if item?.equals(&args[0]) {
+                    return Ok(Value::Bool(true));
                 }
             }
-            found
+            Ok(Value::Bool(false))
         }
-        Value::Map(map) => args[0].key().is_ok_and(|key| map.contains(&key)),
-        _ => return Err(EvalError::no_such_overload()),
-    };
-    Ok(Value::Bool(found))
+        Value::Map(map) => Ok(Value::Bool(args[0].key().is_ok_and(|key| map.contains(&key)))),
+        _ => Err(EvalError::no_such_overload()),
+    }
 }
 
 /// The value at an index or key, if there is one.
 fn index<'a>(value: &Value<'a>, by: &Value<'a>) -> Result<Option<Outcome<'a>>, EvalError> {
     match value {
         Value::List(list) => {
-            #[allow(clippy::cast_possible_truncation)]
             let at = match by {
                 Value::Int(at) => *at,
                 Value::Uint(at) => i64::try_from(*at).unwrap_or(i64::MAX),

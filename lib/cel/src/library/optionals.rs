@@ -1,6 +1,6 @@
 //! Functions on optional values. Follows version 2 of the optional types in `cel/library.go`.
 //!
-//! The interpreter short-circuits `or` and `orValue`, so their argument is only evaluated if it is needed.
+//! The interpreter short-circuits `or` and `orValue`, so their implementations here only see an empty optional.
 
 use super::Function;
 use super::lists::items;
@@ -17,12 +17,8 @@ pub(super) const FUNCTIONS: &[Function] = &[
         name: "optional.ofNonZeroValue",
         signatures: &["(A) -> optional<A>"],
         call: |args| {
-            let zero = is_zero(&args[0]);
-            Ok(if zero {
-                Value::none()
-            } else {
-                Value::some(args[0].clone())
-            })
+            let value = Some(&args[0]).filter(|value| !is_zero(value));
+            Ok(value.cloned().map_or(Value::none(), Value::some))
         },
     },
     Function {
@@ -47,12 +43,12 @@ pub(super) const FUNCTIONS: &[Function] = &[
     Function {
         name: "or",
         signatures: &["optional<A>.(optional<A>) -> optional<A>"],
-        call: first_with_value,
+        call: |args| Ok(args[1].clone()),
     },
     Function {
         name: "orValue",
         signatures: &["optional<A>.(A) -> A"],
-        call: first_with_value,
+        call: |args| Ok(args[1].clone()),
     },
     Function {
         name: "first",
@@ -75,15 +71,6 @@ pub(super) const FUNCTIONS: &[Function] = &[
         call: unwrapped,
     },
 ];
-
-fn first_with_value<'a>(args: &[Value<'a>]) -> Outcome<'a> {
-    match (&args[0], &args[1]) {
-        (Value::Optional(None), other) => Ok(other.clone()),
-        (found @ Value::Optional(Some(_)), Value::Optional(_)) => Ok(found.clone()),
-        (Value::Optional(Some(value)), _) => Ok((**value).clone()),
-        _ => Err(EvalError::no_such_overload()),
-    }
-}
 
 fn unwrapped<'a>(args: &[Value<'a>]) -> Outcome<'a> {
     let found = items(args)?.into_iter().filter_map(|item| match item {

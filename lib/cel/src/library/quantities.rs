@@ -1,4 +1,4 @@
-//! Functions on resource quantities. Follows Kubernetes' `library/quantity.go`.
+//! Functions on resource quantities, and comparisons of versions. Follows Kubernetes' `library/quantity.go`.
 
 use super::Function;
 use super::strings::one;
@@ -28,17 +28,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
     Function {
         name: "sign",
         signatures: &["quantity.() -> int"],
-        call: |args| {
-            with(args, |quantity| {
-                Ok(Value::Int(if quantity.is_zero() {
-                    0
-                } else if quantity.is_negative() {
-                    -1
-                } else {
-                    1
-                }))
-            })
-        },
+        call: |args| with(args, |quantity| Ok(Value::Int(quantity.value().signum()))),
     },
     Function {
         name: "isInteger",
@@ -59,7 +49,6 @@ pub(super) const FUNCTIONS: &[Function] = &[
     Function {
         name: "asApproximateFloat",
         signatures: &["quantity.() -> double"],
-        #[allow(clippy::cast_precision_loss)]
         call: |args| {
             with(args, |quantity| {
                 Ok(Value::Double(match whole(quantity) {
@@ -71,17 +60,17 @@ pub(super) const FUNCTIONS: &[Function] = &[
     },
     Function {
         name: "isGreaterThan",
-        signatures: &["quantity.(quantity) -> bool"],
+        signatures: &["quantity.(quantity) -> bool", "semver.(semver) -> bool"],
         call: |args| compared(args, |order| Value::Bool(order.is_gt())),
     },
     Function {
         name: "isLessThan",
-        signatures: &["quantity.(quantity) -> bool"],
+        signatures: &["quantity.(quantity) -> bool", "semver.(semver) -> bool"],
         call: |args| compared(args, |order| Value::Bool(order.is_lt())),
     },
     Function {
         name: "compareTo",
-        signatures: &["quantity.(quantity) -> int"],
+        signatures: &["quantity.(quantity) -> int", "semver.(semver) -> int"],
         call: |args| compared(args, |order| Value::Int(order as i64)),
     },
     Function {
@@ -116,6 +105,7 @@ fn with<'a>(args: &[Value<'a>], work: impl FnOnce(&Quantity) -> Outcome<'a>) -> 
 fn compared<'a>(args: &[Value<'a>], result: fn(Ordering) -> Value<'a>) -> Outcome<'a> {
     match args {
         [Value::Quantity(a), Value::Quantity(b)] => Ok(result(a.cmp(b))),
+        [Value::Semver(a), Value::Semver(b)] => Ok(result(a.cmp_precedence(b))),
         _ => Err(EvalError::no_such_overload()),
     }
 }

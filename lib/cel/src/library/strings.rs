@@ -4,7 +4,7 @@
 
 use super::{Function, format_text};
 use crate::error::EvalError;
-use crate::value::{List, Outcome, Text, Value};
+use crate::value::{List, Outcome, Value};
 use regex::Regex;
 
 pub(super) const FUNCTIONS: &[Function] = &[
@@ -149,13 +149,9 @@ const PATTERN_SIZE: usize = 1 << 20;
 pub(crate) fn compile(pattern: &str) -> Result<Regex, EvalError> {
     let built = regex::RegexBuilder::new(pattern).size_limit(PATTERN_SIZE).build();
     built.map_err(|error| {
-        let last = error.to_string();
-        let why = last
-            .lines()
-            .last()
-            .unwrap_or_default()
-            .trim_start_matches("error: ")
-            .to_owned();
+        let message = error.to_string();
+        let last_line = message.lines().last().unwrap_or_default();
+        let why = last_line.trim_start_matches("error: ");
         EvalError::new(format!("error parsing regexp: {why}: `{pattern}`"))
     })
 }
@@ -278,14 +274,11 @@ fn substring<'a>(args: &[Value<'a>]) -> Outcome<'a> {
 }
 
 fn join<'a>(args: &[Value<'a>]) -> Outcome<'a> {
-    let (Value::List(list), separator) = (&args[0], args.get(1)) else {
-        return Err(EvalError::no_such_overload());
-    };
-    let separator = match separator {
-        Some(Value::String(text)) => text.clone(),
-        _ => Text::Borrowed(""),
-    };
-    texts(list).map(|texts| Value::text(texts.join(&*separator)))
+    match args {
+        [Value::List(list)] => Ok(Value::text(texts(list)?.concat())),
+        [Value::List(list), Value::String(separator)] => Ok(Value::text(texts(list)?.join(&**separator))),
+        _ => Err(EvalError::no_such_overload()),
+    }
 }
 
 fn texts(list: &List<'_>) -> Result<Vec<String>, EvalError> {

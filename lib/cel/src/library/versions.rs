@@ -1,11 +1,12 @@
 //! Semantic version functions. Follows Kubernetes' `library/semverlib.go` (version 1).
+//!
+//! The comparisons are in `quantities.rs`, because both types share them.
 
 use super::Function;
 use crate::error::EvalError;
 use crate::value::{Outcome, Value};
 use semver::Version;
 use std::borrow::Cow;
-use std::cmp::Ordering;
 use std::sync::Arc;
 
 pub(super) const FUNCTIONS: &[Function] = &[
@@ -33,21 +34,6 @@ pub(super) const FUNCTIONS: &[Function] = &[
         name: "patch",
         signatures: &["semver.() -> int"],
         call: |args| part(args, |version| version.patch),
-    },
-    Function {
-        name: "isGreaterThan",
-        signatures: &["semver.(semver) -> bool"],
-        call: |args| compared(args, |order| Value::Bool(order.is_gt())),
-    },
-    Function {
-        name: "isLessThan",
-        signatures: &["semver.(semver) -> bool"],
-        call: |args| compared(args, |order| Value::Bool(order.is_lt())),
-    },
-    Function {
-        name: "compareTo",
-        signatures: &["semver.(semver) -> int"],
-        call: |args| compared(args, |order| Value::Int(order as i64)),
     },
 ];
 
@@ -93,13 +79,6 @@ fn normalized(text: &str) -> Result<String, EvalError> {
 fn part<'a>(args: &[Value<'a>], of: fn(&Version) -> u64) -> Outcome<'a> {
     match args {
         [Value::Semver(version)] => Ok(Value::Int(i64::try_from(of(version)).unwrap_or(i64::MAX))),
-        _ => Err(EvalError::no_such_overload()),
-    }
-}
-
-fn compared<'a>(args: &[Value<'a>], result: fn(Ordering) -> Value<'a>) -> Outcome<'a> {
-    match args {
-        [Value::Semver(a), Value::Semver(b)] => Ok(result(a.cmp_precedence(b))),
         _ => Err(EvalError::no_such_overload()),
     }
 }

@@ -3,26 +3,16 @@
 use crate::ast::{Bind, Fold, FoldKind, Kind, Node};
 use crate::error::Issue;
 
-fn issue(at: u32, message: &str) -> Issue {
-    Issue {
-        at,
-        message: message.to_owned(),
-    }
-}
-
 /// Builds the node for `name(args)`, expanding it if it is a macro.
 pub(super) fn global(at: u32, name: &str, mut args: Vec<Node>) -> Result<Node, Issue> {
     if name != "has" || args.len() != 1 {
         return Ok(Node::call(at, name, None, args));
     }
     let mut node = args.remove(0);
-    let Kind::Select(select) = &mut node.kind else {
-        return Err(issue(node.at, "invalid argument to has() macro"));
-    };
-    if select.optional {
-        return Err(issue(node.at, "invalid argument to has() macro"));
+    match &mut node.kind {
+        Kind::Select(select) if !select.optional => select.test = true,
+        _ => return Err(Issue::new(node.at, "invalid argument to has() macro")),
     }
-    select.test = true;
     Ok(node)
 }
 
@@ -52,15 +42,17 @@ pub(super) fn member(at: u32, name: &str, target: Node, mut args: Vec<Node>) -> 
     let second = if two {
         let second = simple_name(&args[1], "argument must be a simple name")?;
         if second == variable {
-            return Err(issue(args[1].at, &format!("duplicate variable name: {second}")));
+            return Err(Issue::new(
+                args[1].at,
+                format!("duplicate variable name: {second}"),
+            ));
         }
         Some(second)
     } else {
         None
     };
-    let body = args.pop().expect("the argument count was checked above");
-    let filter = (args.len() > 1 + usize::from(two))
-        .then(|| args.pop().expect("the argument count was checked above"));
+    let body = args.remove(count - 1);
+    let filter = args.into_iter().nth(1 + usize::from(two));
     Ok(Node::new(
         at,
         Kind::Fold(Box::new(Fold {
@@ -77,7 +69,7 @@ pub(super) fn member(at: u32, name: &str, target: Node, mut args: Vec<Node>) -> 
 fn simple_name(node: &Node, otherwise: &str) -> Result<String, Issue> {
     match &node.kind {
         Kind::Ident(ident) => Ok(ident.name.clone()),
-        _ => Err(issue(node.at, otherwise)),
+        _ => Err(Issue::new(node.at, otherwise)),
     }
 }
 
@@ -89,9 +81,7 @@ fn bind(at: u32, name: &str, value: Node, body: Node) -> Node {
 /// Expands `optMap` and `optFlatMap`. The former becomes `target.hasValue() ? optional.of(body) : optional.none()`.
 fn opt_map(at: u32, name: &str, target: Node, mut args: Vec<Node>) -> Result<Node, Issue> {
     const TARGET: &str = "@optional";
-    let body = args
-        .pop()
-        .expect("the caller checked that there are two arguments");
+    let body = args.remove(1);
     let message = format!("{name}() variable name must be a simple identifier");
     let variable = simple_name(&args[0], &message)?;
     let optional = |function: &str, args| Node::call(at, function, Some(Node::ident(at, "optional")), args);
@@ -107,9 +97,7 @@ fn opt_map(at: u32, name: &str, target: Node, mut args: Vec<Node>) -> Result<Nod
 /// Expands `sortBy`: maps the list to its keys, and sorts it by them.
 fn sort_by(at: u32, target: Node, mut args: Vec<Node>) -> Result<Node, Issue> {
     const INPUT: &str = "@__sortBy_input__";
-    let body = args
-        .pop()
-        .expect("the caller checked that there are two arguments");
+    let body = args.remove(1);
     let variable = simple_name(&args[0], "argument must be a simple name")?;
     let keys = Node::new(
         at,

@@ -22,14 +22,10 @@ enum Accumulator<'a> {
 impl<'a> Run<'a> {
     pub(super) fn fold(&mut self, fold: &'a Fold) -> Outcome<'a> {
         let range = self.eval(&fold.range)?;
-        let keys = match &range {
-            Value::Map(map) => Some(map.keys()),
-            Value::List(_) => None,
+        let (length, keys) = match &range {
+            Value::Map(map) => (map.len(), Some(map.keys())),
+            Value::List(list) => (list.len(), None),
             _ => return Err(EvalError::no_such_overload()),
-        };
-        let length = match &range {
-            Value::List(list) => list.len(),
-            _ => keys.as_ref().map_or(0, Vec::len),
         };
         let mut accumulator = match fold.kind {
             FoldKind::All => Accumulator::Open(true, None),
@@ -55,15 +51,11 @@ impl<'a> Run<'a> {
                 _ => return Err(EvalError::no_such_overload()),
             };
             // A single loop variable is bound to the key of a map or the item of a list.
-            if fold.second.is_some() {
+            if fold.second.is_some() || keys.is_some() {
                 self.locals.push(key);
+            }
+            if fold.second.is_some() || keys.is_none() {
                 self.locals.push(value.unwrap_or(Ok(Value::Null))?);
-            } else {
-                self.locals.push(if keys.is_some() {
-                    key
-                } else {
-                    value.unwrap_or(Ok(Value::Null))?
-                });
             }
             let more = self.step(fold, &mut accumulator, outside);
             self.locals.truncate(outside);

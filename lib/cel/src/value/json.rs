@@ -29,11 +29,7 @@ impl<'a> Value<'a> {
             Json::Null => Self::Null,
             Json::Bool(value) => Self::Bool(*value),
             Json::Number(number) => match (number.as_i64(), simple) {
-                (Some(whole), Some(Type::Double)) =>
-                {
-                    #[allow(clippy::cast_precision_loss)]
-                    Self::Double(whole as f64)
-                }
+                (Some(whole), Some(Type::Double)) => Self::Double(whole as f64),
                 (Some(whole), _) => Self::Int(whole),
                 (None, _) => Self::Double(number.as_f64().unwrap_or(f64::NAN)),
             },

@@ -1,39 +1,24 @@
 //! Equality and order of values.
 
-use super::{Key, List, MapValue, Text, Value};
+use super::{Key, List, MapValue, Value};
 use crate::decl::{DeclKind, ListKind};
 use std::cmp::Ordering;
-use std::collections::BTreeMap;
 
 impl Key<'_> {
-    fn rank(&self) -> u8 {
-        match self {
-            Self::Bool(_) => 0,
-            Self::Int(_) | Self::Uint(_) => 1,
-            Self::String(_) => 2,
-        }
-    }
-
-    fn number(&self) -> i128 {
-        match self {
-            Self::Int(value) => (*value).into(),
-            Self::Uint(value) => (*value).into(),
-            _ => 0,
-        }
-    }
-
-    fn order(&self, other: &Key<'_>) -> Ordering {
-        match (self, other) {
-            (Self::String(a), Key::String(b)) => (**a).cmp(&**b),
-            (Self::Bool(a), Key::Bool(b)) => a.cmp(b),
-            _ => (self.rank(), self.number()).cmp(&(other.rank(), other.number())),
+    /// Returns the key's position: booleans come first, then numbers by value, then strings.
+    fn rank(&self) -> (u8, i128) {
+        match *self {
+            Self::Bool(value) => (0, value.into()),
+            Self::Int(value) => (1, value.into()),
+            Self::Uint(value) => (1, value.into()),
+            Self::String(_) => (2, 0),
         }
     }
 }
 
 impl PartialEq for Key<'_> {
     fn eq(&self, other: &Self) -> bool {
-        self.order(other).is_eq()
+        self.cmp(other).is_eq()
     }
 }
 
@@ -47,22 +32,11 @@ impl PartialOrd for Key<'_> {
 
 impl Ord for Key<'_> {
     fn cmp(&self, other: &Self) -> Ordering {
-        self.order(other)
+        match (self, other) {
+            (Self::String(a), Self::String(b)) => (**a).cmp(&**b),
+            _ => self.rank().cmp(&other.rank()),
+        }
     }
-}
-
-/// Looks up a key whose lifetime is shorter than that of the map's keys.
-pub(super) fn find<'m, 'a>(
-    entries: &'m BTreeMap<Key<'a>, Value<'a>>,
-    key: &Key<'_>,
-) -> Option<&'m Value<'a>> {
-    let owned: Key<'a> = match key {
-        Key::Bool(value) => Key::Bool(*value),
-        Key::Int(value) => Key::Int(*value),
-        Key::Uint(value) => Key::Uint(*value),
-        Key::String(text) => Key::String(Text::Owned((&**text).into())),
-    };
-    entries.get(&owned)
 }
 
 impl<'a> Value<'a> {
@@ -85,11 +59,8 @@ impl<'a> Value<'a> {
                         .all(|(name, value)| b.fields.get(name).is_some_and(|other| value.equals(other)))
             }
             (Self::Type(a), Self::Type(b)) => a == b,
-            (Self::Optional(a), Self::Optional(b)) => match (a, b) {
-                (None, None) => true,
-                (Some(a), Some(b)) => a.equals(b),
-                _ => false,
-            },
+            (Self::Optional(None), Self::Optional(None)) => true,
+            (Self::Optional(Some(a)), Self::Optional(Some(b))) => a.equals(b),
             (Self::Url(a), Self::Url(b)) => a == b,
             (Self::Ip(a), Self::Ip(b)) => a == b,
             (Self::Cidr(a, length), Self::Cidr(b, other)) => a == b && length == other,
@@ -132,14 +103,7 @@ fn with_integer(double: f64, integer: i128) -> Option<Ordering> {
     if double.is_nan() {
         return None;
     }
-    if double.abs() >= 1e20 {
-        return Some(if double > 0.0 {
-            Ordering::Greater
-        } else {
-            Ordering::Less
-        });
-    }
-    #[allow(clippy::cast_possible_truncation)]
+    // The cast saturates far outside the range of 64-bit integers, so it keeps the order.
     let whole = double.trunc() as i128;
     Some(
         whole

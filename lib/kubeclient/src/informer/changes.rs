@@ -46,7 +46,7 @@ impl<K> Changes<K> {
 
     /// Waits until there is a change, without consuming it. This is cancel safe.
     pub async fn ready(&mut self) {
-        while self.pending.dirty().order.is_empty() {
+        while self.pending.dirty.lock().order.is_empty() {
             self.pending.notify.notified().await;
         }
     }
@@ -54,7 +54,7 @@ impl<K> Changes<K> {
     /// The next change, if there is one now.
     pub fn try_recv(&mut self) -> Option<Change<K>> {
         self.store.read(|objects| {
-            let mut dirty = self.pending.dirty();
+            let mut dirty = self.pending.dirty.lock();
             while let Some(key) = dirty.order.pop_front() {
                 let old = dirty.seen.remove(&key).flatten();
                 let new = objects.get(&key).cloned();
@@ -91,16 +91,12 @@ impl<K> Pending<K> {
     }
 
     pub(super) fn changed(&self, key: &str, old: Option<&Arc<K>>) {
-        let mut dirty = self.dirty();
+        let mut dirty = self.dirty.lock();
         if !dirty.seen.contains_key(key) {
             dirty.order.push_back(key.to_owned());
             dirty.seen.insert(key.to_owned(), old.cloned());
         }
         drop(dirty);
         self.notify.notify_one();
-    }
-
-    fn dirty(&self) -> parking_lot::MutexGuard<'_, Dirty<K>> {
-        self.dirty.lock()
     }
 }

@@ -56,7 +56,7 @@ impl Progress {
         if self.outage().is_some_and(Outage::is_persistent) {
             tracing::info!(resource = self.resource, "resumed the watch of a resource");
         }
-        self.set_outage(None);
+        *self.outage.lock() = None;
     }
 
     /// Records a failed list or watch, and warns once for each persistent outage.
@@ -64,7 +64,7 @@ impl Progress {
         let (before, last) = (self.outage(), Instant::now());
         let first = before.map_or(last, |outage| outage.first);
         let outage = Outage { first, last };
-        self.set_outage(Some(outage));
+        *self.outage.lock() = Some(outage);
         let (resource, error) = (&self.resource, without_values(error));
         if outage.is_persistent() && !before.is_some_and(Outage::is_persistent) {
             tracing::warn!(
@@ -80,10 +80,6 @@ impl Progress {
     fn outage(&self) -> Option<Outage> {
         let outage = *self.outage.lock();
         outage.filter(|outage| outage.last.elapsed() < RECOVERED)
-    }
-
-    fn set_outage(&self, outage: Option<Outage>) {
-        *self.outage.lock() = outage;
     }
 }
 

@@ -1,7 +1,7 @@
 //! A channel holds the connection that one class of requests shares: watches, or all other calls.
 
 use super::connection::Connection;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 
 #[derive(Default)]
 pub(super) struct Channel {
@@ -12,21 +12,20 @@ pub(super) struct Channel {
 
 impl Channel {
     pub(super) fn usable(&self, generation: u64) -> Option<Connection> {
-        let mut current = self.current();
+        let mut current = self.current.lock();
         current.take_if(|connection| !connection.is_usable(generation));
         current.clone()
     }
 
     pub(super) fn set(&self, connection: Connection) {
-        *self.current() = Some(connection);
+        *self.current.lock() = Some(connection);
     }
 
     /// Stops using the current connection if `matches` returns true for it. Requests in progress continue.
     pub(super) fn drop_if(&self, matches: impl FnOnce(&Connection) -> bool) -> bool {
-        self.current().take_if(|connection| matches(connection)).is_some()
-    }
-
-    fn current(&self) -> MutexGuard<'_, Option<Connection>> {
-        self.current.lock()
+        self.current
+            .lock()
+            .take_if(|connection| matches(connection))
+            .is_some()
     }
 }

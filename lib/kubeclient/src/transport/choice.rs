@@ -76,12 +76,14 @@ impl Choice {
 
     /// Records that a request or a connection to the server has failed or was late.
     pub(super) fn suspect(&mut self, server: &str) {
+        let is_confirmed = self.is_suspect(server) && !self.is_unconfirmed_suspect(server);
+        self.record_failure(server.to_owned(), is_confirmed);
+    }
+
+    fn record_failure(&mut self, server: String, is_confirmed: bool) {
         self.suspicions += 1;
-        let suspect = Suspect {
-            number: self.suspicions,
-            is_confirmed: self.is_suspect(server) && !self.is_unconfirmed_suspect(server),
-        };
-        self.suspects.insert(server.to_owned(), suspect);
+        let number = self.suspicions;
+        self.suspects.insert(server, Suspect { number, is_confirmed });
     }
 
     /// Records probe results: a round-trip time for each ready server, `None` for the others. Servers that aren't in
@@ -93,14 +95,7 @@ impl Choice {
                     self.suspects.remove(&server);
                     self.round_trips.insert(server, round_trip);
                 }
-                None => {
-                    self.suspicions += 1;
-                    let suspect = Suspect {
-                        number: self.suspicions,
-                        is_confirmed: true,
-                    };
-                    self.suspects.insert(server, suspect);
-                }
+                None => self.record_failure(server, true),
             }
         }
         self.round_trips.retain(|server, _| servers.contains(server));

@@ -12,8 +12,7 @@ use parking_lot::Mutex;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
-use support::tls::ClientTls;
-use support::{BoxedIo, Env, panics};
+use support::{Env, panics};
 use tokio::time::Instant;
 
 /// How long connecting may take, including the TLS handshake. It allows for a great distance and a lost packet.
@@ -85,7 +84,7 @@ pub(super) async fn connect_http2(
     credentials: &ActiveCredentials,
 ) -> io::Result<Connection> {
     let began = Instant::now();
-    let stream = open(env, server, credentials.http2_tls.as_ref()).await?;
+    let stream = support::connect(env, server, credentials.http2_tls.as_ref(), CONNECT_TIMEOUT).await?;
     let (sender, driver) = http2::Builder::new(panics::Executor(UNIT))
         .timer(TokioTimer::new())
         .keep_alive_interval(KEEPALIVE_INTERVAL)
@@ -119,27 +118,10 @@ pub(super) async fn connect_http1(
     server: &str,
     credentials: &ActiveCredentials,
 ) -> io::Result<http1::SendRequest<Full<Bytes>>> {
-    let stream = open(env, server, credentials.http1_tls.as_ref()).await?;
+    let stream = support::connect(env, server, credentials.http1_tls.as_ref(), CONNECT_TIMEOUT).await?;
     let (sender, driver) = http1::handshake(TokioIo::new(stream))
         .await
         .map_err(io::Error::other)?;
     panics::spawn(UNIT, driver.with_upgrades());
     Ok(sender)
-}
-
-async fn open(env: &Env, server: &str, tls: Option<&ClientTls>) -> io::Result<BoxedIo> {
-    let connect = async {
-        let stream = env.net.connect(server).await?;
-        match tls {
-            Some(tls) => tls.connect(server, stream).await,
-            None => Ok(stream),
-        }
-    };
-    match tokio::time::timeout(CONNECT_TIMEOUT, connect).await {
-        Ok(stream) => stream,
-        Err(_) => Err(io::Error::new(
-            io::ErrorKind::TimedOut,
-            format!("timed out connecting to {server}"),
-        )),
-    }
 }

@@ -1,6 +1,6 @@
 //! Logs a warning when a client can't reach any API server.
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use std::error::Error;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -20,7 +20,7 @@ struct Times {
 impl Outage {
     /// Records that a request got no response from any server.
     pub(super) fn failed(&self, error: &(dyn Error + 'static)) {
-        let mut times = self.times();
+        let mut times = self.0.lock();
         let times = times.get_or_insert_with(|| Times {
             began: Instant::now(),
             warned: None,
@@ -35,12 +35,8 @@ impl Outage {
     }
 
     pub(super) fn responded(&self, server: &str) {
-        if self.times().take().is_some_and(|times| times.warned.is_some()) {
+        if self.0.lock().take().is_some_and(|times| times.warned.is_some()) {
             tracing::info!(server, "reached an API server again");
         }
-    }
-
-    fn times(&self) -> MutexGuard<'_, Option<Times>> {
-        self.0.lock()
     }
 }

@@ -2,7 +2,7 @@
 
 use super::reader::{Item, Reader};
 use super::{MAX_DEPTH, ProtobufError, scalars};
-use crate::schema::{AnyKind, Field, Presence, Scalar, Table, Type, TypeDef, WireTarget};
+use crate::schema::{AnyKind, Field, Presence, Scalar, Table, Type, TypeDef, TypeId, WireTarget};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Map, Value};
@@ -115,14 +115,12 @@ fn list_item(
     match item {
         Item::Bytes(packed) if packable => {
             let mut reader = Reader::new(packed);
-            if matches!(inner, Type::Scalar(Scalar::Double)) {
-                while let Some(raw) = reader.next_fixed64()? {
-                    list.extend(value(table, name, inner, &Item::Fixed64(raw), depth)?);
-                }
-            } else {
-                while let Some(raw) = reader.next_varint()? {
-                    list.extend(value(table, name, inner, &Item::Varint(raw), depth)?);
-                }
+            while !reader.is_empty() {
+                let item = match inner {
+                    Type::Scalar(Scalar::Double) => Item::Fixed64(reader.fixed64()?),
+                    _ => Item::Varint(reader.varint()?),
+                };
+                list.extend(value(table, name, inner, &item, depth)?);
             }
         }
         item => list.push(value(table, name, inner, item, depth)?.unwrap_or(Value::Null)),
@@ -194,17 +192,23 @@ fn value(table: &Table, name: &str, ty: &Type, item: &Item, depth: usize) -> Res
             Some(Value::Array(list))
         }
         (Type::Map { .. }, Item::Bytes(_)) => None,
-        (Type::Object { id, .. }, Item::Bytes(b)) => {
-            let mut map = Map::new();
-            message(table, table.def(*id), b, depth + 1, &mut map)?;
-            Some(Value::Object(map))
-        }
-        (Type::Builtin { id, .. }, Item::Bytes(b)) => {
-            let (builtin, mut map) = (crate::builtin(), Map::new());
-            message(builtin, builtin.def(*id), b, depth + 1, &mut map)?;
-            Some(Value::Object(map))
-        }
+        (Type::Object { id, .. }, Item::Bytes(b)) => Some(nested(table, *id, b, depth)?),
+        (Type::Builtin { id, .. }, Item::Bytes(b)) => Some(nested(crate::builtin(), *id, b, depth)?),
         (_, item) => return Err(wrong_wire(name, item)),
+    })
+}
+
+fn nested(table: &Table, id: TypeId, bytes: &[u8], depth: usize) -> Result<Value> {
+    let mut map = Map::new();
+    message(table, table.def(id), bytes, depth + 1, &mut map)?;
+    Ok(Value::Object(map))
+}
+
+/// Parses the JSON text that the field `name` holds.
+pub(super) fn json(name: &str, text: &[u8]) -> Result<Value> {
+    crate::json::parse(text).map_err(|error| ProtobufError::Json {
+        field: name.to_owned(),
+        reason: error.to_string(),
     })
 }
 
@@ -214,32 +218,18 @@ fn any(kind: AnyKind, name: &str, bytes: &[u8], depth: usize) -> Result<Option<V
         return Err(ProtobufError::TooDeep);
     }
     let builtin = crate::builtin();
-    let schema = || {
-        builtin
-            .names
-            .get("apiextensions.v1.JSONSchemaProps")
-            .map(|id| builtin.def(*id))
+    let schema = |bytes: &[u8]| match builtin.names.get("apiextensions.v1.JSONSchemaProps") {
+        Some(id) => nested(builtin, *id, bytes, depth),
+        None => Ok(Value::Object(Map::new())),
     };
-    let (mut raw, mut nested, mut list, mut flag): (&[u8], _, _, _) = (&[], None, Vec::new(), None);
+    let (mut raw, mut single, mut list, mut flag): (&[u8], _, _, _) = (&[], None, Vec::new(), None);
     let mut reader = Reader::new(bytes);
     while let Some((number, item)) = reader.next()? {
         match (kind, number, &item) {
             (AnyKind::RawExtension | AnyKind::FieldsV1 | AnyKind::Json, 1, Item::Bytes(b)) => raw = b,
             (AnyKind::SchemaOrArray | AnyKind::SchemaOrStrings, 1, Item::Bytes(b))
-            | (AnyKind::SchemaOrBool, 2, Item::Bytes(b)) => {
-                let mut map = Map::new();
-                if let Some(def) = schema() {
-                    message(builtin, def, b, depth + 1, &mut map)?;
-                }
-                nested = Some(Value::Object(map));
-            }
-            (AnyKind::SchemaOrArray, 2, Item::Bytes(b)) => {
-                let mut map = Map::new();
-                if let Some(def) = schema() {
-                    message(builtin, def, b, depth + 1, &mut map)?;
-                }
-                list.push(Value::Object(map));
-            }
+            | (AnyKind::SchemaOrBool, 2, Item::Bytes(b)) => single = Some(schema(b)?),
+            (AnyKind::SchemaOrArray, 2, Item::Bytes(b)) => list.push(schema(b)?),
             (AnyKind::SchemaOrStrings, 2, Item::Bytes(b)) => {
                 list.push(Value::String(String::from_utf8_lossy(b).into_owned()));
             }
@@ -248,8 +238,8 @@ fn any(kind: AnyKind, name: &str, bytes: &[u8], depth: usize) -> Result<Option<V
         }
     }
     Ok(match kind {
-        AnyKind::SchemaOrArray | AnyKind::SchemaOrStrings => Some(nested.unwrap_or(Value::Array(list))),
-        AnyKind::SchemaOrBool => Some(nested.unwrap_or(Value::Bool(flag.unwrap_or_default()))),
+        AnyKind::SchemaOrArray | AnyKind::SchemaOrStrings => Some(single.unwrap_or(Value::Array(list))),
+        AnyKind::SchemaOrBool => Some(single.unwrap_or(Value::Bool(flag.unwrap_or_default()))),
         AnyKind::RawExtension if super::is_protobuf(raw) => {
             if depth > 8 {
                 return Err(ProtobufError::TooDeep);
@@ -257,9 +247,6 @@ fn any(kind: AnyKind, name: &str, bytes: &[u8], depth: usize) -> Result<Option<V
             Some(super::decode(raw)?.1)
         }
         _ if raw.is_empty() => None,
-        _ => Some(crate::json::parse(raw).map_err(|e| ProtobufError::Json {
-            field: name.to_owned(),
-            reason: e.to_string(),
-        })?),
+        _ => Some(json(name, raw)?),
     })
 }

@@ -36,7 +36,7 @@ pub(super) fn message(
     Ok(())
 }
 
-fn wrong(field: &str, expected: &str) -> ProtobufError {
+pub(super) fn wrong(field: &str, expected: &str) -> ProtobufError {
     ProtobufError::Value {
         field: field.to_owned(),
         expected: expected.to_owned(),

@@ -8,7 +8,7 @@ use serde_json::{Map, Value};
 const MAGIC: &[u8; 4] = b"k8s\0";
 
 /// A decoded `runtime.Unknown` envelope.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Unknown<'b> {
     pub api_version: String,
     pub kind: String,
@@ -31,12 +31,7 @@ pub fn is_protobuf(bytes: &[u8]) -> bool {
 pub fn open(bytes: &[u8]) -> Result<Unknown<'_>, ProtobufError> {
     let body = bytes.strip_prefix(MAGIC).ok_or(ProtobufError::NotProtobuf)?;
     let text = |b: &[u8]| String::from_utf8_lossy(b).into_owned();
-    let mut unknown = Unknown {
-        api_version: String::new(),
-        kind: String::new(),
-        raw: &[],
-        content_type: String::new(),
-    };
+    let mut unknown = Unknown::default();
     let mut reader = Reader::new(body);
     while let Some((number, item)) = reader.next()? {
         match (number, item) {
@@ -84,12 +79,7 @@ pub fn decode_as(
 fn decode_unknown(unknown: &Unknown, gvk: &GroupVersionKind) -> Result<Value, ProtobufError> {
     match unknown.content_type.as_str() {
         "" | "application/vnd.kubernetes.protobuf" => {}
-        "application/json" => {
-            return crate::json::parse(unknown.raw).map_err(|e| ProtobufError::Json {
-                field: "raw".to_owned(),
-                reason: e.to_string(),
-            });
-        }
+        "application/json" => return decoding::json("raw", unknown.raw),
         other => return Err(ProtobufError::ContentType(other.to_owned())),
     }
     let object = builtin(gvk)?;
@@ -122,10 +112,7 @@ pub fn encode(value: &Value) -> Result<Vec<u8>, ProtobufError> {
 pub fn encode_as(gvk: &GroupVersionKind, value: &Value) -> Result<Vec<u8>, ProtobufError> {
     let object = builtin(gvk)?;
     let Value::Object(map) = value else {
-        return Err(ProtobufError::Value {
-            field: gvk.kind.clone(),
-            expected: "an object".to_owned(),
-        });
+        return Err(encoding::wrong(&gvk.kind, "an object"));
     };
     let mut raw = Vec::with_capacity(512);
     encoding::message(object.table, object.def, map, 0, &mut raw)?;

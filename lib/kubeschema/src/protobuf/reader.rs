@@ -41,11 +41,8 @@ impl<'b> Reader<'b> {
         let (number, wire) = self.tag()?;
         let item = match wire {
             0 => Item::Varint(self.varint()?),
-            1 => Item::Fixed64(u64::from_le_bytes(self.array()?)),
-            2 => {
-                let length = usize::try_from(self.varint()?).map_err(|_| ProtobufError::Truncated)?;
-                Item::Bytes(self.take(length)?)
-            }
+            1 => Item::Fixed64(self.fixed64()?),
+            2 => Item::Bytes(self.length_delimited()?),
             3 => {
                 self.skip_group()?;
                 Item::Group
@@ -59,21 +56,8 @@ impl<'b> Reader<'b> {
         Ok(Some((number, item)))
     }
 
-    /// Returns the next varint of a packed list, or `None` at its end.
-    pub(super) fn next_varint(&mut self) -> Result<Option<u64>, ProtobufError> {
-        if self.bytes.is_empty() {
-            Ok(None)
-        } else {
-            self.varint().map(Some)
-        }
-    }
-
-    pub(super) fn next_fixed64(&mut self) -> Result<Option<u64>, ProtobufError> {
-        if self.bytes.is_empty() {
-            Ok(None)
-        } else {
-            Ok(Some(u64::from_le_bytes(self.array()?)))
-        }
+    pub(super) fn is_empty(&self) -> bool {
+        self.bytes.is_empty()
     }
 
     fn tag(&mut self) -> Result<(u32, u8), ProtobufError> {
@@ -85,7 +69,7 @@ impl<'b> Reader<'b> {
         Ok((number, (tag & 7) as u8))
     }
 
-    fn varint(&mut self) -> Result<u64, ProtobufError> {
+    pub(super) fn varint(&mut self) -> Result<u64, ProtobufError> {
         // A varint has at most ten bytes, so a shorter input can only be truncated.
         let available = self.bytes.len();
         prost::encoding::decode_varint(&mut self.bytes).map_err(|_| match available {
@@ -95,16 +79,17 @@ impl<'b> Reader<'b> {
     }
 
     fn take(&mut self, length: usize) -> Result<&'b [u8], ProtobufError> {
-        if length > self.bytes.len() {
-            return Err(ProtobufError::Truncated);
-        }
-        let (head, tail) = self.bytes.split_at(length);
-        self.bytes = tail;
-        Ok(head)
+        self.bytes.split_off(..length).ok_or(ProtobufError::Truncated)
     }
 
-    fn array<const N: usize>(&mut self) -> Result<[u8; N], ProtobufError> {
-        self.take(N)?.try_into().map_err(|_| ProtobufError::Truncated)
+    fn length_delimited(&mut self) -> Result<&'b [u8], ProtobufError> {
+        let length = usize::try_from(self.varint()?).map_err(|_| ProtobufError::Truncated)?;
+        self.take(length)
+    }
+
+    pub(super) fn fixed64(&mut self) -> Result<u64, ProtobufError> {
+        let bytes = self.take(8)?.try_into().map_err(|_| ProtobufError::Truncated)?;
+        Ok(u64::from_le_bytes(bytes))
     }
 
     /// Skips to the end of a group whose start tag was read. It doesn't recurse, so deep nesting can't overflow the
@@ -115,10 +100,7 @@ impl<'b> Reader<'b> {
             match self.tag()?.1 {
                 0 => drop(self.varint()?),
                 1 => drop(self.take(8)?),
-                2 => {
-                    let length = usize::try_from(self.varint()?).map_err(|_| ProtobufError::Truncated)?;
-                    self.take(length)?;
-                }
+                2 => drop(self.length_delimited()?),
                 3 => open += 1,
                 4 => open -= 1,
                 5 => drop(self.take(4)?),

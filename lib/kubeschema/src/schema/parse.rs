@@ -39,25 +39,22 @@ fn parse(text: &'static str) -> Table {
         .enumerate()
         .map(|(i, line)| (line.split(' ').next().unwrap_or(line), TypeId(i as u32)))
         .collect();
-    let mut table = Table::default();
-    let mut current: Option<TypeDef> = None;
+    let mut defs = Vec::new();
     for line in text.lines() {
         if let Some(header) = line.strip_prefix('@') {
-            if let Some(done) = current.take() {
-                table.push(done);
-            }
             let (name, rest) = header.split_once(' ').unwrap_or((header, ""));
-            current = Some(TypeDef {
+            defs.push(TypeDef {
                 name: Cow::Borrowed(name),
                 atomic: rest == "atomic",
                 ..TypeDef::default()
             });
-        } else if let Some(def) = current.as_mut() {
+        } else if let Some(def) = defs.last_mut() {
             parse_line(def, line, &ids);
         }
     }
-    if let Some(done) = current {
-        table.push(done);
+    let mut table = Table::default();
+    for def in defs {
+        table.push(def);
     }
     finish(&mut table);
     table
@@ -90,14 +87,7 @@ fn parse_line(def: &mut TypeDef, line: &'static str, ids: &BTreeMap<&'static str
         return;
     }
     let Some(ty) = parse_type(ty, ids) else { return };
-    let mut field = Field {
-        json: Cow::Borrowed(json),
-        ty,
-        presence: Presence::NonZero,
-        strategy: Strategy::default(),
-        merge_key: None,
-        default: None,
-    };
+    let mut field = Field::new(json, ty, Presence::NonZero);
     for word in words {
         parse_mark(&mut field, word);
     }
@@ -200,14 +190,8 @@ fn finish(table: &mut Table) {
         for name in ["apiVersion", "kind"] {
             let known = def.fields.iter().any(|f| f.json == name);
             if def.resource && !known {
-                def.fields.push(Field {
-                    json: Cow::Borrowed(name),
-                    ty: Type::Scalar(Scalar::String),
-                    presence: Presence::NonZero,
-                    strategy: Strategy::default(),
-                    merge_key: None,
-                    default: None,
-                });
+                let ty = Type::Scalar(Scalar::String);
+                def.fields.push(Field::new(name, ty, Presence::NonZero));
             }
         }
     }

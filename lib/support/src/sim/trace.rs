@@ -70,20 +70,12 @@ impl Trace {
 
     /// The last events, oldest first.
     pub fn recent(&self) -> Vec<String> {
-        self.0
-            .lock()
-            .recent
-            .iter()
-            .map(|line| {
-                let Line {
-                    at,
-                    host,
-                    kind,
-                    length,
-                    digest,
-                } = line;
-                format!("{at:?} {host} {kind} {length} {digest:016x}")
-            })
-            .collect()
+        let format = |line: &Line| {
+            format!(
+                "{:?} {} {} {} {:016x}",
+                line.at, line.host, line.kind, line.length, line.digest
+            )
+        };
+        self.0.lock().recent.iter().map(format).collect()
     }
 }

@@ -34,10 +34,7 @@ where
             Value::String(fields.message),
         );
         for (name, value) in fields.others {
-            line.push(',');
-            line.push_str(&Value::String(name).to_string());
-            line.push(':');
-            line.push_str(&value.to_string());
+            line.push_str(&format!(",{}:{value}", Value::String(name)));
         }
         writeln!(writer, "{line}}}")
     }

@@ -69,9 +69,6 @@ pub struct CertificateAuthority {
 
 impl CertificateAuthority {
     /// Generates a root CA that is valid for ten years from `now`.
-    ///
-    /// # Errors
-    /// When a key can't be generated.
     pub fn generate(common_name: &str, now: Timestamp) -> Result<Self, TlsError> {
         let key = KeyPair::generate()?;
         let cert_pem = ca_params(common_name, now)?.self_signed(&key)?.pem();
@@ -93,9 +90,6 @@ impl CertificateAuthority {
     }
 
     /// Loads a CA. If `cert_pem` has several certificates, the first one is the CA's.
-    ///
-    /// # Errors
-    /// When the certificate or the key is invalid.
     pub fn from_pem(cert_pem: &str, key_pem: &str) -> Result<Self, TlsError> {
         let issuer = Issuer::from_ca_cert_pem(cert_pem, KeyPair::from_pem(key_pem)?)?;
         let block = pem::parse(cert_pem).map_err(unreadable)?;

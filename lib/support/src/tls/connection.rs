@@ -44,32 +44,23 @@ impl std::fmt::Debug for ClientTls {
 
 impl ClientTls {
     /// Creates a client that trusts `ca_pem`, presents `identity` on request, and offers HTTP/2.
-    ///
-    /// # Errors
-    /// When a PEM text can't be parsed.
     pub fn new(ca_pem: &str, identity: Option<&Identity>) -> Result<Self, TlsError> {
         Self::with_alpn(ca_pem, identity, &[b"h2"])
     }
 
     /// Like [`ClientTls::new`], with a choice of application protocols in order of preference.
-    ///
-    /// # Errors
-    /// When a PEM text can't be parsed.
     pub fn with_alpn(ca_pem: &str, identity: Option<&Identity>, alpn: &[&[u8]]) -> Result<Self, TlsError> {
-        let (policy, conditions) = (TlsPolicy::default(), Conditions::default());
-        let config = client_config(Some(ca_pem), identity, conditions, &policy, alpn)?;
-        Ok(Self {
-            config: Arc::new(Reloading::fixed(config)),
-        })
+        Self::fixed(Some(ca_pem), identity, alpn)
     }
 
     /// A client that accepts any certificate. The connection is encrypted, but the server isn't authenticated.
-    ///
-    /// # Errors
-    /// When the identity can't be parsed.
     pub fn without_verification(identity: Option<&Identity>, alpn: &[&[u8]]) -> Result<Self, TlsError> {
+        Self::fixed(None, identity, alpn)
+    }
+
+    fn fixed(ca_pem: Option<&str>, identity: Option<&Identity>, alpn: &[&[u8]]) -> Result<Self, TlsError> {
         let (policy, conditions) = (TlsPolicy::default(), Conditions::default());
-        let config = client_config(None, identity, conditions, &policy, alpn)?;
+        let config = client_config(ca_pem, identity, conditions, &policy, alpn)?;
         Ok(Self {
             config: Arc::new(Reloading::fixed(config)),
         })
@@ -127,9 +118,6 @@ pub struct ServerTls {
 impl ServerTls {
     /// Presents `identity`, and verifies client certificates against `client_ca`. If `client_required` is set, every
     /// client must present one.
-    ///
-    /// # Errors
-    /// When a PEM text can't be parsed.
     pub fn new(
         identity: &Identity,
         client_ca: Option<&str>,
@@ -239,10 +227,7 @@ fn client_config(
             provider: Arc::clone(&provider),
         }));
     let mut config = match identity {
-        Some(identity) => {
-            let resolver = presented(identity, &provider)?;
-            builder.with_client_cert_resolver(resolver)
-        }
+        Some(identity) => builder.with_client_cert_resolver(presented(identity, &provider)?),
         None => builder.with_no_client_auth(),
     };
     config.alpn_protocols = alpn.iter().map(|p| p.to_vec()).collect();

@@ -19,7 +19,7 @@ pub struct IdentityFiles {
 }
 
 impl IdentityFiles {
-    pub(super) fn read(&self) -> Result<Identity, TlsError> {
+    pub fn read(&self) -> Result<Identity, TlsError> {
         Ok(Identity {
             cert_pem: text(&self.cert)?,
             key_pem: text(&self.key)?,
@@ -87,10 +87,7 @@ impl TlsFiles {
     }
 
     pub(super) fn read_cas(&self) -> Result<Option<String>, TlsError> {
-        match &self.trust {
-            Some(trust) => trust.read(),
-            None => Ok(None),
-        }
+        self.trust.as_ref().map_or(Ok(None), Trust::read)
     }
 }
 

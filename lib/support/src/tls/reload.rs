@@ -44,9 +44,6 @@ impl<C> Reloading<C> {
     }
 
     /// A configuration that is built from `files`, now and whenever one of them changes.
-    ///
-    /// # Errors
-    /// When the first build fails.
     pub fn from_files(
         files: Vec<PathBuf>,
         build: impl Fn() -> Result<C, TlsError> + Send + Sync + 'static,
