@@ -21,11 +21,7 @@ pub enum ConnectError {
     #[error("a snapshot is taken from a single member; got several endpoints: {0}")]
     SeveralEndpoints(String),
     #[error("failed to read {path}: {source}")]
-    File {
-        path: String,
-        #[source]
-        source: std::io::Error,
-    },
+    File { path: String, source: std::io::Error },
     #[error("an https endpoint needs --cacert")]
     MissingCa,
     #[error("invalid TLS certificates: {0}")]

@@ -107,9 +107,6 @@ pub enum CommandError {
 }
 
 /// Runs a command and writes its result to standard output.
-///
-/// # Errors
-/// When the command fails.
 pub async fn run(command: Command, env: &Env) -> Result<(), CommandError> {
     match command {
         Command::Save(options) => {

@@ -12,11 +12,7 @@ use std::path::Path;
 #[derive(Debug, thiserror::Error)]
 pub enum InspectError {
     #[error("failed to open {path}: {source}")]
-    Open {
-        path: String,
-        #[source]
-        source: std::io::Error,
-    },
+    Open { path: String, source: std::io::Error },
     #[error("snapshot file integrity check failed: {0}")]
     Checksum(#[from] ChecksumError),
     #[error("snapshot file integrity check failed: {0}")]

@@ -37,11 +37,7 @@ pub enum RestoreError {
     #[error("data-dir {0:?} not empty or could not be read")]
     NotEmpty(PathBuf),
     #[error("failed to open {path}: {source}")]
-    Open {
-        path: String,
-        #[source]
-        source: std::io::Error,
-    },
+    Open { path: String, source: std::io::Error },
     #[error(transparent)]
     Checksum(#[from] ChecksumError),
     #[error(
@@ -57,11 +53,7 @@ pub enum RestoreError {
     #[error(transparent)]
     Bootstrap(#[from] BootstrapError),
     #[error("failed to create {path}: {source}")]
-    Directory {
-        path: String,
-        #[source]
-        source: std::io::Error,
-    },
+    Directory { path: String, source: std::io::Error },
 }
 
 #[derive(Debug, Clone)]

@@ -27,11 +27,7 @@ pub enum SaveError {
     #[error("the checksum does not match: the backup was damaged in transit")]
     Damaged,
     #[error("failed to write {path}: {source}")]
-    File {
-        path: String,
-        #[source]
-        source: std::io::Error,
-    },
+    File { path: String, source: std::io::Error },
 }
 
 #[derive(Debug, Clone)]

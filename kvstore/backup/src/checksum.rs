@@ -53,9 +53,6 @@ pub fn verify(file: &impl Source) -> Result<Checked, ChecksumError> {
 }
 
 /// The SHA-256 of the first `length` bytes.
-///
-/// # Errors
-/// When they can't be read.
 pub fn digest_of(file: &impl Source, length: u64) -> io::Result<[u8; CHECKSUM_BYTES as usize]> {
     let mut digest = Sha256::new();
     let mut buffer = vec![0; READ_BYTES];

@@ -44,8 +44,6 @@ pub struct RevisionBump(pub u64);
 pub trait Target {
     type Error: std::error::Error;
 
-    /// # Errors
-    /// When the disk fails.
     fn write(&self, batch: &Batch) -> Result<(), Self::Error>;
 
     /// A view of everything that has been written.

@@ -35,9 +35,6 @@ pub struct BackupStatus {
 }
 
 /// Summarizes a backup by reading the whole file. It needs about 20 bytes of memory for each live key.
-///
-/// # Errors
-/// When the file is damaged.
 pub fn status<S: Source>(database: &Database<S>) -> Result<BackupStatus, StatusError> {
     let mut found = BackupStatus {
         hash: 0,

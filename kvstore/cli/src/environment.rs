@@ -6,9 +6,6 @@ use crate::settings::{Settings, Source};
 use std::collections::BTreeMap;
 
 /// Reads the variables that correspond to flags.
-///
-/// # Errors
-/// When a value is invalid.
 pub fn apply(variables: &BTreeMap<String, String>, settings: &mut Settings) -> Result<(), ConfigError> {
     let mut used = Vec::new();
     for flag in catalogue::all() {

@@ -93,9 +93,6 @@ impl Flag {
 
 impl Kind {
     /// Parses a value.
-    ///
-    /// # Errors
-    /// When the value is invalid.
     pub fn parse(self, text: &str) -> Result<Value, FlagError> {
         Ok(match self {
             Self::Bool => Value::Bool(value::boolean(text)?),

@@ -1,7 +1,7 @@
 //! Converts options to the configuration of a member.
 
 use crate::options::{ConfigError, Options};
-use crate::url::Url;
+use crate::url::{Url, texts};
 use crate::value;
 use kvstore_server::{
     AutoCompaction, ClientListener, ClusterPeer, CompactionPace, ConnectionLimits, CorruptCheck, DataDir,
@@ -192,10 +192,6 @@ fn security(url: &Url) -> ListenerSecurity {
     } else {
         ListenerSecurity::Plain
     }
-}
-
-fn texts(urls: &[Url]) -> Vec<String> {
-    urls.iter().map(ToString::to_string).collect()
 }
 
 /// Parses the retention like etcd's `embed.parseCompactionRetention`: a plain number means hours or revisions.

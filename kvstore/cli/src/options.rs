@@ -47,9 +47,6 @@ const PKI_FILES: [(&str, &str); 6] = [
 
 impl Options {
     /// Completes the settings. `host` is this machine's address, if it has one.
-    ///
-    /// # Errors
-    /// When a value is invalid.
     pub fn new(mut settings: Settings, host: Option<&str>) -> Result<Self, ConfigError> {
         let with_keys = settings.is_set("pki");
         expand_pki(&mut settings)?;
@@ -136,9 +133,8 @@ fn initial_cluster(
     with_keys: bool,
     advertise_peer: &[Url],
 ) -> Result<BTreeMap<String, Vec<Url>>, ConfigError> {
-    let text = if settings.is_set("initial-cluster") {
-        settings.text("initial-cluster")
-    } else if with_keys || name != "default" || !settings.is_set("initial-advertise-peer-urls") {
+    let is_derived = with_keys || name != "default" || !settings.is_set("initial-advertise-peer-urls");
+    let text = if is_derived && !settings.is_set("initial-cluster") {
         let own: Vec<String> = advertise_peer.iter().map(|url| format!("{name}={url}")).collect();
         own.join(",")
     } else {

@@ -4,9 +4,6 @@ use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 
 /// Sends `READY=1` to the socket named by the service manager. A leading `@` marks an abstract socket.
-///
-/// # Errors
-/// When it can't be sent.
 pub fn notify(socket: &str) -> std::io::Result<()> {
     let address = match socket.strip_prefix('@') {
         Some(name) => SocketAddr::from_abstract_name(name)?,

@@ -3,7 +3,7 @@
 use crate::command_line::{self, ArgumentError};
 use crate::options::{ConfigError, Options};
 use crate::settings::Settings;
-use crate::url::Url;
+use crate::url::join;
 use crate::{config_file, environment, gateway, help, logging, readiness, tracing_flags, validation};
 use kvstore_server::{Member, MemberConfig};
 use std::collections::BTreeMap;
@@ -51,9 +51,6 @@ fn own_address() -> Option<String> {
 }
 
 /// Parses and checks arguments, environment and file.
-///
-/// # Errors
-/// When they are invalid.
 pub fn options(arguments: &[String], surroundings: &Surroundings) -> Result<Options, ConfigError> {
     let mut settings = Settings::default();
     let rest =
@@ -179,11 +176,11 @@ fn announce(options: &Options) {
     tracing::info!(
         name = options.name,
         "data-dir" = %options.data_dir.display(),
-        "listen-peer-urls" = joined(&options.listen_peer),
-        "initial-advertise-peer-urls" = joined(&options.advertise_peer),
-        "listen-client-urls" = joined(&options.listen_client),
-        "advertise-client-urls" = joined(options.advertise_client.as_deref().unwrap_or_default()),
-        "listen-metrics-urls" = joined(&options.listen_metrics),
+        "listen-peer-urls" = join(&options.listen_peer),
+        "initial-advertise-peer-urls" = join(&options.advertise_peer),
+        "listen-client-urls" = join(&options.listen_client),
+        "advertise-client-urls" = join(options.advertise_client.as_deref().unwrap_or_default()),
+        "listen-metrics-urls" = join(&options.listen_metrics),
         "initial-cluster" = settings.text("initial-cluster"),
         "initial-cluster-state" = settings.text("initial-cluster-state"),
         "initial-cluster-token" = settings.text("initial-cluster-token"),
@@ -194,11 +191,6 @@ fn announce(options: &Options) {
         "quota-backend-bytes" = settings.int("quota-backend-bytes"),
         "starting a member"
     );
-}
-
-fn joined(urls: &[Url]) -> String {
-    let texts: Vec<String> = urls.iter().map(ToString::to_string).collect();
-    texts.join(",")
 }
 
 fn run(

@@ -24,9 +24,6 @@ pub struct Settings {
 
 impl Settings {
     /// Sets a flag. Aliases set the flag that replaced them.
-    ///
-    /// # Errors
-    /// When the value is invalid.
     pub fn set(&mut self, flag: &'static Flag, text: &str, source: Source) -> Result<(), FlagError> {
         match flag.support {
             Support::Renamed(name) => {

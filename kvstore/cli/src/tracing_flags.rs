@@ -6,9 +6,6 @@ use support::traces::{TraceError, TraceExport};
 const MILLION: u32 = 1_000_000;
 
 /// The settings for exporting traces, from the flags or else from the environment.
-///
-/// # Errors
-/// When the settings are invalid.
 pub fn from_settings(settings: &Settings) -> Result<Option<TraceExport>, TraceError> {
     let service = settings.text("distributed-tracing-service-name");
     if !settings.bool("enable-distributed-tracing") {

@@ -44,8 +44,6 @@ pub enum UrlError {
 }
 
 impl Url {
-    /// # Errors
-    /// When the URL is invalid.
     pub fn parse(text: &str) -> Result<Self, UrlError> {
         let (scheme, rest) = split_scheme(text)?;
         let scheme = match scheme.to_ascii_lowercase().as_str() {
@@ -172,6 +170,15 @@ impl Ord for Url {
     fn cmp(&self, other: &Self) -> std::cmp::Ordering {
         self.text.cmp(&other.text)
     }
+}
+
+pub fn texts(urls: &[Url]) -> Vec<String> {
+    urls.iter().map(ToString::to_string).collect()
+}
+
+/// The URLs, separated by commas.
+pub fn join(urls: &[Url]) -> String {
+    texts(urls).join(",")
 }
 
 /// The scheme, and what follows its colon.

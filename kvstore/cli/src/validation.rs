@@ -3,16 +3,13 @@
 
 use crate::options::{ConfigError, Options};
 use crate::settings::{Settings, Source};
-use crate::url::{Scheme, Url};
+use crate::url::{Scheme, Url, join};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The maximum election timeout in milliseconds.
 const MAX_ELECTION: u64 = 50_000;
 
 /// Checks everything that doesn't need the data directory.
-///
-/// # Errors
-/// The first problem.
 pub fn validate(options: &Options) -> Result<(), ConfigError> {
     let settings = &options.settings;
     logging(settings)?;
@@ -237,9 +234,6 @@ fn tls_files(options: &Options) -> Result<(), ConfigError> {
 }
 
 /// Rejects a directory with etcd's data (`member/`), because this store can't read it.
-///
-/// # Errors
-/// When the directory contains etcd's data.
 pub fn check_no_etcd_data(options: &Options) -> Result<(), ConfigError> {
     let dir = &options.data_dir;
     if !dir.join("member").exists() {
@@ -333,11 +327,6 @@ fn render(cluster: &BTreeMap<String, Vec<Url>>) -> String {
         .flat_map(|(name, urls)| urls.iter().map(move |url| format!("{name}={url}")))
         .collect();
     pairs.join(",")
-}
-
-fn join(urls: &[Url]) -> String {
-    let texts: Vec<String> = urls.iter().map(ToString::to_string).collect();
-    texts.join(",")
 }
 
 /// A list of words as Go's `%q` writes it.

@@ -98,7 +98,7 @@ pub fn positive(nanoseconds: i64) -> Duration {
     Duration::from_nanos(u64::try_from(nanoseconds).unwrap_or(0))
 }
 
-/// Words separated by commas. An empty string contains no words.
+/// Splits `text` at its commas. An empty string contains no words.
 pub fn words(text: &str) -> Vec<String> {
     if text.is_empty() {
         return Vec::new();

@@ -24,9 +24,6 @@ pub fn stops_member(raised: &[AlarmMember], member: MemberId) -> bool {
 }
 
 /// All active alarms.
-///
-/// # Errors
-/// When the store can't be read.
 pub fn alarms(view: &dyn Read) -> Result<Vec<AlarmMember>, ReadError> {
     Ok(meta::read_alarms(view)?.alarms)
 }

@@ -1,7 +1,7 @@
 //! Reads and writes the state record by record, for backup and restore.
 //!
 //! Invariants:
-//! - Writing the records of a view with [`restore_event`], [`restore_lease`] and [`restore_meta`], followed by
+//! - Writing the records of a view with [`restore_event`], [`crate::restore_lease`] and [`restore_meta`], followed by
 //!   [`restore_derived`], gives a state equal to that view's.
 //! - Records are processed one at a time, so memory use doesn't grow with the data.
 
@@ -41,8 +41,6 @@ pub struct StoredMeta {
 }
 
 impl StoredMeta {
-    /// # Errors
-    /// When the store can't be read.
     pub fn read(view: &dyn Read) -> Result<Self, ReadError> {
         let Meta { revision, compacted } = Meta::read(view)?;
         Ok(Self {
@@ -55,9 +53,6 @@ impl StoredMeta {
 }
 
 /// Calls `visit` with every event of the history, in order.
-///
-/// # Errors
-/// When the store can't be read, or `visit` fails.
 pub fn each_event<E: From<ReadError>>(
     view: &dyn Read,
     mut visit: impl FnMut(StoredEvent) -> Result<(), E>,
@@ -79,9 +74,6 @@ pub fn each_event<E: From<ReadError>>(
 }
 
 /// Calls `visit` with every lease, in the order of its id's bytes.
-///
-/// # Errors
-/// When the store can't be read, or `visit` fails.
 pub fn each_lease<E: From<ReadError>>(
     view: &dyn Read,
     mut visit: impl FnMut(LeaseRecord) -> Result<(), E>,
@@ -122,11 +114,6 @@ pub fn restore_event(batch: &mut Batch, event: &StoredEvent) -> u64 {
     version_bytes(kv)
 }
 
-/// Adds a lease to a state that is being restored.
-pub fn restore_lease(batch: &mut Batch, record: LeaseRecord) {
-    lease::write(batch, record);
-}
-
 /// Writes the metadata of a state that is being restored. `stored_bytes` is the total size of its events.
 pub fn restore_meta(batch: &mut Batch, kept: &StoredMeta, stored_bytes: u64) {
     meta::restore(batch, kept.revision, kept.compacted, kept.compaction_done);
@@ -142,9 +129,6 @@ pub fn restore_meta(batch: &mut Batch, kept: &StoredMeta, stored_bytes: u64) {
 
 /// Derives the counts and the keys of each lease from the live keys and leases of `view`. `write` receives them in
 /// batches of about `batch_writes`.
-///
-/// # Errors
-/// When the store can't be read, or `write` fails.
 pub fn restore_derived<E: From<ReadError>>(
     view: &dyn Read,
     batch_writes: usize,

@@ -39,9 +39,6 @@ pub struct CompactionStep {
 
 /// Plans the next step, which visits at most `max_events` events (more if a single revision has more). Each member
 /// removes versions by itself; the deletions aren't replicated.
-///
-/// # Errors
-/// When the store can't be read.
 pub fn compaction_step(view: &dyn Read, max_events: usize) -> Result<CompactionStep, ReadError> {
     let bound = Meta::read(view)?.compacted;
     let done = meta::compaction_done(view)?;

@@ -16,8 +16,6 @@ pub struct Gate {
 }
 
 impl Gate {
-    /// # Errors
-    /// When the store can't be read.
     pub fn open(view: &dyn Read) -> Result<Self, ReadError> {
         Ok(Self {
             state: auth_state(view)?,

@@ -70,9 +70,6 @@ pub fn hash_kv(view: &dyn Read, revision: Revision, on_slice: OnSlice<'_>) -> Re
 /// Hashes the whole replicated state: all stored versions in both orders, live keys, leases, alarms, users and
 /// members. It excludes what each member keeps for itself, and the counts, which follow from the live keys. `None` if
 /// the computation was stopped.
-///
-/// # Errors
-/// When the store can't be read.
 pub fn state_hash(view: &dyn Read, on_slice: OnSlice<'_>) -> Result<Option<u32>, ReadError> {
     let meta = Meta::read(view)?;
     let up_to = UpTo {

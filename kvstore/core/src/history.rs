@@ -30,9 +30,6 @@ pub struct PageLimits {
 /// allow. With `previous`, events include their previous values unless those are compacted.
 ///
 /// The caller has to make sure that the first revision isn't compacted.
-///
-/// # Errors
-/// When the store can't be read.
 pub fn history_page(
     view: &dyn Read,
     range: &KeyRange,

@@ -25,8 +25,6 @@ pub fn effective_ttl(ttl: i64) -> i64 {
     ttl.max(MIN_LEASE_TTL)
 }
 
-/// # Errors
-/// When the store can't be read.
 pub fn lease(view: &dyn Read, id: LeaseId) -> Result<Option<LeaseRecord>, ReadError> {
     view.get(Space::Leases, &id.0.to_be_bytes())?
         .map(|value| parse(&id.0.to_be_bytes(), &value))
@@ -34,9 +32,6 @@ pub fn lease(view: &dyn Read, id: LeaseId) -> Result<Option<LeaseRecord>, ReadEr
 }
 
 /// All leases.
-///
-/// # Errors
-/// When the store can't be read.
 pub fn leases(view: &dyn Read) -> Result<Vec<LeaseRecord>, ReadError> {
     let mut found = Vec::new();
     let mut cursor = view.cursor(Space::Leases);
@@ -49,9 +44,6 @@ pub fn leases(view: &dyn Read) -> Result<Vec<LeaseRecord>, ReadError> {
 }
 
 /// The keys attached to a lease, sorted.
-///
-/// # Errors
-/// When the store can't be read.
 pub fn lease_keys(view: &dyn Read, id: LeaseId) -> Result<Vec<Bytes>, ReadError> {
     let prefix = id.0.to_be_bytes();
     let mut found = Vec::new();
@@ -110,7 +102,7 @@ fn attachment(id: LeaseId, key: &[u8]) -> Vec<u8> {
 }
 
 /// Adds a lease to a state that is being restored.
-pub fn write(batch: &mut Batch, record: LeaseRecord) {
+pub fn restore_lease(batch: &mut Batch, record: LeaseRecord) {
     batch.put(
         Space::Leases,
         record.id.0.to_be_bytes().to_vec(),

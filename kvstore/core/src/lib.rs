@@ -41,8 +41,7 @@ mod watch_index;
 pub use alarm::{ALARM_CORRUPT, ALARM_NOSPACE, alarms, stops_member};
 pub use apply::{Applied, apply};
 pub use archive::{
-    StoredEvent, StoredMeta, each_event, each_lease, restore_derived, restore_event, restore_lease,
-    restore_meta,
+    StoredEvent, StoredMeta, each_event, each_lease, restore_derived, restore_event, restore_meta,
 };
 pub use auth::{
     AuthState, Authorizer, Identity, PermissionCache, StoredAuth, User, auth_state, credentials,
@@ -56,14 +55,16 @@ pub use hash::{Crc, OnSlice, STATE_HASH_DEFINITION, hash_kv, state_hash};
 pub use history::{HistoryPage, PageLimits, history_page};
 pub use ids::{ClusterId, LeaseId, MemberId, MemberIds};
 pub use key_range::KeyRange;
-pub use lease::{LeaseRecord, MAX_LEASE_TTL, MIN_LEASE_TTL, effective_ttl, lease, lease_keys, leases};
+pub use lease::{
+    LeaseRecord, MAX_LEASE_TTL, MIN_LEASE_TTL, effective_ttl, lease, lease_keys, leases, restore_lease,
+};
 pub use meta::{
     APPLIED_KEY, FORMAT, MemberAttributes, Meta, compaction_done, member_attributes, recovered_at,
     skip_to_revision, write_recovered_at,
 };
 pub use overlay::Overlay;
 pub use quota::{LEASE_COST, put_cost, txn_cost};
-pub use range::{EncodedRange, RangeOutcome, encoded_range, range};
+pub use range::{EncodedRange, encoded_range, range};
 pub use read::{Batch, Cursor, Read, ReadError, Space, Write};
 pub use rejection::{Code, Error, Rejection};
 pub use removed_member::{is_removed_member, remove_member};

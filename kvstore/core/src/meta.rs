@@ -38,8 +38,6 @@ pub struct Meta {
 }
 
 impl Meta {
-    /// # Errors
-    /// When the store can't be read.
     pub fn read(view: &dyn Read) -> Result<Self, ReadError> {
         Ok(Self {
             revision: read_i64(view, REVISION)?.map_or(Revision::FIRST, Revision),
@@ -64,9 +62,6 @@ pub fn skip_to_revision(state: &mut Overlay<'_>, revision: Revision) {
 
 /// The time stamp of the recovery that created this cluster; 0 if there was none. Of two clusters that were recovered
 /// from the same data, the later one has the higher value.
-///
-/// # Errors
-/// When the store can't be read.
 pub fn recovered_at(view: &dyn Read) -> Result<i64, ReadError> {
     Ok(read_i64(view, RECOVERED_AT)?.unwrap_or(0))
 }
@@ -110,9 +105,6 @@ pub fn write_alarms(state: &mut Overlay<'_>, alarms: &AlarmResponse) {
 }
 
 /// The name and client addresses that every member has published, by member id.
-///
-/// # Errors
-/// When the store can't be read.
 pub fn member_attributes(view: &dyn Read) -> Result<Vec<(MemberId, MemberAttributes)>, ReadError> {
     let mut cursor = view.cursor(Space::Meta);
     let mut members = Vec::new();

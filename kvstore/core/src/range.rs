@@ -26,14 +26,11 @@ const KV_OVERHEAD: usize = 11;
 /// The size of a chunk of an encoded response. A larger record gets its own chunk.
 const CHUNK_BYTES: usize = 64 << 10;
 
-/// The response to a range. Only the revision in its header is set; the server sets the rest.
-pub type RangeOutcome = RangeResponse;
-
-/// Executes `request` on `view`.
+/// Executes `request` on `view`. Only the revision in the response's header is set; the server sets the rest.
 ///
 /// # Errors
 /// [`Rejection::Compacted`] and [`Rejection::FutureRevision`]; or when the store can't be read.
-pub fn range(view: &dyn Read, request: &RangeRequest) -> Result<RangeOutcome, Error> {
+pub fn range(view: &dyn Read, request: &RangeRequest) -> Result<RangeResponse, Error> {
     let meta = Meta::read(view)?;
     range_at(view, request, meta, meta.revision)
 }
@@ -53,7 +50,7 @@ pub struct EncodedRange {
 /// possible because they would have to be sorted, filtered or trimmed.
 ///
 /// # Errors
-/// As [`range`].
+/// The same as for [`range`].
 pub fn encoded_range(view: &dyn Read, request: &RangeRequest) -> Result<Option<EncodedRange>, Error> {
     let selection = Selection::new(request);
     if !selection.is_plain() || selection.order != SortOrder::None || request.keys_only || request.count_only
@@ -163,7 +160,7 @@ pub fn range_at(
     request: &RangeRequest,
     meta: Meta,
     current: Revision,
-) -> Result<RangeOutcome, Error> {
+) -> Result<RangeResponse, Error> {
     let revision = readable(request, meta, current)?;
     let range = KeyRange::new(request.key.clone(), request.range_end.clone());
     let mut response = RangeResponse {
@@ -265,8 +262,8 @@ impl<'a> Selection<'a> {
             return;
         }
         let descend = self.order == SortOrder::Descend;
-        // Equal keys stay in key order, also for a descending sort. etcd does this for small ranges and leaves the
-        // order undefined for larger ones.
+        // Ties stay in key order, even in a descending sort. etcd does this for small ranges and leaves the order
+        // undefined for larger ones.
         let mut by = |compare: fn(&KeyValue, &KeyValue) -> Ordering| {
             kvs.sort_by(|a, b| if descend { compare(b, a) } else { compare(a, b) });
         };

@@ -126,8 +126,6 @@ impl ReadError {
 
 /// A consistent view: reading a key twice returns the same value.
 pub trait Read {
-    /// # Errors
-    /// When the disk fails.
     fn get(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>, ReadError>;
 
     /// Creates a cursor over `space`. It has no position until the first seek.
@@ -143,28 +141,16 @@ pub trait Read {
 /// A position in one space.
 pub trait Cursor {
     /// Moves to the first entry whose key is at or after `key`.
-    ///
-    /// # Errors
-    /// When the disk fails.
     fn seek(&mut self, key: &[u8]) -> Result<(), ReadError>;
 
     /// Moves to the last entry whose key is at or before `key`. Afterwards, only [`Cursor::entry`],
     /// [`Cursor::retreat`] and another seek are allowed.
-    ///
-    /// # Errors
-    /// When the disk fails.
     fn seek_back(&mut self, key: &[u8]) -> Result<(), ReadError>;
 
     /// Moves to the previous entry, after [`Cursor::seek_back`].
-    ///
-    /// # Errors
-    /// When the disk fails.
     fn retreat(&mut self) -> Result<(), ReadError>;
 
     /// Moves to the next entry.
-    ///
-    /// # Errors
-    /// When the disk fails.
     fn advance(&mut self) -> Result<(), ReadError>;
 
     /// The key and value at this position; `None` past the end.

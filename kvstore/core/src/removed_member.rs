@@ -9,10 +9,7 @@ use bytes::Bytes;
 
 const REMOVED: &[u8] = b"removed_member/";
 
-/// Whether a member of this id was removed.
-///
-/// # Errors
-/// When the store can't be read.
+/// Whether the member with this id was removed.
 pub fn is_removed_member(view: &dyn Read, id: MemberId) -> Result<bool, ReadError> {
     Ok(view.get(Space::Meta, &key(id))?.is_some())
 }

@@ -77,6 +77,7 @@ fn check_ops(request: &TxnRequest, max_ops: usize) -> Result<(), Rejection> {
 }
 
 /// The keys that a branch may write, including both branches of its nested transactions.
+#[derive(Default)]
 struct Writes {
     puts: BTreeSet<Bytes>,
     deletes: Vec<KeyRange>,
@@ -88,14 +89,13 @@ impl Writes {
     }
 }
 
-/// etcd's `checkIntervals` with one difference: etcd treats a delete with an open end as empty here and so allows a
-/// key to be written twice in a revision. A key may be put at most once, and no put may overlap with a delete. The
-/// two branches of a nested transaction exclude each other, so both may put the same key.
+/// Checks that a key is put at most once, and that no put overlaps with a delete. The two branches of a nested
+/// transaction exclude each other, so both may put the same key.
+///
+/// This is etcd's `checkIntervals`, except that etcd treats a delete with an open end as empty, and so allows a key to
+/// be written twice in a revision.
 fn writes(ops: &[RequestOp]) -> Result<Writes, Rejection> {
-    let mut all = Writes {
-        puts: BTreeSet::new(),
-        deletes: Vec::new(),
-    };
+    let mut all = Writes::default();
     for op in ops {
         if let Some(request_op::Request::RequestDeleteRange(delete)) = &op.request {
             all.deletes
@@ -108,12 +108,7 @@ fn writes(ops: &[RequestOp]) -> Result<Writes, Rejection> {
         };
         let then = writes(&txn.success)?;
         let otherwise = writes(&txn.failure)?;
-        for key in &then.puts {
-            if all.puts.contains(key) || all.deletes(key) {
-                return Err(Rejection::DuplicateKey);
-            }
-        }
-        for key in &otherwise.puts {
+        for key in then.puts.iter().chain(&otherwise.puts) {
             if all.puts.contains(key) || all.deletes(key) {
                 return Err(Rejection::DuplicateKey);
             }

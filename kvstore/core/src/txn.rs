@@ -34,14 +34,14 @@ pub fn txn(state: &mut Overlay<'_>, request: &TxnRequest) -> Result<(TxnResponse
 /// Executes a read-only transaction.
 ///
 /// # Errors
-/// As [`range`].
+/// The same as for [`range`].
 pub fn read_only_txn(view: &dyn Read, request: &TxnRequest) -> Result<TxnResponse, Error> {
-    let branch = if compare::all_hold(view, &request.compare)? {
+    let succeeded = compare::all_hold(view, &request.compare)?;
+    let branch = if succeeded {
         &request.success
     } else {
         &request.failure
     };
-    let succeeded = std::ptr::eq(branch, &request.success);
     let mut responses = Vec::with_capacity(branch.len());
     for op in branch {
         let response = match &op.request {

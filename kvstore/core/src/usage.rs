@@ -25,9 +25,6 @@ pub struct StoredBytes {
 
 impl StoredBytes {
     /// Reads the counters; `None` in a store that was written before they existed.
-    ///
-    /// # Errors
-    /// When the store can't be read.
     pub fn read(view: &dyn Read) -> Result<Option<Self>, ReadError> {
         let Some(added) = meta::bytes_added(view)? else {
             return Ok(None);

@@ -76,7 +76,7 @@ impl Access {
     /// The user of `request`; `None` if the client is unauthenticated or auth is disabled.
     ///
     /// # Errors
-    /// `invalid auth token`.
+    /// `invalid auth token` if the token is unknown or has expired.
     pub async fn caller_of<T>(&self, request: &Request<T>) -> Result<Option<Caller>, Status> {
         if !self.store.auth.enabled() {
             return Ok(None);
@@ -87,7 +87,7 @@ impl Access {
     /// Like [`Access::caller_of`], for the requests of a stream.
     ///
     /// # Errors
-    /// `invalid auth token`.
+    /// `invalid auth token` if the token is unknown or has expired.
     pub async fn caller(&self, origin: &Origin) -> Result<Option<Caller>, Status> {
         if !self.store.auth.enabled() {
             return Ok(None);
@@ -133,14 +133,11 @@ impl Access {
 
     /// The authorizer for what `caller` reads from `view`; `None` while auth is disabled. Call it after taking the
     /// view.
-    ///
-    /// # Errors
-    /// When the store can't be read.
     pub fn authorizer(&self, view: &dyn Read, caller: Option<&Caller>) -> Result<Option<Authorizer>, Status> {
         let username = caller.map(|caller| caller.username.as_str());
         let revision = caller.and_then(|caller| caller.revision);
         let authorizer = self.store.auth.authorizer(view, username, revision);
-        authorizer.map_err(|error| status::unreadable(&error))
+        authorizer.map_err(status::unreadable)
     }
 
     /// Rejects a range that `caller` may not read.
@@ -162,7 +159,7 @@ impl Access {
     /// The user and auth revision to attach to a command, which is authorized when it is applied.
     ///
     /// # Errors
-    /// `invalid auth token`.
+    /// `invalid auth token` if the token is unknown or has expired.
     pub async fn header<T>(&self, request: &Request<T>) -> Result<Option<RequestHeader>, Status> {
         let caller = self.caller_of(request).await?;
         Ok(caller.map(|caller| RequestHeader {

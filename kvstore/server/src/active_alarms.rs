@@ -13,8 +13,6 @@ pub struct ActiveAlarms {
 }
 
 impl ActiveAlarms {
-    /// # Errors
-    /// When the store can't be read.
     pub fn read(view: &dyn Read) -> Result<Self, ReadError> {
         let active = Self {
             raised: watch::Sender::new(Vec::new()),
@@ -25,9 +23,6 @@ impl ActiveAlarms {
     }
 
     /// Copies the alarms from the state.
-    ///
-    /// # Errors
-    /// When the store can't be read.
     pub fn update(&self, view: &dyn Read) -> Result<(), ReadError> {
         let now = alarms(view)?;
         self.any.store(!now.is_empty(), Ordering::Release);

@@ -3,7 +3,7 @@
 //! A waiter is woken once, when its own index is reached. A thousand waiters therefore cost a thousand wake-ups, where
 //! a broadcast would wake all of them for every batch.
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::oneshot;
@@ -31,7 +31,7 @@ impl AppliedIndex {
 
     /// Reports that everything up to `index` is applied. The index can go back when the state is replaced.
     pub fn advance(&self, index: u64) {
-        let mut waiters = self.lock();
+        let mut waiters = self.waiters.lock();
         // Update the index under the lock, so that no waiter that found it too low is missed.
         self.index.store(index, Ordering::Release);
         let later = waiters.1.split_off(&(index + 1, 0));
@@ -49,7 +49,7 @@ impl AppliedIndex {
             return;
         }
         let woken = {
-            let mut waiters = self.lock();
+            let mut waiters = self.waiters.lock();
             if self.get() >= index {
                 return;
             }
@@ -61,9 +61,5 @@ impl AppliedIndex {
         };
         // This can't fail: `self` owns the sender, and only drops it after sending.
         let _ = woken.await;
-    }
-
-    fn lock(&self) -> MutexGuard<'_, (u64, Waiters)> {
-        self.waiters.lock()
     }
 }

@@ -4,7 +4,7 @@
 //! `pkg/wait` and its request ids). While no request waits, applying a command only costs an atomic load.
 
 use crate::reply::Reply;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use tokio::sync::oneshot;
@@ -27,7 +27,7 @@ impl AwaitedCommands {
     /// Registers a wait for command `number`. Call it before sending the command. Numbers in use must be unique.
     pub fn expect(&self, number: u64) -> Awaited<'_> {
         let (waiting, applied) = oneshot::channel();
-        let mut all = self.lock();
+        let mut all = self.waiting.lock();
         all.insert(number, waiting);
         self.count.store(all.len(), Ordering::Release);
         drop(all);
@@ -50,14 +50,10 @@ impl AwaitedCommands {
     }
 
     fn remove(&self, number: u64) -> Option<oneshot::Sender<Reply>> {
-        let mut all = self.lock();
+        let mut all = self.waiting.lock();
         let removed = all.remove(&number);
         self.count.store(all.len(), Ordering::Release);
         removed
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, oneshot::Sender<Reply>>> {
-        self.waiting.lock()
     }
 }
 
@@ -93,6 +89,6 @@ mod tests {
         assert_eq!(first.reply().now_or_never(), None);
         assert_eq!(second.reply().now_or_never(), Some(Ok(Response::Done)));
         drop((first, second));
-        assert!(commands.lock().is_empty());
+        assert!(commands.waiting.lock().is_empty());
     }
 }

@@ -6,7 +6,7 @@
 use crate::background_read::{self, BackgroundRead};
 use kvstore_core::{ReadError, STATE_HASH_DEFINITION, state_hash};
 use kvstore_storage::StateCache;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 
 /// How many recent hashes are kept for the leader to ask for.
@@ -56,7 +56,7 @@ impl Checkpoints {
     /// Takes a view of `state`, which has just applied the entry at `index`, and starts hashing it. Does nothing
     /// while another hash is being computed: a member that is so far behind is skipped this time.
     pub fn take(&self, state: &StateCache, index: u64, definition: u32) {
-        let mut stages = self.lock();
+        let mut stages = self.stages.lock();
         let busy = stages.values_mut().any(Stage::is_hashing);
         if busy || definition != STATE_HASH_DEFINITION {
             tracing::info!(
@@ -76,7 +76,7 @@ impl Checkpoints {
 
     /// The state of the checkpoint at `index`, where `applied` is the index of the last applied entry.
     pub fn status(&self, index: u64, applied: u64) -> Checkpoint {
-        let mut stages = self.lock();
+        let mut stages = self.stages.lock();
         let Some(stage) = stages.get_mut(&index) else {
             return if applied < index {
                 Checkpoint::Pending
@@ -95,10 +95,6 @@ impl Checkpoints {
 
     /// Drops all hashes. Called when a snapshot replaces the state.
     pub fn clear(&self) {
-        self.lock().clear();
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, Stage>> {
-        self.stages.lock()
+        self.stages.lock().clear();
     }
 }

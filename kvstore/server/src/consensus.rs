@@ -319,7 +319,7 @@ impl Consensus {
 
     /// Like [`Consensus::propose`], but only if this member is the leader.
     pub async fn propose_as_leader(&self, bytes: Bytes) -> Result<(Reply, u64), Status> {
-        self.within(async {
+        self.bounded(async {
             // A newly elected leader rejects proposals until a quorum has responded, so retry while this member leads.
             loop {
                 match self.propose_here(bytes.clone()).await {
@@ -341,7 +341,7 @@ impl Consensus {
         &self,
         commands: Vec<Bytes>,
     ) -> Result<Vec<Result<(Reply, u64), Status>>, Status> {
-        self.within(async {
+        self.bounded(async {
             loop {
                 while self.leads_without_quorum() {
                     tokio::time::sleep(LEADER_RETRY).await;
@@ -394,7 +394,7 @@ impl Consensus {
         F: Future<Output = Result<T, Status>>,
         G: Future<Output = Result<T, Status>>,
     {
-        self.within(async {
+        self.bounded(async {
             loop {
                 let view = self.view();
                 let response = match view.leader {
@@ -441,7 +441,8 @@ impl Consensus {
         }
     }
 
-    async fn within<T>(&self, work: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
+    /// Runs `work` with the timeout of a client request.
+    pub async fn bounded<T>(&self, work: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
         match tokio::time::timeout(self.timeout, work).await {
             Ok(result) => result,
             Err(_) => Err(status::timed_out()),

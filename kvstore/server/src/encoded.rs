@@ -12,11 +12,18 @@ use prost::Message;
 use std::iter;
 use std::marker::PhantomData;
 use tonic::body::Body;
-use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
+use tonic::codec::{BufferSettings, Codec, EncodeBuf, Encoder};
 use tonic::{Code, Status};
+use tonic_prost::ProstDecoder;
 
 /// The size of a gRPC message's prefix: the compression flag and the length.
-const HEAD: usize = 5;
+pub const HEAD: usize = 5;
+
+/// Converts a response's length for its prefix. Fails with `OutOfRange` if it doesn't fit in gRPC's 32 bits.
+pub fn prefix_length(length: usize) -> Result<u32, Status> {
+    u32::try_from(length)
+        .map_err(|_| Status::out_of_range(format!("a response of {length} bytes exceeds gRPC's size limit")))
+}
 
 /// An encoded protobuf message in three consecutive parts.
 #[derive(Debug, Default)]
@@ -33,10 +40,7 @@ impl Pieces {
     /// # Errors
     /// `OutOfRange` if the length doesn't fit in gRPC's 32 bits.
     pub fn into_body(self) -> Result<Body, Status> {
-        let length: usize = self.0.iter().map(Bytes::len).sum();
-        let length = u32::try_from(length).map_err(|_| {
-            Status::out_of_range(format!("a response of {length} bytes exceeds gRPC's size limit"))
-        })?;
+        let length = prefix_length(self.0.iter().map(Bytes::len).sum())?;
         let mut head = BytesMut::with_capacity(HEAD);
         head.put_u8(0);
         head.put_u32(length);
@@ -66,14 +70,14 @@ impl<D: Message + Default + Send + 'static> Codec for EncodedCodec<D> {
     type Encode = Encoded;
     type Decode = D;
     type Encoder = PartsEncoder;
-    type Decoder = MessageDecoder<D>;
+    type Decoder = ProstDecoder<D>;
 
     fn encoder(&mut self) -> PartsEncoder {
         PartsEncoder
     }
 
-    fn decoder(&mut self) -> MessageDecoder<D> {
-        MessageDecoder(PhantomData)
+    fn decoder(&mut self) -> ProstDecoder<D> {
+        ProstDecoder::new(BufferSettings::default())
     }
 }
 
@@ -89,17 +93,5 @@ impl Encoder for PartsEncoder {
             out.put(part);
         }
         Ok(())
-    }
-}
-
-pub struct MessageDecoder<D>(PhantomData<fn() -> D>);
-
-impl<D: Message + Default> Decoder for MessageDecoder<D> {
-    type Item = D;
-    type Error = Status;
-
-    fn decode(&mut self, bytes: &mut DecodeBuf<'_>) -> Result<Option<D>, Status> {
-        let message = D::decode(bytes).map_err(|error| Status::internal(error.to_string()))?;
-        Ok(Some(message))
     }
 }

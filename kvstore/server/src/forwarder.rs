@@ -64,9 +64,6 @@ impl Forwarder {
     }
 
     /// Sends `command` to the leader. Returns once this member has applied it too.
-    ///
-    /// # Errors
-    /// See [`ForwardError`].
     pub async fn propose(&self, to: Target, command: Bytes) -> ForwardResult {
         let (responder, receiver) = oneshot::channel();
         self.queue(to)
@@ -116,10 +113,7 @@ impl ProposalSender {
             .into_iter()
             .map(|proposal| (proposal.command, proposal.responder))
             .unzip();
-        let mut responses = match self.send(target, commands).await {
-            Ok(responses) => Ok(responses.into_iter()),
-            Err(error) => Err(error),
-        };
+        let mut responses = self.send(target, commands).await.map(Vec::into_iter);
         for waiting in waiting {
             let response = match &mut responses {
                 Err(error) => Err(error.clone()),

@@ -46,7 +46,8 @@ pub enum Endpoint {
     Peer,
 }
 
-type Route = BoxCloneSyncService<Request<Body>, Response<Body>, Infallible>;
+/// A gRPC service, or a single method of one.
+pub type Route = BoxCloneSyncService<Request<Body>, Response<Body>, Infallible>;
 
 /// Routes requests to gRPC services and HTTP endpoints.
 #[derive(Clone, Default)]
@@ -76,13 +77,8 @@ impl Router {
     }
 
     /// Serves one method separately from its service.
-    pub fn with_method<S>(mut self, path: &'static str, method: S) -> Self
-    where
-        S: Service<Request<Body>, Response = Response<Body>, Error = Infallible>,
-        S: Clone + Send + Sync + 'static,
-        S::Future: Send + 'static,
-    {
-        self.methods.insert(path, BoxCloneSyncService::new(method));
+    pub fn with_method(mut self, path: &'static str, method: Route) -> Self {
+        self.methods.insert(path, method);
         self
     }
 

@@ -55,7 +55,7 @@ impl HttpEndpoints {
         if let Err(rejection) = self.access.check_host(&request) {
             return plain(StatusCode::MISDIRECTED_REQUEST, rejection.to_string());
         }
-        let origin = access::origin(request.headers());
+        let origin = request.headers().get(header::ORIGIN).cloned();
         let mut response = if request.method() == Method::OPTIONS {
             Response::new(Body::empty())
         } else {

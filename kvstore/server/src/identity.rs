@@ -59,9 +59,6 @@ pub fn load_identity(engine: &dyn Engine) -> Result<Option<Identity>, StorageErr
 }
 
 /// Stores the identity durably.
-///
-/// # Errors
-/// When the disk fails.
 pub fn save_identity(engine: &dyn Engine, identity: &Identity) -> Result<(), StorageError> {
     let record = Identity {
         version: VERSION,

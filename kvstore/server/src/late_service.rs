@@ -13,16 +13,9 @@ use tonic::server::NamedService;
 use tower::{Service, ServiceExt as _};
 
 /// Returns `Unavailable` until it is opened.
+#[derive(Clone)]
 pub struct LateService<S> {
     inside: Arc<OnceLock<S>>,
-}
-
-impl<S> Clone for LateService<S> {
-    fn clone(&self) -> Self {
-        Self {
-            inside: Arc::clone(&self.inside),
-        }
-    }
 }
 
 impl<S> Default for LateService<S> {

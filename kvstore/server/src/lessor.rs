@@ -4,7 +4,7 @@
 //! too long is safe, while one that expires too early isn't (etcd `server/lease/lessor.go`, `Promote`).
 
 use kvstore_core::{LeaseId, LeaseRecord};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::sync::Notify;
@@ -74,7 +74,7 @@ impl Lessor {
         load: impl FnOnce() -> Result<Vec<LeaseRecord>, E>,
     ) -> Result<(), E> {
         // Load under the lock, so that a concurrent grant waits and is added afterwards.
-        let mut clock = self.lock();
+        let mut clock = self.clock.lock();
         let mut fresh = Clock::default();
         for LeaseRecord { id, ttl } in load()? {
             fresh.set(id, ttl, extra);
@@ -87,26 +87,26 @@ impl Lessor {
 
     /// Stops tracking leases, when this member is no longer the leader.
     pub fn demote(&self) {
-        *self.lock() = None;
+        *self.clock.lock() = None;
         self.changed.notify_waiters();
     }
 
     pub fn granted(&self, id: LeaseId, ttl: i64) {
-        if let Some(clock) = self.lock().as_mut() {
+        if let Some(clock) = self.clock.lock().as_mut() {
             clock.set(id, ttl, Duration::ZERO);
         }
         self.changed.notify_waiters();
     }
 
     pub fn revoked(&self, id: LeaseId) {
-        if let Some(clock) = self.lock().as_mut() {
+        if let Some(clock) = self.clock.lock().as_mut() {
             clock.remove(id);
         }
         self.changed.notify_waiters();
     }
 
     pub fn renew(&self, id: LeaseId) -> Renewal {
-        let mut clock = self.lock();
+        let mut clock = self.clock.lock();
         let Some(clock) = clock.as_mut() else {
             return Renewal::NotLeader;
         };
@@ -122,7 +122,7 @@ impl Lessor {
 
     /// The remaining time of a lease; `Err` if this member isn't the leader.
     pub fn remaining(&self, id: LeaseId) -> Result<Option<Remaining>, Renewal> {
-        let clock = self.lock();
+        let clock = self.clock.lock();
         let clock = clock.as_ref().ok_or(Renewal::NotLeader)?;
         Ok(clock.leases.get(&id).map(|running| Remaining {
             remaining: i64::try_from(
@@ -138,14 +138,14 @@ impl Lessor {
 
     /// The leases in the order of their expiry; `None` if this member isn't the leader.
     pub fn by_expiry(&self) -> Option<Vec<LeaseId>> {
-        let clock = self.lock();
+        let clock = self.clock.lock();
         let deadlines = clock.as_ref()?.deadlines.iter();
         Some(deadlines.map(|(_, id)| *id).collect())
     }
 
     /// Returns at most `limit` expired leases. If there are none, `Err` holds the next deadline, if any.
     pub fn expired(&self, limit: usize) -> Result<Vec<LeaseId>, Option<Instant>> {
-        let clock = self.lock();
+        let clock = self.clock.lock();
         let Some(clock) = clock.as_ref() else {
             return Err(None);
         };
@@ -167,10 +167,6 @@ impl Lessor {
     /// afterwards.
     pub fn changed(&self) -> Notified<'_> {
         self.changed.notified()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Option<Clock>> {
-        self.clock.lock()
     }
 }
 

@@ -35,8 +35,6 @@ pub struct MaintenanceState {
 }
 
 impl MaintenanceState {
-    /// # Errors
-    /// When the store can't be read.
     pub fn read(view: &dyn Read, engine: &dyn Engine) -> Result<Self, StorageError> {
         let maintenance = Self {
             added: AtomicU64::new(0),
@@ -70,9 +68,6 @@ impl MaintenanceState {
     }
 
     /// Runs `install`, which replaces the whole state and returns the new one, and reloads the counters.
-    ///
-    /// # Errors
-    /// When the disk fails.
     pub fn replace<'a>(
         &self,
         install: impl FnOnce() -> Result<(Arc<StateView>, &'a Arc<dyn Engine>), StorageError>,
@@ -90,9 +85,6 @@ impl MaintenanceState {
     }
 
     /// Calls `write` to write a compaction step, unless the number of replacements has changed from `planned`.
-    ///
-    /// # Errors
-    /// When the disk fails.
     pub fn write_step(
         &self,
         step: &CompactionStep,

@@ -31,10 +31,11 @@ use crate::raft::{
 use crate::read_barrier::ReadBarrier;
 use crate::services::{
     AuthService, ClusterService, ElectionService, IntegrityService, KvService, LeaderService, LearnerGuard,
-    LeaseService, LockService, MaintenanceService, RANGE_PATH, RangeMethod, Shared, WATCH_PATH, WatchMethod,
-    frequent_methods,
+    LeaseService, LockService, MaintenanceService, RANGE_PATH, Shared, WATCH_PATH, frequent_methods,
+    range_method, watch_method,
 };
 use crate::store::Store;
+use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use kvstore_core::{ClusterId, MemberId, MemberIds};
 use kvstore_storage::{Engine, LogBug, RaftLog, RocksEngine, StorageError};
@@ -53,7 +54,6 @@ use proto::v3electionpb::election_server::ElectionServer;
 use proto::v3lockpb::lock_server::LockServer;
 use std::collections::BTreeMap;
 use std::num::NonZero;
-use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 use support::{Bug, Env, InjectedBug, Listener, Security};
@@ -279,11 +279,8 @@ impl Member {
             let security = Security::from(self.config.client_tls.clone().filter(|_| metrics.tls));
             let limits = self.config.client_limits;
             let router = Router::default().with_http(HttpEndpoints::observed(shared.clone()));
-            let stop = services.clone();
-            tasks.spawn(async move {
-                grpc_server::serve(listener, (Endpoint::Client, security), router, limits, stop).await;
-                Ok(())
-            });
+            let endpoint = (Endpoint::Client, security);
+            tasks.spawn(grpc_server::serve(listener, endpoint, router, limits, services.clone()).map(Ok));
         }
         // A sole voter can elect itself without waiting for the election timeout.
         let status = consensus.cluster_status();
@@ -295,45 +292,24 @@ impl Member {
         }
         let stop_tasks = services.clone();
         let (store, extra) = (Arc::clone(&self.store), self.config.election_timeout);
-        tasks.spawn({
-            let (consensus, store, stop_tasks) = (consensus.clone(), Arc::clone(&store), stop_tasks.clone());
-            async move {
-                leadership::run_lease_clock(consensus, store, extra, stop_tasks).await;
-                Ok(())
-            }
-        });
-        tasks.spawn({
-            let (consensus, store, stop_tasks) = (consensus.clone(), Arc::clone(&store), stop_tasks.clone());
-            async move {
-                leadership::expire_leases(consensus, store, stop_tasks).await;
-                Ok(())
-            }
-        });
+        let lease_clock =
+            leadership::run_lease_clock(consensus.clone(), Arc::clone(&store), extra, stop_tasks.clone());
+        tasks.spawn(lease_clock.map(Ok));
+        let expiry = leadership::expire_leases(consensus.clone(), Arc::clone(&store), stop_tasks.clone());
+        tasks.spawn(expiry.map(Ok));
         tasks.spawn({
             let (store, stop_tasks) = (Arc::clone(&store), stop_tasks.clone());
             let (pace, clock) = (self.config.compaction_pace, Arc::clone(&self.env.clock));
             async move { Ok(compactor::run(store, pace, clock, stop_tasks).await?) }
         });
         self.spawn_maintenance(&mut tasks, &shared, &stop_tasks);
-        tasks.spawn({
-            let (changes, stop_tasks) = (changes.clone(), stop_tasks.clone());
-            async move {
-                reconcile(changes, stop_tasks).await;
-                Ok(())
-            }
-        });
+        tasks.spawn(reconcile(changes.clone(), stop_tasks.clone()).map(Ok));
         tasks.spawn(probe_peers(
             consensus.clone(),
             Arc::clone(&self.identity_store),
             stop_tasks.clone(),
         ));
-        tasks.spawn({
-            let clock = driver.run(stop_tasks.clone());
-            async move {
-                clock.await;
-                Ok(())
-            }
-        });
+        tasks.spawn(driver.run(stop_tasks.clone()).map(Ok));
         tasks.spawn({
             let published = background_tasks::publish(
                 self.config.clone(),
@@ -407,31 +383,20 @@ impl Member {
             soon: Arc::clone(&shared.check_soon),
         };
         let (consensus, store) = (shared.consensus.clone(), Arc::clone(&shared.store));
-        let mut spawn = |task: Pin<Box<dyn Future<Output = ()> + Send>>| {
-            tasks.spawn(async move {
-                task.await;
-                Ok(())
-            });
-        };
-        spawn(Box::pin(shared.quota.clone().watch(stop_tasks.clone())));
-        spawn(Box::pin(auto_compaction::run(
-            self.config.auto_compaction,
-            consensus.clone(),
-            Arc::clone(&store),
-            stop_tasks.clone(),
-        )));
-        spawn(Box::pin(corruption::ask_for_check(
+        tasks.spawn(shared.quota.clone().watch(stop_tasks.clone()).map(Ok));
+        let mode = self.config.auto_compaction;
+        let compaction =
+            auto_compaction::run(mode, consensus.clone(), Arc::clone(&store), stop_tasks.clone());
+        tasks.spawn(compaction.map(Ok));
+        let first_check = corruption::ask_for_check(
             self.config.corrupt_check,
             consensus.clone(),
             Arc::clone(&shared.check_soon),
             stop_tasks.clone(),
-        )));
-        spawn(Box::pin(checker.run(stop_tasks.clone())));
-        spawn(Box::pin(corruption::avoid_leading_if_corrupt(
-            consensus,
-            store,
-            stop_tasks.clone(),
-        )));
+        );
+        tasks.spawn(first_check.map(Ok));
+        tasks.spawn(checker.run(stop_tasks.clone()).map(Ok));
+        tasks.spawn(corruption::avoid_leading_if_corrupt(consensus, store, stop_tasks.clone()).map(Ok));
     }
 
     /// The stored identity of this member. With an empty data directory, it first bootstraps or joins a cluster.
@@ -541,8 +506,8 @@ impl Member {
             let frequent = frequent_methods(&shared, limit);
             let router = Router::default()
                 .with(KvServer::new(KvService::new(shared.clone())).max_decoding_message_size(limit))
-                .with_method(RANGE_PATH, RangeMethod::new(shared.clone(), limit))
-                .with_method(WATCH_PATH, WatchMethod::new(shared.clone(), limit))
+                .with_method(RANGE_PATH, range_method(shared.clone(), limit))
+                .with_method(WATCH_PATH, watch_method(shared.clone(), limit))
                 .with(LeaseServer::new(LeaseService::new(shared.clone())))
                 .with(MaintenanceServer::new(MaintenanceService::new(shared.clone())))
                 .with(ClusterServer::new(ClusterService::new(shared.clone(), changes)))

@@ -31,9 +31,6 @@ pub struct MemberList {
 
 impl MemberList {
     /// The members as applied in `view`.
-    ///
-    /// # Errors
-    /// When the store can't be read.
     pub fn read(view: &dyn Read) -> Result<Self, ReadError> {
         let stored = applied_state::read(view)?.membership.unwrap_or_default();
         let published = member_attributes(view)?.into_iter().collect();

@@ -74,20 +74,11 @@ impl Metrics {
     }
 
     /// All metrics in Prometheus' text format. `now` contains what is read from the state.
-    ///
-    /// # Errors
-    /// When a metric can't be written as text.
     pub fn text(&self, now: &Snapshot) -> Result<String, prometheus::Error> {
         self.snapshot.set(now);
         let mut text = Vec::new();
         TextEncoder::new().encode(&self.builder.registry().gather(), &mut text)?;
         // The encoder writes UTF-8 only.
         Ok(String::from_utf8_lossy(&text).into_owned())
-    }
-}
-
-impl std::fmt::Debug for Metrics {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("Metrics")
     }
 }

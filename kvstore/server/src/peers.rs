@@ -6,7 +6,7 @@ pub use link::{CallError, Link};
 
 use crate::config::MemberConfig;
 use kvstore_core::MemberId;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use proto::raftpb::integrity_client::IntegrityClient;
 use proto::raftpb::leader_client::LeaderClient;
 use proto::raftpb::members_client::MembersClient;
@@ -83,7 +83,7 @@ impl Peers {
 
     /// Updates the address of a member. A connection to a previous address is dropped.
     pub fn learn(&self, id: MemberId, urls: &[String]) {
-        let mut known = self.lock();
+        let mut known = self.known.lock();
         let member = known.entry(id).or_default();
         if !urls.is_empty() && member.urls != urls {
             *member = PeerState {
@@ -95,7 +95,7 @@ impl Peers {
 
     /// The shared connection to member `id` for `lane`. It connects at the first call.
     pub fn link(&self, id: MemberId, lane: Lane) -> Link {
-        let mut known = self.lock();
+        let mut known = self.known.lock();
         let member = known.entry(id).or_default();
         let address = member.address();
         let open = member.lanes.entry(lane).or_insert_with(|| Open {
@@ -159,7 +159,7 @@ impl Peers {
 
     /// Drops the connection for requests after a failure, because it may be stuck.
     pub fn reconnect(&self, id: MemberId) {
-        if let Some(member) = self.lock().get_mut(&id) {
+        if let Some(member) = self.known.lock().get_mut(&id) {
             member.lanes.remove(&Lane::Requests);
             member.try_next_url();
         }
@@ -169,6 +169,7 @@ impl Peers {
     fn failed(&self, id: MemberId, address: &str) {
         // Another task may have switched already.
         if let Some(member) = self
+            .known
             .lock()
             .get_mut(&id)
             .filter(|member| member.address() == address)
@@ -179,6 +180,7 @@ impl Peers {
 
     fn responded(&self, id: MemberId, lane: Lane) {
         if let Some(open) = self
+            .known
             .lock()
             .get_mut(&id)
             .and_then(|member| member.lanes.get_mut(&lane))
@@ -190,7 +192,7 @@ impl Peers {
     /// Replaces a connection that has received no response during `silence`. After an outage, TCP may wait minutes
     /// before it retransmits. Calls that still use the old connection continue.
     fn renew_if_silent(&self, id: MemberId, lane: Lane, silence: Duration) {
-        if let Some(member) = self.lock().get_mut(&id)
+        if let Some(member) = self.known.lock().get_mut(&id)
             && member
                 .lanes
                 .get(&lane)
@@ -207,10 +209,6 @@ impl Peers {
 
     fn connect(&self, address: &str) -> Channel {
         support::grpc_channel(&self.env, address, self.tls.clone())
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<MemberId, PeerState>> {
-        self.known.lock()
     }
 }
 

@@ -176,9 +176,6 @@ impl Quota {
 }
 
 /// Raises or clears an alarm.
-///
-/// # Errors
-/// When the proposal fails or is rejected.
 pub async fn propose_alarm(
     consensus: &Consensus,
     alarm: AlarmMember,

@@ -26,9 +26,6 @@ impl ReceivedState {
     }
 
     /// Replaces the member's state by this snapshot.
-    ///
-    /// # Errors
-    /// When the disk fails.
     pub fn promote(self) -> Result<UsedStage, StorageError> {
         let engine = self.staged.promote()?;
         Ok(UsedStage {

@@ -25,14 +25,14 @@ pub use cluster::ClusterService;
 pub use election::ElectionService;
 pub use integrity::IntegrityService;
 pub use kv::KvService;
-pub use kv_range::{PATH as RANGE_PATH, RangeMethod};
+pub use kv_range::{PATH as RANGE_PATH, range_method};
 pub use kv_unary::frequent_methods;
 pub use leader::LeaderService;
 pub use learner_guard::LearnerGuard;
 pub use lease::LeaseService;
 pub use lock::LockService;
 pub use maintenance::MaintenanceService;
-pub use watch::{PATH as WATCH_PATH, WatchMethod};
+pub use watch::{PATH as WATCH_PATH, watch_method};
 
 use crate::access::{Access, Settings};
 use crate::config::MemberConfig;
@@ -43,6 +43,7 @@ use crate::reclaimer::Reclaimer;
 use crate::status;
 use crate::store::Store;
 use kvstore_core::Rejection;
+use proto::etcdserverpb::ResponseHeader;
 use snapshot_stream::Snapshots;
 use std::sync::Arc;
 use std::time::Duration;
@@ -52,7 +53,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Request, Status};
 
 /// The etcd version that clients see. Kubernetes asks for watch progress only from versions it trusts
-/// (3.4.31 on, 3.5.13 on).
+/// (3.4.31 and later, 3.5.13 and later).
 pub const ETCD_VERSION: &str = "3.6.5";
 /// The etcd storage version that is reported to clients.
 pub const STORAGE_VERSION: &str = "3.6.0";
@@ -114,6 +115,11 @@ impl Shared {
             election: config.election_timeout,
             cancel,
         }
+    }
+
+    /// A response header with the last published revision.
+    fn current_header(&self) -> ResponseHeader {
+        self.consensus.header(self.store.hub.revision())
     }
 
     /// Whether this member must not serve, because its data is wrong.

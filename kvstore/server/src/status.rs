@@ -21,14 +21,14 @@ pub fn rejected(rejection: Rejection) -> Status {
     Status::new(code, rejection.to_string())
 }
 
-pub fn failed(error: &Error) -> Status {
+pub fn failed(error: Error) -> Status {
     match error {
-        Error::Rejected(rejection) => rejected(*rejection),
+        Error::Rejected(rejection) => rejected(rejection),
         Error::Read(error) => unreadable(error),
     }
 }
 
-pub fn unreadable(error: &ReadError) -> Status {
+pub fn unreadable(error: ReadError) -> Status {
     Status::internal(error.to_string())
 }
 

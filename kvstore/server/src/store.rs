@@ -54,9 +54,6 @@ pub struct Store {
 
 impl Store {
     /// Loads the state from `engine`. A simple token lives for `token_ttl` after its last use.
-    ///
-    /// # Errors
-    /// When it can't be read.
     pub fn open(
         engine: Arc<dyn Engine>,
         token_ttl: Duration,

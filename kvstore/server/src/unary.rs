@@ -4,6 +4,7 @@
 //! more than the response itself. Here, a call is one future and its response one buffer. Everything unusual, such as a
 //! compressed request, is left to tonic (see [`is_plain`]).
 
+use crate::encoded::{HEAD, prefix_length};
 use crate::metrics::{Counted, Started};
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use http::{HeaderMap, HeaderValue, Request, Response, header};
@@ -20,9 +21,6 @@ use support::traces::Span;
 use tonic::body::Body;
 use tonic::metadata::MetadataMap;
 use tonic::{Code, Status};
-
-/// The size of a gRPC message's prefix: the compression flag and the length.
-const HEAD: usize = 5;
 
 /// A call in progress.
 pub type Call = Pin<Box<dyn Future<Output = Result<Response<ResponseBody>, Infallible>> + Send>>;
@@ -173,9 +171,7 @@ impl Reply {
     ) -> Result<Self, Status> {
         let inner: usize = parts.iter().map(Bytes::len).sum();
         let length = before.encoded_len() + inner + after.encoded_len();
-        let counted = u32::try_from(length).map_err(|_| {
-            Status::out_of_range(format!("a response of {length} bytes exceeds gRPC's size limit"))
-        })?;
+        let counted = prefix_length(length)?;
         let copied = if parts.len() > 1 { 0 } else { length };
         let mut first = BytesMut::with_capacity(HEAD + before.encoded_len().max(copied));
         first.put_u8(0);

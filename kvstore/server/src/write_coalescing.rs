@@ -4,7 +4,7 @@
 //! responses. Here, output is held while the connection's task runs, and sent when it pauses.
 
 use bytes::{Buf as _, BytesMut};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use std::future::poll_fn;
 use std::io::{self, IoSlice};
 use std::iter;
@@ -50,9 +50,9 @@ impl<S: AsyncWrite + Unpin> CoalescedStream<S> {
     pub async fn during<F: Future>(&self, connection: F) -> F::Output {
         let mut connection = std::pin::pin!(connection);
         poll_fn(|cx| {
-            self.lock().is_coalescing = true;
+            self.0.lock().is_coalescing = true;
             let polled = connection.as_mut().poll(cx);
-            let mut this = self.lock();
+            let mut this = self.0.lock();
             // Other tasks may write outside of this poll, for example after a protocol upgrade.
             this.is_coalescing = false;
             // An error can be ignored here: the connection sees it at its next read or write.
@@ -60,10 +60,6 @@ impl<S: AsyncWrite + Unpin> CoalescedStream<S> {
             polled
         })
         .await
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Coalescer<S>> {
-        self.0.lock()
     }
 }
 
@@ -120,13 +116,13 @@ impl<S: AsyncWrite + Unpin> Coalescer<S> {
 
 impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for CoalescedStream<S> {
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, out: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.lock().stream).poll_read(cx, out)
+        Pin::new(&mut self.0.lock().stream).poll_read(cx, out)
     }
 }
 
 impl<S: AsyncWrite + Unpin> AsyncWrite for CoalescedStream<S> {
     fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        self.lock().poll_write(cx, &[IoSlice::new(bytes)])
+        self.0.lock().poll_write(cx, &[IoSlice::new(bytes)])
     }
 
     fn poll_write_vectored(
@@ -134,7 +130,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for CoalescedStream<S> {
         cx: &mut Context<'_>,
         parts: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        self.lock().poll_write(cx, parts)
+        self.0.lock().poll_write(cx, parts)
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -142,7 +138,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for CoalescedStream<S> {
     }
 
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let mut this = self.lock();
+        let mut this = self.0.lock();
         if this.is_coalescing {
             return Poll::Ready(Ok(()));
         }
@@ -150,7 +146,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for CoalescedStream<S> {
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let mut this = self.lock();
+        let mut this = self.0.lock();
         ready!(this.poll_send(cx))?;
         Pin::new(&mut this.stream).poll_shutdown(cx)
     }

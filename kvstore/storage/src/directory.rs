@@ -10,9 +10,6 @@ use std::path::Path;
 ///
 /// A directory that belongs to another user, or is shared like `/tmp`, isn't changed. As in etcd, this only logs a
 /// warning.
-///
-/// # Errors
-/// When it can't be created.
 pub fn store_directory(path: &Path) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(0o700).create(path)?;
     let mode = Mode::from_raw_mode(path.metadata()?.mode());

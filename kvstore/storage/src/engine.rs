@@ -30,9 +30,6 @@ pub trait Engine: Send + Sync + 'static {
     fn shared_view(self: Arc<Self>) -> Box<dyn SharedRead>;
 
     /// The value that `key` would have after a crash.
-    ///
-    /// # Errors
-    /// When the disk fails.
     fn durable(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>, ReadError>;
 
     /// Applies `batch` atomically. It is readable at once, but not yet durable.

@@ -4,7 +4,7 @@
 //! it doesn't have to store a new size or new blocks. For the same reason, a file that is no longer needed is reused as
 //! the next one instead of being removed.
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use rustix::fs::FallocateFlags;
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -20,9 +20,6 @@ pub trait LogFiles: Send + Sync + 'static {
     fn file_size(&self) -> u64;
 
     /// The numbers and sizes of all files, sorted by number.
-    ///
-    /// # Errors
-    /// When the disk fails.
     fn list(&self) -> io::Result<Vec<(u64, u64)>>;
 
     /// Creates a file, by reusing the file `used` if that is given. The content of the new file is undefined.
@@ -31,8 +28,6 @@ pub trait LogFiles: Send + Sync + 'static {
     /// When the disk fails or is full.
     fn create(&self, number: u64, size: u64, used: Option<u64>) -> io::Result<()>;
 
-    /// # Errors
-    /// When the disk fails.
     fn remove(&self, number: u64) -> io::Result<()>;
 
     /// Reads `length` bytes.
@@ -46,16 +41,10 @@ pub trait LogFiles: Send + Sync + 'static {
     fn write(&self, number: u64, offset: u64, bytes: &[u8]) -> io::Result<()>;
 
     /// Makes all writes to a file durable.
-    ///
-    /// # Errors
-    /// When the disk fails.
     fn sync(&self, number: u64) -> io::Result<()>;
 
     /// Records `number` as the newest file with durable content. The record is stored with the state, so that a loss of
     /// the log's files can be detected.
-    ///
-    /// # Errors
-    /// When the disk fails.
     fn record_newest(&self, number: u64) -> io::Result<()>;
 
     /// The file that [`LogFiles::record_newest`] recorded last.
@@ -65,7 +54,7 @@ pub trait LogFiles: Send + Sync + 'static {
     fn recorded_newest(&self) -> io::Result<Option<u64>>;
 }
 
-/// Large enough to be replaced rarely, small enough for a cluster on a laptop.
+/// The size of a log file. It is large enough that new files are rare, and small enough for a cluster on a laptop.
 const FILE_SIZE: u64 = 8 << 20;
 
 const ENDING: &str = "raft";
@@ -83,9 +72,6 @@ pub struct LogDir {
 
 impl LogDir {
     /// Opens or creates the directory for the log of the state in `store`.
-    ///
-    /// # Errors
-    /// When the disk fails.
     pub fn open(path: PathBuf, store: &Path) -> io::Result<Self> {
         let is_new = !path.exists();
         crate::store_directory(&path)?;
@@ -103,12 +89,8 @@ impl LogDir {
         self.path.join(format!("{number:016x}.{ENDING}"))
     }
 
-    fn files(&self) -> MutexGuard<'_, BTreeMap<u64, Arc<File>>> {
-        self.open.lock()
-    }
-
     fn file(&self, number: u64) -> io::Result<Arc<File>> {
-        if let Some(file) = self.files().get(&number) {
+        if let Some(file) = self.open.lock().get(&number) {
             return Ok(Arc::clone(file));
         }
         let file = File::options()
@@ -116,7 +98,7 @@ impl LogDir {
             .write(true)
             .open(self.path_of(number))?;
         let file = Arc::new(file);
-        self.files().insert(number, Arc::clone(&file));
+        self.open.lock().insert(number, Arc::clone(&file));
         Ok(file)
     }
 
@@ -137,7 +119,7 @@ impl LogFiles for LogDir {
     fn create(&self, number: u64, size: u64, used: Option<u64>) -> io::Result<()> {
         let path = self.path_of(number);
         if let Some(used) = used {
-            self.files().remove(&used);
+            self.open.lock().remove(&used);
             std::fs::rename(self.path_of(used), &path)?;
         }
         let file = File::options()
@@ -156,12 +138,12 @@ impl LogFiles for LogDir {
             file.sync_all()?;
         }
         self.sync_dir()?;
-        self.files().insert(number, Arc::new(file));
+        self.open.lock().insert(number, Arc::new(file));
         Ok(())
     }
 
     fn remove(&self, number: u64) -> io::Result<()> {
-        self.files().remove(&number);
+        self.open.lock().remove(&number);
         std::fs::remove_file(self.path_of(number))?;
         self.sync_dir()
     }

@@ -90,7 +90,7 @@ impl RaftLog {
     /// Like [`RaftLog::open`], with an injected bug.
     ///
     /// # Errors
-    /// Those of [`RaftLog::open`].
+    /// The same as for [`RaftLog::open`].
     pub fn open_with(engine: &Arc<dyn Engine>, bug: LogBug) -> Result<Self, StorageError> {
         let files = engine.log_files();
         let is_v1 = format_v1::is_v1(&**engine)?;
@@ -223,9 +223,6 @@ impl RaftLog {
 
     /// Removes all entries up to `id`. On disk, they stay until the state is durable, so they may return after a
     /// restart.
-    ///
-    /// # Errors
-    /// When the disk fails.
     pub fn purge(&self, id: LogId) -> Result<(), StorageError> {
         let beyond = {
             let mut index = self.index()?;
@@ -257,17 +254,11 @@ impl RaftLog {
     }
 
     /// Passes all changes to the operating system. They aren't durable yet.
-    ///
-    /// # Errors
-    /// When the disk fails.
     pub fn write(&self) -> Result<(), StorageError> {
         self.write_waiting(&mut self.disk())
     }
 
     /// Returns when every change made before the call is durable.
-    ///
-    /// # Errors
-    /// When the disk fails.
     pub fn sync(&self) -> Result<(), StorageError> {
         let mut disk = self.disk();
         self.sync_written(&mut disk)?;

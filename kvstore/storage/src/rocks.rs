@@ -94,7 +94,7 @@ impl RocksEngine {
     /// Like [`RocksEngine::open`], with the Raft log in the directory `log`. The store records that path.
     ///
     /// # Errors
-    /// Those of [`RocksEngine::open`], and when the store's log is somewhere else.
+    /// The same as for [`RocksEngine::open`], and when the store's log is somewhere else.
     pub fn open_with_log(
         path: &Path,
         log: Option<&Path>,

@@ -96,9 +96,6 @@ pub struct StagedState {
 
 impl StagedState {
     /// Clears the staging area and starts a snapshot. Only one can be in progress for an engine.
-    ///
-    /// # Errors
-    /// When the disk fails.
     pub fn begin(engine: Arc<dyn Engine>) -> Result<Self, StorageError> {
         engine.clear_stage()?;
         Ok(Self {
@@ -143,9 +140,6 @@ impl StagedState {
 
     /// Replaces the state by this snapshot in a single, durable step. Afterwards, the staging area contains the
     /// previous state and has to be cleared once no view reads it.
-    ///
-    /// # Errors
-    /// When the disk fails.
     pub fn promote(mut self) -> Result<Arc<dyn Engine>, StorageError> {
         self.promoted = true;
         self.engine.promote_stage()?;

@@ -87,8 +87,6 @@ pub struct StateCache {
 }
 
 impl StateCache {
-    /// # Errors
-    /// When the state can't be read.
     pub fn open(engine: Arc<dyn Engine>) -> Result<Self, StorageError> {
         let view = StateView::load(&engine)?;
         Ok(Self {
@@ -148,7 +146,7 @@ impl StateCache {
     /// Calls `replace` to install another state, and then reloads the view.
     ///
     /// # Errors
-    /// Those of `replace`, and when the new state can't be read.
+    /// The same as for `replace`, and when the new state can't be read.
     pub fn replace(
         &self,
         replace: impl FnOnce(&dyn Engine) -> Result<(), StorageError>,

@@ -19,8 +19,6 @@ pub trait Source {
     /// When the read fails, or the source ends before `buffer` is full.
     fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()>;
 
-    /// # Errors
-    /// When the length can't be determined.
     fn length(&self) -> io::Result<u64>;
 }
 
@@ -102,9 +100,6 @@ impl<S: Source> Database<S> {
     }
 
     /// All buckets, sorted by name.
-    ///
-    /// # Errors
-    /// When the file can't be read or is damaged.
     pub fn buckets(&self) -> Result<Vec<Bucket>, FormatError> {
         let mut found = Vec::new();
         let mut entries = Entries::new(self, Location::Root(self.meta.root), true);
@@ -297,9 +292,6 @@ impl<'a, S: Source> Entries<'a, S> {
     }
 
     /// The next key and value; `None` after the last.
-    ///
-    /// # Errors
-    /// When the file can't be read or is damaged.
     #[allow(clippy::should_implement_trait, reason = "an entry borrows from its page")]
     pub fn next(&mut self) -> Result<Option<Item<'_>>, FormatError> {
         if !self.settle()? {

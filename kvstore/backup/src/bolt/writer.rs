@@ -38,9 +38,6 @@ pub struct BoltWriter<W> {
 
 impl<W: Write + Seek> BoltWriter<W> {
     /// Begins a file at the start of `out`.
-    ///
-    /// # Errors
-    /// When `out` can't be written.
     pub fn new(mut out: W) -> Result<Self, WriteError> {
         out.seek(SeekFrom::Start(0))?;
         out.write_all(&[0; 2 * PAGE_SIZE])?;
@@ -79,9 +76,6 @@ impl<W: Write + Seek> BoltWriter<W> {
     }
 
     /// Completes the file. Returns the output, positioned at its end, and the file's length.
-    ///
-    /// # Errors
-    /// When the output fails.
     pub fn finish(mut self) -> Result<(W, u64), WriteError> {
         self.end_bucket()?;
         let root = self.root.finish(&mut self.pages)?;

@@ -57,7 +57,7 @@ impl Authorizer {
     /// Users may read their own record.
     ///
     /// # Errors
-    /// As [`Authorizer::admin`].
+    /// The same as for [`Authorizer::admin`].
     pub fn read_user(&self, user: &str) -> Result<(), Rejection> {
         self.admin().or_else(|rejection| {
             if user == self.identity.username {
@@ -71,7 +71,7 @@ impl Authorizer {
     /// Users may read the roles that they have.
     ///
     /// # Errors
-    /// As [`Authorizer::admin`].
+    /// The same as for [`Authorizer::admin`].
     pub fn read_role(&self, role: &str) -> Result<(), Rejection> {
         self.admin().or_else(|rejection| match &self.permissions {
             Some(permissions) if permissions.has_role(role) => Ok(()),
@@ -90,7 +90,7 @@ impl Authorizer {
     /// Checks that the keys of a range may be written.
     ///
     /// # Errors
-    /// As [`Authorizer::read`].
+    /// The same as for [`Authorizer::read`].
     pub fn write(&self, key: &Bytes, range_end: &Bytes) -> Result<(), Rejection> {
         self.check(key, range_end, Permissions::may_write)
     }
@@ -114,7 +114,7 @@ impl Authorizer {
     }
 
     /// # Errors
-    /// As [`Authorizer::read`].
+    /// The same as for [`Authorizer::read`].
     pub fn range(&self, request: &RangeRequest) -> Result<(), Rejection> {
         self.read(&request.key, &request.range_end)
     }
@@ -123,7 +123,7 @@ impl Authorizer {
     /// previous value.
     ///
     /// # Errors
-    /// As [`Authorizer::read`], or when the store can't be read.
+    /// The same as for [`Authorizer::read`], or when the store can't be read.
     pub fn put(&self, view: &dyn Read, request: &PutRequest) -> Result<(), Error> {
         self.write(&request.key, &Bytes::new())?;
         self.lease_writes(view, LeaseId(request.lease))?;
@@ -134,7 +134,7 @@ impl Authorizer {
     }
 
     /// # Errors
-    /// As [`Authorizer::read`].
+    /// The same as for [`Authorizer::read`].
     pub fn delete(&self, request: &DeleteRangeRequest) -> Result<(), Rejection> {
         self.write(&request.key, &request.range_end)?;
         if request.prev_kv {
@@ -146,7 +146,7 @@ impl Authorizer {
     /// A transaction needs permission for everything in both of its branches.
     ///
     /// # Errors
-    /// As [`Authorizer::read`], or when the store can't be read.
+    /// The same as for [`Authorizer::read`], or when the store can't be read.
     pub fn txn(&self, view: &dyn Read, request: &TxnRequest) -> Result<(), Error> {
         for compare in &request.compare {
             self.read(&compare.key, &compare.range_end)?;
@@ -171,7 +171,7 @@ impl Authorizer {
     /// Checks that all keys of a lease may be written, which is needed to use, renew or revoke it.
     ///
     /// # Errors
-    /// As [`Authorizer::read`], or when the store can't be read.
+    /// The same as for [`Authorizer::read`], or when the store can't be read.
     pub fn lease_writes(&self, view: &dyn Read, id: LeaseId) -> Result<(), Error> {
         self.lease_keys(view, id, Self::write)
     }
@@ -179,7 +179,7 @@ impl Authorizer {
     /// Checks that all keys of a lease may be read, which is needed to see them or to list the lease.
     ///
     /// # Errors
-    /// As [`Authorizer::read`], or when the store can't be read.
+    /// The same as for [`Authorizer::read`], or when the store can't be read.
     pub fn lease_reads(&self, view: &dyn Read, id: LeaseId) -> Result<(), Error> {
         self.lease_keys(view, id, Self::read)
     }
@@ -202,7 +202,7 @@ impl Authorizer {
     /// Checks that `command` may be applied.
     ///
     /// # Errors
-    /// As [`Authorizer::read`] and [`Authorizer::admin`], or when the store can't be read.
+    /// The same as for [`Authorizer::read`] and [`Authorizer::admin`], or when the store can't be read.
     pub fn command(&self, view: &dyn Read, command: &Command) -> Result<(), Error> {
         if let Some(request) = &command.put {
             self.put(view, request)?;

@@ -32,9 +32,6 @@ impl PermissionCache {
     }
 
     /// The authorizer for `identity`. `state` must be the auth state of `view`.
-    ///
-    /// # Errors
-    /// When the store can't be read.
     pub fn authorizer(
         &mut self,
         view: &dyn Read,

@@ -115,8 +115,6 @@ pub fn bump(state: &mut Overlay<'_>) -> Result<(), ReadError> {
     Ok(())
 }
 
-/// # Errors
-/// When the store can't be read.
 pub fn user(view: &dyn Read, name: &str) -> Result<Option<User>, ReadError> {
     read(view, &record_key(USER, name))
 }
@@ -130,9 +128,6 @@ pub fn delete_user(state: &mut Overlay<'_>, name: &str) {
 }
 
 /// The names of all users, sorted.
-///
-/// # Errors
-/// When the store can't be read.
 pub fn user_names(view: &dyn Read) -> Result<Vec<String>, ReadError> {
     names(view, USER)
 }
@@ -150,9 +145,6 @@ pub fn delete_role(state: &mut Overlay<'_>, name: &str) {
 }
 
 /// The names of all roles, sorted.
-///
-/// # Errors
-/// When the store can't be read.
 pub fn role_names(view: &dyn Read) -> Result<Vec<String>, ReadError> {
     names(view, ROLE)
 }

@@ -27,8 +27,6 @@ pub struct AuthKeeper {
 }
 
 impl AuthKeeper {
-    /// # Errors
-    /// When the store can't be read.
     pub fn open(view: &dyn Read, token_ttl: Duration) -> Result<Self, ReadError> {
         let gate = Gate::open(view)?;
         Ok(Self {
@@ -111,9 +109,6 @@ impl AuthKeeper {
 
     /// The authorizer for a request that is served from `view`; `None` while auth is disabled. Without `revision`, the
     /// auth revision of the view applies.
-    ///
-    /// # Errors
-    /// When the store can't be read.
     pub fn authorizer(
         &self,
         view: &dyn Read,

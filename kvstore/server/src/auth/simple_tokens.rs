@@ -1,7 +1,7 @@
 //! Simple tokens: random strings that every member learns through the log (etcd `server/auth/simple_token.go`). They
 //! are kept in memory only, so a restarted member has forgotten them.
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use support::Random;
@@ -52,7 +52,7 @@ impl SimpleTokens {
     /// Makes `token` valid for `user`.
     pub fn assign(&self, token: &str, user: &str) {
         let now = Instant::now();
-        let mut tokens = self.lock();
+        let mut tokens = self.tokens.lock();
         if tokens.swept.is_none_or(|swept| now >= swept + SWEEP) {
             tokens.by_text.retain(|_, token| token.deadline > now);
             tokens.swept = Some(now);
@@ -69,7 +69,7 @@ impl SimpleTokens {
     /// Looks up the user of a token, and extends the token's lifetime.
     pub fn user(&self, token: &str) -> Option<String> {
         let now = Instant::now();
-        let mut tokens = self.lock();
+        let mut tokens = self.tokens.lock();
         let found = tokens.by_text.get_mut(token)?;
         if found.deadline <= now {
             tokens.by_text.remove(token);
@@ -81,15 +81,11 @@ impl SimpleTokens {
 
     /// Drops the tokens of one user.
     pub fn drop_user(&self, user: &str) {
-        self.lock().by_text.retain(|_, token| token.user != user);
+        self.tokens.lock().by_text.retain(|_, token| token.user != user);
     }
 
     pub fn clear(&self) {
-        self.lock().by_text.clear();
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Tokens> {
-        self.tokens.lock()
+        self.tokens.lock().by_text.clear();
     }
 }
 

@@ -46,8 +46,6 @@ pub struct JwtOptions {
 }
 
 impl TokenOptions {
-    /// # Errors
-    /// [`AuthError::Options`].
     pub fn parse(text: &str) -> Result<Self, AuthError> {
         let invalid = || AuthError::Options(text.to_owned());
         let mut parts = text.split(',');

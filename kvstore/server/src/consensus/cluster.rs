@@ -39,11 +39,8 @@ pub struct ClusterStatus {
 
 impl Consensus {
     /// The members as applied by this member.
-    ///
-    /// # Errors
-    /// When the store can't be read.
     pub fn member_list(&self) -> Result<MemberList, Status> {
-        MemberList::read(&*self.store.view()).map_err(|error| status::unreadable(&error))
+        MemberList::read(&*self.store.view()).map_err(status::unreadable)
     }
 
     /// Whether member `id` was added as a learner and hasn't been promoted.
@@ -123,16 +120,5 @@ impl Consensus {
             }
             tokio::time::sleep(LEADER_RETRY).await;
         }
-    }
-
-    /// Runs `work` with the timeout of a client request.
-    pub async fn bounded<T>(&self, work: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
-        self.within(work).await
-    }
-
-    /// Waits until this member has applied the entry at `index`.
-    pub async fn applied(&self, index: u64) -> Result<(), Status> {
-        self.store.applied.wait(index).await;
-        Ok(())
     }
 }

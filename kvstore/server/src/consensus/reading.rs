@@ -17,7 +17,7 @@ impl Consensus {
     /// # Errors
     /// `Unavailable` if no leader confirms in time.
     pub async fn read_index(&self) -> Result<u64, Status> {
-        self.within(async {
+        self.bounded(async {
             loop {
                 let leader = match self.read_index_here().await {
                     Ok(index) => return Ok(index),

@@ -7,7 +7,7 @@ use super::voter::{Candidate, LONGEST_PROMISE, LogEnd, Voter};
 use crate::config::MemberConfig;
 use kvstore_core::MemberId;
 use kvstore_storage::RaftLog;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use proto::raftpb::LogId;
 use std::time::Duration;
 use support::{Bug, InjectedBug};
@@ -56,7 +56,7 @@ pub struct Ballot<'a> {
 
 impl Drop for Ballot<'_> {
     fn drop(&mut self) {
-        self.contact.lock().voter.close_ballot(self.term);
+        self.contact.state.lock().voter.close_ballot(self.term);
     }
 }
 
@@ -95,24 +95,20 @@ impl Contact {
     fn myself(&self) -> Candidate {
         Candidate::new(self.id, self.last_log())
     }
-
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock()
-    }
 }
 
 /// Measurements, and the timeouts that follow from them.
 impl Contact {
     pub fn record_round_trip(&self, member: MemberId, took: Duration) {
-        self.lock().pace.record_round_trip(member, took);
+        self.state.lock().pace.record_round_trip(member, took);
     }
 
     pub fn begin_sync(&self) {
-        self.lock().syncing = Some(Instant::now());
+        self.state.lock().syncing = Some(Instant::now());
     }
 
     pub fn end_sync(&self) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if let Some(begun) = state.syncing.take() {
             state.pace.record_sync(begun.elapsed());
         }
@@ -120,29 +116,30 @@ impl Contact {
 
     /// How long the current sync of the log has been running; zero if there is none.
     pub fn syncing_for(&self) -> Duration {
-        self.lock()
+        self.state
+            .lock()
             .syncing
             .map_or(Duration::ZERO, |begun| begun.elapsed())
     }
 
     /// Forgets the measurements of members that have left.
     pub fn retain(&self, is_member: impl Fn(MemberId) -> bool) {
-        self.lock().pace.retain(is_member);
+        self.state.lock().pace.retain(is_member);
     }
 
     /// The election timeout: how long a leader may be silent.
     pub fn timeout(&self) -> Duration {
-        self.lock().pace.timeout(Instant::now())
+        self.state.lock().pace.timeout(Instant::now())
     }
 
     /// How long one election may take.
     pub fn round(&self) -> Duration {
-        self.lock().pace.round()
+        self.state.lock().pace.round()
     }
 
     /// The timeout of a small request to another member.
     pub fn rpc_timeout(&self) -> Duration {
-        self.lock().pace.rpc_timeout()
+        self.state.lock().pace.rpc_timeout()
     }
 }
 
@@ -155,7 +152,7 @@ impl Contact {
     /// When Raft must not see the message.
     pub fn hear(&self, term: u64, committed: Option<LogId>) -> Result<Duration, Superseded> {
         let now = Instant::now();
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if state.voter.is_voting_against(term) {
             return Err(Superseded);
         }
@@ -174,7 +171,8 @@ impl Contact {
 
     /// The time since the last message from a leader.
     pub fn silence(&self) -> Duration {
-        self.lock().heard.map_or(self.started, |(_, at)| at).elapsed()
+        let state = self.state.lock();
+        state.heard.map_or(self.started, |(_, at)| at).elapsed()
     }
 }
 
@@ -183,47 +181,51 @@ impl Contact {
     /// Whether this member would vote for `candidate`.
     pub fn pre_vote(&self, candidate: Candidate) -> bool {
         let myself = self.myself();
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let round = state.pace.round();
         state.voter.pre_vote(candidate, myself, round, Instant::now())
     }
 
     /// Permits a vote for `candidate` in `term`; `None` if this member must not vote for it now.
     pub fn ballot(&self, term: u64, candidate: Candidate) -> Option<Ballot<'_>> {
-        let is_open = self.lock().voter.open_ballot(term, candidate, Instant::now());
+        let is_open = self
+            .state
+            .lock()
+            .voter
+            .open_ballot(term, candidate, Instant::now());
         is_open.then(|| Ballot { contact: self, term })
     }
 
     /// Records a vote for another member in `term`.
     pub fn voted(&self, term: u64) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let round = state.pace.round();
         state.voter.voted(term, round, Instant::now());
     }
 
     /// Records that this member has become a candidate.
     pub fn stood(&self) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let round = state.pace.round();
         state.voter.await_winner(round, Instant::now());
     }
 
     /// Sets whether this member starts elections.
     pub fn set_may_lead(&self, may_lead: bool) {
-        self.lock().may_lead = may_lead;
+        self.state.lock().may_lead = may_lead;
     }
 
     /// The earliest time for a campaign.
     pub fn quiet_until(&self) -> Instant {
         let myself = self.myself();
-        let state = self.lock();
+        let state = self.state.lock();
         let listened = self.started + state.pace.timeout(Instant::now());
         state.voter.quiet_until(myself).max(listened)
     }
 
     /// Whether this member may start an election now.
     pub fn may_campaign(&self) -> bool {
-        let may_lead = self.lock().may_lead;
+        let may_lead = self.state.lock().may_lead;
         may_lead && self.quiet_until() <= Instant::now() && self.pre_vote(self.myself())
     }
 
@@ -239,7 +241,7 @@ impl Contact {
     /// `promise`.
     pub fn responded(&self, term: u64, member: MemberId, sent: Instant, promise: Duration) {
         let now = Instant::now();
-        if let Some(followers) = self.lock().followers_in(term, now) {
+        if let Some(followers) = self.state.lock().followers_in(term, now) {
             followers.record(member, sent, promise, now);
         }
         self.responses.notify_waiters();
@@ -253,13 +255,13 @@ impl Contact {
     /// The time since the last response of `member`, if there was one.
     pub fn silence_of(&self, term: u64, member: MemberId) -> Option<Duration> {
         let now = Instant::now();
-        self.lock().followers_in(term, now)?.silence_of(member, now)
+        self.state.lock().followers_in(term, now)?.silence_of(member, now)
     }
 
     /// Whether a quorum has responded recently: no more than `timeouts` election timeouts later than expected.
     pub fn has_quorum(&self, term: u64, voters: Voters<'_>, timeouts: u32) -> bool {
         let now = Instant::now();
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let allowed = state.pace.timeout(now) * timeouts;
         let followers = state.followers_in(term, now);
         followers.is_some_and(|followers| followers.overdue(self.id, voters, now) <= allowed)
@@ -268,7 +270,7 @@ impl Contact {
     /// Whether no other leader had been elected at the time `asked`, provided that Raft has led since then.
     pub fn confirms(&self, term: u64, voters: Voters<'_>, asked: Instant) -> bool {
         let now = Instant::now();
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let followers = state.followers_in(term, now);
         followers.is_some_and(|followers| followers.confirms(self.id, voters, asked, now))
     }
@@ -276,7 +278,7 @@ impl Contact {
     /// Whether the leader's messages should say that it has no quorum. Otherwise, the followers that it still reaches
     /// would keep refusing to vote, and the rest might be unable to elect a new leader.
     pub fn has_given_up(&self, term: u64) -> bool {
-        self.lock().given_up == Some(term)
+        self.state.lock().given_up == Some(term)
     }
 
     /// Checks before each heartbeat whether the leader still has a quorum.
@@ -285,7 +287,7 @@ impl Contact {
         let gives_up = !self.has_quorum(term, voters, TIMEOUTS_TO_GIVE_UP)
             && !self.injected_bug.is(Bug::HeartbeatsWithoutQuorum);
         let now = Instant::now();
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if is_followed {
             // While it has a quorum, the leader doesn't vote for other members either.
             let until = now + state.pace.timeout(now);

@@ -15,21 +15,19 @@ pub struct DynamicCodec {
 impl Codec for DynamicCodec {
     type Encode = DynamicMessage;
     type Decode = DynamicMessage;
-    type Encoder = DynamicEncoder;
-    type Decoder = DynamicDecoder;
+    type Encoder = Self;
+    type Decoder = Self;
 
-    fn encoder(&mut self) -> DynamicEncoder {
-        DynamicEncoder
+    fn encoder(&mut self) -> Self {
+        self.clone()
     }
 
-    fn decoder(&mut self) -> DynamicDecoder {
-        DynamicDecoder(self.output.clone())
+    fn decoder(&mut self) -> Self {
+        self.clone()
     }
 }
 
-pub struct DynamicEncoder;
-
-impl Encoder for DynamicEncoder {
+impl Encoder for DynamicCodec {
     type Item = DynamicMessage;
     type Error = Status;
 
@@ -40,14 +38,12 @@ impl Encoder for DynamicEncoder {
     }
 }
 
-pub struct DynamicDecoder(MessageDescriptor);
-
-impl Decoder for DynamicDecoder {
+impl Decoder for DynamicCodec {
     type Item = DynamicMessage;
     type Error = Status;
 
     fn decode(&mut self, from: &mut DecodeBuf<'_>) -> Result<Option<DynamicMessage>, Status> {
-        let message = DynamicMessage::decode(self.0.clone(), from.copy_to_bytes(from.remaining()));
+        let message = DynamicMessage::decode(self.output.clone(), from.copy_to_bytes(from.remaining()));
         message
             .map(Some)
             .map_err(|error| Status::internal(error.to_string()))

@@ -1,6 +1,7 @@
 //! Messages as JSON, as grpc-gateway v2 reads and writes them for etcd: names as in the .proto files, bytes in base64,
 //! 64-bit numbers as strings, defaults omitted. Unknown fields are ignored.
 
+use crate::unary::too_large;
 use bytes::{Buf as _, BytesMut};
 use http_body_util::BodyExt as _;
 use prost_reflect::{DeserializeOptions, DynamicMessage, MessageDescriptor, SerializeOptions};
@@ -100,11 +101,7 @@ impl Requests {
                     self.buffer.extend_from_slice(data);
                 }
                 if self.buffer.len() > self.limit {
-                    return Err(Status::resource_exhausted(format!(
-                        "grpc: received message larger than max ({} vs. {})",
-                        self.buffer.len(),
-                        self.limit
-                    )));
+                    return Err(too_large(self.buffer.len(), self.limit));
                 }
             }
             Some(Err(error)) => return Err(Status::invalid_argument(error.to_string())),

@@ -2,7 +2,7 @@
 //! `accessController` in `server/embed/serve.go`.
 
 use http::header::{
-    ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS, ACCESS_CONTROL_ALLOW_ORIGIN, HOST, ORIGIN,
+    ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS, ACCESS_CONTROL_ALLOW_ORIGIN, HOST,
 };
 use http::{HeaderMap, HeaderValue, Request};
 
@@ -73,10 +73,6 @@ impl AccessControl {
             HeaderValue::from_static("accept, content-type, authorization"),
         );
     }
-}
-
-pub fn origin(headers: &HeaderMap) -> Option<HeaderValue> {
-    headers.get(ORIGIN).cloned()
 }
 
 /// The host without its port and without the brackets of an IPv6 address.

@@ -104,11 +104,10 @@ impl Changes {
             })
             .await?;
         match changed {
-            Ok(index) => self
-                .consensus
-                .bounded(self.consensus.applied(index))
-                .await
-                .map(Ok),
+            Ok(index) => {
+                let applied = self.consensus.store().applied.wait(index);
+                self.consensus.bounded(applied.map(Ok)).await.map(Ok)
+            }
             Err(rejection) => Ok(Err(rejection)),
         }
     }
@@ -440,7 +439,7 @@ impl Changes {
     }
 
     fn is_removed(&self, id: MemberId) -> Result<bool, Status> {
-        is_removed_member(&*self.consensus.store().view(), id).map_err(|error| status::unreadable(&error))
+        is_removed_member(&*self.consensus.store().view(), id).map_err(status::unreadable)
     }
 }
 

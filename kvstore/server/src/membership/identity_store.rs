@@ -7,7 +7,7 @@ use crate::raft::node_out;
 use crate::status;
 use kvstore_core::{MemberId, MemberIds, is_removed_member, recovered_at};
 use kvstore_storage::{Engine, StorageError};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use proto::raftpb::{
     AdmitRequest, AdmitResponse, ChangeRequest, ChangeResponse, DescribeRequest, DescribeResponse, Identity,
     Standing, members_server,
@@ -26,9 +26,6 @@ pub struct IdentityStore {
 
 impl IdentityStore {
     /// Loads the identity from the data directory. An empty directory gets a random incarnation, which identifies it.
-    ///
-    /// # Errors
-    /// When the disk fails.
     pub fn open(engine: Arc<dyn Engine>, random: &Random) -> Result<Self, StorageError> {
         let identity = match load_identity(&*engine)? {
             Some(identity) => identity,
@@ -50,31 +47,25 @@ impl IdentityStore {
     }
 
     pub fn identity(&self) -> Identity {
-        self.lock().clone()
+        self.identity.lock().clone()
     }
 
     /// Sets the ids that this member will have if it bootstraps the cluster. They aren't stored yet.
     pub fn intend(&self, ids: MemberIds) {
-        let mut identity = self.lock();
+        let mut identity = self.identity.lock();
         identity.cluster = ids.cluster.0;
         identity.member = ids.member.0;
     }
 
     /// Stores a new identity durably.
-    ///
-    /// # Errors
-    /// When the disk fails.
     pub fn become_member(&self, identity: Identity) -> Result<(), StorageError> {
-        let mut current = self.lock();
+        let mut current = self.identity.lock();
         save_identity(&*self.engine, &identity)?;
         *current = identity;
         Ok(())
     }
 
     /// Stores a new standing, such as `Removed`, durably.
-    ///
-    /// # Errors
-    /// When the disk fails.
     pub fn settle(&self, standing: Standing) -> Result<(), StorageError> {
         self.become_member(Identity {
             standing: standing.into(),
@@ -94,10 +85,6 @@ impl IdentityStore {
             .ok_or_else(|| Status::unavailable("this member doesn't take part yet"))
     }
 
-    fn lock(&self) -> MutexGuard<'_, Identity> {
-        self.identity.lock()
-    }
-
     fn describe(&self, from: MemberId) -> Result<DescribeResponse, Status> {
         let identity = self.identity();
         let mut response = DescribeResponse {
@@ -106,7 +93,7 @@ impl IdentityStore {
             incarnation: identity.incarnation,
             standing: identity.standing,
             founders: identity.founders,
-            recovered_at: recovered_at(&*self.engine.view()).map_err(|error| status::unreadable(&error))?,
+            recovered_at: recovered_at(&*self.engine.view()).map_err(status::unreadable)?,
             ..DescribeResponse::default()
         };
         if let Some(changes) = self.changes.get() {
@@ -115,8 +102,8 @@ impl IdentityStore {
             let members = member_list.members.iter();
             response.members = members.map(|(id, member)| node_out(*id, &member.node)).collect();
             response.leader = consensus.view().leader.unwrap_or_default().0;
-            response.removed = is_removed_member(&*consensus.store().view(), from)
-                .map_err(|error| status::unreadable(&error))?;
+            response.removed =
+                is_removed_member(&*consensus.store().view(), from).map_err(status::unreadable)?;
         }
         Ok(response)
     }

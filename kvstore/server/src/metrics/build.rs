@@ -10,20 +10,21 @@ use prometheus::{
 /// The reason why creating and registering a metric can't fail.
 const LITERAL: &str = "names and labels are literals, each registered once";
 
-/// The upper bounds of a histogram: `count` of them, starting with `start`, each `factor` times the previous one.
+/// The upper bounds of a histogram: `count` of them, starting with `start`, each twice the previous one.
 #[derive(Clone, Copy)]
 pub struct Buckets {
-    pub start: f64,
-    pub factor: f64,
-    pub count: usize,
+    start: f64,
+    count: usize,
+}
+
+impl Buckets {
+    pub const fn doubling(start: f64, count: usize) -> Self {
+        Self { start, count }
+    }
 }
 
 /// etcd's buckets for the disk: 1 ms to 8 s.
-pub const DISK: Buckets = Buckets {
-    start: 0.001,
-    factor: 2.0,
-    count: 14,
-};
+pub const DISK: Buckets = Buckets::doubling(0.001, 14);
 
 /// A registry under construction.
 #[derive(Default)]
@@ -78,6 +79,6 @@ impl Builder {
 }
 
 fn histogram(name: &str, help: &str, buckets: Buckets) -> HistogramOpts {
-    let bounds = exponential_buckets(buckets.start, buckets.factor, buckets.count).expect(LITERAL);
+    let bounds = exponential_buckets(buckets.start, 2.0, buckets.count).expect(LITERAL);
     HistogramOpts::new(name, help).buckets(bounds)
 }

@@ -23,20 +23,12 @@ impl CompactionMetrics {
             steps: builder.histogram(
                 "etcd_debugging_mvcc_db_compaction_pause_duration_milliseconds",
                 "Bucketed histogram of db compaction pause duration.",
-                Buckets {
-                    start: 1.0,
-                    factor: 2.0,
-                    count: 13,
-                },
+                Buckets::doubling(1.0, 13),
             ),
             total: builder.histogram(
                 "etcd_debugging_mvcc_db_compaction_total_duration_milliseconds",
                 "Bucketed histogram of db compaction total duration.",
-                Buckets {
-                    start: 100.0,
-                    factor: 2.0,
-                    count: 14,
-                },
+                Buckets::doubling(100.0, 14),
             ),
             last: builder.gauge(
                 "etcd_debugging_mvcc_db_compaction_last",

@@ -112,11 +112,7 @@ impl SnapshotsMetrics {
             duration: builder.histograms(
                 &name("total_duration_seconds"),
                 &format!("Total latency distributions of v3 snapshot {verb}s"),
-                Buckets {
-                    start: 0.1,
-                    factor: 2.0,
-                    count: 10,
-                },
+                Buckets::doubling(0.1, 10),
                 label,
             ),
         }
@@ -145,11 +141,7 @@ pub struct PeersMetrics {
 
 impl PeersMetrics {
     pub fn new(builder: &Builder) -> Self {
-        let round_trips = Buckets {
-            start: 0.0001,
-            factor: 2.0,
-            count: 16,
-        };
+        let round_trips = Buckets::doubling(0.0001, 16);
         let (to, from) = (&["To"][..], &["From"][..]);
         Self {
             peers: Slots::default(),

@@ -88,16 +88,8 @@ pub struct StateMetrics {
 
 impl StateMetrics {
     pub fn new(builder: &Builder) -> Self {
-        let applies = Buckets {
-            start: 0.0001,
-            factor: 2.0,
-            count: 20,
-        };
-        let hashes = Buckets {
-            start: 0.01,
-            factor: 2.0,
-            count: 15,
-        };
+        let applies = Buckets::doubling(0.0001, 20);
+        let hashes = Buckets::doubling(0.01, 15);
         // This gauge stays 0, because defragmentation never stops a member from serving.
         builder.gauge(
             "etcd_disk_defrag_inflight",
@@ -201,11 +193,7 @@ impl StateMetrics {
             lease_ttl: builder.histogram(
                 "etcd_debugging_lease_ttl_total",
                 "Bucketed histogram of lease TTLs.",
-                Buckets {
-                    start: 1.0,
-                    factor: 2.0,
-                    count: 24,
-                },
+                Buckets::doubling(1.0, 24),
             ),
             events_sent: builder.counter(
                 "etcd_debugging_mvcc_events_total",
@@ -224,16 +212,12 @@ impl StateMetrics {
             backend_snapshot: builder.histogram(
                 "etcd_disk_backend_snapshot_duration_seconds",
                 "The latency distribution of backend snapshots.",
-                Buckets { count: 17, ..hashes },
+                Buckets::doubling(0.01, 17),
             ),
             defrag: builder.histogram(
                 "etcd_disk_backend_defrag_duration_seconds",
                 "The latency distribution of backend defragmentation.",
-                Buckets {
-                    start: 0.1,
-                    count: 13,
-                    ..hashes
-                },
+                Buckets::doubling(0.1, 13),
             ),
             snapshot_applying: builder.gauge(
                 "etcd_server_snapshot_apply_in_progress_total",

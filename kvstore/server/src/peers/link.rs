@@ -39,9 +39,6 @@ impl Link {
     }
 
     /// Waits for the response to `call` for at most `timeout`.
-    ///
-    /// # Errors
-    /// When the call fails or takes longer.
     pub async fn call<T>(
         &self,
         timeout: Duration,
@@ -54,9 +51,6 @@ impl Link {
     }
 
     /// Records the outcome of a call or of a message on a stream, and returns it.
-    ///
-    /// # Errors
-    /// When `outcome` is an error.
     pub fn ended<T>(&self, outcome: Result<T, Status>) -> Result<T, Status> {
         match &outcome {
             Ok(_) => self.peers.responded(self.id, self.lane),

@@ -72,6 +72,6 @@ impl Inside {
             .voter_ids()
             .eq([self.ids.member]);
         let is_removed = is_removed_member(&*self.store.view(), sender);
-        Ok(is_only_voter || is_removed.map_err(|error| status::unreadable(&error))?)
+        Ok(is_only_voter || is_removed.map_err(status::unreadable)?)
     }
 }

@@ -39,8 +39,7 @@ impl AuthService {
     }
 
     fn header(&self) -> Option<ResponseHeader> {
-        let revision = self.shared.store.hub.revision();
-        Some(self.shared.consensus.header(revision))
+        Some(self.shared.current_header())
     }
 
     /// Proposes a change on behalf of the sender of `request`.
@@ -80,8 +79,8 @@ impl AuthService {
     /// The password hash of a user, and the auth state in which it was read.
     fn credentials(&self, name: &str) -> Result<(Bytes, AuthState), Status> {
         let view = self.shared.store.view();
-        let hash = credentials(&*view, name).map_err(|error| status::failed(&error))?;
-        let state = auth_state(&*view).map_err(|error| status::unreadable(&error))?;
+        let hash = credentials(&*view, name).map_err(status::failed)?;
+        let state = auth_state(&*view).map_err(status::unreadable)?;
         Ok((hash, state))
     }
 }
@@ -117,7 +116,7 @@ impl auth_server::Auth for AuthService {
     ) -> Result<Response<AuthStatusResponse>, Status> {
         self.shared.check_leader(&request)?;
         self.shared.barrier.wait().await?;
-        let state = auth_state(&*self.shared.store.view()).map_err(|error| status::unreadable(&error))?;
+        let state = auth_state(&*self.shared.store.view()).map_err(status::unreadable)?;
         Ok(Response::new(AuthStatusResponse {
             header: self.header(),
             enabled: state.enabled,
@@ -155,7 +154,7 @@ impl auth_server::Auth for AuthService {
             };
             let reply = self.shared.consensus.propose(&command).await?;
             let simple = expect_response!(reply, Authenticate).token;
-            // If the auth revision has changed, so may the password have. In that case, check it again.
+            // If the auth revision has changed, the password may have changed too, so check it again.
             if self.shared.store.auth.revision() == checked.revision {
                 return Ok(Response::new(AuthenticateResponse {
                     header: self.header(),
@@ -188,7 +187,7 @@ impl auth_server::Auth for AuthService {
         let found = self.ask(
             &request,
             |authorizer| authorizer.read_user(name),
-            |view| user(view, name).map_err(|error| status::unreadable(&error)),
+            |view| user(view, name).map_err(status::unreadable),
         );
         let found = found
             .await?
@@ -204,7 +203,7 @@ impl auth_server::Auth for AuthService {
         request: Request<AuthUserListRequest>,
     ) -> Result<Response<AuthUserListResponse>, Status> {
         let users = self.ask(&request, Authorizer::admin, |view| {
-            user_names(view).map_err(|error| status::unreadable(&error))
+            user_names(view).map_err(status::unreadable)
         });
         Ok(Response::new(AuthUserListResponse {
             users: users.await?,
@@ -284,7 +283,7 @@ impl auth_server::Auth for AuthService {
         let permissions = self.ask(
             &request,
             |authorizer| authorizer.read_role(name),
-            |view| role_permissions(view, name).map_err(|error| status::failed(&error)),
+            |view| role_permissions(view, name).map_err(status::failed),
         );
         Ok(Response::new(AuthRoleGetResponse {
             perm: permissions.await?,
@@ -297,7 +296,7 @@ impl auth_server::Auth for AuthService {
         request: Request<AuthRoleListRequest>,
     ) -> Result<Response<AuthRoleListResponse>, Status> {
         let roles = self.ask(&request, Authorizer::admin, |view| {
-            role_names(view).map_err(|error| status::unreadable(&error))
+            role_names(view).map_err(status::unreadable)
         });
         Ok(Response::new(AuthRoleListResponse {
             roles: roles.await?,

@@ -159,7 +159,7 @@ pub struct Events {
 }
 
 impl Events {
-    /// The next response; `None`: a watch was cancelled because its start has been compacted.
+    /// The next response, or `None` if a watch was cancelled because its start revision has been compacted.
     ///
     /// # Errors
     /// When the watch is rejected or the stream ends.

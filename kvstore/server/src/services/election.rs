@@ -20,8 +20,6 @@ use tonic::{Request, Response, Status};
 
 /// The maximum number of responses queued for an observer.
 const QUEUE: usize = 16;
-/// The time to live of the lease that is granted if a proclamation names none, in seconds.
-const SESSION_TTL: i64 = 60;
 
 /// etcd's Election service, built on KV, Watch and Lease.
 #[derive(Clone)]
@@ -102,10 +100,7 @@ impl election_server::Election for ElectionService {
     ) -> Result<Response<ProclaimResponse>, Status> {
         let (caller, request) = Caller::from_request(&self.services, request);
         let leader = request.leader.ok_or_else(status::leader_key_missing)?;
-        let lease = match LeaseId(leader.lease) {
-            LeaseId::NONE => caller.grant(SESSION_TTL).await?,
-            lease => lease,
-        };
+        let lease = wait_queue::lease_or_new(&caller, LeaseId(leader.lease)).await?;
         let header = proclaim(&caller, leader.key, Revision(leader.rev), lease, request.value).await?;
         Ok(Response::new(ProclaimResponse { header }))
     }

@@ -6,8 +6,8 @@ use crate::reply::expect_response;
 use crate::status;
 use crate::store::read;
 use kvstore_core::{
-    Command, Revision, check_delete, check_put, check_range, check_txn, is_read_only, put_cost, range,
-    read_only_txn, txn_cost,
+    Command, Error, Read, Revision, check_delete, check_put, check_range, check_txn, is_read_only, put_cost,
+    range, read_only_txn, txn_cost,
 };
 use proto::etcdserverpb::{
     CompactionRequest, CompactionResponse, DeleteRangeRequest, DeleteRangeResponse, PutRequest, PutResponse,
@@ -27,8 +27,6 @@ impl KvService {
         Self { shared }
     }
 
-    /// # Errors
-    /// When `KV.Put` is rejected or fails.
     pub async fn handle_put(&self, request: Request<PutRequest>) -> Result<PutResponse, Status> {
         self.shared.check_leader(&request)?;
         self.shared.quota.admit(put_cost(request.get_ref())).await?;
@@ -46,8 +44,6 @@ impl KvService {
         Ok(response)
     }
 
-    /// # Errors
-    /// When `KV.Txn` is rejected or fails.
     pub async fn handle_txn(&self, request: Request<TxnRequest>) -> Result<TxnResponse, Status> {
         self.shared.check_leader(&request)?;
         let message = request.get_ref();
@@ -85,18 +81,19 @@ pub(super) async fn admit_range(
     shared.access.caller_of(request).await
 }
 
-/// Authorizes and executes a range on this member's state. Call [`admit_range`] first.
-pub(super) async fn handle_range(
+/// Authorizes a range and executes it with `handler` on this member's state. Call [`admit_range`] first.
+pub(super) async fn handle_range<A: Send + 'static>(
     shared: &Shared,
     caller: Option<&Caller>,
     request: &RangeRequest,
-) -> Result<RangeResponse, Status> {
+    handler: fn(&dyn Read, &RangeRequest) -> Result<A, Error>,
+) -> Result<A, Status> {
     let view = shared.store.view();
     shared.access.check_range(&*view, caller, request)?;
     let begun = Instant::now();
-    let found = read(&shared.store, view, request, range).await;
+    let found = read(&shared.store, view, request, handler).await;
     shared.store.metrics.state.range(found.is_ok(), begun.elapsed());
-    found.map_err(|error| status::failed(&error))
+    found.map_err(status::failed)
 }
 
 /// Whether a read-only transaction may return stale data. This requires that each of its ranges may.
@@ -117,19 +114,17 @@ async fn handle_txn(shared: &Shared, request: &Request<TxnRequest>) -> Result<Tx
     let caller = shared.access.caller_of(request).await?;
     let view = shared.store.view();
     if let Some(authorizer) = shared.access.authorizer(&*view, caller.as_ref())? {
-        authorizer
-            .txn(&*view, message)
-            .map_err(|error| status::failed(&error))?;
+        authorizer.txn(&*view, message).map_err(status::failed)?;
     }
     let response = read(&shared.store, view, message, read_only_txn).await;
-    response.map_err(|error| status::failed(&error))
+    response.map_err(status::failed)
 }
 
 #[tonic::async_trait]
 impl kv_server::Kv for KvService {
     async fn range(&self, request: Request<RangeRequest>) -> Result<Response<RangeResponse>, Status> {
         let caller = admit_range(&self.shared, &request).await?;
-        let mut response = handle_range(&self.shared, caller.as_ref(), request.get_ref()).await?;
+        let mut response = handle_range(&self.shared, caller.as_ref(), request.get_ref(), range).await?;
         self.shared.consensus.complete_header(&mut response.header);
         Ok(Response::new(response))
     }

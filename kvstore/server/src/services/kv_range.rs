@@ -2,84 +2,44 @@
 
 use super::{Shared, kv};
 use crate::encoded::{Encoded, EncodedCodec, Pieces};
-use crate::status;
-use crate::store::read;
+use crate::grpc_server::Route;
 use crate::unary::Reply;
 use bytes::Bytes;
 use futures::FutureExt as _;
-use futures::future::BoxFuture;
 use http::Request as HttpRequest;
 use kvstore_core::{EncodedRange, Error, Read, encoded_range};
 use prost::Message as _;
 use proto::etcdserverpb::{RangeRequest, RangeResponse};
-use std::convert::Infallible;
-use std::task::{Context, Poll};
-use tokio::time::Instant;
 use tonic::body::Body;
-use tonic::server::{Grpc, UnaryService};
+use tonic::server::Grpc;
 use tonic::{Request, Response, Status};
-use tower::Service;
+use tower::service_fn;
 
 /// The method's path.
 pub const PATH: &str = "/etcdserverpb.KV/Range";
 
-/// The tower service for `KV.Range`.
-#[derive(Clone)]
-pub struct RangeMethod {
-    shared: Shared,
-    max_request_bytes: usize,
+/// The tower service for `KV.Range`, for requests of at most `limit` bytes.
+pub fn range_method(shared: Shared, limit: usize) -> Route {
+    Route::new(service_fn(move |request| {
+        serve(shared.clone(), limit, request).map(Ok)
+    }))
 }
 
-impl RangeMethod {
-    pub fn new(shared: Shared, max_request_bytes: usize) -> Self {
-        Self {
-            shared,
-            max_request_bytes,
-        }
-    }
-}
-
-impl Service<HttpRequest<Body>> for RangeMethod {
-    type Response = http::Response<Body>;
-    type Error = Infallible;
-    type Future = BoxFuture<'static, Result<Self::Response, Infallible>>;
-
-    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
-        Poll::Ready(Ok(()))
-    }
-
-    fn call(&mut self, request: HttpRequest<Body>) -> Self::Future {
-        let handler = RangeHandler(self.shared.clone());
-        let limit = Some(self.max_request_bytes);
-        async move {
-            let mut grpc = Grpc::new(EncodedCodec::default()).apply_max_message_size_config(limit, None);
-            let mut response = grpc.unary(handler, request).await;
-            Ok(match response.extensions_mut().remove().map(Pieces::into_body) {
-                Some(Ok(body)) => response.map(|_| body),
-                Some(Err(status)) => status.into_http(),
-                None => response,
-            })
-        }
-        .boxed()
-    }
-}
-
-struct RangeHandler(Shared);
-
-impl UnaryService<RangeRequest> for RangeHandler {
-    type Response = Encoded;
-    type Future = BoxFuture<'static, Result<Response<Encoded>, Status>>;
-
-    fn call(&mut self, request: Request<RangeRequest>) -> Self::Future {
-        let shared = self.0.clone();
-        async move { Ok(find(&shared, request).await?.into_response()) }.boxed()
+async fn serve(shared: Shared, limit: usize, request: HttpRequest<Body>) -> http::Response<Body> {
+    let handler = service_fn(move |request| {
+        let shared = shared.clone();
+        async move { find(&shared, request).await.map(Found::into_response) }
+    });
+    let mut grpc = Grpc::new(EncodedCodec::default()).apply_max_message_size_config(Some(limit), None);
+    let mut response = grpc.unary(handler, request).await;
+    match response.extensions_mut().remove().map(Pieces::into_body) {
+        Some(Ok(body)) => response.map(|_| body),
+        Some(Err(status)) => status.into_http(),
+        None => response,
     }
 }
 
 /// Serves a range without tonic's generic layers.
-///
-/// # Errors
-/// When `KV.Range` is rejected or fails.
 pub async fn range(shared: &Shared, request: Request<RangeRequest>) -> Result<Reply, Status> {
     let Found { head, kvs, tail } = find(shared, request).await?;
     Reply::joined(&head, kvs, &tail)
@@ -111,14 +71,8 @@ impl Found {
 
 async fn find(shared: &Shared, request: Request<RangeRequest>) -> Result<Found, Status> {
     let caller = kv::admit_range(shared, &request).await?;
-    let request = request.get_ref();
-    let view = shared.store.view();
-    shared.access.check_range(&*view, caller.as_ref(), request)?;
-    let begun = Instant::now();
-    let found = read(&shared.store, view, request, encoded_or_decoded).await;
-    shared.store.metrics.state.range(found.is_ok(), begun.elapsed());
-
-    Ok(match found.map_err(|error| status::failed(&error))? {
+    let found = kv::handle_range(shared, caller.as_ref(), request.get_ref(), encoded_or_decoded).await?;
+    Ok(match found {
         Range::Encoded(range) => Found {
             head: RangeResponse {
                 header: Some(shared.consensus.header(range.revision)),

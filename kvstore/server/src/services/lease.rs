@@ -103,7 +103,7 @@ async fn keep_alive(
 ) -> Result<(), Status> {
     while let Ok(Some(request)) = requests.message().await {
         // As in etcd, the header is taken before the renewal.
-        let header = shared.consensus.header(shared.store.hub.revision());
+        let header = shared.current_header();
         check_renewal(shared, origin, LeaseId(request.id)).await?;
         let response = LeaseKeepAliveResponse {
             header: Some(header),
@@ -127,9 +127,7 @@ async fn check_renewal(shared: &Shared, origin: &Origin, id: LeaseId) -> Result<
     if caller.is_none() {
         return Err(status::rejected(Rejection::UserEmpty));
     }
-    authorizer
-        .lease_writes(&*view, id)
-        .map_err(|error| status::failed(&error))
+    authorizer.lease_writes(&*view, id).map_err(status::failed)
 }
 
 #[tonic::async_trait]
@@ -221,7 +219,7 @@ impl lease_server::Lease for LeaseService {
         let here = || async { remaining_here(&self.shared, id) };
         let lease = self.shared.consensus.at_leader(here, there).await?;
         let mut response = LeaseTimeToLiveResponse {
-            header: Some(self.shared.consensus.header(self.shared.store.hub.revision())),
+            header: Some(self.shared.current_header()),
             id: id.0,
             ttl: -1,
             granted_ttl: 0,
@@ -235,11 +233,9 @@ impl lease_server::Lease for LeaseService {
                 let caller = self.shared.access.caller(&origin).await?;
                 let view = self.shared.store.view();
                 if let Some(authorizer) = self.shared.access.authorizer(&*view, caller.as_ref())? {
-                    authorizer
-                        .lease_reads(&*view, id)
-                        .map_err(|error| status::failed(&error))?;
+                    authorizer.lease_reads(&*view, id).map_err(status::failed)?;
                 }
-                response.keys = lease_keys(&*view, id).map_err(|error| status::unreadable(&error))?;
+                response.keys = lease_keys(&*view, id).map_err(status::unreadable)?;
             }
         }
         Ok(Response::new(response))
@@ -257,20 +253,18 @@ impl lease_server::Lease for LeaseService {
         let ids: Vec<LeaseId> = match self.shared.store.lessor.by_expiry() {
             Some(ids) => ids,
             None => leases(&*view)
-                .map_err(|error| status::unreadable(&error))?
+                .map_err(status::unreadable)?
                 .into_iter()
                 .map(|lease| lease.id)
                 .collect(),
         };
         if let Some(authorizer) = self.shared.access.authorizer(&*view, caller.as_ref())? {
             for id in &ids {
-                authorizer
-                    .lease_reads(&*view, *id)
-                    .map_err(|error| status::failed(&error))?;
+                authorizer.lease_reads(&*view, *id).map_err(status::failed)?;
             }
         }
         Ok(Response::new(LeaseLeasesResponse {
-            header: Some(self.shared.consensus.header(self.shared.store.hub.revision())),
+            header: Some(self.shared.current_header()),
             leases: ids.into_iter().map(|id| LeaseStatus { id: id.0 }).collect(),
         }))
     }

@@ -1,4 +1,4 @@
-//! Lock: a name is held by a lease (etcd `server/etcdserver/api/v3lock`).
+//! The Lock service, in which a lease holds a named lock (etcd `server/etcdserver/api/v3lock`).
 //!
 //! A lock is advisory, as in etcd: a holder whose lease has expired isn't stopped. To make sure that something doesn't
 //! happen twice, use the revision at which the key was created as a fencing token.

@@ -43,10 +43,8 @@ impl maintenance_server::Maintenance for MaintenanceService {
         let request = request.into_inner();
         if request.action() == AlarmAction::Get {
             let view = self.shared.store.view();
-            let raised = alarms(&*view).map_err(|error| status::unreadable(&error))?;
-            let revision = Meta::read(&*view)
-                .map_err(|error| status::unreadable(&error))?
-                .revision;
+            let raised = alarms(&*view).map_err(status::unreadable)?;
+            let revision = Meta::read(&*view).map_err(status::unreadable)?.revision;
             let wanted = raised
                 .into_iter()
                 .filter(|alarm| request.alarm == 0 || alarm.alarm == request.alarm);
@@ -82,7 +80,7 @@ impl maintenance_server::Maintenance for MaintenanceService {
         if syncing >= STALLED {
             errors.push(format!("the log hasn't been synced for {} s", syncing.as_secs()));
         }
-        for alarm in alarms(&*self.shared.store.view()).map_err(|error| status::unreadable(&error))? {
+        for alarm in alarms(&*self.shared.store.view()).map_err(status::unreadable)? {
             errors.push(format!(
                 "memberID:{} alarm:{} ",
                 alarm.member_id,
@@ -129,7 +127,7 @@ impl maintenance_server::Maintenance for MaintenanceService {
             Ok::<_, ReadError>((state_hash(view, on_slice)?, revision))
         });
         let outcome = work.result().await.ok_or_else(status::stopped)?;
-        let (hash, revision) = outcome.map_err(|error| status::unreadable(&error))?;
+        let (hash, revision) = outcome.map_err(status::unreadable)?;
         let took = begun.elapsed().as_secs_f64();
         self.shared.store.metrics.state.hash.observe(took);
         Ok(Response::new(HashResponse {
@@ -146,7 +144,7 @@ impl maintenance_server::Maintenance for MaintenanceService {
             hash_kv(view, revision, on_slice)
         });
         let outcome = work.result().await.ok_or_else(status::stopped)?;
-        let crc = outcome.map_err(|error| status::failed(&error))?;
+        let crc = outcome.map_err(status::failed)?;
         let crc = crc.ok_or_else(status::stopped)?;
         let took = begun.elapsed().as_secs_f64();
         let before = self.shared.store.maintenance.compaction_before(revision);
@@ -167,7 +165,7 @@ impl maintenance_server::Maintenance for MaintenanceService {
         request: Request<SnapshotRequest>,
     ) -> Result<Response<Self::SnapshotStream>, Status> {
         self.shared.access.require_admin(&request).await?;
-        let messages = self.shared.snapshots.stream(Vec::new()).await?;
+        let messages = self.shared.snapshots.stream().await?;
         Ok(Response::new(ReceiverStream::new(messages)))
     }
 

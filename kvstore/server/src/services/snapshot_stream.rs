@@ -7,9 +7,10 @@
 
 use crate::applied_state;
 use crate::config::DataDir;
+use crate::status;
 use crate::store::Store;
 use bytes::Bytes;
-use kvstore_backup::{Origin, OriginMember, STORAGE_VERSION, export};
+use kvstore_backup::{Origin, STORAGE_VERSION, export};
 use kvstore_storage::SyncStyle;
 use proto::etcdserverpb::SnapshotResponse;
 use sha2::{Digest as _, Sha256};
@@ -61,37 +62,30 @@ impl Snapshots {
     ///
     /// # Errors
     /// `Unavailable` when the member is stopping.
-    pub async fn stream(&self, members: Vec<OriginMember>) -> Result<mpsc::Receiver<Message>, Status> {
-        let stopping = || Status::unavailable("etcdserver: server stopped");
+    pub async fn stream(&self) -> Result<mpsc::Receiver<Message>, Status> {
         let permit = tokio::select! {
             biased;
-            () = self.stop.cancelled() => return Err(stopping()),
-            permit = Arc::clone(&self.permits).acquire_owned() => permit.map_err(|_| stopping())?,
+            () = self.stop.cancelled() => return Err(status::stopped()),
+            permit = Arc::clone(&self.permits).acquire_owned() => permit.map_err(|_| status::stopped())?,
         };
         let (sender, receiver) = mpsc::channel(QUEUE);
         match (self.store.engine().sync_style(), &self.dir) {
-            (SyncStyle::Thread, Some(dir)) => self.start_blocking(dir.clone(), members, sender, permit),
-            _ => self.start_task(members, sender, permit),
+            (SyncStyle::Thread, Some(dir)) => self.start_blocking(dir.clone(), sender, permit),
+            _ => self.start_task(sender, permit),
         }
         Ok(receiver)
     }
 
     /// Produces the snapshot on a blocking thread, because reading and hashing the state takes long. The runtime waits
     /// for the thread at shutdown, which matters because it holds the database open.
-    fn start_blocking(
-        &self,
-        dir: PathBuf,
-        members: Vec<OriginMember>,
-        sender: mpsc::Sender<Message>,
-        permit: OwnedSemaphorePermit,
-    ) {
+    fn start_blocking(&self, dir: PathBuf, sender: mpsc::Sender<Message>, permit: OwnedSemaphorePermit) {
         let (store, stop) = (Arc::clone(&self.store), self.stop.clone());
         tokio::task::spawn_blocking(move || {
             let gone = || stop.is_cancelled() || sender.is_closed();
             let done = tempfile::tempfile_in(dir)
                 .map_err(|error| failed(&error))
                 .and_then(|file| {
-                    produce(&store, members, file, &gone, |message| {
+                    produce(&store, file, &gone, |message| {
                         !gone() && sender.blocking_send(Ok(message)).is_ok()
                     })
                 });
@@ -104,23 +98,12 @@ impl Snapshots {
     }
 
     /// Produces the whole snapshot in memory, for a simulation, which has one thread and little data.
-    fn start_task(
-        &self,
-        members: Vec<OriginMember>,
-        sender: mpsc::Sender<Message>,
-        permit: OwnedSemaphorePermit,
-    ) {
+    fn start_task(&self, sender: mpsc::Sender<Message>, permit: OwnedSemaphorePermit) {
         let mut messages = Vec::new();
-        let done = produce(
-            &self.store,
-            members,
-            Cursor::new(Vec::new()),
-            &|| false,
-            |message| {
-                messages.push(Ok(message));
-                true
-            },
-        );
+        let done = produce(&self.store, Cursor::new(Vec::new()), &|| false, |message| {
+            messages.push(Ok(message));
+            true
+        });
         messages.extend(done.err().map(Err));
         tokio::spawn(async move {
             for message in messages {
@@ -136,7 +119,6 @@ impl Snapshots {
 /// Writes the state to `file`, then sends it. `send` returns whether to continue.
 fn produce<F: Read + Write + Seek>(
     store: &Store,
-    members: Vec<OriginMember>,
     file: F,
     gone: &dyn Fn() -> bool,
     mut send: impl FnMut(SnapshotResponse) -> bool,
@@ -145,13 +127,13 @@ fn produce<F: Read + Write + Seek>(
     let (mut file, total) = {
         let view = store.view();
         let applied = applied_state::read(&*view)
-            .map_err(|error| crate::status::unreadable(&error))?
+            .map_err(status::unreadable)?
             .log_id
             .unwrap_or_default();
         let origin = Origin {
             index: applied.index,
             term: applied.term,
-            members,
+            members: Vec::new(),
         };
         let out = BufWriter::with_capacity(WRITE_BYTES, WhileWanted { file, gone });
         let (out, total) = export(&*view, &origin, out).map_err(|error| failed(&error))?;

@@ -54,13 +54,18 @@ pub fn prefix(name: &Bytes) -> Bytes {
     [&name[..], b"/"].concat().into()
 }
 
+/// Returns `lease`, or grants a new one if the client named none.
+pub async fn lease_or_new(caller: &Caller, lease: LeaseId) -> Result<LeaseId, Status> {
+    match lease {
+        LeaseId::NONE => caller.grant(SESSION_TTL).await,
+        lease => Ok(lease),
+    }
+}
+
 /// Adds a candidate to the queue, or finds the position that its lease already has.
 pub async fn enter(caller: &Caller, entry: Entry) -> Result<QueuePosition, Status> {
     let own_lease = entry.lease == LeaseId::NONE;
-    let lease = match entry.lease {
-        LeaseId::NONE => caller.grant(SESSION_TTL).await?,
-        lease => lease,
-    };
+    let lease = lease_or_new(caller, entry.lease).await?;
     let entered = enqueue(caller, &entry, lease).await;
     if entered.is_err() && own_lease {
         // If this fails, the lease expires by itself.

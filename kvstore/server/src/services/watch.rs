@@ -5,20 +5,18 @@ use super::watch_stream::{StreamOptions, serve};
 use super::{Shared, requires_leader};
 use crate::auth::Origin;
 use crate::encoded::{Encoded, EncodedCodec};
-use futures::FutureExt as _;
-use futures::future::{BoxFuture, Ready, ready};
+use crate::grpc_server::Route;
+use futures::future::ready;
 use http::Request as HttpRequest;
 use proto::etcdserverpb::WatchRequest;
-use std::convert::Infallible;
 use std::pin::pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::body::Body;
-use tonic::server::{Grpc, StreamingService};
+use tonic::server::Grpc;
 use tonic::{Request, Response, Status, Streaming};
-use tower::Service;
+use tower::service_fn;
 
 /// The maximum number of responses queued for the client's connection. After that, the hub's queue fills up.
 const QUEUE: usize = 16;
@@ -26,52 +24,14 @@ const QUEUE: usize = 16;
 /// The only method of etcd's Watch service.
 pub const PATH: &str = "/etcdserverpb.Watch/Watch";
 
-/// The tower service for `Watch.Watch`.
-#[derive(Clone)]
-pub struct WatchMethod {
-    shared: Shared,
-    max_request_bytes: usize,
-}
-
-impl WatchMethod {
-    pub fn new(shared: Shared, max_request_bytes: usize) -> Self {
-        Self {
-            shared,
-            max_request_bytes,
-        }
-    }
-}
-
-impl Service<HttpRequest<Body>> for WatchMethod {
-    type Response = http::Response<Body>;
-    type Error = Infallible;
-    type Future = BoxFuture<'static, Result<Self::Response, Infallible>>;
-
-    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
-        Poll::Ready(Ok(()))
-    }
-
-    fn call(&mut self, request: HttpRequest<Body>) -> Self::Future {
-        let watch = Watch(self.shared.clone());
-        let limit = Some(self.max_request_bytes);
-        async move {
-            let mut grpc = Grpc::new(EncodedCodec::default()).apply_max_message_size_config(limit, None);
-            Ok(grpc.streaming(watch, request).await)
-        }
-        .boxed()
-    }
-}
-
-struct Watch(Shared);
-
-impl StreamingService<WatchRequest> for Watch {
-    type Response = Encoded;
-    type ResponseStream = ReceiverStream<Result<Encoded, Status>>;
-    type Future = Ready<Result<Response<Self::ResponseStream>, Status>>;
-
-    fn call(&mut self, request: Request<Streaming<WatchRequest>>) -> Self::Future {
-        ready(start(&self.0, request))
-    }
+/// The tower service for `Watch.Watch`, for requests of at most `limit` bytes.
+pub fn watch_method(shared: Shared, limit: usize) -> Route {
+    Route::new(service_fn(move |request: HttpRequest<Body>| {
+        let shared = shared.clone();
+        let handler = service_fn(move |request| ready(start(&shared, request)));
+        let mut grpc = Grpc::new(EncodedCodec::default()).apply_max_message_size_config(Some(limit), None);
+        async move { Ok(grpc.streaming(handler, request).await) }
+    }))
 }
 
 fn start(

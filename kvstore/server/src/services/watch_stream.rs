@@ -17,7 +17,7 @@ use proto::mvccpb::Event;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
-use support::Random;
+use support::{Bug, Random};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -177,6 +177,10 @@ impl WatchStream {
         }
     }
 
+    fn has_bug(&self, bug: Bug) -> bool {
+        self.options.consensus.injected_bug.is(bug)
+    }
+
     fn next_progress(&self) -> Instant {
         Instant::now() + self.options.random.jitter(self.options.progress_interval, 0.1)
     }
@@ -268,12 +272,7 @@ impl WatchStream {
             range,
             no_puts: filters.contains(&FilterType::Noput),
             no_deletes: filters.contains(&FilterType::Nodelete),
-            previous: create.prev_kv
-                && !self
-                    .options
-                    .consensus
-                    .injected_bug
-                    .is(support::Bug::PreviousValueMissing),
+            previous: create.prev_kv && !self.has_bug(Bug::PreviousValueMissing),
         };
         let hub = &self.options.store.hub;
         let revision = hub.watch(
@@ -304,7 +303,7 @@ impl WatchStream {
     /// Rejects a watch with a response that is both `created` and `canceled`.
     async fn reject(&self, revision: Revision, reason: String) -> Result<(), Gone> {
         self.handle(WatchResponse {
-            watch_id: -1,
+            watch_id: ALL,
             created: true,
             canceled: true,
             cancel_reason: reason,
@@ -355,12 +354,7 @@ impl WatchStream {
         } else {
             vec![events.whole()]
         };
-        if self
-            .options
-            .consensus
-            .injected_bug
-            .is(support::Bug::SplitRevision)
-        {
+        if self.has_bug(Bug::SplitRevision) {
             parts = events.parts(1);
         }
         let (begun, count) = (Instant::now(), events.len());
@@ -426,12 +420,8 @@ impl WatchStream {
 
     fn page(&self, work: CatchUp) -> Result<Page, Status> {
         let view = self.options.store.view();
-        let meta = Meta::read(&*view).map_err(|error| status::unreadable(&error))?;
-        let hides_gaps = self
-            .options
-            .consensus
-            .injected_bug
-            .is(support::Bug::CompactionHidesGap);
+        let meta = Meta::read(&*view).map_err(status::unreadable)?;
+        let hides_gaps = self.has_bug(Bug::CompactionHidesGap);
         if work.from < meta.compacted && !hides_gaps {
             return Ok(Page::Compacted(meta.compacted));
         }
@@ -458,7 +448,7 @@ impl WatchStream {
             work.interest.previous,
             PAGE,
         )
-        .map_err(|error| status::unreadable(&error))?;
+        .map_err(status::unreadable)?;
         let events = page.events.iter().filter_map(|event| work.interest.pick(event));
         Ok(Page::Events {
             events: events.collect(),

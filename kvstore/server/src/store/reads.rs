@@ -22,9 +22,6 @@ impl Default for LongReads {
 }
 
 /// Executes `request` on `view` by calling `handler`.
-///
-/// # Errors
-/// When `handler` fails.
 pub async fn read<Q: Clone + Send + 'static, A: Send + 'static>(
     store: &Store,
     view: Arc<StateView>,

@@ -11,7 +11,7 @@
 
 use super::event::{Behind, CatchUp, EncodedEvents, Interest, Message, Published, Subscription};
 use kvstore_core::{HistoryPage, Revision, WatchIndex};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use proto::mvccpb::Event;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -51,10 +51,7 @@ struct Watcher {
 type WatcherKey = (u64, i64);
 
 /// The synced watchers with the same properties, each with its first requested revision.
-#[derive(Default)]
-struct Group {
-    members: BTreeMap<WatcherKey, Revision>,
-}
+type Group = BTreeMap<WatcherKey, Revision>;
 
 /// The synced watchers in groups, so that an event is matched and encoded once for all watchers with the same
 /// properties.
@@ -80,7 +77,7 @@ impl Synced {
             }
         };
         if let Some((_, group)) = self.groups.get_mut(&id) {
-            group.members.insert(watcher, first);
+            group.insert(watcher, first);
         }
     }
 
@@ -91,8 +88,8 @@ impl Synced {
         let Some((_, group)) = self.groups.get_mut(&id) else {
             return;
         };
-        group.members.remove(&watcher);
-        if group.members.is_empty() {
+        group.remove(&watcher);
+        if group.is_empty() {
             self.groups.remove(&id);
             self.by_interest.remove(interest);
             self.index.remove(&interest.range, &id);
@@ -171,7 +168,7 @@ impl State {
             let encode = |first| EncodedEvents::new(since(first).map(|(_, event)| *event), interest.previous);
             let begin = events.first().map_or(last, |(revision, _)| *revision);
             let shared = encode(begin);
-            for (watcher, first) in &group.members {
+            for (watcher, first) in group {
                 let (begin, events) = if *first <= begin {
                     (begin, shared.clone())
                 } else {
@@ -262,11 +259,11 @@ impl WatchHub {
     }
 
     pub fn revision(&self) -> Revision {
-        self.lock().revision
+        self.state.lock().revision
     }
 
     pub fn sizes(&self) -> HubSizes {
-        let state = self.lock();
+        let state = self.state.lock();
         let mut sizes = HubSizes {
             streams: state.streams.len() as u64,
             ..HubSizes::default()
@@ -284,7 +281,7 @@ impl WatchHub {
     }
 
     pub fn subscribe(&self) -> Subscription {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let (sender, queue) = mpsc::channel(STREAM_QUEUE);
         let behind = Arc::new(Notify::new());
         let id = state.next_stream;
@@ -302,7 +299,7 @@ impl WatchHub {
     }
 
     pub fn unsubscribe(&self, stream: u64) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if let Some(gone) = state.streams.remove(&stream) {
             for (watch_id, watcher) in gone.watchers {
                 state.synced.remove(&watcher.interest, (stream, watch_id));
@@ -319,7 +316,7 @@ impl WatchHub {
         interest: Interest,
         start_revision: Revision,
     ) -> Revision {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let first = if start_revision == Revision::NONE {
             state.revision + 1
         } else {
@@ -355,7 +352,7 @@ impl WatchHub {
 
     /// Removes a watcher. Returns whether there was one.
     pub fn unwatch(&self, stream: u64, watch_id: i64) -> bool {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let gone = state
             .streams
             .get_mut(&stream)
@@ -368,7 +365,7 @@ impl WatchHub {
 
     /// Sends new events to the synced watchers.
     pub fn publish(&self, batch: Vec<Published>) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let (mut part, mut bytes) = (Vec::new(), 0);
         for published in batch {
             if bytes > 0 && bytes + published.bytes > MESSAGE_BYTES {
@@ -383,7 +380,7 @@ impl WatchHub {
 
     /// Moves to `revision` after a snapshot has replaced the state. Every watcher then has to catch up from disk.
     pub fn jump(&self, revision: Revision) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let state = &mut *state;
         let next = state.revision + 1;
         state.revision = revision;
@@ -409,7 +406,7 @@ impl WatchHub {
     /// Finds the next watcher of `stream` that is behind, in round-robin order after `last`. `delivered` is the number
     /// of queued messages that the stream has delivered.
     pub fn catch_up(&self, stream: u64, last: i64, delivered: u64) -> Behind {
-        let state = self.lock();
+        let state = self.state.lock();
         let Some(stream) = state.streams.get(&stream) else {
             return Behind::Nobody;
         };
@@ -451,7 +448,7 @@ impl WatchHub {
 
     /// Records that a watcher has received all events before `next`. It becomes synced if no later ones were published.
     pub fn caught_up(&self, stream: u64, watch_id: i64, next: Revision) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let synced = next > state.revision;
         let state = &mut *state;
         let Some(watcher) = state
@@ -475,7 +472,7 @@ impl WatchHub {
     /// happens unless they exist, are all synced and have reached their start revisions
     /// (`server/storage/mvcc/watchable_store.go`, `progressIfSync`).
     pub fn progress(&self, stream: u64, watch_id: Option<i64>) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let state = &mut *state;
         let Some(stream) = state.streams.get_mut(&stream) else {
             return;
@@ -500,10 +497,6 @@ impl WatchHub {
                 stream.queued += 1;
             }
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock()
     }
 }
 

@@ -26,9 +26,6 @@ pub struct Damage {
 }
 
 /// Checks all write-ahead logs in `dir`, oldest first.
-///
-/// # Errors
-/// When they can't be read.
 pub fn damage(dir: &Path) -> io::Result<Option<Damage>> {
     let mut logs = Vec::new();
     for entry in std::fs::read_dir(dir)? {
