@@ -94,14 +94,6 @@ pub struct Context<'a> {
     pub warnings: Vec<String>,
 }
 
-impl std::fmt::Debug for Context<'_> {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Context")
-            .field("warnings", &self.warnings)
-            .finish_non_exhaustive()
-    }
-}
-
 type Mutation = fn(&Request<'_>, &mut Value, &mut Context<'_>) -> Result<(), ApiError>;
 type Validation = fn(&Request<'_>, Option<&Value>, &mut Context<'_>) -> Result<(), ApiError>;
 

@@ -36,11 +36,6 @@ pub(crate) fn typed_env(object: &Decl, params: Option<Decl>, has_params: bool) -
     }
 }
 
-/// Extends `env` with the types `Object` and `JSONPatch`, which mutating policies construct.
-pub(crate) fn env_with_patches(env: Env) -> Env {
-    env.mutations()
-}
-
 fn object(name: &str, fields: impl IntoIterator<Item = (&'static str, Decl)>) -> Decl {
     let fields = fields.into_iter().map(|(field, decl)| (field.to_owned(), decl));
     Decl::object(&format!("kubernetes.{name}"), fields)

@@ -65,7 +65,7 @@ pub fn reset_fields(has_status: bool, custom: bool, subresource: &str) -> &'stat
 /// Updates `managedFields` in `new` after a create (`live` is `None`), update or patch. Both objects must be defaulted
 /// and in normal form. Existing managed fields that can't be parsed are dropped.
 pub fn track_update(schema: Option<Schema<'_>>, live: Option<&Value>, new: &mut Value, writer: &Writer<'_>) {
-    let managed = decode_live_or_new(live, new, writer);
+    let mut managed = decode_live_or_new(live, new, writer);
     take_managed_fields(new);
     // After a reset, and for objects without managed fields, nothing is tracked until the first apply.
     if managed.is_empty() && live.is_some_and(|live| !tree::uid(live).is_empty()) {
@@ -73,7 +73,6 @@ pub fn track_update(schema: Option<Schema<'_>>, live: Option<&Value>, new: &mut 
     }
     let mut old = live.cloned().unwrap_or_else(|| empty_object(new));
     take_managed_fields(&mut old);
-    let mut managed = managed;
     updater::update(schema, &old, new, &mut managed, writer);
     managed.cap_update_managers();
     managed.write(new);

@@ -10,19 +10,10 @@ use kubeview::meta_v1::ObjectMeta;
 use kubeview::{Object, View};
 use serde_json::Value;
 
-use self::hooks::{Prepare, PrepareUpdate};
+use crate::custom::conditions::{begin_deletion, remember_storage_version};
 use crate::field_error::ErrorList;
 use crate::strategy::{DefaultPropagation, DeleteStyle, Strategy, count_generation, first_generation};
 use crate::{defaults, names, tree, validation, zero_values};
-
-/// The format that a resource requires for object names.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum NameForm {
-    Subdomain,
-    Label,
-    PathSegment,
-    Ip,
-}
 
 /// The properties of a built-in resource.
 #[derive(Clone)]
@@ -31,46 +22,25 @@ struct BuiltIn {
     plural: String,
     /// The schema of the first served version. Kinds with a generation have no other.
     schema: Option<ObjectRef<'static>>,
-    name_form: NameForm,
     /// Whether only the status subresource may write `status`. It is then cleared on create and preserved on update.
     status: bool,
     /// Whether the server maintains `metadata.generation`.
     generation: bool,
-    create_on_update: bool,
-    unconditional_update: bool,
-    delete_style: DeleteStyle,
-    propagation: DefaultPropagation,
-    prepare_create: Prepare,
-    prepare_update: PrepareUpdate,
 }
 
 /// The strategy of a built-in resource.
 pub fn built_in(group: &str, plural: &str) -> Arc<dyn Strategy> {
-    let (prepare_create, prepare_update) = hooks::for_resource(group, plural);
     Arc::new(BuiltIn {
         group: group.to_owned(),
         plural: plural.to_owned(),
         schema: schema(group, plural),
-        name_form: name_form(group, plural),
         status: has_status(group, plural),
         generation: counts_generation(group, plural),
-        create_on_update: creates_on_update(group, plural),
-        unconditional_update: !needs_version(group, plural),
-        delete_style: match (group, plural) {
-            ("", "pods") => DeleteStyle::Pod,
-            ("", "namespaces") => DeleteStyle::Namespace,
-            _ => DeleteStyle::Immediate,
-        },
-        propagation: match (group, plural) {
-            ("", "replicationcontrollers") | ("batch", "jobs") => DefaultPropagation::Orphan,
-            _ => DefaultPropagation::Background,
-        },
-        prepare_create,
-        prepare_update,
     })
 }
 
 const ADMISSION: &str = "admissionregistration.k8s.io";
+const CRDS: (&str, &str) = ("apiextensions.k8s.io", "customresourcedefinitions");
 const RBAC: &str = "rbac.authorization.k8s.io";
 
 fn schema(group: &str, plural: &str) -> Option<ObjectRef<'static>> {
@@ -78,16 +48,6 @@ fn schema(group: &str, plural: &str) -> Option<ObjectRef<'static>> {
     let (_, version, resource) =
         resources.find(|(known, _, found)| *known == group && found.name == plural)?;
     kubeschema::schema_for(group, version, &resource.kind)?.object()
-}
-
-fn name_form(group: &str, plural: &str) -> NameForm {
-    match (group, plural) {
-        // A StatefulSet's name must be a DNS label, because it is the prefix of its pods' host names.
-        ("", "namespaces" | "services") | ("apps", "statefulsets") => NameForm::Label,
-        ("networking.k8s.io", "ipaddresses") => NameForm::Ip,
-        ("apiregistration.k8s.io", "apiservices") | (RBAC, _) => NameForm::PathSegment,
-        _ => NameForm::Subdomain,
-    }
 }
 
 /// Whether `status` is cleared on create. Nodes aren't listed, because agents register them with a status; updates of a
@@ -108,7 +68,7 @@ fn has_status(group: &str, plural: &str) -> bool {
             | ("policy", "poddisruptionbudgets")
             | ("networking.k8s.io", "ingresses" | "servicecidrs")
             | ("certificates.k8s.io", "certificatesigningrequests")
-            | ("apiextensions.k8s.io", "customresourcedefinitions")
+            | CRDS
             | ("apiregistration.k8s.io", "apiservices")
             | ("flowcontrol.apiserver.k8s.io", _)
             | (ADMISSION, "validatingadmissionpolicies")
@@ -134,40 +94,17 @@ fn counts_generation(group: &str, plural: &str) -> bool {
             )
             | ("discovery.k8s.io", "endpointslices")
             | ("storage.k8s.io", "csidrivers")
-            | ("apiextensions.k8s.io", "customresourcedefinitions")
+            | CRDS
             | ("flowcontrol.apiserver.k8s.io", _)
             | ("resource.k8s.io", "resourceslices" | "deviceclasses")
     )
 }
 
-fn creates_on_update(group: &str, plural: &str) -> bool {
-    matches!(
-        (group, plural),
-        ("", "services" | "endpoints" | "events" | "limitranges")
-            | ("events.k8s.io", "events")
-            | ("coordination.k8s.io", "leases")
-            | ("node.k8s.io", "runtimeclasses")
-            | (RBAC, _)
-    )
-}
-
-fn needs_version(group: &str, plural: &str) -> bool {
-    matches!(
-        (group, plural),
-        (ADMISSION, _)
-            | ("apiextensions.k8s.io", "customresourcedefinitions")
-            | ("apiregistration.k8s.io", "apiservices")
-            | ("coordination.k8s.io", "leases")
-            | ("policy", "poddisruptionbudgets")
-            | (
-                "storage.k8s.io",
-                "csidrivers" | "csinodes" | "csistoragecapacities" | "volumeattachments"
-            )
-            | ("node.k8s.io", "runtimeclasses")
-    )
-}
-
 impl BuiltIn {
+    fn key(&self) -> (&str, &str) {
+        (&self.group, &self.plural)
+    }
+
     /// Whether anything besides metadata and status changed. For Deployments, annotations count too
     /// (`deployment/strategy.go`), and for EndpointSlices, labels.
     fn spec_changed(&self, new: &Value, old: &Value) -> bool {
@@ -200,23 +137,35 @@ impl Strategy for BuiltIn {
         if (self.generation && self.plural != "csidrivers") || self.plural == "priorityclasses" {
             first_generation(object);
         }
-        (self.prepare_create)(object);
+        hooks::prepare_create(self.key(), object);
         zero_values::add_structs(object);
+        if self.key() == CRDS {
+            remember_storage_version(object);
+        }
     }
 
     fn prepare_for_update(&self, new: &mut Value, old: &Value) {
         if self.status || self.plural == "nodes" {
             tree::restore(new, old, &["status"]);
         }
-        (self.prepare_update)(new, old);
+        hooks::prepare_update(self.key(), new, old);
         if self.generation {
             let changed = self.spec_changed(new, old);
             count_generation(new, old, changed);
         }
+        if self.key() == CRDS {
+            remember_storage_version(new);
+        }
+    }
+
+    fn prepare_for_deletion(&self, object: &mut Value, now: &str) {
+        if self.key() == CRDS {
+            begin_deletion(object, now);
+        }
     }
 
     fn prepare_for_subresource_update(&self, subresource: &str, new: &mut Value, old: &Value) {
-        hooks::prepare_subresource((&self.group, &self.plural), subresource, new, old);
+        hooks::prepare_subresource(self.key(), subresource, new, old);
         if self.generation {
             // Binding a pod sets `spec.nodeName`, but doesn't increment its generation.
             let changed = !matches!(subresource, "status" | "binding") && self.spec_changed(new, old);
@@ -225,7 +174,7 @@ impl Strategy for BuiltIn {
     }
 
     fn set_timestamps(&self, new: &mut Value, old: Option<&Value>, now: &str) {
-        match (self.group.as_str(), self.plural.as_str()) {
+        match self.key() {
             ("", "persistentvolumes") => hooks::set_phase_transition_time(new, old, now),
             ("resource.k8s.io", "resourceslices") => defaults::set_taint_times(new, now),
             _ => {}
@@ -249,27 +198,54 @@ impl Strategy for BuiltIn {
     }
 
     fn validate_name(&self, name: &str, prefix: bool) -> Vec<String> {
-        match self.name_form {
-            NameForm::Subdomain => names::dns1123_subdomain(name, prefix),
-            NameForm::Label => names::dns1123_label(name, prefix),
-            NameForm::PathSegment => names::path_segment(name, prefix),
-            NameForm::Ip => names::ip(name),
+        match self.key() {
+            // A StatefulSet's name must be a DNS label, because it is the prefix of its pods' host names.
+            ("", "namespaces" | "services") | ("apps", "statefulsets") => names::dns1123_label(name, prefix),
+            ("networking.k8s.io", "ipaddresses") => names::ip(name),
+            ("apiregistration.k8s.io", "apiservices") | (RBAC, _) => names::path_segment(name, prefix),
+            _ => names::dns1123_subdomain(name, prefix),
         }
     }
 
     fn allow_create_on_update(&self) -> bool {
-        self.create_on_update
+        matches!(
+            self.key(),
+            ("", "services" | "endpoints" | "events" | "limitranges")
+                | ("events.k8s.io", "events")
+                | ("coordination.k8s.io", "leases")
+                | ("node.k8s.io", "runtimeclasses")
+                | (RBAC, _)
+        )
     }
 
     fn allow_unconditional_update(&self) -> bool {
-        self.unconditional_update
+        !matches!(
+            self.key(),
+            (ADMISSION, _)
+                | CRDS
+                | ("apiregistration.k8s.io", "apiservices")
+                | ("coordination.k8s.io", "leases")
+                | ("policy", "poddisruptionbudgets")
+                | (
+                    "storage.k8s.io",
+                    "csidrivers" | "csinodes" | "csistoragecapacities" | "volumeattachments"
+                )
+                | ("node.k8s.io", "runtimeclasses")
+        )
     }
 
     fn delete_style(&self) -> DeleteStyle {
-        self.delete_style
+        match self.key() {
+            ("", "pods") => DeleteStyle::Pod,
+            ("", "namespaces") => DeleteStyle::Namespace,
+            _ => DeleteStyle::Immediate,
+        }
     }
 
     fn default_propagation(&self) -> DefaultPropagation {
-        self.propagation
+        match self.key() {
+            ("", "replicationcontrollers") | ("batch", "jobs") => DefaultPropagation::Orphan,
+            _ => DefaultPropagation::Background,
+        }
     }
 }

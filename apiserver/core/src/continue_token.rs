@@ -55,8 +55,6 @@ impl ContinueToken {
         URL_SAFE_NO_PAD.encode(serde_json::to_vec(&document).expect("strings and numbers always serialize"))
     }
 
-    /// # Errors
-    /// Fails if the token is invalid.
     pub fn decode(token: &str) -> Result<Self, InvalidToken> {
         let bytes = URL_SAFE_NO_PAD.decode(token).map_err(InvalidToken::Base64)?;
         let document: Document = serde_json::from_slice(&bytes).map_err(InvalidToken::Json)?;

@@ -26,6 +26,5 @@ mod validation;
 pub use crd::{Crd, CustomVersion, Source};
 pub(crate) use rules::check as check_rules;
 pub use scale::ScalePaths;
-pub use strategy::crd_strategy;
 #[cfg(test)]
 pub(crate) use tests::toys_with;

@@ -179,28 +179,21 @@ fn set_propagation_finalizers(object: &mut Value, resource: &Resource, options: 
 }
 
 fn check_preconditions(object: &Value, resource: &Resource, options: &DeleteOptions) -> Result<(), ApiError> {
-    let conflict = |why: String| {
-        Err(ApiError::conflict(
-            &resource.group_resource(),
-            tree::name(object),
-            why,
-        ))
-    };
-    if let Some(uid) = &options.precondition_uid
-        && uid != tree::uid(object)
-    {
-        return conflict(format!(
-            "Precondition failed: UID in precondition: {uid}, UID in object meta: {}",
-            tree::uid(object)
-        ));
-    }
-    if let Some(version) = &options.precondition_resource_version
-        && version != tree::resource_version(object)
-    {
-        return conflict(format!(
-            "Precondition failed: ResourceVersion in precondition: {version}, ResourceVersion in object meta: {}",
-            tree::resource_version(object)
-        ));
+    let (uid, version) = (&options.precondition_uid, &options.precondition_resource_version);
+    for (what, wanted, found) in [
+        ("UID", uid, tree::uid(object)),
+        ("ResourceVersion", version, tree::resource_version(object)),
+    ] {
+        if let Some(wanted) = wanted.as_ref().filter(|wanted| *wanted != found) {
+            let why = format!(
+                "Precondition failed: {what} in precondition: {wanted}, {what} in object meta: {found}"
+            );
+            return Err(ApiError::conflict(
+                &resource.group_resource(),
+                tree::name(object),
+                why,
+            ));
+        }
     }
     Ok(())
 }

@@ -17,7 +17,7 @@ use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
 use crate::GroupVersionKind;
@@ -155,7 +155,7 @@ impl Catalog {
             .groups
             .iter()
             .filter(|group| !group.name.is_empty())
-            .map(|group| Value::Object(group_body(group)))
+            .map(group_body)
             .collect();
         json!({"kind": "APIGroupList", "apiVersion": "v1", "groups": groups})
     }
@@ -164,9 +164,9 @@ impl Catalog {
     pub fn group(&self, name: &str) -> Option<Value> {
         let group = self.groups.iter().find(|g| g.name == name && !name.is_empty())?;
         let mut body = group_body(group);
-        body.insert("kind".to_owned(), "APIGroup".into());
-        body.insert("apiVersion".to_owned(), "v1".into());
-        Some(Value::Object(body))
+        body["kind"] = "APIGroup".into();
+        body["apiVersion"] = "v1".into();
+        Some(body)
     }
 
     /// Returns the document for `GET /api/v1` or `GET /apis/GROUP/VERSION`.
@@ -219,20 +219,13 @@ fn group_version(group: &str, version: &str) -> String {
     }
 }
 
-fn group_body(group: &CatalogGroup) -> Map<String, Value> {
+fn group_body(group: &CatalogGroup) -> Value {
     let versions: Vec<Value> = group
         .versions
         .iter()
         .map(|v| json!({"groupVersion": group_version(&group.name, &v.version), "version": v.version}))
         .collect();
-    let mut body = Map::new();
-    body.insert("name".to_owned(), group.name.clone().into());
-    body.insert(
-        "preferredVersion".to_owned(),
-        versions.first().cloned().unwrap_or_default(),
-    );
-    body.insert("versions".to_owned(), versions.into());
-    body
+    json!({"name": group.name, "preferredVersion": versions.first(), "versions": versions})
 }
 
 /// Returns the `APIResourceList` entries for a resource and its subresources.
@@ -244,12 +237,7 @@ fn resource_entries(resource: &Resource) -> Vec<Value> {
         "kind": resource.kind,
         "verbs": resource.verbs,
     });
-    if !resource.short_names.is_empty() {
-        entry["shortNames"] = json!(resource.short_names);
-    }
-    if !resource.categories.is_empty() {
-        entry["categories"] = json!(resource.categories);
-    }
+    add_aliases(&mut entry, resource);
     if resource.is_stored() {
         entry["storageVersionHash"] = storage_version_hash(&resource.storage_kind).into();
     }
@@ -269,6 +257,16 @@ fn resource_entries(resource: &Resource) -> Vec<Value> {
         entries.push(entry);
     }
     entries
+}
+
+/// Adds the resource's short names and categories to its discovery entry, if it has any.
+fn add_aliases(entry: &mut Value, resource: &Resource) {
+    if !resource.short_names.is_empty() {
+        entry["shortNames"] = json!(resource.short_names);
+    }
+    if !resource.categories.is_empty() {
+        entry["categories"] = json!(resource.categories);
+    }
 }
 
 /// Returns the kind's group and version if they differ from the resource's.
@@ -316,12 +314,7 @@ fn aggregated_resource(resource: &Resource) -> Value {
         "singularResource": resource.singular,
         "verbs": resource.verbs,
     });
-    if !resource.short_names.is_empty() {
-        entry["shortNames"] = json!(resource.short_names);
-    }
-    if !resource.categories.is_empty() {
-        entry["categories"] = json!(resource.categories);
-    }
+    add_aliases(&mut entry, resource);
     let subresources: Vec<Value> = resource
         .subresources
         .iter()

@@ -208,6 +208,12 @@ impl fmt::Display for FieldError {
 /// All validation errors of one object, in the order of its fields.
 pub type ErrorList = Vec<FieldError>;
 
+/// Returns one `Invalid` error for each of `reasons`.
+pub(crate) fn invalid(path: &FieldPath, value: &str, reasons: Vec<String>) -> ErrorList {
+    let error = |why| FieldError::invalid(path, value, why);
+    reasons.into_iter().map(error).collect()
+}
+
 /// Joins errors into one message without duplicates. Several errors are enclosed in brackets.
 pub fn aggregate<T: fmt::Display>(errors: &[T]) -> String {
     let mut texts: Vec<String> = Vec::new();

@@ -58,8 +58,7 @@ pub enum ParseError {
     Unescaped(char),
 }
 
-/// # Errors
-/// Fails if the selector is malformed.
+/// Parses the text form of a field selector.
 pub fn parse(text: &str) -> Result<FieldSelector, ParseError> {
     let mut requirements = Vec::new();
     for term in split_terms(text) {
@@ -131,8 +130,8 @@ fn unescape(value: &str) -> Result<String, ParseError> {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FieldRule {
     namespaced: bool,
-    /// The supported field labels besides name and namespace, each with the path of its value.
-    extra: Vec<(String, Vec<String>)>,
+    /// The supported fields besides name and namespace. Most are the dotted path of their value.
+    extra: Vec<String>,
     /// Whether upstream has a field label conversion for this resource, which rejects unknown fields with another
     /// message.
     has_label_conversion: bool,
@@ -198,13 +197,9 @@ impl FieldRule {
 
     /// Returns the selectable fields of a custom resource, given its `selectableFields` without leading dots.
     pub fn custom(namespaced: bool, fields: Vec<String>) -> Self {
-        let extra = fields
-            .into_iter()
-            .map(|field| (field.clone(), field.split('.').map(str::to_owned).collect()))
-            .collect();
         Self {
             namespaced,
-            extra,
+            extra: fields,
             has_label_conversion: false,
         }
     }
@@ -213,7 +208,7 @@ impl FieldRule {
     pub fn supports(&self, field: &str) -> bool {
         field == "metadata.name"
             || (field == "metadata.namespace" && (self.namespaced || !self.has_label_conversion))
-            || self.extra.iter().any(|(known, _)| known == field)
+            || self.extra.iter().any(|known| known == field)
     }
 
     /// Every field that can be selected.
@@ -222,7 +217,7 @@ impl FieldRule {
         if self.namespaced {
             fields.push("metadata.namespace");
         }
-        fields.extend(self.extra.iter().map(|(field, _)| field.as_str()));
+        fields.extend(self.extra.iter().map(String::as_str));
         fields
     }
 
@@ -264,10 +259,10 @@ impl FieldRule {
             "spec.hostNetwork" => return Pod::new(object).spec().host_network().to_string(),
             _ => {}
         }
-        let Some((_, path)) = self.extra.iter().find(|(known, _)| known == field) else {
+        if !self.extra.iter().any(|known| known == field) {
             return String::new();
-        };
-        let path: Vec<&str> = path.iter().map(String::as_str).collect();
+        }
+        let path: Vec<&str> = field.split('.').collect();
         match tree::at(object, &path) {
             Some(Value::String(text)) => text.clone(),
             Some(Value::Bool(flag)) => flag.to_string(),

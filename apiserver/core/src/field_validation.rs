@@ -22,6 +22,7 @@ use crate::GroupVersionKind;
 use crate::field_error::quote;
 use crate::options::FieldValidation;
 use crate::status::ApiError;
+use crate::tree;
 
 pub use check::{TypeError, normalize};
 pub use parse::{Parsed, SyntaxError, parse_json, parse_yaml};
@@ -132,21 +133,14 @@ fn warnings(problem: &str) -> Vec<String> {
 
 /// Fills in a missing `apiVersion` and `kind`, and rejects unexpected ones.
 fn complete_kind(value: &mut Value, expected: &GroupVersionKind) -> Result<(), ApiError> {
-    let text = |name: &str| {
-        value
-            .get(name)
-            .and_then(Value::as_str)
-            .unwrap_or_default()
-            .to_owned()
-    };
-    let (given_version, given_kind) = (text("apiVersion"), text("kind"));
+    let (given_version, given_kind) = (tree::text(value, &["apiVersion"]), tree::text(value, &["kind"]));
     let api_version = expected.api_version();
     if !given_kind.is_empty() && given_kind != expected.kind {
         return Err(ApiError::bad_request(format!(
             "{given_kind} in version {} cannot be handled as a {}: no kind {} is registered for version {}",
             quote(given_version.rsplit('/').next().unwrap_or_default()),
             expected.kind,
-            quote(&given_kind),
+            quote(given_kind),
             quote(&api_version),
         )));
     }

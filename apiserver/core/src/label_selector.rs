@@ -6,7 +6,7 @@ use kuberules::selector::Selector;
 use kubeview::{Map, Object, Read, View, meta_v1};
 use serde_json::Value;
 
-use crate::field_error::{ErrorList, FieldError, FieldPath};
+use crate::field_error::{ErrorList, FieldError, FieldPath, invalid};
 use crate::names;
 
 pub use kuberules::selector::{Operator, ParseError, Requirement};
@@ -67,17 +67,12 @@ impl Deref for LabelSelector {
 }
 
 /// Validates a `LabelSelector` object (`ValidateLabelSelector`).
-pub fn validate(selector: &Value, path: &FieldPath) -> ErrorList {
-    let selector = meta_v1::LabelSelector::new(selector);
+pub fn validate(selector: meta_v1::LabelSelector<'_>, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
     let labels = path.child("matchLabels");
     for (key, value) in selector.match_labels().iter() {
-        for reason in names::qualified_name(key) {
-            errors.push(FieldError::invalid(&labels, key, reason));
-        }
-        for reason in names::label_value(value) {
-            errors.push(FieldError::invalid(&labels.key(key), value, reason));
-        }
+        errors.extend(invalid(&labels, key, names::qualified_name(key)));
+        errors.extend(invalid(&labels.key(key), value, names::label_value(value)));
     }
     for (i, expression) in selector.match_expressions().iter().enumerate() {
         let path = path.child("matchExpressions").index(i);
@@ -97,13 +92,13 @@ pub fn validate(selector: &Value, path: &FieldPath) -> ErrorList {
                 errors.push(FieldError::invalid(&path.child("operator"), operator, why));
             }
         }
-        for reason in names::qualified_name(key) {
-            errors.push(FieldError::invalid(&path.child("key"), key, reason));
-        }
+        errors.extend(invalid(&path.child("key"), key, names::qualified_name(key)));
         for (j, value) in values.iter().enumerate() {
-            for reason in names::label_value(value) {
-                errors.push(FieldError::invalid(&path.child("values").index(j), value, reason));
-            }
+            errors.extend(invalid(
+                &path.child("values").index(j),
+                value,
+                names::label_value(value),
+            ));
         }
     }
     errors
@@ -132,7 +127,7 @@ mod tests {
         ));
         let bad =
             json!({"matchExpressions": [{"key": "x", "operator": "In"}, {"key": "y", "operator": "Huh"}]});
-        let errors = validate(&bad, &FieldPath::new("spec.selector"));
+        let errors = validate(View::new(&bad), &FieldPath::new("spec.selector"));
         assert_eq!(errors.len(), 2, "{errors:?}");
     }
 }

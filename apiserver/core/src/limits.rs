@@ -31,12 +31,7 @@ pub fn check(new: &Value, old: Option<&Value>, resource: &Resource) -> Result<()
         return Ok(());
     };
     let error = FieldError::forbidden(&FieldPath::new("<root>"), why);
-    Err(ApiError::invalid(
-        &resource.gvr.group,
-        &resource.kind,
-        tree::name(new),
-        &[error],
-    ))
+    Err(resource.invalid(tree::name(new), &[error]))
 }
 
 /// The depth and size of a JSON value.

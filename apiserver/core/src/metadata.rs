@@ -99,11 +99,8 @@ pub fn validate_create(object: &Value, resource: &Resource) -> Result<(), ApiErr
     fail_if_any(object, resource, errors)
 }
 
-/// Converts the validation errors of an object to an API error.
-///
-/// # Errors
 /// Returns 422 unless `errors` is empty.
-pub fn fail_if_any(object: &Value, resource: &Resource, errors: ErrorList) -> Result<(), ApiError> {
+fn fail_if_any(object: &Value, resource: &Resource, errors: ErrorList) -> Result<(), ApiError> {
     if errors.is_empty() {
         return Ok(());
     }
@@ -111,12 +108,7 @@ pub fn fail_if_any(object: &Value, resource: &Resource, errors: ErrorList) -> Re
         "" => Object::new(object).metadata().generate_name(),
         name => name,
     };
-    Err(ApiError::invalid(
-        &resource.gvr.group,
-        &resource.kind,
-        name,
-        &errors,
-    ))
+    Err(resource.invalid(name, &errors))
 }
 
 /// Copies the immutable metadata from the old object. Call it before the strategy's `prepare_for_update`.
@@ -153,12 +145,7 @@ pub fn begin_update(new: &mut Value, old: &Value, resource: &Resource) -> Result
         if !resource.strategy.allow_unconditional_update() {
             let path = FieldPath::new("metadata.resourceVersion");
             let error = FieldError::invalid(&path, 0, "must be specified for an update");
-            return Err(ApiError::invalid(
-                &resource.gvr.group,
-                &resource.kind,
-                &name,
-                &[error],
-            ));
+            return Err(resource.invalid(&name, &[error]));
         }
     } else if version != tree::resource_version(old) {
         return Err(ApiError::modified(&group_resource, &name));

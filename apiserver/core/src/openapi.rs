@@ -69,8 +69,7 @@ impl Compressed {
 /// The lazily built v3 document of one group version.
 #[derive(Debug)]
 struct Entry {
-    group: String,
-    version: String,
+    version: CatalogVersion,
     hash: String,
     document: OnceLock<Arc<Compressed>>,
 }
@@ -95,8 +94,7 @@ impl OpenApi {
                 entries.insert(
                     path_of(&group.name, &version.version),
                     Entry {
-                        group: group.name.clone(),
-                        version: version.version.clone(),
+                        version: version.clone(),
                         hash: hash_of(&group.name, version),
                         document: OnceLock::new(),
                     },
@@ -155,16 +153,10 @@ impl OpenApi {
     pub fn v3(&self, path: &str) -> Option<Arc<Compressed>> {
         let entry = self.entries.get(path)?;
         let document = entry.document.get_or_init(|| {
-            let version = self.version(&entry.group, &entry.version);
-            let value = v3::document(version);
+            let value = v3::document(&entry.version);
             Arc::new(Compressed::new(value.to_string().as_bytes()))
         });
         Some(document.clone())
-    }
-
-    fn version(&self, group: &str, version: &str) -> Option<&CatalogVersion> {
-        let group = self.catalog.groups.iter().find(|g| g.name == group)?;
-        group.versions.iter().find(|v| v.version == version)
     }
 
     fn v2_document(&self) -> Value {

@@ -24,9 +24,6 @@ pub enum ResourceVersionMatch {
 pub struct ListOptions {
     pub label_selector: LabelSelector,
     pub field_selector: FieldSelector,
-    /// The selectors as the client sent them, for error messages.
-    pub label_selector_text: String,
-    pub field_selector_text: String,
     pub watch: bool,
     pub allow_watch_bookmarks: bool,
     pub resource_version: String,
@@ -49,13 +46,10 @@ impl ListOptions {
         for (key, value) in query_pairs(query) {
             match key.as_str() {
                 "labelSelector" => {
-                    options.label_selector = label_selector::parse(&value)
-                        .map_err(|error| ApiError::bad_request(error.to_string()))?;
-                    options.label_selector_text = value;
+                    options.label_selector = label_selector::parse(&value).map_err(ApiError::bad_request)?;
                 }
                 "fieldSelector" => {
                     options.field_selector = field_selector::parse(&value).map_err(ApiError::bad_request)?;
-                    options.field_selector_text = value;
                 }
                 "watch" => options.watch = truthy(&value),
                 "allowWatchBookmarks" => options.allow_watch_bookmarks = truthy(&value),
@@ -91,17 +85,16 @@ impl ListOptions {
     fn check(&self, matching: &str) -> ErrorList {
         let mut errors = ErrorList::new();
         let path = FieldPath::new("resourceVersionMatch");
+        let forbidden = |why| FieldError::forbidden(&path, why);
         if self.watch {
             if self.send_initial_events.is_some() && matching != "NotOlderThan" {
-                errors.push(FieldError::forbidden(
-                    &path,
+                errors.push(forbidden(
                     "sendInitialEvents requires setting resourceVersionMatch to NotOlderThan",
                 ));
             }
             if !matching.is_empty() {
                 if self.send_initial_events.is_none() {
-                    errors.push(FieldError::forbidden(
-                        &path,
+                    errors.push(forbidden(
                         "resourceVersionMatch is forbidden for watch unless sendInitialEvents is provided",
                     ));
                 }
@@ -109,8 +102,7 @@ impl ListOptions {
                     errors.push(FieldError::not_supported(&path, matching, &["NotOlderThan"]));
                 }
                 if !self.continue_token.is_empty() {
-                    errors.push(FieldError::forbidden(
-                        &path,
+                    errors.push(forbidden(
                         "resourceVersionMatch is forbidden when continue is provided",
                     ));
                 }
@@ -119,14 +111,12 @@ impl ListOptions {
         }
         if !matching.is_empty() {
             if self.resource_version.is_empty() {
-                errors.push(FieldError::forbidden(
-                    &path,
+                errors.push(forbidden(
                     "resourceVersionMatch is forbidden unless resourceVersion is provided",
                 ));
             }
             if !self.continue_token.is_empty() {
-                errors.push(FieldError::forbidden(
-                    &path,
+                errors.push(forbidden(
                     "resourceVersionMatch is forbidden when continue is provided",
                 ));
             }
@@ -138,8 +128,7 @@ impl ListOptions {
                 ));
             }
             if matching == "Exact" && self.resource_version == "0" {
-                errors.push(FieldError::forbidden(
-                    &path,
+                errors.push(forbidden(
                     "resourceVersionMatch \"exact\" is forbidden for resourceVersion \"0\"",
                 ));
             }

@@ -85,10 +85,6 @@ impl Registry {
         self.by_kind(&resource.storage_kind)
     }
 
-    pub fn has_group(&self, group: &str) -> bool {
-        self.iter().any(|resource| resource.gvr.group == group)
-    }
-
     pub fn has_version(&self, group: &str, version: &str) -> bool {
         self.iter()
             .any(|resource| resource.gvr.group == group && resource.gvr.version == version)

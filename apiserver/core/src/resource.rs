@@ -8,6 +8,7 @@ use std::sync::Arc;
 use kubeschema::{GroupVersionKind, Schema};
 
 use crate::custom::CustomVersion;
+use crate::field_error::FieldError;
 use crate::field_selector::FieldRule;
 use crate::group_resource::{GroupResource, GroupVersionResource};
 use crate::status::ApiError;
@@ -121,6 +122,11 @@ impl Resource {
             return ApiError::forbidden(&resource, "", reason);
         }
         ApiError::method_not_allowed(&resource, verb)
+    }
+
+    /// Returns the 422 for an invalid object of this resource.
+    pub(crate) fn invalid(&self, name: &str, errors: &[FieldError]) -> ApiError {
+        ApiError::invalid(&self.gvr.group, &self.kind, name, errors)
     }
 
     pub fn subresource(&self, name: &str) -> Option<&Subresource> {

@@ -5,13 +5,14 @@
 
 use std::fmt;
 
+use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
 use crate::field_error::{FieldError, aggregate, quote};
 use crate::group_resource::GroupResource;
 
 /// The machine-readable reason of a failure (`metav1.StatusReason`).
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 pub enum Reason {
     Unknown,
     Unauthorized,
@@ -61,52 +62,58 @@ impl Reason {
 
     /// The reason of a status from another server; [`Reason::Unknown`] if Kubernetes doesn't define it.
     pub fn from_text(text: &str) -> Self {
-        match text {
-            "Unauthorized" => Self::Unauthorized,
-            "Forbidden" => Self::Forbidden,
-            "NotFound" => Self::NotFound,
-            "AlreadyExists" => Self::AlreadyExists,
-            "Conflict" => Self::Conflict,
-            "Gone" => Self::Gone,
-            "Expired" => Self::Expired,
-            "Invalid" => Self::Invalid,
-            "ServerTimeout" => Self::ServerTimeout,
-            "Timeout" => Self::Timeout,
-            "TooManyRequests" => Self::TooManyRequests,
-            "BadRequest" => Self::BadRequest,
-            "MethodNotAllowed" => Self::MethodNotAllowed,
-            "NotAcceptable" => Self::NotAcceptable,
-            "RequestEntityTooLarge" => Self::RequestEntityTooLarge,
-            "UnsupportedMediaType" => Self::UnsupportedMediaType,
-            "InternalError" => Self::InternalError,
-            "ServiceUnavailable" => Self::ServiceUnavailable,
-            _ => Self::Unknown,
-        }
+        serde_json::from_value(text.into()).unwrap_or(Self::Unknown)
     }
 }
 
 /// One cause in the details of a failure.
-#[derive(Clone, Debug, PartialEq, Eq, Default)]
+#[derive(Clone, Debug, PartialEq, Eq, Default, Serialize)]
 pub struct Cause {
+    #[serde(skip_serializing_if = "String::is_empty")]
     pub reason: String,
+    #[serde(skip_serializing_if = "String::is_empty")]
     pub message: String,
+    #[serde(skip_serializing_if = "String::is_empty")]
     pub field: String,
 }
 
 /// Identifies the object that an error is about, and lists the causes (`metav1.StatusDetails`).
-#[derive(Clone, Debug, PartialEq, Eq, Default)]
+#[derive(Clone, Debug, PartialEq, Eq, Default, Serialize)]
+#[serde(rename_all = "camelCase")]
 pub struct Details {
+    #[serde(skip_serializing_if = "String::is_empty")]
     pub name: String,
+    #[serde(skip_serializing_if = "String::is_empty")]
     pub group: String,
     /// A resource name (`pods`) or a kind (`Pod`), depending on the reason, as in upstream.
+    #[serde(skip_serializing_if = "String::is_empty")]
     pub kind: String,
+    #[serde(skip_serializing_if = "String::is_empty")]
     pub uid: String,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
     pub causes: Vec<Cause>,
+    #[serde(skip_serializing_if = "is_zero")]
     pub retry_after_seconds: u32,
+}
+
+impl Details {
+    fn about(resource: &GroupResource, name: &str) -> Self {
+        Self {
+            name: name.to_owned(),
+            group: resource.group.clone(),
+            kind: resource.resource.clone(),
+            ..Self::default()
+        }
+    }
+}
+
+fn is_zero(number: &u32) -> bool {
+    *number == 0
 }
 
 /// An API error, which is sent to the client as a `Status` object.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{message}")]
 pub struct ApiError {
     pub code: u16,
     pub reason: Reason,
@@ -114,12 +121,6 @@ pub struct ApiError {
     pub details: Option<Box<Details>>,
     /// A token with which an expired list can continue, inconsistently.
     pub continue_token: Option<String>,
-}
-
-impl fmt::Display for ApiError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.message)
-    }
 }
 
 impl ApiError {
@@ -133,14 +134,13 @@ impl ApiError {
         }
     }
 
-    fn about(mut self, resource: &GroupResource, name: &str) -> Self {
-        self.details = Some(Box::new(Details {
-            name: name.to_owned(),
-            group: resource.group.clone(),
-            kind: resource.resource.clone(),
-            ..Details::default()
-        }));
+    fn with_details(mut self, details: Details) -> Self {
+        self.details = Some(Box::new(details));
         self
+    }
+
+    fn about(self, resource: &GroupResource, name: &str) -> Self {
+        self.with_details(Details::about(resource, name))
     }
 
     /// Adds a cause to the details.
@@ -162,13 +162,8 @@ impl ApiError {
 
     /// Returns the 404 for a path that no resource or endpoint serves.
     pub fn path_not_found() -> Self {
-        let mut error = Self::new(
-            404,
-            Reason::NotFound,
-            "the server could not find the requested resource",
-        );
-        error.details = Some(Box::default());
-        error
+        let message = "the server could not find the requested resource";
+        Self::new(404, Reason::NotFound, message).with_details(Details::default())
     }
 
     pub fn already_exists(resource: &GroupResource, name: &str) -> Self {
@@ -206,42 +201,30 @@ impl ApiError {
 
     /// Returns the 409 for a server-side apply that would change fields of another manager.
     pub fn apply_conflict(causes: Vec<Cause>, message: impl Into<String>) -> Self {
-        let mut error = Self::new(409, Reason::Conflict, message);
-        error.details = Some(Box::new(Details {
+        let error = Self::new(409, Reason::Conflict, message);
+        error.with_details(Details {
             causes,
             ..Details::default()
-        }));
-        error
+        })
     }
 
     /// Returns the 422 for an invalid object. `group` and `kind` are the object's, such as `apps` and `Deployment`.
     pub fn invalid(group: &str, kind: &str, name: &str, errors: &[FieldError]) -> Self {
-        let qualified = if group.is_empty() {
-            kind.to_owned()
-        } else {
-            format!("{kind}.{group}")
-        };
+        let qualified = GroupResource::new(group, kind);
         let message = if errors.is_empty() {
             format!("{qualified} {} is invalid", quote(name))
         } else {
             format!("{qualified} {} is invalid: {}", quote(name), aggregate(errors))
         };
-        let mut error = Self::new(422, Reason::Invalid, message);
-        error.details = Some(Box::new(Details {
-            name: name.to_owned(),
-            group: group.to_owned(),
-            kind: kind.to_owned(),
-            causes: errors
-                .iter()
-                .map(|error| Cause {
-                    reason: error.kind.reason().to_owned(),
-                    message: error.body(),
-                    field: error.field.to_string(),
-                })
-                .collect(),
-            ..Details::default()
-        }));
-        error
+        let causes = errors.iter().map(|error| Cause {
+            reason: error.kind.reason().to_owned(),
+            message: error.body(),
+            field: error.field.to_string(),
+        });
+        Self::new(422, Reason::Invalid, message).with_details(Details {
+            causes: causes.collect(),
+            ..Details::about(&qualified, name)
+        })
     }
 
     /// Returns a 403 with the message `pods "x" is forbidden: why`. An empty name or resource is left out.
@@ -262,10 +245,6 @@ impl ApiError {
 
     pub fn bad_request(message: impl fmt::Display) -> Self {
         Self::new(400, Reason::BadRequest, message.to_string())
-    }
-
-    pub fn gone(message: impl Into<String>) -> Self {
-        Self::new(410, Reason::Gone, message)
     }
 
     /// Returns the 410 for a resource version that has been compacted.
@@ -418,65 +397,20 @@ impl ApiError {
             status["reason"] = json!(self.reason.as_str());
         }
         if let Some(details) = &self.details {
-            status["details"] = details.to_value();
+            status["details"] = json!(details);
         }
         status
-    }
-}
-
-impl Details {
-    fn to_value(&self) -> Value {
-        let mut value = Map::new();
-        for (field, text) in [
-            ("name", &self.name),
-            ("group", &self.group),
-            ("kind", &self.kind),
-            ("uid", &self.uid),
-        ] {
-            if !text.is_empty() {
-                value.insert(field.to_owned(), json!(text));
-            }
-        }
-        if !self.causes.is_empty() {
-            value.insert(
-                "causes".to_owned(),
-                self.causes.iter().map(Cause::to_value).collect(),
-            );
-        }
-        if self.retry_after_seconds > 0 {
-            value.insert("retryAfterSeconds".to_owned(), json!(self.retry_after_seconds));
-        }
-        Value::Object(value)
-    }
-}
-
-impl Cause {
-    fn to_value(&self) -> Value {
-        let mut value = Map::new();
-        for (field, text) in [
-            ("reason", &self.reason),
-            ("message", &self.message),
-            ("field", &self.field),
-        ] {
-            if !text.is_empty() {
-                value.insert(field.to_owned(), json!(text));
-            }
-        }
-        Value::Object(value)
     }
 }
 
 /// The `Status` of a deletion that removed an object.
 pub fn deleted(resource: &GroupResource, name: &str, uid: &str) -> Value {
     let details = Details {
-        name: name.to_owned(),
-        group: resource.group.clone(),
-        kind: resource.resource.clone(),
         uid: uid.to_owned(),
-        ..Details::default()
+        ..Details::about(resource, name)
     };
     json!({
-        "kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Success", "details": details.to_value(),
+        "kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Success", "details": details,
     })
 }
 

@@ -49,18 +49,10 @@ pub enum ColumnKind {
 }
 
 /// How the objects of one resource are printed.
-#[derive(Clone, Copy)]
+#[derive(Debug, Clone, Copy)]
 pub struct Printer {
     pub columns: &'static [Column],
     pub cells: fn(&Value, Timestamp) -> Vec<Value>,
-}
-
-impl std::fmt::Debug for Printer {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Printer")
-            .field("columns", &self.columns)
-            .finish_non_exhaustive()
-    }
 }
 
 impl Column {

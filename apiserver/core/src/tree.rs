@@ -22,56 +22,15 @@ pub fn int(value: &Value, path: &[&str]) -> Option<i64> {
     at(value, path).and_then(Value::as_i64)
 }
 
-/// The boolean at a path; false when absent.
-pub fn flag(value: &Value, path: &[&str]) -> bool {
-    at(value, path).and_then(Value::as_bool).unwrap_or(false)
-}
-
-/// The list at a path; empty when absent.
-pub fn list<'a>(value: &'a Value, path: &[&str]) -> &'a [Value] {
-    at(value, path)
-        .and_then(Value::as_array)
-        .map_or(&[], Vec::as_slice)
-}
-
 /// Returns the list at a path as a mutable slice, which is empty if the list is absent.
 pub fn list_mut<'a>(value: &'a mut Value, path: &[&str]) -> &'a mut [Value] {
-    at_mut(value, path)
+    path.iter()
+        .try_fold(value, |value, field| value.get_mut(field))
         .and_then(Value::as_array_mut)
         .map_or(&mut [], Vec::as_mut_slice)
 }
 
-/// The map at a path.
-pub fn map<'a>(value: &'a Value, path: &[&str]) -> Option<&'a Map<String, Value>> {
-    at(value, path).and_then(Value::as_object)
-}
-
-/// The entries of a string map at a path; entries that are not strings are skipped.
-pub fn strings<'a>(value: &'a Value, path: &[&str]) -> impl Iterator<Item = (&'a str, &'a str)> {
-    map(value, path)
-        .into_iter()
-        .flatten()
-        .filter_map(|(key, value)| Some((key.as_str(), value.as_str()?)))
-}
-
-/// Returns a mutable reference to the value at a path, or `None` if it is absent or null.
-pub fn at_mut<'a>(value: &'a mut Value, path: &[&str]) -> Option<&'a mut Value> {
-    path.iter()
-        .try_fold(value, |value, field| value.get_mut(field))
-        .filter(|value| !value.is_null())
-}
-
-/// Returns the map at a path. It is created, with its parents, if it is absent or not a map.
-pub fn ensure_map<'a>(value: &'a mut Value, path: &[&str]) -> &'a mut Map<String, Value> {
-    let mut current = value;
-    for field in path {
-        current = object_of(current)
-            .entry(*field)
-            .or_insert_with(|| Value::Object(Map::new()));
-    }
-    object_of(current)
-}
-
+/// Returns the fields of `value`, after replacing it with an empty map if it isn't one.
 fn object_of(value: &mut Value) -> &mut Map<String, Value> {
     if !value.is_object() {
         *value = Value::Object(Map::new());
@@ -86,37 +45,19 @@ pub fn set(value: &mut Value, path: &[&str], new: impl Into<Value>) {
     let Some((last, parents)) = path.split_last() else {
         return;
     };
-    ensure_map(value, parents).insert((*last).to_owned(), new.into());
-}
-
-/// Sets `field` if it is absent or null. Does nothing if `value` isn't a map.
-pub fn set_default(value: &mut Value, field: &str, new: impl Into<Value>) {
-    if let Some(map) = value.as_object_mut()
-        && map.get(field).is_none_or(Value::is_null)
-    {
-        map.insert(field.to_owned(), new.into());
-    }
-}
-
-/// Sets a string field if it is absent, null or the empty string.
-pub fn set_default_text(value: &mut Value, field: &str, new: &str) {
-    if let Some(map) = value.as_object_mut()
-        && map
-            .get(field)
-            .is_none_or(|old| old.is_null() || old.as_str() == Some(""))
-    {
-        map.insert(field.to_owned(), new.into());
-    }
+    let parent = parents.iter().fold(value, |value, field| {
+        object_of(value).entry(*field).or_insert(Value::Null)
+    });
+    object_of(parent).insert((*last).to_owned(), new.into());
 }
 
 /// Removes and returns the value at a path.
 pub fn remove(value: &mut Value, path: &[&str]) -> Option<Value> {
     let (last, parents) = path.split_last()?;
-    let mut current = value;
-    for field in parents {
-        current = current.get_mut(field)?;
-    }
-    current.as_object_mut()?.remove(*last)
+    let parent = parents
+        .iter()
+        .try_fold(value, |value, field| value.get_mut(field))?;
+    parent.as_object_mut()?.remove(*last)
 }
 
 /// Copies the field at `path` from `old` to `new`, or removes it from `new` if `old` lacks it.

@@ -50,8 +50,7 @@ pub(super) fn validate(
         "admin access to devices requires the `{ADMIN_ACCESS_LABEL}: true` label on the containing namespace"
     );
     let error = FieldError::forbidden(&path.child("adminAccess"), why);
-    let (group, kind) = (&gvr.group, &request.resource.kind);
-    Err(ApiError::invalid(group, kind, request.name, &[error]))
+    Err(request.resource.invalid(request.name, &[error]))
 }
 
 /// Returns the path of the first device request with admin access.

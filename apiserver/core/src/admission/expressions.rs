@@ -71,14 +71,6 @@ impl<'a> Inputs<'a> {
     }
 }
 
-impl std::fmt::Debug for Inputs<'_> {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Inputs")
-            .field("request", &self.request)
-            .finish_non_exhaustive()
-    }
-}
-
 /// The reason why an expression has no value. The messages are upstream's.
 #[derive(Debug, Clone, thiserror::Error)]
 pub(super) enum ExpressionError {
@@ -109,8 +101,6 @@ impl Expression {
         }
     }
 
-    /// # Errors
-    /// Fails if the expression doesn't compile or can't be evaluated.
     pub(super) fn evaluate<'a>(&'a self, run: &mut Run<'a>) -> Result<CelValue<'a>, ExpressionError> {
         let program = self.program.as_ref().map_err(Clone::clone)?;
         run.evaluate(program).map_err(|error| {

@@ -74,12 +74,6 @@ pub struct PolicyContext<'a> {
     pub convert: &'a dyn Fn(&Value, &GroupVersionKind) -> Result<Value, String>,
 }
 
-impl std::fmt::Debug for PolicyContext<'_> {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("PolicyContext")
-    }
-}
-
 /// A failure of a policy, to which its failure policy applies. The messages are upstream's.
 #[derive(Debug, thiserror::Error)]
 enum PolicyError {
@@ -106,7 +100,7 @@ enum PolicyError {
 
 impl Policy {
     /// Parses a policy and picks its own bindings from `bindings`. Also returns the CEL environment with its variables.
-    /// A mutating policy has the same fields as far as this reads them.
+    /// The fields that are read here are the same in a mutating policy.
     fn read(policy: ValidatingAdmissionPolicy<'_>, bindings: &[Arc<Value>]) -> (Self, Env) {
         let spec = policy.spec();
         let params = param_kind(policy);
@@ -191,7 +185,7 @@ fn param_kind(policy: ValidatingAdmissionPolicy<'_>) -> Option<GroupVersionKind>
 }
 
 impl Binding {
-    /// Parses a binding. That of a mutating policy has the same fields, except for `validationActions`.
+    /// Parses a binding. The binding of a mutating policy has the same fields, except for `validationActions`.
     fn read(binding: ValidatingAdmissionPolicyBinding<'_>) -> Self {
         let spec = binding.spec();
         Self {
@@ -219,8 +213,6 @@ struct VersionedObjects<'a> {
 }
 
 impl<'a> VersionedObjects<'a> {
-    /// # Errors
-    /// Fails if an object can't be converted.
     fn new(review: &Review<'a>, matched: &Matched, context: &PolicyContext<'_>) -> Result<Self, PolicyError> {
         let converted = |object: Option<&'a Value>| {
             let converted = object.map(|object| {

@@ -49,15 +49,10 @@ fn visit(
             (_, atom) => atom,
         },
     };
-    let empty = |value: Option<&Value>| match value {
-        None | Some(Value::Null) => true,
-        Some(Value::Object(map)) => map.is_empty(),
-        Some(Value::Array(list)) => list.is_empty(),
-        Some(_) => false,
-    };
+    let has_content = !old.into_iter().chain(new).all(crate::tree::is_empty);
     match whole {
-        Atom::Map(node) if !(empty(old) && empty(new)) => visit_map(old, new, node, path, out),
-        Atom::List(rule) if !(empty(old) && empty(new)) => visit_list(old, new, rule, path, out),
+        Atom::Map(node) if has_content => visit_map(old, new, node, path, out),
+        Atom::List(rule) if has_content => visit_list(old, new, rule, path, out),
         _ => {
             match (old, new) {
                 (None, _) => out.added.insert(path),

@@ -9,7 +9,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use kubeschema::Shape;
 use serde_json::{Map, Value};
 
 use super::typed::Node;
@@ -173,53 +172,44 @@ impl FieldSet {
     }
 
     pub fn intersection(&self, other: &Self) -> Self {
-        Self {
-            members: self.members.intersection(&other.members).cloned().collect(),
-            children: self
-                .children
-                .iter()
-                .filter_map(|(element, set)| {
-                    let common = set.intersection(other.children.get(element)?);
-                    (!common.is_empty()).then(|| (element.clone(), common))
-                })
-                .collect(),
-        }
+        let members = self.members.intersection(&other.members);
+        self.narrowed(members, |element, set| {
+            Some(set.intersection(other.children.get(element)?))
+        })
     }
 
     /// Returns the set without the paths in `other`. Their descendants are kept.
     pub fn difference(&self, other: &Self) -> Self {
-        Self {
-            members: self.members.difference(&other.members).cloned().collect(),
-            children: self
-                .children
-                .iter()
-                .filter_map(|(element, set)| {
-                    let rest = match other.children.get(element) {
-                        Some(taken) => set.difference(taken),
-                        None => set.clone(),
-                    };
-                    (!rest.is_empty()).then(|| (element.clone(), rest))
-                })
-                .collect(),
-        }
+        let members = self.members.difference(&other.members);
+        self.narrowed(members, |element, set| match other.children.get(element) {
+            Some(taken) => Some(set.difference(taken)),
+            None => Some(set.clone()),
+        })
     }
 
     /// Returns the set without the paths in `other` and without their descendants.
     pub fn recursive_difference(&self, other: &Self) -> Self {
+        let members = self.members.difference(&other.members);
+        self.narrowed(members, |element, set| match other.children.get(element) {
+            _ if other.members.contains(element) => None,
+            Some(taken) => Some(set.recursive_difference(taken)),
+            None => Some(set.clone()),
+        })
+    }
+
+    /// Returns a set with `members`, and with what `keep` leaves of each child. Empty children are dropped.
+    fn narrowed<'a>(
+        &self,
+        members: impl Iterator<Item = &'a PathElement>,
+        keep: impl Fn(&PathElement, &Self) -> Option<Self>,
+    ) -> Self {
+        let children = self.children.iter().filter_map(|(element, set)| {
+            let rest = keep(element, set).filter(|rest| !rest.is_empty())?;
+            Some((element.clone(), rest))
+        });
         Self {
-            members: self.members.difference(&other.members).cloned().collect(),
-            children: self
-                .children
-                .iter()
-                .filter(|(element, _)| !other.members.contains(*element))
-                .filter_map(|(element, set)| {
-                    let rest = match other.children.get(element) {
-                        Some(taken) => set.recursive_difference(taken),
-                        None => set.clone(),
-                    };
-                    (!rest.is_empty()).then(|| (element.clone(), rest))
-                })
-                .collect(),
+            members: members.cloned().collect(),
+            children: children.collect(),
         }
     }
 
@@ -232,7 +222,7 @@ impl FieldSet {
         for (element, set) in &self.children {
             let below = match (element, node) {
                 (PathElement::Field(name), node) => {
-                    if declared(node, name) {
+                    if node.declares(name) {
                         out.members.insert(element.clone());
                     }
                     node.field(name)
@@ -263,16 +253,6 @@ impl FieldSet {
             set.walk(prefix, out);
             prefix.pop();
         }
-    }
-}
-
-fn declared(node: Node<'_>, name: &str) -> bool {
-    match node {
-        Node::Typed(schema) => match schema.shape() {
-            Shape::Object(object) => object.field(name).is_some(),
-            _ => false,
-        },
-        _ => false,
     }
 }
 

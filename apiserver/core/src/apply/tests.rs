@@ -44,7 +44,7 @@ fn applied(manager: &str, live: Option<&Value>, config: &Value) -> Result<Value,
 }
 
 fn fields(object: &Value, manager: &str) -> Value {
-    let entries = tree::list(object, &["metadata", "managedFields"]);
+    let entries = Object::new(object).metadata().managed_fields().as_slice();
     let found = entries.iter().find(|entry| entry["manager"] == manager);
     found.map(|entry| entry["fieldsV1"].clone()).unwrap_or_default()
 }

@@ -82,10 +82,9 @@ pub(super) fn update(
 fn take_over(managed: &mut ManagedFields, changes: &Comparison, except: Option<&ManagerKey>) {
     let lost = changes.modified.union(&changes.added).union(&changes.removed);
     managed.entries.retain(|key, owned| {
-        if Some(key) == except {
-            return !owned.set.is_empty();
+        if Some(key) != except {
+            owned.set = owned.set.difference(&lost);
         }
-        owned.set = owned.set.difference(&lost);
         !owned.set.is_empty()
     });
 }

@@ -8,6 +8,7 @@ mod graph;
 pub use graph::NodeGraph;
 
 use super::{Attributes, Decision, Rule, Subject};
+use crate::pod::Kind;
 
 const NODE_PREFIX: &str = "system:node:";
 const NODES_GROUP: &str = "system:nodes";
@@ -57,20 +58,22 @@ fn not_allowed(reason: impl Into<String>) -> Result<(), NotAllowed> {
 
 /// Authorizes access to resources that have node-specific rules. Returns `None` for all other resources.
 fn guarded(node: &str, a: &Attributes<'_>, graph: &NodeGraph) -> Option<Result<(), NotAllowed>> {
+    let is_used = |kind| graph.pods_use(node, kind, a.namespace, a.name);
     let outcome = match (a.api_group, a.resource) {
         ("", "secrets") => readable(node, a, graph.pods_use_secret(node, a.namespace, a.name)),
-        ("", "configmaps") => readable(node, a, graph.pods_use_config_map(node, a.namespace, a.name)),
+        ("", "configmaps") => readable(node, a, is_used(Kind::ConfigMap)),
         ("", "persistentvolumeclaims") if a.subresource == "status" => match a.verb {
-            "update" | "patch" => related(node, a, graph.pods_use_claim(node, a.namespace, a.name)),
+            "update" | "patch" => related(node, a, is_used(Kind::VolumeClaim)),
             _ => not_allowed("can only update or patch the status of this type"),
         },
-        ("", "persistentvolumeclaims") => gettable(node, a, graph.pods_use_claim(node, a.namespace, a.name)),
+        ("", "persistentvolumeclaims") => gettable(node, a, is_used(Kind::VolumeClaim)),
         ("", "persistentvolumes") => gettable(node, a, graph.pods_use_volume(node, a.name)),
-        ("resource.k8s.io", "resourceclaims") => {
-            gettable(node, a, graph.pods_use_resource_claim(node, a.namespace, a.name))
-        }
+        ("resource.k8s.io", "resourceclaims") => gettable(node, a, is_used(Kind::ResourceClaim)),
         ("storage.k8s.io", "volumeattachments") => gettable(node, a, graph.attached_to(node, a.name)),
-        ("", "serviceaccounts") => token(node, a, graph),
+        ("", "serviceaccounts") => match (a.verb, a.subresource) {
+            ("create", "token") | ("get", "") => related(node, a, is_used(Kind::ServiceAccount)),
+            _ => not_allowed("can only create tokens for individual service accounts"),
+        },
         ("coordination.k8s.io", "leases") => lease(node, a),
         ("storage.k8s.io", "csinodes") => own_object(node, a, "CSINode"),
         ("resource.k8s.io", "resourceslices") => slices(node, a, graph),
@@ -116,14 +119,6 @@ fn gettable(node: &str, a: &Attributes<'_>, found: bool) -> Result<(), NotAllowe
     related(node, a, found)
 }
 
-fn token(node: &str, a: &Attributes<'_>, graph: &NodeGraph) -> Result<(), NotAllowed> {
-    match (a.verb, a.subresource) {
-        ("create", "token") => related(node, a, graph.pods_use_account(node, a.namespace, a.name)),
-        ("get", "") => related(node, a, graph.pods_use_account(node, a.namespace, a.name)),
-        _ => not_allowed("can only create tokens for individual service accounts"),
-    }
-}
-
 fn lease(node: &str, a: &Attributes<'_>) -> Result<(), NotAllowed> {
     if !matches!(a.verb, "get" | "create" | "update" | "patch" | "delete") {
         return not_allowed("can only get, create, update, patch, or delete a node lease");
@@ -155,19 +150,21 @@ fn own_object(node: &str, a: &Attributes<'_>, kind: &str) -> Result<(), NotAllow
     Ok(())
 }
 
+/// Whether the request's field selector limits it to the objects of this node.
+fn selects_own(node: &str, a: &Attributes<'_>) -> bool {
+    let mut equalities = a.field_equals.iter();
+    equalities.any(|(field, value)| field == "spec.nodeName" && value == node)
+}
+
 fn slices(node: &str, a: &Attributes<'_>, graph: &NodeGraph) -> Result<(), NotAllowed> {
     if !a.subresource.is_empty() {
         return not_allowed("cannot authorize ResourceSlice subresources");
     }
-    let selects_own = a
-        .field_equals
-        .iter()
-        .any(|(field, value)| field == "spec.nodeName" && value == node);
     match a.verb {
         // NodeRestriction admission checks that the new slice belongs to this node.
         "create" => Ok(()),
         "get" | "update" | "patch" | "delete" => related(node, a, graph.has_slice(node, a.name)),
-        "list" | "watch" | "deletecollection" if selects_own => Ok(()),
+        "list" | "watch" | "deletecollection" if selects_own(node, a) => Ok(()),
         _ => not_allowed("can only list/watch/deletecollection resourceslices with nodeName field selector"),
     }
 }
@@ -181,13 +178,9 @@ fn node_object(node: &str, a: &Attributes<'_>) -> Result<(), NotAllowed> {
 }
 
 fn pod(node: &str, a: &Attributes<'_>, graph: &NodeGraph) -> Result<(), NotAllowed> {
-    let selects_own = a
-        .field_equals
-        .iter()
-        .any(|(field, value)| field == "spec.nodeName" && value == node);
     match (a.subresource, a.verb) {
         ("", "get") => related(node, a, graph.runs_pod(node, a.namespace, a.name)),
-        ("", "list" | "watch") if selects_own => Ok(()),
+        ("", "list" | "watch") if selects_own(node, a) => Ok(()),
         ("", "list" | "watch") => related(node, a, graph.runs_pod(node, a.namespace, a.name)),
         // NodeRestriction admission checks that a new pod is a mirror pod, and that other pods belong to this node.
         ("", "create" | "delete") | ("status", "update" | "patch") | ("eviction", "create") => Ok(()),

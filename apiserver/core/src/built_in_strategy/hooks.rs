@@ -16,34 +16,37 @@ use serde_json::{Value, json};
 use crate::pod::qos_class;
 use crate::tree;
 
-/// A hook that modifies an object before it is created.
-pub(super) type Prepare = fn(&mut Value);
-/// A hook that modifies an updated object, given the old one.
-pub(super) type PrepareUpdate = fn(&mut Value, &Value);
-
-/// Returns the create and update hooks of a resource.
-pub(super) fn for_resource(group: &str, plural: &str) -> (Prepare, PrepareUpdate) {
-    match (group, plural) {
-        ("", "pods") => (create_pod, keep),
-        ("", "namespaces") => (create_namespace, copy_namespace_finalizers),
-        ("", "persistentvolumes" | "persistentvolumeclaims") => (create_volume, keep),
-        ("", "services") => (create_service, super::service::prepare_update),
-        ("batch", "jobs") => (create_job, keep),
-        ("certificates.k8s.io", "certificatesigningrequests") => (create_csr, update_csr),
-        _ => (nothing, keep),
+/// Modifies an object before it is created. `resource` is its group and plural name.
+pub(super) fn prepare_create(resource: (&str, &str), object: &mut Value) {
+    match resource {
+        ("", "pods") => create_pod(object),
+        ("", "namespaces") => create_namespace(object),
+        ("", "persistentvolumes" | "persistentvolumeclaims") => create_volume(object),
+        ("", "services") => Service::edit(object).set(Service::STATUS, json!({"loadBalancer": {}})),
+        ("batch", "jobs") => create_job(object),
+        ("certificates.k8s.io", "certificatesigningrequests") => create_csr(object),
+        _ => {}
     }
 }
 
-fn nothing(_object: &mut Value) {}
-
-fn keep(_new: &mut Value, _old: &Value) {}
+/// Modifies an updated object, given the old one.
+pub(super) fn prepare_update(resource: (&str, &str), new: &mut Value, old: &Value) {
+    match resource {
+        ("", "namespaces") => copy_namespace_finalizers(new, old),
+        ("", "services") => super::service::prepare_update(new, old),
+        ("certificates.k8s.io", "certificatesigningrequests") => {
+            Csr::edit(new).copy_from(Csr::new(old), Csr::SPEC)
+        }
+        _ => {}
+    }
+}
 
 /// Makes a new PersistentVolume or PVC pending.
 fn create_volume(volume: &mut Value) {
     PersistentVolume::edit(volume).set(PersistentVolume::STATUS, json!({"phase": "Pending"}));
 }
 
-/// `persistentvolume/strategy.go`: sets the time of the last phase transition, unless the request contains it.
+/// Sets the time of the last phase transition, unless the request contains it (`persistentvolume/strategy.go`).
 pub(super) fn set_phase_transition_time(new: &mut Value, old: Option<&Value>, now: &str) {
     let old = old.map(PersistentVolume::new).unwrap_or_default().status();
     let mut volume = PersistentVolume::edit(new);
@@ -113,10 +116,6 @@ fn copy_namespace_finalizers(to: &mut Value, from: &Value) {
         .copy_from(from, NamespaceSpec::FINALIZERS);
 }
 
-fn create_service(service: &mut Value) {
-    Service::edit(service).set(Service::STATUS, json!({"loadBalancer": {}}));
-}
-
 /// Generates a Job's selector and pod labels from its UID (`generateSelector` in `job/strategy.go`).
 fn create_job(job: &mut Value) {
     let (uid, name) = (json!(tree::uid(job)), json!(tree::name(job)));
@@ -148,10 +147,6 @@ fn create_csr(csr: &mut Value) {
     for field in [CsrSpec::USERNAME, CsrSpec::UID, CsrSpec::GROUPS, CsrSpec::EXTRA] {
         Csr::edit(csr).spec().remove(field);
     }
-}
-
-fn update_csr(new: &mut Value, old: &Value) {
-    Csr::edit(new).copy_from(Csr::new(old), Csr::SPEC);
 }
 
 /// Restores the fields that an update of a subresource may not change.

@@ -17,7 +17,7 @@ use crate::tree;
 /// The finalizer that keeps a CRD until its custom resources are deleted.
 pub const CLEANUP_FINALIZER: &str = "customresourcecleanup.apiextensions.k8s.io";
 
-const APPROVAL: &str = "api-approved.kubernetes.io";
+pub(crate) const APPROVAL: &str = "api-approved.kubernetes.io";
 
 /// The resource and kind names that CRDs of one API group already use.
 #[derive(Debug, Default)]
@@ -90,7 +90,7 @@ fn in_use(name: &str) -> String {
 }
 
 /// Whether the group belongs to Kubernetes, so that its CRDs need an approval annotation.
-pub(super) fn is_protected(group: &str) -> bool {
+pub(crate) fn is_protected(group: &str) -> bool {
     let domains = ["k8s.io", "kubernetes.io"];
     domains
         .iter()
@@ -144,7 +144,7 @@ pub fn set_condition(crd: &mut Value, kind: &str, status: &str, reason: &str, me
 }
 
 /// Marks a CRD as terminating and adds the cleanup finalizer, so that its custom resources are deleted first.
-pub(super) fn begin_deletion(crd: &mut Value, now: &str) {
+pub(crate) fn begin_deletion(crd: &mut Value, now: &str) {
     let mut object = Object::edit(crd);
     let mut metadata = object.metadata();
     if !metadata.view().finalizers().contains(CLEANUP_FINALIZER) {
@@ -175,7 +175,7 @@ pub fn finish_deletion(crd: &mut Value) {
 }
 
 /// Adds the current storage version to `status.storedVersions`.
-pub(super) fn remember_storage_version(crd: &mut Value) {
+pub(crate) fn remember_storage_version(crd: &mut Value) {
     let given = Crd::new(crd);
     if let Some(storage) = given.spec().versions().iter().find(|version| version.storage())
         && !given.status().stored_versions().contains(storage.name())

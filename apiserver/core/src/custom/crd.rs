@@ -438,6 +438,8 @@ impl CustomVersion {
     }
 
     pub(crate) fn strategy(&self) -> Arc<dyn Strategy> {
-        Arc::new(CustomStrategy::new(self.clone()))
+        Arc::new(CustomStrategy {
+            version: self.clone(),
+        })
     }
 }

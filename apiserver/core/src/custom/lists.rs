@@ -10,42 +10,27 @@ use crate::field_error::{ErrorList, FieldError, FieldPath};
 use crate::names;
 
 /// Reports duplicate items in lists of type `set` and `map`.
-pub(super) fn repeated_items(node: &Node, value: &Value, path: &FieldPath, errors: &mut ErrorList) {
+pub(super) fn repeated_items(node: &Node, value: &Value, path: &FieldPath) -> ErrorList {
+    let mut errors = ErrorList::new();
     if !node.below.keyed_lists {
-        return;
+        return errors;
     }
-    match value {
-        Value::Object(map) => {
-            for (key, value) in map {
-                if let Some(property) = node.property(key) {
-                    repeated_items(property, value, &path.child(key), errors);
-                } else if let Some(additional) = &node.additional {
-                    repeated_items(additional, value, &path.key(key), errors);
-                }
-            }
-        }
-        Value::Array(list) => {
-            match &node.list {
-                ListType::Atomic => {}
-                ListType::Set => duplicates(list.iter().cloned(), path, errors),
-                ListType::Map(keys) => {
-                    let non_object = list.iter().position(|item| !item.is_null() && !item.is_object());
-                    if let Some(at) = non_object {
-                        let why = "must be an object for an array of list-type map";
-                        errors.push(FieldError::invalid(&path.index(at), list[at].clone(), why));
-                    } else {
-                        duplicates(list.iter().map(|item| identity(item, keys)), path, errors);
-                    }
-                }
-            }
-            for (index, item) in list.iter().enumerate() {
-                if let Some(items) = &node.items {
-                    repeated_items(items, item, &path.index(index), errors);
-                }
+    match (&node.list, value) {
+        (ListType::Set, Value::Array(list)) => duplicates(list.iter().cloned(), path, &mut errors),
+        (ListType::Map(keys), Value::Array(list)) => {
+            if let Some(at) = list.iter().position(|item| !item.is_null() && !item.is_object()) {
+                let why = "must be an object for an array of list-type map";
+                errors.push(FieldError::invalid(&path.index(at), list[at].clone(), why));
+            } else {
+                duplicates(list.iter().map(|item| identity(item, keys)), path, &mut errors);
             }
         }
         _ => {}
     }
+    for (node, value, path) in node.children(value, path) {
+        errors.extend(repeated_items(node, value, &path));
+    }
+    errors
 }
 
 fn identity(item: &Value, keys: &[String]) -> Value {
@@ -68,32 +53,18 @@ fn duplicates(values: impl Iterator<Item = Value>, path: &FieldPath, errors: &mu
 }
 
 /// Checks that embedded resources have a valid `apiVersion` and `kind`.
-pub(super) fn embedded(node: &Node, value: &Value, path: &FieldPath, errors: &mut ErrorList) {
+pub(super) fn embedded(node: &Node, value: &Value, path: &FieldPath) -> ErrorList {
+    let mut errors = ErrorList::new();
     if !node.below.embedded {
-        return;
+        return errors;
     }
-    match value {
-        Value::Object(map) => {
-            if node.embedded {
-                embedded_type(map, path, errors);
-            }
-            for (key, value) in map {
-                if let Some(property) = node.property(key) {
-                    embedded(property, value, &path.child(key), errors);
-                } else if let Some(additional) = &node.additional {
-                    embedded(additional, value, &path.key(key), errors);
-                }
-            }
-        }
-        Value::Array(list) => {
-            for (index, item) in list.iter().enumerate() {
-                if let Some(items) = &node.items {
-                    embedded(items, item, &path.index(index), errors);
-                }
-            }
-        }
-        _ => {}
+    if let Some(map) = value.as_object().filter(|_| node.embedded) {
+        embedded_type(map, path, &mut errors);
     }
+    for (node, value, path) in node.children(value, path) {
+        errors.extend(embedded(node, value, &path));
+    }
+    errors
 }
 
 fn embedded_type(map: &Map<String, Value>, path: &FieldPath, errors: &mut ErrorList) {

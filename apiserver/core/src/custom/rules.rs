@@ -6,7 +6,7 @@ use kubeview::View;
 use kubeview::apiextensions_v1::{JSONSchemaProps as Props, ValidationRule};
 use serde_json::Value;
 
-use super::schema::{ListType, Node, subschema};
+use super::schema::{Node, subschema};
 use super::validation::same_item;
 use crate::field_error::{ErrorList, FieldError, FieldPath};
 
@@ -96,10 +96,7 @@ fn compile(rule: ValidationRule<'_>, decl: &Decl) -> Rule {
 
 /// Finds errors in the rules of a schema and of everything below it. The schema must be valid otherwise.
 pub(crate) fn check(schema: &Value, path: &FieldPath) -> ErrorList {
-    let mut check = Check {
-        errors: ErrorList::new(),
-        total: 0,
-    };
+    let mut check = Check::default();
     check.schema(Props::new(schema), true, 1, path);
     if check.total > TOTAL_COST {
         let why = too_costly(
@@ -133,6 +130,7 @@ fn too_costly(what: &str, cost: u64, limit: u64) -> String {
     )
 }
 
+#[derive(Default)]
 struct Check {
     errors: ErrorList,
     total: u64,
@@ -185,18 +183,16 @@ impl Check {
             self.errors
                 .push(FieldError::required(&path.child("message"), why));
         }
+        let invalid = |field, why: String| FieldError::invalid(&path.child(field), rule.raw().cloned(), why);
         let compiled = compile(rule, decl);
         let env = environment(decl, compiled.is_transition, compiled.optional_old);
         match &compiled.program {
-            Err(why) => self.errors.push(FieldError::invalid(
-                &path.child("rule"),
-                rule.raw().cloned(),
-                format!("compilation failed: {why}"),
-            )),
+            Err(why) => self
+                .errors
+                .push(invalid("rule", format!("compilation failed: {why}"))),
             Ok(program) if program.ty() != &Type::Bool => {
-                let why = "must evaluate to a bool";
                 self.errors
-                    .push(FieldError::invalid(&path.child("rule"), rule.raw().cloned(), why));
+                    .push(invalid("rule", "must evaluate to a bool".to_owned()));
             }
             Ok(program) => {
                 let cost = env.estimate(program).max.saturating_mul(times);
@@ -208,17 +204,12 @@ impl Check {
             }
         }
         let expression = rule.message_expression();
-        let at = path.child("messageExpression");
         if !expression.is_empty() {
             match env.compile(expression) {
-                Err(error) => {
-                    self.errors
-                        .push(FieldError::invalid(&at, rule.raw().cloned(), error.to_string()))
-                }
+                Err(error) => self.errors.push(invalid("messageExpression", error.to_string())),
                 Ok(program) if program.ty() != &Type::String => {
                     let why = "messageExpression must evaluate to a string";
-                    self.errors
-                        .push(FieldError::invalid(&at, rule.raw().cloned(), why));
+                    self.errors.push(invalid("messageExpression", why.to_owned()));
                 }
                 Ok(_) => {}
             }
@@ -272,10 +263,7 @@ impl Evaluator {
             Value::Array(list) => {
                 let Some(items) = &node.items else { return };
                 for (index, item) in list.iter().enumerate() {
-                    let before = match &node.list {
-                        ListType::Map(_) => same_item(&node.list, item, old),
-                        _ => None,
-                    };
+                    let before = same_item(&node.list, item, old);
                     self.value(items, item, before, &path.index(index));
                 }
             }
@@ -311,9 +299,8 @@ impl Evaluator {
         }
         let outcome = run.evaluate(program);
         let message = match &outcome {
-            Ok(CelValue::Bool(true)) => None,
+            Ok(CelValue::Bool(true)) | Err(_) => None,
             Ok(_) => Some(message(&mut run, rule)),
-            Err(_) => None,
         };
         self.budget = self.budget.saturating_sub(run.spent());
         match outcome {

@@ -9,6 +9,7 @@ use regex::Regex;
 use serde_json::Value;
 
 use super::rules::Rules;
+use crate::field_error::FieldPath;
 
 /// The schema of one value.
 #[derive(Debug, Default)]
@@ -104,6 +105,21 @@ impl Node {
             .binary_search_by(|(known, _)| known.as_str().cmp(name))
             .ok()?;
         Some(&self.properties[at].1)
+    }
+
+    /// Returns the fields or items of `value` that have a schema, each with that schema and its path.
+    pub(super) fn children<'a>(
+        &'a self,
+        value: &'a Value,
+        path: &'a FieldPath,
+    ) -> impl Iterator<Item = (&'a Node, &'a Value, FieldPath)> {
+        let fields = value.as_object().into_iter().flatten();
+        let fields = fields.filter_map(|(key, value)| match self.property(key) {
+            Some(property) => Some((property, value, path.child(key))),
+            None => Some((self.additional.as_deref()?, value, path.key(key))),
+        });
+        let items = value.as_array().into_iter().flatten().enumerate();
+        fields.chain(items.filter_map(|(i, item)| Some((self.items.as_deref()?, item, path.index(i)))))
     }
 
     /// The schema of a field of an object.

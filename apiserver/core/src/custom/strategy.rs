@@ -1,32 +1,40 @@
-//! The strategies of custom resources and of CRDs (`pkg/registry/{customresource,
-//! customresourcedefinition}/strategy.go`, 1.36).
-
-use std::sync::Arc;
+//! The strategy of custom resources (`pkg/registry/customresource/strategy.go`, 1.36).
 
 use kubeview::meta_v1::ObjectMeta;
 use kubeview::{Object, View};
 use serde_json::Value;
 
-use super::conditions::{begin_deletion, remember_storage_version};
 use super::crd::CustomVersion;
 use super::{lists, rules, validation};
 use crate::field_error::{ErrorList, FieldError, FieldErrorKind, FieldPath, quote};
-use crate::strategy::{DefaultPropagation, DeleteStyle, Strategy, count_generation, first_generation};
+use crate::strategy::{Strategy, count_generation, first_generation};
 use crate::{names, tree};
 
 /// The strategy for one version of a custom resource.
 pub(super) struct CustomStrategy {
-    version: CustomVersion,
+    pub version: CustomVersion,
 }
 
 impl CustomStrategy {
-    pub(super) fn new(version: CustomVersion) -> Self {
-        Self { version }
-    }
-
-    /// Appends the errors of the CEL validation rules, unless `errors` shows that the object is malformed.
-    fn rules(&self, new: &Value, old: Option<&Value>, mut errors: ErrorList) -> ErrorList {
+    /// Runs the checks that follow schema validation, whose result is `errors`: replica counts, embedded resources,
+    /// duplicate list items and, unless the object is malformed, the CEL validation rules.
+    fn check_rest(
+        &self,
+        new: &Value,
+        old: Option<&Value>,
+        status_only: bool,
+        mut errors: ErrorList,
+    ) -> ErrorList {
         let root = self.version.root();
+        if let Some(scale) = self.version.scale() {
+            errors.extend(scale.validate(new, status_only));
+        }
+        errors.extend(lists::embedded(root, new, &FieldPath::default()));
+        let repeated = |object| lists::repeated_items(root, object, &FieldPath::default());
+        // An object that already had duplicate items may keep them.
+        if old.is_none_or(|old| repeated(old).is_empty()) {
+            errors.extend(repeated(new));
+        }
         if !root.below.rules {
             return errors;
         }
@@ -36,23 +44,6 @@ impl CustomStrategy {
             errors.push(FieldError::invalid(&FieldPath::default(), Value::Null, why));
         } else {
             errors.extend(rules::evaluate(root, new, old));
-        }
-        errors
-    }
-
-    /// Validates embedded resources and the uniqueness of list items.
-    fn whole_object(&self, new: &Value, old: Option<&Value>) -> ErrorList {
-        let root = self.version.root();
-        let mut errors = ErrorList::new();
-        lists::embedded(root, new, &FieldPath::default(), &mut errors);
-        let repeated = |object: &Value| {
-            let mut errors = ErrorList::new();
-            lists::repeated_items(root, object, &FieldPath::default(), &mut errors);
-            errors
-        };
-        // An object that already had duplicate items may keep them.
-        if old.is_none_or(|old| repeated(old).is_empty()) {
-            errors.extend(repeated(new));
         }
         errors
     }
@@ -113,36 +104,24 @@ impl Strategy for CustomStrategy {
     }
 
     fn validate(&self, object: &Value) -> ErrorList {
-        let mut errors = validation::validate(self.version.root(), object, None, "");
-        if let Some(scale) = self.version.scale() {
-            errors.extend(scale.validate(object, false));
-        }
-        errors.extend(self.whole_object(object, None));
-        self.rules(object, None, errors)
+        let errors = validation::validate(self.version.root(), object, None, "");
+        self.check_rest(object, None, false, errors)
     }
 
     fn validate_update(&self, new: &Value, old: &Value) -> ErrorList {
-        let mut errors = validation::validate(self.version.root(), new, Some(old), "");
-        if let Some(scale) = self.version.scale() {
-            errors.extend(scale.validate(new, false));
-        }
-        errors.extend(self.whole_object(new, Some(old)));
-        self.rules(new, Some(old), errors)
+        let errors = validation::validate(self.version.root(), new, Some(old), "");
+        self.check_rest(new, Some(old), false, errors)
     }
 
     fn validate_subresource_update(&self, subresource: &str, new: &Value, old: &Value) -> ErrorList {
         if subresource != "status" {
             return self.validate_update(new, old);
         }
-        let mut errors = match (self.version.root().property("status"), new.get("status")) {
+        let errors = match (self.version.root().property("status"), new.get("status")) {
             (Some(schema), Some(status)) => validation::validate(schema, status, old.get("status"), "status"),
             _ => ErrorList::new(),
         };
-        if let Some(scale) = self.version.scale() {
-            errors.extend(scale.validate(new, true));
-        }
-        errors.extend(self.whole_object(new, Some(old)));
-        self.rules(new, Some(old), errors)
+        self.check_rest(new, Some(old), true, errors)
     }
 
     fn warnings(&self, new: &Value, old: Option<&Value>) -> Vec<String> {
@@ -179,71 +158,4 @@ fn finalizer_warnings(name: &str) -> Vec<String> {
         ));
     }
     warnings
-}
-
-/// Wraps the `general` strategy with the behaviour that is specific to CRDs.
-pub fn crd_strategy(general: Arc<dyn Strategy>) -> Arc<dyn Strategy> {
-    Arc::new(CrdStrategy(general))
-}
-
-struct CrdStrategy(Arc<dyn Strategy>);
-
-impl Strategy for CrdStrategy {
-    fn default(&self, object: &mut Value) {
-        self.0.default(object);
-    }
-
-    fn prepare_for_create(&self, object: &mut Value) {
-        self.0.prepare_for_create(object);
-        remember_storage_version(object);
-    }
-
-    fn prepare_for_update(&self, new: &mut Value, old: &Value) {
-        self.0.prepare_for_update(new, old);
-        remember_storage_version(new);
-    }
-
-    fn prepare_for_subresource_update(&self, subresource: &str, new: &mut Value, old: &Value) {
-        self.0.prepare_for_subresource_update(subresource, new, old);
-    }
-
-    fn prepare_for_deletion(&self, object: &mut Value, now: &str) {
-        begin_deletion(object, now);
-    }
-
-    fn validate(&self, object: &Value) -> ErrorList {
-        self.0.validate(object)
-    }
-
-    fn validate_update(&self, new: &Value, old: &Value) -> ErrorList {
-        self.0.validate_update(new, old)
-    }
-
-    fn validate_subresource_update(&self, subresource: &str, new: &Value, old: &Value) -> ErrorList {
-        self.0.validate_subresource_update(subresource, new, old)
-    }
-
-    fn warnings(&self, new: &Value, old: Option<&Value>) -> Vec<String> {
-        self.0.warnings(new, old)
-    }
-
-    fn validate_name(&self, name: &str, prefix: bool) -> Vec<String> {
-        self.0.validate_name(name, prefix)
-    }
-
-    fn allow_create_on_update(&self) -> bool {
-        self.0.allow_create_on_update()
-    }
-
-    fn allow_unconditional_update(&self) -> bool {
-        false
-    }
-
-    fn delete_style(&self) -> DeleteStyle {
-        self.0.delete_style()
-    }
-
-    fn default_propagation(&self) -> DefaultPropagation {
-        self.0.default_propagation()
-    }
 }

@@ -59,8 +59,6 @@ impl Walk {
     fn field(&self, name: &str) -> FieldPath {
         if name.is_empty() {
             self.at.clone()
-        } else if self.at == FieldPath::default() {
-            FieldPath::new(name)
         } else {
             self.at.child(name)
         }

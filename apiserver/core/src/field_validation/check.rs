@@ -18,14 +18,11 @@ pub struct TypeError(String);
 /// # Errors
 /// Fails on the first value of a wrong type in a part that has a built-in schema.
 pub fn normalize(value: &mut Value, schema: Schema<'_>) -> Result<(), TypeError> {
-    let mut normalizer = Normalizer {
-        owner: String::new(),
-        path: Vec::new(),
-    };
-    normalizer.value(value, schema)
+    Normalizer::default().value(value, schema)
 }
 
 /// Normalizes an object, and tracks the current field for error messages.
+#[derive(Default)]
 struct Normalizer {
     /// The Go name of the innermost struct.
     owner: String,
@@ -34,66 +31,50 @@ struct Normalizer {
 
 impl Normalizer {
     fn wrong(&self, found: &Value, expected: &str) -> TypeError {
-        let found = match found {
-            Value::Null => "null".to_owned(),
-            Value::Bool(_) => "bool".to_owned(),
-            Value::Number(n) if expected.starts_with("int") => format!("number {n}"),
-            Value::Number(_) => "number".to_owned(),
-            Value::String(_) => "string".to_owned(),
-            Value::Array(_) => "array".to_owned(),
-            Value::Object(_) => "object".to_owned(),
-        };
         if self.path.is_empty() {
-            return TypeError(format!(
-                "json: cannot unmarshal {found} into Go value of type {expected}"
-            ));
+            return wrong_value(found, expected);
         }
+        let (found, path) = (describe(found, expected), self.path.join("."));
         TypeError(format!(
-            "json: cannot unmarshal {found} into Go struct field {}.{} of type {expected}",
-            self.owner,
-            self.path.join(".")
+            "json: cannot unmarshal {found} into Go struct field {}.{path} of type {expected}",
+            self.owner
         ))
     }
 
     fn value(&mut self, value: &mut Value, schema: Schema<'_>) -> Result<(), TypeError> {
-        match schema.shape() {
-            Shape::Any(_) => Ok(()),
-            _ if is_custom(schema) => self.custom(value, schema),
-            Shape::Scalar(scalar) => self.scalar(value, scalar),
-            Shape::List { item, .. } => {
-                let Value::Array(list) = value else {
-                    return Err(self.wrong(value, &schema.go_type()));
-                };
-                for entry in list {
-                    self.item(entry, item)?;
-                }
-                Ok(())
-            }
-            Shape::Map { value: inner, .. } => {
-                let Value::Object(map) = value else {
-                    return Err(self.wrong(value, &schema.go_type()));
-                };
-                map.values_mut().try_for_each(|entry| self.item(entry, inner))
-            }
-            Shape::Object(object) => {
-                let Value::Object(map) = value else {
-                    return Err(self.wrong(value, &schema.go_type()));
-                };
-                self.object(map, object)
-            }
+        let custom = is_custom(schema);
+        match (schema.shape(), value) {
+            (Shape::Any(_), _) => Ok(()),
+            (Shape::Object(object), Value::Object(map)) => self.object(map, object, custom),
+            (Shape::List { item, .. }, Value::Array(list)) => list
+                .iter_mut()
+                .try_for_each(|entry| self.item(entry, item, custom)),
+            (Shape::Map { value: inner, .. }, Value::Object(map)) => map
+                .values_mut()
+                .try_for_each(|entry| self.item(entry, inner, custom)),
+            // Schema validation checks the types of a custom resource later.
+            _ if custom => Ok(()),
+            (Shape::Scalar(scalar), value) => self.scalar(value, scalar),
+            (_, value) => Err(self.wrong(value, &schema.go_type())),
         }
     }
 
-    /// Normalizes a list item or map value. `null` becomes the type's zero value, as in Go.
-    fn item(&mut self, value: &mut Value, schema: Schema<'_>) -> Result<(), TypeError> {
-        if value.is_null() {
+    /// Normalizes a list item or map value. In a built-in type, `null` becomes the zero value, as in Go.
+    fn item(&mut self, value: &mut Value, schema: Schema<'_>, custom: bool) -> Result<(), TypeError> {
+        if value.is_null() && !custom {
             *value = zero_of(schema);
             return Ok(());
         }
         self.value(value, schema)
     }
 
-    fn object(&mut self, map: &mut Map<String, Value>, object: ObjectRef<'_>) -> Result<(), TypeError> {
+    /// Drops the unknown fields of a struct and, unless it is part of a custom resource, its nulls and zero values.
+    fn object(
+        &mut self,
+        map: &mut Map<String, Value>,
+        object: ObjectRef<'_>,
+        custom: bool,
+    ) -> Result<(), TypeError> {
         let name = object.def.name.rsplit('.').next().unwrap_or_default().to_owned();
         let outer = std::mem::replace(&mut self.owner, name);
         let mut failed = None;
@@ -102,56 +83,26 @@ impl Normalizer {
                 return object.def.preserve_unknown;
             };
             if value.is_null() || failed.is_some() {
-                return false;
+                return custom;
             }
             self.path.push(key.clone());
             failed = self.value(value, schema).err();
             self.path.pop();
-            !is_zero(value, schema, field.presence)
+            custom || !is_zero(value, schema, field.presence)
         });
         self.owner = outer;
         failed.map_or(Ok(()), Err)
     }
 
-    /// Normalizes a custom resource: drops unknown fields and checks the metadata. Schema validation checks the rest.
-    fn custom(&mut self, value: &mut Value, schema: Schema<'_>) -> Result<(), TypeError> {
-        match (schema.shape(), value) {
-            (Shape::List { item, .. }, Value::Array(list)) => {
-                list.iter_mut().try_for_each(|entry| self.value(entry, item))
-            }
-            (Shape::Map { value: inner, .. }, Value::Object(map)) => {
-                map.values_mut().try_for_each(|entry| self.value(entry, inner))
-            }
-            (Shape::Object(object), Value::Object(map)) => {
-                let name = object.def.name.rsplit('.').next().unwrap_or_default().to_owned();
-                let outer = std::mem::replace(&mut self.owner, name);
-                let mut failed = None;
-                map.retain(|key, value| {
-                    let Some((_, schema)) = object.field(key) else {
-                        return object.def.preserve_unknown;
-                    };
-                    if value.is_null() || failed.is_some() {
-                        return true;
-                    }
-                    self.path.push(key.clone());
-                    failed = self.value(value, schema).err();
-                    self.path.pop();
-                    true
-                });
-                self.owner = outer;
-                failed.map_or(Ok(()), Err)
-            }
-            _ => Ok(()),
-        }
-    }
-
     fn scalar(&self, value: &mut Value, scalar: Scalar) -> Result<(), TypeError> {
         let expected = |name: &str, value: &Value| Err(self.wrong(value, name));
         match (scalar, &mut *value) {
-            (Scalar::String, Value::String(_)) | (Scalar::Bool, Value::Bool(_)) => Ok(()),
-            (Scalar::String, other) => expected("string", other),
+            (Scalar::String | Scalar::Duration, Value::String(_)) | (Scalar::Bool, Value::Bool(_)) => Ok(()),
+            (Scalar::String | Scalar::Duration, other) => expected("string", other),
             (Scalar::Bool, other) => expected("bool", other),
-            (Scalar::Int32, Value::Number(n)) if n.as_i64().is_some_and(|v| i32::try_from(v).is_ok()) => {
+            (Scalar::Int32 | Scalar::IntOrString, Value::Number(n))
+                if n.as_i64().is_some_and(|v| i32::try_from(v).is_ok()) =>
+            {
                 Ok(())
             }
             (Scalar::Int32, other) => expected("int32", other),
@@ -169,29 +120,16 @@ impl Normalizer {
             }
             (Scalar::Bytes, other) => expected("[]uint8", other),
             (Scalar::IntOrString, Value::String(_)) => Ok(()),
-            (Scalar::IntOrString, Value::Number(n))
-                if n.as_i64().is_some_and(|v| i32::try_from(v).is_ok()) =>
-            {
-                Ok(())
-            }
-            (Scalar::IntOrString, other) => {
-                let found = self.wrong(other, "int32").0;
-                let found = found.split(" into Go").next().unwrap_or_default();
-                Err(TypeError(format!("{found} into Go value of type int32")))
-            }
+            (Scalar::IntOrString, other) => Err(wrong_value(other, "int32")),
             (Scalar::Quantity, _) => quantity(value),
             (Scalar::Time, _) => self.time(value, false),
             (Scalar::MicroTime, _) => self.time(value, true),
-            (Scalar::Duration, Value::String(_)) => Ok(()),
-            (Scalar::Duration, other) => expected("string", other),
         }
     }
 
     fn time(&self, value: &mut Value, micros: bool) -> Result<(), TypeError> {
         let Value::String(text) = value else {
-            let found = self.wrong(value, "string").0;
-            let found = found.split(" into Go").next().unwrap_or_default();
-            return Err(TypeError(format!("{found} into Go value of type string")));
+            return Err(wrong_value(value, "string"));
         };
         let layout = if micros {
             "2006-01-02T15:04:05.000000Z07:00"
@@ -217,6 +155,26 @@ impl Normalizer {
                 quote(text)
             ))),
         }
+    }
+}
+
+/// Returns the error for a value of the wrong type, without naming its field.
+fn wrong_value(found: &Value, expected: &str) -> TypeError {
+    let found = describe(found, expected);
+    TypeError(format!(
+        "json: cannot unmarshal {found} into Go value of type {expected}"
+    ))
+}
+
+fn describe(found: &Value, expected: &str) -> String {
+    match found {
+        Value::Null => "null".to_owned(),
+        Value::Bool(_) => "bool".to_owned(),
+        Value::Number(n) if expected.starts_with("int") => format!("number {n}"),
+        Value::Number(_) => "number".to_owned(),
+        Value::String(_) => "string".to_owned(),
+        Value::Array(_) => "array".to_owned(),
+        Value::Object(_) => "object".to_owned(),
     }
 }
 

@@ -4,7 +4,7 @@ use kubeview::meta_v1::ObjectMeta;
 use kubeview::{List, Map, Object, View};
 use serde_json::Value;
 
-use crate::field_error::{ErrorList, FieldError, FieldPath};
+use crate::field_error::{ErrorList, FieldError, FieldPath, invalid};
 use crate::names;
 use crate::resource::Resource;
 
@@ -16,11 +16,10 @@ pub fn validate(object: &Value, resource: &Resource) -> ErrorList {
     let path = FieldPath::new("metadata");
     let mut errors = ErrorList::new();
     let metadata = Object::new(object).metadata();
+    let check_name = |name, prefix| resource.strategy.validate_name(name, prefix);
     let base = metadata.generate_name();
     if !base.is_empty() {
-        for reason in resource.strategy.validate_name(base, true) {
-            errors.push(FieldError::invalid(&path.child("generateName"), base, reason));
-        }
+        errors.extend(invalid(&path.child("generateName"), base, check_name(base, true)));
     }
     let name = metadata.name();
     if name.is_empty() {
@@ -29,24 +28,15 @@ pub fn validate(object: &Value, resource: &Resource) -> ErrorList {
             "name or generateName is required",
         ));
     } else {
-        for reason in resource.strategy.validate_name(name, false) {
-            errors.push(FieldError::invalid(&path.child("name"), name, reason));
-        }
+        errors.extend(invalid(&path.child("name"), name, check_name(name, false)));
     }
     let namespace = metadata.namespace();
-    if resource.namespaced {
-        if namespace.is_empty() {
-            errors.push(FieldError::required(&path.child("namespace"), ""));
-        } else {
-            for reason in names::dns1123_label(namespace, false) {
-                errors.push(FieldError::invalid(&path.child("namespace"), namespace, reason));
-            }
-        }
-    } else if !namespace.is_empty() {
-        errors.push(FieldError::forbidden(
-            &path.child("namespace"),
-            "not allowed on this type",
-        ));
+    let at = path.child("namespace");
+    match (resource.namespaced, namespace) {
+        (true, "") => errors.push(FieldError::required(&at, "")),
+        (true, _) => errors.extend(invalid(&at, namespace, names::dns1123_label(namespace, false))),
+        (false, "") => {}
+        (false, _) => errors.push(FieldError::forbidden(&at, "not allowed on this type")),
     }
     errors.extend(validate_common(metadata, &path));
     errors
@@ -79,12 +69,8 @@ fn validate_common(metadata: ObjectMeta<'_>, path: &FieldPath) -> ErrorList {
 pub fn validate_labels(labels: Map<'_, &str>, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
     for (key, value) in labels.iter() {
-        for reason in names::qualified_name(key) {
-            errors.push(FieldError::invalid(path, key, reason));
-        }
-        for reason in names::label_value(value) {
-            errors.push(FieldError::invalid(path, value, reason));
-        }
+        errors.extend(invalid(path, key, names::qualified_name(key)));
+        errors.extend(invalid(path, value, names::label_value(value)));
     }
     errors
 }
@@ -95,9 +81,7 @@ pub fn validate_annotations(annotations: Map<'_, &str>, path: &FieldPath) -> Err
     let mut size = 0;
     for (key, value) in annotations.iter() {
         // The case of annotation keys does not matter.
-        for reason in names::qualified_name(&key.to_lowercase()) {
-            errors.push(FieldError::invalid(path, key, reason));
-        }
+        errors.extend(invalid(path, key, names::qualified_name(&key.to_lowercase())));
         size += key.len() + value.len();
     }
     if size > ANNOTATIONS_MAX {
@@ -148,9 +132,11 @@ fn validate_owners(metadata: ObjectMeta<'_>, path: &FieldPath) -> ErrorList {
 fn validate_finalizers(finalizers: List<'_, &str>, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
     for (i, finalizer) in finalizers.iter().enumerate() {
-        for reason in names::qualified_name(finalizer) {
-            errors.push(FieldError::invalid(&path.index(i), finalizer, reason));
-        }
+        errors.extend(invalid(
+            &path.index(i),
+            finalizer,
+            names::qualified_name(finalizer),
+        ));
     }
     if finalizers.contains("orphan") && finalizers.contains("foregroundDeletion") {
         let text = "finalizer orphan and foregroundDeletion cannot be both set";

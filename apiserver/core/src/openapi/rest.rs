@@ -2,18 +2,50 @@
 //!
 //! Follows `apiserver/pkg/endpoints/installer.go` (1.36); the deprecated `/watch/` paths are left out.
 
+use serde_json::{Map, Value, json};
+
 use super::definitions::{DELETE_OPTIONS, PATCH, STATUS, definition_name};
-use super::parameters::{DELETE, FORCE, LIST, Parameter, WRITE};
+use super::parameters::{DELETE, FORCE, LIST, PRETTY, Parameter, WRITE};
 use crate::GroupVersionKind;
 use crate::patch::PatchType;
 use crate::resource::Resource;
 
 /// A URL path with its operations.
-pub(super) struct Path {
-    pub path: String,
-    pub namespaced: bool,
-    pub named: bool,
-    pub operations: Vec<Operation>,
+struct Path {
+    path: String,
+    namespaced: bool,
+    named: bool,
+    operations: Vec<Operation>,
+}
+
+impl Path {
+    /// Returns the name and description of each placeholder in the path.
+    fn placeholders(&self) -> impl Iterator<Item = (&str, &str)> {
+        let name = self.named.then_some(("name", "the name of the object"));
+        let namespace = self
+            .namespaced
+            .then_some(("namespace", "the namespace of the object"));
+        name.into_iter().chain(namespace)
+    }
+}
+
+/// Returns the `paths` of a document. The three functions render the parts that differ between v2 and v3.
+pub(super) fn path_items(
+    resources: &[&Resource],
+    placeholder: fn(&str, &str) -> Value,
+    query: fn(&Parameter) -> Value,
+    operation: fn(&Operation) -> Value,
+) -> Map<String, Value> {
+    let mut items = Map::new();
+    for path in resources.iter().flat_map(|resource| paths(resource)) {
+        let shared = path.placeholders().map(|(name, what)| placeholder(name, what));
+        let mut item = json!({"parameters": Value::from_iter(shared.chain([query(&PRETTY)]))});
+        for one in &path.operations {
+            item[one.method] = operation(one);
+        }
+        items.insert(path.path, item);
+    }
+    items
 }
 
 /// One HTTP method on a path.
@@ -35,7 +67,7 @@ pub(super) struct Operation {
     pub response: Option<String>,
 }
 
-pub(super) fn paths(resource: &Resource) -> Vec<Path> {
+fn paths(resource: &Resource) -> Vec<Path> {
     let gvr = &resource.gvr;
     let prefix = format!("/{}", super::path_of(&gvr.group, &gvr.version));
     let collection = if resource.namespaced {
@@ -106,25 +138,24 @@ impl OperationBuilder<'_> {
         }
     }
 
+    fn short_group(&self) -> &str {
+        match self.resource.gvr.group.as_str() {
+            "" => "core",
+            group => group.strip_suffix(".k8s.io").unwrap_or(group),
+        }
+    }
+
     /// Returns the group and version for operation IDs, such as `CoreV1` or `RbacAuthorizationV1`.
     fn group(&self) -> String {
-        let group = &self.resource.gvr.group;
-        let short = if group.is_empty() {
-            "core"
-        } else {
-            group.strip_suffix(".k8s.io").unwrap_or(group)
-        };
-        let words = short.split('.').chain([self.resource.gvr.version.as_str()]);
+        let words = self
+            .short_group()
+            .split('.')
+            .chain([self.resource.gvr.version.as_str()]);
         words.map(capital).collect()
     }
 
     fn operation(&self, method: &'static str, action: &'static str, id: String, what: &str) -> Operation {
-        let gvr = &self.resource.gvr;
-        let group = if gvr.group.is_empty() {
-            "core"
-        } else {
-            gvr.group.strip_suffix(".k8s.io").unwrap_or(&gvr.group)
-        };
+        let (group, gvr) = (self.short_group(), &self.resource.gvr);
         Operation {
             method,
             action,

@@ -3,8 +3,8 @@
 use serde_json::{Map, Value, json};
 
 use super::definitions::{REF, definition_name, each_schema, for_resources, gvk_value};
-use super::parameters::{PRETTY, Parameter};
-use super::rest::{Operation, Path, paths};
+use super::parameters::Parameter;
+use super::rest::{Operation, path_items};
 use crate::discovery::Catalog;
 use crate::resource::Resource;
 
@@ -20,10 +20,7 @@ pub(super) fn document(catalog: &Catalog) -> Value {
         .flat_map(|version| version.resources.iter().map(|r| r.as_ref()))
         .filter(|resource| !resource.aggregated)
         .collect();
-    let mut path_map = Map::new();
-    for path in resources.iter().flat_map(|resource| paths(resource)) {
-        path_map.insert(path.path.clone(), path_item(&path));
-    }
+    let path_map = path_items(&resources, placeholder, query, operation_value);
     let mut definitions = for_resources(&resources).map;
     for resource in resources.iter().filter(|resource| resource.custom) {
         if let Some(definition) = definitions.get_mut(&definition_name(&resource.gvk())) {
@@ -112,26 +109,9 @@ fn query(parameter: &Parameter) -> Value {
         "type": parameter.ty, "uniqueItems": true})
 }
 
-fn path_item(path: &Path) -> Value {
-    let mut item = Map::new();
-    let mut shared = Vec::new();
-    for (there, name, what) in [
-        (path.named, "name", "the name of the object"),
-        (path.namespaced, "namespace", "the namespace of the object"),
-    ] {
-        if there {
-            shared.push(
-                json!({"name": name, "in": "path", "description": what, "required": true,
-                "type": "string", "uniqueItems": true}),
-            );
-        }
-    }
-    shared.push(query(&PRETTY));
-    item.insert("parameters".to_owned(), shared.into());
-    for operation in &path.operations {
-        item.insert(operation.method.to_owned(), operation_value(operation));
-    }
-    Value::Object(item)
+fn placeholder(name: &str, description: &str) -> Value {
+    json!({"name": name, "in": "path", "description": description, "required": true,
+        "type": "string", "uniqueItems": true})
 }
 
 fn reference(name: &str) -> Value {

@@ -3,8 +3,8 @@
 use serde_json::{Map, Value, json};
 
 use super::definitions::{REF, for_resources, gvk_value};
-use super::parameters::{PRETTY, Parameter};
-use super::rest::{Operation, Path, paths};
+use super::parameters::Parameter;
+use super::rest::{Operation, path_items};
 use crate::discovery::CatalogVersion;
 use crate::resource::Resource;
 
@@ -14,15 +14,9 @@ const MEDIA_TYPES: [&str; 3] = [
     "application/vnd.kubernetes.protobuf",
 ];
 
-pub(super) fn document(version: Option<&CatalogVersion>) -> Value {
-    let resources: Vec<&Resource> = version
-        .iter()
-        .flat_map(|v| v.resources.iter().map(|r| r.as_ref()))
-        .collect();
-    let mut path_map = Map::new();
-    for path in resources.iter().flat_map(|resource| paths(resource)) {
-        path_map.insert(path.path.clone(), path_item(&path));
-    }
+pub(super) fn document(version: &CatalogVersion) -> Value {
+    let resources: Vec<&Resource> = version.resources.iter().map(|r| r.as_ref()).collect();
+    let path_map = path_items(&resources, placeholder, query, operation_value);
     json!({
         "openapi": "3.0.0",
         "info": {"title": "Kubernetes", "version": super::v2::VERSION},
@@ -35,26 +29,9 @@ pub(super) fn document(version: Option<&CatalogVersion>) -> Value {
     })
 }
 
-fn path_item(path: &Path) -> Value {
-    let mut item = Map::new();
-    let mut shared = Vec::new();
-    for (there, name, what) in [
-        (path.named, "name", "the name of the object"),
-        (path.namespaced, "namespace", "the namespace of the object"),
-    ] {
-        if there {
-            shared.push(
-                json!({"name": name, "in": "path", "description": what, "required": true,
-                "schema": {"type": "string", "uniqueItems": true}}),
-            );
-        }
-    }
-    shared.push(query(&PRETTY));
-    item.insert("parameters".to_owned(), shared.into());
-    for operation in &path.operations {
-        item.insert(operation.method.to_owned(), operation_value(operation));
-    }
-    Value::Object(item)
+fn placeholder(name: &str, description: &str) -> Value {
+    json!({"name": name, "in": "path", "description": description, "required": true,
+        "schema": {"type": "string", "uniqueItems": true}})
 }
 
 fn query(parameter: &Parameter) -> Value {
@@ -62,20 +39,16 @@ fn query(parameter: &Parameter) -> Value {
         "schema": {"type": parameter.ty, "uniqueItems": true}})
 }
 
-fn reference(name: &str) -> Value {
-    json!({"$ref": format!("{REF}{name}")})
+/// Returns the `content` of a body that has the schema `name` in each of `media_types`.
+fn content(media_types: &[&str], name: &str) -> Value {
+    let schema = json!({"schema": {"$ref": format!("{REF}{name}")}});
+    media_types.iter().map(|media| (*media, schema.clone())).collect()
 }
 
 fn operation_value(operation: &Operation) -> Value {
     let parameters: Vec<Value> = operation.parameters.iter().map(|p| query(p)).collect();
     let response = match &operation.response {
-        Some(name) => {
-            let content: Map<String, Value> = MEDIA_TYPES
-                .iter()
-                .map(|media| ((*media).to_owned(), json!({"schema": reference(name)})))
-                .collect();
-            json!({"description": "OK", "content": content})
-        }
+        Some(name) => json!({"description": "OK", "content": content(&MEDIA_TYPES, name)}),
         None => json!({"description": "OK", "content": {"*/*": {"schema": {"type": "string"}}}}),
     };
     let mut responses = Map::new();
@@ -97,13 +70,7 @@ fn operation_value(operation: &Operation) -> Value {
         "x-kubernetes-group-version-kind": gvk_value(&operation.kind),
     });
     if let Some(body) = &operation.body {
-        let content: Map<String, Value> = operation
-            .consumes
-            .iter()
-            .copied()
-            .map(|m| (m.to_owned(), json!({"schema": reference(body)})))
-            .collect();
-        value["requestBody"] = json!({"content": content});
+        value["requestBody"] = json!({"content": content(&operation.consumes, body)});
         if operation.action != "delete" && operation.action != "deletecollection" {
             value["requestBody"]["required"] = true.into();
         }

@@ -5,7 +5,7 @@
 //!
 //! Follows `apimachinery/pkg/util/strategicpatch/patch.go`, `mergeMap` (1.36).
 
-use kubeschema::{Field, Schema, Shape, Strategy};
+use kubeschema::{Schema, Shape, Strategy};
 use serde_json::{Map, Value};
 
 use super::strategic_order::{in_order, order, same_item};
@@ -41,14 +41,11 @@ struct Rule<'s> {
 fn rule<'s>(schema: Option<Schema<'s>>, name: &str) -> Rule<'s> {
     match schema.map(Schema::shape) {
         Some(Shape::Object(object)) => match object.field(name) {
-            Some((field, schema)) => {
-                let field: &Field = field;
-                Rule {
-                    schema: Some(schema),
-                    strategy: field.strategy,
-                    merge_key: field.merge_key.as_deref(),
-                }
-            }
+            Some((field, schema)) => Rule {
+                schema: Some(schema),
+                strategy: field.strategy,
+                merge_key: field.merge_key.as_deref(),
+            },
             None => Rule::default(),
         },
         Some(Shape::Map { value, .. }) => Rule {
@@ -111,14 +108,8 @@ fn clean(value: Value) -> Value {
             .collect(),
         Value::Array(list) => list
             .into_iter()
-            .filter(|item| item.get(PATCH).is_none_or(|d| d != "delete"))
-            .map(|item| {
-                if item.get(PATCH).is_some_and(|d| d == "replace") {
-                    Value::Null
-                } else {
-                    clean(item)
-                }
-            })
+            .filter(|item| item.get(PATCH).is_none_or(|d| d != "delete" && d != "replace"))
+            .map(clean)
             .filter(|item| !item.is_null())
             .collect(),
         other => other,

@@ -1,16 +1,12 @@
 //! The built-in resources, from the discovery table of the schema crate.
 
-use std::sync::Arc;
-
 use kubeschema::{DiscoveryResource, discovery};
 
 use crate::GroupVersionKind;
 use crate::built_in_strategy::built_in;
-use crate::custom::crd_strategy;
 use crate::field_selector::FieldRule;
 use crate::group_resource::GroupVersionResource;
 use crate::resource::{Resource, Subresource};
-use crate::strategy::Strategy;
 
 /// Every resource that is served by default.
 pub fn built_in_resources() -> Vec<Resource> {
@@ -54,18 +50,10 @@ fn resource(group: &str, version: &str, found: &DiscoveryResource) -> Resource {
         storage_prefix,
         storage_kind,
         field_rule: FieldRule::built_in(group, &found.name, found.namespaced),
-        strategy: strategy(group, &found.name),
+        strategy: built_in(group, &found.name),
         custom: false,
         defined_by: None,
         aggregated: false,
-    }
-}
-
-fn strategy(group: &str, plural: &str) -> Arc<dyn Strategy> {
-    let general = built_in(group, plural);
-    match (group, plural) {
-        ("apiextensions.k8s.io", "customresourcedefinitions") => crd_strategy(general),
-        _ => general,
     }
 }
 

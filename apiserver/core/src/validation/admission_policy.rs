@@ -71,7 +71,7 @@ pub(super) fn mutating(object: &Value) -> ErrorList {
         let path = path.child("matchConstraints.resourceRules.operations");
         errors.extend(check::supported(operation, &path, &["CREATE", "UPDATE"]));
     }
-    let env = admission_env::env_with_patches(env);
+    let env = env.mutations();
     if spec.mutations().is_empty() {
         let why = "mutations must contain at least one item";
         errors.push(FieldError::required(&path.child("mutations"), why));

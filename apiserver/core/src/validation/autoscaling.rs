@@ -10,9 +10,7 @@ use quantity::Quantity;
 use serde_json::Value;
 
 use super::check;
-use super::pod::fields::{label_selector, required_name};
 use crate::field_error::{ErrorList, FieldError, FieldPath};
-use crate::names;
 use crate::validation::check::{items, supported};
 
 pub(super) fn autoscaler(object: &Value) -> ErrorList {
@@ -35,9 +33,7 @@ pub(super) fn autoscaler(object: &Value) -> ErrorList {
         errors.push(FieldError::invalid(&path.child("maxReplicas"), max, why));
     }
     errors.extend(reference(spec.scale_target_ref(), &path.child("scaleTargetRef")));
-    for (metric, path) in items(spec.metrics(), &path.child("metrics")) {
-        errors.extend(metric_spec(metric, &path));
-    }
+    errors.extend(check::each(spec.metrics(), &path.child("metrics"), metric_spec));
     for direction in [Behavior::SCALE_UP, Behavior::SCALE_DOWN] {
         if let Some(rules) = spec.behavior().get_as(direction) {
             errors.extend(scaling_rules(rules, &path.child("behavior").child(direction)));
@@ -47,9 +43,12 @@ pub(super) fn autoscaler(object: &Value) -> ErrorList {
 }
 
 fn reference(target: CrossVersionObjectReference<'_>, path: &FieldPath) -> ErrorList {
-    let problems = |name: &str| names::path_segment(name, false);
-    let mut errors = required_name(target.kind(), &path.child("kind"), problems);
-    errors.extend(required_name(target.name(), &path.child("name"), problems));
+    let mut errors = check::non_empty(target.kind(), &path.child("kind"), check::path_segment);
+    errors.extend(check::non_empty(
+        target.name(),
+        &path.child("name"),
+        check::path_segment,
+    ));
     errors
 }
 
@@ -120,9 +119,9 @@ fn metric_identifier(metric: MetricIdentifier<'_>, path: &FieldPath) -> ErrorLis
     let at = path.child("name");
     let mut errors = match metric.name() {
         "" => vec![FieldError::required(&at, "must specify a metric name")],
-        name => check::invalid(&at, name, names::path_segment(name, false)),
+        name => check::path_segment(name, &at),
     };
-    errors.extend(label_selector(metric.selector(), &path.child("selector")));
+    errors.extend(check::selector(metric, MetricIdentifier::SELECTOR, path));
     errors
 }
 

@@ -1,10 +1,10 @@
 //! Validates Jobs and CronJobs (`pkg/apis/batch/validation/validation.go`).
 
 mod failure_policy;
-mod schedule;
 
 use std::collections::BTreeSet;
 
+use jiff::tz::TimeZone;
 use kubeview::batch_v1::{CronJob, CronJobSpec, Job, JobSpec, JobStatus, UncountedTerminatedPods};
 use kubeview::core_v1::{Affinity, Container, PodSpec, PodTemplateSpec};
 use kubeview::meta_v1::ObjectMeta;
@@ -12,7 +12,6 @@ use kubeview::{Items, List, View};
 use serde_json::Value;
 
 use self::failure_policy::{failure_policy, success_policy};
-use super::pod::fields::label_selector;
 use super::{check, pod, workload};
 use crate::field_error::{ErrorList, FieldError, FieldPath};
 use crate::label_selector::LabelSelector;
@@ -78,7 +77,7 @@ fn generated_selector(job: Job<'_>) -> ErrorList {
 fn job_with_selector(spec: JobSpec<'_>, path: &FieldPath) -> ErrorList {
     let mut errors = job_spec(spec, path);
     if spec.selector().is_set() {
-        errors.extend(label_selector(spec.selector(), &path.child("selector")));
+        errors.extend(check::selector(spec, JobSpec::SELECTOR, path));
         let selector = LabelSelector::from_object(spec.selector().raw());
         errors.extend(workload::template_matches(&selector, spec.template(), path));
     } else {
@@ -288,8 +287,8 @@ pub(super) fn job_status(new: &Value) -> ErrorList {
         for (uid, path) in items(uids, &path.child("uncountedTerminatedPods").child(list)) {
             if uid.is_empty() {
                 errors.push(FieldError::invalid(&path, uid, "must not be empty"));
-            } else if !seen.insert(uid) {
-                errors.push(FieldError::duplicate(&path, uid));
+            } else {
+                errors.extend(check::unique(&mut seen, uid, &path));
             }
         }
     }
@@ -330,8 +329,9 @@ fn cron_job(spec: CronJobSpec<'_>) -> ErrorList {
     if text.is_empty() {
         errors.push(FieldError::required(&schedule_path, ""));
     } else {
-        if let Err(why) = schedule::parse(text) {
-            errors.push(FieldError::invalid(&schedule_path, text, why));
+        // The CronJob controller uses the same parser.
+        if let Err(why) = cron::Schedule::parse(text, TimeZone::UTC) {
+            errors.push(FieldError::invalid(&schedule_path, text, why.to_string()));
         }
         if text.contains("TZ") {
             let why = if spec.time_zone().is_some() {

@@ -9,11 +9,13 @@ use serde_json::Value;
 use crate::field_error::{ErrorList, FieldError, FieldPath};
 use crate::{label_selector, names, tree};
 
+pub(super) use crate::field_error::invalid;
+
 pub(super) const IMMUTABLE: &str = "field is immutable";
 pub(super) const NEGATIVE: &str = "must be greater than or equal to 0";
 
 /// A check of a string, such as [`label`].
-type Rule = fn(&str, &FieldPath) -> ErrorList;
+pub(super) type Rule = fn(&str, &FieldPath) -> ErrorList;
 
 /// Returns the tree of a struct, or `null` if it is absent.
 pub(super) fn tree_of<'a>(view: impl View<'a>) -> &'a Value {
@@ -105,14 +107,6 @@ pub(super) fn changed<'a, V: View<'a>>(new: V, old: V, field: Field<V>) -> bool 
     !crate::zero_values::same_field(new, old, field)
 }
 
-/// Returns one `Invalid` error for each of `reasons`.
-pub(super) fn invalid(path: &FieldPath, value: &str, reasons: Vec<String>) -> ErrorList {
-    reasons
-        .into_iter()
-        .map(|why| FieldError::invalid(path, value, why))
-        .collect()
-}
-
 pub(super) fn label(value: &str, path: &FieldPath) -> ErrorList {
     invalid(path, value, names::dns1123_label(value, false))
 }
@@ -131,6 +125,14 @@ pub(super) fn path_segment(value: &str, path: &FieldPath) -> ErrorList {
 
 pub(super) fn qualified_name(value: &str, path: &FieldPath) -> ErrorList {
     invalid(path, value, names::qualified_name(value))
+}
+
+pub(super) fn env_var_name(value: &str, path: &FieldPath) -> ErrorList {
+    invalid(path, value, names::env_var_name(value))
+}
+
+pub(super) fn config_map_key(value: &str, path: &FieldPath) -> ErrorList {
+    invalid(path, value, names::config_map_key(value))
 }
 
 pub(super) fn ip(value: &str, path: &FieldPath) -> ErrorList {
@@ -291,8 +293,8 @@ pub(super) fn at_most_100_percent<'a, V: View<'a>>(
 ) -> Option<FieldError> {
     let value = view.get(field)?;
     let text = value.as_str().filter(|text| is_percent(text))?;
-    let over = text.trim_end_matches('%').parse::<u64>().is_ok_and(|n| n <= 100);
-    (!over).then(|| FieldError::invalid(&path.child(field), text, "must not be greater than 100%"))
+    let fits = text.trim_end_matches('%').parse::<u64>().is_ok_and(|n| n <= 100);
+    (!fits).then(|| FieldError::invalid(&path.child(field), text, "must not be greater than 100%"))
 }
 
 fn is_percent(text: &str) -> bool {

@@ -6,7 +6,6 @@ use kubeview::{Field, View};
 use serde_json::Value;
 
 use super::{ErrorList, FieldError, FieldPath, check};
-use crate::names;
 
 /// The maximum total size of an object's values in bytes. Keys don't count.
 const MAX_SIZE: usize = 1024 * 1024;
@@ -18,7 +17,7 @@ pub(super) fn config_map(object: &Value) -> ErrorList {
     let (data, binary) = (FieldPath::new("data"), FieldPath::new("binaryData"));
     let mut total = 0;
     for (key, value) in map.data().iter() {
-        errors.extend(check::invalid(&data.key(key), key, names::config_map_key(key)));
+        errors.extend(check::config_map_key(key, &data.key(key)));
         if map.binary_data().contains_key(key) {
             let why = "duplicate of key present in binaryData";
             errors.push(FieldError::invalid(&data.key(key), key, why));
@@ -26,7 +25,7 @@ pub(super) fn config_map(object: &Value) -> ErrorList {
         total += value.len();
     }
     for (key, value) in map.binary_data().iter() {
-        errors.extend(check::invalid(&binary.key(key), key, names::config_map_key(key)));
+        errors.extend(check::config_map_key(key, &binary.key(key)));
         total += decoded_len(value);
     }
     if total > MAX_SIZE {
@@ -44,7 +43,7 @@ pub(super) fn secret(object: &Value) -> ErrorList {
     let (data, path) = (secret.data(), FieldPath::new("data"));
     let mut errors = ErrorList::new();
     for key in data.keys() {
-        errors.extend(check::invalid(&path.key(key), key, names::config_map_key(key)));
+        errors.extend(check::config_map_key(key, &path.key(key)));
     }
     if data.iter().map(|(_, value)| decoded_len(value)).sum::<usize>() > MAX_SIZE {
         errors.push(FieldError::too_long(&path, MAX_SIZE));

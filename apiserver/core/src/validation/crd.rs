@@ -16,10 +16,9 @@ use kubeview::{List, View};
 use serde_json::Value;
 
 use super::{check, extension};
+use crate::custom::conditions::{APPROVAL, is_protected};
 use crate::field_error::{ErrorList, FieldError, FieldPath};
 use crate::names;
-
-const APPROVAL: &str = "api-approved.kubernetes.io";
 
 /// Validates a new CRD.
 pub(super) fn create(object: &Value) -> ErrorList {
@@ -31,9 +30,8 @@ pub(super) fn create(object: &Value) -> ErrorList {
         let why = "must be spec.names.plural+\".\"+spec.group";
         errors.push(FieldError::invalid(&path, metadata.name(), why));
     }
-    let protected = |domain: &str| group == domain || group.ends_with(&format!(".{domain}"));
     let approval = metadata.annotations().get(APPROVAL).unwrap_or("");
-    if (protected("k8s.io") || protected("kubernetes.io")) && approval.is_empty() {
+    if is_protected(group) && approval.is_empty() {
         let path = FieldPath::new("metadata.annotations").key(APPROVAL);
         let why = format!(
             "protected groups must have approval annotation \"{APPROVAL}\", see \

@@ -269,10 +269,7 @@ fn fully_qualified_name(name: &str, path: &FieldPath) -> ErrorList {
 fn qualified_name(name: &str, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
     let id = match name.split_once('/') {
-        Some(("", _)) => {
-            errors.push(FieldError::invalid(path, "", "the domain must not be empty"));
-            return errors;
-        }
+        Some(("", _)) => return vec![FieldError::invalid(path, "", "the domain must not be empty")],
         Some((domain, id)) => {
             errors.extend(storage::driver_name(domain, path));
             id

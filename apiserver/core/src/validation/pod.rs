@@ -26,7 +26,6 @@ use kubeview::meta_v1::ObjectMeta;
 use serde_json::Value;
 
 use self::containers::{PodContext, image_padding};
-use self::fields::required_label;
 use super::check;
 use crate::field_error::{ErrorList, FieldError, FieldPath};
 use crate::pod::MIRROR;
@@ -71,9 +70,7 @@ fn any(pod: Pod<'_>) -> ErrorList {
         }
     }
     for list in [PodSpec::CONTAINERS, PodSpec::INIT_CONTAINERS] {
-        for (container, path) in items(spec.get_as(list), &path.child(list)) {
-            errors.extend(image_padding(container, &path));
-        }
+        errors.extend(check::each(spec.get_as(list), &path.child(list), image_padding));
     }
     errors
 }
@@ -94,7 +91,7 @@ pub(super) fn template(template: &Value, path: &FieldPath) -> ErrorList {
 
 /// Validates a template's labels and annotations. As in upstream, error paths omit `metadata`.
 fn template_metadata(meta: ObjectMeta<'_>, path: &FieldPath) -> ErrorList {
-    let mut errors = fields::labels(meta.labels(), &path.child("labels"));
+    let mut errors = metadata::validate_labels(meta.labels(), &path.child("labels"));
     let (annotations, path) = (meta.annotations(), path.child("annotations"));
     errors.extend(metadata::validate_annotations(annotations, &path));
     errors
@@ -146,11 +143,12 @@ fn pod_spec(spec: PodSpec<'_>, pod: Option<&str>, path: &FieldPath) -> ErrorList
     errors.extend(check::one_of(spec, PodSpec::RESTART_POLICY, path, &policies));
     let policies = ["ClusterFirstWithHostNet", "ClusterFirst", "Default", "None"];
     errors.extend(check::one_of(spec, PodSpec::DNS_POLICY, path, &policies));
-    errors.extend(fields::labels(spec.node_selector(), &path.child("nodeSelector")));
+    errors.extend(metadata::validate_labels(
+        spec.node_selector(),
+        &path.child("nodeSelector"),
+    ));
     errors.extend(security::pod(spec, path));
-    if let Some(affinity) = spec.affinity().present() {
-        errors.extend(affinity::affinity(affinity, &path.child("affinity")));
-    }
+    errors.extend(affinity::affinity(spec.affinity(), &path.child("affinity")));
     errors.extend(dns_config(spec, &path.child("dnsConfig")));
     for (gate, path) in items(spec.readiness_gates(), &path.child("readinessGates")) {
         let path = path.child("conditionType");
@@ -166,17 +164,14 @@ fn pod_spec(spec: PodSpec<'_>, pod: Option<&str>, path: &FieldPath) -> ErrorList
             errors.extend(check::subdomain(name, &path));
         }
     }
-    if !spec.overhead().is_empty() {
-        errors.extend(resources::overhead(spec.overhead(), &path.child("overhead")));
-    }
+    errors.extend(resources::overhead(spec.overhead(), &path.child("overhead")));
     errors
 }
 
 /// Validates the fields of a pod spec that don't depend on other fields.
 fn single_fields(spec: PodSpec<'_>, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
-    type Check = fn(&str, &FieldPath) -> ErrorList;
-    let names: [(_, Check); 7] = [
+    let names: [(_, check::Rule); 7] = [
         (PodSpec::SERVICE_ACCOUNT_NAME, check::subdomain),
         (PodSpec::NODE_NAME, check::subdomain),
         (PodSpec::HOSTNAME, check::label),
@@ -185,11 +180,8 @@ fn single_fields(spec: PodSpec<'_>, path: &FieldPath) -> ErrorList {
         (PodSpec::PRIORITY_CLASS_NAME, check::subdomain),
         (PodSpec::RUNTIME_CLASS_NAME, check::subdomain),
     ];
-    for (field, check) in names {
-        let name: &str = spec.get_as(field);
-        if !name.is_empty() {
-            errors.extend(check(name, &path.child(field)));
-        }
+    for (field, rule) in names {
+        errors.extend(check::unless_empty(spec.get_as(field), &path.child(field), rule));
     }
     if let Some(seconds) = spec.active_deadline_seconds()
         && !(1..=i64::from(i32::MAX)).contains(&seconds)
@@ -215,7 +207,7 @@ fn resource_claims(spec: PodSpec<'_>, path: &FieldPath) -> ErrorList {
     for (claim, path) in items(spec.resource_claims(), &path.child("resourceClaims")) {
         let name = claim.name();
         if name.is_empty() || names.insert(name) {
-            errors.extend(required_label(name, &path.child("name")));
+            errors.extend(check::non_empty(name, &path.child("name"), check::label));
         } else {
             errors.push(FieldError::duplicate(&path.child("name"), name));
         }
@@ -279,9 +271,7 @@ fn dns_config(spec: PodSpec<'_>, path: &FieldPath) -> ErrorList {
         let why = format!("must not have more than {MAX_NAMESERVERS} nameservers");
         errors.push(FieldError::invalid(&server_path, servers.as_slice(), why));
     }
-    for (server, path) in items(servers, &server_path) {
-        errors.extend(check::ip(server, &path));
-    }
+    errors.extend(check::each(servers, &server_path, check::ip));
     let (searches, search_path) = (config.searches(), path.child("searches"));
     if searches.len() > MAX_SEARCHES {
         let why = format!("must not have more than {MAX_SEARCHES} search paths");
@@ -312,9 +302,7 @@ fn scheduling_gates(spec: PodSpec<'_>, path: &FieldPath) -> ErrorList {
     let mut seen = BTreeSet::new();
     for (gate, path) in items(spec.scheduling_gates(), &path.child("schedulingGates")) {
         errors.extend(check::qualified_name(gate.name(), &path));
-        if !seen.insert(gate.name()) {
-            errors.push(FieldError::duplicate(&path, gate.name()));
-        }
+        errors.extend(check::unique(&mut seen, gate.name(), &path));
     }
     errors
 }

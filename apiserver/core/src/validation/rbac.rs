@@ -16,13 +16,12 @@ pub(super) fn role(object: &Value, namespaced: bool) -> ErrorList {
     });
     if let Some(aggregation) = role.aggregation_rule().present() {
         let path = FieldPath::new("aggregationRule.clusterRoleSelectors");
-        if aggregation.cluster_role_selectors().is_empty() {
+        let selectors = aggregation.cluster_role_selectors();
+        if selectors.is_empty() {
             let why = "at least one clusterRoleSelector required if aggregationRule is non-nil";
             errors.push(FieldError::required(&path, why));
         }
-        for (selector, path) in check::items(aggregation.cluster_role_selectors(), &path) {
-            errors.extend(label_selector::validate(check::tree_of(selector), &path));
-        }
+        errors.extend(check::each(selectors, &path, label_selector::validate));
     }
     errors
 }

@@ -10,12 +10,11 @@ use kubeview::apps_v1::{
 use kubeview::core_v1::{PodSpec, PodTemplateSpec, ReplicationController, ReplicationControllerSpec, Volume};
 use serde_json::{Value, json};
 
-use super::pod::fields::{self, label_selector};
 use super::{check, pod, storage};
 use crate::field_error::{ErrorList, FieldError, FieldPath};
 use crate::label_selector::LabelSelector;
-use crate::tree;
 use crate::validation::check::{items, supported, tree_of};
+use crate::{metadata, tree};
 
 /// Checks that a workload's selector is present, valid, not empty, and matches the labels of its pod template. The
 /// specs of all workloads in the group `apps` have these two fields of a ReplicaSet's.
@@ -24,7 +23,7 @@ fn selector(spec: ReplicaSetSpec<'_>, kind: &str, path: &FieldPath) -> ErrorList
     if !selector.is_set() {
         return vec![FieldError::required(&at, "")];
     }
-    let mut errors = label_selector(selector, &at);
+    let mut errors = check::selector(spec, ReplicaSetSpec::SELECTOR, path);
     if selector.match_labels().is_empty() && selector.match_expressions().is_empty() {
         let why = format!("empty selector is invalid for {kind}");
         errors.push(FieldError::invalid(&at, selector.raw().cloned(), why));
@@ -203,7 +202,7 @@ pub(super) fn stateful_set(object: &Value) -> ErrorList {
     errors.extend(template(pod, "StatefulSet", &path));
     for (claim, path) in items(spec.volume_claim_templates(), &path.child("volumeClaimTemplates")) {
         let labels = claim.metadata().labels();
-        errors.extend(fields::labels(labels, &path.child("metadata.labels")));
+        errors.extend(metadata::validate_labels(labels, &path.child("metadata.labels")));
         errors.extend(storage::claim_spec(tree_of(claim.spec()), &path.child("spec")));
     }
     errors

@@ -4,7 +4,6 @@ use super::{Policy, PolicyContext, PolicyError, VersionedObjects};
 use crate::admission::expressions::{Expression, ExpressionError, Inputs};
 use crate::admission::reinvocation::Reinvocation;
 use crate::admission::review::{Matched, Review};
-use crate::admission_env::env_with_patches;
 use crate::field_validation::Target;
 use crate::options::FieldValidation;
 use crate::patch::{PatchType, patch};
@@ -31,11 +30,11 @@ struct Mutation {
 }
 
 impl MutatingPolicy {
-    /// Parses a policy and picks its own from `bindings`, the list of all `MutatingAdmissionPolicyBinding`s.
+    /// Parses a policy and picks its own bindings from the list of all `MutatingAdmissionPolicyBinding`s.
     pub fn read(policy: &Value, bindings: &[Arc<Value>]) -> Self {
         let policy = MutatingAdmissionPolicy::new(policy);
         let (common, env) = Policy::read(policy.cast(), bindings);
-        let env = env_with_patches(env);
+        let env = env.mutations();
         let mutations = policy.spec().mutations().iter().map(|mutation| {
             let json_patch = mutation.patch_type() == "JSONPatch";
             let text = if json_patch {
@@ -74,7 +73,7 @@ impl Mutation {
         let made = made.to_json().map_err(PolicyError::NotJson)?;
         if !self.json_patch {
             return apply::merged(target.schema, object, &made)
-                .map_err(|error| PolicyError::Merge(Box::<dyn std::error::Error>::from(error)));
+                .map_err(|error| PolicyError::Merge(error.into()));
         }
         Ok(patch(PatchType::Json, made.to_string().as_bytes(), object, target)?.value)
     }

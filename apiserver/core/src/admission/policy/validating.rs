@@ -58,7 +58,7 @@ struct BindingResult {
 }
 
 impl ValidatingPolicy {
-    /// Parses a policy and picks its own from `bindings`, the list of all `ValidatingAdmissionPolicyBinding`s.
+    /// Parses a policy and picks its own bindings from the list of all `ValidatingAdmissionPolicyBinding`s.
     pub fn read(policy: &Value, bindings: &[Arc<Value>]) -> Self {
         let policy = ValidatingAdmissionPolicy::new(policy);
         let (common, env) = Policy::read(policy, bindings);
@@ -174,15 +174,12 @@ pub fn evaluate(
         // An annotation that several bindings produce is written once.
         let mut annotations: BTreeMap<String, Vec<String>> = BTreeMap::new();
         for binding in &policy.policy.bindings {
-            match binding.matcher.matches(review, context.equivalents) {
-                Ok(Some(_)) => {}
+            let params = match binding.matcher.matches(review, context.equivalents) {
                 Ok(None) => continue,
-                Err(error) => {
-                    evaluation.misconfigured(policy, Some(binding), review, &error.into());
-                    continue;
-                }
-            }
-            let params = match policy.policy.params_of(binding, review, context) {
+                Ok(Some(_)) => policy.policy.params_of(binding, review, context),
+                Err(error) => Err(error.into()),
+            };
+            let params = match params {
                 Ok(params) => params,
                 Err(why) => {
                     evaluation.misconfigured(policy, Some(binding), review, &why);

@@ -121,27 +121,11 @@ impl NodeGraph {
 
     pub fn pods_use_secret(&self, node: &str, namespace: &str, name: &str) -> bool {
         let wanted = (namespace.to_owned(), name.to_owned());
-        self.any_pod(node, namespace, |refs| refs.has(Kind::Secret, name))
+        self.pods_use(node, Kind::Secret, namespace, name)
             || self
                 .volumes
                 .values()
                 .any(|v| v.secrets.contains(&wanted) && self.claim_used(node, &v.claim))
-    }
-
-    pub fn pods_use_config_map(&self, node: &str, namespace: &str, name: &str) -> bool {
-        self.any_pod(node, namespace, |refs| refs.has(Kind::ConfigMap, name))
-    }
-
-    pub fn pods_use_claim(&self, node: &str, namespace: &str, name: &str) -> bool {
-        self.any_pod(node, namespace, |refs| refs.has(Kind::VolumeClaim, name))
-    }
-
-    pub fn pods_use_resource_claim(&self, node: &str, namespace: &str, name: &str) -> bool {
-        self.any_pod(node, namespace, |refs| refs.has(Kind::ResourceClaim, name))
-    }
-
-    pub fn pods_use_account(&self, node: &str, namespace: &str, name: &str) -> bool {
-        self.any_pod(node, namespace, |refs| refs.has(Kind::ServiceAccount, name))
     }
 
     pub fn pods_use_volume(&self, node: &str, name: &str) -> bool {
@@ -155,14 +139,15 @@ impl NodeGraph {
     }
 
     fn claim_used(&self, node: &str, claim: &(String, String)) -> bool {
-        self.pods_use_claim(node, &claim.0, &claim.1)
+        self.pods_use(node, Kind::VolumeClaim, &claim.0, &claim.1)
     }
 
-    fn any_pod(&self, node: &str, namespace: &str, holds: impl Fn(&PodRefs) -> bool) -> bool {
+    /// Whether a pod of the node refers directly to this object.
+    pub(super) fn pods_use(&self, node: &str, kind: Kind, namespace: &str, name: &str) -> bool {
         let pods = self.by_node.get(node).into_iter().flatten();
         pods.filter(|key| key.0 == namespace)
             .filter_map(|key| self.pods.get(key))
-            .any(holds)
+            .any(|refs| refs.has(kind, name))
     }
 }
 

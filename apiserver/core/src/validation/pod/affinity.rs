@@ -11,7 +11,6 @@ use kubeview::{Field, List, View};
 use serde_json::Value;
 
 use super::super::check;
-use super::fields::label_selector;
 use crate::field_error::{ErrorList, FieldError, FieldPath};
 use crate::validation::check::{items, supported, tree_of};
 use crate::{names, tree};
@@ -35,9 +34,7 @@ pub(super) fn affinity(affinity: Affinity<'_>, path: &FieldPath) -> ErrorList {
     for kind in [Affinity::POD_AFFINITY, Affinity::POD_ANTI_AFFINITY] {
         let (affinity, path) = (affinity.get_as::<PodAffinity>(kind), path.child(kind));
         let required = affinity.required_during_scheduling_ignored_during_execution();
-        for (term, path) in items(required, &path.child(REQUIRED)) {
-            errors.extend(pod_term(term, &path));
-        }
+        errors.extend(check::each(required, &path.child(REQUIRED), pod_term));
         let preferred = affinity.preferred_during_scheduling_ignored_during_execution();
         for (term, path) in items(preferred, &path.child(PREFERRED)) {
             errors.extend(weight(term.weight(), &path));
@@ -60,8 +57,7 @@ pub(in super::super) fn node_selector(selector: &Value, path: &FieldPath) -> Err
         let why = "must have at least one node selector term";
         return vec![FieldError::required(&path, why)];
     }
-    let validate_term = |(term, path)| node_term(term, true, &path);
-    items(terms, &path).flat_map(validate_term).collect()
+    check::each(terms, &path, |term, path| node_term(term, true, path))
 }
 
 fn node_term(term: NodeSelectorTerm<'_>, check_values: bool, path: &FieldPath) -> ErrorList {
@@ -126,7 +122,7 @@ fn pod_term(term: PodAffinityTerm<'_>, path: &FieldPath) -> ErrorList {
     use PodAffinityTerm as Term;
     let mut errors = ErrorList::new();
     for field in [Term::LABEL_SELECTOR, Term::NAMESPACE_SELECTOR] {
-        errors.extend(label_selector(term.get_as(field), &path.child(field)));
+        errors.extend(check::selector(term, field, path));
     }
     for namespace in term.namespaces() {
         errors.extend(check::label(namespace, &path.child("namespace")));
@@ -232,8 +228,7 @@ pub(super) fn spread<'a>(spec: PodSpec<'a>, path: &FieldPath) -> ErrorList {
             errors.extend(check::optional_one_of(constraint, field, &path, &policies));
         }
         errors.extend(spread_keys(constraint, &path.child("matchLabelKeys")));
-        let path = path.child("labelSelector");
-        errors.extend(label_selector(constraint.label_selector(), &path));
+        errors.extend(check::selector(constraint, Constraint::LABEL_SELECTOR, &path));
     }
     errors
 }

@@ -7,7 +7,6 @@ use kubeview::core_v1::{Container, ContainerPort, PodSpec, VolumeMount};
 use kubeview::{Field, View};
 
 use super::super::check;
-use super::fields::required_label;
 use super::mounts::Volumes;
 use super::{environment, handlers, mounts, resources, security};
 use crate::field_error::{ErrorList, FieldError, FieldPath};
@@ -39,9 +38,7 @@ fn regular(context: &PodContext<'_>, path: &FieldPath) -> ErrorList {
     let (mut names, mut ports) = (BTreeSet::new(), BTreeSet::new());
     for (container, path) in items(context.spec.containers(), path) {
         errors.extend(common(container, context, &path));
-        if !names.insert(container.name()) {
-            errors.push(FieldError::duplicate(&path.child("name"), container.name()));
-        }
+        errors.extend(check::unique(&mut names, container.name(), &path.child("name")));
         errors.extend(handlers::all(container, context.spec, &path));
         errors.extend(restart_policy(container, &path));
         conflicts.extend(host_ports(container, &mut ports, &path));
@@ -50,7 +47,7 @@ fn regular(context: &PodContext<'_>, path: &FieldPath) -> ErrorList {
     errors
 }
 
-/// Fields that only the init containers that are sidecars can have.
+/// Fields that an init container may have only if it is a sidecar.
 const ONLY_SIDECARS: [Field<Container>; 4] = [
     Container::LIFECYCLE,
     Container::LIVENESS_PROBE,
@@ -107,9 +104,7 @@ fn ephemeral(context: &PodContext<'_>, path: &FieldPath) -> ErrorList {
         let container: Container = container.cast();
         errors.extend(common(container, context, &path));
         errors.extend(image_padding(container, &path));
-        if !names.insert(container.name()) {
-            errors.push(FieldError::duplicate(&path.child("name"), container.name()));
-        }
+        errors.extend(check::unique(&mut names, container.name(), &path.child("name")));
         if !target.is_empty() && !targets.contains(target) {
             errors.push(FieldError::not_found(&path.child("targetContainerName"), target));
         }
@@ -137,7 +132,7 @@ pub(super) fn image_padding(container: Container<'_>, path: &FieldPath) -> Optio
 }
 
 fn common(container: Container<'_>, context: &PodContext<'_>, path: &FieldPath) -> ErrorList {
-    let mut errors = required_label(container.name(), &path.child("name"));
+    let mut errors = check::non_empty(container.name(), &path.child("name"), check::label);
     errors.extend(check::required(container, Container::IMAGE, path));
     let one_of = |field, values: &[&str]| check::one_of(container, field, path, values);
     let policies = ["File", "FallbackToLogsOnError"];
@@ -199,9 +194,7 @@ fn resize_policy(container: Container<'_>, spec: PodSpec<'_>, path: &FieldPath) 
     let list_path = path.child("resizePolicy");
     for (policy, path) in items(container.resize_policy(), &list_path) {
         let (resource, restart) = (policy.resource_name(), policy.restart_policy());
-        if !seen.insert(resource) {
-            errors.push(FieldError::duplicate(&path, resource));
-        }
+        errors.extend(check::unique(&mut seen, resource, &path));
         for (text, values) in [
             (resource, ["cpu", "memory"]),
             (restart, ["NotRequired", "RestartContainer"]),

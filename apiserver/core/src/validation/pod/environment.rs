@@ -10,7 +10,7 @@ use kubeview::core_v1::{
 use quantity::Quantity;
 
 use super::super::check;
-use super::fields::{all_containers, required_name};
+use super::fields::all_containers;
 use crate::field_error::{ErrorList, FieldError, FieldPath};
 use crate::names;
 use crate::validation::check::{items, supported};
@@ -19,7 +19,7 @@ pub(super) fn variables(container: Container<'_>, path: &FieldPath) -> ErrorList
     let mut errors = ErrorList::new();
     for (variable, path) in items(container.env(), &path.child("env")) {
         let name = variable.name();
-        errors.extend(required_name(name, &path.child("name"), names::env_var_name));
+        errors.extend(check::non_empty(name, &path.child("name"), check::env_var_name));
         if variable.value_from().is_set() {
             errors.extend(value_source(variable, &path.child("valueFrom")));
         }
@@ -75,16 +75,14 @@ fn value_source(variable: EnvVar<'_>, path: &FieldPath) -> ErrorList {
 fn key_reference(reference: ConfigMapKeySelector<'_>, path: &FieldPath) -> ErrorList {
     let mut errors = check::subdomain(reference.name(), &path.child("name"));
     let key = reference.key();
-    errors.extend(required_name(key, &path.child("key"), names::config_map_key));
+    errors.extend(check::non_empty(key, &path.child("key"), check::config_map_key));
     errors
 }
 
 fn file_reference(reference: FileKeySelector<'_>, path: &FieldPath) -> ErrorList {
     use FileKeySelector as Selector;
-    let mut errors = ErrorList::new();
-    for field in [Selector::VOLUME_NAME, Selector::PATH, Selector::KEY] {
-        errors.extend(check::required(reference, field, path));
-    }
+    let fields = [Selector::VOLUME_NAME, Selector::PATH, Selector::KEY];
+    let mut errors = check::all_required(reference, &fields, path);
     errors.extend(check::unreserved_path(reference.path(), &path.child("path")));
     errors
 }
@@ -116,18 +114,16 @@ pub(super) fn bulk_sources(container: Container<'_>, path: &FieldPath) -> ErrorL
     let mut errors = ErrorList::new();
     let list_path = path.child("envFrom");
     for (source, path) in items(container.env_from(), &list_path) {
-        let prefix = source.prefix();
-        if !prefix.is_empty() {
-            let reasons = names::env_var_name(prefix);
-            errors.extend(check::invalid(&path.child("prefix"), prefix, reasons));
-        }
+        let at = path.child("prefix");
+        errors.extend(check::unless_empty(source.prefix(), &at, check::env_var_name));
         let mut sources = 0;
         for field in [EnvFromSource::CONFIG_MAP_REF, EnvFromSource::SECRET_REF] {
             if let Some(reference) = source.get_as::<LocalObjectReference>(field).present() {
                 sources += 1;
-                let problems = |name: &str| names::dns1123_subdomain(name, true);
                 let path = path.child(field).child("name");
-                errors.extend(required_name(reference.name(), &path, problems));
+                errors.extend(check::non_empty(reference.name(), &path, |name, path| {
+                    check::invalid(path, name, names::dns1123_subdomain(name, true))
+                }));
             }
         }
         let why = match sources {

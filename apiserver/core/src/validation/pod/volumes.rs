@@ -14,7 +14,6 @@ use serde_json::Value;
 use super::super::{check, storage};
 use super::containers::PULL_POLICIES;
 use super::environment::{field_reference, resource_reference};
-use super::fields::{label_selector, required_label};
 use super::mounts::Volumes;
 use crate::field_error::{ErrorList, FieldError, FieldPath};
 use crate::validation::check::{items, tree_of};
@@ -80,7 +79,7 @@ pub(super) fn all<'a>(spec: PodSpec<'a>, pod: Option<&str>, path: &FieldPath) ->
     for (volume, path) in items(spec.volumes(), path) {
         let name = volume.name();
         let mut problems = source(volume, pod, &path);
-        problems.extend(required_label(name, &path.child("name")));
+        problems.extend(check::non_empty(name, &path.child("name"), check::label));
         if volumes.contains_key(name) {
             problems.push(FieldError::duplicate(&path.child("name"), name));
         }
@@ -143,8 +142,7 @@ pub(in super::super) fn plain_source(kind: &str, source: &Value, path: &FieldPat
 
 /// Checks that `fields` of a volume source are non-empty strings.
 fn required<'a, V: View<'a>>(source: &'a Value, fields: &[Field<V>], path: &FieldPath) -> ErrorList {
-    let missing = |&field: &Field<V>| check::required(V::new(source), field, path);
-    fields.iter().filter_map(missing).collect()
+    check::all_required(V::new(source), fields, path)
 }
 
 fn volume_id(source: &Value, path: &FieldPath) -> ErrorList {
@@ -411,7 +409,7 @@ fn trust_bundle(bundle: Bundle<'_>, path: &FieldPath) -> ErrorList {
             let why = "labelSelector must be unset if name is specified";
             errors.push(FieldError::invalid(&selector_path, selector.raw().cloned(), why));
         }
-        _ => errors.extend(label_selector(selector, &selector_path)),
+        _ => errors.extend(check::selector(bundle, Bundle::LABEL_SELECTOR, path)),
     }
     errors.extend(check::required(bundle, Bundle::PATH, path));
     errors.extend(check::unreserved_path(bundle.path(), &path.child("path")));
