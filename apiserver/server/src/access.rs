@@ -19,14 +19,10 @@ pub(crate) async fn allowed(
     user: &UserInfo,
     access: &AccessRequest,
 ) -> Result<AccessDecision, ApiError> {
-    if user.in_group("system:masters") {
-        return Ok(AccessDecision {
-            allowed: true,
-            ..AccessDecision::default()
-        });
-    }
     // Health checks must work even if the rules can't be read.
-    if matches!(access.verb.as_str(), "get" | "head" | "options") && is_health(&access.path) {
+    let is_health_check =
+        matches!(access.verb.as_str(), "get" | "head" | "options") && is_health(&access.path);
+    if user.in_group("system:masters") || is_health_check {
         return Ok(AccessDecision {
             allowed: true,
             ..AccessDecision::default()

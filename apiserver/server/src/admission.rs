@@ -1,8 +1,8 @@
 //! Admission control: plugins, policies and webhooks that may change or reject a write.
 //!
 //! The order is upstream's. First come the mutating plugins, policies and webhooks, then those that asked for
-//! reinvocation. The validating plugins, policies and webhooks then check the final object. After a cache miss the
-//! plugins run again, but webhooks aren't called again for that reason.
+//! reinvocation. The validating plugins, policies and webhooks then check the final object. A cache miss reruns only
+//! the plugins, not the webhooks.
 
 mod cel_inputs;
 mod conversions;
@@ -149,7 +149,7 @@ pub(crate) async fn connect(
     writer.annotations = Annotations::from_parts(parts);
     let subresource = resource.subresource(&info.subresource);
     let kind = subresource.map_or_else(|| resource.gvk(), |subresource| subresource.kind.clone());
-    let options = connect_options(&kind, parts.uri.query().unwrap_or_default(), info);
+    let mut options = connect_options(&kind, parts.uri.query().unwrap_or_default(), info);
     // An options object has no metadata, so the name and the namespace come from the request.
     let mut about = options.clone();
     let mut edit = Object::edit(&mut about);
@@ -157,7 +157,6 @@ pub(crate) async fn connect(
     edit.metadata()
         .set(ObjectMeta::NAMESPACE, info.namespace.as_str());
     let subject = Subject::new(state, resource, &writer, Operation::Connect, &about, None).await?;
-    let mut options = options;
     hooks::mutate(
         state,
         &subject,

@@ -16,7 +16,7 @@ pub use front_proxy_ca::FrontProxyCa;
 use crate::backend::connect_to_service;
 use crate::cache::{Filter, Start};
 use crate::http::Response;
-use crate::state::{GroupVersion, Remote, State, read_error};
+use crate::state::{GroupVersion, Remote, State};
 use crate::streaming::proxy_request;
 use crate::user::UserInfo;
 use apiserver_core::{ApiError, GroupVersionResource, Resource, tree, usage};
@@ -34,7 +34,6 @@ use std::sync::Arc;
 use std::time::Duration;
 use support::BoxedIo;
 use support::tls::ClientTls;
-use tokio_util::sync::CancellationToken;
 
 /// The interval between checks of all APIServices. A change of an APIService triggers a check at once.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
@@ -165,36 +164,24 @@ fn user_headers(user: &UserInfo) -> HeaderMap {
     headers
 }
 
-/// Watches the APIServices until cancelled.
-pub(crate) async fn run(state: Arc<State>, cancel: CancellationToken) {
-    let work = async {
-        loop {
-            if let Err(error) = sync_api_services(&state).await {
-                // A 404 isn't logged: in a new cluster, the necessary objects are created a moment later.
-                if error.code != 404 {
-                    tracing::warn!(%error, "failed to sync the APIServices; retrying");
-                }
-                tokio::time::sleep(RETRY).await;
+/// Watches the APIServices until dropped.
+pub(crate) async fn run(state: Arc<State>) {
+    loop {
+        if let Err(error) = sync_api_services(&state).await {
+            // A 404 isn't logged: in a new cluster, the necessary objects are created a moment later.
+            if error.code != 404 {
+                tracing::warn!(%error, "failed to sync the APIServices; retrying");
             }
+            tokio::time::sleep(RETRY).await;
         }
-    };
-    tokio::select! {
-        biased;
-        () = cancel.cancelled() => {}
-        () = work => {}
     }
 }
 
 async fn sync_api_services(state: &State) -> Result<(), ApiError> {
     let mut ca = None;
-    let cache = state
-        .filled("apiregistration.k8s.io", "v1", "apiservices")
-        .await?;
+    let cache = state.filled("apiregistration.k8s.io", "apiservices").await?;
     let start = Start::After(cache.revision());
-    let mut changes = cache
-        .subscribe(start, Filter::default())
-        .map_err(|error| read_error(&error.into()))?
-        .queue;
+    let mut changes = cache.subscribe(start, Filter::default())?.queue;
     loop {
         // Only simulations run without TLS. They skip this, because generated keys would make them nondeterministic.
         if state.config.serving.is_some() {

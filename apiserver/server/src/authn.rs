@@ -1,5 +1,5 @@
-//! Authentication by client certificates, service-account tokens, bootstrap tokens, ID tokens and a webhook;
-//! impersonation.
+//! Authenticates requests by client certificate, service account token, bootstrap token, ID token or webhook, and
+//! applies impersonation.
 //!
 //! A request without credentials is anonymous. A request with invalid credentials is rejected, never treated as
 //! anonymous.

@@ -17,10 +17,9 @@ pub(crate) use index::{Authorizer, INDEXED};
 pub use webhook::AuthorizationWebhookConfig;
 pub(crate) use webhook::WebhookAuthorizer;
 
-/// Returns the equality requirements of a request's field selector.
-fn field_equals(query: &str) -> Vec<(String, String)> {
-    let text = apiserver_core::request_info::query_value(query, "fieldSelector").unwrap_or_default();
-    let selector = field_selector::parse(&text).unwrap_or_default();
+/// Returns the equality requirements of a field selector.
+pub(crate) fn field_equals(text: &str) -> Vec<(String, String)> {
+    let selector = field_selector::parse(text).unwrap_or_default();
     selector
         .requirements
         .into_iter()

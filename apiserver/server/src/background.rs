@@ -16,15 +16,20 @@ impl Background<'_> {
         &self,
         unit: &'static str,
         shared: &Arc<S>,
-        start: impl Fn(Arc<S>, CancellationToken) -> F + Send + 'static,
+        start: impl Fn(Arc<S>) -> F + Send + 'static,
     ) where
         S: Send + Sync + 'static,
         F: Future<Output = ()> + Send + 'static,
     {
         let (shared, cancel) = (Arc::clone(shared), self.cancel.clone());
-        let work = supervise(unit, move || Box::pin(start(Arc::clone(&shared), cancel.clone())));
-        self.tasks
-            .spawn(self.cancel.clone().run_until_cancelled_owned(work));
+        let work = supervise(unit, move || Box::pin(start(Arc::clone(&shared))));
+        self.tasks.spawn(async move {
+            tokio::select! {
+                biased;
+                () = cancel.cancelled() => {}
+                () = work => {}
+            }
+        });
     }
 }
 
@@ -37,13 +42,17 @@ mod tests {
     async fn a_loop_starts_again_after_a_panic_and_ends_with_the_server() {
         let (tasks, cancel) = (&TaskTracker::new(), &CancellationToken::new());
         let starts = Arc::new(AtomicU8::new(0));
-        Background { tasks, cancel }.run("test loop", &starts, |starts, cancel| async move {
-            assert!(
-                starts.fetch_add(1, Ordering::Relaxed) > 0,
-                "the first start fails"
-            );
-            cancel.cancel();
-            std::future::pending().await
+        let stop = cancel.clone();
+        Background { tasks, cancel }.run("test loop", &starts, move |starts| {
+            let cancel = stop.clone();
+            async move {
+                assert!(
+                    starts.fetch_add(1, Ordering::Relaxed) > 0,
+                    "the first start fails"
+                );
+                cancel.cancel();
+                std::future::pending().await
+            }
         });
         tasks.close();
         tasks.wait().await;

@@ -23,5 +23,5 @@ pub(crate) use entry::{Decoding, Entry, stored_bytes, with_resource_version};
 pub(crate) use event::{Change, Event, watch_line};
 pub(crate) use filter::{EntryPredicate, Filter, LabelPredicate};
 pub(crate) use reflector::prefix_end;
-pub(crate) use registry::{Caches, ReadError};
+pub(crate) use registry::Caches;
 pub(crate) use watch_cache::{CacheError, Page, Start, Subscription, WatchCache};

@@ -10,9 +10,9 @@ use support::tls::{ClientTls, Identity, IdentityFiles};
 pub struct ApiServerConfig {
     /// `host:port` pairs to listen on; port 0 picks a free one.
     pub listen: Vec<String>,
-    /// The address and port at which clients and pods reach this replica; the port defaults to the first
-    /// listener's.
+    /// The address at which clients and pods reach this replica.
     pub advertise_address: String,
+    /// The advertised port. The default is the port of the first listener.
     pub advertise_port: Option<u16>,
     /// The serving certificate. `None` serves plain TCP, which is only for simulations, where the traffic must be
     /// deterministic.

@@ -13,9 +13,9 @@ mod store;
 pub(crate) use session::{sign_in, user_of_token};
 pub(crate) use store::members;
 
-use crate::http::{Response, bytes_response, empty};
+use crate::http::{Response, bytes_response, redirect};
 use http::header::{
-    CACHE_CONTROL, CONTENT_SECURITY_POLICY, ETAG, HeaderName, IF_NONE_MATCH, LOCATION, REFERRER_POLICY,
+    CACHE_CONTROL, CONTENT_SECURITY_POLICY, ETAG, HeaderName, IF_NONE_MATCH, REFERRER_POLICY,
     X_CONTENT_TYPE_OPTIONS,
 };
 use http::request::Parts;
@@ -57,7 +57,11 @@ pub(crate) fn file(parts: &Parts) -> Option<Response> {
         return None;
     }
     let name = match parts.uri.path().strip_prefix("/console")? {
-        "" => return Some(redirect_to_directory()),
+        // After a redirect, browsers keep the URL's fragment, which may hold a token.
+        "" => {
+            let directory = HeaderValue::from_static("/console/");
+            return Some(redirect(StatusCode::PERMANENT_REDIRECT, Some(directory)));
+        }
         "/" => "index.html",
         rest => rest.strip_prefix('/')?,
     };
@@ -88,16 +92,6 @@ pub(crate) fn file(parts: &Parts) -> Option<Response> {
         headers.insert(header, HeaderValue::from_static(value));
     }
     Some(response)
-}
-
-/// Redirects `/console` to `/console/`. Browsers keep the URL's fragment, which may hold a token.
-fn redirect_to_directory() -> Response {
-    let mut response = Response::new(empty());
-    *response.status_mut() = StatusCode::PERMANENT_REDIRECT;
-    response
-        .headers_mut()
-        .insert(LOCATION, HeaderValue::from_static("/console/"));
-    response
 }
 
 #[cfg(test)]

@@ -8,8 +8,8 @@
 mod cleanup;
 
 use crate::cache::{Filter, Start, WatchCache};
-use crate::state::{State, read_error};
-use crate::verbs::{Next, Ownership, change_object};
+use crate::state::State;
+use crate::verbs::change_existing;
 use crate::writer::Writer;
 use apiserver_core::custom::conditions::{self, UsedNames};
 use apiserver_core::custom::{Crd, Source};
@@ -18,7 +18,6 @@ use serde_json::Value;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio_util::sync::CancellationToken;
 
 /// The delay before a failed watch or status update is retried.
 const RETRY: Duration = Duration::from_secs(1);
@@ -66,21 +65,13 @@ pub(crate) async fn try_catch_up(state: &State) {
 /// Updates the registry with all CRDs that were in the store before this call.
 pub(crate) async fn catch_up(state: &State) -> Result<(), ApiError> {
     let cache = cache(state)?;
-    state
-        .caches
-        .fresh(&cache)
-        .await
-        .map_err(|error| read_error(&error))?;
+    state.caches.fresh(&cache).await?;
     serve(state, &cache);
     Ok(())
 }
 
 fn crd_resource(state: &State) -> Result<Arc<Resource>, ApiError> {
-    let registry = state.registry();
-    let found = registry.lookup("apiextensions.k8s.io", "v1", "customresourcedefinitions");
-    found
-        .cloned()
-        .ok_or_else(|| ApiError::internal("the built-in resource customresourcedefinitions is missing"))
+    state.built_in("apiextensions.k8s.io", "customresourcedefinitions")
 }
 
 fn cache(state: &State) -> Result<Arc<WatchCache>, ApiError> {
@@ -156,31 +147,23 @@ fn serve(state: &State, cache: &WatchCache) {
     }
 }
 
-/// Watches the CRDs until cancelled.
-pub(crate) async fn run(state: Arc<State>, cancel: CancellationToken) {
-    let work = async {
-        let mut cleanups = cleanup::Cleanups::new(Arc::clone(&state));
-        loop {
-            if let Err(error) = watch_crds(&state, &mut cleanups).await {
-                tracing::warn!(%error, "failed to watch the CRDs; retrying");
-                tokio::time::sleep(RETRY).await;
-            }
+/// Watches the CRDs until dropped.
+pub(crate) async fn run(state: Arc<State>) {
+    let mut cleanups = cleanup::Cleanups::new(Arc::clone(&state));
+    loop {
+        if let Err(error) = watch_crds(&state, &mut cleanups).await {
+            tracing::warn!(%error, "failed to watch the CRDs; retrying");
+            tokio::time::sleep(RETRY).await;
         }
-    };
-    tokio::select! {
-        biased;
-        () = cancel.cancelled() => {}
-        () = work => {}
     }
 }
 
 /// Processes changes of CRDs until the cache ends the subscription.
 async fn watch_crds(state: &State, cleanups: &mut cleanup::Cleanups) -> Result<(), ApiError> {
     let cache = cache(state)?;
-    let failed = |error: crate::cache::CacheError| read_error(&error.into());
-    state.caches.ready(&cache).await.map_err(failed)?;
+    state.caches.ready(&cache).await?;
     let start = Start::After(cache.revision());
-    let mut changes = cache.subscribe(start, Filter::default()).map_err(failed)?.queue;
+    let mut changes = cache.subscribe(start, Filter::default())?.queue;
     loop {
         serve(state, &cache);
         let known = state.crds.all();
@@ -230,20 +213,13 @@ async fn change(
     let mut writer = Writer::loopback(state.now());
     subresource.clone_into(&mut writer.subresource);
     let now = writer.now_text();
-    let group_resource = resource.group_resource();
-    let mut next = |current: Option<&Value>| {
-        let mut object = current
-            .cloned()
-            .ok_or_else(|| ApiError::not_found(&group_resource, name))?;
+    let change = |current: &Value| {
+        let mut object = current.clone();
         edit(&mut object, &now);
-        Ok(Next {
-            object,
-            ownership: Ownership::Update,
-        })
+        Ok(object)
     };
-    match change_object(state, &resource, &mut writer, "", name, &mut next).await {
-        Err(error) if error.code == 404 => Ok(()),
-        Err(error) => Err(error),
-        Ok(_) => Ok(()),
+    match change_existing(state, &resource, &mut writer, "", name, change).await {
+        Err(error) if error.code != 404 => Err(error),
+        _ => Ok(()),
     }
 }

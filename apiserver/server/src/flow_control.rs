@@ -5,15 +5,15 @@
 
 use crate::cache::{Filter, Start, Subscription};
 use crate::config::ServingLimits;
+use crate::prometheus::{declare, sample};
 use crate::state::State;
 use crate::user::UserInfo;
 use apiserver_core::flow_control::{Admission, Flow, FlowRequest, FlowSchemas, PriorityLevels};
 use apiserver_core::{ApiError, RequestInfo};
 use http::{HeaderName, HeaderValue};
-use parking_lot::{Mutex, MutexGuard, RwLock};
+use parking_lot::{Mutex, RwLock};
 use serde_json::Value;
 use std::collections::BTreeMap;
-use std::fmt::Write as _;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
@@ -81,7 +81,7 @@ impl Seat {
 impl Drop for Seat {
     fn drop(&mut self) {
         if self.holds {
-            self.flow_controller.queues().leave(&self.flow.level);
+            self.flow_controller.queues.lock().leave(&self.flow.level);
         }
     }
 }
@@ -99,7 +99,7 @@ impl Drop for Waiting<'_> {
         if self.served {
             return;
         }
-        let mut queues = self.flow_controller.queues();
+        let mut queues = self.flow_controller.queues.lock();
         queues.waiting.remove(&self.ticket);
         if !queues.levels.cancel(self.level, self.ticket) {
             queues.leave(self.level);
@@ -122,10 +122,6 @@ impl FlowController {
         }
     }
 
-    fn queues(&self) -> MutexGuard<'_, QueueSet> {
-        self.queues.lock()
-    }
-
     /// Waits for a seat, which the request holds while it runs.
     ///
     /// # Errors
@@ -139,10 +135,7 @@ impl FlowController {
             user: user.subject(),
             info,
         };
-        let flow = {
-            let schemas = self.schemas.read();
-            schemas.classify(&request)
-        };
+        let flow = self.schemas.read().classify(&request);
         let rejected = || ApiError::too_many_requests("Too many requests, please try again later.", 1);
         let seat = |flow: Flow, holds: bool| Seat {
             flow_controller: Arc::clone(self),
@@ -153,8 +146,8 @@ impl FlowController {
         if user.in_group("system:masters") {
             return Ok(seat(flow, false));
         }
-        let (waiting, turn) = {
-            let mut queues = self.queues();
+        let (mut waiting, turn) = {
+            let mut queues = self.queues.lock();
             queues.next_ticket += 1;
             let ticket = queues.next_ticket;
             match queues.levels.enter(&flow.level, flow.hash, ticket) {
@@ -180,11 +173,11 @@ impl FlowController {
                 }
             }
         };
-        let mut waiting = waiting;
         waiting.served = matches!(tokio::time::timeout(self.max_wait, turn).await, Ok(Ok(())));
         let served = waiting.served;
         drop(waiting);
-        self.queues()
+        self.queues
+            .lock()
             .count(&flow, if served { "dispatched" } else { "time-out" });
         if served {
             Ok(seat(flow, true))
@@ -202,7 +195,7 @@ impl FlowController {
                 // The defaults apply until the start-up objects have been created.
                 if !schema_objects.is_empty() && !level_objects.is_empty() {
                     *self.schemas.write() = FlowSchemas::new(schema_objects, &level_objects);
-                    self.queues().levels.configure(&level_objects);
+                    self.queues.lock().levels.configure(&level_objects);
                 }
                 tokio::select! {
                     biased;
@@ -217,45 +210,38 @@ impl FlowController {
 
     /// Writes upstream's `apiserver_flowcontrol_*` metrics.
     pub(crate) fn write_metrics(&self, text: &mut String) {
-        let queues = self.queues();
-        // The results of `writeln!` are ignored, because writing to a String can't fail.
+        let queues = self.queues.lock();
         for (name, of) in [
             ("current_executing_requests", 0),
             ("current_inqueue_requests", 1),
             ("nominal_limit_seats", 2),
         ] {
-            let _ = writeln!(text, "# TYPE apiserver_flowcontrol_{name} gauge");
+            let name = format!("apiserver_flowcontrol_{name}");
+            declare(text, &name, "gauge");
             for (level, running, waiting, seats) in queues.levels.stats() {
                 let value = [running, waiting, seats][of];
-                let _ = writeln!(
-                    text,
-                    "apiserver_flowcontrol_{name}{{priority_level={level:?}}} {value}"
-                );
+                sample(text, &name, &format!("priority_level={level:?}"), value);
             }
         }
         for (name, is_dispatched) in [("dispatched", true), ("rejected", false)] {
-            let _ = writeln!(text, "# TYPE apiserver_flowcontrol_{name}_requests_total counter");
+            let name = format!("apiserver_flowcontrol_{name}_requests_total");
+            declare(text, &name, "counter");
             for ((level, schema, what), count) in &queues.counts {
                 if (*what == "dispatched") != is_dispatched {
                     continue;
                 }
-                let reason = if is_dispatched {
-                    String::new()
-                } else {
-                    format!(",reason={what:?}")
-                };
-                let _ = writeln!(
-                    text,
-                    "apiserver_flowcontrol_{name}_requests_total{{priority_level={level:?},flow_schema={schema:?}{reason}}} \
-                     {count}"
-                );
+                let mut labels = format!("priority_level={level:?},flow_schema={schema:?}");
+                if !is_dispatched {
+                    labels += &format!(",reason={what:?}");
+                }
+                sample(text, &name, &labels, count);
             }
         }
     }
 }
 
 async fn subscribe(state: &State, resource: &str) -> Option<(Subscription, Vec<Value>)> {
-    let cache = state.filled(GROUP, "v1", resource).await.ok()?;
+    let cache = state.filled(GROUP, resource).await.ok()?;
     let mut subscription = cache.subscribe(Start::Snapshot, Filter::default()).ok()?;
     let present = std::mem::take(&mut subscription.initial).into_iter();
     let objects = present.filter_map(|(_, event)| Some(event.current.as_ref()?.value()));

@@ -12,6 +12,6 @@ pub(crate) use gzip::{Compressible, compress};
 pub(crate) use listener::{Handler, Peer, serve};
 pub(crate) use negotiation::{Accepted, Encoding, View, negotiate, negotiate_any};
 pub(crate) use response::{
-    Body, Response, buffered_size, bytes_response, empty, encode, full, stream_body, text_response,
+    Body, Response, buffered_size, bytes_response, empty, encode, full, redirect, stream_body, text_response,
 };
-pub(crate) use websocket::{send_only, websocket_upgrade};
+pub(crate) use websocket::{accept_websocket, send_only, websocket_upgrade};

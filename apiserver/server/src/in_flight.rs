@@ -67,7 +67,7 @@ pub(crate) struct Transfer {
     hang_up: CancellationToken,
 }
 
-/// A number of bytes that count against a user's limit until this value is dropped.
+/// Bytes that count against a user's limit until this value is dropped.
 pub(crate) struct Charge {
     transfer: Arc<Transfer>,
     bytes: usize,
@@ -121,7 +121,7 @@ impl InFlight {
 
     pub(crate) fn metrics(&self) -> String {
         let name = "trireme_apiserver_response_bytes_in_flight";
-        format!("# TYPE {name} gauge\n{name} {}\n", self.total.load(Relaxed))
+        crate::prometheus::gauge(name, self.total.load(Relaxed))
     }
 }
 

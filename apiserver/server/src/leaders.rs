@@ -13,8 +13,8 @@ use std::time::Duration;
 
 /// The components that elect a leader. Each uses the Lease `kube-system/kube-NAME`.
 pub(crate) const COMPONENTS: [&str; 2] = ["scheduler", "controller-manager"];
-/// The annotation in which a leader reports why it can't work, as `REASON HOLDER`. A later holder of another release
-/// may not remove it, so the holder must match.
+/// The annotation in which a leader reports why it can't work, as `REASON HOLDER`. It counts only if it names the
+/// current holder, because a successor of another release might leave it in place.
 const DEGRADED_ANNOTATION: &str = "trireme/holder-trouble";
 /// A lease counts as renewed for `leaseDurationSeconds`, clamped to this range. A leader with slow writes sets a longer
 /// duration.
@@ -35,7 +35,7 @@ pub(crate) enum NotWorking {
 }
 
 pub(crate) async fn check(state: &State, component: &str) -> Result<(), NotWorking> {
-    let leases = state.filled("coordination.k8s.io", "v1", "leases");
+    let leases = state.filled("coordination.k8s.io", "leases");
     let Ok(Ok(leases)) = tokio::time::timeout(CACHE_TIMEOUT, leases).await else {
         return Err(NotWorking::Unknown);
     };

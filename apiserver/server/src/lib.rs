@@ -43,6 +43,7 @@ mod objects;
 mod openapi;
 mod ownership;
 mod patching;
+mod prometheus;
 mod reviews;
 mod scale;
 mod server;

@@ -1,10 +1,10 @@
-//! Request counts and durations in the Prometheus text form, under upstream's names
+//! Request counts and durations in the Prometheus text format, under upstream's names
 //! (`apiserver/pkg/endpoints/metrics/metrics.go`, Kubernetes 1.36).
 
+use crate::prometheus::{Histogram, declare, gauge, sample};
 use apiserver_core::{Registry, RequestInfo};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::fmt::Write as _;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
@@ -118,13 +118,6 @@ pub(crate) struct Metrics {
     long_running: AtomicI64,
 }
 
-#[derive(Default)]
-struct Histogram {
-    buckets: [u64; BUCKETS.len()],
-    count: u64,
-    sum: f64,
-}
-
 /// Counts a request as in flight until it is dropped.
 pub(crate) struct InFlightGuard<'a>(&'a AtomicI64);
 
@@ -146,59 +139,35 @@ impl Metrics {
     }
 
     pub(crate) fn observe(&self, label: &Label, code: u16, took: Duration) {
-        *lock(&self.requests).entry((label.clone(), code)).or_default() += 1;
+        *self.requests.lock().entry((label.clone(), code)).or_default() += 1;
         if label.verb == "WATCH" {
             return;
         }
-        let mut durations = lock(&self.durations);
-        let histogram = durations.entry(label.clone()).or_default();
-        let seconds = took.as_secs_f64();
-        histogram.count += 1;
-        histogram.sum += seconds;
-        for (bucket, bound) in histogram.buckets.iter_mut().zip(BUCKETS) {
-            *bucket += u64::from(seconds <= bound);
-        }
+        let mut durations = self.durations.lock();
+        let histogram = durations
+            .entry(label.clone())
+            .or_insert_with(|| Histogram::new(&BUCKETS));
+        histogram.observe(took.as_secs_f64());
     }
 
     pub(crate) fn write(&self, text: &mut String) {
-        // The results of `writeln!` are ignored, because writing to a String can't fail.
-        text.push_str("# TYPE apiserver_request_total counter\n");
-        for ((label, code), count) in lock(&self.requests).iter() {
-            let _ = writeln!(text, "apiserver_request_total{{{label},code=\"{code}\"}} {count}");
+        let name = "apiserver_request_total";
+        declare(text, name, "counter");
+        for ((label, code), count) in self.requests.lock().iter() {
+            sample(text, name, &format!("{label},code=\"{code}\""), count);
         }
-        text.push_str("# TYPE apiserver_request_duration_seconds histogram\n");
-        for (label, histogram) in lock(&self.durations).iter() {
-            for (count, bound) in histogram.buckets.iter().zip(BUCKETS) {
-                let _ = writeln!(
-                    text,
-                    "apiserver_request_duration_seconds_bucket{{{label},le=\"{bound}\"}} {count}"
-                );
-            }
-            let _ = writeln!(
-                text,
-                "apiserver_request_duration_seconds_bucket{{{label},le=\"+Inf\"}} {0}\n\
-                 apiserver_request_duration_seconds_sum{{{label}}} {1}\n\
-                 apiserver_request_duration_seconds_count{{{label}}} {0}",
-                histogram.count, histogram.sum
-            );
+        let name = "apiserver_request_duration_seconds";
+        declare(text, name, "histogram");
+        for (label, histogram) in self.durations.lock().iter() {
+            histogram.write(text, name, &label.to_string());
         }
         let now = |gauge: &AtomicI64| gauge.load(Ordering::Relaxed);
-        let _ = writeln!(
-            text,
-            "# TYPE apiserver_current_inflight_requests gauge\n\
-             apiserver_current_inflight_requests{{request_kind=\"readOnly\"}} {}\n\
-             apiserver_current_inflight_requests{{request_kind=\"mutating\"}} {}\n\
-             # TYPE apiserver_longrunning_requests gauge\n\
-             apiserver_longrunning_requests {}",
-            now(&self.reading),
-            now(&self.writing),
-            now(&self.long_running)
-        );
+        let name = "apiserver_current_inflight_requests";
+        declare(text, name, "gauge");
+        sample(text, name, "request_kind=\"readOnly\"", now(&self.reading));
+        sample(text, name, "request_kind=\"mutating\"", now(&self.writing));
+        *text += &gauge("apiserver_longrunning_requests", now(&self.long_running));
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> parking_lot::MutexGuard<'_, T> {
-    mutex.lock()
 }
 
 #[cfg(test)]

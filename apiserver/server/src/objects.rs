@@ -5,7 +5,7 @@ mod conversion;
 pub(crate) use conversion::to_version;
 
 use crate::cache::stored_bytes;
-use crate::state::{State, store_error};
+use crate::state::State;
 use crate::store::{Stored, read_object};
 use apiserver_core::{ApiError, Resource};
 use serde_json::Value;
@@ -104,6 +104,38 @@ pub(crate) async fn fetch(
         .ok_or_else(|| ApiError::not_found(&resource.group_resource(), name))
 }
 
+/// Like [`fetch`], for a resource of the core group.
+pub(crate) async fn fetch_core(
+    state: &State,
+    resource: &str,
+    namespace: &str,
+    name: &str,
+) -> Result<Value, ApiError> {
+    let resource = state.built_in("", resource)?;
+    fetch(state, &resource, namespace, name).await
+}
+
+/// Whether an object of the core group exists and passes the check. A negative result from the cache is verified
+/// against the store.
+pub(crate) async fn exists_and_passes(
+    state: &State,
+    resource: &str,
+    namespace: &str,
+    name: &str,
+    passes: impl Fn(&Value) -> bool,
+) -> Result<bool, ApiError> {
+    let cache = state.filled("", resource).await?;
+    let resource = state.built_in("", resource)?;
+    let key = resource.key(namespace, name);
+    if let Some(entry) = key.strip_prefix(&cache.prefix).and_then(|key| cache.get(key))
+        && passes(&entry.value())
+    {
+        return Ok(true);
+    }
+    let found = fetch_for_update(state, &resource, namespace, name).await?;
+    Ok(found.is_some_and(|(object, ..)| passes(&object)))
+}
+
 /// Like [`fetch`], but also returns the object's revision and lease. Returns `None` if the object doesn't exist.
 pub(crate) async fn fetch_for_update(
     state: &State,
@@ -111,11 +143,7 @@ pub(crate) async fn fetch_for_update(
     namespace: &str,
     name: &str,
 ) -> Result<Option<(Value, i64, i64)>, ApiError> {
-    let (stored, _) = state
-        .store
-        .get(&resource.key(namespace, name))
-        .await
-        .map_err(|error| store_error(&error))?;
+    let (stored, _) = state.store.get(&resource.key(namespace, name)).await?;
     let Some(stored) = stored else { return Ok(None) };
     let value = to_served_version(state, parse(&stored)?, resource).await?;
     Ok(Some((value, stored.mod_revision, stored.lease)))

@@ -1,12 +1,12 @@
 //! Serves `/openapi/v2` and `/openapi/v3`. The documents are generated at their first use and cached compressed.
 
 use crate::call::{Call, document_response};
-use crate::http::{Response, bytes_response, empty};
+use crate::http::{Response, bytes_response, redirect};
 use crate::state::State;
 use apiserver_core::ApiError;
 use apiserver_core::openapi::{Compressed, V2_PROTOBUF};
 use apiserver_core::request_info::query_value;
-use http::header::{ACCEPT_ENCODING, CACHE_CONTROL, CONTENT_ENCODING, ETAG, IF_NONE_MATCH, LOCATION, VARY};
+use http::header::{ACCEPT_ENCODING, CACHE_CONTROL, CONTENT_ENCODING, ETAG, IF_NONE_MATCH, VARY};
 use http::{HeaderValue, StatusCode};
 
 pub(crate) async fn handle(state: &State, call: &Call) -> Result<Response, ApiError> {
@@ -27,7 +27,8 @@ pub(crate) async fn handle(state: &State, call: &Call) -> Result<Response, ApiEr
             let hash = documents.v3_hash(name).unwrap_or_default();
             let wanted = query_value(call.query(), "hash").unwrap_or_default();
             if !wanted.is_empty() && wanted != hash {
-                return Ok(redirect(&format!("{path}?hash={hash}")));
+                let location = HeaderValue::from_str(&format!("{path}?hash={hash}")).ok();
+                return Ok(redirect(StatusCode::MOVED_PERMANENTLY, location));
             }
             let mut response = compressed(call, &document, "application/json");
             if wanted == hash {
@@ -37,15 +38,6 @@ pub(crate) async fn handle(state: &State, call: &Call) -> Result<Response, ApiEr
             Ok(response)
         }
     }
-}
-
-fn redirect(to: &str) -> Response {
-    let mut response = Response::new(empty());
-    *response.status_mut() = StatusCode::MOVED_PERMANENTLY;
-    if let Ok(to) = HeaderValue::from_str(to) {
-        response.headers_mut().insert(LOCATION, to);
-    }
-    response
 }
 
 fn compressed(call: &Call, document: &Compressed, content_type: &str) -> Response {

@@ -204,7 +204,7 @@ impl ApiServer {
     ///
     /// # Errors
     /// When an address can't be listened on.
-    pub async fn bind(self) -> anyhow::Result<BoundApiServer> {
+    pub async fn bind(mut self) -> anyhow::Result<BoundApiServer> {
         let mut listeners = Vec::new();
         for address in &self.config.listen {
             let listener = self
@@ -215,25 +215,14 @@ impl ApiServer {
                 .with_context(|| format!("failed to listen on {address}"))?;
             listeners.push(listener);
         }
-        let mut config = self.config;
+        let config = &mut self.config;
         if config.advertise_port.is_none()
             && let Some(address) = listeners.first().and_then(|listener| listener.local_addr().ok())
         {
             config.advertise_port = Some(address.port());
         }
         Ok(BoundApiServer {
-            config,
-            env: self.env,
-            tls: self.tls,
-            tokens: self.tokens,
-            tolerations: self.tolerations,
-            more_metrics: self.more_metrics,
-            audit: self.audit,
-            syncs_members: self.syncs_members,
-            store_cluster: self.store_cluster,
-            more_encryption_keys: self.more_encryption_keys,
-            authenticators: self.authenticators,
-            authorizers: self.authorizers,
+            server: self,
             listeners,
         })
     }
@@ -241,18 +230,7 @@ impl ApiServer {
 
 /// An API server whose listeners are open.
 pub struct BoundApiServer {
-    config: ApiServerConfig,
-    env: Env,
-    tls: Option<ServerTls>,
-    tokens: TokenKeys,
-    tolerations: DefaultTolerations,
-    more_metrics: Option<MoreMetrics>,
-    audit: Option<Arc<AuditLog>>,
-    syncs_members: bool,
-    store_cluster: Option<u64>,
-    more_encryption_keys: Vec<[u8; 32]>,
-    authenticators: Authenticators,
-    authorizers: Authorizers,
+    server: ApiServer,
     listeners: Vec<Box<dyn Listener>>,
 }
 
@@ -274,36 +252,39 @@ impl BoundApiServer {
     }
 
     async fn serve(self, cancel: CancellationToken) -> anyhow::Result<()> {
+        let Self { server, listeners } = self;
         // Watches and background work end when the listeners stop accepting.
         let work = CancellationToken::new();
-        let store = StoreClient::new(&self.config.store, &self.more_encryption_keys, &self.env)
-            .expecting(self.store_cluster);
+        let store = StoreClient::new(&server.config.store, &server.more_encryption_keys, &server.env)
+            .expecting(server.store_cluster);
         let state = Arc::new(State::new(
-            self.config,
-            self.env,
+            server.config,
+            server.env,
             Arc::new(store),
-            self.tokens,
-            self.tolerations,
-            (self.authenticators, self.authorizers),
+            server.tokens,
+            server.tolerations,
+            (server.authenticators, server.authorizers),
             work.clone(),
         ));
         let health = Arc::new(Health::new(Arc::clone(&state)));
         let chain = Arc::new(HandlerChain::new(
             Arc::clone(&state),
             Arc::clone(&health),
-            self.more_metrics,
-            self.audit,
+            server.more_metrics,
+            server.audit,
         ));
         let tasks = TaskTracker::new();
         let background = Background {
             tasks: &tasks,
             cancel: &work,
         };
-        background.run("flow control loop", &chain, |chain, _| async move {
-            chain.run().await
-        });
+        background.run(
+            "flow control loop",
+            &chain,
+            |chain| async move { chain.run().await },
+        );
         let stop = CancellationToken::new();
-        for listener in self.listeners {
+        for listener in listeners {
             let address = listener
                 .local_addr()
                 .map(|address| address.to_string())
@@ -311,32 +292,32 @@ impl BoundApiServer {
             tracing::info!(%address, "the API server is listening");
             tasks.spawn(serve(
                 listener,
-                self.tls.clone(),
+                server.tls.clone(),
                 Arc::clone(&chain),
                 Arc::clone(&state.env.clock),
                 stop.clone(),
             ));
         }
-        background.run("store contact loop", &state.store, |store, _| async move {
+        background.run("store contact loop", &state.store, |store| async move {
             crate::store::monitor_connectivity(&store).await
         });
-        background.run("compaction loop", &state.store, |store, cancel| async move {
-            run_compaction(&store, cancel).await
+        background.run("compaction loop", &state.store, |store| async move {
+            run_compaction(&store).await
         });
-        if self.syncs_members {
-            background.run("store membership loop", &state.store, |store, _| async move {
+        if server.syncs_members {
+            background.run("store membership loop", &state.store, |store| async move {
                 sync_members(&store).await
             });
         }
-        crate::access::start_indexers(&state, &tasks, &work);
+        crate::access::start_indexers(&state, &background);
         background.run("CRD loop", &state, crate::custom::run);
         background.run("policy type checker", &state, crate::type_checking::check_types);
         background.run("aggregation loop", &state, crate::aggregation::run);
-        background.run("token Secret loop", &state, |state, _| async move {
+        background.run("token Secret loop", &state, |state| async move {
             crate::startup::sync_token_secrets(&state).await
         });
-        background.run("start-up loop", &chain, |chain, cancel| {
-            crate::startup::run(Arc::clone(&chain.state), Arc::clone(&chain.health), cancel)
+        background.run("start-up loop", &chain, |chain| {
+            crate::startup::run(Arc::clone(&chain.state), Arc::clone(&chain.health))
         });
         let foreign_data = cancel.run_until_cancelled(state.store.foreign_data()).await;
         tracing::info!("the API server is shutting down");

@@ -9,7 +9,7 @@ mod repair;
 pub(crate) use repair::repair;
 
 use crate::cache::Filter;
-use crate::state::{State, store_error};
+use crate::state::State;
 use crate::store::{Put, StoreError};
 use crate::writer::Writer;
 use apiserver_core::service_ip::{Allocated, ServiceAllocator, Taken, released};
@@ -39,11 +39,11 @@ impl Reserved {
 
     /// Handles a failed write of the Service and returns its API error. If the outcome is unknown, the reservations
     /// stay, and the repair loop releases them if necessary.
-    pub(crate) async fn fail(self, state: &State, error: &StoreError) -> ApiError {
+    pub(crate) async fn fail(self, state: &State, error: StoreError) -> ApiError {
         if !matches!(error, StoreError::Unknown(_)) {
             self.release(state).await;
         }
-        store_error(error)
+        error.into()
     }
 }
 
@@ -120,7 +120,7 @@ pub(crate) async fn reserve(
 
 /// Returns the ranges of all ready ServiceCIDRs, other than the configured ones.
 async fn more_networks(state: &State) -> Result<Vec<IpNet>, ApiError> {
-    let ranges = state.filled("networking.k8s.io", "v1", "servicecidrs").await?;
+    let ranges = state.filled("networking.k8s.io", "servicecidrs").await?;
     let ranges = ranges.list(&Filter::default()).0;
     let mut networks = Vec::new();
     for range in ranges.iter().map(|entry| entry.shared()) {
@@ -173,7 +173,7 @@ async fn write_reservations(
             }
             Err(error) => {
                 reserved.release(state).await;
-                return Err(store_error(&error));
+                return Err(error.into());
             }
         }
     }
@@ -201,14 +201,14 @@ fn address(state: &State, ip: IpAddr, service: &Value) -> Value {
 }
 
 async fn allocations(state: &State) -> Result<Allocations, ApiError> {
-    let addresses = state.filled("networking.k8s.io", "v1", "ipaddresses").await?;
+    let addresses = state.filled("networking.k8s.io", "ipaddresses").await?;
     let ips = addresses
         .list(&Filter::default())
         .0
         .iter()
         .filter_map(|entry| entry.name.parse().ok())
         .collect();
-    let services = state.filled("", "v1", "services").await?;
+    let services = state.filled("", "services").await?;
     let ports = services
         .list(&Filter::default())
         .0

@@ -16,9 +16,9 @@ pub(crate) use endpoints::earlier_release_runs;
 use crate::health::Health;
 use crate::services::repair;
 use crate::state::State;
+use apiserver_core::ApiError;
 use apiserver_core::service_ip::first_ip;
-use apiserver_core::{ApiError, Resource};
-use ensure::{ensure, ensure_all};
+use ensure::ensure_all;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -26,7 +26,6 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 use support::Backoff;
 use tokio::time::Instant;
-use tokio_util::sync::CancellationToken;
 
 /// Upstream's intervals: endpoint reconciler and identity lease 10 s, system namespaces 1 min, repair 3 min.
 const INTERVAL: Duration = Duration::from_secs(10);
@@ -38,58 +37,51 @@ const RETRY_MAX: Duration = Duration::from_secs(3);
 /// for this time isn't in use.
 const REPAIR_AT_START: Duration = Duration::from_secs(20);
 
-/// Creates the start-up objects, marks the server as started, and maintains the objects until cancelled.
-pub(crate) async fn run(state: Arc<State>, health: Arc<Health>, cancel: CancellationToken) {
-    let work = async {
-        let mut backoff = Backoff::new(RETRY, RETRY_MAX, state.env.random.fork());
-        let (mut suspects, mut repair_at) = (BTreeMap::new(), Instant::now());
-        while let Err(error) = objects(&state).await {
-            tracing::warn!(%error, "failed to create the start-up objects; retrying");
-            // A replica may have reserved the IP of `default/kubernetes` and died before it wrote the Service. Without
-            // a repair, no replica would ever become ready.
+/// Creates the start-up objects, marks the server as started, and maintains the objects until dropped.
+pub(crate) async fn run(state: Arc<State>, health: Arc<Health>) {
+    let mut backoff = Backoff::new(RETRY, RETRY_MAX, state.env.random.fork());
+    let (mut suspects, mut repair_at) = (BTreeMap::new(), Instant::now());
+    while let Err(error) = objects(&state).await {
+        tracing::warn!(%error, "failed to create the start-up objects; retrying");
+        // A replica may have reserved the IP of `default/kubernetes` and died before it wrote the Service. Without
+        // a repair, no replica would ever become ready.
+        if Instant::now() >= repair_at {
+            repair_at = Instant::now() + REPAIR_AT_START;
+            log(
+                "failed to repair the IP and node port reservations of Services",
+                repair(&state, &mut suspects).await,
+            );
+        }
+        tokio::time::sleep(backoff.delay()).await;
+    }
+    health.started.store(true, Ordering::Relaxed);
+    let (mut objects_at, mut repair_at) = (Instant::now() + OBJECTS_EVERY, Instant::now() + REPAIR_EVERY);
+    let mut suspects = BTreeMap::new();
+    let maintenance = async {
+        loop {
+            log(
+                "failed to renew the API server's identity Lease",
+                identity::renew(&state).await,
+            );
+            log(
+                "failed to mark the local APIServices as available",
+                local_services::mark_available(&state).await,
+            );
+            if Instant::now() >= objects_at {
+                objects_at = Instant::now() + OBJECTS_EVERY;
+                log("failed to reconcile the start-up objects", objects(&state).await);
+            }
             if Instant::now() >= repair_at {
-                repair_at = Instant::now() + REPAIR_AT_START;
+                repair_at = Instant::now() + REPAIR_EVERY;
                 log(
                     "failed to repair the IP and node port reservations of Services",
                     repair(&state, &mut suspects).await,
                 );
             }
-            tokio::time::sleep(backoff.delay()).await;
+            tokio::time::sleep(INTERVAL).await;
         }
-        health.started.store(true, Ordering::Relaxed);
-        let (mut objects_at, mut repair_at) = (Instant::now() + OBJECTS_EVERY, Instant::now() + REPAIR_EVERY);
-        let mut suspects = BTreeMap::new();
-        let maintenance = async {
-            loop {
-                log(
-                    "failed to renew the API server's identity Lease",
-                    identity::renew(&state).await,
-                );
-                log(
-                    "failed to mark the local APIServices as available",
-                    local_services::mark_available(&state).await,
-                );
-                if Instant::now() >= objects_at {
-                    objects_at = Instant::now() + OBJECTS_EVERY;
-                    log("failed to reconcile the start-up objects", objects(&state).await);
-                }
-                if Instant::now() >= repair_at {
-                    repair_at = Instant::now() + REPAIR_EVERY;
-                    log(
-                        "failed to repair the IP and node port reservations of Services",
-                        repair(&state, &mut suspects).await,
-                    );
-                }
-                tokio::time::sleep(INTERVAL).await;
-            }
-        };
-        tokio::join!(biased; stay_listed(&state), maintenance);
     };
-    tokio::select! {
-        biased;
-        () = cancel.cancelled() => {}
-        () = work => {}
-    }
+    tokio::join!(biased; stay_listed(&state), maintenance);
 }
 
 /// Keeps this replica in the endpoints of `default/kubernetes`. Its key expires, so this loop must not wait for slower
@@ -150,41 +142,20 @@ async fn objects(state: &State) -> Result<(), ApiError> {
     let mut bindings = objects_of("rolebindings");
     bindings.extend([components::cluster_info_binding(), components::dns_binding()]);
     policy::reconcile(state, "rolebindings", bindings).await?;
-    ensure_all(
-        state,
-        "scheduling.k8s.io",
-        "priorityclasses",
-        objects_of("priorityclasses"),
-    )
-    .await?;
-    let levels = objects_of("prioritylevelconfigurations");
-    ensure_all(
-        state,
-        "flowcontrol.apiserver.k8s.io",
-        "prioritylevelconfigurations",
-        levels,
-    )
-    .await?;
-    ensure_all(
-        state,
-        "flowcontrol.apiserver.k8s.io",
-        "flowschemas",
-        objects_of("flowschemas"),
-    )
-    .await?;
-    ensure_all(
-        state,
-        "apiregistration.k8s.io",
-        "apiservices",
-        objects_of("apiservices"),
-    )
-    .await?;
+    for (group, resource) in [
+        ("scheduling.k8s.io", "priorityclasses"),
+        ("flowcontrol.apiserver.k8s.io", "prioritylevelconfigurations"),
+        ("flowcontrol.apiserver.k8s.io", "flowschemas"),
+        ("apiregistration.k8s.io", "apiservices"),
+    ] {
+        ensure_all(state, group, resource, objects_of(resource)).await?;
+    }
     let ranges = state.config.service_networks().into_iter();
     let ranges: Vec<String> = ranges.map(|range| range.trunc().to_string()).collect();
     let cidr = json!({"metadata": {"name": "kubernetes"}, "spec": {"cidrs": ranges}});
-    ensure(state, "networking.k8s.io", "servicecidrs", cidr).await?;
-    ensure(state, "", "services", kubernetes_service(state)).await?;
-    ensure(state, "", "configmaps", authentication_config(state)).await
+    ensure_all(state, "networking.k8s.io", "servicecidrs", vec![cidr]).await?;
+    ensure_all(state, "", "services", vec![kubernetes_service(state)]).await?;
+    ensure_all(state, "", "configmaps", vec![authentication_config(state)]).await
 }
 
 /// Builds the Service `default/kubernetes`, through which pods reach the API servers.
@@ -208,11 +179,4 @@ fn authentication_config(state: &State) -> Value {
         "metadata": {"name": "extension-apiserver-authentication", "namespace": "kube-system"},
         "data": {"client-ca-file": state.config.client_ca_pem},
     })
-}
-
-/// Looks up a built-in resource in version `v1`.
-fn built_in(state: &State, group: &str, resource: &str) -> Result<Arc<Resource>, ApiError> {
-    let registry = state.registry();
-    let found = registry.lookup(group, "v1", resource).map(Arc::clone);
-    found.ok_or_else(|| ApiError::internal(format!("{resource} isn't a built-in resource")))
 }

@@ -13,16 +13,16 @@ pub(crate) use readings::Pair;
 
 use crate::authenticators::{Authenticators, TokenKeys};
 use crate::authz::{Authorizer, Authorizers};
-use crate::cache::{Caches, Decoding, ReadError, WatchCache};
+use crate::cache::{Caches, Decoding, WatchCache};
 use crate::config::ApiServerConfig;
-use crate::store::{EventLeases, StoreClient, StoreError, Unreadable};
+use crate::store::{EventLeases, StoreClient};
 use absences::AbsenceCache;
 use aggregation::Aggregation;
 use apiserver_core::admission::DefaultTolerations;
 use apiserver_core::custom::Crd;
 use apiserver_core::discovery::Catalog;
 use apiserver_core::openapi::OpenApi;
-use apiserver_core::{ApiError, Reason, Registry, Resource};
+use apiserver_core::{ApiError, Registry, Resource};
 use configurations::Configurations;
 use crds::ServedCrds;
 use jiff::Timestamp;
@@ -30,7 +30,7 @@ use parking_lot::{Mutex, RwLock};
 use quota_queues::QuotaQueues;
 use readings::NodeReadings;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::AtomicBool;
 use support::Env;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
@@ -67,7 +67,8 @@ pub(crate) struct State {
     /// The admission webhooks and policies in effect.
     pub configurations: Configurations,
     pub webhooks: crate::webhook::Client,
-    admission_ready: AtomicBool,
+    /// Whether the caches that admission reads are filled.
+    pub admission_ready: AtomicBool,
     /// Ends watches and background work.
     pub cancel: CancellationToken,
     registry: RwLock<Served>,
@@ -142,7 +143,7 @@ impl State {
             Some((_, before)) => before.changed(Catalog::new(&registry)),
             None => OpenApi::new(Catalog::new(&registry)),
         };
-        let documents = Arc::new(documents.with_parts(self.aggregation.documents()));
+        let documents = Arc::new(documents.with_parts(self.aggregation.documents.parts()));
         *known = Some((changes, Arc::clone(&documents)));
         documents
     }
@@ -158,15 +159,6 @@ impl State {
 
     pub(crate) fn now(&self) -> Timestamp {
         self.env.clock.now()
-    }
-
-    /// Whether the caches that admission reads are filled.
-    pub(crate) fn admission_ready(&self) -> bool {
-        self.admission_ready.load(Ordering::Relaxed)
-    }
-
-    pub(crate) fn set_admission_ready(&self) {
-        self.admission_ready.store(true, Ordering::Relaxed);
     }
 
     /// Returns the watch cache of a resource. Resources that share their stored objects share one cache.
@@ -211,70 +203,17 @@ impl State {
         }
     }
 
+    /// Looks up a built-in resource in version `v1`.
+    pub(crate) fn built_in(&self, group: &str, resource: &str) -> Result<Arc<Resource>, ApiError> {
+        let found = self.registry().lookup(group, "v1", resource).cloned();
+        found.ok_or_else(|| ApiError::internal(format!("the built-in resource {resource} is missing")))
+    }
+
     /// Returns the cache of a built-in resource once it is filled, for the server's own lookups.
-    pub(crate) async fn filled(
-        &self,
-        group: &str,
-        version: &str,
-        resource: &str,
-    ) -> Result<Arc<WatchCache>, ApiError> {
-        let registry = self.registry();
-        let resource = registry
-            .lookup(group, version, resource)
-            .ok_or_else(|| ApiError::internal(format!("the built-in resource {resource} is missing")))?;
-        let cache = self.cache_of(resource);
-        self.caches
-            .ready(&cache)
-            .await
-            .map_err(|error| read_error(&error.into()))?;
+    pub(crate) async fn filled(&self, group: &str, resource: &str) -> Result<Arc<WatchCache>, ApiError> {
+        let resource = self.built_in(group, resource)?;
+        let cache = self.cache_of(&resource);
+        self.caches.ready(&cache).await?;
         Ok(cache)
-    }
-}
-
-/// Maps a store error to the API error that clients see. This is the only such mapping.
-pub(crate) fn store_error(error: &StoreError) -> ApiError {
-    match error {
-        StoreError::Compacted => {
-            ApiError::expired("The provided from parameter is too old to display a consistent list result.")
-        }
-        StoreError::Future => ApiError::timeout("Too large resource version", 1),
-        StoreError::TooLarge => ApiError::request_entity_too_large("etcdserver: request is too large"),
-        StoreError::Unavailable(why) => ApiError::service_unavailable(format!("store unavailable: {why}")),
-        StoreError::ForeignData(_) => {
-            ApiError::service_unavailable("the store holds another API server's data")
-        }
-        StoreError::Fenced => ApiError::new(409, Reason::Conflict, error.to_string()),
-        // These errors have no `Retry-After`, because clients would repeat a write that may have succeeded.
-        StoreError::Unknown(_) | StoreError::Rejected(_) | StoreError::Corrupt { .. } => {
-            ApiError::internal(error)
-        }
-    }
-}
-
-impl From<Unreadable> for ApiError {
-    fn from(value: Unreadable) -> Self {
-        Self::internal(value)
-    }
-}
-
-/// Like [`store_error`], for reads from a watch cache.
-pub(crate) fn read_error(error: &ReadError) -> ApiError {
-    use crate::cache::CacheError;
-    let unsigned = |revision: i64| u64::try_from(revision).unwrap_or(0);
-    match error {
-        ReadError::Store(error) => store_error(error),
-        ReadError::Cache(CacheError::TooOld { wanted, oldest }) => {
-            ApiError::too_old_resource_version(unsigned(*wanted), unsigned(*oldest))
-        }
-        ReadError::Cache(CacheError::Behind { wanted, current }) => {
-            ApiError::resource_version_too_large(unsigned(*wanted), unsigned(*current))
-        }
-        ReadError::Cache(CacheError::Unreadable(value)) => value.clone().into(),
-        // Upstream's cacher also returns 429. After it, client-go resumes its watch; after other errors, it lists
-        // again.
-        ReadError::Cache(error @ CacheError::Stale) => ApiError::too_many_requests(error.to_string(), 1),
-        ReadError::Cache(CacheError::NotReady) => {
-            ApiError::service_unavailable("storage is (re)initializing")
-        }
     }
 }

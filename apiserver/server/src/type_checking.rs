@@ -4,7 +4,7 @@
 
 use crate::cache::{Filter, Start};
 use crate::state::State;
-use crate::verbs::{Next, Ownership, change_object};
+use crate::verbs::change_existing;
 use crate::writer::Writer;
 use apiserver_core::admission::policy::type_checking::warnings;
 use apiserver_core::{ApiError, Resource, tree};
@@ -13,26 +13,17 @@ use kubeview::{Object, View};
 use serde_json::{Value, json};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio_util::sync::CancellationToken;
 
 const RETRY: Duration = Duration::from_secs(1);
 
-/// Type-checks each new or changed policy until cancelled.
-pub(crate) async fn check_types(state: Arc<State>, cancel: CancellationToken) {
-    tokio::select! {
-        biased;
-        () = cancel.cancelled() => {}
-        () = watch_policies(&state) => {}
-    }
-}
-
-async fn watch_policies(state: &State) {
+/// Type-checks each new or changed policy until dropped.
+pub(crate) async fn check_types(state: Arc<State>) {
     let (group, plural) = ("admissionregistration.k8s.io", "validatingadmissionpolicies");
     loop {
         let registry = state.registry();
         let (Some(resource), Ok(cache)) = (
             registry.lookup(group, "v1", plural),
-            state.filled(group, "v1", plural).await,
+            state.filled(group, plural).await,
         ) else {
             tokio::time::sleep(RETRY).await;
             continue;
@@ -43,13 +34,13 @@ async fn watch_policies(state: &State) {
         };
         for (_, event) in std::mem::take(&mut subscription.initial) {
             if let Some(entry) = &event.current {
-                check_policy(state, resource, &entry.shared()).await;
+                check_policy(&state, resource, &entry.shared()).await;
             }
         }
         // The queue closes when the cache loses its history. The outer loop then subscribes again.
         while let Some((_, event)) = subscription.queue.recv().await {
             if let Some(entry) = &event.current {
-                check_policy(state, resource, &entry.shared()).await;
+                check_policy(&state, resource, &entry.shared()).await;
             }
         }
     }
@@ -74,8 +65,7 @@ async fn write(state: &State, resource: &Resource, policy: &Value) -> Result<(),
     let name = tree::name(policy).to_owned();
     let mut writer = Writer::loopback(state.now());
     writer.subresource = "status".to_owned();
-    let mut change = |current: Option<&Value>| {
-        let current = current.ok_or_else(|| ApiError::not_found(&resource.group_resource(), &name))?;
+    let change = |current: &Value| {
         let mut new = current.clone();
         if !is_current(current) {
             let found = warnings(current, &state.registry());
@@ -91,12 +81,9 @@ async fn write(state: &State, resource: &Resource, policy: &Value) -> Result<(),
             edit.status()
                 .set(ValidatingAdmissionPolicyStatus::TYPE_CHECKING, checking);
         }
-        Ok(Next {
-            object: new,
-            ownership: Ownership::Update,
-        })
+        Ok(new)
     };
-    match change_object(state, resource, &mut writer, "", &name, &mut change).await {
+    match change_existing(state, resource, &mut writer, "", &name, change).await {
         Err(error) if error.code != 404 => Err(error),
         _ => Ok(()),
     }

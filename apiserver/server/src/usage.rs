@@ -52,11 +52,7 @@ pub(crate) async fn handle(state: &State, resource: &Resource, call: &Call) -> R
     let measured = measured.ok_or_else(ApiError::path_not_found)?;
     let options = ListOptions::from_query(call.query())?;
     let filter = filter(measured, &call.info.namespace, &call.info.name, &options)?;
-    let entries = state
-        .filled("", "v1", &resource.gvr.resource)
-        .await?
-        .list(&filter)
-        .0;
+    let entries = state.filled("", &resource.gvr.resource).await?.list(&filter).0;
     let objects: Vec<(String, Value)> = entries
         .iter()
         .map(|entry| entry.value())
@@ -93,7 +89,7 @@ async fn readings<'a>(
     state: &State,
     wanted: impl Iterator<Item = &'a str>,
 ) -> Result<BTreeMap<String, Pair>, ApiError> {
-    let nodes = state.filled("", "v1", "nodes").await?;
+    let nodes = state.filled("", "nodes").await?;
     let wanted: BTreeMap<&str, Arc<Value>> = wanted
         .filter_map(|name| Some((name, nodes.get(name)?.shared())))
         .collect();

@@ -17,6 +17,14 @@ pub(crate) fn owned(list: List<'_, &str>) -> Vec<String> {
     list.iter().map(str::to_owned).collect()
 }
 
+/// Returns the groups of a service account in `namespace`.
+pub(crate) fn service_account_groups(namespace: &str) -> Vec<String> {
+    vec![
+        "system:serviceaccounts".to_owned(),
+        format!("system:serviceaccounts:{namespace}"),
+    ]
+}
+
 impl UserInfo {
     /// Returns the user as an `authentication.k8s.io/v1` UserInfo.
     pub(crate) fn to_json(&self) -> Value {

@@ -17,8 +17,7 @@ mod watch;
 mod write;
 
 pub(crate) use create::{create, create_object};
-pub(crate) use delete::delete;
-pub(crate) use delete::delete_object;
+pub(crate) use delete::{delete, delete_object};
 pub(crate) use delete_collection::delete_collection;
 pub(crate) use get::get;
 pub(crate) use list::list;
@@ -27,4 +26,4 @@ pub(crate) use selection::filter;
 pub(crate) use unreadable::check_admission_rules;
 pub(crate) use update::update;
 pub(crate) use watch::watch;
-pub(crate) use write::{Next, Ownership, change_object};
+pub(crate) use write::{Next, Ownership, change_existing, change_object};

@@ -7,7 +7,7 @@ mod metrics;
 mod response_cache;
 mod target;
 
-pub(crate) use client::{Client, Message, SendError, send};
+pub(crate) use client::{Client, Message, post};
 pub(crate) use connection::{Connection, open};
 pub(crate) use kubeconfig::ReviewServer;
 pub(crate) use metrics::{Called, Metrics, Phase};

@@ -14,6 +14,7 @@ use std::sync::Arc;
 pub(crate) type Term = Arc<(String, Fence)>;
 
 /// The user and the options of a write.
+#[derive(Clone)]
 pub(crate) struct Writer {
     pub user: UserInfo,
     pub now: Timestamp,
@@ -53,16 +54,8 @@ impl Writer {
     /// Clones the writer with an empty list of warnings.
     pub(crate) fn clone_without_warnings(&self) -> Self {
         Self {
-            user: self.user.clone(),
-            now: self.now,
-            manager: self.manager.clone(),
-            dry_run: self.dry_run,
-            subresource: self.subresource.clone(),
-            options: self.options.clone(),
-            admitted: self.admitted,
             warnings: Vec::new(),
-            annotations: self.annotations.clone(),
-            term: self.term.clone(),
+            ..self.clone()
         }
     }
 

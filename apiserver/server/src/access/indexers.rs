@@ -1,27 +1,21 @@
 //! Keeps the indexes of the RBAC and Node authorizers up to date from the watch caches.
 
 use crate::authz::INDEXED;
+use crate::background::Background;
 use crate::cache::{Change, Filter, Start};
 use crate::state::State;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
-use support::panics;
 use tokio::sync::Mutex;
-use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
 
-/// Spawns one task for each indexed resource. The tasks end when `cancel` is cancelled.
-pub(crate) fn start_indexers(state: &Arc<State>, tasks: &TaskTracker, cancel: &CancellationToken) {
+/// Spawns one background loop for each indexed resource.
+pub(crate) fn start_indexers(state: &Arc<State>, background: &Background<'_>) {
     for (group, resource) in INDEXED {
-        let (state, cancel) = (Arc::clone(state), cancel.clone());
-        tasks.spawn(async move {
-            let progress = Mutex::default();
-            tokio::select! {
-                biased;
-                () = cancel.cancelled() => {}
-                () = panics::supervise("authorizer", || sync_index(&state, group, resource, &progress)) => {}
-            }
+        let shared = Arc::new((Arc::clone(state), Mutex::default()));
+        background.run("authorizer", &shared, move |shared| async move {
+            let (state, progress) = &*shared;
+            sync_index(state, group, resource, progress).await
         });
     }
 }
@@ -38,7 +32,7 @@ async fn sync_index(state: &State, group: &str, resource: &str, progress: &Mutex
     let mut progress = progress.lock().await;
     let Progress { known, counted } = &mut *progress;
     loop {
-        let subscribed = match state.filled(group, "v1", resource).await {
+        let subscribed = match state.filled(group, resource).await {
             Ok(cache) => cache.subscribe(Start::Snapshot, Filter::default()).ok(),
             Err(_) => None,
         };

@@ -2,14 +2,15 @@
 
 use super::conversions::Conversions;
 use crate::authz::{
-    AccessDecision, AccessRequest, WebhookAuthorizer, WebhookDecision, field_requirements, label_requirements,
+    AccessDecision, AccessRequest, WebhookAuthorizer, WebhookDecision, field_equals, field_requirements,
+    label_requirements,
 };
 use crate::cache::Filter;
 use crate::state::State;
 use crate::user::UserInfo;
 use apiserver_cel::{Authorizer, Check, Decision};
 use apiserver_core::admission::policy::{ParamRef, Params};
-use apiserver_core::{GroupVersionKind, Resource, field_selector};
+use apiserver_core::{GroupVersionKind, Resource};
 use parking_lot::Mutex;
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -70,13 +71,8 @@ impl<'a> DeferredAuthorizer<'a> {
         user: &UserInfo,
         access: &AccessRequest,
     ) -> Result<AccessDecision, &'a WebhookAuthorizer> {
-        let webhook_results = {
-            let webhook_results = self.webhook_results.lock();
-            webhook_results
-                .get(&key(user, access))
-                .cloned()
-                .unwrap_or_default()
-        };
+        let webhook_results = self.webhook_results.lock().get(&key(user, access)).cloned();
+        let webhook_results = webhook_results.unwrap_or_default();
         let state = self.state;
         state
             .authorizers
@@ -107,12 +103,6 @@ impl Authorizer for DeferredAuthorizer<'_> {
             };
         }
         // An invalid selector is dropped, which can only make the requested access broader.
-        let fields = field_selector::parse(&check.field_selector).unwrap_or_default();
-        let field_equals = fields
-            .requirements
-            .into_iter()
-            .filter(|requirement| !requirement.negated)
-            .map(|requirement| (requirement.field, requirement.value));
         let access = AccessRequest {
             verb: check.verb.clone(),
             path: check.path.clone(),
@@ -122,7 +112,7 @@ impl Authorizer for DeferredAuthorizer<'_> {
             subresource: check.subresource.clone(),
             namespace: check.namespace.clone(),
             name: check.name.clone(),
-            field_equals: field_equals.collect(),
+            field_equals: field_equals(&check.field_selector),
             field_selector: field_requirements(&check.field_selector),
             label_selector: label_requirements(&check.label_selector),
         };
@@ -142,22 +132,27 @@ impl Authorizer for DeferredAuthorizer<'_> {
 
 /// Looks up the parameter objects of policies in the watch caches.
 pub(super) struct Parameters<'a> {
-    pub state: &'a State,
-    pub conversions: &'a Conversions,
+    state: &'a State,
+    conversions: &'a Conversions,
 }
 
-impl Parameters<'_> {
+impl<'a> Parameters<'a> {
     /// Starts the caches for the parameter kinds and waits until they are filled.
-    pub(super) async fn prepare(&self, kinds: Vec<&GroupVersionKind>) {
+    pub(super) async fn load(
+        state: &'a State,
+        conversions: &'a Conversions,
+        kinds: Vec<&GroupVersionKind>,
+    ) -> Self {
         for kind in kinds {
-            let resource = self.state.registry().by_kind(kind).cloned();
+            let resource = state.registry().by_kind(kind).cloned();
             if let Some(resource) = resource {
-                let cache = self.state.cache_of(&resource);
-                if let Err(error) = self.state.caches.serving(&cache).await {
+                let cache = state.cache_of(&resource);
+                if let Err(error) = state.caches.serving(&cache).await {
                     tracing::warn!(%error, kind = %kind.kind, "failed to load the parameters of an admission policy");
                 }
             }
         }
+        Self { state, conversions }
     }
 
     /// Converts a cached object to the API version that the policy names.

@@ -58,15 +58,8 @@ pub(super) async fn mutate(
     let mut changed = false;
     let policies = state.configurations.mutating_policies();
     if let Some(object) = object.as_deref_mut().filter(|_| !policies.is_empty()) {
-        let parameters = Parameters {
-            state,
-            conversions: &subject.conversions,
-        };
-        let kinds = policies
-            .iter()
-            .filter_map(|policy| policy.policy.params.as_ref())
-            .collect();
-        parameters.prepare(kinds).await;
+        let kinds = policies.iter().filter_map(|policy| policy.policy.params.as_ref());
+        let parameters = Parameters::load(state, &subject.conversions, kinds.collect()).await;
         let authorizer = DeferredAuthorizer::new(state, &subject.user);
         let apply = |object: &mut Value, order: &mut Reinvocation| {
             let equivalents = || subject.equivalents(state);
@@ -100,15 +93,8 @@ pub(super) async fn mutate(
         if !order.webhooks.should_invoke(&key) {
             continue;
         }
-        let verdict = call_webhook(
-            state,
-            subject,
-            webhook,
-            prepared.body,
-            &prepared.uid,
-            Phase::Admit,
-        )
-        .await?;
+        let (body, uid) = (prepared.body, &prepared.uid);
+        let verdict = call_webhook(state, subject, webhook, body, uid, Phase::Admit).await?;
         order.webhooks.invoked(&key, webhook.reinvoked);
         let key_suffix = format!(
             "webhook.admission.k8s.io/round_{}_index_{index}",
@@ -192,15 +178,8 @@ pub(super) async fn validate(
 ) -> Result<(), ApiError> {
     let policies = state.configurations.validating_policies();
     if !policies.is_empty() {
-        let parameters = Parameters {
-            state,
-            conversions: &subject.conversions,
-        };
-        let kinds = policies
-            .iter()
-            .filter_map(|policy| policy.policy.params.as_ref())
-            .collect();
-        parameters.prepare(kinds).await;
+        let kinds = policies.iter().filter_map(|policy| policy.policy.params.as_ref());
+        let parameters = Parameters::load(state, &subject.conversions, kinds.collect()).await;
         let authorizer = DeferredAuthorizer::new(state, &subject.user);
         let evaluate = || {
             let equivalents = || subject.equivalents(state);

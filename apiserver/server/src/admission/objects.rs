@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 /// The resources that plugins need. Their caches are filled before the first write is admitted.
 const PLUGIN_RESOURCES: [(&str, &str); 11] = [
@@ -30,19 +31,19 @@ const PLUGIN_RESOURCES: [(&str, &str); 11] = [
 
 /// Waits for the caches that plugins read.
 pub(super) async fn prepare(state: &State) -> Result<(), ApiError> {
-    if state.admission_ready() {
+    if state.admission_ready.load(Ordering::Relaxed) {
         return Ok(());
     }
     for (group, resource) in PLUGIN_RESOURCES {
-        state.filled(group, "v1", resource).await?;
+        state.filled(group, resource).await?;
     }
     state.configurations.prepare(state).await?;
-    state.set_admission_ready();
+    state.admission_ready.store(true, Ordering::Relaxed);
     Ok(())
 }
 
-/// The limit for reruns of the plugins, each of which may find another object missing. A node's token request needs the
-/// most: the pod, a PVC, its volume, its driver, and each authorization webhook. Beyond the limit, the write fails.
+/// How often the plugins may run for one write before it fails. Each run may find another missing object. A node's token
+/// request needs the most runs: for the pod, a PVC, its volume, its driver, and each authorization webhook.
 const MAX_ROUNDS: usize = 16;
 
 type Key = (String, String, String, String);
@@ -89,7 +90,7 @@ impl<'a> ObjectLookup<'a> {
         }
         let empty = std::mem::take(&mut *self.empty.lock());
         for (group, resource, namespace, _) in empty {
-            let cache = self.state.filled(&group, "v1", &resource).await?;
+            let cache = self.state.filled(&group, &resource).await?;
             fetched_any |= self
                 .state
                 .absences

@@ -17,30 +17,14 @@ pub(super) async fn mutate(
     new: &mut Value,
     old: Option<&Value>,
 ) -> Result<(), ApiError> {
-    let mut objects = ObjectLookup::new(state, &writer.user);
-    loop {
+    *new = run(state, writer, |writer, context| {
         let mut candidate = new.clone();
-        let (outcome, warnings) = {
-            let mut suffix = suffix(state);
-            let mut context = Context {
-                objects: &objects,
-                suffix: &mut suffix,
-                tolerations: state.tolerations,
-                warnings: Vec::new(),
-            };
-            let request = request(resource, writer, operation, new, old);
-            let outcome = apiserver_core::admission::mutate(&request, &mut candidate, &mut context);
-            (outcome, context.warnings)
-        };
-        // Either outcome may be based on a cache that is behind, so missing objects are read from the store.
-        if objects.fetch_missing().await? {
-            continue;
-        }
-        outcome?;
-        *new = candidate;
-        writer.warnings.extend(warnings);
-        return Ok(());
-    }
+        let request = request(resource, writer, operation, new, old);
+        apiserver_core::admission::mutate(&request, &mut candidate, context)?;
+        Ok(candidate)
+    })
+    .await?;
+    Ok(())
 }
 
 /// Runs the validating plugins. `new` is `None` for a deletion.
@@ -52,6 +36,20 @@ pub(super) async fn validate(
     new: Option<&Value>,
     old: Option<&Value>,
 ) -> Result<(), ApiError> {
+    let about = new.or(old).unwrap_or(&Value::Null);
+    run(state, writer, |writer, context| {
+        let request = request(resource, writer, operation, about, old);
+        apiserver_core::admission::validate(&request, new, context)
+    })
+    .await
+}
+
+/// Runs `plugins` repeatedly, until they have found all the objects that they need.
+async fn run<T>(
+    state: &State,
+    writer: &mut Writer,
+    plugins: impl Fn(&Writer, &mut Context<'_>) -> Result<T, ApiError>,
+) -> Result<T, ApiError> {
     let mut objects = ObjectLookup::new(state, &writer.user);
     loop {
         let (outcome, warnings) = {
@@ -62,17 +60,15 @@ pub(super) async fn validate(
                 tolerations: state.tolerations,
                 warnings: Vec::new(),
             };
-            let about = new.or(old).unwrap_or(&Value::Null);
-            let request = request(resource, writer, operation, about, old);
-            let outcome = apiserver_core::admission::validate(&request, new, &mut context);
-            (outcome, context.warnings)
+            (plugins(writer, &mut context), context.warnings)
         };
+        // Either outcome may be based on a cache that is behind, so missing objects are read from the store.
         if objects.fetch_missing().await? {
             continue;
         }
-        outcome?;
+        let result = outcome?;
         writer.warnings.extend(warnings);
-        return Ok(());
+        return Ok(result);
     }
 }
 

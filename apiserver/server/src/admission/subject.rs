@@ -136,14 +136,11 @@ impl<'a> Subject<'a> {
 
 /// Reads a Namespace from the cache, or from the store if the cache doesn't have it yet.
 async fn namespace_object(state: &State, name: &str) -> Result<Option<Arc<Value>>, ApiError> {
-    let registry = state.registry();
-    let Some(namespaces) = registry.lookup("", "v1", "namespaces") else {
-        return Ok(None);
-    };
-    if let Some(entry) = state.cache_of(namespaces).get(name) {
+    let namespaces = state.built_in("", "namespaces")?;
+    if let Some(entry) = state.cache_of(&namespaces).get(name) {
         return Ok(Some(entry.shared()));
     }
-    match fetch(state, namespaces, "", name).await {
+    match fetch(state, &namespaces, "", name).await {
         Ok(found) => Ok(Some(Arc::new(found))),
         Err(error) if error.code == 404 => Ok(None),
         Err(error) => Err(error),

@@ -5,7 +5,7 @@ use super::Remote;
 use crate::objects::fetch;
 use crate::state::State;
 use crate::streaming::exchange;
-use crate::verbs::{Next, Ownership, change_object};
+use crate::verbs::change_existing;
 use crate::writer::Writer;
 use apiserver_core::custom::conditions::set_condition;
 use apiserver_core::registry::aggregated_resources;
@@ -16,7 +16,6 @@ use http::{Request, StatusCode};
 use kubeview::View;
 use kubeview::apiregistration_v1::APIService;
 use serde_json::Value;
-use std::sync::Arc;
 use std::time::Duration;
 
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -31,7 +30,9 @@ pub(super) struct Unavailable {
 /// Fetches the list of resources from an aggregated server.
 pub(super) async fn discover(state: &State, remote: &Remote) -> Result<Vec<Resource>, Unavailable> {
     let (namespace, service) = (&remote.namespace, &remote.service);
-    let services = built_in(state, "", "services").map_err(|error| failed(remote, &error))?;
+    let services = state
+        .built_in("", "services")
+        .map_err(|error| failed(remote, &error))?;
     match fetch(state, &services, namespace, service).await {
         Err(error) if error.code == 404 => {
             return Err(Unavailable {
@@ -98,19 +99,13 @@ pub(super) async fn get(
     Ok((result.status, etag.unwrap_or_default().to_owned(), body))
 }
 
-fn built_in(state: &State, group: &str, resource: &str) -> Result<Arc<Resource>, ApiError> {
-    let registry = state.registry();
-    let found = registry.lookup(group, "v1", resource).cloned();
-    found.ok_or_else(|| ApiError::internal(format!("{resource} isn't a built-in resource")))
-}
-
 /// Sets the `Available` condition of an APIService. Nothing is written if it is unchanged.
 pub(super) async fn write_condition(
     state: &State,
     name: &str,
     result: &Result<Vec<Resource>, Unavailable>,
 ) -> Result<(), ApiError> {
-    let services = built_in(state, "apiregistration.k8s.io", "apiservices")?;
+    let services = state.built_in("apiregistration.k8s.io", "apiservices")?;
     let mut writer = Writer::loopback(state.now());
     writer.subresource = "status".to_owned();
     let now = writer.now_text();
@@ -118,18 +113,13 @@ pub(super) async fn write_condition(
         Ok(_) => ("True", "Passed", "all checks passed"),
         Err(unavailable) => ("False", unavailable.reason, unavailable.message.as_str()),
     };
-    let mut change = |current: Option<&Value>| {
-        let mut object = current
-            .cloned()
-            .ok_or_else(|| ApiError::not_found(&services.group_resource(), name))?;
+    let change = |current: &Value| {
+        let mut object = current.clone();
         if APIService::new(&object).spec().service().is_set() {
             set_condition(&mut object, "Available", status, reason, message, &now);
         }
-        Ok(Next {
-            object,
-            ownership: Ownership::Update,
-        })
+        Ok(object)
     };
-    change_object(state, &services, &mut writer, "", name, &mut change).await?;
+    change_existing(state, &services, &mut writer, "", name, change).await?;
     Ok(())
 }

@@ -10,10 +10,10 @@ use super::FrontProxyCa;
 use crate::objects::fetch;
 use crate::startup::earlier_release_runs;
 use crate::state::State;
-use crate::verbs::{Next, Ownership, change_object, delete_object};
+use crate::verbs::{change_existing, delete_object};
 use crate::writer::Writer;
+use apiserver_core::ApiError;
 use apiserver_core::options::DeleteOptions;
-use apiserver_core::{ApiError, Resource};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use kubeview::View;
@@ -39,7 +39,7 @@ pub(super) async fn refresh(state: &State, in_use: &mut Option<FrontProxyCa>) ->
         issue(state, &ca)?;
         *in_use = Some(ca.clone());
     }
-    let secrets = built_in(state, "secrets")?;
+    let secrets = state.built_in("", "secrets")?;
     let secret = match fetch(state, &secrets, NAMESPACE, SECRET).await {
         Err(error) if error.code == 404 => return publish(state, &ca.cert_pem).await,
         found => found?,
@@ -75,24 +75,16 @@ fn issue(state: &State, ca: &FrontProxyCa) -> Result<(), ApiError> {
     Ok(())
 }
 
-fn built_in(state: &State, resource: &str) -> Result<Arc<Resource>, ApiError> {
-    let registry = state.registry();
-    let found = registry.lookup("", "v1", resource).cloned();
-    found.ok_or_else(|| ApiError::internal(format!("{resource} isn't a built-in resource")))
-}
-
 /// Publishes the CA and the header names in the ConfigMap that aggregated servers read.
 async fn publish(state: &State, ca_pem: &str) -> Result<(), ApiError> {
-    let maps = built_in(state, "configmaps")?;
+    let maps = state.built_in("", "configmaps")?;
     let published = fetch(state, &maps, NAMESPACE, CONFIG).await?;
     if ConfigMap::new(&published).data().get(TRUSTED).unwrap_or("") == ca_pem {
         return Ok(());
     }
     let mut writer = Writer::loopback(state.now());
-    let mut change = |current: Option<&Value>| {
-        let mut object = current
-            .cloned()
-            .ok_or_else(|| ApiError::not_found(&maps.group_resource(), CONFIG))?;
+    let change = |current: &Value| {
+        let mut object = current.clone();
         for (key, value) in [
             (TRUSTED, ca_pem.to_owned()),
             ("requestheader-allowed-names", json!([CLIENT]).to_string()),
@@ -114,11 +106,8 @@ async fn publish(state: &State, ca_pem: &str) -> Result<(), ApiError> {
                 .map_mut(ConfigMap::DATA)
                 .insert(key.to_owned(), value.into());
         }
-        Ok(Next {
-            object,
-            ownership: Ownership::Update,
-        })
+        Ok(object)
     };
-    change_object(state, &maps, &mut writer, NAMESPACE, CONFIG, &mut change).await?;
+    change_existing(state, &maps, &mut writer, NAMESPACE, CONFIG, change).await?;
     Ok(())
 }

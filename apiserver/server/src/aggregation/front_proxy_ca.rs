@@ -3,7 +3,7 @@
 //! Its key allows impersonating any user to aggregated servers. So it is stored outside all API resources, and is
 //! encrypted like a Secret.
 
-use crate::state::{State, store_error};
+use crate::state::State;
 use crate::store::{Codec, Put};
 use apiserver_core::ApiError;
 use bytes::Bytes;
@@ -26,9 +26,6 @@ impl FrontProxyCa {
     pub const KEY: &str = "/registry/trireme/keys/front-proxy-ca";
 
     /// Generates a new CA.
-    ///
-    /// # Errors
-    /// When no key can be generated.
     pub fn generate(now: Timestamp) -> Result<Self, TlsError> {
         let ca = CertificateAuthority::generate("trireme-front-proxy-ca", now)?;
         Ok(Self {
@@ -56,11 +53,7 @@ impl FrontProxyCa {
     /// Reads the CA from the store, or creates it if it doesn't exist.
     pub(super) async fn load(state: &State) -> Result<Self, ApiError> {
         loop {
-            let (found, _) = state
-                .store
-                .get(Self::KEY)
-                .await
-                .map_err(|error| store_error(&error))?;
+            let (found, _) = state.store.get(Self::KEY).await?;
             if let Some(stored) = found {
                 // The parser's error is dropped, because it may quote the private key.
                 return serde_json::from_slice(&stored.value).map_err(|_| {
@@ -68,8 +61,7 @@ impl FrontProxyCa {
                 });
             }
             let new = Self::generate(state.now()).map_err(ApiError::internal)?;
-            let written = state.store.put(Self::KEY, &new.to_json(), 0, 0).await;
-            if let Put::Done { .. } = written.map_err(|error| store_error(&error))? {
+            if let Put::Done { .. } = state.store.put(Self::KEY, &new.to_json(), 0, 0).await? {
                 return Ok(new);
             }
         }

@@ -71,8 +71,8 @@ impl TokenWebhook {
     }
 }
 
-/// Reads the user from a `TokenReview` response. If the response names no audiences, the token is valid for this API
-/// server's only.
+/// Reads the user from a `TokenReview` response. If the response names no audiences, the token is valid only for this
+/// API server's audience.
 fn owner(
     response: &Value,
     audiences: &[String],

@@ -30,12 +30,9 @@ pub(super) async fn authenticate(state: &State, token: &str) -> Result<Option<Us
     let Some((id, secret)) = token.split_once('.') else {
         return Ok(None);
     };
-    let registry = state.registry();
-    let Some(secrets) = registry.lookup("", "v1", "secrets") else {
-        return Ok(None);
-    };
+    let secrets = state.built_in("", "secrets")?;
     let name = format!("bootstrap-token-{id}");
-    let Some((object, ..)) = fetch_for_update(state, secrets, "kube-system", &name).await? else {
+    let Some((object, ..)) = fetch_for_update(state, &secrets, "kube-system", &name).await? else {
         return Ok(None);
     };
     Ok(user_of(&object, id, secret, state.now()))

@@ -8,7 +8,7 @@ mod constrained;
 use crate::access::{allowed, forbidden};
 use crate::authz::AccessRequest;
 use crate::state::State;
-use crate::user::UserInfo;
+use crate::user::{UserInfo, service_account_groups};
 use apiserver_core::{ApiError, RequestInfo, names};
 use http::{HeaderMap, HeaderValue};
 
@@ -134,10 +134,7 @@ fn add_implied_groups(user: &mut UserInfo) {
     if user.groups.is_empty()
         && let Some((namespace, _)) = service_account(&user.username)
     {
-        user.groups = vec![
-            "system:serviceaccounts".to_owned(),
-            format!("system:serviceaccounts:{namespace}"),
-        ];
+        user.groups = service_account_groups(namespace);
     }
     let implied = if user.username == "system:anonymous" {
         UNAUTHENTICATED

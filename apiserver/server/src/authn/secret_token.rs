@@ -4,9 +4,9 @@
 //! Follows pkg/serviceaccount/legacy.go (Kubernetes 1.36).
 
 use crate::authenticators::SecretClaims;
-use crate::objects::fetch_for_update;
+use crate::objects::exists_and_passes;
 use crate::state::State;
-use crate::user::UserInfo;
+use crate::user::{UserInfo, service_account_groups};
 use apiserver_core::{ApiError, tree};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -28,47 +28,19 @@ pub(super) async fn authenticate(
     if claims.sub != format!("system:serviceaccount:{namespace}:{account}") {
         return Ok(None);
     }
+    let lives = |object: &Value| Object::new(object).metadata().deletion_timestamp().is_none();
     let same_token = |secret: &Value| {
         let stored = STANDARD.decode(Secret::new(secret).data().get("token").unwrap_or(""));
         let is_same = stored.is_ok_and(|stored| bool::from(stored.ct_eq(token.as_bytes())));
-        is_same && tree::label(secret, INVALID_SINCE).is_none()
+        lives(secret) && is_same && tree::label(secret, INVALID_SINCE).is_none()
     };
-    let same_account = |account: &Value| tree::uid(account) == claims.account_uid;
+    let same_account = |account: &Value| lives(account) && tree::uid(account) == claims.account_uid;
     let good = exists_and_passes(state, "secrets", namespace, &claims.secret, same_token).await?
         && exists_and_passes(state, "serviceaccounts", namespace, account, same_account).await?;
     Ok(good.then(|| UserInfo {
         username: claims.sub.clone(),
         uid: claims.account_uid.clone(),
-        groups: vec![
-            "system:serviceaccounts".to_owned(),
-            format!("system:serviceaccounts:{namespace}"),
-        ],
+        groups: service_account_groups(namespace),
         ..UserInfo::default()
     }))
-}
-
-/// Whether the object exists, isn't being deleted, and passes the check. A negative result from the cache is verified
-/// against the store.
-async fn exists_and_passes(
-    state: &State,
-    resource: &str,
-    namespace: &str,
-    name: &str,
-    passes: impl Fn(&Value) -> bool,
-) -> Result<bool, ApiError> {
-    let registry = state.registry();
-    let Some(resource) = registry.lookup("", "v1", resource) else {
-        return Ok(false);
-    };
-    let lives = |object: &Value| Object::new(object).metadata().deletion_timestamp().is_none();
-    let cache = state.filled("", "v1", &resource.gvr.resource).await?;
-    let key = resource.key(namespace, name);
-    if let Some(entry) = key.strip_prefix(&cache.prefix).and_then(|key| cache.get(key)) {
-        let object = entry.value();
-        if lives(&object) && passes(&object) {
-            return Ok(true);
-        }
-    }
-    let found = fetch_for_update(state, resource, namespace, name).await?;
-    Ok(found.is_some_and(|(object, ..)| lives(&object) && passes(&object)))
 }

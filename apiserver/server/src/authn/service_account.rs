@@ -4,9 +4,9 @@
 //! Follows pkg/serviceaccount/{jwt,claims}.go (Kubernetes 1.36).
 
 use crate::authenticators::ObjectRef;
-use crate::objects::fetch_for_update;
+use crate::objects::exists_and_passes;
 use crate::state::State;
-use crate::user::UserInfo;
+use crate::user::{UserInfo, service_account_groups};
 use apiserver_core::{ApiError, tree};
 use jiff::{SignedDuration, Timestamp};
 use kubeview::{Object, View};
@@ -23,7 +23,7 @@ pub(super) async fn authenticate(
     audiences: &[String],
 ) -> Result<Option<(UserInfo, Vec<String>)>, ApiError> {
     if let Ok(claims) = state.tokens.verify_of_secret(token) {
-        // A legacy token has no audience, so it is valid only for this API server's.
+        // A legacy token has no audience, so it is valid only for this API server.
         let issuer = state.tokens.issuer();
         if !audiences.iter().any(|audience| audience == issuer) {
             return Ok(None);
@@ -89,37 +89,21 @@ pub(super) async fn authenticate(
     let user = UserInfo {
         username: claims.sub.clone(),
         uid: account.uid.clone(),
-        groups: vec![
-            "system:serviceaccounts".to_owned(),
-            format!("system:serviceaccounts:{namespace}"),
-        ],
+        groups: service_account_groups(namespace),
         extra,
     };
     Ok(Some((user, common)))
 }
 
-/// Whether the object with this name and UID still exists. A negative result from the cache is verified against the
-/// store.
+/// Whether the object with this name and UID still exists.
 async fn exists(
     state: &State,
     resource: &str,
     namespace: &str,
     wanted: &ObjectRef,
 ) -> Result<bool, ApiError> {
-    let registry = state.registry();
-    let Some(resource) = registry.lookup("", "v1", resource) else {
-        return Ok(false);
-    };
-    let cache = state.filled("", "v1", &resource.gvr.resource).await?;
-    let key = resource.key(namespace, &wanted.name);
     let same = |object: &Value| tree::uid(object) == wanted.uid && !is_deleted(object, state.now());
-    if let Some(entry) = key.strip_prefix(&cache.prefix).and_then(|key| cache.get(key))
-        && same(&entry.value())
-    {
-        return Ok(true);
-    }
-    let found = fetch_for_update(state, resource, namespace, &wanted.name).await?;
-    Ok(found.is_some_and(|(object, ..)| same(&object)))
+    exists_and_passes(state, resource, namespace, &wanted.name, same).await
 }
 
 /// Whether the object's `deletionTimestamp` has passed by more than the leeway. A finalizer or a lost node can keep a

@@ -91,7 +91,7 @@ impl AccessRequest {
             } else {
                 info.name.clone()
             },
-            field_equals: super::field_equals(query),
+            field_equals: super::field_equals(&query_value(query, "fieldSelector").unwrap_or_default()),
             field_selector: field_requirements(&selector("fieldSelector")),
             label_selector: label_requirements(&selector("labelSelector")),
         }

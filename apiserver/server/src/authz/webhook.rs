@@ -36,13 +36,8 @@ pub struct AuthorizationWebhookConfig {
 }
 
 pub(crate) struct WebhookAuthorizer {
-    name: String,
+    config: AuthorizationWebhookConfig,
     server: ReviewServer,
-    version: String,
-    authorized_ttl: Duration,
-    unauthorized_ttl: Duration,
-    timeout: Duration,
-    denies_on_failure: bool,
     conditions: Vec<Program>,
     cache: ResponseCache<Decision>,
 }
@@ -60,13 +55,8 @@ impl WebhookAuthorizer {
             program.map_err(|error| anyhow::anyhow!("matchConditions: {error}"))
         });
         Ok(Self {
-            name: config.name.clone(),
+            config: config.clone(),
             server: ReviewServer::read(&config.config_file, env)?,
-            version: version.clone(),
-            authorized_ttl: config.authorized_ttl,
-            unauthorized_ttl: config.unauthorized_ttl,
-            timeout: config.timeout,
-            denies_on_failure: config.denies_on_failure,
             conditions: conditions.collect::<anyhow::Result<_>>()?,
             cache: ResponseCache::default(),
         })
@@ -84,21 +74,21 @@ impl WebhookAuthorizer {
             }
             Err(error) => return self.failed(error),
         }
-        if self.version == "v1beta1"
+        if self.config.version == "v1beta1"
             && let Some(groups) =
                 SubjectAccessReviewSpec::edit(&mut spec).remove(SubjectAccessReviewSpec::GROUPS)
         {
             spec["group"] = groups;
         }
         let review = json!({"kind": "SubjectAccessReview", "metadata": {}, "spec": spec,
-            "apiVersion": format!("authorization.k8s.io/{}", self.version)});
+            "apiVersion": format!("authorization.k8s.io/{}", self.config.version)});
         let call = async {
-            let response = self.server.post(&review, self.timeout).await?;
+            let response = self.server.post(&review, self.config.timeout).await?;
             let decision = decision(&response)?;
             let ttl = if decision.allowed() {
-                self.authorized_ttl
+                self.config.authorized_ttl
             } else {
-                self.unauthorized_ttl
+                self.config.unauthorized_ttl
             };
             Ok::<_, String>((decision, ttl))
         };
@@ -127,15 +117,15 @@ impl WebhookAuthorizer {
     }
 
     fn failed(&self, error: String) -> WebhookDecision {
-        tracing::warn!(authorizer = %self.name, %error, "failed to evaluate an authorization webhook; applying its failure policy");
-        let decision = if self.denies_on_failure {
+        tracing::warn!(authorizer = %self.config.name, %error, "failed to evaluate an authorization webhook; applying its failure policy");
+        let decision = if self.config.denies_on_failure {
             Decision::Deny
         } else {
             Decision::NoOpinion
         };
         WebhookDecision {
             decision: decision(String::new()),
-            error: format!("failed to call the authorizer {:?}", self.name),
+            error: format!("failed to call the authorizer {:?}", self.config.name),
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use super::Backend;
 use crate::cache::Filter;
-use crate::state::{State, store_error};
+use crate::state::State;
 use crate::store::read_object;
 use apiserver_core::{ApiError, Reason};
 use kubeview::View;
@@ -39,7 +39,7 @@ pub(crate) async fn pod_backend(
     port: &str,
 ) -> Result<Backend, ApiError> {
     let endpoints = ready_endpoints(state, namespace, name, port).await?;
-    let pods = state.filled("", "v1", "pods").await?;
+    let pods = state.filled("", "pods").await?;
     let found = endpoints.iter().find(|endpoint| {
         let pod = endpoint
             .pod
@@ -61,12 +61,8 @@ async fn ready_endpoints(
     name: &str,
     port: &str,
 ) -> Result<Vec<Endpoint>, ApiError> {
-    let registry = state.registry();
-    let services = registry
-        .lookup("", "v1", "services")
-        .ok_or_else(ApiError::path_not_found)?;
-    let stored = state.store.get(&services.key(namespace, name)).await;
-    let (stored, _) = stored.map_err(|error| store_error(&error))?;
+    let services = state.built_in("", "services")?;
+    let (stored, _) = state.store.get(&services.key(namespace, name)).await?;
     let stored = stored.ok_or_else(|| ApiError::not_found(&services.group_resource(), name))?;
     let service = read_object(&stored.value).map_err(|defect| defect.at(&stored.key))?;
     let ports = Service::new(&service).spec().ports();
@@ -77,7 +73,7 @@ async fn ready_endpoints(
         ApiError::service_unavailable(format!("no service port {port:?} found for service {name:?}"))
     })?;
     let port_name = chosen.name();
-    let slices = state.filled("discovery.k8s.io", "v1", "endpointslices").await?;
+    let slices = state.filled("discovery.k8s.io", "endpointslices").await?;
     let owner = name.to_owned();
     let filter = Filter {
         namespace: Some(namespace.to_owned()),

@@ -1,7 +1,7 @@
 //! Calls a webhook that is configured by a `clientConfig`.
 
 use crate::state::State;
-use crate::webhook::{Connection, Message, Route, SendError, Target, open, read_target, send};
+use crate::webhook::{Connection, Message, Route, Target, open, post, read_target};
 use bytes::Bytes;
 use http::StatusCode;
 use serde_json::Value;
@@ -61,26 +61,9 @@ async fn exchange(
         body,
         authorization: None,
     };
-    if let Some(mut connection) = pool.idle(target) {
-        match send(&mut connection, &message).await {
-            Ok(response) => {
-                pool.give_back(target, connection);
-                return Ok(response);
-            }
-            // The server had closed the idle connection, so a new one is opened.
-            Err(SendError::Unsent) => {}
-            Err(SendError::Failed(why)) => return Err(why),
-        }
-    }
-    let mut connection = connect(state, target).await?;
-    match send(&mut connection, &message).await {
-        Ok(response) => {
-            pool.give_back(target, connection);
-            Ok(response)
-        }
-        Err(SendError::Unsent) => Err("EOF".to_owned()),
-        Err(SendError::Failed(why)) => Err(why),
-    }
+    let (response, connection) = post(&message, pool.idle(target), connect(state, target)).await?;
+    pool.give_back(target, connection);
+    Ok(response)
 }
 
 async fn connect(state: &State, target: &Target) -> Result<Connection, String> {

@@ -2,7 +2,6 @@
 
 use super::Entry;
 use std::collections::BTreeMap;
-use std::fmt;
 use std::sync::Arc;
 
 pub(crate) type LabelPredicate = Arc<dyn Fn(&BTreeMap<String, String>) -> bool + Send + Sync>;
@@ -44,14 +43,5 @@ impl Filter {
     /// Whether the filter has a label or field selector. If so, the number of remaining objects isn't reported.
     pub(crate) fn selects(&self) -> bool {
         self.labels.is_some() || self.fields.is_some()
-    }
-}
-
-impl fmt::Debug for Filter {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Filter")
-            .field("namespace", &self.namespace)
-            .field("name", &self.name)
-            .finish_non_exhaustive()
     }
 }

@@ -164,8 +164,8 @@ async fn watch_store(
     }
 }
 
-/// Applies the messages of one watch until it fails. `was_silent` is set if the store supports progress requests. After
-/// a silent watch, creating the new one doesn't count as progress; only a further message does.
+/// Applies the messages of one watch until it fails. `was_silent` is `None` if the store doesn't support progress
+/// requests. If the previous watch was silent, `Created` doesn't count as progress, but any later message does.
 async fn run(
     cache: &WatchCache,
     store: &StoreClient,

@@ -2,7 +2,8 @@
 
 use super::reflector::reflect;
 use super::{CacheError, Decoding, WatchCache};
-use crate::store::{StoreClient, StoreError};
+use crate::store::StoreClient;
+use apiserver_core::ApiError;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,8 +13,9 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-/// How long a reader waits for a cache; upstream waits 3 s (cacher: blockTimeout) and longer for the first fill.
+/// How long a reader waits for a cache to catch up, as upstream (cacher: blockTimeout).
 const FRESH_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long a reader waits for the first fill.
 const READY_TIMEOUT: Duration = Duration::from_secs(15);
 
 pub(crate) struct Caches {
@@ -32,15 +34,6 @@ struct Running {
     cache: Arc<WatchCache>,
     /// Stops the cache's reflector and ends all its watches.
     cancel: CancellationToken,
-}
-
-/// An error of a consistent read from a cache.
-#[derive(Debug, Clone, thiserror::Error)]
-pub(crate) enum ReadError {
-    #[error(transparent)]
-    Cache(#[from] CacheError),
-    #[error(transparent)]
-    Store(#[from] StoreError),
 }
 
 impl Caches {
@@ -119,8 +112,7 @@ impl Caches {
     }
 
     pub(crate) fn metrics(&self) -> String {
-        let name = "trireme_apiserver_unreadable_objects";
-        format!("# TYPE {name} gauge\n{name} {}\n", self.unreadable_count())
+        crate::prometheus::gauge("trireme_apiserver_unreadable_objects", self.unreadable_count())
     }
 
     /// Waits until the initial list of `cache` is complete.
@@ -139,6 +131,12 @@ impl Caches {
             true => self.await_recovery(cache.recovered()).await,
             false => Ok(()),
         }
+    }
+
+    /// Like [`Caches::serving`], but also waits until the cache has reached `revision`.
+    pub(crate) async fn reached(&self, cache: &WatchCache, revision: i64) -> Result<(), CacheError> {
+        self.serving(cache).await?;
+        cache.wait_until(revision, self.wait_timeout()).await
     }
 
     /// Whether a cache of a built-in resource is stale. Authentication, authorization and admission read these.
@@ -170,7 +168,7 @@ impl Caches {
     }
 
     /// Waits until `cache` contains every write that the store had acknowledged before this call.
-    pub(crate) async fn fresh(&self, cache: &WatchCache) -> Result<(), ReadError> {
+    pub(crate) async fn fresh(&self, cache: &WatchCache) -> Result<(), ApiError> {
         self.ready(cache).await?;
         if self.store.supports_progress().await {
             let revision = self.store.current_revision().await?;

@@ -2,6 +2,7 @@
 
 use super::{Change, Entry, Event, Filter};
 use crate::store::{Defect, Unreadable};
+use apiserver_core::ApiError;
 use parking_lot::RwLock;
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, VecDeque};
@@ -38,6 +39,24 @@ pub(crate) enum CacheError {
     Stale,
     #[error(transparent)]
     Unreadable(#[from] Unreadable),
+}
+
+impl From<CacheError> for ApiError {
+    fn from(error: CacheError) -> Self {
+        let unsigned = |revision: i64| u64::try_from(revision).unwrap_or(0);
+        match error {
+            CacheError::TooOld { wanted, oldest } => {
+                Self::too_old_resource_version(unsigned(wanted), unsigned(oldest))
+            }
+            CacheError::Behind { wanted, current } => {
+                Self::resource_version_too_large(unsigned(wanted), unsigned(current))
+            }
+            CacheError::Unreadable(value) => value.into(),
+            // Upstream also returns 429. After a 429, client-go resumes its watch; after other errors, it lists again.
+            CacheError::Stale => Self::too_many_requests(error.to_string(), 1),
+            CacheError::NotReady => Self::service_unavailable("storage is (re)initializing"),
+        }
+    }
 }
 
 /// A change of a key in the store.

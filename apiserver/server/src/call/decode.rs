@@ -12,9 +12,6 @@ const BODY_TYPES: [&str; 3] = [
 ];
 
 /// Like [`decode_as`], but looks up the schema of a built-in kind.
-///
-/// # Errors
-/// See [`decode_as`].
 pub(crate) fn decode_body(
     content_type: &str,
     body: &[u8],

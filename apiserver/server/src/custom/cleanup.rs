@@ -2,7 +2,7 @@
 
 use super::change;
 use crate::cache::Filter;
-use crate::state::{State, read_error};
+use crate::state::State;
 use crate::verbs::delete_object;
 use crate::writer::Writer;
 use apiserver_core::custom::Crd;
@@ -95,11 +95,7 @@ async fn clean_up(state: &State, crd: &Arc<Crd>) {
 /// Requests the deletion of all objects of a resource, and returns their number.
 async fn delete_objects(state: &State, resource: &Resource) -> Result<usize, ApiError> {
     let cache = state.cache_of(resource);
-    state
-        .caches
-        .fresh(&cache)
-        .await
-        .map_err(|error| read_error(&error))?;
+    state.caches.fresh(&cache).await?;
     cache.check_readable(&Filter::default())?;
     let (entries, _) = cache.list(&Filter::default());
     let options = DeleteOptions::default();

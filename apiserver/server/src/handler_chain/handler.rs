@@ -335,22 +335,21 @@ impl HandlerChain {
 
 impl Handler for HandlerChain {
     async fn handle(self: Arc<Self>, peer: Peer, request: Request<Incoming>) -> Response {
-        let chain = Arc::clone(&self);
         let (connected_at, retire) = (peer.connected_at, peer.retire.clone());
         let mut response = self.respond(peer, request).await;
-        if chain.state.store.can_fence() {
+        if self.state.store.can_fence() {
             response
                 .headers_mut()
                 .insert(FENCE, HeaderValue::from_static("v1"));
         }
         // Closing the connection lets the client reach a healthy server through its load balancer or Service.
-        if chain.state.caches.are_stale() && connected_at.elapsed() >= MIN_CONNECTION_AGE {
+        if self.state.caches.are_stale() && connected_at.elapsed() >= MIN_CONNECTION_AGE {
             retire.cancel();
         }
         response
             .headers_mut()
             .entry(http::header::DATE)
-            .or_insert_with(|| http_date(chain.state.now()));
+            .or_insert_with(|| http_date(self.state.now()));
         response
     }
 }

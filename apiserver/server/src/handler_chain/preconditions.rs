@@ -2,7 +2,7 @@
 //! writes.
 
 use crate::cache::CacheError;
-use crate::state::{State, read_error, store_error};
+use crate::state::State;
 use crate::store::Fence;
 use crate::user::UserInfo;
 use crate::writer::Term;
@@ -24,11 +24,9 @@ pub(super) async fn require_store(state: &State, info: &RequestInfo, query: &str
     }
     let names_version = query_value(query, "resourceVersion").is_some_and(|version| !version.is_empty());
     if info.verb == "watch" || (names_version && matches!(info.verb.as_str(), "get" | "list")) {
-        let caught_up = state.caches.recovered().await;
-        return caught_up.map_err(|error| read_error(&error.into()));
+        return Ok(state.caches.recovered().await?);
     }
-    let revision = state.store.current_revision().await;
-    revision.map_err(|error| store_error(&error))?;
+    state.store.current_revision().await?;
     let caught_up = state.caches.recovered().await;
     caught_up.map_err(|_| ApiError::service_unavailable(CacheError::Stale.to_string()))
 }
@@ -48,10 +46,7 @@ pub(super) async fn term_of(state: &State, user: &UserInfo, parts: &Parts) -> Re
             "this store doesn't support the header Trireme-Fence",
         ));
     }
-    let registry = state.registry();
-    let leases = registry
-        .lookup("coordination.k8s.io", "v1", "leases")
-        .ok_or_else(|| ApiError::internal("the built-in resource leases is missing"))?;
-    crate::access::check_permission(state, user, "get", leases, (&fence.namespace, &fence.name)).await?;
+    let leases = state.built_in("coordination.k8s.io", "leases")?;
+    crate::access::check_permission(state, user, "get", &leases, (&fence.namespace, &fence.name)).await?;
     Ok(Some(Arc::new((leases.key(&fence.namespace, &fence.name), fence))))
 }

@@ -4,7 +4,7 @@ use super::Encoding;
 use bytes::Bytes;
 use futures::Stream;
 use futures::StreamExt as _;
-use http::header::{CONTENT_LENGTH, CONTENT_TYPE};
+use http::header::{CONTENT_LENGTH, CONTENT_TYPE, LOCATION};
 use http::{HeaderValue, StatusCode};
 use http_body::{Body as _, Frame};
 use http_body_util::combinators::UnsyncBoxBody;
@@ -40,6 +40,13 @@ pub(crate) fn bytes_response(status: StatusCode, content_type: &str, body: impl 
 
 pub(crate) fn text_response(status: StatusCode, body: impl Into<Bytes>) -> Response {
     bytes_response(status, "text/plain; charset=utf-8", body)
+}
+
+pub(crate) fn redirect(status: StatusCode, location: Option<HeaderValue>) -> Response {
+    let mut response = Response::new(empty());
+    *response.status_mut() = status;
+    response.headers_mut().extend(location.map(|to| (LOCATION, to)));
+    response
 }
 
 /// Encodes a value as JSON or YAML. Protobuf needs a schema, so it falls back to JSON here.

@@ -22,7 +22,7 @@ const TOKEN_PROTOCOL: &str = "base64url.bearer.authorization.k8s.io.";
 /// A pending upgrade to a WebSocket.
 pub(crate) struct WebSocketUpgrade {
     upgrade: OnUpgrade,
-    accept: HeaderValue,
+    key: String,
     protocol: Option<HeaderValue>,
 }
 
@@ -32,12 +32,11 @@ pub(crate) fn websocket_upgrade(parts: &mut Parts) -> Option<WebSocketUpgrade> {
     if !text(UPGRADE).is_some_and(|wanted| wanted.eq_ignore_ascii_case("websocket")) {
         return None;
     }
-    let accept = derive_accept_key(text(SEC_WEBSOCKET_KEY)?.as_bytes());
-    let accept = HeaderValue::from_str(&accept).ok()?;
+    let key = text(SEC_WEBSOCKET_KEY)?.to_owned();
     let protocol = protocol(&parts.headers);
     Some(WebSocketUpgrade {
         upgrade: parts.extensions.remove::<OnUpgrade>()?,
-        accept,
+        key,
         protocol,
     })
 }
@@ -59,15 +58,7 @@ impl WebSocketUpgrade {
         if streamed.status() != StatusCode::OK {
             return streamed;
         }
-        let mut response = Response::new(empty());
-        *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
-        let headers = response.headers_mut();
-        headers.insert(CONNECTION, HeaderValue::from_static("Upgrade"));
-        headers.insert(UPGRADE, HeaderValue::from_static("websocket"));
-        headers.insert(SEC_WEBSOCKET_ACCEPT, self.accept);
-        if let Some(protocol) = self.protocol {
-            headers.insert(SEC_WEBSOCKET_PROTOCOL, protocol);
-        }
+        let response = accept_websocket(&self.key, self.protocol);
         let upgrade = self.upgrade;
         support::panics::spawn("WebSocket", async move {
             let connection = match upgrade.await {
@@ -84,6 +75,19 @@ impl WebSocketUpgrade {
         });
         response
     }
+}
+
+/// Builds the response that completes a WebSocket handshake. `key` is the client's `Sec-WebSocket-Key`.
+pub(crate) fn accept_websocket(key: &str, protocol: Option<HeaderValue>) -> Response {
+    let mut response = Response::new(empty());
+    *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
+    let headers = response.headers_mut();
+    headers.insert(CONNECTION, HeaderValue::from_static("Upgrade"));
+    headers.insert(UPGRADE, HeaderValue::from_static("websocket"));
+    let accept = HeaderValue::from_str(&derive_accept_key(key.as_bytes()));
+    headers.insert(SEC_WEBSOCKET_ACCEPT, accept.expect("base64 is visible ASCII"));
+    headers.extend(protocol.map(|protocol| (SEC_WEBSOCKET_PROTOCOL, protocol)));
+    response
 }
 
 /// Returns the settings for a socket that ignores incoming messages. The default settings would buffer 64 MiB of them.

@@ -3,7 +3,7 @@
 
 use super::{PORTS, address, address_key, port_key, used_ports};
 use crate::cache::Filter;
-use crate::state::{State, store_error};
+use crate::state::State;
 use apiserver_core::service_ip::released;
 use apiserver_core::{ApiError, tree};
 use serde_json::{Value, json};
@@ -13,12 +13,8 @@ use std::net::IpAddr;
 /// Runs one round of repair. `suspects` holds the orphaned reservations of the previous round, by key and revision. A
 /// reservation is released only if it is orphaned in two rounds, so that writes in progress aren't affected.
 pub(crate) async fn repair(state: &State, suspects: &mut BTreeMap<String, i64>) -> Result<(), ApiError> {
-    let services = state.filled("", "v1", "services").await?;
-    state
-        .caches
-        .fresh(&services)
-        .await
-        .map_err(|error| crate::state::read_error(&error))?;
+    let services = state.filled("", "services").await?;
+    state.caches.fresh(&services).await?;
     let mut ips: BTreeSet<IpAddr> = BTreeSet::new();
     let mut ports: BTreeSet<u16> = BTreeSet::new();
     for entry in services.list(&Filter::default()).0 {
@@ -47,11 +43,7 @@ pub(crate) async fn repair(state: &State, suspects: &mut BTreeMap<String, i64>) 
     let mut unowned = BTreeMap::new();
     for prefix in [PORTS, "/registry/networking.k8s.io/ipaddresses/"] {
         let end = crate::cache::prefix_end(prefix);
-        let page = state
-            .store
-            .list(prefix.as_bytes(), &end, 0, 0)
-            .await
-            .map_err(|error| store_error(&error))?;
+        let page = state.store.list(prefix.as_bytes(), &end, 0, 0).await?;
         for stored in page.items {
             let key = String::from_utf8_lossy(&stored.key).into_owned();
             let name = key.strip_prefix(prefix).unwrap_or_default();
@@ -68,11 +60,7 @@ pub(crate) async fn repair(state: &State, suspects: &mut BTreeMap<String, i64>) 
             }
             if suspects.get(&key) == Some(&stored.mod_revision) {
                 tracing::info!(key, "releasing a cluster IP or node port that no Service uses");
-                state
-                    .store
-                    .delete(&key, stored.mod_revision)
-                    .await
-                    .map_err(|error| store_error(&error))?;
+                state.store.delete(&key, stored.mod_revision).await?;
             } else {
                 unowned.insert(key, stored.mod_revision);
             }

@@ -4,11 +4,10 @@
 //! every API server does, because only they have the signing key; the first write wins. A Secret stays empty until its
 //! service account exists, and is deleted when that account is deleted.
 
-use super::built_in;
 use crate::cache::{Change, Entry, Event, Filter, Start, Subscription};
 use crate::objects::fetch_for_update;
 use crate::state::State;
-use crate::verbs::{Next, Ownership, change_object, delete_object};
+use crate::verbs::{change_existing, delete_object};
 use crate::writer::Writer;
 use apiserver_core::options::DeleteOptions;
 use apiserver_core::{ApiError, Reason, tree};
@@ -66,7 +65,7 @@ fn token_secrets() -> Filter {
 }
 
 async fn subscribe(state: &State, resource: &str, filter: Filter) -> Option<Subscription> {
-    let cache = state.filled("", "v1", resource).await.ok()?;
+    let cache = state.filled("", resource).await.ok()?;
     cache.subscribe(Start::Snapshot, filter).ok()
 }
 
@@ -84,7 +83,7 @@ async fn account_changed(state: &State, event: &Event) {
     let Some(account) = event.current.as_ref().or(event.previous.as_ref()) else {
         return;
     };
-    let Ok(secrets) = state.filled("", "v1", "secrets").await else {
+    let Ok(secrets) = state.filled("", "secrets").await else {
         return;
     };
     let filter = Filter {
@@ -133,8 +132,8 @@ async fn fill(state: &State, secret: &Value) -> Result<(), ApiError> {
     if account.is_empty() || Secret::new(secret).metadata().deletion_timestamp().is_some() {
         return Ok(());
     }
-    let accounts = built_in(state, "", "serviceaccounts")?;
-    let secrets = built_in(state, "", "secrets")?;
+    let accounts = state.built_in("", "serviceaccounts")?;
+    let secrets = state.built_in("", "secrets")?;
     let found = fetch_for_update(state, &accounts, namespace, account).await?;
     let known = tree::annotation(secret, ACCOUNT_UID);
     let uid = found.map(|(account, ..)| tree::uid(&account).to_owned());
@@ -157,14 +156,8 @@ async fn fill(state: &State, secret: &Value) -> Result<(), ApiError> {
     if completed(secret, &uid, ca, || Some(String::new())).is_none() {
         return Ok(());
     }
-    let mut change = |current: Option<&Value>| {
-        let current = current.ok_or_else(|| ApiError::not_found(&secrets.group_resource(), name))?;
-        Ok(Next {
-            object: completed(current, &uid, ca, token).unwrap_or_else(|| current.clone()),
-            ownership: Ownership::Update,
-        })
-    };
-    match change_object(state, &secrets, &mut writer, namespace, name, &mut change).await {
+    let change = |current: &Value| Ok(completed(current, &uid, ca, token).unwrap_or_else(|| current.clone()));
+    match change_existing(state, &secrets, &mut writer, namespace, name, change).await {
         // Another replica updated the Secret first, or it was deleted.
         Err(error) if matches!(error.reason, Reason::NotFound | Reason::Conflict) => Ok(()),
         done => done.map(drop),

@@ -3,8 +3,7 @@
 //! Each replica keeps a store key with a lease of 15 s, and counts as live while that key exists. Follows
 //! pkg/controlplane/reconcilers/lease.go (Kubernetes 1.36), with the port as part of the key.
 
-use super::built_in;
-use crate::state::{State, store_error};
+use crate::state::State;
 use crate::verbs::{Next, Ownership, change_object};
 use crate::writer::Writer;
 use apiserver_core::ApiError;
@@ -22,8 +21,7 @@ const EARLIER_VALUE: &[u8] = b"{}";
 /// Whether another live replica keeps the front proxy's CA in a Secret.
 pub(crate) async fn earlier_release_runs(state: &State) -> Result<bool, ApiError> {
     let end = crate::cache::prefix_end(PREFIX);
-    let page = state.store.list(PREFIX.as_bytes(), &end, 0, 0).await;
-    let replicas = page.map_err(|error| store_error(&error))?.items;
+    let replicas = state.store.list(PREFIX.as_bytes(), &end, 0, 0).await?.items;
     let own = own_key(state).unwrap_or_default();
     Ok(replicas
         .iter()
@@ -33,30 +31,18 @@ pub(crate) async fn earlier_release_runs(state: &State) -> Result<bool, ApiError
 /// Renews this replica's key and updates the endpoints with all live replicas.
 pub(super) async fn renew(state: &State) -> Result<(), ApiError> {
     let Some(own) = own_key(state) else { return Ok(()) };
-    let lease = state
-        .store
-        .grant_lease(ALIVE_FOR)
-        .await
-        .map_err(|error| store_error(&error))?;
-    let (found, _) = state.store.get(&own).await.map_err(|error| store_error(&error))?;
+    let lease = state.store.grant_lease(ALIVE_FOR).await?;
+    let (found, _) = state.store.get(&own).await?;
     let expected = found.map_or(0, |stored| stored.mod_revision);
-    state
-        .store
-        .put(&own, VALUE, expected, lease)
-        .await
-        .map_err(|error| store_error(&error))?;
+    state.store.put(&own, VALUE, expected, lease).await?;
     reconcile(state).await
 }
 
 pub(super) async fn leave(state: &State) -> Result<(), ApiError> {
     let Some(own) = own_key(state) else { return Ok(()) };
-    let (found, _) = state.store.get(&own).await.map_err(|error| store_error(&error))?;
+    let (found, _) = state.store.get(&own).await?;
     let Some(stored) = found else { return Ok(()) };
-    state
-        .store
-        .delete(&own, stored.mod_revision)
-        .await
-        .map_err(|error| store_error(&error))?;
+    state.store.delete(&own, stored.mod_revision).await?;
     reconcile(state).await
 }
 
@@ -74,11 +60,7 @@ fn own_key(state: &State) -> Option<String> {
 
 async fn reconcile(state: &State) -> Result<(), ApiError> {
     let end = crate::cache::prefix_end(PREFIX);
-    let page = state
-        .store
-        .list(PREFIX.as_bytes(), &end, 0, 0)
-        .await
-        .map_err(|error| store_error(&error))?;
+    let page = state.store.list(PREFIX.as_bytes(), &end, 0, 0).await?;
     let mut by_port: BTreeMap<u16, Vec<String>> = BTreeMap::new();
     for stored in page.items {
         let key = String::from_utf8_lossy(&stored.key).into_owned();
@@ -134,7 +116,7 @@ async fn write(
     desired: Value,
     fields: &[&str],
 ) -> Result<(), ApiError> {
-    let resource = built_in(state, group, resource)?;
+    let resource = state.built_in(group, resource)?;
     let mut change = |current: Option<&Value>| {
         let object = match current {
             None => desired.clone(),

@@ -1,8 +1,7 @@
 //! Creates objects that must exist, and leaves existing ones unchanged.
 
-use super::built_in;
 use crate::cache::Filter;
-use crate::state::{State, read_error};
+use crate::state::State;
 use crate::verbs::{Ownership, create_object};
 use crate::writer::Writer;
 use apiserver_core::{ApiError, Reason, Resource, tree};
@@ -15,28 +14,15 @@ use std::collections::BTreeSet;
 /// The number of concurrent creations. The store commits them as a batch.
 const CONCURRENT: usize = 16;
 
-pub(super) async fn ensure(
-    state: &State,
-    group: &str,
-    resource: &str,
-    object: Value,
-) -> Result<(), ApiError> {
-    ensure_all(state, group, resource, vec![object]).await
-}
-
 pub(super) async fn ensure_all(
     state: &State,
     group: &str,
     resource: &str,
     objects: Vec<Value>,
 ) -> Result<(), ApiError> {
-    let resource = built_in(state, group, resource)?;
+    let resource = state.built_in(group, resource)?;
     let cache = state.cache_of(&resource);
-    state
-        .caches
-        .fresh(&cache)
-        .await
-        .map_err(|error| read_error(&error))?;
+    state.caches.fresh(&cache).await?;
     let (entries, _) = cache.list(&Filter::default());
     let present: BTreeSet<(&str, &str)> = entries
         .iter()

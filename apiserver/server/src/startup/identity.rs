@@ -1,6 +1,5 @@
 //! Renews the identity Lease that shows that this replica is alive (upstream: pkg/controlplane/instance.go, KEP-1965).
 
-use super::built_in;
 use crate::state::State;
 use crate::verbs::{Next, Ownership, change_object};
 use crate::writer::Writer;
@@ -13,7 +12,7 @@ use sha2::{Digest as _, Sha256};
 const LIVES_SECONDS: i64 = 3600;
 
 pub(super) async fn renew(state: &State) -> Result<(), ApiError> {
-    let leases = built_in(state, "coordination.k8s.io", "leases")?;
+    let leases = state.built_in("coordination.k8s.io", "leases")?;
     let hash = hex::encode(Sha256::digest(state.advertised().as_bytes()));
     let name = format!("apiserver-{}", &hash[..26]);
     let now = state.now().strftime("%Y-%m-%dT%H:%M:%S%.6fZ").to_string();

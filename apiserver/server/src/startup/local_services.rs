@@ -2,10 +2,9 @@
 //!
 //! Follows kube-aggregator/pkg/controllers/status/local (Kubernetes 1.36).
 
-use super::built_in;
 use crate::cache::Filter;
-use crate::state::{State, read_error};
-use crate::verbs::{Next, Ownership, change_object};
+use crate::state::State;
+use crate::verbs::change_existing;
 use crate::writer::Writer;
 use apiserver_core::ApiError;
 use kubeview::View;
@@ -13,13 +12,9 @@ use kubeview::apiregistration_v1::{APIService, APIServiceStatus};
 use serde_json::{Value, json};
 
 pub(super) async fn mark_available(state: &State) -> Result<(), ApiError> {
-    let services = built_in(state, "apiregistration.k8s.io", "apiservices")?;
+    let services = state.built_in("apiregistration.k8s.io", "apiservices")?;
     let cache = state.cache_of(&services);
-    state
-        .caches
-        .fresh(&cache)
-        .await
-        .map_err(|error| read_error(&error))?;
+    state.caches.fresh(&cache).await?;
     for entry in cache.list(&Filter::default()).0 {
         let mut writer = Writer::loopback(state.now());
         let now = writer.now_text();
@@ -27,16 +22,8 @@ pub(super) async fn mark_available(state: &State) -> Result<(), ApiError> {
             continue;
         }
         writer.subresource = "status".to_owned();
-        let mut change = |current: Option<&Value>| {
-            let current =
-                current.ok_or_else(|| ApiError::not_found(&services.group_resource(), &entry.name))?;
-            let object = available(current, &now).unwrap_or_else(|| current.clone());
-            Ok(Next {
-                object,
-                ownership: Ownership::Update,
-            })
-        };
-        change_object(state, &services, &mut writer, "", &entry.name, &mut change).await?;
+        let change = |current: &Value| Ok(available(current, &now).unwrap_or_else(|| current.clone()));
+        change_existing(state, &services, &mut writer, "", &entry.name, change).await?;
     }
     Ok(())
 }

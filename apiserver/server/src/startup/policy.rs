@@ -4,11 +4,10 @@
 //! `rbac.authorization.kubernetes.io/autoupdate: "false"` is left alone. Follows pkg/registry/rbac/reconciliation
 //! (Kubernetes 1.36).
 
-use super::built_in;
 use super::ensure::create_all;
 use crate::cache::Filter;
-use crate::state::{State, read_error};
-use crate::verbs::{Next, Ownership, change_object};
+use crate::state::State;
+use crate::verbs::change_existing;
 use crate::writer::Writer;
 use apiserver_core::authorization::{EscalationCheck, rules_of};
 use apiserver_core::{ApiError, tree};
@@ -21,13 +20,9 @@ use std::collections::BTreeMap;
 const AUTOUPDATE: &str = "rbac.authorization.kubernetes.io/autoupdate";
 
 pub(super) async fn reconcile(state: &State, resource: &str, desired: Vec<Value>) -> Result<(), ApiError> {
-    let resource = built_in(state, "rbac.authorization.k8s.io", resource)?;
+    let resource = state.built_in("rbac.authorization.k8s.io", resource)?;
     let cache = state.cache_of(&resource);
-    state
-        .caches
-        .fresh(&cache)
-        .await
-        .map_err(|error| read_error(&error))?;
+    state.caches.fresh(&cache).await?;
     let (entries, _) = cache.list(&Filter::default());
     let present: BTreeMap<(&str, &str), _> = entries
         .iter()
@@ -42,20 +37,10 @@ pub(super) async fn reconcile(state: &State, resource: &str, desired: Vec<Value>
         if completed(&entry.value(), &object).is_none() {
             continue;
         }
-        let (namespace, name) = (
-            tree::namespace(&object).to_owned(),
-            tree::name(&object).to_owned(),
-        );
-        let mut change = |current: Option<&Value>| {
-            let current = current.ok_or_else(|| ApiError::not_found(&resource.group_resource(), &name))?;
-            let next = completed(current, &object).unwrap_or_else(|| current.clone());
-            Ok(Next {
-                object: next,
-                ownership: Ownership::Update,
-            })
-        };
+        let (namespace, name) = (tree::namespace(&object), tree::name(&object));
+        let change = |current: &Value| Ok(completed(current, &object).unwrap_or_else(|| current.clone()));
         let mut writer = Writer::loopback(state.now());
-        change_object(state, &resource, &mut writer, &namespace, &name, &mut change).await?;
+        change_existing(state, &resource, &mut writer, namespace, name, change).await?;
     }
     create_all(state, &resource, missing).await
 }

@@ -2,9 +2,9 @@
 //! behind. Follows the live lookups of upstream's LimitRanger and ResourceQuota plugins.
 
 use crate::cache::WatchCache;
-use crate::state::{State, read_error, store_error};
+use crate::state::State;
 use apiserver_core::ApiError;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -32,7 +32,8 @@ impl AbsenceCache {
     ) -> Result<bool, ApiError> {
         let start = format!("{}{namespace}/", cache.prefix);
         if self
-            .confirmed()
+            .0
+            .lock()
             .get(&start)
             .is_some_and(|at| at.elapsed() < VALID_FOR)
         {
@@ -40,22 +41,16 @@ impl AbsenceCache {
         }
         // `0` is the byte after `/`, so the range covers exactly this namespace.
         let end = format!("{}{namespace}0", cache.prefix);
-        let found = state.store.newest(start.as_bytes(), end.as_bytes()).await;
-        let (newest, count, _) = found.map_err(|error| store_error(&error))?;
+        let (newest, count, _) = state.store.newest(start.as_bytes(), end.as_bytes()).await?;
         if count > 0 {
-            let caught_up = cache.wait_until(newest, state.caches.wait_timeout()).await;
-            caught_up.map_err(|error| read_error(&error.into()))?;
+            cache.wait_until(newest, state.caches.wait_timeout()).await?;
             return Ok(true);
         }
-        let mut confirmed = self.confirmed();
+        let mut confirmed = self.0.lock();
         if confirmed.len() >= MAX_CONFIRMATIONS {
             confirmed.clear();
         }
         confirmed.insert(start, Instant::now());
         Ok(false)
-    }
-
-    fn confirmed(&self) -> MutexGuard<'_, BTreeMap<String, Instant>> {
-        self.0.lock()
     }
 }

@@ -17,13 +17,6 @@ pub(crate) struct Aggregation {
     pub identity: RwLock<Option<Arc<Identity>>>,
 }
 
-impl Aggregation {
-    /// Returns the aggregated servers' parts of the OpenAPI v2 document.
-    pub(crate) fn documents(&self) -> Vec<Arc<Value>> {
-        self.documents.parts()
-    }
-}
-
 /// A group and a version, such as `metrics.k8s.io` and `v1beta1`.
 pub(crate) type GroupVersion = (String, String);
 
@@ -57,6 +50,7 @@ pub(crate) struct CachedDocument {
 }
 
 impl Documents {
+    /// Returns the aggregated servers' parts of the OpenAPI v2 document.
     pub(crate) fn parts(&self) -> Vec<Arc<Value>> {
         let known = self.0.lock();
         known.values().filter_map(|known| known.part.clone()).collect()

@@ -34,7 +34,7 @@ impl Configurations {
     pub(crate) async fn prepare(&self, state: &State) -> Result<(), ApiError> {
         let mut caches = Vec::with_capacity(RESOURCES.len());
         for resource in RESOURCES {
-            caches.push(state.filled(GROUP, "v1", resource).await?);
+            caches.push(state.filled(GROUP, resource).await?);
         }
         // A concurrent call may have set the same caches already.
         let _ = self.caches.set(caches);
@@ -61,17 +61,11 @@ impl Configurations {
     }
 
     pub(crate) fn mutating_webhooks(&self) -> Arc<Vec<Webhook>> {
-        self.mutating_webhooks
-            .current([self.cache(0), None], |configurations, _| {
-                webhooks(configurations)
-            })
+        self.mutating_webhooks.current([self.cache(0), None], webhooks)
     }
 
     pub(crate) fn validating_webhooks(&self) -> Arc<Vec<Webhook>> {
-        self.validating_webhooks
-            .current([self.cache(1), None], |configurations, _| {
-                webhooks(configurations)
-            })
+        self.validating_webhooks.current([self.cache(1), None], webhooks)
     }
 
     pub(crate) fn mutating_policies(&self) -> Arc<Vec<MutatingPolicy>> {
@@ -95,7 +89,7 @@ impl Configurations {
     }
 }
 
-fn webhooks(configurations: &[Arc<Value>]) -> Vec<Webhook> {
+fn webhooks(configurations: &[Arc<Value>], _bindings: &[Arc<Value>]) -> Vec<Webhook> {
     configurations
         .iter()
         .flat_map(|configuration| Webhook::read_all(configuration))

@@ -27,7 +27,7 @@ pub(crate) struct Waiting {
 impl QuotaQueues {
     pub(crate) fn for_namespace(&self, namespace: &str) -> Arc<NamespaceQueue> {
         let mut queues = self.0.lock();
-        // Namespaces come and go, so empty queues are removed.
+        // Unused queues are removed, so that deleted namespaces don't leak them.
         queues.retain(|name, queue| name == namespace || Arc::strong_count(queue) > 1);
         Arc::clone(queues.entry(namespace.to_owned()).or_default())
     }

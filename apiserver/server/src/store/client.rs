@@ -76,7 +76,7 @@ impl StoreClient {
         self
     }
 
-    /// The id of the store in use; see [`Endpoints::cluster`].
+    /// Returns the cluster ID of the store in use. See [`Endpoints::cluster`].
     pub(crate) fn cluster(&self) -> Option<u64> {
         self.endpoints.cluster()
     }
@@ -101,7 +101,7 @@ impl StoreClient {
         self.endpoints.foreign_endpoints()
     }
 
-    /// Every member's address with a channel to it.
+    /// Returns each member's address and a channel to it.
     pub(crate) fn members(&self) -> Vec<(String, Channel)> {
         let members = self.endpoints.members();
         let parts = |member: &Arc<Endpoint>| (member.address.clone(), member.channel.clone());

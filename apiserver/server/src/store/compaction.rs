@@ -6,23 +6,18 @@
 use super::{Put, StoreClient, StoreError};
 use std::time::Duration;
 use tokio::time::Instant;
-use tokio_util::sync::CancellationToken;
 
 const KEY: &str = "compact_rev_key";
 const INTERVAL: Duration = Duration::from_secs(300);
 /// How often a replica reads the compaction revision, which another replica may have advanced.
 const CHECK: Duration = Duration::from_secs(5);
 
-/// Compacts the store periodically until cancelled.
-pub(crate) async fn run_compaction(store: &StoreClient, cancel: CancellationToken) {
+/// Compacts the store periodically until dropped.
+pub(crate) async fn run_compaction(store: &StoreClient) {
     let mut round = Round::default();
     let mut next_round = Instant::now() + INTERVAL;
     loop {
-        tokio::select! {
-            biased;
-            () = cancel.cancelled() => return,
-            () = tokio::time::sleep(CHECK) => {}
-        }
+        tokio::time::sleep(CHECK).await;
         if Instant::now() >= next_round {
             next_round = Instant::now() + INTERVAL;
             if let Err(error) = round.advance(store).await {
@@ -38,7 +33,7 @@ pub(crate) async fn run_compaction(store: &StoreClient, cancel: CancellationToke
 
 #[derive(Default)]
 struct Round {
-    /// `mod_revision` of the key as last seen, 0 before the key exists.
+    /// The last seen `mod_revision` of the key, or 0 if the key doesn't exist yet.
     seen: i64,
     /// The store's revision at the previous round.
     previous: i64,

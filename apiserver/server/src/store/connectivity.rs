@@ -4,7 +4,7 @@
 //! configuration.
 
 use super::StoreClient;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
@@ -50,7 +50,7 @@ impl Connectivity {
 
     /// Scales a timeout by the store's recent latency, to at most three times `base`.
     pub(crate) fn scaled_timeout(&self, base: Duration) -> Duration {
-        let [now, before] = self.measured().slowest;
+        let [now, before] = self.measured.lock().slowest;
         base + base.mul_f64(now.max(before).div_duration_f64(SLOW))
     }
 
@@ -70,7 +70,7 @@ impl Connectivity {
 
     /// Records the latency of a successful call.
     pub(super) fn record_latency(&self, took: Duration) {
-        let mut measured = self.measured();
+        let mut measured = self.measured.lock();
         if measured.window_began.elapsed() >= WINDOW {
             measured.window_began = Instant::now();
             measured.slowest = [Duration::ZERO, measured.slowest[0]];
@@ -80,14 +80,10 @@ impl Connectivity {
 
     /// Records that the quorum has confirmed a read or a write.
     pub(super) fn confirmed(&self) {
-        self.measured().confirmed_at = Instant::now();
+        self.measured.lock().confirmed_at = Instant::now();
         if self.is_lost() && self.is_lost.send_replace(false) {
             tracing::info!("the store is reachable again");
         }
-    }
-
-    fn measured(&self) -> MutexGuard<'_, Measured> {
-        self.measured.lock()
     }
 }
 
@@ -95,7 +91,7 @@ impl Connectivity {
 pub(crate) async fn monitor_connectivity(store: &StoreClient) {
     let connectivity = store.connectivity();
     loop {
-        let confirmed_at = connectivity.measured().confirmed_at;
+        let confirmed_at = connectivity.measured.lock().confirmed_at;
         if confirmed_at.elapsed() < CHECK {
             sleep_until(confirmed_at + CHECK).await;
             continue;
@@ -109,7 +105,7 @@ pub(crate) async fn monitor_connectivity(store: &StoreClient) {
         if timeout(time_limit, &mut probe).await.is_ok() {
             continue;
         }
-        if connectivity.measured().confirmed_at == confirmed_at {
+        if connectivity.measured.lock().confirmed_at == confirmed_at {
             tracing::warn!(waited = ?time_limit, "failed to reach a quorum of the store; ending all watches");
             connectivity.is_lost.send_replace(true);
             probe.await;

@@ -48,8 +48,7 @@ pub(super) struct Endpoint {
 
 impl Endpoint {
     fn is_foreign(&self) -> bool {
-        let foreign = self.foreign.read();
-        foreign.is_some()
+        self.foreign.read().is_some()
     }
 
     /// Records whether the endpoint belongs to another cluster, and logs when that changes.
@@ -173,8 +172,7 @@ impl Endpoints {
     }
 
     fn table(&self) -> Table {
-        let table = self.table.read();
-        table.clone()
+        self.table.read().clone()
     }
 
     pub(super) fn members(&self) -> Members {
@@ -208,13 +206,11 @@ impl Endpoints {
     }
 
     fn choose_now(&self, endpoint: &Arc<Endpoint>) {
-        let mut table = self.table.write();
-        table.choose(endpoint);
+        self.table.write().choose(endpoint);
     }
 
     fn known(&self) -> Option<Arc<StoreIdentity>> {
-        let identity = self.identity.read();
-        identity.clone()
+        self.identity.read().clone()
     }
 
     /// Returns the store's cluster ID, or `None` before the first response. The ID changes when a restored copy

@@ -1,5 +1,6 @@
 //! Errors of calls to the store.
 
+use apiserver_core::{ApiError, Reason};
 use std::error::Error as _;
 use tonic::{Code, ConnectError, Status};
 
@@ -52,6 +53,34 @@ impl From<Status> for StoreError {
             _ if is_transient(&status) => Self::Unavailable(text.to_owned()),
             _ => Self::Rejected(text.to_owned()),
         }
+    }
+}
+
+/// Maps a store error to the API error that clients see.
+impl From<StoreError> for ApiError {
+    fn from(error: StoreError) -> Self {
+        match &error {
+            StoreError::Compacted => {
+                Self::expired("The provided from parameter is too old to display a consistent list result.")
+            }
+            StoreError::Future => Self::timeout("Too large resource version", 1),
+            StoreError::TooLarge => Self::request_entity_too_large("etcdserver: request is too large"),
+            StoreError::Unavailable(why) => Self::service_unavailable(format!("store unavailable: {why}")),
+            StoreError::ForeignData(_) => {
+                Self::service_unavailable("the store holds another API server's data")
+            }
+            StoreError::Fenced => Self::new(409, Reason::Conflict, error.to_string()),
+            // These errors have no `Retry-After`, because clients would repeat a write that may have succeeded.
+            StoreError::Unknown(_) | StoreError::Rejected(_) | StoreError::Corrupt { .. } => {
+                Self::internal(error)
+            }
+        }
+    }
+}
+
+impl From<super::Unreadable> for ApiError {
+    fn from(value: super::Unreadable) -> Self {
+        Self::internal(value)
     }
 }
 

@@ -89,7 +89,7 @@ impl StoreWatch {
         let request = WatchRequest {
             request_union: Some(RequestUnion::ProgressRequest(WatchProgressRequest {})),
         };
-        // If the queue is full, earlier progress requests are still waiting, and their response serves as well.
+        // If the queue is full, earlier progress requests are still waiting, so this one isn't needed.
         let _ = self.requests.try_send(request);
     }
 

@@ -90,8 +90,8 @@ impl StoreClient {
         value: &[u8],
         guard: Guard<'_>,
     ) -> Result<Put, StoreError> {
-        // Checking the outcome afterwards needs progress requests, which alone prove that a key's history has no
-        // further event.
+        // The outcome can only be checked later if the store supports progress requests. Only they prove that the
+        // key's history has no further event.
         if !self.knows_progress() || !self.can_fence() {
             let result = self.txn(request, guard, RetryPolicy::NeverButWait, None).await?;
             return self.outcome(result, key, guard, Some(value)).await;

@@ -5,20 +5,19 @@
 
 use super::Target;
 use super::forward::forward;
-use crate::http::{Body, Response, empty, text_response};
+use crate::http::{Body, Response, accept_websocket, text_response};
 use crate::state::State;
 use apiserver_core::{ApiError, Reason};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use futures::{SinkExt as _, StreamExt as _};
-use http::header::{CONNECTION, SEC_WEBSOCKET_ACCEPT, SEC_WEBSOCKET_KEY, SEC_WEBSOCKET_PROTOCOL, UPGRADE};
+use http::header::{CONNECTION, SEC_WEBSOCKET_KEY, SEC_WEBSOCKET_PROTOCOL, UPGRADE};
 use http::{HeaderMap, HeaderValue, Request, StatusCode};
 use http_body_util::{BodyExt as _, Limited};
 use hyper::body::Incoming;
 use hyper_util::rt::TokioIo;
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::Message;
-use tokio_tungstenite::tungstenite::handshake::derive_accept_key;
 use tokio_tungstenite::tungstenite::protocol::Role;
 
 /// The maximum number of bytes to read from a node's error response.
@@ -44,7 +43,8 @@ pub(super) async fn handle(
     let (Some(socket), Some(upgrade)) = (socket, upgrade) else {
         return Ok(logs);
     };
-    let response = socket.handshake_response();
+    let protocol = socket.protocol.and_then(|name| HeaderValue::try_from(name).ok());
+    let response = accept_websocket(&socket.key, protocol);
     let cancel = state.cancel.clone();
     support::panics::spawn("WebSocket", async move {
         match upgrade.await {
@@ -119,24 +119,6 @@ impl WebSocketRequest {
             protocol: protocol.map(|name| (*name).to_owned()),
             base64: protocol == Some(&BASE64),
         }))
-    }
-
-    fn handshake_response(&self) -> Response {
-        let mut response = Response::new(empty());
-        *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
-        let headers = response.headers_mut();
-        headers.insert(UPGRADE, HeaderValue::from_static("websocket"));
-        headers.insert(CONNECTION, HeaderValue::from_static("Upgrade"));
-        let accept = derive_accept_key(self.key.as_bytes());
-        if let Ok(accept) = HeaderValue::from_str(&accept) {
-            headers.insert(SEC_WEBSOCKET_ACCEPT, accept);
-        }
-        if let Some(protocol) = &self.protocol
-            && let Ok(protocol) = HeaderValue::from_str(protocol)
-        {
-            headers.insert(SEC_WEBSOCKET_PROTOCOL, protocol);
-        }
-        response
     }
 }
 

@@ -72,9 +72,8 @@ async fn rewrite(mut response: Response, view: &View, charge: Charge) -> Respons
         return response;
     }
     let (mut parts, body) = response.into_parts();
-    let (body, complete) = read(body, charge).await;
-    match body {
-        Read::Whole(bytes) if complete => {
+    match read(body, charge).await {
+        Read::Whole(bytes) => {
             let page = match std::str::from_utf8(&bytes) {
                 Ok(page) => Bytes::from(view.page(page)),
                 Err(_) => bytes,
@@ -83,18 +82,18 @@ async fn rewrite(mut response: Response, view: &View, charge: Charge) -> Respons
             parts.headers.remove(CONTENT_LENGTH);
             http::Response::from_parts(parts, full(page))
         }
-        Read::Whole(bytes) => http::Response::from_parts(parts, full(bytes)),
-        Read::Longer(body) => http::Response::from_parts(parts, body),
+        Read::Unchanged(body) => http::Response::from_parts(parts, body),
     }
 }
 
 enum Read {
     Whole(Bytes),
-    Longer(Body),
+    /// The body is too large or incomplete, so its links aren't rewritten.
+    Unchanged(Body),
 }
 
-/// Buffers a body up to the page size limit or the user's memory limit. The flag says whether the body is complete.
-async fn read(body: Body, mut charge: Charge) -> (Read, bool) {
+/// Buffers a body up to the page size limit or the user's memory limit.
+async fn read(body: Body, mut charge: Charge) -> Read {
     let mut stream = body.into_data_stream();
     let mut whole = BytesMut::new();
     while let Some(chunk) = stream.next().await {
@@ -103,7 +102,7 @@ async fn read(body: Body, mut charge: Charge) -> (Read, bool) {
             Ok(chunk) => whole.extend_from_slice(&chunk),
             Err(error) => {
                 tracing::debug!(%error, "failed to read a proxied page; it is truncated");
-                return (Read::Whole(whole.freeze()), false);
+                return Read::Unchanged(full(whole.freeze()));
             }
         }
         if !fits || whole.len() > LARGEST_PAGE {
@@ -111,8 +110,8 @@ async fn read(body: Body, mut charge: Charge) -> (Read, bool) {
                 drop(charge);
                 Ok(whole.freeze())
             });
-            return (Read::Longer(stream_body(begin.chain(stream))), false);
+            return Read::Unchanged(stream_body(begin.chain(stream)));
         }
     }
-    (Read::Whole(whole.freeze()), true)
+    Read::Whole(whole.freeze())
 }

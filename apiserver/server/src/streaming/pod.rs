@@ -2,7 +2,7 @@
 
 use super::Target;
 use crate::backend::Backend;
-use crate::objects::fetch;
+use crate::objects::fetch_core;
 use crate::state::State;
 use apiserver_core::request_info::{query_pairs, query_value, truthy};
 use apiserver_core::{ApiError, FieldError, FieldPath, RequestInfo, tree};
@@ -12,26 +12,13 @@ use serde_json::Value;
 
 const DEFAULT_CONTAINER: &str = "kubectl.kubernetes.io/default-container";
 
-async fn fetch_built_in(
-    state: &State,
-    resource: &str,
-    namespace: &str,
-    name: &str,
-) -> Result<Value, ApiError> {
-    let registry = state.registry();
-    let resource = registry
-        .lookup("", "v1", resource)
-        .ok_or_else(ApiError::path_not_found)?;
-    fetch(state, resource, namespace, name).await
-}
-
 pub(super) async fn node_backend(state: &State, node: &str) -> Result<Backend, ApiError> {
-    Backend::for_node(&fetch_built_in(state, "nodes", "", node).await?)
+    Backend::for_node(&fetch_core(state, "nodes", "", node).await?)
 }
 
 /// Returns the target of an exec, attach or port-forward request.
 pub(super) async fn stream(state: &State, info: &RequestInfo, query: &str) -> Result<Target, ApiError> {
-    let pod = fetch_built_in(state, "pods", &info.namespace, &info.name).await?;
+    let pod = fetch_core(state, "pods", &info.namespace, &info.name).await?;
     let node = Pod::new(&pod).spec().node_name();
     if node.is_empty() {
         return Err(ApiError::bad_request(format!(
@@ -105,28 +92,20 @@ pub(super) async fn stream(state: &State, info: &RequestInfo, query: &str) -> Re
 
 /// Returns the target of a log request, or `None` for an unscheduled pod.
 pub(super) async fn log(state: &State, info: &RequestInfo, query: &str) -> Result<Option<Target>, ApiError> {
-    let pod = fetch_built_in(state, "pods", &info.namespace, &info.name).await?;
+    let pod = fetch_core(state, "pods", &info.namespace, &info.name).await?;
     let mut params = Vec::new();
     let mut errors = Vec::new();
     for (key, value) in query_pairs(query) {
         match key.as_str() {
             "follow" | "previous" | "timestamps" if truthy(&value) => params.push(format!("{key}=true")),
             "tailLines" | "sinceSeconds" | "limitBytes" => {
-                let lowest = if key == "tailLines" { 0 } else { 1 };
+                let (lowest, rule) = match key.as_str() {
+                    "tailLines" => (0, "must be greater than or equal to 0"),
+                    _ => (1, "must be greater than 0"),
+                };
                 match value.parse::<i64>() {
                     Ok(number) if number >= lowest => params.push(format!("{key}={number}")),
-                    Ok(number) if lowest == 0 => errors.push(FieldError::invalid(
-                        &FieldPath::new(&key),
-                        number,
-                        "must be greater than or equal to 0",
-                    )),
-                    Ok(number) => {
-                        errors.push(FieldError::invalid(
-                            &FieldPath::new(&key),
-                            number,
-                            "must be greater than 0",
-                        ));
-                    }
+                    Ok(number) => errors.push(FieldError::invalid(&FieldPath::new(&key), number, rule)),
                     Err(_) => return Err(ApiError::bad_request(format!("{key}: {value:?} is not a number"))),
                 }
             }

@@ -4,7 +4,7 @@ use super::Target;
 use super::pod::node_backend;
 use crate::backend::{Backend, Protocol};
 use crate::http::Response;
-use crate::objects::fetch;
+use crate::objects::fetch_core;
 use crate::state::State;
 use apiserver_core::{ApiError, RequestInfo};
 use http::request::Parts;
@@ -14,22 +14,15 @@ use kubeview::core_v1::Pod;
 pub(super) async fn target(state: &State, info: &RequestInfo, parts: &Parts) -> Result<Target, ApiError> {
     // The name in the URL is `scheme:name:port`, `name:port` or `name`.
     let pieces: Vec<&str> = info.name.split(':').collect();
+    let invalid = || ApiError::bad_request(format!("invalid {} request {:?}", info.resource, info.name));
     let (scheme, name, port) = match pieces.as_slice() {
         [name] => ("", *name, ""),
         [name, port] => ("", *name, *port),
         [scheme, name, port] => (*scheme, *name, *port),
-        _ => {
-            return Err(ApiError::bad_request(format!(
-                "invalid {} request {:?}",
-                info.resource, info.name
-            )));
-        }
+        _ => return Err(invalid()),
     };
     if !matches!(scheme, "" | "http" | "https") {
-        return Err(ApiError::bad_request(format!(
-            "invalid {} request {:?}",
-            info.resource, info.name
-        )));
+        return Err(invalid());
     }
     let mut backend = match info.resource.as_str() {
         "nodes" => node_backend(state, name).await?,
@@ -65,18 +58,14 @@ pub(super) fn redirect(parts: &Parts, info: &RequestInfo) -> Option<Response> {
         .query()
         .map_or(String::new(), |query| format!("?{query}"));
     let location = http::HeaderValue::from_str(&format!("{path}/{query}")).ok()?;
-    let mut response = Response::new(crate::http::empty());
-    *response.status_mut() = http::StatusCode::MOVED_PERMANENTLY;
-    response.headers_mut().insert(http::header::LOCATION, location);
-    Some(response)
+    Some(crate::http::redirect(
+        http::StatusCode::MOVED_PERMANENTLY,
+        Some(location),
+    ))
 }
 
 async fn pod(state: &State, namespace: &str, name: &str, port: &str) -> Result<Backend, ApiError> {
-    let registry = state.registry();
-    let pods = registry
-        .lookup("", "v1", "pods")
-        .ok_or_else(ApiError::path_not_found)?;
-    let pod = fetch(state, pods, namespace, name).await?;
+    let pod = fetch_core(state, "pods", namespace, name).await?;
     let ip = Pod::new(&pod).status().pod_ip();
     if ip.is_empty() {
         return Err(ApiError::internal(format!("pod {name} has no address")));

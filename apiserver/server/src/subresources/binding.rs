@@ -6,7 +6,7 @@ use crate::admission;
 use crate::call::{Call, value_response};
 use crate::http::Response;
 use crate::state::State;
-use crate::verbs::{Next, Ownership, change_object};
+use crate::verbs::change_existing;
 use crate::writer::Writer;
 use apiserver_core::options::{WriteKind, WriteOptions};
 use apiserver_core::{
@@ -29,11 +29,8 @@ pub(super) async fn create(state: &State, pods: &Resource, call: &mut Call) -> R
 
 /// Handles a POST to `bindings`, where the body names the pod.
 pub(crate) async fn bind_by_body(state: &State, call: &mut Call) -> Result<Response, ApiError> {
-    let registry = state.registry();
-    let pods = registry
-        .lookup("", "v1", "pods")
-        .ok_or_else(ApiError::path_not_found)?;
-    bind(state, pods, call, "").await
+    let pods = state.built_in("", "pods")?;
+    bind(state, &pods, call, "").await
 }
 
 async fn bind(state: &State, pods: &Resource, call: &mut Call, name: &str) -> Result<Response, ApiError> {
@@ -83,21 +80,15 @@ async fn bind(state: &State, pods: &Resource, call: &mut Call, name: &str) -> Re
     admission::admit_posted(state, pods, &mut writer, &mut binding).await?;
     let uid = tree::uid(&binding).to_owned();
     let version = tree::resource_version(&binding).to_owned();
-    let mut change = |current: Option<&Value>| {
-        let current = current.ok_or_else(|| ApiError::not_found(&pods.group_resource(), &name))?;
-        Ok(Next {
-            object: bound(current, &binding, &node, &uid, &version, &now)?,
-            ownership: Ownership::Update,
-        })
-    };
-    change_object(state, pods, &mut writer, &namespace, &name, &mut change).await?;
+    let change = |current: &Value| bound(current, &binding, &node, &uid, &version, &now);
+    change_existing(state, pods, &mut writer, &namespace, &name, change).await?;
     call.warnings.append(&mut writer.warnings);
     Ok(value_response(201, &status::success(201), call.accepted))
 }
 
 /// Returns the node's topology labels, which are copied to the pod (`plugin/pkg/admission/podtopologylabels`, 1.36).
 async fn topology_labels(state: &State, node: &str) -> Result<Vec<(&'static str, String)>, ApiError> {
-    let nodes = state.filled("", "v1", "nodes").await?;
+    let nodes = state.filled("", "nodes").await?;
     let Some(node) = nodes.get(node) else {
         return Ok(Vec::new());
     };

@@ -7,8 +7,8 @@ use crate::cache::Filter;
 use crate::call::{Call, decode_body, value_response};
 use crate::http::Response;
 use crate::objects::{convert, fetch};
-use crate::state::{State, read_error};
-use crate::verbs::{Next, Ownership, change_object, delete_object};
+use crate::state::State;
+use crate::verbs::{Next, Ownership, change_existing, change_object, delete_object};
 use crate::writer::Writer;
 use apiserver_core::label_selector::LabelSelector;
 use apiserver_core::options::{DeleteOptions, WriteKind, WriteOptions};
@@ -94,25 +94,15 @@ async fn mark_disrupted(
 ) -> Result<(), ApiError> {
     let mut writer = writer.clone_without_warnings();
     writer.subresource = "status".to_owned();
-    let (now, uid) = (writer.now_text(), tree::uid(pod));
-    let mut change = |current: Option<&Value>| {
-        let current = current.filter(|current| tree::uid(current) == uid);
-        let current = current.ok_or_else(|| ApiError::not_found(&pods.group_resource(), tree::name(pod)))?;
-        Ok(Next {
-            object: disrupted(current, &now),
-            ownership: Ownership::Update,
-        })
+    let (now, name, uid) = (writer.now_text(), tree::name(pod), tree::uid(pod));
+    let change = |current: &Value| {
+        if tree::uid(current) != uid {
+            return Err(ApiError::not_found(&pods.group_resource(), name));
+        }
+        Ok(disrupted(current, &now))
     };
-    let changed = change_object(
-        state,
-        pods,
-        &mut writer,
-        tree::namespace(pod),
-        tree::name(pod),
-        &mut change,
-    )
-    .await;
-    changed.map(drop)
+    change_existing(state, pods, &mut writer, tree::namespace(pod), name, change).await?;
+    Ok(())
 }
 
 fn disrupted(pod: &Value, now: &str) -> Value {
@@ -149,15 +139,8 @@ async fn spend_budget(state: &State, pod: &Value, writer: &mut Writer) -> Result
         return Ok(());
     };
     let cache = state.cache_of(budgets);
-    state
-        .caches
-        .fresh(&cache)
-        .await
-        .map_err(|error| read_error(&error))?;
-    let filter = Filter {
-        namespace: Some(tree::namespace(pod).to_owned()),
-        ..Filter::default()
-    };
+    state.caches.fresh(&cache).await?;
+    let filter = Filter::namespace(tree::namespace(pod));
     cache.check_readable(&filter)?;
     let (entries, _) = cache.list(&filter);
     let mut matching = entries
@@ -174,15 +157,12 @@ async fn spend_budget(state: &State, pod: &Value, writer: &mut Writer) -> Result
             "This pod has more than one PodDisruptionBudget, which the eviction subresource does not support.",
         ));
     }
-    let (namespace, name) = (
-        tree::namespace(&budget).to_owned(),
-        tree::name(&budget).to_owned(),
-    );
+    let (namespace, name) = (tree::namespace(&budget), tree::name(&budget));
     let (pod_name, now) = (tree::name(pod).to_owned(), writer.now_text());
     let ready = is_ready(pod);
     let mut change = |current: Option<&Value>| {
         let Some(budget) = current else {
-            return Err(ApiError::not_found(&budgets.group_resource(), &name));
+            return Err(ApiError::not_found(&budgets.group_resource(), name));
         };
         Ok(Next {
             object: spent(budget, &pod_name, ready, &now)?,
@@ -191,7 +171,7 @@ async fn spend_budget(state: &State, pod: &Value, writer: &mut Writer) -> Result
     };
     let mut status_writer = writer.clone_without_warnings();
     status_writer.subresource = "status".to_owned();
-    match change_object(state, budgets, &mut status_writer, &namespace, &name, &mut change).await {
+    match change_object(state, budgets, &mut status_writer, namespace, name, &mut change).await {
         // The budget was deleted meanwhile, so it no longer protects the pod.
         Err(error) if error.code == 404 => Ok(()),
         done => done.map(|_| ()),

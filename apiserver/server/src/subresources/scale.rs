@@ -8,7 +8,7 @@ use crate::objects::fetch;
 use crate::patching::Patcher;
 use crate::scale::{scale_of, scaled};
 use crate::state::State;
-use crate::verbs::{Next, Ownership, change_object};
+use crate::verbs::change_existing;
 use crate::writer::Writer;
 use apiserver_core::options::{WriteKind, WriteOptions};
 use apiserver_core::patch::PatchType;
@@ -54,23 +54,18 @@ pub(super) async fn change(
     } else {
         None
     };
-    let group_resource = resource.group_resource();
     let mut warnings = Vec::new();
-    let mut change = |current: Option<&Value>| {
+    let change = |current: &Value| {
         warnings.clear();
-        let current = current.ok_or_else(|| ApiError::not_found(&group_resource, &name))?;
         let scale = match &patcher {
             Some(patcher) => {
                 patcher.change(Some(&scale_of(current, resource)), resource, &view, &mut warnings)?
             }
             None => body.clone(),
         };
-        Ok(Next {
-            object: scaled(current, &scale, &name, resource)?,
-            ownership: Ownership::Update,
-        })
+        scaled(current, &scale, &name, resource)
     };
-    let changed = change_object(state, resource, &mut writer, &namespace, &name, &mut change).await?;
+    let changed = change_existing(state, resource, &mut writer, &namespace, &name, change).await?;
     for warning in warnings.into_iter().chain(writer.warnings) {
         call.warn(warning);
     }

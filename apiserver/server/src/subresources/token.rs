@@ -6,7 +6,7 @@ use crate::admission::{self, Operation};
 use crate::authenticators::{Claims, ObjectRef, PrivateClaims};
 use crate::call::{Call, value_response};
 use crate::http::Response;
-use crate::objects::fetch;
+use crate::objects::{fetch, fetch_core};
 use crate::state::State;
 use crate::writer::Writer;
 use apiserver_core::options::{WriteKind, WriteOptions};
@@ -143,11 +143,8 @@ async fn bind(
             )));
         }
     };
-    let registry = state.registry();
-    let resource = registry
-        .lookup("", "v1", plural)
-        .ok_or_else(ApiError::path_not_found)?;
-    let object = fetch(state, resource, within, name).await?;
+    let resource = state.built_in("", plural)?;
+    let object = fetch(state, &resource, within, name).await?;
     if !uid.is_empty() && uid != tree::uid(&object) {
         return Err(ApiError::conflict(
             &resource.group_resource(),
@@ -171,8 +168,8 @@ async fn bind(
                 )));
             }
             let node = Pod::new(&object).spec().node_name();
-            if let (false, Some(nodes)) = (node.is_empty(), registry.lookup("", "v1", "nodes"))
-                && let Ok(found) = fetch(state, nodes, "", node).await
+            if !node.is_empty()
+                && let Ok(found) = fetch_core(state, "nodes", "", node).await
             {
                 private.node = Some(ObjectRef {
                     name: node.to_owned(),

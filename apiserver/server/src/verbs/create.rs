@@ -6,7 +6,7 @@ use crate::call::{Call, object_response};
 use crate::http::Response;
 use crate::objects::{parse, set_resource_version, to_served_version, to_storage};
 use crate::services;
-use crate::state::{State, store_error};
+use crate::state::State;
 use crate::store::{Put, StoreError, Stored};
 use crate::writer::Writer;
 use apiserver_core::options::{WriteKind, WriteOptions};
@@ -83,17 +83,13 @@ pub(crate) async fn create_object(
         let warnings = resource.strategy.warnings(&new, None);
         if writer.dry_run {
             writer.warnings.extend(warnings);
-            return match state.store.get(&key).await.map_err(|error| store_error(&error))? {
+            return match state.store.get(&key).await? {
                 (Some(_), _) => Err(ApiError::already_exists(&resource.group_resource(), &name)),
                 (None, _) => Ok(new),
             };
         }
         let lease = match resource.gvr.resource.as_str() {
-            "events" if !resource.custom => state
-                .event_leases
-                .lease(&state.store)
-                .await
-                .map_err(|error| store_error(&error))?,
+            "events" if !resource.custom => state.event_leases.lease(&state.store).await?,
             _ => 0,
         };
         let bytes = to_storage(state, &new, resource).await?;
@@ -119,7 +115,7 @@ pub(crate) async fn create_object(
                     writer.warnings.extend(warnings);
                     return to_served_version(state, ours, resource).await;
                 }
-                return Err(reserved.fail(state, &error).await);
+                return Err(reserved.fail(state, error).await);
             }
         }
     }

@@ -6,7 +6,7 @@ use crate::admission::{self, Operation};
 use crate::call::{Call, decode_body, object_response};
 use crate::http::Response;
 use crate::objects::{set_resource_version, to_storage};
-use crate::state::{State, store_error};
+use crate::state::State;
 use crate::store::Put;
 use crate::writer::Writer;
 use apiserver_core::deletion::{self, DeletionOutcome};
@@ -169,7 +169,7 @@ async fn delete_from(
                     Attempt::Written(Deleted::Removed(last))
                 }
                 Ok(Put::Conflict(found)) => Attempt::Conflict(found),
-                Err(error) => Attempt::Failed(store_error(&error)),
+                Err(error) => Attempt::Failed(error.into()),
             }
         }
         DeletionOutcome::Update(mut new) => {
@@ -184,7 +184,7 @@ async fn delete_from(
                     Attempt::Written(Deleted::Waiting(new))
                 }
                 Ok(Put::Conflict(found)) => Attempt::Conflict(found),
-                Err(error) => Attempt::Failed(store_error(&error)),
+                Err(error) => Attempt::Failed(error.into()),
             }
         }
     })

@@ -4,7 +4,7 @@ use crate::cache::Filter;
 use crate::call::Call;
 use crate::http::{Encoding, Response, View, bytes_response};
 use crate::objects::{parse, to_served_version};
-use crate::state::{State, read_error, store_error};
+use crate::state::State;
 use crate::store::check_object;
 use apiserver_core::resource_version::{ReadAt, for_get};
 use apiserver_core::{ApiError, Resource};
@@ -20,38 +20,20 @@ pub(crate) async fn get(state: &State, resource: &Resource, call: &Call) -> Resu
         ReadAt::Any => Some(0),
         ReadAt::NotOlderThan(revision) => Some(i64::try_from(revision).unwrap_or(i64::MAX)),
     };
-    let (json, value) = match at_least {
+    let value = match at_least {
         None => {
-            let (stored, _) = state
-                .store
-                .get(&resource.key(namespace, name))
-                .await
-                .map_err(|error| store_error(&error))?;
+            let (stored, _) = state.store.get(&resource.key(namespace, name)).await?;
             let stored = stored.ok_or_else(missing)?;
             if is_plain(call, resource) && !resource.custom {
                 check_object(&stored.value).map_err(|defect| defect.at(&stored.key))?;
-                (
-                    Some(crate::cache::with_resource_version(
-                        &stored.value,
-                        stored.mod_revision,
-                    )),
-                    None,
-                )
-            } else {
-                (None, Some(parse(&stored)?))
+                let json = crate::cache::with_resource_version(&stored.value, stored.mod_revision);
+                return Ok(bytes_response(StatusCode::OK, Encoding::Json.media_type(), json));
             }
+            parse(&stored)?
         }
         Some(revision) => {
             let cache = state.cache_of(resource);
-            state
-                .caches
-                .serving(&cache)
-                .await
-                .map_err(|error| read_error(&error.into()))?;
-            cache
-                .wait_until(revision, state.caches.wait_timeout())
-                .await
-                .map_err(|error| read_error(&error.into()))?;
+            state.caches.reached(&cache, revision).await?;
             let key = resource.key(namespace, name);
             let key = key.strip_prefix(&cache.prefix).unwrap_or(&key);
             cache.check_readable(&Filter {
@@ -61,16 +43,13 @@ pub(crate) async fn get(state: &State, resource: &Resource, call: &Call) -> Resu
             })?;
             let entry = cache.get(key).ok_or_else(missing)?;
             if is_plain(call, resource) {
-                (Some(entry.json.clone()), None)
-            } else {
-                (None, Some(entry.value()))
+                let json = entry.json.clone();
+                return Ok(bytes_response(StatusCode::OK, Encoding::Json.media_type(), json));
             }
+            entry.value()
         }
     };
-    if let Some(json) = json {
-        return Ok(bytes_response(StatusCode::OK, Encoding::Json.media_type(), json));
-    }
-    let value = to_served_version(state, value.unwrap_or_default(), resource).await?;
+    let value = to_served_version(state, value, resource).await?;
     crate::call::object_response(call, resource, 200, &value)
 }
 

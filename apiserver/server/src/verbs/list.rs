@@ -6,7 +6,7 @@ use crate::cache::{Entry, Filter, Page, WatchCache};
 use crate::call::Call;
 use crate::http::Response;
 use crate::objects::all_to_served_version;
-use crate::state::{State, read_error, store_error};
+use crate::state::State;
 use crate::store::StoreError;
 use apiserver_core::continue_token::ContinueToken;
 use apiserver_core::options::ListOptions;
@@ -101,40 +101,22 @@ async fn select_entries(
             let revision = i64::try_from(revision).unwrap_or(i64::MAX);
             return at_revision(state, resource, &filter, &prefix, "", revision, limit).await;
         }
-        ReadAt::MostRecent => state
-            .caches
-            .fresh(&cache)
-            .await
-            .map_err(|error| read_error(&error))?,
+        ReadAt::MostRecent => state.caches.fresh(&cache).await?,
         ReadAt::Any => {
-            state
-                .caches
-                .serving(&cache)
-                .await
-                .map_err(|error| read_error(&error.into()))?;
+            state.caches.serving(&cache).await?;
             // With `resourceVersion=0`, the whole list is served from the cache and the limit is ignored.
             return from_cache(&cache, &filter, &prefix, 0);
         }
         ReadAt::NotOlderThan(revision) => {
             let revision = i64::try_from(revision).unwrap_or(i64::MAX);
-            state
-                .caches
-                .serving(&cache)
-                .await
-                .map_err(|error| read_error(&error.into()))?;
-            cache
-                .wait_until(revision, state.caches.wait_timeout())
-                .await
-                .map_err(|error| read_error(&error.into()))?;
+            state.caches.reached(&cache, revision).await?;
         }
     }
     from_cache(&cache, &filter, &prefix, limit)
 }
 
 fn from_cache(cache: &WatchCache, filter: &Filter, prefix: &str, limit: usize) -> Result<Listed, ApiError> {
-    let page = cache
-        .page(filter, "", limit, 0)
-        .map_err(|error| read_error(&error.into()))?;
+    let page = cache.page(filter, "", limit, 0)?;
     Ok(listed(cache, filter, prefix, page))
 }
 
@@ -148,7 +130,7 @@ fn listed(cache: &WatchCache, filter: &Filter, prefix: &str, page: Page) -> List
         .encode()
     });
     Listed {
-        // How many of the rest match a selector isn't known without reading them. Upstream omits the number as well.
+        // With a selector, the number of remaining matches is unknown. Upstream omits it too.
         remaining: (continue_token.is_some() && !filter.selects())
             .then(|| i64::try_from(page.remaining).unwrap_or(i64::MAX)),
         continue_token,
@@ -159,7 +141,6 @@ fn listed(cache: &WatchCache, filter: &Filter, prefix: &str, page: Page) -> List
 
 /// Lists at a given revision: from the cache if its history reaches back that far, otherwise from the store. Compacted
 /// revisions are rejected even if the cache has them, so that a continue token is valid on all replicas or on none.
-#[allow(clippy::too_many_arguments)]
 async fn at_revision(
     state: &State,
     resource: &Resource,
@@ -192,7 +173,6 @@ fn after(cache_prefix: &str, prefix: &str, key: &str) -> String {
     full.strip_prefix(prefix).unwrap_or(&full).to_owned()
 }
 
-#[allow(clippy::too_many_arguments)]
 async fn from_store(
     state: &State,
     resource: &Resource,
@@ -220,7 +200,7 @@ async fn from_store(
             .store
             .list(&next, &end, want, pinned)
             .await
-            .map_err(|error| list_error(&error, pinned, start))?;
+            .map_err(|error| list_error(error, pinned, start))?;
         if pinned == 0 {
             pinned = page.revision;
         }
@@ -271,7 +251,7 @@ async fn from_store(
     }
 }
 
-fn list_error(error: &StoreError, revision: i64, start: &str) -> ApiError {
+fn list_error(error: StoreError, revision: i64, start: &str) -> ApiError {
     match error {
         // The error carries a continue token with which the client can finish the list inconsistently.
         StoreError::Compacted if !start.is_empty() => {
@@ -283,6 +263,6 @@ fn list_error(error: &StoreError, revision: i64, start: &str) -> ApiError {
         }
         StoreError::Compacted => ApiError::expired_list(),
         StoreError::Future => ApiError::resource_version_too_large(u64::try_from(revision).unwrap_or(0), 0),
-        other => store_error(other),
+        other => other.into(),
     }
 }

@@ -6,7 +6,7 @@
 //! Follows apiserver/pkg/admission/plugin/resourcequota/controller.go (Kubernetes 1.36).
 
 use crate::cache::Filter;
-use crate::state::{State, Waiting, read_error};
+use crate::state::{State, Waiting};
 use crate::verbs::{Next, Ownership, change_object};
 use crate::writer::Writer;
 use apiserver_core::admission::QuotaCharge;
@@ -94,18 +94,14 @@ async fn has_quotas(
     if old.is_some() && !can_grow {
         return Ok(false);
     }
-    let cache = state.filled("", "v1", "resourcequotas").await?;
+    let cache = state.filled("", "resourcequotas").await?;
     state.absences.has_objects(state, &cache, namespace).await
 }
 
 /// Returns the cached quotas of a namespace.
 async fn quotas_of(state: &State, namespace: &str) -> Result<Vec<Arc<Value>>, ApiError> {
-    let cache = state.filled("", "v1", "resourcequotas").await?;
-    let filter = Filter {
-        namespace: Some(namespace.to_owned()),
-        ..Filter::default()
-    };
-    let entries = cache.list(&filter).0;
+    let cache = state.filled("", "resourcequotas").await?;
+    let entries = cache.list(&Filter::namespace(namespace)).0;
     Ok(entries.iter().map(|entry| entry.shared()).collect())
 }
 
@@ -115,9 +111,8 @@ async fn serve(state: &State, namespace: &str, queue: &[Waiting]) -> Result<Vec<
     let mut rejections = evaluate(&quotas_of(state, namespace).await?, queue);
     if rejections.iter().any(Option::is_some) {
         // The cache may not show recently released usage yet, so it catches up before a write is rejected.
-        let cache = state.filled("", "v1", "resourcequotas").await?;
-        let fresh = state.caches.fresh(&cache).await;
-        fresh.map_err(|error| read_error(&error))?;
+        let cache = state.filled("", "resourcequotas").await?;
+        state.caches.fresh(&cache).await?;
         rejections = evaluate(&quotas_of(state, namespace).await?, queue);
     }
     for quota in quotas_of(state, namespace).await? {

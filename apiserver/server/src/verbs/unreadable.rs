@@ -5,7 +5,7 @@ use crate::audit::Annotations;
 use crate::cache::Filter;
 use crate::call::{Call, value_response};
 use crate::http::Response;
-use crate::state::{State, store_error};
+use crate::state::State;
 use crate::store::{Put, read_object};
 use apiserver_core::options::{DeleteOptions, IGNORE_READ_ERRORS};
 use apiserver_core::routes::{Connect, Route, Verb};
@@ -40,14 +40,14 @@ pub(crate) async fn check_admission_rules(
     }
     for rules in CLUSTER_RULES {
         state
-            .filled(ADMISSION, "v1", rules)
+            .filled(ADMISSION, rules)
             .await?
             .check_readable(&Filter::default())?;
     }
     if resource.namespaced && matches!(route, Route::Verb(Verb::Create | Verb::Update | Verb::Patch)) {
         for rules in NAMESPACE_RULES {
             state
-                .filled("", "v1", rules)
+                .filled("", rules)
                 .await?
                 .check_readable(&Filter::namespace(namespace))?;
         }
@@ -82,7 +82,7 @@ pub(super) async fn delete(
         return Err(invalid("cannot be set together with .preconditions"));
     }
     let (key, group_resource) = (resource.key(namespace, name), resource.group_resource());
-    let (stored, _) = state.store.get(&key).await.map_err(|error| store_error(&error))?;
+    let (stored, _) = state.store.get(&key).await?;
     let stored = stored.ok_or_else(|| ApiError::not_found(&group_resource, name))?;
     if read_object(&stored.value).is_ok() {
         return Err(invalid("the object is readable; delete it without this option"));
@@ -90,8 +90,11 @@ pub(super) async fn delete(
     if !options.dry_run {
         let writer =
             crate::writer::Writer::from_call(call, &apiserver_core::options::WriteOptions::default());
-        let deleted = state.store.delete(&key, writer.guard(stored.mod_revision)).await;
-        if let Put::Conflict(_) = deleted.map_err(|error| store_error(&error))? {
+        let deleted = state
+            .store
+            .delete(&key, writer.guard(stored.mod_revision))
+            .await?;
+        if let Put::Conflict(_) = deleted {
             return Err(ApiError::modified(&group_resource, name));
         }
         tracing::warn!(key, user = call.user.username, "deleted an unreadable value");

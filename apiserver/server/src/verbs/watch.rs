@@ -8,7 +8,7 @@ use crate::call::{Call, table_of_one, table_options};
 use crate::http::{Encoding, Response, View, stream_body};
 use crate::in_flight::{Charge, Transfer};
 use crate::objects::to_served_version;
-use crate::state::{State, read_error};
+use crate::state::State;
 use apiserver_core::field_selector::FieldSelector;
 use apiserver_core::options::ListOptions;
 use apiserver_core::resource_version::{WatchFrom, for_watch};
@@ -135,22 +135,14 @@ async fn open(
     options: &ListOptions,
     filter: Filter,
 ) -> Result<(Subscription, i64), ApiError> {
-    let failed = |error: crate::cache::CacheError| read_error(&error.into());
-    state.caches.serving(cache).await.map_err(failed)?;
+    state.caches.serving(cache).await?;
     match (from, options.send_initial_events) {
         (WatchFrom::MostRecent, _) => {
-            state
-                .caches
-                .fresh(cache)
-                .await
-                .map_err(|error| read_error(&error))?;
+            state.caches.fresh(cache).await?;
         }
         (WatchFrom::After(revision), Some(true)) => {
             let revision = i64::try_from(revision).unwrap_or(i64::MAX);
-            cache
-                .wait_until(revision, state.caches.wait_timeout())
-                .await
-                .map_err(failed)?;
+            cache.wait_until(revision, state.caches.wait_timeout()).await?;
         }
         _ => {}
     }
@@ -165,7 +157,7 @@ async fn open(
         Start::After(revision) => revision,
         Start::Snapshot => 0,
     };
-    Ok((cache.subscribe_client(start, filter).map_err(failed)?, skip_to))
+    Ok((cache.subscribe_client(start, filter)?, skip_to))
 }
 
 /// Converts and encodes events for one client.

@@ -8,7 +8,7 @@ use crate::access::check_permission;
 use crate::admission::{self, Operation};
 use crate::objects::{set_resource_version, to_storage};
 use crate::services::{self, Reserved};
-use crate::state::{State, store_error};
+use crate::state::State;
 use crate::store::Put;
 use crate::writer::Writer;
 use apiserver_core::{ApiError, Resource, deletion, limits, metadata};
@@ -20,9 +20,7 @@ const QUICK_ATTEMPTS: u32 = 3;
 const LONGEST_PAUSE_MS: u64 = 100;
 
 /// Computes an object's next state from its current one, which is `None` if the object doesn't exist.
-pub(crate) trait Change: Send {
-    fn next(&mut self, current: Option<&Value>) -> Result<Next, ApiError>;
-}
+type Change<'a> = dyn FnMut(Option<&Value>) -> Result<Next, ApiError> + Send + 'a;
 
 /// The desired state of an object, and how to update its `managedFields`.
 pub(crate) struct Next {
@@ -36,12 +34,6 @@ pub(crate) enum Ownership {
     Update,
     /// `managedFields` are left as they are, for example because server-side apply has computed them.
     Done,
-}
-
-impl<F: FnMut(Option<&Value>) -> Result<Next, ApiError> + Send> Change for F {
-    fn next(&mut self, current: Option<&Value>) -> Result<Next, ApiError> {
-        self(current)
-    }
 }
 
 #[derive(Debug)]
@@ -85,7 +77,7 @@ pub(crate) async fn change_object(
     writer: &mut Writer,
     namespace: &str,
     name: &str,
-    change: &mut dyn Change,
+    change: &mut Change<'_>,
 ) -> Result<Changed, ApiError> {
     let warnings = writer.warnings.len();
     let mut attempts = Attempts::new(state, resource, (namespace, name), !writer.dry_run).await?;
@@ -96,7 +88,7 @@ pub(crate) async fn change_object(
             Step::Done(outcome) => return outcome,
             Step::Start(Some(existing)) => existing,
             Step::Start(None) => {
-                let next = change.next(None)?;
+                let next = change(None)?;
                 check_permission(state, &writer.user, "create", resource, (namespace, name)).await?;
                 match super::create_object(state, resource, writer, namespace, next.object, next.ownership)
                     .await
@@ -117,6 +109,26 @@ pub(crate) async fn change_object(
     Err(ApiError::modified(&resource.group_resource(), name))
 }
 
+/// Like [`change_object`], but fails with 404 if the object doesn't exist. The writer becomes the owner of the changed
+/// fields.
+pub(crate) async fn change_existing(
+    state: &State,
+    resource: &Resource,
+    writer: &mut Writer,
+    namespace: &str,
+    name: &str,
+    mut change: impl FnMut(&Value) -> Result<Value, ApiError> + Send,
+) -> Result<Changed, ApiError> {
+    let mut next = |current: Option<&Value>| {
+        let current = current.ok_or_else(|| ApiError::not_found(&resource.group_resource(), name))?;
+        Ok(Next {
+            object: change(current)?,
+            ownership: Ownership::Update,
+        })
+    };
+    change_object(state, resource, writer, namespace, name, &mut next).await
+}
+
 /// Attempts to write the object's next state, on condition that it hasn't changed since `existing` was read.
 async fn change_from(
     state: &State,
@@ -124,10 +136,10 @@ async fn change_from(
     writer: &mut Writer,
     key: &str,
     existing: &Existing,
-    change: &mut dyn Change,
+    change: &mut Change<'_>,
 ) -> Result<Attempt<Changed>, ApiError> {
     let (old, revision) = (&existing.value, existing.revision);
-    let next = change.next(Some(old))?;
+    let next = change(Some(old))?;
     let (mut new, reserved) = prepare(state, resource, writer, next, old).await?;
     if deletion::is_released(&new, resource) {
         if writer.dry_run {
@@ -141,7 +153,7 @@ async fn change_from(
                 Attempt::Written(Changed::Removed(new))
             }
             Ok(Put::Conflict(found)) => Attempt::Conflict(found),
-            Err(error) => Attempt::Failed(store_error(&error)),
+            Err(error) => Attempt::Failed(error.into()),
         });
     }
     if metadata::is_same(&new, old) {
@@ -156,8 +168,7 @@ async fn change_from(
     let lease = if existing.lease == 0 {
         0
     } else {
-        let lease = state.event_leases.lease(&state.store).await;
-        lease.map_err(|error| store_error(&error))?
+        state.event_leases.lease(&state.store).await?
     };
     let put = state.store.put(key, &bytes, writer.guard(revision), lease).await;
     Ok(match put {
@@ -170,7 +181,7 @@ async fn change_from(
             reserved.release(state).await;
             Attempt::Conflict(found)
         }
-        Err(error) => Attempt::Failed(reserved.fail(state, &error).await),
+        Err(error) => Attempt::Failed(reserved.fail(state, error).await),
     })
 }
 

@@ -18,7 +18,7 @@ pub(crate) struct Client {
     pub metrics: Metrics,
 }
 
-pub(crate) enum SendError {
+enum SendError {
     /// The connection closed before any response arrived.
     Unsent,
     Failed(String),
@@ -32,10 +32,29 @@ pub(crate) struct Message<'a> {
     pub authorization: Option<HeaderValue>,
 }
 
-pub(crate) async fn send(
-    connection: &mut Connection,
+/// Sends the message over the `idle` connection, or over a new one from `connect` if there is none or the server has
+/// closed it. Also returns the connection, for reuse.
+pub(crate) async fn post(
     message: &Message<'_>,
-) -> Result<(StatusCode, Bytes), SendError> {
+    idle: Option<Connection>,
+    connect: impl Future<Output = Result<Connection, String>>,
+) -> Result<((StatusCode, Bytes), Connection), String> {
+    if let Some(mut connection) = idle {
+        match send(&mut connection, message).await {
+            Ok(response) => return Ok((response, connection)),
+            Err(SendError::Unsent) => {}
+            Err(SendError::Failed(why)) => return Err(why),
+        }
+    }
+    let mut connection = connect.await?;
+    match send(&mut connection, message).await {
+        Ok(response) => Ok((response, connection)),
+        Err(SendError::Unsent) => Err("EOF".to_owned()),
+        Err(SendError::Failed(why)) => Err(why),
+    }
+}
+
+async fn send(connection: &mut Connection, message: &Message<'_>) -> Result<(StatusCode, Bytes), SendError> {
     let mut request = Request::post(message.path)
         .header(HOST, message.host)
         .header(CONTENT_TYPE, "application/json")

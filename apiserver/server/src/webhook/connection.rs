@@ -31,7 +31,7 @@ struct TargetPool {
 impl Pool {
     /// Takes an idle connection from the pool.
     pub(crate) fn idle(&self, target: &Target) -> Option<Connection> {
-        let mut targets = self.lock();
+        let mut targets = self.targets.lock();
         let known = targets.get_mut(target)?;
         while let Some(connection) = known.idle.pop() {
             if !connection.is_closed() {
@@ -42,7 +42,7 @@ impl Pool {
     }
 
     pub(crate) fn give_back(&self, target: &Target, connection: Connection) {
-        if let Some(known) = self.lock().get_mut(target)
+        if let Some(known) = self.targets.lock().get_mut(target)
             && known.idle.len() < IDLE
         {
             known.idle.push(connection);
@@ -51,7 +51,7 @@ impl Pool {
 
     /// Returns the target's TLS configuration. It is cached, so that the CA bundle is parsed only once.
     pub(crate) fn tls(&self, target: &Target) -> Result<ClientTls, String> {
-        let mut targets = self.lock();
+        let mut targets = self.targets.lock();
         if let Some(known) = targets.get(target) {
             return Ok(known.tls.clone());
         }
@@ -75,10 +75,6 @@ impl Pool {
         };
         targets.insert(target.clone(), known);
         Ok(tls)
-    }
-
-    fn lock(&self) -> parking_lot::MutexGuard<'_, BTreeMap<Target, TargetPool>> {
-        self.targets.lock()
     }
 }
 

@@ -2,7 +2,7 @@
 //!
 //! Follows `client-go/tools/clientcmd` and `apiserver/pkg/util/webhook` (Kubernetes 1.36).
 
-use super::client::{Message, SendError, send};
+use super::client::{Message, post};
 use super::connection::{Connection, open};
 use anyhow::{Context as _, bail, ensure};
 use base64::Engine as _;
@@ -232,43 +232,25 @@ impl ReviewServer {
                 .header()
                 .map_err(|error| format!("{error:#}"))?,
         };
-        let idle = || {
+        let idle = {
             let mut idle = self.idle.lock();
             idle.retain(|connection| !connection.is_closed());
             idle.pop()
         };
-        let keep = |connection| {
-            let mut idle = self.idle.lock();
-            if idle.len() < IDLE {
-                idle.push(connection);
-            }
-        };
-        if let Some(mut connection) = idle() {
-            match send(&mut connection, &message).await {
-                Ok(response) => {
-                    keep(connection);
-                    return Ok(response);
-                }
-                // The server had closed the idle connection, so a new one is opened.
-                Err(SendError::Unsent) => {}
-                Err(SendError::Failed(why)) => return Err(why),
-            }
+        let (response, connection) = post(&message, idle, self.connect()).await?;
+        let mut idle = self.idle.lock();
+        if idle.len() < IDLE {
+            idle.push(connection);
         }
+        Ok(response)
+    }
+
+    async fn connect(&self) -> Result<Connection, String> {
         let stream = self.env.net.connect(&self.host).await;
         let stream = stream.map_err(|error| format!("dial tcp {}: {error}", self.host))?;
-        let tls = match &self.security {
-            Some(security) => Some(security.tls().map_err(|error| format!("{error:#}"))?),
-            None => None,
-        };
-        let mut connection = open(stream, tls.as_ref(), &self.certified).await?;
-        match send(&mut connection, &message).await {
-            Ok(response) => {
-                keep(connection);
-                Ok(response)
-            }
-            Err(SendError::Unsent) => Err("EOF".to_owned()),
-            Err(SendError::Failed(why)) => Err(why),
-        }
+        let tls = self.security.as_ref().map(Security::tls).transpose();
+        let tls = tls.map_err(|error| format!("{error:#}"))?;
+        open(stream, tls.as_ref(), &self.certified).await
     }
 }
 

@@ -1,9 +1,9 @@
 //! Metrics of admission webhooks and policies, under upstream's names (`admission/metrics/metrics.go`,
 //! `policy/*/metrics`).
 
+use crate::prometheus::{Histogram, declare, sample};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::fmt::Write as _;
 use std::time::Duration;
 
 const BUCKETS: [f64; 6] = [0.005, 0.025, 0.1, 0.5, 1.0, 2.5];
@@ -12,13 +12,6 @@ const BUCKETS: [f64; 6] = [0.005, 0.025, 0.1, 0.5, 1.0, 2.5];
 pub(crate) struct Metrics {
     counters: Mutex<BTreeMap<(&'static str, String), u64>>,
     durations: Mutex<BTreeMap<String, Histogram>>,
-}
-
-#[derive(Default)]
-struct Histogram {
-    buckets: [u64; BUCKETS.len()],
-    count: u64,
-    sum: f64,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -74,16 +67,11 @@ impl Metrics {
                 format!("name={name:?},type={phase:?}"),
             );
         }
-        let seconds = call.took.as_secs_f64();
         let mut durations = self.durations.lock();
         let histogram = durations
             .entry(format!("{labels},rejected=\"{rejected}\""))
-            .or_default();
-        histogram.count += 1;
-        histogram.sum += seconds;
-        for (bucket, bound) in histogram.buckets.iter_mut().zip(BUCKETS) {
-            *bucket += u64::from(seconds <= bound);
-        }
+            .or_insert_with(|| Histogram::new(&BUCKETS));
+        histogram.observe(call.took.as_secs_f64());
     }
 
     /// Counts a failed validation of a policy with its action: `deny`, `warn` or `audit`.
@@ -101,29 +89,21 @@ impl Metrics {
 
     /// Appends the metrics in the Prometheus text format.
     pub(crate) fn render(&self, text: &mut String) {
-        // The results of `writeln!` are ignored, because writing to a String can't fail.
         let mut last = "";
         for ((name, labels), count) in self.counters.lock().iter() {
             if *name != last {
-                let _ = writeln!(text, "# TYPE {name} counter");
+                declare(text, name, "counter");
                 last = name;
             }
-            let _ = writeln!(text, "{name}{{{labels}}} {count}");
+            sample(text, name, labels, count);
         }
         let durations = self.durations.lock();
         let name = "apiserver_admission_webhook_admission_duration_seconds";
         if !durations.is_empty() {
-            let _ = writeln!(text, "# TYPE {name} histogram");
+            declare(text, name, "histogram");
         }
         for (labels, histogram) in durations.iter() {
-            for (count, bound) in histogram.buckets.iter().zip(BUCKETS) {
-                let _ = writeln!(text, "{name}_bucket{{{labels},le=\"{bound}\"}} {count}");
-            }
-            let _ = writeln!(
-                text,
-                "{name}_bucket{{{labels},le=\"+Inf\"}} {0}\n{name}_sum{{{labels}}} {1}\n{name}_count{{{labels}}} {0}",
-                histogram.count, histogram.sum
-            );
+            histogram.write(text, name, labels);
         }
     }
 }
