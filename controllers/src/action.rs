@@ -13,7 +13,8 @@ pub use bounded::Actions;
 
 use crate::object::{Key, MetaView, Object, ResourceType};
 use k8s_openapi::api::core::v1::ObjectReference;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
+use kube::ResourceExt as _;
 use serde_json::{Value, json};
 use std::borrow::Cow;
 use std::time::Duration;
@@ -32,6 +33,14 @@ impl Plan {
         Self::default()
     }
 
+    /// A plan without actions that requeues the key after `delay`.
+    pub fn wait(delay: Duration) -> Self {
+        Self {
+            requeue_after: Some(delay),
+            ..Self::default()
+        }
+    }
+
     pub fn push(&mut self, action: Action) {
         self.actions.push(action);
     }
@@ -46,6 +55,11 @@ impl Plan {
     pub fn schedule_requeue(&mut self, delay: Duration) {
         self.requeue_after = Some(self.requeue_after.map_or(delay, |earlier| earlier.min(delay)));
     }
+}
+
+/// Converts the time until a deadline. Returns `None` if the deadline has been reached.
+pub fn time_left(left: jiff::SignedDuration) -> Option<Duration> {
+    Duration::try_from(left).ok().filter(|left| !left.is_zero())
 }
 
 impl From<Vec<Action>> for Plan {
@@ -120,6 +134,18 @@ pub struct Deletion {
     pub resource_version: Option<String>,
 }
 
+impl Deletion {
+    /// Deletes any version of the target, with the resource's default propagation policy and grace period.
+    pub fn of(target: Target) -> Self {
+        Self {
+            target,
+            propagation: None,
+            grace_seconds: None,
+            resource_version: None,
+        }
+    }
+}
+
 /// An event to record about an object.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Event {
@@ -176,6 +202,11 @@ pub fn reference<K: Object>(object: &K) -> ObjectReference {
     }
 }
 
+fn with_version<K: Object>(object: &K, mut patch: Value) -> Value {
+    patch["metadata"]["resourceVersion"] = json!(object.meta().resource_version());
+    patch
+}
+
 impl Action {
     pub fn create<K: Object>(object: &K) -> Self {
         Self::Create(Body::of(object))
@@ -194,56 +225,57 @@ impl Action {
     }
 
     /// A merge patch that only succeeds on the version of `object` the plan saw.
-    pub fn patch_seen<K: Object>(object: &K, mut patch: Value) -> Self {
-        let meta: &ObjectMeta = object.meta();
-        patch["metadata"]["uid"] = json!(meta.uid());
-        patch["metadata"]["resourceVersion"] = json!(meta.resource_version());
-        Self::Patch {
-            target: Target::of(object),
-            patch,
-            subresource: None,
-        }
+    pub fn patch_seen<K: Object>(object: &K, patch: Value) -> Self {
+        Self::patch(object, with_version(object, patch), None)
     }
 
     /// A merge patch of the object's status without a resourceVersion precondition. Use it after an earlier
     /// write to the object in the same plan.
-    pub fn patch_status_after<K: Object>(object: &K, mut patch: Value) -> Self {
+    pub fn patch_status_after<K: Object>(object: &K, patch: Value) -> Self {
+        Self::patch(object, patch, Some("status"))
+    }
+
+    pub fn patch_status_seen<K: Object>(object: &K, patch: Value) -> Self {
+        Self::patch(object, with_version(object, patch), Some("status"))
+    }
+
+    fn patch<K: Object>(object: &K, mut patch: Value, subresource: Option<&'static str>) -> Self {
         patch["metadata"]["uid"] = json!(object.meta().uid());
         Self::Patch {
             target: Target::of(object),
             patch,
-            subresource: Some("status"),
+            subresource,
         }
     }
 
-    pub fn patch_status_seen<K: Object>(object: &K, patch: Value) -> Self {
-        match Self::patch_seen(object, patch) {
-            Self::Patch { target, patch, .. } => Self::Patch {
-                target,
-                patch,
-                subresource: Some("status"),
-            },
-            other => other,
-        }
+    pub fn add_finalizer<K: Object>(object: &K, finalizer: &str) -> Self {
+        let mut finalizers = object.finalizers().to_vec();
+        finalizers.push(finalizer.to_owned());
+        Self::patch_seen(object, json!({"metadata": {"finalizers": finalizers}}))
+    }
+
+    pub fn remove_finalizer<K: Object>(object: &K, finalizer: &str) -> Self {
+        let mut finalizers = object.finalizers().to_vec();
+        finalizers.retain(|other| other != finalizer);
+        Self::patch_seen(object, json!({"metadata": {"finalizers": finalizers}}))
+    }
+
+    /// Replaces the object's owner references. An empty list removes the field.
+    pub fn set_owners<K: Object>(object: &K, owners: &[&OwnerReference]) -> Self {
+        let owners = Some(owners).filter(|all| !all.is_empty());
+        Self::patch_seen(object, json!({"metadata": {"ownerReferences": owners}}))
     }
 
     /// Deletes exactly this object (by uid) with the resource's default propagation policy and grace period.
     pub fn delete<K: Object>(object: &K) -> Self {
-        Self::Delete(Deletion {
-            target: Target::of(object),
-            propagation: None,
-            grace_seconds: None,
-            resource_version: None,
-        })
+        Self::Delete(Deletion::of(Target::of(object)))
     }
 
     /// Deletes the object only if it hasn't changed since it was seen.
     pub fn delete_seen<K: Object>(object: &K) -> Self {
         Self::Delete(Deletion {
-            target: Target::of(object),
-            propagation: None,
-            grace_seconds: None,
             resource_version: Some(object.meta().resource_version().to_owned()),
+            ..Deletion::of(Target::of(object))
         })
     }
 

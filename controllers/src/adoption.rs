@@ -3,8 +3,8 @@
 
 use crate::action::Action;
 use crate::object::{MetaView, Object};
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
-use serde_json::json;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, ObjectMeta, OwnerReference};
+use kuberules::selector;
 use std::sync::Arc;
 
 /// The children that belong to the owner, and the writes that adopt or release others.
@@ -49,24 +49,22 @@ pub fn claim<O: Object, C: Object>(
     claimed
 }
 
+/// Whether a workload's selector selects the object. An empty selector selects nothing.
+pub fn selects(wanted: &LabelSelector, meta: &ObjectMeta) -> bool {
+    !selector::is_empty(wanted) && selector::selects(wanted, meta.labels.as_ref())
+}
+
 fn adopt<C: Object>(child: &C, reference: &OwnerReference) -> Action {
-    let mut owners = child.meta().owners().to_vec();
-    owners.retain(|owner| owner.uid != reference.uid);
-    owners.push(reference.clone());
-    Action::patch_seen(child, json!({"metadata": {"ownerReferences": owners}}))
+    let mut owners = other_owners(child, &reference.uid);
+    owners.push(reference);
+    Action::set_owners(child, &owners)
 }
 
 fn release<C: Object>(child: &C, owner_uid: &str) -> Action {
-    let owners: Vec<&OwnerReference> = child
-        .meta()
-        .owners()
-        .iter()
-        .filter(|owner| owner.uid != owner_uid)
-        .collect();
-    let owners = if owners.is_empty() {
-        json!(null)
-    } else {
-        json!(owners)
-    };
-    Action::patch_seen(child, json!({"metadata": {"ownerReferences": owners}}))
+    Action::set_owners(child, &other_owners(child, owner_uid))
+}
+
+fn other_owners<'a, C: Object>(child: &'a C, uid: &str) -> Vec<&'a OwnerReference> {
+    let owners = child.meta().owners().iter();
+    owners.filter(|owner| owner.uid != uid).collect()
 }

@@ -14,7 +14,7 @@ mod tests;
 
 use crate::action::Plan;
 use crate::garbage_collector::Monitor;
-use crate::object::{Key, ResourceType};
+use crate::object::{Key, MetaView, ResourceType};
 use crate::path_segment::path_segment;
 use crate::runner::{Cache, Context, Controller, Informers, SyncError, Watches};
 use anyhow::{Context as _, anyhow};
@@ -25,7 +25,7 @@ use k8s_openapi::api::core::v1::Pod;
 use kubeclient::RequestError;
 use kuberules::selector::{self, Selector};
 use metrics::Metrics;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use plan::{Observed, SelectorError, Target, plan};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -64,10 +64,6 @@ impl AutoscalingController {
         }
     }
 
-    fn states(&self) -> MutexGuard<'_, BTreeMap<Key, AutoscalerState>> {
-        self.states.lock()
-    }
-
     /// Reads the `scale` subresource of the HPA's target.
     async fn target(
         &self,
@@ -98,18 +94,14 @@ impl AutoscalingController {
         }
         let wanted = selector::parse(text).map_err(SelectorError::Invalid)?;
         let mut pods = self.pods.list_namespace(&key.namespace);
-        pods.retain(|pod| {
-            wanted.matches_labels(|key| Some(pod.metadata.labels.as_ref()?.get(key)?.as_str()))
-        });
-        let mut states = self.states();
+        let selects = |selector: &Selector, pod: &Pod| selector.matches_labels(|key| pod.metadata.label(key));
+        pods.retain(|pod| selects(&wanted, pod));
+        let mut states = self.states.lock();
         states.entry(key.clone()).or_default().selector = Some(wanted);
-        let others = states.iter().filter(|(other, states)| {
+        let others = states.iter().filter(|(other, state)| {
+            let selector = state.selector.as_ref();
             other.namespace == key.namespace
-                && states.selector.as_ref().is_some_and(|selector| {
-                    pods.iter().any(|pod| {
-                        selector.matches_labels(|key| Some(pod.metadata.labels.as_ref()?.get(key)?.as_str()))
-                    })
-                })
+                && selector.is_some_and(|selector| pods.iter().any(|pod| selects(selector, pod)))
         });
         let all: Vec<String> = others.map(|(other, _)| other.to_string()).collect();
         if all.len() > 1 {
@@ -156,7 +148,7 @@ impl Controller for AutoscalingController {
     fn sync<'a>(&'a self, key: &'a Key, context: &'a Context) -> BoxFuture<'a, Result<Plan, SyncError>> {
         Box::pin(async move {
             let Some(autoscaler) = self.autoscalers.get(key) else {
-                self.states().remove(key);
+                self.states.lock().remove(key);
                 return Ok(Plan::nothing());
             };
             let spec = autoscaler.spec.clone();
@@ -175,7 +167,7 @@ impl Controller for AutoscalingController {
                     readings.push(self.metrics.read(metric, &key.namespace, pods, context).await);
                 }
             }
-            let mut states = self.states();
+            let mut states = self.states.lock();
             let history = &mut states.entry(key.clone()).or_default().history;
             let mut plan = plan(
                 &Observed {

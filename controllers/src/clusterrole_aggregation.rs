@@ -60,11 +60,7 @@ impl Controller for ClusterRoleAggregation {
     fn watch(&self, watches: &mut Watches<'_>) {
         let roles = self.roles.clone();
         watches.on(&self.roles, move |_| {
-            let sums = roles
-                .list()
-                .into_iter()
-                .filter(|role| role.aggregation_rule.is_some());
-            sums.map(|role| Key::of(&role.metadata)).collect()
+            roles.keys_where(|role| role.aggregation_rule.is_some())
         });
     }
 

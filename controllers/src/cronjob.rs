@@ -34,7 +34,7 @@ impl Controller for CronJobController {
 
     fn watch(&self, watches: &mut Watches<'_>) {
         watches.objects(&self.crons);
-        watches.children(&self.jobs, "CronJob", |_| Vec::new());
+        watches.children(&self.jobs, &self.crons, |_, _| false);
     }
 
     fn sync<'a>(&'a self, key: &'a Key, context: &'a Context) -> BoxFuture<'a, Result<Plan, SyncError>> {

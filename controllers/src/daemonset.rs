@@ -11,11 +11,11 @@ pub(crate) use placement::place;
 pub use plan::{Observed, plan};
 
 use crate::action::Plan;
-use crate::object::{Key, MetaView};
+use crate::adoption;
+use crate::object::Key;
 use crate::runner::{Cache, Context, Controller, Informers, Watches};
 use k8s_openapi::api::apps::v1::{ControllerRevision, DaemonSet};
 use k8s_openapi::api::core::v1::{Node, Pod};
-use kuberules::selector;
 use std::sync::Arc;
 
 pub struct DaemonSetController {
@@ -43,20 +43,11 @@ impl Controller for DaemonSetController {
 
     fn watch(&self, watches: &mut Watches<'_>) {
         watches.objects(&self.sets);
-        let sets = self.sets.clone();
-        watches.children(&self.pods, "DaemonSet", move |pod| {
-            sets.list_namespace(pod.metadata.namespace())
-                .into_iter()
-                .filter(|set| {
-                    set.spec.as_ref().is_some_and(|spec| {
-                        !selector::is_empty(&spec.selector)
-                            && selector::selects(&spec.selector, pod.metadata.labels.as_ref())
-                    })
-                })
-                .map(|set| Key::of(&set.metadata))
-                .collect()
+        watches.children(&self.pods, &self.sets, |set, pod| {
+            let spec = set.spec.as_ref();
+            spec.is_some_and(|spec| adoption::selects(&spec.selector, &pod.metadata))
         });
-        watches.children(&self.revisions, "DaemonSet", |_| Vec::new());
+        watches.children(&self.revisions, &self.sets, |_, _| false);
         let sets = self.sets.clone();
         watches.on(&self.nodes, move |change| {
             // Heartbeats don't change where pods may run.
@@ -67,7 +58,7 @@ impl Controller for DaemonSetController {
             if shape(&change.old) == shape(&change.new) {
                 return Vec::new();
             }
-            sets.list().iter().map(|set| Key::of(&set.metadata)).collect()
+            sets.keys_where(|_| true)
         });
     }
 

@@ -14,12 +14,12 @@ pub use observed::Observed;
 pub use plan::plan;
 
 use crate::action::Plan;
+use crate::adoption;
 use crate::object::{Key, MetaView};
 use crate::runner::{Cache, Context, Controller, Informers, Watches};
 use k8s_openapi::api::apps::v1::{Deployment, ReplicaSet};
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
-use kuberules::selector;
 use std::sync::Arc;
 use support::InjectedBug;
 
@@ -48,19 +48,9 @@ impl Controller for DeploymentController {
 
     fn watch(&self, watches: &mut Watches<'_>) {
         watches.objects(&self.deployments);
-        let deployments = self.deployments.clone();
-        watches.children(&self.sets, "Deployment", move |set| {
-            deployments
-                .list_namespace(set.metadata.namespace())
-                .into_iter()
-                .filter(|deployment| {
-                    deployment.spec.as_ref().is_some_and(|spec| {
-                        !selector::is_empty(&spec.selector)
-                            && selector::selects(&spec.selector, set.metadata.labels.as_ref())
-                    })
-                })
-                .map(|deployment| Key::of(&deployment.metadata))
-                .collect()
+        watches.children(&self.sets, &self.deployments, |deployment, set| {
+            let spec = deployment.spec.as_ref();
+            spec.is_some_and(|spec| adoption::selects(&spec.selector, &set.metadata))
         });
         // The Recreate strategy waits for the last old pod to go, so a pod's deletion requeues its Deployment.
         let sets = self.sets.clone();
@@ -68,21 +58,11 @@ impl Controller for DeploymentController {
             let Some(pod) = change.old.as_ref().filter(|_| change.new.is_none()) else {
                 return Vec::new();
             };
-            let Some(owner) = pod
+            let set = pod
                 .metadata
-                .controller()
-                .filter(|owner| owner.kind == "ReplicaSet")
-            else {
-                return Vec::new();
-            };
-            let key = Key::new(pod.metadata.namespace(), &owner.name);
-            let set = sets.get(&key);
-            let deployment = set.as_ref().and_then(|set| set.metadata.controller());
-            deployment
-                .filter(|owner| owner.kind == "Deployment")
-                .map(|owner| Key::new(&key.namespace, &owner.name))
-                .into_iter()
-                .collect()
+                .controller_key("ReplicaSet")
+                .and_then(|key| sets.get(&key));
+            Vec::from_iter(set.and_then(|set| set.metadata.controller_key("Deployment")))
         });
     }
 

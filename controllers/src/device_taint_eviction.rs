@@ -1,10 +1,10 @@
 //! Device taint eviction: evicts pods whose allocated devices have a `NoExecute` taint that the claim doesn't tolerate.
 //! Source: `pkg/controller/devicetainteviction/device_taint_eviction.go` (1.36).
 
-use crate::action::Plan;
+use crate::action::{Plan, time_left};
 use crate::object::{Key, MetaView};
 use crate::pod_state;
-use crate::resource_claim::claim_names;
+use crate::resource_claim::{claim_names, users};
 use crate::runner::{Cache, Context, Controller, Informers, Watches};
 use crate::taint_eviction::{Eviction, evict};
 use jiff::{SignedDuration, Timestamp};
@@ -14,7 +14,6 @@ use k8s_openapi::api::resource::v1::{
 };
 use kuberules::toleration::tolerates_device;
 use std::sync::Arc;
-use std::time::Duration;
 
 const EVICTION: Eviction = Eviction {
     event: "DeviceTaintManagerEviction",
@@ -43,12 +42,8 @@ pub fn plan(observed: &Observed) -> Plan {
     let Some(deadline) = results.filter_map(|device| deadline(device, observed)).min() else {
         return Plan::nothing();
     };
-    let left = Duration::try_from(deadline.duration_since(observed.now));
-    if let Some(left) = left.ok().filter(|left| !left.is_zero()) {
-        return Plan {
-            requeue_after: Some(left),
-            ..Plan::default()
-        };
+    if let Some(left) = time_left(deadline.duration_since(observed.now)) {
+        return Plan::wait(left);
     }
     let actions: Vec<_> = pods.flat_map(|pod| evict(pod, observed.now, &EVICTION)).collect();
     actions.into()
@@ -165,17 +160,11 @@ impl Controller for DeviceTaintEvictionController {
             else {
                 return Vec::new();
             };
-            let uses = |claim: &&Arc<ResourceClaim>| {
+            claims.keys_where(|claim| {
                 let mut devices = results(claim).iter();
                 devices
                     .any(|device| device.driver == slice.spec.driver && device.pool == slice.spec.pool.name)
-            };
-            let claims = claims.list();
-            claims
-                .iter()
-                .filter(uses)
-                .map(|claim| Key::of(&claim.metadata))
-                .collect()
+            })
         });
     }
 
@@ -183,10 +172,7 @@ impl Controller for DeviceTaintEvictionController {
         let Some(claim) = self.claims.get(key).filter(|claim| !results(claim).is_empty()) else {
             return Plan::nothing();
         };
-        let users = claim
-            .status
-            .iter()
-            .flat_map(|status| status.reserved_for.iter().flatten());
+        let users = users(&claim);
         let pods = users.filter(|user| user.resource == "pods").filter_map(|user| {
             let pod = self.pods.get(&Key::new(&key.namespace, &user.name))?;
             (pod.metadata.uid() == user.uid).then_some(pod)

@@ -3,7 +3,7 @@
 
 use crate::action::{Action, Plan};
 use crate::count::{saturated, sum};
-use crate::object::{Key, MetaView};
+use crate::object::{Key, MetaView, Object};
 use crate::pod_state;
 use crate::proportion::{Round, scaled};
 use crate::runner::{Cache, Context, Controller, Informers, Watches};
@@ -167,36 +167,30 @@ impl DisruptionController {
         }
     }
 
+    /// Requeues all budgets in the namespace of a changed object.
+    fn watch_namespace<K: Object>(&self, watches: &mut Watches<'_>, cache: &Cache<K>) {
+        let budgets = self.budgets.clone();
+        watches.related(cache, move |object| {
+            budgets.keys_in(object.meta().namespace(), |_| true)
+        });
+    }
+
     /// The desired replica count of a pod's controller, or of the Deployment that owns it.
     fn scale(&self, namespace: &str, owner: &OwnerReference) -> Option<i32> {
         let key = Key::new(namespace, &owner.name);
-        match owner.kind.as_str() {
+        let replicas = match owner.kind.as_str() {
             "ReplicaSet" => {
                 let set = self.replica_sets.get(&key)?;
-                match set
-                    .metadata
-                    .controller()
-                    .filter(|above| above.kind == "Deployment")
-                {
-                    Some(above) => {
-                        let deployment = self.deployments.get(&Key::new(namespace, &above.name))?;
-                        deployment.spec.as_ref().map(|spec| spec.replicas.unwrap_or(1))
-                    }
-                    None => set.spec.as_ref().map(|spec| spec.replicas.unwrap_or(1)),
+                match set.metadata.controller_key("Deployment") {
+                    Some(key) => self.deployments.get(&key)?.spec.as_ref()?.replicas,
+                    None => set.spec.as_ref()?.replicas,
                 }
             }
-            "StatefulSet" => self
-                .stateful_sets
-                .get(&key)?
-                .spec
-                .as_ref()
-                .map(|spec| spec.replicas.unwrap_or(1)),
-            "ReplicationController" => {
-                let controller = self.replication_controllers.get(&key)?;
-                controller.spec.as_ref().map(|spec| spec.replicas.unwrap_or(1))
-            }
-            _ => None,
-        }
+            "StatefulSet" => self.stateful_sets.get(&key)?.spec.as_ref()?.replicas,
+            "ReplicationController" => self.replication_controllers.get(&key)?.spec.as_ref()?.replicas,
+            _ => return None,
+        };
+        Some(replicas.unwrap_or(1))
     }
 }
 
@@ -207,32 +201,9 @@ impl Controller for DisruptionController {
 
     fn watch(&self, watches: &mut Watches<'_>) {
         watches.objects(&self.budgets);
-        let budgets = self.budgets.clone();
-        let all_in = move |namespace: &str| -> Vec<Key> {
-            budgets
-                .list_namespace(namespace)
-                .iter()
-                .map(|budget| Key::of(&budget.metadata))
-                .collect()
-        };
-        let of_pods = all_in.clone();
-        watches.on(&self.pods, move |change| {
-            let pod = change.new.as_ref().or(change.old.as_ref());
-            pod.map(|pod| of_pods(pod.metadata.namespace()))
-                .unwrap_or_default()
-        });
-        let of_deployments = all_in.clone();
-        watches.on(&self.deployments, move |change| {
-            let deployment = change.new.as_ref().or(change.old.as_ref());
-            deployment
-                .map(|deployment| of_deployments(deployment.metadata.namespace()))
-                .unwrap_or_default()
-        });
-        watches.on(&self.stateful_sets, move |change| {
-            let set = change.new.as_ref().or(change.old.as_ref());
-            set.map(|set| all_in(set.metadata.namespace()))
-                .unwrap_or_default()
-        });
+        self.watch_namespace(watches, &self.pods);
+        self.watch_namespace(watches, &self.deployments);
+        self.watch_namespace(watches, &self.stateful_sets);
     }
 
     fn plan(&self, key: &Key, context: &Context) -> Plan {

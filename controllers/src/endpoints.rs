@@ -10,12 +10,12 @@ mod tests;
 
 pub use legacy::EndpointsController;
 pub use mirror::EndpointSliceMirroringController;
-pub use service_slices::{EndpointSliceController, SERVICE_NAME};
+pub use pods::selects;
+pub use service_slices::{EndpointSliceController, SERVICE_NAME, service_of};
 
-use crate::object::{Key, MetaView};
+use crate::object::MetaView;
 use crate::runner::{Cache, Watches};
 use k8s_openapi::api::core::v1::{Pod, Service};
-use kuberules::selector;
 
 /// Requeues the Services that selected a pod before its change, and those that select it now.
 fn watch_pods(watches: &mut Watches<'_>, pods: &Cache<Pod>, services: &Cache<Service>) {
@@ -34,19 +34,8 @@ fn watch_pods(watches: &mut Watches<'_>, pods: &Cache<Pod>, services: &Cache<Ser
         let Some(namespace) = states.first().map(|pod| pod.metadata.namespace()) else {
             return Vec::new();
         };
-        services
-            .list_namespace(namespace)
-            .into_iter()
-            .filter(|service| {
-                let wanted = service.spec.as_ref().and_then(|spec| spec.selector.as_ref());
-                wanted.is_some_and(|wanted| {
-                    !wanted.is_empty()
-                        && states
-                            .iter()
-                            .any(|pod| selector::includes(pod.metadata.labels.as_ref(), wanted))
-                })
-            })
-            .map(|service| Key::of(&service.metadata))
-            .collect()
+        services.keys_in(namespace, |service| {
+            states.iter().any(|pod| pods::selects(service, pod))
+        })
     });
 }

@@ -17,7 +17,6 @@ use crate::path_segment::path_segment;
 use crate::runner::{Context, Controller, SyncError, Watches};
 use futures::future::BoxFuture;
 use futures::stream::{self, StreamExt as _, TryStreamExt as _};
-use graph::Owner;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use kube::api::GetParams;
 use kube::core::PartialObjectMeta;
@@ -92,7 +91,7 @@ impl GarbageCollector {
             .requests(if found.namespaced { namespace } else { "" });
         let request = requests.get_metadata(&path_segment(&reference.name)?, &GetParams::default())?;
         match context.client.request::<PartialObjectMeta>(request).await {
-            Ok(owner) if owner.metadata.uid() == reference.uid => Ok(Owner::state_of(&owner.metadata)),
+            Ok(owner) if owner.metadata.uid() == reference.uid => Ok(graph::state_of(&owner.metadata)),
             Ok(_) => Ok(OwnerState::Absent),
             Err(kube::Error::Api(status)) if status.code == 404 => Ok(OwnerState::Absent),
             Err(error) => Err(error.into()),

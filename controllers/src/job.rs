@@ -14,11 +14,11 @@ pub use plan::{Observed, orphans, plan};
 pub use ttl::TtlAfterFinishedController;
 
 use crate::action::Plan;
+use crate::adoption;
 use crate::object::{Key, MetaView};
 use crate::runner::{Cache, Context, Controller, Informers, Watches};
 use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::Pod;
-use kuberules::selector;
 use std::sync::Arc;
 
 /// A finalizer that keeps a pod until its outcome is counted.
@@ -45,18 +45,9 @@ impl Controller for JobController {
 
     fn watch(&self, watches: &mut Watches<'_>) {
         watches.objects(&self.jobs);
-        let jobs = self.jobs.clone();
-        watches.children(&self.pods, "Job", move |pod| {
-            jobs.list_namespace(pod.metadata.namespace())
-                .into_iter()
-                .filter(|job| {
-                    let wanted = job.spec.as_ref().and_then(|spec| spec.selector.as_ref());
-                    wanted.is_some_and(|wanted| {
-                        !selector::is_empty(wanted) && selector::selects(wanted, pod.metadata.labels.as_ref())
-                    })
-                })
-                .map(|job| Key::of(&job.metadata))
-                .collect()
+        watches.children(&self.pods, &self.jobs, |job, pod| {
+            let wanted = job.spec.as_ref().and_then(|spec| spec.selector.as_ref());
+            wanted.is_some_and(|wanted| adoption::selects(wanted, &pod.metadata))
         });
     }
 

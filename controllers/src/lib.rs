@@ -35,6 +35,7 @@ mod manager;
 mod namespace;
 mod node_ipam;
 mod node_lifecycle;
+mod node_state;
 mod object;
 mod path_segment;
 mod pod_gc;

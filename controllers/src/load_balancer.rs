@@ -15,8 +15,8 @@ mod ports;
 mod tests;
 
 use crate::action::Plan;
-use crate::endpoints::SERVICE_NAME;
-use crate::object::{Key, MetaView};
+use crate::endpoints::service_of;
+use crate::object::Key;
 use crate::runner::{Cache, Context, Controller, Informers, Watches};
 use k8s_openapi::api::core::v1::{Node, Pod, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
@@ -48,11 +48,7 @@ impl Controller for LoadBalancerController {
 
     fn watch(&self, watches: &mut Watches<'_>) {
         let services = self.services.clone();
-        let balanced = move || -> Vec<Key> {
-            let all = services.list();
-            let balanced = all.iter().filter(|service| is_balanced(service));
-            balanced.map(|service| Key::of(&service.metadata)).collect()
-        };
+        let balanced = move || services.keys_where(is_balanced);
         // A change to one Service may free ports that others are waiting for, so all are requeued.
         let all = balanced.clone();
         watches.on(&self.services, move |change| {
@@ -84,14 +80,8 @@ impl Controller for LoadBalancerController {
             }
         });
         let services = self.services.clone();
-        watches.on(&self.slices, move |change| {
-            let slice = change.new.as_ref().or(change.old.as_ref());
-            let key = slice.and_then(|slice| {
-                let name = slice.metadata.label(SERVICE_NAME)?;
-                Some(Key::new(slice.metadata.namespace(), name))
-            });
-            let local = |key: &Key| services.get(key).is_some_and(|s| plan::is_local(&s));
-            key.into_iter().filter(local).collect()
+        watches.related(&self.slices, move |slice| {
+            service_of(slice).filter(|key| services.get(key).is_some_and(|s| plan::is_local(&s)))
         });
     }
 

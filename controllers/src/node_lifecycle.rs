@@ -17,7 +17,7 @@ use crate::runner::{Cache, Context, Controller, Informers, Watches};
 use heartbeats::{Heartbeat, Heartbeats};
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{Node, ObjectReference, Pod};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -65,20 +65,14 @@ impl State {
             .collect();
         for (name, node) in &there {
             if !self.known.contains_key(name) {
-                record_event(
-                    node,
-                    "RegisteredNode",
-                    &format!("Registered Node {name} in Controller"),
-                );
+                let event = format!("Registered Node {name} in Controller");
+                record_event(node, "RegisteredNode", &event);
             }
         }
         for (name, node) in &self.known {
             if !there.contains_key(name) {
-                record_event(
-                    node,
-                    "RemovingNode",
-                    &format!("Removing Node {name} from Controller"),
-                );
+                let event = format!("Removing Node {name} from Controller");
+                record_event(node, "RemovingNode", &event);
             }
         }
         self.known = there;
@@ -117,7 +111,7 @@ impl Controller for NodeLifecycleController {
             };
             let spec = lease.spec.as_ref();
             let renewed = spec.and_then(|spec| spec.renew_time.as_ref()).map(|time| time.0);
-            let (mut heartbeats, at) = (lock(&heartbeats), started.elapsed());
+            let (mut heartbeats, at) = (heartbeats.lock(), started.elapsed());
             if lease.metadata.namespace() == LEASE_NAMESPACE {
                 heartbeats.set_lease_duration(lease.metadata.name(), duration(lease));
                 heartbeats.observe(lease.metadata.name(), Heartbeat::Lease(renewed), at);
@@ -129,12 +123,14 @@ impl Controller for NodeLifecycleController {
         let heartbeats = Arc::clone(&self.heartbeats);
         watches.on(&self.nodes, move |change| {
             match (&change.old, &change.new) {
-                (Some(old), None) => lock(&heartbeats).forget(old.metadata.name()),
+                (Some(old), None) => heartbeats.lock().forget(old.metadata.name()),
                 // This controller's own status writes don't change the heartbeat time, so they don't count as
                 // heartbeats.
                 (_, Some(new)) => {
                     let heartbeat = Heartbeat::Status(plan::heartbeat(new));
-                    lock(&heartbeats).observe(new.metadata.name(), heartbeat, started.elapsed());
+                    heartbeats
+                        .lock()
+                        .observe(new.metadata.name(), heartbeat, started.elapsed());
                 }
                 (None, None) => {}
             }
@@ -143,13 +139,13 @@ impl Controller for NodeLifecycleController {
     }
 
     fn plan(&self, _key: &Key, context: &Context) -> Plan {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         let at = self.started.elapsed();
         let nodes = self.nodes.list();
         let decision = plan(&Observed {
             nodes: nodes.clone(),
             pods: context.rotated_after_failure(self.pods.list()),
-            last_seen: lock(&self.heartbeats).check(at),
+            last_seen: self.heartbeats.lock().check(at),
             leased: (self.leases.list_namespace(LEASE_NAMESPACE).iter())
                 .map(|lease| (lease.metadata.name().to_owned(), duration(lease)))
                 .collect(),
@@ -160,7 +156,7 @@ impl Controller for NodeLifecycleController {
             now: context.now,
         });
         if state.was_fully_disrupted && !decision.is_fully_disrupted {
-            lock(&self.heartbeats).reset_grace_periods(at);
+            self.heartbeats.lock().reset_grace_periods(at);
         }
         state.was_fully_disrupted = decision.is_fully_disrupted;
         for eviction in decision.evicting.values() {
@@ -182,8 +178,4 @@ impl Controller for NodeLifecycleController {
 fn duration(lease: &Lease) -> Duration {
     let seconds = lease.spec.as_ref().and_then(|spec| spec.lease_duration_seconds);
     Duration::from_secs(seconds.and_then(|seconds| seconds.try_into().ok()).unwrap_or(0))
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock()
 }

@@ -119,6 +119,8 @@ pub trait MetaView {
     fn owners(&self) -> &[OwnerReference];
     /// The owner with `controller: true`; there is at most one.
     fn controller(&self) -> Option<&OwnerReference>;
+    /// The key of the controlling owner, if it is of this kind.
+    fn controller_key(&self, kind: &str) -> Option<Key>;
     fn is_controlled_by(&self, uid: &str) -> bool;
     fn is_terminating(&self) -> bool;
     fn has_finalizer(&self, finalizer: &str) -> bool;
@@ -157,6 +159,11 @@ impl MetaView for ObjectMeta {
 
     fn controller(&self) -> Option<&OwnerReference> {
         self.owners().iter().find(|owner| owner.controller == Some(true))
+    }
+
+    fn controller_key(&self, kind: &str) -> Option<Key> {
+        let owner = self.controller().filter(|owner| owner.kind == kind)?;
+        Some(Key::new(self.namespace(), &owner.name))
     }
 
     fn is_controlled_by(&self, uid: &str) -> bool {

@@ -3,13 +3,12 @@
 
 use crate::action::{Action, Deletion, Plan, Target};
 use crate::object::{Key, MetaView};
-use crate::pod_state;
 use crate::runner::{Cache, Context, Controller, Informers, SyncError, Watches};
+use crate::{node_state, pod_state};
 use futures::future::BoxFuture;
 use jiff::{SignedDuration, Timestamp};
-use k8s_openapi::api::core::v1::{Node, Pod, PodCondition};
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
-use kube::Api;
+use k8s_openapi::api::core::v1::{Node, Pod};
+use kube::{Api, ResourceExt as _};
 use parking_lot::Mutex;
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,7 +18,6 @@ use std::time::Duration;
 const PERIOD: Duration = Duration::from_secs(20);
 /// How long a node must be missing before its pods are deleted. The delay gives a new node time to register.
 const QUARANTINE: SignedDuration = SignedDuration::from_secs(40);
-const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
 
 pub struct Observed {
     pub pods: Vec<Arc<Pod>>,
@@ -65,33 +63,14 @@ fn is_lost(missing_since: Timestamp, now: Timestamp) -> bool {
 /// Force-deletes the pod. With a `disruption` message, an unfinished pod is first marked as failed.
 fn force(pod: &Arc<Pod>, disruption: Option<&str>, now: Timestamp) -> Vec<Action> {
     let mut actions = Vec::new();
-    if !pod_state::is_finished(pod) && disruption.is_some() {
-        let mut status = json!({"phase": "Failed"});
-        if let Some(message) = disruption {
-            let condition = PodCondition {
-                type_: "DisruptionTarget".into(),
-                status: "True".into(),
-                reason: Some("DeletionByPodGC".into()),
-                message: Some(message.into()),
-                last_transition_time: Some(Time(now)),
-                ..PodCondition::default()
-            };
-            let mut conditions = pod
-                .status
-                .as_ref()
-                .and_then(|status| status.conditions.clone())
-                .unwrap_or_default();
-            conditions.retain(|condition| condition.type_ != "DisruptionTarget");
-            conditions.push(condition);
-            status["conditions"] = json!(conditions);
-        }
+    if let Some(message) = disruption
+        && !pod_state::is_finished(pod)
+    {
+        let conditions = pod_state::disrupted(pod, "DeletionByPodGC", message, now);
+        let status = json!({"phase": "Failed", "conditions": conditions});
         actions.push(Action::patch_status_seen(pod.as_ref(), json!({"status": status})));
     }
-    let has_finalizers = pod
-        .metadata
-        .finalizers
-        .as_ref()
-        .is_some_and(|all| !all.is_empty());
+    let has_finalizers = !pod.finalizers().is_empty();
     if has_finalizers
         && pod.metadata.is_terminating()
         && pod.metadata.deletion_grace_period_seconds == Some(0)
@@ -100,10 +79,8 @@ fn force(pod: &Arc<Pod>, disruption: Option<&str>, now: Timestamp) -> Vec<Action
         return actions;
     }
     actions.push(Action::Delete(Deletion {
-        target: Target::of(pod.as_ref()),
-        propagation: None,
         grace_seconds: Some(0),
-        resource_version: None,
+        ..Deletion::of(Target::of(pod.as_ref()))
     }));
     actions
 }
@@ -126,17 +103,7 @@ fn surplus(observed: &Observed) -> Vec<Action> {
 }
 
 fn is_out_of_service(node: &Node) -> bool {
-    let taints = node.spec.as_ref().and_then(|spec| spec.taints.as_ref());
-    let conditions = node.status.as_ref().and_then(|status| status.conditions.as_ref());
-    let ready = conditions
-        .into_iter()
-        .flatten()
-        .any(|condition| condition.type_ == "Ready" && condition.status == "True");
-    !ready
-        && taints
-            .into_iter()
-            .flatten()
-            .any(|taint| taint.key == OUT_OF_SERVICE)
+    !node_state::has_condition(node, "Ready", "True") && node_state::is_out_of_service(node)
 }
 
 pub struct PodGcController {

@@ -3,6 +3,7 @@
 use crate::object::MetaView;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{ContainerStatus, Pod, PodCondition, PodStatus};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use std::time::Duration;
 
 pub fn status(pod: &Pod) -> Option<&PodStatus> {
@@ -22,12 +23,28 @@ pub fn node(pod: &Pod) -> &str {
         .unwrap_or_default()
 }
 
+pub fn conditions(pod: &Pod) -> &[PodCondition] {
+    let conditions = status(pod).and_then(|status| status.conditions.as_deref());
+    conditions.unwrap_or_default()
+}
+
 pub fn condition<'a>(pod: &'a Pod, kind: &str) -> Option<&'a PodCondition> {
-    status(pod)?
-        .conditions
-        .as_ref()?
-        .iter()
-        .find(|condition| condition.type_ == kind)
+    conditions(pod).iter().find(|condition| condition.type_ == kind)
+}
+
+/// The pod's conditions with a new `DisruptionTarget` condition, which replaces any earlier one.
+pub fn disrupted(pod: &Pod, reason: &str, message: &str, now: Timestamp) -> Vec<PodCondition> {
+    let mut conditions = conditions(pod).to_vec();
+    conditions.retain(|condition| condition.type_ != "DisruptionTarget");
+    conditions.push(PodCondition {
+        type_: "DisruptionTarget".into(),
+        status: "True".into(),
+        reason: Some(reason.into()),
+        message: Some(message.into()),
+        last_transition_time: Some(Time(now)),
+        ..PodCondition::default()
+    });
+    conditions
 }
 
 pub fn is_ready(pod: &Pod) -> bool {

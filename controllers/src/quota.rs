@@ -9,14 +9,12 @@ mod tests;
 
 use crate::action::Plan;
 use crate::garbage_collector::Monitor;
-use crate::object::{Key, MetaView};
+use crate::object::{Key, MetaView, Object};
 use crate::runner::{Cache, Context, Controller, Informers, Watches};
-use k8s_openapi::Metadata;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, ResourceQuota, Service};
 use k8s_openapi::api::resource::v1::ResourceClaim;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kuberules::quota::{Usage, expiry};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use plan::{Observed, plan};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -57,9 +55,28 @@ impl QuotaController {
         }
     }
 
+    /// Requeues a namespace's quotas when an object is deleted or its usage changes. Admission has already
+    /// counted a new object.
+    fn watch_usage<K: Object, U: PartialEq + 'static>(
+        &self,
+        watches: &mut Watches<'_>,
+        cache: &Cache<K>,
+        usage: fn(&K) -> U,
+    ) {
+        let quotas = self.quotas.clone();
+        watches.on(cache, move |change| {
+            let Some(old) = &change.old else { return Vec::new() };
+            let keys = quotas.keys_in(old.meta().namespace(), |_| true);
+            if keys.is_empty() || change.new.as_ref().is_some_and(|new| usage(new) == usage(old)) {
+                return Vec::new();
+            }
+            keys
+        });
+    }
+
     /// How long to wait before recounting the quota, or `None` if it can be recounted now.
     fn recount_delay(&self, key: &Key) -> Option<Duration> {
-        let mut recounts = lock(&self.recounts);
+        let mut recounts = self.recounts.lock();
         let pending = recounts.get(key)?;
         let wait = QUIET_PERIOD.saturating_sub(pending.changed.elapsed());
         if wait.is_zero() || pending.since.elapsed() >= MAX_RECOUNT_DELAY {
@@ -70,30 +87,11 @@ impl QuotaController {
     }
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock()
-}
-
 /// Whether `spec.hard` differs from `status.hard`.
 fn is_new(quota: &ResourceQuota) -> bool {
     let wanted = quota.spec.as_ref().and_then(|spec| spec.hard.as_ref());
     let have = quota.status.as_ref().and_then(|status| status.hard.as_ref());
     wanted != have
-}
-
-/// Returns the quotas to recount after an object was changed or deleted. Admission has already counted a new one.
-fn affected<K: Metadata<Ty = ObjectMeta>, U: PartialEq>(
-    quotas: &Cache<ResourceQuota>,
-    old: Option<&K>,
-    new: Option<&K>,
-    usage: impl Fn(&K) -> U,
-) -> Vec<Key> {
-    let Some(old) = old else { return Vec::new() };
-    let quotas = quotas.list_namespace(old.metadata().namespace());
-    if quotas.is_empty() || new.is_some_and(|new| usage(new) == usage(old)) {
-        return Vec::new();
-    }
-    quotas.iter().map(|quota| Key::of(&quota.metadata)).collect()
 }
 
 impl Controller for QuotaController {
@@ -110,7 +108,7 @@ impl Controller for QuotaController {
             let key = Key::of(&quota.metadata);
             let now = Instant::now();
             if change.old.is_some() && !is_new(quota) {
-                let mut recounts = lock(&recounts);
+                let mut recounts = recounts.lock();
                 let pending = recounts.entry(key.clone()).or_insert(PendingRecount {
                     since: now,
                     changed: now,
@@ -119,38 +117,10 @@ impl Controller for QuotaController {
             }
             vec![key]
         });
-        let quotas = self.quotas.clone();
-        watches.on(&self.pods, move |change| {
-            let usage = |pod: &Pod| (Usage::of_pod(pod, None), expiry(pod));
-            affected(&quotas, change.old.as_deref(), change.new.as_deref(), usage)
-        });
-        let quotas = self.quotas.clone();
-        watches.on(&self.services, move |change| {
-            affected(
-                &quotas,
-                change.old.as_deref(),
-                change.new.as_deref(),
-                Usage::of_service,
-            )
-        });
-        let quotas = self.quotas.clone();
-        watches.on(&self.claims, move |change| {
-            affected(
-                &quotas,
-                change.old.as_deref(),
-                change.new.as_deref(),
-                Usage::of_claim,
-            )
-        });
-        let quotas = self.quotas.clone();
-        watches.on(&self.device_claims, move |change| {
-            affected(
-                &quotas,
-                change.old.as_deref(),
-                change.new.as_deref(),
-                Usage::of_device_claim,
-            )
-        });
+        self.watch_usage(watches, &self.pods, |pod| (Usage::of_pod(pod, None), expiry(pod)));
+        self.watch_usage(watches, &self.services, Usage::of_service);
+        self.watch_usage(watches, &self.claims, Usage::of_claim);
+        self.watch_usage(watches, &self.device_claims, Usage::of_device_claim);
         let (quotas, queue) = (self.quotas.clone(), watches.queue());
         self.monitor.counts().listen(Box::new(move |namespace, resource| {
             let counted = format!("count/{resource}");
@@ -158,26 +128,21 @@ impl Controller for QuotaController {
                 let hard = quota.spec.as_ref().and_then(|spec| spec.hard.as_ref());
                 hard.is_some_and(|hard| hard.contains_key(&counted) || hard.contains_key(resource))
             };
-            for quota in quotas.list_namespace(namespace) {
-                if counts(&quota) {
-                    queue.add(Key::of(&quota.metadata));
-                }
+            for key in quotas.keys_in(namespace, counts) {
+                queue.add(key);
             }
         }));
     }
 
     fn plan(&self, key: &Key, context: &Context) -> Plan {
         let Some(quota) = self.quotas.get(key) else {
-            lock(&self.recounts).remove(key);
+            self.recounts.lock().remove(key);
             return Plan::nothing();
         };
         if !is_new(&quota)
             && let Some(wait) = self.recount_delay(key)
         {
-            return Plan {
-                requeue_after: Some(wait),
-                ..Plan::default()
-            };
+            return Plan::wait(wait);
         }
         let complete = self.monitor.is_complete();
         plan(&Observed {

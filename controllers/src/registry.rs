@@ -43,55 +43,45 @@ pub(crate) fn controllers(
 ) -> Vec<Arc<dyn Controller>> {
     let mut enabled = EnabledControllers {
         config,
+        informers,
         all: Vec::new(),
     };
-    enabled.add("replicaset-controller", || {
-        Arc::new(ReplicaSetController::new(informers))
+    enabled.add("replicaset-controller", ReplicaSetController::new);
+    enabled.add(
+        "replicationcontroller-controller",
+        ReplicationControllerController::new,
+    );
+    enabled.add("deployment-controller", |informers| {
+        DeploymentController::new(informers, env.injected_bug)
     });
-    enabled.add("replicationcontroller-controller", || {
-        Arc::new(ReplicationControllerController::new(informers))
-    });
-    enabled.add("deployment-controller", || {
-        Arc::new(DeploymentController::new(informers, env.injected_bug))
-    });
-    enabled.add("namespace-controller", || {
-        Arc::new(NamespaceController::new(informers))
-    });
-    enabled.add("serviceaccount-controller", || {
-        Arc::new(ServiceAccountController::new(informers))
-    });
+    enabled.add("namespace-controller", NamespaceController::new);
+    enabled.add("serviceaccount-controller", ServiceAccountController::new);
     if let Some(root_ca_pem) = &config.root_ca_pem {
-        enabled.add("root-ca-certificate-publisher-controller", || {
-            Arc::new(RootCaPublisher::new(informers, root_ca_pem))
+        enabled.add("root-ca-certificate-publisher-controller", |informers| {
+            RootCaPublisher::new(informers, root_ca_pem)
         });
     }
     let monitor = Arc::new(Monitor::new(client.clone(), env.clone()));
-    enabled.add("garbage-collector-controller", || {
-        Arc::new(GarbageCollector::new(&monitor, env))
+    enabled.add("garbage-collector-controller", |_| {
+        GarbageCollector::new(&monitor, env)
     });
-    enabled.add("resourcequota-controller", || {
-        Arc::new(QuotaController::new(informers, &monitor))
+    enabled.add("resourcequota-controller", |informers| {
+        QuotaController::new(informers, &monitor)
     });
-    enabled.add("pod-garbage-collector-controller", || {
-        Arc::new(PodGcController::new(
-            informers,
-            config.terminated_pod_gc_threshold,
-        ))
+    enabled.add("pod-garbage-collector-controller", |informers| {
+        PodGcController::new(informers, config.terminated_pod_gc_threshold)
     });
-    enabled.add("endpoints-controller", || {
-        Arc::new(EndpointsController::new(informers))
-    });
-    enabled.add("endpointslice-controller", || {
-        Arc::new(EndpointSliceController::new(informers))
-    });
-    enabled.add("endpointslice-mirroring-controller", || {
-        Arc::new(EndpointSliceMirroringController::new(informers))
-    });
+    enabled.add("endpoints-controller", EndpointsController::new);
+    enabled.add("endpointslice-controller", EndpointSliceController::new);
+    enabled.add(
+        "endpointslice-mirroring-controller",
+        EndpointSliceMirroringController::new,
+    );
     if let Some(cidr) = &config.cluster_cidr {
         match ClusterRange::parse(cidr, config.node_cidr_mask_size) {
             Ok(range) => {
-                enabled.add("node-ipam-controller", || {
-                    Arc::new(NodeIpamController::new(informers, range))
+                enabled.add("node-ipam-controller", |informers| {
+                    NodeIpamController::new(informers, range)
                 });
             }
             Err(error) => tracing::error!(
@@ -100,111 +90,79 @@ pub(crate) fn controllers(
             ),
         }
     }
-    enabled.add("node-lifecycle-controller", || {
-        Arc::new(NodeLifecycleController::new(informers, config.node))
+    enabled.add("node-lifecycle-controller", |informers| {
+        NodeLifecycleController::new(informers, config.node)
     });
-    enabled.add("taint-eviction-controller", || {
-        Arc::new(TaintEvictionController::new(informers))
-    });
-    enabled.add("device-taint-eviction-controller", || {
-        Arc::new(DeviceTaintEvictionController::new(informers))
-    });
-    enabled.add("job-controller", || Arc::new(JobController::new(informers)));
-    enabled.add("cronjob-controller", || {
-        Arc::new(CronJobController::new(informers))
-    });
-    enabled.add("ttl-after-finished-controller", || {
-        Arc::new(TtlAfterFinishedController::new(informers))
-    });
-    enabled.add("daemonset-controller", || {
-        Arc::new(DaemonSetController::new(informers))
-    });
-    enabled.add("statefulset-controller", || {
-        Arc::new(StatefulSetController::new(informers))
-    });
-    enabled.add("certificatesigningrequest-approving-controller", || {
-        Arc::new(CsrApprovingController::new(informers, &config.api_server_names))
+    enabled.add("taint-eviction-controller", TaintEvictionController::new);
+    enabled.add(
+        "device-taint-eviction-controller",
+        DeviceTaintEvictionController::new,
+    );
+    enabled.add("job-controller", JobController::new);
+    enabled.add("cronjob-controller", CronJobController::new);
+    enabled.add("ttl-after-finished-controller", TtlAfterFinishedController::new);
+    enabled.add("daemonset-controller", DaemonSetController::new);
+    enabled.add("statefulset-controller", StatefulSetController::new);
+    enabled.add("certificatesigningrequest-approving-controller", |informers| {
+        CsrApprovingController::new(informers, &config.api_server_names)
     });
     if let Some(signing) = &config.signing {
         match CsrSigningController::new(informers, signing) {
-            Ok(signer) => enabled.add("certificatesigningrequest-signing-controller", || {
-                Arc::new(signer)
-            }),
+            Ok(signer) => enabled.add("certificatesigningrequest-signing-controller", |_| signer),
             Err(error) => tracing::error!(
                 error = &error as &dyn std::error::Error,
                 "failed to load the signing CA; CSRs won't be signed"
             ),
         }
     }
-    enabled.add("certificatesigningrequest-cleaner-controller", || {
-        Arc::new(CsrCleanerController::new(informers))
+    enabled.add(
+        "certificatesigningrequest-cleaner-controller",
+        CsrCleanerController::new,
+    );
+    enabled.add("token-cleaner-controller", TokenCleaner::new);
+    enabled.add("clusterrole-aggregation-controller", ClusterRoleAggregation::new);
+    enabled.add("horizontal-pod-autoscaler-controller", |informers| {
+        AutoscalingController::new(informers, &monitor)
     });
-    enabled.add("token-cleaner-controller", || {
-        Arc::new(TokenCleaner::new(informers))
-    });
-    enabled.add("clusterrole-aggregation-controller", || {
-        Arc::new(ClusterRoleAggregation::new(informers))
-    });
-    enabled.add("horizontal-pod-autoscaler-controller", || {
-        Arc::new(AutoscalingController::new(informers, &monitor))
-    });
-    enabled.add("service-cidr-controller", || {
-        Arc::new(ServiceCidrController::new(informers))
-    });
-    enabled.add("service-lb-controller", || {
-        Arc::new(LoadBalancerController::new(informers))
-    });
-    enabled.add("disruption-controller", || {
-        Arc::new(DisruptionController::new(informers))
-    });
-    enabled.add("persistentvolume-binder-controller", || {
-        Arc::new(VolumeBinder::new(informers))
-    });
-    enabled.add("persistentvolume-expander-controller", || {
-        Arc::new(VolumeExpander::new(informers))
-    });
-    enabled.add("persistentvolume-attach-detach-controller", || {
-        Arc::new(AttachmentController::new(informers))
-    });
-    enabled.add("attached-volumes-controller", || {
-        Arc::new(AttachedVolumes::new(informers))
-    });
-    enabled.add("persistentvolumeclaim-protection-controller", || {
-        Arc::new(ClaimProtection::new(informers))
-    });
-    enabled.add("persistentvolume-protection-controller", || {
-        Arc::new(VolumeProtection::new(informers))
-    });
-    enabled.add("volumeattributesclass-protection-controller", || {
-        Arc::new(AttributesClassProtection::new(informers))
-    });
-    enabled.add("ephemeral-volume-controller", || {
-        Arc::new(EphemeralVolumeController::new(informers))
-    });
-    enabled.add("resourceclaim-controller", || {
-        Arc::new(ResourceClaimController::new(informers))
-    });
-    enabled.add("folder-provisioner-controller", || {
-        Arc::new(DirectoryProvisioner::new(informers))
-    });
-    enabled.add("default-storage-class-controller", || {
-        Arc::new(DefaultClassController::new(informers))
-    });
+    enabled.add("service-cidr-controller", ServiceCidrController::new);
+    enabled.add("service-lb-controller", LoadBalancerController::new);
+    enabled.add("disruption-controller", DisruptionController::new);
+    enabled.add("persistentvolume-binder-controller", VolumeBinder::new);
+    enabled.add("persistentvolume-expander-controller", VolumeExpander::new);
+    enabled.add(
+        "persistentvolume-attach-detach-controller",
+        AttachmentController::new,
+    );
+    enabled.add("attached-volumes-controller", AttachedVolumes::new);
+    enabled.add(
+        "persistentvolumeclaim-protection-controller",
+        ClaimProtection::new,
+    );
+    enabled.add("persistentvolume-protection-controller", VolumeProtection::new);
+    enabled.add(
+        "volumeattributesclass-protection-controller",
+        AttributesClassProtection::new,
+    );
+    enabled.add("ephemeral-volume-controller", EphemeralVolumeController::new);
+    enabled.add("resourceclaim-controller", ResourceClaimController::new);
+    enabled.add("folder-provisioner-controller", DirectoryProvisioner::new);
+    enabled.add("default-storage-class-controller", DefaultClassController::new);
     enabled.all
 }
 
 struct EnabledControllers<'a> {
     config: &'a Config,
+    informers: &'a Informers,
     all: Vec<Arc<dyn Controller>>,
 }
 
 impl EnabledControllers<'_> {
     /// Creates the controller unless it is disabled. A disabled controller starts no informers.
-    fn add(&mut self, name: &'static str, make: impl FnOnce() -> Arc<dyn Controller>) {
+    fn add<C: Controller>(&mut self, name: &'static str, make: impl FnOnce(&Informers) -> C) {
         if self.config.enables(name, true) {
-            let controller = make();
+            let controller = make(self.informers);
             debug_assert_eq!(controller.name(), name, "registered under another name");
-            self.all.push(controller);
+            self.all.push(Arc::new(controller));
         }
     }
 }

@@ -122,18 +122,9 @@ impl Controller for ReplicaSetController {
 
     fn watch(&self, watches: &mut Watches<'_>) {
         watches.objects(&self.sets);
-        let sets = self.sets.clone();
-        watches.children(&self.pods, "ReplicaSet", move |pod| {
-            let labels = pod.metadata.labels.as_ref();
-            sets.list_namespace(pod.metadata.namespace())
-                .into_iter()
-                .filter(|set| {
-                    set.spec.as_ref().is_some_and(|spec| {
-                        !selector::is_empty(&spec.selector) && selector::selects(&spec.selector, labels)
-                    })
-                })
-                .map(|set| Key::of(&set.metadata))
-                .collect()
+        watches.children(&self.pods, &self.sets, |set, pod| {
+            let spec = set.spec.as_ref();
+            spec.is_some_and(|spec| adoption::selects(&spec.selector, &pod.metadata))
         });
     }
 

@@ -6,7 +6,7 @@ mod plan;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use plan::claim_names;
+pub(crate) use plan::{claim_names, users};
 
 use crate::action::Plan;
 use crate::object::{Key, MetaView};
@@ -58,7 +58,7 @@ impl ResourceClaimController {
 
     async fn plan_claim(&self, key: &Key, context: &Context) -> Result<Plan, SyncError> {
         let Some(claim) = self.claims.get(key) else {
-            self.marks().remove(key);
+            self.marked.lock().remove(key);
             return Ok(Plan::nothing());
         };
         let mut gone = BTreeSet::new();
@@ -99,17 +99,13 @@ impl ResourceClaimController {
 
     /// Returns false for a claim to which the scheduler has just added the finalizer.
     fn is_settled(&self, key: &Key, claim: &ResourceClaim) -> bool {
-        let mut marks = self.marks();
+        let mut marks = self.marked.lock();
         if !plan::is_only_marked(claim) {
             marks.remove(key);
             return true;
         }
         let version = claim.metadata.resource_version().to_owned();
         marks.insert(key.clone(), version.clone()) == Some(version)
-    }
-
-    fn marks(&self) -> parking_lot::MutexGuard<'_, BTreeMap<Key, String>> {
-        self.marked.lock()
     }
 }
 

@@ -64,12 +64,7 @@ impl Controller for RootCaPublisher {
 
     fn watch(&self, watches: &mut Watches<'_>) {
         watches.objects(&self.namespaces);
-        watches.on(&self.maps, |change| {
-            let map = change.new.as_ref().or(change.old.as_ref());
-            map.map(|map| Key::cluster(map.metadata.namespace()))
-                .into_iter()
-                .collect()
-        });
+        watches.related(&self.maps, |map| [Key::cluster(map.metadata.namespace())]);
     }
 
     fn plan(&self, key: &Key, _context: &Context) -> Plan {

@@ -3,17 +3,15 @@
 //!
 //! Upstream has an IPAddress object for each address in use. Here, the Services themselves show this.
 
-use crate::action::{Action, Plan};
+use crate::action::{Action, Plan, time_left};
 use crate::object::{Key, MetaView};
 use crate::runner::{Cache, Context, Controller, Informers, Watches};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::networking::v1::{ServiceCIDR, ServiceCIDRStatus};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
-use serde_json::json;
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::time::Duration;
 
 const FINALIZER: &str = "networking.k8s.io/service-cidr-finalizer";
 /// API servers may still assign addresses of a range for this long after it was deleted.
@@ -29,45 +27,26 @@ pub struct Observed {
 pub fn plan(observed: &Observed) -> Plan {
     let range = observed.range.as_ref();
     let meta = &range.metadata;
-    let mut finalizers = meta.finalizers.clone().unwrap_or_default();
     let Some(deleted) = &meta.deletion_timestamp else {
-        let mut actions = Vec::new();
         if !meta.has_finalizer(FINALIZER) {
-            finalizers.push(FINALIZER.to_owned());
-            let patch = json!({"metadata": {"finalizers": finalizers}});
-            return vec![Action::patch_seen(range, patch)].into();
+            return vec![Action::add_finalizer(range, FINALIZER)].into();
         }
-        actions.extend(ready(observed, true, "", "Kubernetes Service CIDR is ready"));
-        return actions.into();
+        return ready(observed, true, "", "Kubernetes Service CIDR is ready");
     };
     if !meta.has_finalizer(FINALIZER) {
         return Plan::nothing();
     }
     if is_needed(observed) {
         let why = "There are still IPAddresses referencing the ServiceCIDR, please remove them or create a new ServiceCIDR";
-        return ready(observed, false, "Terminating", why)
-            .into_iter()
-            .collect::<Vec<_>>()
-            .into();
+        return ready(observed, false, "Terminating", why);
     }
-    let left = GRACE - observed.now.duration_since(deleted.0);
-    if let Ok(left) = Duration::try_from(left)
-        && !left.is_zero()
-    {
-        return Plan {
-            requeue_after: Some(left),
-            ..Plan::default()
-        };
+    match time_left(GRACE - observed.now.duration_since(deleted.0)) {
+        Some(left) => Plan::wait(left),
+        None => vec![Action::remove_finalizer(range, FINALIZER)].into(),
     }
-    finalizers.retain(|finalizer| finalizer != FINALIZER);
-    vec![Action::patch_seen(
-        range,
-        json!({"metadata": {"finalizers": finalizers}}),
-    )]
-    .into()
 }
 
-fn ready(observed: &Observed, holds: bool, reason: &str, message: &str) -> Option<Action> {
+fn ready(observed: &Observed, holds: bool, reason: &str, message: &str) -> Plan {
     let before = observed.range.status.clone().unwrap_or_default();
     let mut conditions = before.conditions.unwrap_or_default();
     let value = if holds { "True" } else { "False" };
@@ -75,7 +54,7 @@ fn ready(observed: &Observed, holds: bool, reason: &str, message: &str) -> Optio
         condition.type_ == "Ready" && condition.status == value && condition.reason == reason
     });
     if same {
-        return None;
+        return Plan::nothing();
     }
     conditions.retain(|condition| condition.type_ != "Ready");
     conditions.push(Condition {
@@ -90,7 +69,7 @@ fn ready(observed: &Observed, holds: bool, reason: &str, message: &str) -> Optio
     updated.status = Some(ServiceCIDRStatus {
         conditions: Some(conditions),
     });
-    Some(Action::update_status(&updated))
+    vec![Action::update_status(&updated)].into()
 }
 
 /// Whether a Service has an address that is only in this range.
@@ -164,11 +143,8 @@ impl Controller for ServiceCidrController {
 
     fn watch(&self, watches: &mut Watches<'_>) {
         watches.objects(&self.ranges);
-        let terminating = |ranges: &Cache<ServiceCIDR>| -> Vec<Key> {
-            let ranges = ranges.list();
-            let going = ranges.iter().filter(|range| range.metadata.is_terminating());
-            going.map(|range| Key::of(&range.metadata)).collect()
-        };
+        let terminating =
+            |ranges: &Cache<ServiceCIDR>| ranges.keys_where(|range| range.metadata.is_terminating());
         let ranges = self.ranges.clone();
         watches.on(&self.ranges, move |_| terminating(&ranges));
         let ranges = self.ranges.clone();

@@ -41,30 +41,19 @@ impl Controller for StatefulSetController {
 
     fn watch(&self, watches: &mut Watches<'_>) {
         watches.objects(&self.sets);
-        let sets = self.sets.clone();
-        watches.children(&self.pods, "StatefulSet", move |pod| {
-            sets.list_namespace(pod.metadata.namespace())
-                .into_iter()
-                .filter(|set| {
-                    set.spec
-                        .as_ref()
-                        .is_some_and(|spec| selector::selects(&spec.selector, pod.metadata.labels.as_ref()))
-                })
-                .map(|set| Key::of(&set.metadata))
-                .collect()
+        watches.children(&self.pods, &self.sets, |set, pod| {
+            let spec = set.spec.as_ref();
+            spec.is_some_and(|spec| selector::selects(&spec.selector, pod.metadata.labels.as_ref()))
         });
-        watches.children(&self.revisions, "StatefulSet", |_| Vec::new());
+        watches.children(&self.revisions, &self.sets, |_, _| false);
         // Requeue the set when one of its PVCs is deleted: a pod may be waiting for that, or the PVC must be recreated.
         let sets = self.sets.clone();
         watches.on(&self.claims, move |change| {
             let Some(claim) = change.old.as_ref().filter(|_| change.new.is_none()) else {
                 return Vec::new();
             };
-            let sets = sets.list_namespace(claim.metadata.namespace());
-            let theirs = sets
-                .iter()
-                .filter(|set| identity::has_claim(set, claim.metadata.name()));
-            theirs.map(|set| Key::of(&set.metadata)).collect()
+            let meta = &claim.metadata;
+            sets.keys_in(meta.namespace(), |set| identity::has_claim(set, meta.name()))
         });
     }
 

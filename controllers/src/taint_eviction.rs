@@ -9,16 +9,13 @@ mod replacement;
 #[cfg(test)]
 mod tests;
 
-use crate::action::{Action, Plan};
+use crate::action::{Action, Plan, time_left};
 use crate::object::{Key, MetaView};
-use crate::pod_state;
 use crate::runner::{Cache, Context, Controller, Informers, Watches};
+use crate::{node_state, pod_state};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::apps::v1::ReplicaSet;
-use k8s_openapi::api::core::v1::{
-    Node, PersistentVolume, PersistentVolumeClaim, Pod, PodCondition, Taint, Toleration,
-};
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod, Taint, Toleration};
 use kuberules::toleration::tolerates;
 use parking_lot::Mutex;
 use replacement::{Loads, ReplacementContext};
@@ -50,17 +47,10 @@ pub fn plan(observed: &Observed) -> Plan {
     let Some(deadline) = deadline(observed) else {
         return Plan::nothing();
     };
-    let left = deadline.duration_since(observed.now);
-    match Duration::try_from(left) {
-        Ok(left) if !left.is_zero() => Plan {
-            requeue_after: Some(if observed.extended.is_empty() {
-                left
-            } else {
-                left.min(RECHECK)
-            }),
-            ..Plan::default()
-        },
-        _ => evict(pod, observed.now, &EVICTION).into(),
+    match time_left(deadline.duration_since(observed.now)) {
+        Some(left) if observed.extended.is_empty() => Plan::wait(left),
+        Some(left) => Plan::wait(left.min(RECHECK)),
+        None => evict(pod, observed.now, &EVICTION).into(),
     }
 }
 
@@ -123,12 +113,7 @@ const EVICTION: Eviction = Eviction {
 
 /// Marks a pod as disrupted and deletes it.
 pub(crate) fn evict(pod: &Pod, now: Timestamp, eviction: &Eviction) -> Vec<Action> {
-    let mut conditions = pod
-        .status
-        .as_ref()
-        .and_then(|status| status.conditions.clone())
-        .unwrap_or_default();
-    let marked = conditions
+    let marked = pod_state::conditions(pod)
         .iter()
         .any(|condition| condition.type_ == "DisruptionTarget" && condition.status == "True");
     let key = Key::of(&pod.metadata);
@@ -139,15 +124,7 @@ pub(crate) fn evict(pod: &Pod, now: Timestamp, eviction: &Eviction) -> Vec<Actio
         format!("Marking for deletion Pod {key}"),
     )];
     if !marked {
-        conditions.retain(|condition| condition.type_ != "DisruptionTarget");
-        conditions.push(PodCondition {
-            type_: "DisruptionTarget".into(),
-            status: "True".into(),
-            reason: Some(eviction.reason.into()),
-            message: Some(eviction.message.into()),
-            last_transition_time: Some(Time(now)),
-            ..PodCondition::default()
-        });
+        let conditions = pod_state::disrupted(pod, eviction.reason, eviction.message, now);
         actions.push(Action::patch_status_seen(
             pod,
             json!({"status": {"conditions": conditions}}),
@@ -218,15 +195,8 @@ impl TaintEvictionController {
 }
 
 fn no_execute_taints(node: &Node) -> Vec<Taint> {
-    let taints = node
-        .spec
-        .as_ref()
-        .and_then(|spec| spec.taints.clone())
-        .unwrap_or_default();
-    taints
-        .into_iter()
-        .filter(|taint| taint.effect == "NoExecute")
-        .collect()
+    let taints = node_state::taints(node).iter().cloned();
+    taints.filter(|taint| taint.effect == "NoExecute").collect()
 }
 
 impl Controller for TaintEvictionController {
@@ -255,9 +225,7 @@ impl Controller for TaintEvictionController {
             if taints(&change.old) == taints(&change.new) {
                 return Vec::new();
             }
-            let here = pods.list();
-            let here = here.iter().filter(|pod| pod_state::node(pod) == change.key);
-            here.map(|pod| Key::of(&pod.metadata)).collect()
+            pods.keys_where(|pod| pod_state::node(pod) == change.key)
         });
     }
 

@@ -1,12 +1,11 @@
 //! Token cleaner: deletes bootstrap tokens that have expired.
 //! Source: `pkg/controller/bootstrap/tokencleaner.go` (1.36).
 
-use crate::action::{Action, Plan};
+use crate::action::{Action, Plan, time_left};
 use crate::object::{Key, MetaView};
 use crate::runner::{Cache, Context, Controller, Informers, Watches};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Secret;
-use std::time::Duration;
 
 const TYPE: &str = "bootstrap.kubernetes.io/token";
 
@@ -19,12 +18,8 @@ pub fn plan(secret: &Secret, now: Timestamp) -> Plan {
         .ok()
         .and_then(|text| text.parse::<Timestamp>().ok());
     // The API server rejects a token with a malformed expiration, so it is treated as expired here too.
-    let left = expiry.and_then(|expiry| Duration::try_from(expiry.duration_since(now)).ok());
-    match left.filter(|left| !left.is_zero()) {
-        Some(left) => Plan {
-            requeue_after: Some(left),
-            ..Plan::default()
-        },
+    match expiry.and_then(|expiry| time_left(expiry.duration_since(now))) {
+        Some(left) => Plan::wait(left),
         None => vec![Action::delete_seen(secret)].into(),
     }
 }
@@ -47,15 +42,8 @@ impl Controller for TokenCleaner {
     }
 
     fn watch(&self, watches: &mut Watches<'_>) {
-        watches.on(&self.secrets, |change| {
-            let secret = change
-                .new
-                .as_ref()
-                .filter(|secret| secret.metadata.namespace() == "kube-system");
-            secret
-                .map(|secret| Key::of(&secret.metadata))
-                .into_iter()
-                .collect()
+        watches.objects_where(&self.secrets, |secret| {
+            secret.metadata.namespace() == "kube-system"
         });
     }
 

@@ -108,15 +108,20 @@ impl Bounds<'_> {
         (stable, text)
     }
 
+    /// The lower of `fastest` and `maxReplicas`, and the condition that names this limit.
+    fn upper_limit(&self, fastest: i32) -> (i32, ConditionText) {
+        if self.max > fastest {
+            (fastest, TOO_FAST_UP)
+        } else {
+            (self.max, TOO_MANY)
+        }
+    }
+
     /// The limits for an HPA without `behavior`: one step scales up to at most twice the replicas, or four if
     /// that is more.
     fn by_default(&self, wanted: i32) -> (i32, ConditionText) {
         let fastest = self.current.saturating_mul(2).max(4);
-        let (most, why) = if self.max > fastest {
-            (fastest, TOO_FAST_UP)
-        } else {
-            (self.max, TOO_MANY)
-        };
+        let (most, why) = self.upper_limit(fastest);
         if wanted < self.min {
             (self.min, TOO_FEW)
         } else if wanted > most {
@@ -136,11 +141,7 @@ impl Bounds<'_> {
             let fastest = self
                 .policy_limit(behavior.scale_up.as_ref(), history, true)
                 .max(self.current);
-            let (most, why) = if self.max > fastest {
-                (fastest, TOO_FAST_UP)
-            } else {
-                (self.max, TOO_MANY)
-            };
+            let (most, why) = self.upper_limit(fastest);
             if wanted > most {
                 return (most, why);
             }

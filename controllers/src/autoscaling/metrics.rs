@@ -171,16 +171,8 @@ fn sample(
         }
     }
     let window = item.window.parse().unwrap_or(SignedDuration::from_secs(30));
-    any.then(|| {
-        (
-            item.metadata.name().to_owned(),
-            Sample {
-                value,
-                at: item.timestamp.unwrap_or(now),
-                window,
-            },
-        )
-    })
+    let at = item.timestamp.unwrap_or(now);
+    any.then(|| (item.metadata.name().to_owned(), Sample { value, at, window }))
 }
 
 async fn read_pods_metric(
@@ -254,16 +246,20 @@ async fn read_object_metric(
     Ok(Reading::Value(value))
 }
 
-fn selected(parameter: &str, metric: &MetricIdentifier) -> String {
-    let selector = metric
-        .selector
-        .clone()
-        .and_then(|selector| Selector::try_from(selector).ok());
-    let text = selector
+/// The metric's label selector as text. It is empty if there is no valid selector.
+pub fn selector_text(metric: &MetricIdentifier) -> String {
+    let selector = metric.selector.clone().map(Selector::try_from);
+    selector
+        .and_then(Result::ok)
         .map(|selector| selector.to_string())
-        .filter(|text| !text.is_empty());
-    text.map(|text| format!("?{parameter}={}", utf8_percent_encode(&text, NON_ALPHANUMERIC)))
         .unwrap_or_default()
+}
+
+fn selected(parameter: &str, metric: &MetricIdentifier) -> String {
+    match selector_text(metric).as_str() {
+        "" => String::new(),
+        text => format!("?{parameter}={}", utf8_percent_encode(text, NON_ALPHANUMERIC)),
+    }
 }
 
 /// Reads from `custom.metrics.k8s.io`, trying v1beta2 and then v1beta1.

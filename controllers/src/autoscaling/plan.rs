@@ -3,7 +3,7 @@
 
 use super::history::History;
 use super::limits::Bounds;
-use super::metrics::Reading;
+use super::metrics::{Reading, selector_text};
 use super::replicas::{PodTarget, Proposal, Replicas, Tolerances, requests};
 use super::status::Status;
 use crate::action::{Action, Body, Plan};
@@ -13,7 +13,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::autoscaling::v1::Scale;
 use k8s_openapi::api::autoscaling::v2::{
     ContainerResourceMetricStatus, ExternalMetricStatus, HorizontalPodAutoscaler,
-    HorizontalPodAutoscalerSpec, MetricIdentifier, MetricSpec, MetricStatus, MetricTarget, MetricValueStatus,
+    HorizontalPodAutoscalerSpec, MetricSpec, MetricStatus, MetricTarget, MetricValueStatus,
     ObjectMetricStatus, PodsMetricStatus, ResourceMetricStatus,
 };
 use k8s_openapi::api::core::v1::Pod;
@@ -68,12 +68,8 @@ pub fn plan(observed: &Observed, history: &mut History) -> Plan {
     let target = match &observed.target {
         Ok(target) => target,
         Err(error) => {
-            actions.push(Action::record(
-                autoscaler,
-                true,
-                "FailedGetScale",
-                format!("{error:#}"),
-            ));
+            let cause = format!("{error:#}");
+            actions.push(Action::record(autoscaler, true, "FailedGetScale", cause));
             let message =
                 format!("the HPA controller was unable to get the target's current scale: {error:#}");
             status.condition("AbleToScale", false, "FailedGetScale", message);
@@ -269,7 +265,7 @@ fn propose(
     replicas: &Replicas<'_>,
     status_replicas: i32,
 ) -> anyhow::Result<Proposed> {
-    let status = MetricStatus {
+    let mut status = MetricStatus {
         type_: metric.type_.clone(),
         ..MetricStatus::default()
     };
@@ -277,14 +273,10 @@ fn propose(
         let (proposal, current) =
             propose_for_resource(&source.name, None, &source.target, reading, replicas)?;
         let name = named(&source.name, "resource", &source.target);
-        let resource = ResourceMetricStatus {
+        status.resource = Some(ResourceMetricStatus {
             name: source.name.clone(),
             current,
-        };
-        let status = MetricStatus {
-            resource: Some(resource),
-            ..status
-        };
+        });
         return Ok((proposal, name, status));
     }
     if let Some(source) = &metric.container_resource {
@@ -292,44 +284,33 @@ fn propose(
         let (proposal, current) =
             propose_for_resource(&source.name, container, &source.target, reading, replicas)?;
         let name = named(&source.name, "container resource", &source.target);
-        let resource = ContainerResourceMetricStatus {
+        status.container_resource = Some(ContainerResourceMetricStatus {
             name: source.name.clone(),
             container: source.container.clone(),
             current,
-        };
-        let status = MetricStatus {
-            container_resource: Some(resource),
-            ..status
-        };
+        });
         return Ok((proposal, name, status));
     }
     if let Some(source) = &metric.pods {
         let pod_target = PodTarget::Value(milli(source.target.average_value.as_ref()));
         let proposal = propose_for_pods(&pod_target, false, reading, replicas)
             .context("failed to get pods metric value")?;
-        let pods = PodsMetricStatus {
+        status.pods = Some(PodsMetricStatus {
             metric: source.metric.clone(),
             current: average(proposal.value),
-        };
-        let status = MetricStatus {
-            pods: Some(pods),
-            ..status
-        };
+        });
         return Ok((proposal, format!("pods metric {}", source.metric.name), status));
     }
     if let Some(source) = &metric.object {
         let (proposal, current) = propose_for_value(&source.target, reading, replicas, status_replicas)
             .context("failed to get object metric value")?;
-        let object = ObjectMetricStatus {
+        status.object = Some(ObjectMetricStatus {
             metric: source.metric.clone(),
             described_object: source.described_object.clone(),
             current,
-        };
+        });
         let name = format!("{} metric {}", source.described_object.kind, source.metric.name);
-        let status = MetricStatus {
-            object: Some(object),
-            ..status
-        };
+
         return Ok((proposal, name, status));
     }
     let Some(source) = &metric.external else {
@@ -337,24 +318,13 @@ fn propose(
     };
     let (proposal, current) = propose_for_value(&source.target, reading, replicas, status_replicas)
         .with_context(|| format!("failed to get {} external metric value", source.metric.name))?;
-    let external = ExternalMetricStatus {
+    status.external = Some(ExternalMetricStatus {
         metric: source.metric.clone(),
         current,
-    };
-    let status = MetricStatus {
-        external: Some(external),
-        ..status
-    };
-    Ok((proposal, external_name(&source.metric), status))
-}
-
-fn external_name(metric: &MetricIdentifier) -> String {
-    let selector = metric
-        .selector
-        .clone()
-        .and_then(|selector| kube::core::Selector::try_from(selector).ok());
-    let selector = selector.map(|selector| selector.to_string()).unwrap_or_default();
-    format!("external metric {}({selector})", metric.name)
+    });
+    let selector = selector_text(&source.metric);
+    let name = format!("external metric {}({selector})", source.metric.name);
+    Ok((proposal, name, status))
 }
 
 fn named(resource: &str, kind: &str, target: &MetricTarget) -> String {

@@ -268,10 +268,8 @@ fn history(spec: &CronJobSpec, mine: &[&Arc<Job>]) -> Vec<Action> {
 
 fn delete(job: &Job) -> Action {
     Action::Delete(Deletion {
-        target: Target::of(job),
         propagation: Some(Propagation::Background),
-        grace_seconds: None,
-        resource_version: None,
+        ..Deletion::of(Target::of(job))
     })
 }
 

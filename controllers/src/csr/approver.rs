@@ -63,11 +63,7 @@ impl Controller for CsrApprovingController {
                 .name
                 .as_ref()
                 .map(|name| format!("system:node:{name}"));
-            let own = requests
-                .list()
-                .into_iter()
-                .filter(|request| request.spec.username == user);
-            own.map(|request| Key::of(&request.metadata)).collect()
+            requests.keys_where(|request| request.spec.username == user)
         });
     }
 

@@ -2,12 +2,11 @@
 //! `pkg/controller/certificates/cleaner/cleaner.go` (1.36).
 
 use super::status::is_issued;
-use crate::action::{Action, Plan};
+use crate::action::{Action, Plan, time_left};
 use crate::object::{Key, MetaView};
 use crate::runner::{Cache, Context, Controller, Informers, Watches};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::certificates::v1::CertificateSigningRequest;
-use std::time::Duration;
 
 const DECIDED_TTL: SignedDuration = SignedDuration::from_hours(1);
 const PENDING_TTL: SignedDuration = SignedDuration::from_hours(24);
@@ -29,13 +28,10 @@ pub fn plan(request: &CertificateSigningRequest, now: Timestamp) -> Plan {
         Some(at) => (at, DECIDED_TTL),
         None => (request.metadata.created_at(), PENDING_TTL),
     };
-    match Duration::try_from(keep - now.duration_since(since)) {
-        Ok(left) if !left.is_zero() => Plan {
-            requeue_after: Some(left),
-            ..Plan::default()
-        },
+    match time_left(keep - now.duration_since(since)) {
+        Some(left) => Plan::wait(left),
         // Delete only this version, because the CSR may have been decided in the meantime.
-        _ => vec![Action::delete_seen(request)].into(),
+        None => vec![Action::delete_seen(request)].into(),
     }
 }
 

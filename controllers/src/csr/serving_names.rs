@@ -4,6 +4,7 @@
 //! must be in the node's object, and must not belong to a Service, an API server or another node. Only a
 //! label that nodes can't set shows that a node shares its machine with an API server.
 
+use crate::node_state;
 use crate::object::MetaView as _;
 use ipnet::IpNet;
 use k8s_openapi::api::core::v1::{Endpoints, Node, Service};
@@ -60,7 +61,7 @@ impl Owners {
         self.nodes
             .iter()
             .map(Arc::as_ref)
-            .find(|node| name_of(node) == name)
+            .find(|node| node.metadata.name() == name)
     }
 
     pub fn check(&self, node: &str, names: &[AltName]) -> Result<(), Objection> {
@@ -77,7 +78,7 @@ impl Owners {
         if self.is_of_service(&host) {
             return Err(Objection::OfService(host));
         }
-        let is_own_name = matches!(&host, Host::Name(name) if name == name_of(node));
+        let is_own_name = matches!(&host, Host::Name(name) if name == node.metadata.name());
         let is_of_api_server = self.is_of_api_server(&host);
         let may_share = is_server(node) && (is_own_name || matches!(host, Host::Address(_)));
         if is_of_api_server && !may_share {
@@ -85,11 +86,14 @@ impl Owners {
         }
         // A worker can report any address, so it can't block another node's own name or an API server's address.
         let only_servers_count = is_own_name || is_of_api_server;
-        let others = self.nodes.iter().filter(|other| name_of(other) != name_of(node));
+        let others = self
+            .nodes
+            .iter()
+            .filter(|other| other.metadata.name() != node.metadata.name());
         let mut rivals = others.filter(|other| !only_servers_count || is_server(other));
         let inherits = |other: &Node| matches!(host, Host::Address(_)) && was_lost_before(other, node);
         match rivals.find(|other| claims(other, &host) && !inherits(other)) {
-            Some(other) => Err(Objection::OfNode(host, name_of(other).to_owned())),
+            Some(other) => Err(Objection::OfNode(host, other.metadata.name().to_owned())),
             None => Ok(()),
         }
     }
@@ -154,21 +158,14 @@ pub fn addresses(node: &Node) -> impl Iterator<Item = &str> {
 /// Whether `other` was unreachable before `node` was created. A new machine often gets the address of a lost
 /// one, for example after a restore.
 fn was_lost_before(other: &Node, node: &Node) -> bool {
-    let mut conditions = other
-        .status
-        .iter()
-        .flat_map(|status| status.conditions.iter().flatten());
+    let mut conditions = node_state::conditions(other).iter();
     let lost = conditions.find(|condition| condition.type_ == "Ready" && condition.status == "Unknown");
     let since = lost.and_then(|lost| lost.last_transition_time.as_ref());
     since.is_some_and(|since| since.0 <= node.metadata.created_at())
 }
 
 fn claims(node: &Node, host: &Host) -> bool {
-    host.is(name_of(node)) || addresses(node).any(|address| host.is(address))
-}
-
-fn name_of(node: &Node) -> &str {
-    node.metadata.name.as_deref().unwrap_or_default()
+    host.is(node.metadata.name()) || addresses(node).any(|address| host.is(address))
 }
 
 impl Host {

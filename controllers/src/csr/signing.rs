@@ -37,7 +37,10 @@ pub fn plan(
             issued.status.get_or_insert_default().certificate = Some(ByteString(certificate.into_bytes()));
             issued
         }
-        Err(error) => status::failed(request, &error.to_string(), now),
+        Err(error) => {
+            let failed = ("Failed", "SignerValidationFailure");
+            status::with_condition(request, failed, &error.to_string(), now)
+        }
     };
     Ok(vec![Action::update_status(&updated)].into())
 }

@@ -20,22 +20,6 @@ pub fn awaits_signature(request: &CertificateSigningRequest) -> bool {
     is_open(request) && has(request, "Approved")
 }
 
-pub fn approved(
-    request: &CertificateSigningRequest,
-    message: &str,
-    now: Timestamp,
-) -> CertificateSigningRequest {
-    with_condition(request, ("Approved", "AutoApproved"), message, now)
-}
-
-pub fn failed(
-    request: &CertificateSigningRequest,
-    message: &str,
-    now: Timestamp,
-) -> CertificateSigningRequest {
-    with_condition(request, ("Failed", "SignerValidationFailure"), message, now)
-}
-
 fn is_open(request: &CertificateSigningRequest) -> bool {
     !has(request, "Denied") && !has(request, "Failed") && !is_issued(request)
 }
@@ -48,7 +32,8 @@ fn has(request: &CertificateSigningRequest, kind: &str) -> bool {
     conditions.any(|condition| condition.type_ == kind)
 }
 
-fn with_condition(
+/// A copy of the CSR with an additional true condition.
+pub fn with_condition(
     request: &CertificateSigningRequest,
     (kind, reason): (&str, &str),
     message: &str,

@@ -2,6 +2,7 @@
 //! `daemon/util` `AddOrUpdateDaemonPodTolerations`, `ReplaceDaemonSetPodNodeNameNodeAffinity` (1.36).
 
 use crate::history::REVISION_HASH;
+use crate::node_state;
 use crate::object::{MetaView, controller_reference};
 use crate::pod_template::pod_from_template;
 use k8s_openapi::api::apps::v1::DaemonSet;
@@ -37,11 +38,7 @@ pub fn place(spec: &PodSpec, node: &Node) -> Placement {
     let matches = named.is_none_or(|name| name == node.metadata.name()) && node_affinity::matches(spec, node);
     let tolerations = spec.tolerations.as_deref().unwrap_or_default();
     let bears = |taint: &Taint| tolerations.iter().any(|toleration| tolerates(toleration, taint));
-    let taints = node
-        .spec
-        .as_ref()
-        .and_then(|spec| spec.taints.as_deref())
-        .unwrap_or_default();
+    let taints = node_state::taints(node);
     let bears_all = |effect: &str| taints.iter().filter(|taint| taint.effect == effect).all(bears);
     let stays = matches && bears_all("NoExecute");
     Placement {

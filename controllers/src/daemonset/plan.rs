@@ -3,19 +3,18 @@
 
 use super::placement::{Placement, daemon_spec, place, pod_for};
 use super::update;
-use crate::action::{Action, Plan};
+use crate::action::{Action, Plan, time_left};
 use crate::adoption;
 use crate::history::{self, REVISION_HASH, hash_of, history};
 use crate::object::{MetaView, controller_reference};
 use crate::pod_state;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::apps::v1::{ControllerRevision, DaemonSet, DaemonSetStatus};
-use k8s_openapi::api::core::v1::{Node, Pod};
+use k8s_openapi::api::core::v1::{Node, Pod, PodSpec};
 use kuberules::node_affinity::target_node;
 use kuberules::selector;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 /// A failed daemon pod is replaced no sooner than this after its creation. Upstream backs off from 1 s to 15 min.
 /// Daemon pods rarely fail (only if evicted or rejected), because the node agent restarts their containers.
@@ -62,7 +61,7 @@ pub fn plan(observed: &Observed) -> Plan {
         &observed.revisions,
     );
     let hash = hash_of(&history.update).to_owned();
-    let here = by_node(observed, &claimed.owned);
+    let here = by_node(observed, &daemon_spec(&spec.template), &claimed.owned);
     let mut plan = Plan::nothing().with_event_owner(set);
     let min_ready = spec.min_ready_seconds.unwrap_or(0);
     status(&mut plan, observed, &here, &hash, min_ready);
@@ -105,13 +104,7 @@ pub fn plan(observed: &Observed) -> Plan {
     plan
 }
 
-fn by_node<'a>(observed: &'a Observed, owned: &'a [Arc<Pod>]) -> Vec<OnNode<'a>> {
-    let template = observed
-        .set
-        .spec
-        .as_ref()
-        .map(|spec| daemon_spec(&spec.template))
-        .unwrap_or_default();
+fn by_node<'a>(observed: &'a Observed, template: &PodSpec, owned: &'a [Arc<Pod>]) -> Vec<OnNode<'a>> {
     let mut pods: BTreeMap<&str, Vec<&Arc<Pod>>> = BTreeMap::new();
     for pod in owned {
         if let Some(node) = pod.spec.as_ref().and_then(target_node) {
@@ -127,7 +120,7 @@ fn by_node<'a>(observed: &'a Observed, owned: &'a [Arc<Pod>]) -> Vec<OnNode<'a>>
             pods.sort_by_key(|pod| (pod.metadata.created_at(), pod.metadata.name().to_owned()));
             OnNode {
                 node: name,
-                placement: place(&template, node),
+                placement: place(template, node),
                 pods,
             }
         })
@@ -155,9 +148,9 @@ fn place_pods<'a>(
         present.into_iter().partition(|pod| pod_state::is_finished(pod));
     for pod in ended {
         let age = now.duration_since(pod.metadata.created_at());
-        match Duration::try_from(FAILED_PAUSE - age) {
-            Ok(wait) if !wait.is_zero() => plan.schedule_requeue(wait),
-            _ => delete.push(pod),
+        match time_left(FAILED_PAUSE - age) {
+            Some(wait) => plan.schedule_requeue(wait),
+            None => delete.push(pod),
         }
     }
     // A terminating pod still holds its ports and files, so its replacement has to wait.

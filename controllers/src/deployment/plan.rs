@@ -49,10 +49,10 @@ fn progress(
     revisions: &Revisions,
 ) -> Vec<Action> {
     let deployment = observed.deployment.as_ref();
-    let mut actions = Vec::new();
-    if let Some(new) = &revisions.new {
-        actions.extend(revision::refresh(deployment, spec, new, &revisions.old));
-    }
+    let mut actions = match &revisions.new {
+        Some(new) => revision::refresh(deployment, spec, new, &revisions.old),
+        None => Vec::new(),
+    };
     if !actions.is_empty() {
         return actions;
     }

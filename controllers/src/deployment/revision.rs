@@ -115,15 +115,12 @@ fn annotate(annotations: &mut BTreeMap<String, String>, deployment: &Deployment,
 
 /// The name of a ReplicaSet of the current template.
 pub fn name(deployment: &Deployment, spec: &DeploymentSpec) -> String {
-    let collisions = deployment
-        .status
-        .as_ref()
-        .and_then(|status| status.collision_count);
-    format!(
-        "{}-{}",
-        deployment.metadata.name(),
-        template_hash(&spec.template, collisions)
-    )
+    let hash = template_hash(&spec.template, collisions(deployment));
+    format!("{}-{hash}", deployment.metadata.name())
+}
+
+fn collisions(deployment: &Deployment) -> Option<i32> {
+    deployment.status.as_ref()?.collision_count
 }
 
 /// Creates the ReplicaSet of the current template with `replicas`. If another object has its name, increases the
@@ -136,10 +133,7 @@ pub fn create(
     replicas: i32,
 ) -> Vec<Action> {
     let deployment = observed.deployment.as_ref();
-    let collisions = deployment
-        .status
-        .as_ref()
-        .and_then(|status| status.collision_count);
+    let collisions = collisions(deployment);
     let hash = template_hash(&spec.template, collisions);
     let name = name(deployment, spec);
     let mut template = spec.template.clone();

@@ -32,7 +32,7 @@ pub fn write(plan: &mut Plan, observed: &Observed, desired: &Desired, revisions:
 
 /// Whether all replicas are updated and available. Source: `deployment/util.DeploymentComplete` (1.36).
 pub fn is_complete(deployment: &Deployment, desired: &Desired, revisions: &Revisions) -> bool {
-    let status = counts(deployment, desired, revisions);
+    let status = counts(deployment, revisions);
     complete(desired, &status)
 }
 
@@ -42,7 +42,7 @@ fn complete(desired: &Desired, status: &DeploymentStatus) -> bool {
         && status.available_replicas == Some(desired.replicas)
 }
 
-fn counts(deployment: &Deployment, _desired: &Desired, revisions: &Revisions) -> DeploymentStatus {
+fn counts(deployment: &Deployment, revisions: &Revisions) -> DeploymentStatus {
     let before = deployment.status.as_ref();
     let total = saturated(sum(revisions.all().map(|set| actual(set))));
     let spec_total = saturated(sum(revisions.all().map(|set| spec_replicas(set))));
@@ -66,7 +66,7 @@ fn counts(deployment: &Deployment, _desired: &Desired, revisions: &Revisions) ->
 
 fn compute(observed: &Observed, desired: &Desired, revisions: &Revisions) -> DeploymentStatus {
     let deployment = observed.deployment.as_ref();
-    let mut status = counts(deployment, desired, revisions);
+    let mut status = counts(deployment, revisions);
     let mut conditions = Conditions {
         all: status.conditions.take().unwrap_or_default(),
         now: observed.now,
@@ -81,9 +81,7 @@ fn compute(observed: &Observed, desired: &Desired, revisions: &Revisions) -> Dep
     progressing(observed, desired, revisions, &status, &mut conditions);
     match replica_failure(revisions) {
         Some((reason, message)) => conditions.set("ReplicaFailure", "True", &reason, message),
-        None => conditions
-            .all
-            .retain(|condition| condition.type_ != "ReplicaFailure"),
+        None => conditions.remove("ReplicaFailure"),
     }
     status.conditions = Some(conditions.all).filter(|all| !all.is_empty());
     status
@@ -99,9 +97,7 @@ fn progressing(
     let deployment = observed.deployment.as_ref();
     let current = conditions.find("Progressing").cloned();
     if desired.progress_deadline.is_none() {
-        conditions
-            .all
-            .retain(|condition| condition.type_ != "Progressing");
+        conditions.remove("Progressing");
         return;
     }
     let reason = current
@@ -111,22 +107,14 @@ fn progressing(
     if desired.paused {
         // A rollout that exceeded its deadline stays in that state.
         if reason != "DeploymentPaused" && reason != TIMED_OUT {
-            conditions.set(
-                "Progressing",
-                "Unknown",
-                "DeploymentPaused",
-                "Deployment is paused".into(),
-            );
+            let message = "Deployment is paused";
+            conditions.set("Progressing", "Unknown", "DeploymentPaused", message.into());
         }
         return;
     }
     if reason == "DeploymentPaused" {
-        conditions.set(
-            "Progressing",
-            "Unknown",
-            "DeploymentResumed",
-            "Deployment is resumed".into(),
-        );
+        let message = "Deployment is resumed";
+        conditions.set("Progressing", "Unknown", "DeploymentResumed", message.into());
         return;
     }
     if reason == NEW_AVAILABLE && status.replicas == status.updated_replicas {
@@ -137,6 +125,8 @@ fn progressing(
         None => format!("Deployment \"{}\"", deployment.metadata.name()),
     };
     let before = deployment.status.clone().unwrap_or_default();
+    let rollout_begins =
+        reason == NEW_AVAILABLE || (revisions.new.is_some() && (current.is_none() || reason == NOT_CREATED));
     if let (Some(error), None, Some(spec)) = (&observed.failed, &revisions.new, &deployment.spec) {
         let name = revision::name(deployment, spec);
         let message = format!("Failed to create new replica set \"{name}\": {error}");
@@ -144,11 +134,8 @@ fn progressing(
     } else if complete(desired, status) {
         let message = format!("{subject} has successfully progressed.");
         conditions.set("Progressing", "True", NEW_AVAILABLE, message);
-    } else if made_progress(&before, status) || (current.is_none() && revisions.new.is_some()) {
-        let message = format!("{subject} is progressing.");
-        conditions.touch("Progressing", "True", "ReplicaSetUpdated", message);
-    } else if reason == NEW_AVAILABLE || (reason == NOT_CREATED && revisions.new.is_some()) {
-        // A new rollout begins, so the progress deadline restarts.
+    } else if made_progress(&before, status) || rollout_begins {
+        // This restarts the progress deadline.
         let message = format!("{subject} is progressing.");
         conditions.touch("Progressing", "True", "ReplicaSetUpdated", message);
     } else if timed_out(desired, current.as_ref(), observed.now) {
@@ -222,6 +209,10 @@ impl Conditions {
         self.all.iter().find(|condition| condition.type_ == kind)
     }
 
+    fn remove(&mut self, kind: &str) {
+        self.all.retain(|condition| condition.type_ != kind);
+    }
+
     /// Sets a condition, unless it already has this status and reason.
     fn set(&mut self, kind: &str, status: &str, reason: &str, message: String) {
         let same = self
@@ -238,7 +229,7 @@ impl Conditions {
             .find(kind)
             .filter(|current| current.status == status)
             .and_then(|current| current.last_transition_time.clone());
-        self.all.retain(|condition| condition.type_ != kind);
+        self.remove(kind);
         self.all.push(DeploymentCondition {
             type_: kind.to_owned(),
             status: status.to_owned(),

@@ -2,9 +2,9 @@
 //! `pkg/controller/endpoint/endpoints_controller.go`, `pkg/api/v1/endpoints/util.go` (1.36).
 
 use super::pods::{
-    MAX_LISTED_PORTS, Port, addresses, hostname, is_headless, is_ipv6, is_offered, ports, reference,
+    MAX_LISTED_PORTS, Port, addresses, has_selector, hostname, inherited_labels, is_ipv6, is_offered, ports,
+    reference, selects,
 };
-use super::service_slices::HEADLESS;
 use super::watch_pods;
 use crate::action::{Action, Plan};
 use crate::object::{Key, MetaView};
@@ -12,7 +12,6 @@ use crate::pod_state;
 use crate::runner::{Cache, Context, Controller, Informers, Watches};
 use k8s_openapi::api::core::v1::{EndpointAddress, EndpointPort, EndpointSubset, Endpoints, Pod, Service};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use kuberules::selector;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -39,15 +38,7 @@ pub fn plan(observed: &Observed) -> Plan {
             .unwrap_or_default()
             .into();
     };
-    let Some(spec) = &service.spec else {
-        return Plan::nothing();
-    };
-    let external = spec.type_.as_deref() == Some("ExternalName");
-    let Some(wanted) = spec
-        .selector
-        .as_ref()
-        .filter(|wanted| !wanted.is_empty() && !external)
-    else {
+    let Some(spec) = service.spec.as_ref().filter(|spec| has_selector(spec)) else {
         return Plan::nothing();
     };
     let publish = spec.publish_not_ready_addresses.unwrap_or(false);
@@ -56,7 +47,7 @@ pub fn plan(observed: &Observed) -> Plan {
     let mut over = false;
     let mut listed_ports = 0;
     for pod in &observed.pods {
-        if !is_offered(pod, publish) || !selector::includes(pod.metadata.labels.as_ref(), wanted) {
+        if !is_offered(pod, publish) || !selects(service, pod) {
             continue;
         }
         let ports = ports(service, pod);
@@ -121,11 +112,7 @@ fn assemble(
     over: bool,
     current: Option<&Endpoints>,
 ) -> Endpoints {
-    let mut labels = service.metadata.labels.clone().unwrap_or_default();
-    labels.remove(HEADLESS);
-    if is_headless(service) {
-        labels.insert(HEADLESS.into(), String::new());
-    }
+    let mut labels = inherited_labels(service);
     labels.insert(MANAGED_BY.into(), MANAGER.into());
     let mut meta = current.map_or_else(
         || ObjectMeta {

@@ -2,7 +2,7 @@
 //! Source: `pkg/controller/endpointslicemirroring` (1.36).
 
 use super::pods::{Port, is_ipv6};
-use super::service_slices::{MANAGED_BY, SERVICE_NAME};
+use super::service_slices::{MANAGED_BY, SERVICE_NAME, service_of};
 use super::slices::{Group, SliceTemplate, reconcile};
 use crate::action::{Action, Plan};
 use crate::object::{Key, MetaView, controller_reference};
@@ -37,11 +37,8 @@ pub fn plan(observed: &Observed) -> Plan {
         .cloned()
         .collect();
     let Some(endpoints) = observed.endpoints.as_deref().filter(|_| is_mirrored(observed)) else {
-        return mine
-            .iter()
-            .map(|slice| Action::delete(slice.as_ref()))
-            .collect::<Vec<_>>()
-            .into();
+        let deletions = mine.iter().map(|slice| Action::delete(slice.as_ref()));
+        return Vec::from_iter(deletions).into();
     };
     let mut groups: BTreeMap<Group, Vec<Endpoint>> = BTreeMap::new();
     for subset in endpoints.subsets.iter().flatten() {
@@ -152,18 +149,8 @@ impl Controller for EndpointSliceMirroringController {
     fn watch(&self, watches: &mut Watches<'_>) {
         watches.objects(&self.services);
         watches.objects(&self.endpoints);
-        watches.on(&self.slices, |change| {
-            let slice = change.new.as_ref().or(change.old.as_ref());
-            slice
-                .filter(|slice| slice.metadata.label(MANAGED_BY) == Some(MANAGER))
-                .and_then(|slice| {
-                    Some(Key::new(
-                        slice.metadata.namespace(),
-                        slice.metadata.label(SERVICE_NAME)?,
-                    ))
-                })
-                .into_iter()
-                .collect()
+        watches.related(&self.slices, |slice| {
+            service_of(slice).filter(|_| slice.metadata.label(MANAGED_BY) == Some(MANAGER))
         });
     }
 

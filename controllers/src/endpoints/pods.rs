@@ -3,11 +3,13 @@
 
 use crate::object::MetaView;
 use crate::pod_state;
-use k8s_openapi::api::core::v1::{ObjectReference, Pod, Service, ServicePort};
+use k8s_openapi::api::core::v1::{ObjectReference, Pod, Service, ServicePort, ServiceSpec};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
+use kuberules::selector;
 use std::cell::LazyCell;
 use std::collections::BTreeMap;
 
+pub const HEADLESS: &str = "service.kubernetes.io/headless";
 /// The limit on port entries for one Service. Pods that map a named port to different numbers need separate
 /// port lists. Once the lists reach this total, pods that need a new list are left out.
 pub const MAX_LISTED_PORTS: usize = 100_000;
@@ -19,6 +21,19 @@ pub struct Port {
     pub port: i32,
     pub protocol: String,
     pub app_protocol: Option<String>,
+}
+
+/// Whether the Service has a selector that matches the pod's labels.
+pub fn selects(service: &Service, pod: &Pod) -> bool {
+    let wanted = service.spec.as_ref().and_then(|spec| spec.selector.as_ref());
+    wanted
+        .is_some_and(|wanted| !wanted.is_empty() && selector::includes(pod.metadata.labels.as_ref(), wanted))
+}
+
+/// Whether the Service's endpoints come from its selector. Users maintain those of other Services.
+pub fn has_selector(spec: &ServiceSpec) -> bool {
+    spec.type_.as_deref() != Some("ExternalName")
+        && spec.selector.as_ref().is_some_and(|wanted| !wanted.is_empty())
 }
 
 /// Whether a pod can be an endpoint: it has an address and hasn't ended.
@@ -34,16 +49,10 @@ pub fn addresses(pod: &Pod) -> Vec<&str> {
         return Vec::new();
     };
     let listed: Vec<&str> = status.pod_ips.iter().flatten().map(|ip| ip.ip.as_str()).collect();
-    if listed.is_empty() {
-        status
-            .pod_ip
-            .as_deref()
-            .filter(|ip| !ip.is_empty())
-            .into_iter()
-            .collect()
-    } else {
-        listed
+    if !listed.is_empty() {
+        return listed;
     }
+    Vec::from_iter(status.pod_ip.as_deref().filter(|ip| !ip.is_empty()))
 }
 
 pub fn is_ipv6(address: &str) -> bool {
@@ -120,8 +129,14 @@ pub fn hostname(service: &Service, pod: &Pod) -> Option<String> {
     (spec.subdomain.as_deref() == Some(service.metadata.name())).then_some(host)
 }
 
-pub fn is_headless(service: &Service) -> bool {
-    service.spec.as_ref().and_then(|spec| spec.cluster_ip.as_deref()) == Some("None")
+/// The Service's labels for its Endpoints and EndpointSlices, with the label that marks a headless Service.
+pub fn inherited_labels(service: &Service) -> BTreeMap<String, String> {
+    let mut labels = service.metadata.labels.clone().unwrap_or_default();
+    labels.remove(HEADLESS);
+    if service.spec.as_ref().and_then(|spec| spec.cluster_ip.as_deref()) == Some("None") {
+        labels.insert(HEADLESS.into(), String::new());
+    }
+    labels
 }
 
 /// Whether a change of a pod affects endpoints.

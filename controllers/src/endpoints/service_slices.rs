@@ -2,7 +2,8 @@
 //! Source: `pkg/controller/endpointslice`, `staging/src/k8s.io/endpointslice` (1.36).
 
 use super::pods::{
-    MAX_LISTED_PORTS, addresses, hostname, is_headless, is_ipv6, is_offered, ports, reference,
+    MAX_LISTED_PORTS, addresses, has_selector, hostname, inherited_labels, is_ipv6, is_offered, ports,
+    reference, selects,
 };
 use super::slices::{Group, SliceTemplate, reconcile};
 use super::watch_pods;
@@ -14,14 +15,12 @@ use k8s_openapi::api::core::v1::{Node, Pod, Service};
 use k8s_openapi::api::discovery::v1::{
     Endpoint, EndpointConditions, EndpointHints, EndpointSlice, ForNode, ForZone,
 };
-use kuberules::selector;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 pub const SERVICE_NAME: &str = "kubernetes.io/service-name";
 pub const MANAGED_BY: &str = "endpointslice.kubernetes.io/managed-by";
 const MANAGER: &str = "endpointslice-controller.k8s.io";
-pub const HEADLESS: &str = "service.kubernetes.io/headless";
 const ZONE: &str = "topology.kubernetes.io/zone";
 
 pub struct Observed {
@@ -36,16 +35,7 @@ pub struct Observed {
 
 pub fn plan(observed: &Observed) -> Plan {
     let service = observed.service.as_ref();
-    let Some(spec) = &service.spec else {
-        return Plan::nothing();
-    };
-    let external = spec.type_.as_deref() == Some("ExternalName");
-    let Some(wanted) = spec
-        .selector
-        .as_ref()
-        .filter(|wanted| !wanted.is_empty() && !external)
-    else {
-        // Users maintain the slices of a Service without a selector.
+    let Some(spec) = service.spec.as_ref().filter(|spec| has_selector(spec)) else {
         return Plan::nothing();
     };
     if service.metadata.is_terminating() {
@@ -55,7 +45,7 @@ pub fn plan(observed: &Observed) -> Plan {
     let families = families(service);
     let mut listed_ports = 0;
     for pod in &observed.pods {
-        if !is_offered(pod, true) || !selector::includes(pod.metadata.labels.as_ref(), wanted) {
+        if !is_offered(pod, true) || !selects(service, pod) {
             continue;
         }
         let ports = ports(service, pod);
@@ -104,12 +94,14 @@ pub fn plan(observed: &Observed) -> Plan {
     actions.into()
 }
 
+/// The key of the Service that a slice belongs to.
+pub fn service_of(slice: &EndpointSlice) -> Option<Key> {
+    let name = slice.metadata.label(SERVICE_NAME)?;
+    Some(Key::new(slice.metadata.namespace(), name))
+}
+
 fn slice_template(service: &Service) -> SliceTemplate {
-    let mut labels = service.metadata.labels.clone().unwrap_or_default();
-    labels.remove(HEADLESS);
-    if is_headless(service) {
-        labels.insert(HEADLESS.into(), String::new());
-    }
+    let mut labels = inherited_labels(service);
     labels.insert(SERVICE_NAME.into(), service.metadata.name().into());
     labels.insert(MANAGED_BY.into(), MANAGER.into());
     SliceTemplate {
@@ -216,18 +208,8 @@ impl Controller for EndpointSliceController {
     fn watch(&self, watches: &mut Watches<'_>) {
         watches.objects(&self.services);
         watch_pods(watches, &self.pods, &self.services);
-        watches.on(&self.slices, |change| {
-            let slice = change.new.as_ref().or(change.old.as_ref());
-            slice
-                .filter(|slice| slice.metadata.label(MANAGED_BY) == Some(MANAGER))
-                .and_then(|slice| {
-                    Some(Key::new(
-                        slice.metadata.namespace(),
-                        slice.metadata.label(SERVICE_NAME)?,
-                    ))
-                })
-                .into_iter()
-                .collect()
+        watches.related(&self.slices, |slice| {
+            service_of(slice).filter(|_| slice.metadata.label(MANAGED_BY) == Some(MANAGER))
         });
     }
 

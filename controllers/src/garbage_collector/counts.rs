@@ -1,7 +1,7 @@
 //! The number of objects of each resource in each namespace, from the metadata informers. Quotas use it.
 
 use crate::object::ResourceType;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 
 type Listener = Box<dyn Fn(&str, &str) + Send + Sync>;
@@ -24,31 +24,25 @@ pub fn name_of(resource: &ResourceType) -> String {
 impl Counts {
     pub fn get(&self, namespace: &str, resource: &str) -> i64 {
         let key = (namespace.to_owned(), resource.to_owned());
-        self.lock().get(&key).copied().unwrap_or(0)
+        self.counts.lock().get(&key).copied().unwrap_or(0)
     }
 
     /// Calls `listener` with namespace and resource whenever a count changes.
     pub fn listen(&self, listener: Listener) {
-        let mut all = self.listeners.lock();
-        all.push(listener);
+        self.listeners.lock().push(listener);
     }
 
     pub fn add(&self, namespace: &str, resource: &str, change: i64) {
         let key = (namespace.to_owned(), resource.to_owned());
-        let mut counts = self.lock();
+        let mut counts = self.counts.lock();
         let count = counts.entry(key.clone()).or_insert(0);
         *count += change;
         if *count == 0 {
             counts.remove(&key);
         }
         drop(counts);
-        let listeners = self.listeners.lock();
-        listeners
-            .iter()
-            .for_each(|listener| listener(namespace, resource));
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<(String, String), i64>> {
-        self.counts.lock()
+        for listener in self.listeners.lock().iter() {
+            listener(namespace, resource);
+        }
     }
 }

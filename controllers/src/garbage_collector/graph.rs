@@ -16,33 +16,25 @@ pub struct Graph {
     dependents: BTreeMap<String, BTreeSet<String>>,
 }
 
-/// Derives an [`OwnerState`] from an owner's metadata.
-pub struct Owner;
-
-impl Owner {
-    pub fn state_of(meta: &ObjectMeta) -> OwnerState {
-        if meta.is_terminating() && meta.has_finalizer(FOREGROUND) {
-            OwnerState::WaitsForDependents
-        } else {
-            OwnerState::Present
-        }
+pub fn state_of(owner: &ObjectMeta) -> OwnerState {
+    if owner.is_terminating() && owner.has_finalizer(FOREGROUND) {
+        OwnerState::WaitsForDependents
+    } else {
+        OwnerState::Present
     }
 }
 
 impl Graph {
     pub fn state(&self, uid: &str) -> Option<OwnerState> {
-        self.items.get(uid).map(|item| Owner::state_of(&item.meta))
+        self.items.get(uid).map(|item| state_of(&item.meta))
     }
 
     /// Returns the object with this uid and its dependents.
     pub fn item_with_dependents(&self, uid: &str) -> Option<(Item, Vec<Item>)> {
         let item = self.items.get(uid)?.clone();
-        Some((item, self.dependents_of(uid)))
-    }
-
-    fn dependents_of(&self, uid: &str) -> Vec<Item> {
         let uids = self.dependents.get(uid).into_iter().flatten();
-        uids.filter_map(|uid| self.items.get(uid)).cloned().collect()
+        let dependents = uids.filter_map(|uid| self.items.get(uid));
+        Some((item, dependents.cloned().collect()))
     }
 
     /// Applies a new state of an object. Returns the uids that must be checked. Source: `graph_builder.go`

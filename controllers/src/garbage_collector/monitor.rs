@@ -8,7 +8,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::core::{ApiResource, DynamicObject, PartialObjectMeta};
 use kube::{Api, Client};
 use kubeclient::{Informer, Queue};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -62,7 +62,7 @@ impl Monitor {
 
     /// Whether discovery has succeeded and the informers of all resources have synced.
     pub fn is_complete(&self) -> bool {
-        let state = self.state();
+        let state = self.state.lock();
         state.discovered
             && state
                 .watched
@@ -71,12 +71,12 @@ impl Monitor {
     }
 
     pub fn resource_of(&self, group: &str, kind: &str) -> Option<Discovered> {
-        self.state().resources.by_kind(group, kind).cloned()
+        self.state.lock().resources.by_kind(group, kind).cloned()
     }
 
     /// Every resource whose objects may be dependents.
     pub fn collected(&self) -> Vec<Discovered> {
-        let state = self.state();
+        let state = self.state.lock();
         let all = state.resources.all.iter();
         all.filter(|found| is_collected(found)).cloned().collect()
     }
@@ -91,7 +91,7 @@ impl Monitor {
                 tokio::time::sleep(pause.unwrap_or(DISCOVERY)).await;
             }
         });
-        self.state().refresher = Some(AbortOnDropHandle::new(task));
+        self.state.lock().refresher = Some(AbortOnDropHandle::new(task));
     }
 
     /// Runs discovery and updates the informers. Returns the delay until the next run.
@@ -113,14 +113,9 @@ impl Monitor {
 
     fn sync_informers(&self, resources: Resources, queue: &Queue<Key>) {
         let wanted: Vec<&Discovered> = resources.all.iter().filter(|found| is_collected(found)).collect();
-        let mut state = self.state();
+        let mut state = self.state.lock();
         // A group that couldn't be read keeps its informers, because its resources may still exist.
-        let failed = |resource: &ResourceType| {
-            resources
-                .failed
-                .iter()
-                .any(|version| *version == resource.api_version())
-        };
+        let failed = |resource: &ResourceType| resources.failed.contains(&resource.api_version());
         let gone: Vec<ResourceType> = state
             .watched
             .keys()
@@ -202,10 +197,6 @@ impl Monitor {
                 queue.add(Key::cluster(&uid));
             }
         }
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock()
     }
 }
 

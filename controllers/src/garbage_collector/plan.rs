@@ -63,9 +63,6 @@ pub fn plan(observed: &Observed) -> Plan {
             Plan::nothing()
         };
     }
-    if item.meta.owners().is_empty() {
-        return Plan::nothing();
-    }
     let state = |owner: &OwnerReference| {
         observed
             .owners
@@ -73,41 +70,33 @@ pub fn plan(observed: &Observed) -> Plan {
             .copied()
             .unwrap_or(OwnerState::Present)
     };
-    let count = |wanted| {
-        item.meta
-            .owners()
-            .iter()
-            .filter(|owner| state(owner) == wanted)
-            .count()
-    };
-    let (solid, waiting) = (count(OwnerState::Present), count(OwnerState::WaitsForDependents));
-    if solid == item.meta.owners().len() {
+    let owners = item.meta.owners();
+    let kept: Vec<_> = owners
+        .iter()
+        .filter(|owner| state(owner) == OwnerState::Present)
+        .collect();
+    if kept.len() == owners.len() {
         return Plan::nothing();
     }
-    if solid > 0 {
+    if !kept.is_empty() {
         // There is another owner, so only the references to deleted owners are removed.
-        let kept: Vec<&OwnerReference> = item
-            .meta
-            .owners()
-            .iter()
-            .filter(|owner| state(owner) == OwnerState::Present)
-            .collect();
         return vec![patch(item, json!({"ownerReferences": kept}))].into();
     }
-    let mut actions = Vec::new();
-    let propagation = if waiting > 0 && !observed.dependents.is_empty() {
+    let is_awaited = owners
+        .iter()
+        .any(|owner| state(owner) == OwnerState::WaitsForDependents);
+    let propagation = if is_awaited && !observed.dependents.is_empty() {
         let circular = observed
             .dependents
             .iter()
             .any(|dependent| dependent.meta.is_terminating() && dependent.meta.has_finalizer(FOREGROUND));
         if circular {
             // Break a possible cycle of foreground deletions: this object stops blocking its owners.
-            let mut owners = item.meta.owners().to_vec();
+            let mut owners = owners.to_vec();
             for owner in &mut owners {
                 owner.block_owner_deletion = Some(false);
             }
-            actions.push(patch(item, json!({"ownerReferences": owners})));
-            return actions.into();
+            return vec![patch(item, json!({"ownerReferences": owners}))].into();
         }
         Propagation::Foreground
     } else if item.meta.has_finalizer(ORPHAN) {
@@ -117,13 +106,13 @@ pub fn plan(observed: &Observed) -> Plan {
     } else {
         Propagation::Background
     };
-    actions.push(Action::Delete(Deletion {
+    let deletion = Deletion {
         target: target(item),
         propagation: Some(propagation),
         grace_seconds: None,
         resource_version: Some(item.meta.resource_version().to_owned()),
-    }));
-    actions.into()
+    };
+    vec![Action::Delete(deletion)].into()
 }
 
 /// Removes the owner reference from each dependent, then the `orphan` finalizer from the owner.

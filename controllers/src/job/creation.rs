@@ -6,7 +6,7 @@ use super::failure_policy::{Verdict, apply_failure_policy};
 use super::indexes::{INDEX, index_of};
 use super::plan::{Observed, stop};
 use super::tally::{Tally, replaces_only_failed};
-use crate::action::{Action, Plan};
+use crate::action::{Action, Plan, time_left};
 use crate::object::{MetaView, controller_reference};
 use crate::pod_state;
 use crate::pod_template::pod_from_template;
@@ -146,9 +146,7 @@ fn index_backoff(tally: &Tally, index: i32, now: Timestamp) -> Option<Duration> 
 fn wait(failures: i32, last: Timestamp, now: Timestamp) -> Option<Duration> {
     let doublings = u32::try_from(failures - 1).unwrap_or(0).min(6);
     let delay = (BACKOFF * 2_i32.pow(doublings)).min(BACKOFF_MAX);
-    Duration::try_from(delay - now.duration_since(last))
-        .ok()
-        .filter(|wait| !wait.is_zero())
+    time_left(delay - now.duration_since(last))
 }
 
 pub fn ended_at(pod: &Pod) -> Option<Timestamp> {

@@ -4,7 +4,7 @@
 use super::indexes::Indexes;
 use super::plan::Observed;
 use super::tally::Tally;
-use crate::action::Action;
+use crate::action::{Action, time_left};
 use crate::pod_state;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::batch::v1::{Job, JobCondition, JobSpec, JobStatus};
@@ -30,10 +30,8 @@ impl Outcome {
 }
 
 pub fn condition<'a>(status: &'a JobStatus, kind: &str) -> Option<&'a JobCondition> {
-    let conditions = status.conditions.iter().flatten();
-    conditions
-        .into_iter()
-        .find(|condition| condition.type_ == kind && condition.status == "True")
+    let mut conditions = status.conditions.iter().flatten();
+    conditions.find(|condition| condition.type_ == kind && condition.status == "True")
 }
 
 pub fn is_finished(status: &JobStatus) -> bool {
@@ -45,11 +43,8 @@ pub fn decide(observed: &Observed, spec: &JobSpec, status: &JobStatus, tally: &T
     for (kind, success) in [("FailureTarget", false), ("SuccessCriteriaMet", true)] {
         if let Some(decided) = condition(status, kind) {
             let reason = decided.reason.clone().unwrap_or_default();
-            return Some(Outcome::new(
-                success,
-                &reason,
-                decided.message.clone().unwrap_or_default(),
-            ));
+            let message = decided.message.clone().unwrap_or_default();
+            return Some(Outcome::new(success, &reason, message));
         }
     }
     failure(observed, spec, status, tally).or_else(|| success(spec, tally))
@@ -61,11 +56,8 @@ fn failure(observed: &Observed, spec: &JobSpec, status: &JobStatus, tally: &Tall
     }
     let limit = spec.backoff_limit.unwrap_or(6);
     if tally.failed > limit || restarts_exceed(spec, tally, limit) {
-        return Some(Outcome::new(
-            false,
-            "BackoffLimitExceeded",
-            "Job has reached the specified backoff limit",
-        ));
+        let message = "Job has reached the specified backoff limit";
+        return Some(Outcome::new(false, "BackoffLimitExceeded", message));
     }
     if deadline(spec, status).is_some_and(|deadline| observed.now >= deadline)
         && !spec.suspend.unwrap_or(false)
@@ -114,11 +106,8 @@ fn success(spec: &JobSpec, tally: &Tally) -> Option<Outcome> {
         });
         let needed = rule.succeeded_count.or(wanted.map(|wanted| wanted.len()));
         if needed.is_some_and(|needed| matching >= needed) {
-            return Some(Outcome::new(
-                true,
-                "SuccessPolicy",
-                format!("Matched rules at index {at}"),
-            ));
+            let message = format!("Matched rules at index {at}");
+            return Some(Outcome::new(true, "SuccessPolicy", message));
         }
     }
     let enough = match completions {
@@ -126,13 +115,8 @@ fn success(spec: &JobSpec, tally: &Tally) -> Option<Outcome> {
         // A Job without `completions` is complete when one pod has succeeded and all others have ended.
         None => tally.succeeded > 0 && tally.active.is_empty() && tally.terminating == 0,
     };
-    enough.then(|| {
-        Outcome::new(
-            true,
-            "CompletionsReached",
-            "Reached expected number of succeeded pods",
-        )
-    })
+    let message = "Reached expected number of succeeded pods";
+    enough.then(|| Outcome::new(true, "CompletionsReached", message))
 }
 
 /// Sets the interim condition, and the final one once all pods have ended and are counted.
@@ -178,35 +162,17 @@ pub fn condition_events(job: &Job, before: &JobStatus, after: &JobStatus) -> Vec
 
 /// Updates the `Suspended` condition and `startTime` when the Job is suspended or resumed.
 pub fn suspension(spec: &JobSpec, status: &mut JobStatus, now: Timestamp) {
-    let is = condition(status, "Suspended").is_some();
-    let events = status
-        .conditions
-        .iter()
-        .flatten()
-        .any(|condition| condition.type_ == "Suspended");
-    match spec.suspend.unwrap_or(false) {
-        true if !is => {
-            set(
-                status,
-                "Suspended",
-                "True",
-                &Outcome::new(true, "JobSuspended", "Job suspended"),
-                now,
-            );
-            status.start_time = None;
-        }
-        false if is && events => {
-            set(
-                status,
-                "Suspended",
-                "False",
-                &Outcome::new(true, "JobResumed", "Job resumed"),
-                now,
-            );
-            // `activeDeadlineSeconds` restarts when the Job is resumed.
-            status.start_time = Some(Time(now));
-        }
-        _ => {}
+    let was_suspended = condition(status, "Suspended").is_some();
+    let suspend = spec.suspend.unwrap_or(false);
+    if suspend && !was_suspended {
+        let outcome = Outcome::new(true, "JobSuspended", "Job suspended");
+        set(status, "Suspended", "True", &outcome, now);
+        status.start_time = None;
+    } else if !suspend && was_suspended {
+        let outcome = Outcome::new(true, "JobResumed", "Job resumed");
+        set(status, "Suspended", "False", &outcome, now);
+        // `activeDeadlineSeconds` restarts when the Job is resumed.
+        status.start_time = Some(Time(now));
     }
 }
 
@@ -237,7 +203,5 @@ fn deadline(spec: &JobSpec, status: &JobStatus) -> Option<Timestamp> {
 
 pub fn until_deadline(spec: &JobSpec, status: &JobStatus, now: Timestamp) -> Option<Duration> {
     let left = deadline(spec, status)?.duration_since(now);
-    Duration::try_from(left)
-        .ok()
-        .filter(|left| !left.is_zero() && !spec.suspend.unwrap_or(false))
+    time_left(left).filter(|_| !spec.suspend.unwrap_or(false))
 }

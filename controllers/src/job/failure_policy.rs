@@ -1,6 +1,6 @@
 //! Applies the failure policy to a failed pod. Source: `pkg/controller/job/pod_failure_policy.go` (1.36).
 
-use crate::object::{Key, MetaView};
+use crate::object::Key;
 use k8s_openapi::api::batch::v1::{JobSpec, PodFailurePolicyRule};
 use k8s_openapi::api::core::v1::Pod;
 
@@ -23,13 +23,7 @@ pub fn apply_failure_policy(spec: &JobSpec, pod: &Pod) -> Verdict {
             return match rule.action.as_str() {
                 "Ignore" => Verdict::Ignore,
                 "FailIndex" => Verdict::FailIndex,
-                "FailJob" => {
-                    let key = Key::new(pod.metadata.namespace(), pod.metadata.name());
-                    Verdict::FailJob(
-                        what.replace("{pod}", &key.to_string())
-                            .replace("{rule}", &at.to_string()),
-                    )
-                }
+                "FailJob" => Verdict::FailJob(format!("{what} matching FailJob rule at index {at}")),
                 _ => Verdict::Count,
             };
         }
@@ -37,8 +31,10 @@ pub fn apply_failure_policy(spec: &JobSpec, pod: &Pod) -> Verdict {
     Verdict::Count
 }
 
+/// Describes how the pod matches the rule. Returns `None` if it doesn't.
 fn matched(rule: &PodFailurePolicyRule, pod: &Pod) -> Option<String> {
     let status = pod.status.as_ref()?;
+    let key = Key::of(&pod.metadata);
     if let Some(codes) = &rule.on_exit_codes {
         let containers = status
             .container_statuses
@@ -63,7 +59,7 @@ fn matched(rule: &PodFailurePolicyRule, pod: &Pod) -> Option<String> {
             if codes.values.contains(&code) == (codes.operator == "In") {
                 let name = &container.name;
                 return Some(format!(
-                    "Container {name} for pod {{pod}} failed with exit code {code} matching FailJob rule at index {{rule}}"
+                    "Container {name} for pod {key} failed with exit code {code}"
                 ));
             }
         }
@@ -71,15 +67,10 @@ fn matched(rule: &PodFailurePolicyRule, pod: &Pod) -> Option<String> {
     }
     for pattern in rule.on_pod_conditions.iter().flatten() {
         let wanted = pattern.status.as_deref().unwrap_or("True");
-        let conditions = status.conditions.iter().flatten();
-        if conditions
-            .into_iter()
-            .any(|condition| condition.type_ == pattern.type_ && condition.status == wanted)
-        {
+        let mut conditions = status.conditions.iter().flatten();
+        if conditions.any(|condition| condition.type_ == pattern.type_ && condition.status == wanted) {
             let kind = &pattern.type_;
-            return Some(format!(
-                "Pod {{pod}} has condition {kind} matching FailJob rule at index {{rule}}"
-            ));
+            return Some(format!("Pod {key} has condition {kind}"));
         }
     }
     None

@@ -108,11 +108,7 @@ pub fn orphans(pods: impl Iterator<Item = Arc<Pod>>) -> Plan {
 fn release(pod: &Arc<Pod>) -> Action {
     let mut finalizers = pod.metadata.finalizers.clone().unwrap_or_default();
     finalizers.retain(|finalizer| finalizer != TRACKING);
-    let finalizers = if finalizers.is_empty() {
-        json!(null)
-    } else {
-        json!(finalizers)
-    };
+    let finalizers = Some(finalizers).filter(|all| !all.is_empty());
     Action::patch_seen(pod.as_ref(), json!({"metadata": {"finalizers": finalizers}}))
 }
 
@@ -148,6 +144,9 @@ fn describe(
 /// Normalizes a status for comparison: absent fields equal zero or empty ones.
 fn normalized(status: &JobStatus) -> JobStatus {
     let zero = |n: Option<i32>| Some(n.unwrap_or(0));
+    let mut uncounted = status.uncounted_terminated_pods.clone().unwrap_or_default();
+    uncounted.failed.get_or_insert_default();
+    uncounted.succeeded.get_or_insert_default();
     JobStatus {
         active: zero(status.active),
         succeeded: zero(status.succeeded),
@@ -156,20 +155,7 @@ fn normalized(status: &JobStatus) -> JobStatus {
         terminating: zero(status.terminating),
         completed_indexes: Some(status.completed_indexes.clone().unwrap_or_default()),
         conditions: Some(status.conditions.clone().unwrap_or_default()),
-        uncounted_terminated_pods: Some(
-            status
-                .uncounted_terminated_pods
-                .clone()
-                .map(|mut uncounted| {
-                    uncounted.failed.get_or_insert_default();
-                    uncounted.succeeded.get_or_insert_default();
-                    uncounted
-                })
-                .unwrap_or_else(|| k8s_openapi::api::batch::v1::UncountedTerminatedPods {
-                    failed: Some(Vec::new()),
-                    succeeded: Some(Vec::new()),
-                }),
-        ),
+        uncounted_terminated_pods: Some(uncounted),
         ..status.clone()
     }
 }

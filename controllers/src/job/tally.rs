@@ -13,6 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// A summary of the pods of a Job.
+#[derive(Default)]
 pub struct Tally {
     pub active: Vec<Arc<Pod>>,
     /// The number of running pods that are being deleted.
@@ -44,13 +45,8 @@ impl Tally {
         let indexed = spec.completion_mode.as_deref() == Some("Indexed");
         let only_failed = replaces_only_failed(spec);
         let mut uncounted = status.uncounted_terminated_pods.take().unwrap_or_default();
-        let mut succeeded: BTreeSet<String> = uncounted
-            .succeeded
-            .take()
-            .unwrap_or_default()
-            .into_iter()
-            .collect();
-        let mut failed: BTreeSet<String> = uncounted.failed.take().unwrap_or_default().into_iter().collect();
+        let mut succeeded = BTreeSet::from_iter(uncounted.succeeded.take().unwrap_or_default());
+        let mut failed = BTreeSet::from_iter(uncounted.failed.take().unwrap_or_default());
         let held: BTreeSet<&str> = owned
             .iter()
             .filter(|pod| pod.metadata.has_finalizer(TRACKING))
@@ -58,15 +54,9 @@ impl Tally {
             .collect();
         // A pod moves from `uncountedTerminatedPods` to the counter once its finalizer is gone.
         let settle = |noted: &mut BTreeSet<String>, count: &mut Option<i32>| {
-            let freed: Vec<String> = noted
-                .iter()
-                .filter(|uid| !held.contains(uid.as_str()))
-                .cloned()
-                .collect();
-            freed.iter().for_each(|uid| {
-                noted.remove(uid);
-            });
-            let freed = i32::try_from(freed.len()).unwrap_or(i32::MAX);
+            let before = noted.len();
+            noted.retain(|uid| held.contains(uid.as_str()));
+            let freed = i32::try_from(before - noted.len()).unwrap_or(i32::MAX);
             *count = Some(count.unwrap_or(0).saturating_add(freed)).filter(|&n| n > 0);
         };
         settle(&mut succeeded, &mut status.succeeded);
@@ -77,21 +67,7 @@ impl Tally {
             status.completed_indexes.as_deref().unwrap_or_default(),
             completions,
         );
-        let mut tally = Self {
-            active: Vec::new(),
-            terminating: 0,
-            failed_pods: Vec::new(),
-            last_failed: BTreeMap::new(),
-            succeeded_pods: Vec::new(),
-            succeeded: 0,
-            failed: 0,
-            completed: Indexes::default(),
-            failed_indexes: None,
-            to_release: Vec::new(),
-            to_inherit: Vec::new(),
-            settled: false,
-            fail_job: None,
-        };
+        let mut tally = Self::default();
         for pod in owned {
             let is_held = pod.metadata.has_finalizer(TRACKING);
             let leaving = pod.metadata.is_terminating();
@@ -151,9 +127,6 @@ impl Tally {
         status.uncounted_terminated_pods = Some(uncounted);
         tally
     }
-}
-
-impl Tally {
     /// The last failed pod of an index.
     pub fn last_failed(&self, index: i32) -> Option<&Arc<Pod>> {
         self.last_failed.get(&index)

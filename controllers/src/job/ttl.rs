@@ -2,12 +2,11 @@
 //! Source: `pkg/controller/ttlafterfinished/ttlafterfinished_controller.go` (1.36).
 
 use super::ending::condition;
-use crate::action::{Action, Plan, Propagation};
+use crate::action::{Action, Plan, Propagation, time_left};
 use crate::object::{Key, MetaView};
 use crate::runner::{Cache, Context, Controller, Informers, Watches};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::batch::v1::Job;
-use std::time::Duration;
 
 pub fn plan(job: &Job, now: Timestamp) -> Plan {
     let seconds = job.spec.as_ref().and_then(|spec| spec.ttl_seconds_after_finished);
@@ -22,13 +21,10 @@ pub fn plan(job: &Job, now: Timestamp) -> Plan {
         return Plan::nothing();
     }
     let left = SignedDuration::from_secs(seconds.into()) - now.duration_since(ended);
-    match Duration::try_from(left) {
-        Ok(left) if !left.is_zero() => Plan {
-            requeue_after: Some(left),
-            ..Plan::default()
-        },
+    match time_left(left) {
+        Some(left) => Plan::wait(left),
         // Delete only this version, because the TTL may have been extended.
-        _ => vec![Action::delete_seen_with(job, Propagation::Foreground)].into(),
+        None => vec![Action::delete_seen_with(job, Propagation::Foreground)].into(),
     }
 }
 

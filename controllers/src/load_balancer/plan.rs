@@ -3,6 +3,7 @@
 use super::ports::{HOST_PORTS, Port, Taken, service_ports};
 use crate::action::{Action, Plan};
 use crate::endpoints::SERVICE_NAME;
+use crate::node_state;
 use crate::object::MetaView;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{LoadBalancerIngress, LoadBalancerStatus, Node, Pod, Service};
@@ -68,8 +69,7 @@ pub fn node_matters(old: &Node, new: &Node) -> bool {
 pub fn plan(observed: &Observed) -> Plan {
     let service = observed.service.as_ref();
     let current = addresses(service);
-    if !current.is_empty() && mark(service).is_none_or(|mark| mark.message != served_message(&current)) {
-        // Another load balancer controller has assigned the addresses.
+    if has_other_balancer(service) {
         return withdraw(service);
     }
     let (chosen, conflicts) = choose(observed, &current);
@@ -233,9 +233,7 @@ fn nodes_with_endpoints(observed: &Observed) -> BTreeSet<&str> {
 
 /// Whether the node is ready, reports the ports that it uses itself, and isn't excluded from load balancers.
 fn is_eligible(node: &Node) -> bool {
-    let conditions = node.status.iter().flat_map(|s| s.conditions.iter().flatten());
-    let mut ready = conditions.filter(|condition| condition.type_ == "Ready");
-    ready.any(|condition| condition.status == "True")
+    node_state::has_condition(node, "Ready", "True")
         && !node.metadata.is_terminating()
         && node.metadata.label(EXCLUDED).is_none()
         && node.metadata.annotation(HOST_PORTS).is_some()

@@ -1,9 +1,9 @@
 //! The ports that are in use on a node: by its own programs, by pods and by other Services.
 
+use crate::endpoints;
 use crate::object::MetaView;
 use crate::pod_state;
 use k8s_openapi::api::core::v1::{Node, Pod, Service};
-use kuberules::selector;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The node annotation in which the agent lists the host's listening ports, such as `tcp/22,tcp/10250`.
@@ -90,10 +90,6 @@ impl<'a> Taken<'a> {
     }
 
     fn is_behind(&self, pod: &Pod) -> bool {
-        let selector = self.service.spec.as_ref().and_then(|spec| spec.selector.as_ref());
-        let selected = selector.is_some_and(|wanted| {
-            !wanted.is_empty() && selector::includes(pod.metadata.labels.as_ref(), wanted)
-        });
-        selected && pod.metadata.namespace() == self.service.metadata.namespace()
+        endpoints::selects(self.service, pod) && pod.metadata.namespace() == self.service.metadata.namespace()
     }
 }

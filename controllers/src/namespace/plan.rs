@@ -105,16 +105,11 @@ fn deletions(namespace: &str, contents: &Contents) -> Vec<Action> {
     }
     fresh
         .map(|item| {
-            Action::Delete(Deletion {
-                target: Target {
-                    resource: contents.resource.clone(),
-                    key: Key::new(namespace, &item.name),
-                    uid: item.uid.clone(),
-                },
-                propagation: None,
-                grace_seconds: None,
-                resource_version: None,
-            })
+            Action::Delete(Deletion::of(Target {
+                resource: contents.resource.clone(),
+                key: Key::new(namespace, &item.name),
+                uid: item.uid.clone(),
+            }))
         })
         .collect()
 }

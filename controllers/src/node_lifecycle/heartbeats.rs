@@ -33,6 +33,7 @@ struct NodeRecord {
     status: Option<Heartbeat>,
 }
 
+#[derive(Default)]
 pub struct Heartbeats {
     nodes: BTreeMap<String, NodeRecord>,
     /// When the last heartbeat from any node arrived.
@@ -52,13 +53,8 @@ impl Heartbeats {
     /// `gap` should be several renewal intervals, and shorter than the grace period.
     pub fn new(gap: Duration) -> Self {
         Self {
-            nodes: BTreeMap::new(),
-            last: Duration::ZERO,
-            lease: None,
-            status: Duration::ZERO,
-            other_lease: None,
-            checked: None,
             gap,
+            ..Self::default()
         }
     }
 

@@ -13,6 +13,7 @@ use super::taints;
 use super::zones::{ZoneState, zone_of, zones};
 use crate::action::{Action, Plan};
 use crate::config::NodeConfig;
+use crate::node_state::{self, ready};
 use crate::object::MetaView;
 use crate::pod_state;
 use jiff::{SignedDuration, Timestamp};
@@ -97,13 +98,9 @@ pub fn plan(observed: &Observed) -> Decision {
             .filter(|_| !fully_disrupted && (silent || !unreachable) && !evicting.contains_key(&zone));
         let may_evict = eviction.is_some();
         let wanted = taints::wanted(node, may_evict, fully_disrupted, observed.now);
-        let have = node
-            .spec
-            .as_ref()
-            .and_then(|spec| spec.taints.clone())
-            .unwrap_or_default();
+        let have = node_state::taints(node);
         if wanted != have {
-            if taints::evicts(&wanted) && !taints::evicts(&have) {
+            if taints::evicts(&wanted) && !taints::evicts(have) {
                 evicting.extend(eviction.map(|eviction| (zone, eviction)));
             }
             actions.push(Action::patch_seen(
@@ -125,19 +122,13 @@ pub fn plan(observed: &Observed) -> Decision {
 
 /// The latest `lastHeartbeatTime` that the node's agent wrote. It changes with every status report.
 pub fn heartbeat(node: &Node) -> Option<Timestamp> {
-    let conditions = node.status.as_ref()?.conditions.as_ref()?;
-    conditions
+    node_state::conditions(node)
         .iter()
         .filter(|condition| {
             REPORTED.contains(&condition.type_.as_str()) && condition.reason.as_deref() != Some(NEVER_UPDATED)
         })
         .filter_map(|condition| Some(condition.last_heartbeat_time.as_ref()?.0))
         .max()
-}
-
-pub fn ready(node: &Node) -> Option<&NodeCondition> {
-    let conditions = node.status.as_ref()?.conditions.as_ref()?;
-    conditions.iter().find(|condition| condition.type_ == "Ready")
 }
 
 pub fn is_ready(node: &Node) -> bool {
@@ -177,12 +168,8 @@ fn silence(observed: &Observed, node: &Node) -> SignedDuration {
 
 /// The patch that sets a silent node's conditions to `Unknown`, or `None` if they already are.
 fn silenced(observed: &Observed, node: &Arc<Node>) -> Option<Action> {
-    let before = node
-        .status
-        .as_ref()
-        .and_then(|status| status.conditions.clone())
-        .unwrap_or_default();
-    let mut conditions = before.clone();
+    let before = node_state::conditions(node);
+    let mut conditions = before.to_vec();
     for kind in REPORTED {
         match conditions.iter_mut().find(|condition| condition.type_ == kind) {
             Some(condition) if condition.status == "Unknown" && !is_restored(condition) => {}
@@ -244,11 +231,7 @@ fn unready_pods(observed: &Observed) -> impl Iterator<Item = Action> {
     pods.iter()
         .filter(move |pod| silent.contains(pod_state::node(pod)) && pod_state::is_ready(pod))
         .map(|pod| {
-            let mut conditions = pod
-                .status
-                .as_ref()
-                .and_then(|status| status.conditions.clone())
-                .unwrap_or_default();
+            let mut conditions = pod_state::conditions(pod).to_vec();
             for condition in conditions
                 .iter_mut()
                 .filter(|condition| condition.type_ == "Ready")

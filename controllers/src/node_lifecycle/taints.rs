@@ -1,7 +1,7 @@
 //! The taints that follow from a node's conditions.
 //! Source: `nodeConditionToTaintKeyStatusMap`, `doNoScheduleTaintingPass` (1.36).
 
-use super::plan::ready;
+use crate::node_state::{self, has_condition, ready};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, Taint};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
@@ -27,11 +27,7 @@ const BY_CONDITION: [(&str, &str, &str); 6] = [
 /// Computes the node's taints. Those that this controller doesn't manage keep their values and positions.
 /// `may_evict` allows adding a `NoExecute` taint; `fully_disrupted` removes existing ones.
 pub fn wanted(node: &Node, may_evict: bool, fully_disrupted: bool, now: Timestamp) -> Vec<Taint> {
-    let have = node
-        .spec
-        .as_ref()
-        .and_then(|spec| spec.taints.clone())
-        .unwrap_or_default();
+    let have = node_state::taints(node).to_vec();
     let schedule = no_schedule(node);
     let status = ready(node).map(|ready| ready.status.as_str());
     let execute = match status {
@@ -68,18 +64,9 @@ pub fn evicts(taints: &[Taint]) -> bool {
 }
 
 fn no_schedule(node: &Node) -> Vec<&'static str> {
-    let conditions = node
-        .status
-        .as_ref()
-        .and_then(|status| status.conditions.as_deref())
-        .unwrap_or_default();
     let mut keys: Vec<&'static str> = BY_CONDITION
         .into_iter()
-        .filter(|(kind, status, _)| {
-            conditions
-                .iter()
-                .any(|condition| condition.type_ == *kind && condition.status == *status)
-        })
+        .filter(|(kind, status, _)| has_condition(node, kind, status))
         .map(|(_, _, key)| key)
         .collect();
     if node.spec.as_ref().and_then(|spec| spec.unschedulable) == Some(true) {

@@ -7,8 +7,7 @@
 //!   can't prevent it.
 
 use super::ranking;
-use crate::action::Action;
-use crate::action::Plan;
+use crate::action::{Action, Plan};
 use crate::object::MetaView;
 use crate::pod_state;
 use jiff::Timestamp;
@@ -79,13 +78,7 @@ pub fn decide(
     if let Some(delay) = next_availability(&active, replicas.min_ready_seconds, now) {
         pods.schedule_requeue(delay);
     }
-    let status = observe(replicas, &active, owned, failed, wanted);
-    let status = Status {
-        available_replicas: count(&active, |pod| {
-            pod_state::is_available(pod, replicas.min_ready_seconds, now)
-        }),
-        ..status
-    };
+    let status = observe(replicas, &active, owned, failed, wanted, now);
     Decision { status, pods }
 }
 
@@ -95,6 +88,7 @@ fn observe(
     owned: &[Arc<Pod>],
     failed: Option<&str>,
     wanted: usize,
+    now: Timestamp,
 ) -> Status {
     let template_labels = replicas
         .template
@@ -112,7 +106,9 @@ fn observe(
             kuberules::selector::includes(pod.metadata.labels.as_ref(), &template_labels)
         }),
         ready_replicas: count(active, pod_state::is_ready),
-        available_replicas: 0,
+        available_replicas: count(active, |pod| {
+            pod_state::is_available(pod, replicas.min_ready_seconds, now)
+        }),
         terminating_replicas: Some(size(terminating)),
         observed_generation: replicas.meta.generation.unwrap_or(0),
         failure: failed.filter(|_| active.len() != wanted).map(|message| {

@@ -4,7 +4,7 @@ use super::plan::{Replicas, Status, decide};
 use super::status;
 use crate::action::{Action, Plan};
 use crate::adoption;
-use crate::object::{Key, MetaView, controller_reference};
+use crate::object::{Key, controller_reference};
 use crate::runner::{Cache, Context, Controller, Informers, Watches};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Pod, PodTemplateSpec, ReplicationController};
@@ -96,19 +96,9 @@ impl Controller for ReplicationControllerController {
 
     fn watch(&self, watches: &mut Watches<'_>) {
         watches.objects(&self.controllers);
-        let controllers = self.controllers.clone();
-        watches.children(&self.pods, "ReplicationController", move |pod| {
-            controllers
-                .list_namespace(pod.metadata.namespace())
-                .into_iter()
-                .filter(|controller| {
-                    let wanted = controller.spec.as_ref().and_then(|spec| spec.selector.as_ref());
-                    wanted.is_some_and(|wanted| {
-                        !wanted.is_empty() && includes(pod.metadata.labels.as_ref(), wanted)
-                    })
-                })
-                .map(|controller| Key::of(&controller.metadata))
-                .collect()
+        watches.children(&self.pods, &self.controllers, |controller, pod| {
+            let wanted = controller.spec.as_ref().and_then(|spec| spec.selector.as_ref());
+            wanted.is_some_and(|wanted| !wanted.is_empty() && includes(pod.metadata.labels.as_ref(), wanted))
         });
     }
 

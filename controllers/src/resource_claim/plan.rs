@@ -183,10 +183,7 @@ pub(super) fn for_claim(
         return plan;
     }
     if is_unused && is_protected && !has_devices(claim) && (claim.metadata.is_terminating() || is_settled) {
-        let mut finalizers = claim.metadata.finalizers.clone().unwrap_or_default();
-        finalizers.retain(|finalizer| finalizer != FINALIZER);
-        let patch = json!({"metadata": {"finalizers": finalizers}});
-        plan.push(Action::patch_seen(claim, patch));
+        plan.push(Action::remove_finalizer(claim, FINALIZER));
         return plan;
     }
     if is_unused && owner.is_some_and(is_done) && !claim.metadata.is_terminating() {
@@ -208,7 +205,7 @@ pub(super) fn is_only_marked(claim: &ResourceClaim) -> bool {
         && users(claim).next().is_none()
 }
 
-pub(super) fn users(claim: &ResourceClaim) -> impl Iterator<Item = &ResourceClaimConsumerReference> {
+pub(crate) fn users(claim: &ResourceClaim) -> impl Iterator<Item = &ResourceClaimConsumerReference> {
     let status = claim.status.iter();
     status.flat_map(|status| status.reserved_for.iter().flatten())
 }

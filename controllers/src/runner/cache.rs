@@ -49,6 +49,16 @@ impl<K: Object> Cache<K> {
         self.0.store.list_namespace(namespace)
     }
 
+    /// The keys of the objects for which `wanted` is true.
+    pub fn keys_where(&self, wanted: impl Fn(&K) -> bool) -> Vec<Key> {
+        keys(&self.list(), wanted)
+    }
+
+    /// Like [`Cache::keys_where`], in one namespace.
+    pub fn keys_in(&self, namespace: &str, wanted: impl Fn(&K) -> bool) -> Vec<Key> {
+        keys(&self.list_namespace(namespace), wanted)
+    }
+
     pub(super) fn handle(&self, handler: impl Fn(&Change<K>) + Send + Sync + 'static) {
         self.0.handlers.lock().push(Box::new(handler));
     }
@@ -70,6 +80,11 @@ impl<K: Object> Cache<K> {
             grew || change.new.is_none()
         });
     }
+}
+
+fn keys<K: Object>(objects: &[Arc<K>], wanted: impl Fn(&K) -> bool) -> Vec<Key> {
+    let objects = objects.iter().filter(|object| wanted(object));
+    objects.map(|object| Key::of(object.meta())).collect()
 }
 
 /// Parses a resourceVersion. Since Kubernetes 1.35, versions of one resource can be compared as numbers.

@@ -119,10 +119,7 @@ impl Informers {
     pub(super) async fn wait_for_writes(&self, written: Vec<(ResourceType, Key, Expectation)>) {
         let mut waits = Vec::new();
         for (resource, key, expectation) in written {
-            let entry = {
-                let caches = self.caches.lock();
-                caches.get(&(resource, String::new())).cloned()
-            };
+            let entry = self.caches.lock().get(&(resource, String::new())).cloned();
             if let Some(entry) = entry {
                 waits.push(entry.any.wait_for(key, expectation));
             }

@@ -17,30 +17,48 @@ impl<'a> Watches<'a> {
 
     /// Enqueues an object's key whenever the object changes.
     pub fn objects<K: Object>(&mut self, cache: &Cache<K>) {
-        self.on(cache, |change| {
-            let object = change.new.as_ref().or(change.old.as_ref());
-            object.map(|object| Key::of(object.meta())).into_iter().collect()
+        self.related(cache, |object| Some(Key::of(object.meta())));
+    }
+
+    /// Enqueues the key of an object that was added or updated, if `wanted` is true for its new state.
+    pub fn objects_where<K: Object>(&mut self, cache: &Cache<K>, wanted: fn(&K) -> bool) {
+        self.on(cache, move |change| {
+            let object = change.new.as_deref().filter(|object| wanted(object));
+            Vec::from_iter(object.map(|object| Key::of(object.meta())))
         });
     }
 
-    /// Enqueues a changed child's previous and current owner of kind `owner_kind`. For an orphan, enqueues
-    /// the keys that `adopters` returns.
-    pub fn children<C: Object>(
+    /// Enqueues the keys that `map` returns for the last known state of a changed or deleted object.
+    pub fn related<K: Object, I: IntoIterator<Item = Key>>(
+        &mut self,
+        cache: &Cache<K>,
+        map: impl Fn(&K) -> I + Send + Sync + 'static,
+    ) {
+        self.on(cache, move |change| {
+            let object = change.new.as_deref().or(change.old.as_deref());
+            object.into_iter().flat_map(&map).collect()
+        });
+    }
+
+    /// Enqueues a changed child's previous and current owner among `owners`. For an orphan, enqueues the owners
+    /// in its namespace for which `adopts` is true.
+    pub fn children<C: Object, O: Object>(
         &mut self,
         cache: &Cache<C>,
-        owner_kind: &'static str,
-        adopters: impl Fn(&C) -> Vec<Key> + Send + Sync + 'static,
+        owners: &Cache<O>,
+        adopts: fn(&O, &C) -> bool,
     ) {
+        let owners = owners.clone();
         self.on(cache, move |change| {
             let mut keys = Vec::new();
             for child in [&change.old, &change.new].into_iter().flatten() {
                 let meta = child.meta();
                 match meta.controller() {
-                    Some(owner) if owner.kind == owner_kind => {
+                    Some(owner) if owner.kind == O::kind(&()) => {
                         keys.push(Key::new(meta.namespace(), &owner.name));
                     }
                     Some(_) => {}
-                    None => keys.extend(adopters(child)),
+                    None => keys.extend(owners.keys_in(meta.namespace(), |owner| adopts(owner, child))),
                 }
             }
             keys.dedup();

@@ -10,7 +10,7 @@ use crate::action::{Action, Plan};
 use crate::object::Key;
 use futures::future::join_all;
 use kubeclient::{Degraded, Processing, Queue};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -112,7 +112,7 @@ impl Runner {
         self.informers.wait_for_writes(written).await;
         match outcome {
             Ok(Ok(requeue_after)) => {
-                self.failures().remove(&key);
+                self.failures.lock().remove(&key);
                 return match requeue_after {
                     Some(delay) => work.again_after(delay),
                     None => work.succeeded(),
@@ -128,7 +128,7 @@ impl Runner {
     }
 
     fn record_failure(&self, key: Key, error: &AttemptError) {
-        let mut all = self.failures();
+        let mut all = self.failures.lock();
         let failures = all.entry(key).or_insert_with(|| Failures {
             since: Instant::now(),
             last_write: None,
@@ -154,7 +154,8 @@ impl Runner {
         let context = Context {
             now: self.env.clock.now(),
             failure: self
-                .failures()
+                .failures
+                .lock()
                 .get(key)
                 .and_then(|failures| failures.last_write.clone()),
             client: self.executor.client().clone(),
@@ -197,9 +198,5 @@ impl Runner {
             metrics.retried(self.controller.name());
         }
         work.failed();
-    }
-
-    fn failures(&self) -> MutexGuard<'_, BTreeMap<Key, Failures>> {
-        self.failures.lock()
     }
 }

@@ -8,7 +8,6 @@ use crate::object::{MetaView, controller_reference};
 use k8s_openapi::api::apps::v1::{StatefulSet, StatefulSetSpec};
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
-use serde_json::json;
 
 /// Whether PVCs are deleted with the set (`whenDeleted`), and with a pod that is scaled away (`whenScaled`).
 #[derive(Clone, Copy)]
@@ -72,15 +71,7 @@ pub fn own(
         return Vec::new();
     }
     let owners: Vec<&OwnerReference> = others.into_iter().chain(wanted).collect();
-    let owners = if owners.is_empty() {
-        json!(null)
-    } else {
-        json!(owners)
-    };
-    let mut actions = vec![Action::patch_seen(
-        claim,
-        json!({"metadata": {"ownerReferences": owners}}),
-    )];
+    let mut actions = vec![Action::set_owners(claim, &owners)];
     if foreign {
         let name = claim.metadata.name();
         let message = format!(

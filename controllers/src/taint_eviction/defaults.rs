@@ -46,16 +46,7 @@ fn is_in_template(default: &Toleration, owner: &ReplicaSet) -> bool {
         effect: "NoExecute".to_owned(),
         ..Taint::default()
     };
-    let written = || {
-        owner
-            .spec
-            .as_ref()?
-            .template
-            .as_ref()?
-            .spec
-            .as_ref()?
-            .tolerations
-            .as_ref()
-    };
-    written().is_some_and(|written| written.iter().any(|toleration| tolerates(toleration, &taint)))
+    let template = owner.spec.as_ref().and_then(|spec| spec.template.as_ref());
+    let written = template.and_then(|template| template.spec.as_ref()?.tolerations.as_ref());
+    written.is_some_and(|written| written.iter().any(|toleration| tolerates(toleration, &taint)))
 }

@@ -46,16 +46,12 @@ impl Controller for AttachmentController {
     }
 
     fn watch(&self, watches: &mut Watches<'_>) {
-        watches.on(&self.attachments, |change| {
-            let attachment = change.new.as_ref().or(change.old.as_ref());
-            let volume = attachment.and_then(|attachment| volume_of(attachment));
-            volume.map(Key::cluster).into_iter().collect()
+        watches.related(&self.attachments, |attachment| {
+            volume_of(attachment).map(Key::cluster)
         });
-        watches.on(&self.claims, |change| {
-            let claim = change.new.as_ref().or(change.old.as_ref());
-            let volume = claim.map(|claim| named_volume(claim).to_owned());
-            let volume = volume.filter(|name| !name.is_empty());
-            volume.map(|name| Key::cluster(&name)).into_iter().collect()
+        watches.related(&self.claims, |claim| {
+            let volume = named_volume(claim);
+            (!volume.is_empty()).then(|| Key::cluster(volume))
         });
         let claims = self.claims.clone();
         watches.on(&self.pods, move |change| {
@@ -139,10 +135,8 @@ impl Controller for AttachedVolumes {
     }
 
     fn watch(&self, watches: &mut Watches<'_>) {
-        watches.on(&self.attachments, |change| {
-            let attachment = change.new.as_ref().or(change.old.as_ref());
-            let node = attachment.map(|attachment| Key::cluster(&attachment.spec.node_name));
-            node.into_iter().collect()
+        watches.related(&self.attachments, |attachment| {
+            [Key::cluster(&attachment.spec.node_name)]
         });
     }
 

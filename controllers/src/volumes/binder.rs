@@ -137,11 +137,7 @@ impl Controller for VolumeBinder {
             let Some(claim) = deleted_object(change) else {
                 return Vec::new();
             };
-            let mine = volumes
-                .list()
-                .into_iter()
-                .filter(|volume| matching::is_for(volume, claim));
-            mine.map(|volume| Key::of(&volume.metadata)).collect()
+            volumes.keys_where(|volume| matching::is_for(volume, claim))
         });
         watches.on(&self.volumes, move |change| {
             let mut keys = vec![Key::cluster(&change.key)];
@@ -160,12 +156,11 @@ impl Controller for VolumeBinder {
                 .filter(|volume| !matching::is_claimed(volume) && super::volume_phase(volume) == "Available");
             if let Some(volume) = free {
                 let class = super::volume_class(volume);
-                let waiting = claims.list().into_iter().filter(|claim| {
+                keys.extend(claims.keys_where(|claim| {
                     let wanted = named_volume(claim);
                     wanted == volume.metadata.name()
                         || (wanted.is_empty() && super::claim_class(claim) == class)
-                });
-                keys.extend(waiting.map(|claim| Key::of(&claim.metadata)));
+                }));
             }
             keys.sort();
             keys.dedup();
@@ -173,11 +168,7 @@ impl Controller for VolumeBinder {
         });
         let claims = self.claims.clone();
         watches.on(&self.classes, move |_| {
-            let unbound = claims
-                .list()
-                .into_iter()
-                .filter(|claim| named_volume(claim).is_empty());
-            unbound.map(|claim| Key::of(&claim.metadata)).collect()
+            claims.keys_where(|claim| named_volume(claim).is_empty())
         });
         watches.on(&self.pods, |change| {
             // A new pod may be the first consumer that a `WaitForFirstConsumer` PVC waits for.

@@ -26,6 +26,12 @@ pub struct Observed {
     pub waiting: Vec<String>,
 }
 
+impl Observed {
+    fn volume(&self, name: &str) -> Option<&Arc<PersistentVolume>> {
+        self.volumes.iter().find(|volume| volume.metadata.name() == name)
+    }
+}
+
 pub fn plan(observed: &Observed) -> Plan {
     let claim = observed.claim.as_ref();
     if claim.metadata.annotation(BIND_COMPLETED).is_some() {
@@ -149,11 +155,7 @@ fn provision(claim: &PersistentVolumeClaim, class: &StorageClass) -> Vec<Action>
 fn prebound(observed: &Observed) -> (Vec<Action>, bool) {
     let claim = observed.claim.as_ref();
     let name = named_volume(claim);
-    let volume = observed
-        .volumes
-        .iter()
-        .find(|volume| volume.metadata.name() == name);
-    let rejection = match volume {
+    let rejection = match observed.volume(name) {
         None => None,
         Some(volume) if is_for(volume, claim) => return (bind(volume, claim), false),
         Some(volume) if is_claimed(volume) => {
@@ -176,11 +178,7 @@ fn prebound(observed: &Observed) -> (Vec<Action>, bool) {
 fn bound(observed: &Observed) -> Vec<Action> {
     let claim = observed.claim.as_ref();
     let name = named_volume(claim);
-    let volume = observed
-        .volumes
-        .iter()
-        .find(|volume| volume.metadata.name() == name);
-    let (reason, message) = match volume {
+    let (reason, message) = match observed.volume(name) {
         _ if name.is_empty() => (
             "ClaimLost",
             "Bound claim has lost reference to PersistentVolume. Data on the volume is lost!",

@@ -68,14 +68,8 @@ impl Controller for DefaultClassController {
     }
 
     fn watch(&self, watches: &mut Watches<'_>) {
-        watches.on(&self.namespaces, |change| {
-            let unmarked = change.new.as_ref().filter(|namespace| {
-                namespace.metadata.name() == NAMESPACE && namespace.metadata.annotation(MADE).is_none()
-            });
-            unmarked
-                .map(|namespace| Key::of(&namespace.metadata))
-                .into_iter()
-                .collect()
+        watches.objects_where(&self.namespaces, |namespace| {
+            namespace.metadata.name() == NAMESPACE && namespace.metadata.annotation(MADE).is_none()
         });
     }
 

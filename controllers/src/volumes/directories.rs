@@ -9,6 +9,7 @@ mod usage;
 use super::matching::claim_mode;
 use super::{BIND_COMPLETED, PROVISIONED_BY, SELECTED_NODE, claim_class, named_volume, requested};
 use crate::action::{Action, Plan, reference};
+use crate::node_state;
 use crate::object::{Key, MetaView, labels};
 use crate::runner::{Cache, Context, Controller, Informers, Watches};
 use k8s_openapi::api::core::v1::{
@@ -111,11 +112,7 @@ fn wants_directory(claim: &PersistentVolumeClaim) -> bool {
 }
 
 fn is_usable(node: &Node) -> bool {
-    let conditions = node.status.as_ref().and_then(|status| status.conditions.as_ref());
-    let ready = conditions
-        .into_iter()
-        .flatten()
-        .any(|condition| condition.type_ == "Ready" && condition.status == "True");
+    let ready = node_state::has_condition(node, "Ready", "True");
     let unschedulable = node.spec.as_ref().and_then(|spec| spec.unschedulable) == Some(true);
     ready && !unschedulable && node.metadata.annotation(VOLUMES_DIRECTORY).is_some()
 }
@@ -207,11 +204,8 @@ pub fn delete(volume: &PersistentVolume, has_node: bool) -> Vec<Action> {
 
 /// Removes the provisioner's finalizer from a PV, if it has it.
 pub fn remove_finalizer(volume: &PersistentVolume) -> Option<Action> {
-    volume.metadata.has_finalizer(FINALIZER).then(|| {
-        let mut finalizers = volume.metadata.finalizers.clone().unwrap_or_default();
-        finalizers.retain(|finalizer| finalizer != FINALIZER);
-        Action::patch_seen(volume, json!({"metadata": {"finalizers": finalizers}}))
-    })
+    let has = volume.metadata.has_finalizer(FINALIZER);
+    has.then(|| Action::remove_finalizer(volume, FINALIZER))
 }
 
 pub struct DirectoryProvisioner {
@@ -240,12 +234,8 @@ impl Controller for DirectoryProvisioner {
     }
 
     fn watch(&self, watches: &mut Watches<'_>) {
-        watches.on(&self.claims, |change| {
-            let is_ours = |claim: &&Arc<PersistentVolumeClaim>| {
-                claim.metadata.annotation(super::PROVISIONER) == Some(PROVISIONER)
-            };
-            let claim = change.new.as_ref().filter(is_ours);
-            claim.map(|claim| Key::of(&claim.metadata)).into_iter().collect()
+        watches.objects_where(&self.claims, |claim| {
+            claim.metadata.annotation(super::PROVISIONER) == Some(PROVISIONER)
         });
         watches.on(&self.pods, |change| {
             let Some(pod) = &change.new else { return Vec::new() };
@@ -270,8 +260,7 @@ impl Controller for DirectoryProvisioner {
             if directory(&change.old) == directory(&change.new) {
                 return Vec::new();
             }
-            let waiting = claims.list().into_iter().filter(|claim| wants_directory(claim));
-            waiting.map(|claim| Key::of(&claim.metadata)).collect()
+            claims.keys_where(wants_directory)
         });
     }
 

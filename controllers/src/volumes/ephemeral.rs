@@ -96,11 +96,8 @@ impl Controller for EphemeralVolumeController {
         });
         watches.on(&self.claims, |change| {
             // If a pod's PVC is deleted, requeue the pod so that the PVC is recreated.
-            let pod = deleted_object(change).and_then(|claim| Some((claim, claim.metadata.controller()?)));
-            let pod = pod.filter(|(_, owner)| owner.kind == "Pod");
-            pod.map(|(claim, owner)| Key::new(claim.metadata.namespace(), &owner.name))
-                .into_iter()
-                .collect()
+            let claim = deleted_object(change);
+            Vec::from_iter(claim.and_then(|claim| claim.metadata.controller_key("Pod")))
         });
     }
 

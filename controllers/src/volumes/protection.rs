@@ -13,7 +13,6 @@ use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
 use k8s_openapi::api::storage::v1::VolumeAttributesClass;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use live_pods::LivePods;
-use serde_json::json;
 use std::sync::Arc;
 
 const OF_CLAIMS: &str = "kubernetes.io/pvc-protection";
@@ -23,23 +22,11 @@ const OF_ATTRIBUTES: &str = "kubernetes.io/vac-protection";
 /// Adds the finalizer to an object, or removes it once the object is terminating and no longer in use.
 pub fn protect<K: Object>(object: &K, finalizer: &str, in_use: bool) -> Plan {
     let meta: &ObjectMeta = object.meta();
-    let has = meta.has_finalizer(finalizer);
-    let mut finalizers = meta.finalizers.clone().unwrap_or_default();
-    if meta.is_terminating() {
-        if !has || in_use {
-            return Plan::nothing();
-        }
-        finalizers.retain(|other| other != finalizer);
-    } else if has {
-        return Plan::nothing();
-    } else {
-        finalizers.push(finalizer.to_owned());
+    match (meta.is_terminating(), meta.has_finalizer(finalizer)) {
+        (false, false) => vec![Action::add_finalizer(object, finalizer)].into(),
+        (true, true) if !in_use => vec![Action::remove_finalizer(object, finalizer)].into(),
+        _ => Plan::nothing(),
     }
-    vec![Action::patch_seen(
-        object,
-        json!({"metadata": {"finalizers": finalizers}}),
-    )]
-    .into()
 }
 
 fn needs_sync<K: Object>(object: &K, finalizer: &str) -> bool {
@@ -83,13 +70,7 @@ impl Controller for ClaimProtection {
     }
 
     fn watch(&self, watches: &mut Watches<'_>) {
-        watches.on(&self.claims, |change| {
-            let claim = change
-                .new
-                .as_ref()
-                .filter(|claim| needs_sync(claim.as_ref(), OF_CLAIMS));
-            claim.map(|claim| Key::of(&claim.metadata)).into_iter().collect()
-        });
+        watches.objects_where(&self.claims, |claim| needs_sync(claim, OF_CLAIMS));
         watches.on(&self.pods, |change| {
             // The pod that ended or was deleted may have been the last user.
             let replaced = change.old.as_ref().map(|pod| pod.metadata.uid())
@@ -142,14 +123,7 @@ impl Controller for VolumeProtection {
     }
 
     fn watch(&self, watches: &mut Watches<'_>) {
-        watches.on(&self.volumes, |change| {
-            let volume = change.new.as_ref();
-            let volume = volume.filter(|volume| needs_sync(volume.as_ref(), OF_VOLUMES));
-            volume
-                .map(|volume| Key::of(&volume.metadata))
-                .into_iter()
-                .collect()
-        });
+        watches.objects_where(&self.volumes, |volume| needs_sync(volume, OF_VOLUMES));
     }
 
     fn plan(&self, key: &Key, _context: &Context) -> Plan {
@@ -206,11 +180,7 @@ impl Controller for AttributesClassProtection {
     }
 
     fn watch(&self, watches: &mut Watches<'_>) {
-        watches.on(&self.classes, |change| {
-            let class = change.new.as_ref();
-            let class = class.filter(|class| needs_sync(class.as_ref(), OF_ATTRIBUTES));
-            class.map(|class| Key::of(&class.metadata)).into_iter().collect()
-        });
+        watches.objects_where(&self.classes, |class| needs_sync(class, OF_ATTRIBUTES));
         watches.on(&self.claims, |change| {
             let before = change
                 .old
@@ -228,17 +198,10 @@ impl Controller for AttributesClassProtection {
         let Some(class) = self.classes.get(key) else {
             return Plan::nothing();
         };
+        let of_claim = |claim: &Arc<PersistentVolumeClaim>| classes_of_claim(claim).contains(&&key.name);
+        let of_volume = |volume: &Arc<PersistentVolume>| class_of_volume(volume) == Some(&key.name);
         let in_use = class.metadata.is_terminating()
-            && (self
-                .claims
-                .list()
-                .iter()
-                .any(|claim| classes_of_claim(claim).contains(&&key.name))
-                || self
-                    .volumes
-                    .list()
-                    .iter()
-                    .any(|volume| class_of_volume(volume) == Some(&key.name)));
+            && (self.claims.list().iter().any(of_claim) || self.volumes.list().iter().any(of_volume));
         protect(class.as_ref(), OF_ATTRIBUTES, in_use)
     }
 }

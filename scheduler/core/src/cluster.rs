@@ -12,6 +12,7 @@ mod topology;
 pub(crate) use classes::{PodClass, PodClasses};
 pub use topology::{NO_VALUE, Topology};
 
+use crate::counts::count_down;
 use crate::devices::Devices;
 use crate::node_info::NodeInfo;
 use crate::pod_info::PodInfo;
@@ -234,6 +235,11 @@ impl Cluster {
         self.topologies.get(key)
     }
 
+    /// The id of the node's value for a topology key, or [`NO_VALUE`].
+    pub(crate) fn domain(&self, key: &str, node: NodeSlot) -> u32 {
+        self.topology(key).map_or(NO_VALUE, |topology| topology.of(node))
+    }
+
     pub(crate) fn pod(&self, slot: PodSlot) -> Option<&PlacedPod> {
         self.pods.get(slot)?.as_ref()
     }
@@ -298,12 +304,8 @@ impl Cluster {
 
     fn forget_labels(&mut self, node: &NodeInfo) {
         for key in node.labels.keys() {
-            if let Some(count) = self.label_nodes.get_mut(key) {
-                *count -= 1;
-                if *count == 0 {
-                    self.label_nodes.remove(key);
-                    self.topologies.remove(key);
-                }
+            if count_down(&mut self.label_nodes, key) {
+                self.topologies.remove(key);
             }
         }
     }
@@ -313,12 +315,7 @@ impl Cluster {
             return;
         };
         for image in info.images.keys() {
-            if let Some(count) = self.image_nodes.get_mut(image) {
-                *count -= 1;
-                if *count == 0 {
-                    self.image_nodes.remove(image);
-                }
-            }
+            count_down(&mut self.image_nodes, image);
         }
     }
 }

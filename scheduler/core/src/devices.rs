@@ -22,6 +22,7 @@ mod writing;
 
 pub use writing::{ClaimAction, ClaimConflict, ClaimWrite};
 
+use crate::counts::count_down;
 use crate::diagnosis::Reason;
 use crate::node_info::NodeInfo;
 use crate::pod_info::{DeviceClaim, PodInfo};
@@ -263,8 +264,8 @@ impl Devices {
     /// Deallocating it lets the pod get devices elsewhere.
     /// Source: `PostFilter` (1.36).
     pub fn misplaced(&self, pod: &PodInfo) -> Option<&Arc<ResourceClaim>> {
-        let claims = pod.device_claims.iter().filter_map(DeviceClaim::name);
-        let mut claims = claims.filter_map(|name| self.claims.get(&format!("{}/{name}", pod.namespace)));
+        let names = pod.device_claims.iter().filter_map(DeviceClaim::name);
+        let mut claims = names.filter_map(|name| self.claims.get(&format!("{}/{name}", pod.namespace)));
         claims.find(|claim| {
             let restricts = allocation_of(claim).is_some_and(|allocation| allocation.node_selector.is_some());
             restricts && Self::without_devices(claim, pod).is_some()
@@ -364,12 +365,7 @@ fn count(in_use: &mut BTreeMap<PoolId, BTreeMap<String, usize>>, allocation: &Al
         let Some(devices) = in_use.get_mut(&pool) else {
             continue;
         };
-        if let Some(users) = devices.get_mut(&result.device) {
-            *users -= 1;
-            if *users == 0 {
-                devices.remove(&result.device);
-            }
-        }
+        count_down(devices, &result.device);
         if devices.is_empty() {
             in_use.remove(&pool);
         }

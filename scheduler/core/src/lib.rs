@@ -5,6 +5,7 @@
 
 mod balance;
 mod cluster;
+mod counts;
 mod cycle;
 mod devices;
 mod diagnosis;

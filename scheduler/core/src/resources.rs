@@ -19,15 +19,6 @@ pub struct Amounts {
     pub pods: i64,
 }
 
-impl Amounts {
-    pub fn add(&mut self, other: &Self) {
-        self.milli_cpu = self.milli_cpu.saturating_add(other.milli_cpu);
-        self.memory = self.memory.saturating_add(other.memory);
-        self.ephemeral_storage = self.ephemeral_storage.saturating_add(other.ephemeral_storage);
-        self.pods = self.pods.saturating_add(other.pods);
-    }
-}
-
 /// An exact sum of amounts. A sum that saturates would be too small once a huge request is subtracted again.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Total([i128; 4]);

@@ -114,14 +114,9 @@ impl Claim {
     pub fn new(claim: &PersistentVolumeClaim) -> Self {
         let spec = claim.spec.clone().unwrap_or_default();
         let phase = claim.status.as_ref().and_then(|status| status.phase.as_deref());
-        let completed = claim
-            .metadata
-            .annotations
-            .iter()
-            .flatten()
-            .any(|(key, _)| key == "pv.kubernetes.io/bind-completed");
         let volume = spec.volume_name.unwrap_or_default();
         let annotation = |key: &str| claim.metadata.annotations.as_ref()?.get(key).cloned();
+        let completed = annotation("pv.kubernetes.io/bind-completed").is_some();
         Self {
             uid: claim.metadata.uid.clone().unwrap_or_default(),
             bound: !volume.is_empty() && (completed || phase == Some("Bound")),
@@ -169,11 +164,9 @@ fn is_block(mode: Option<&str>) -> bool {
 
 /// Whether a node has one of the values for every key.
 fn has_all(labels: &Labels, wanted: &[(String, Vec<String>)]) -> bool {
-    wanted.iter().all(|(key, values)| {
-        labels
-            .get(key)
-            .is_some_and(|value| values.iter().any(|wanted| wanted == value))
-    })
+    wanted
+        .iter()
+        .all(|(key, values)| labels.get(key).is_some_and(|value| values.contains(value)))
 }
 
 impl Volume {

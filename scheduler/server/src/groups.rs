@@ -18,35 +18,28 @@ pub(crate) fn selector(watches: &Watches, pod: &PodInfo) -> Option<Selector> {
             selector.extend(chosen);
         }
     }
-    if let Some(owner) = &pod.controller {
-        let key = format!("{}/{}", pod.namespace, owner.name);
-        let chosen = match owner.kind.as_str() {
-            "ReplicaSet" => watches
-                .replica_sets
-                .store()
-                .get(&key)
-                .and_then(|set| Some(Selector::from_label_selector(&set.spec.as_ref()?.selector))),
-            "StatefulSet" => watches
-                .stateful_sets
-                .store()
-                .get(&key)
-                .and_then(|set| Some(Selector::from_label_selector(&set.spec.as_ref()?.selector))),
-            "ReplicationController" => {
-                watches
-                    .replication_controllers
-                    .store()
-                    .get(&key)
-                    .and_then(|controller| {
-                        Some(Selector::from_labels(
-                            controller.spec.as_ref()?.selector.as_ref()?,
-                        ))
-                    })
-            }
-            _ => None,
-        };
-        if let Some(chosen) = chosen {
-            selector.extend(chosen);
-        }
+    if let Some(chosen) = of_controller(watches, pod) {
+        selector.extend(chosen);
     }
     (!selector.is_empty()).then_some(selector)
+}
+
+fn of_controller(watches: &Watches, pod: &PodInfo) -> Option<Selector> {
+    let owner = pod.controller.as_ref()?;
+    let key = format!("{}/{}", pod.namespace, owner.name);
+    match owner.kind.as_str() {
+        "ReplicaSet" => {
+            let set = watches.replica_sets.store().get(&key)?;
+            Some(Selector::from_label_selector(&set.spec.as_ref()?.selector))
+        }
+        "StatefulSet" => {
+            let set = watches.stateful_sets.store().get(&key)?;
+            Some(Selector::from_label_selector(&set.spec.as_ref()?.selector))
+        }
+        "ReplicationController" => {
+            let set = watches.replication_controllers.store().get(&key)?;
+            Some(Selector::from_labels(set.spec.as_ref()?.selector.as_ref()?))
+        }
+        _ => None,
+    }
 }

@@ -1,6 +1,6 @@
 //! Lets another task see whether the scheduling loop makes progress.
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -11,18 +11,14 @@ pub(crate) struct Progress(Arc<Mutex<Option<Instant>>>);
 
 impl Progress {
     pub(crate) fn has_work(&self) {
-        self.since().get_or_insert_with(Instant::now);
+        self.0.lock().get_or_insert_with(Instant::now);
     }
 
     pub(crate) fn made_progress(&self) {
-        *self.since() = None;
+        *self.0.lock() = None;
     }
 
     pub(crate) fn stalled_for(&self) -> Duration {
-        self.since().map_or(Duration::ZERO, |since| since.elapsed())
-    }
-
-    fn since(&self) -> MutexGuard<'_, Option<Instant>> {
-        self.0.lock()
+        self.0.lock().map_or(Duration::ZERO, |since| since.elapsed())
     }
 }

@@ -5,6 +5,7 @@
 //! - A volume isn't detached while its node has it mounted, unless the node is out of service or has long been down.
 
 use crate::action::{Action, Plan};
+use crate::node_state::{self, is_out_of_service};
 use crate::object::MetaView;
 use crate::pod_state;
 use crate::volumes::claims_of;
@@ -17,8 +18,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The taint that an administrator sets on a node that is known to be shut down.
-const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
 /// Volumes are force-detached from a node that hasn't been ready for this long (`maxWaitForUnmountDuration`).
 const FORCE_DETACH_AFTER: SignedDuration = SignedDuration::from_mins(6);
 const RECHECK_INTERVAL: Duration = Duration::from_secs(60);
@@ -134,18 +133,8 @@ fn held(observed: &Observed<'_>, attachment: &VolumeAttachment) -> Option<Durati
 
 /// When the node stopped being ready, or `None` if it is ready.
 fn not_ready_since(node: &Node) -> Option<Timestamp> {
-    let conditions = node
-        .status
-        .iter()
-        .flat_map(|status| status.conditions.iter().flatten());
-    let mut ready = conditions.filter(|condition| condition.type_ == "Ready");
-    let ready = ready.next().filter(|condition| condition.status != "True")?;
+    let ready = node_state::ready(node).filter(|condition| condition.status != "True")?;
     ready.last_transition_time.as_ref().map(|time| time.0)
-}
-
-fn is_out_of_service(node: &Node) -> bool {
-    let mut taints = node.spec.iter().flat_map(|spec| spec.taints.iter().flatten());
-    taints.any(|taint| taint.key == OUT_OF_SERVICE)
 }
 
 fn is_for_one_node(volume: &PersistentVolume) -> bool {

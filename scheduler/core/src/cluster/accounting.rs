@@ -2,6 +2,7 @@
 
 use super::{Cluster, NodeSlot, PlacedPod, PodSlot};
 use crate::balance::balance;
+use crate::counts::count_down;
 use crate::pod_info::PodInfo;
 use crate::resources::Amounts;
 use std::sync::Arc;
@@ -82,12 +83,7 @@ impl Cluster {
         }
         for name in &info.claims {
             let key = format!("{}/{name}", info.namespace);
-            if let Some(users) = self.claim_users.get_mut(&key) {
-                *users -= 1;
-                if *users == 0 {
-                    self.claim_users.remove(&key);
-                }
-            }
+            count_down(&mut self.claim_users, &key);
         }
         true
     }

@@ -36,11 +36,7 @@ impl AffinityState {
     }
 
     pub(crate) fn check(&self, cluster: &Cluster, slot: NodeSlot) -> Result<(), Reason> {
-        let value = |key: &str| {
-            cluster
-                .topology(key)
-                .map_or(NO_VALUE, |topology| topology.of(slot))
-        };
+        let value = |key: &str| cluster.domain(key, slot);
         for (key, counts) in &self.required {
             let value = value(key);
             let here = counts.get(value as usize).is_some_and(|&count| count > 0);

@@ -30,11 +30,9 @@ impl SpreadState {
                 let mut counts: Vec<Option<i64>> = vec![None; topology.len()];
                 let counted = |slot: NodeSlot, node: &NodeInfo| {
                     counts_node(cluster, constraint, pod, slot, node)
-                        && hard.iter().all(|other| {
-                            cluster
-                                .topology(&other.topology_key)
-                                .is_some_and(|topology| topology.of(slot) != NO_VALUE)
-                        })
+                        && hard
+                            .iter()
+                            .all(|other| cluster.domain(&other.topology_key, slot) != NO_VALUE)
                 };
                 let mut nodes = vec![false; cluster.nodes.len()];
                 for (slot, node) in cluster.nodes.iter().enumerate() {
@@ -80,9 +78,7 @@ impl SpreadState {
 
     pub(super) fn check(&self, cluster: &Cluster, slot: NodeSlot) -> Result<(), Reason> {
         for constraint in &self.0 {
-            let value = cluster
-                .topology(&constraint.topology_key)
-                .map_or(NO_VALUE, |topology| topology.of(slot));
+            let value = cluster.domain(&constraint.topology_key, slot);
             if value == NO_VALUE {
                 return Err(Reason::SpreadMissingLabel);
             }

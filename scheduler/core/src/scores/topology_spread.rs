@@ -23,11 +23,8 @@ pub(super) fn score(
     if constraints.is_empty() {
         return None;
     }
-    let value = |constraint: &SpreadConstraint, slot: NodeSlot| {
-        cluster
-            .topology(&constraint.topology_key)
-            .map_or(NO_VALUE, |topology| topology.of(slot))
-    };
+    let value =
+        |constraint: &SpreadConstraint, slot: NodeSlot| cluster.domain(&constraint.topology_key, slot);
     // With explicit constraints, nodes that lack a topology label are ignored. With default constraints, they aren't.
     let ignored: Vec<bool> = nodes
         .iter()

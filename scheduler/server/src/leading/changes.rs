@@ -68,14 +68,7 @@ impl Leading {
             let labels = change
                 .new
                 .map(|namespace| namespace.metadata.labels.clone().unwrap_or_default());
-            match labels {
-                Some(labels) => {
-                    self.cluster.namespaces.insert(change.key, labels);
-                }
-                None => {
-                    self.cluster.namespaces.remove(&change.key);
-                }
-            }
+            keep(&mut self.cluster.namespaces, change.key, labels);
             self.wake(Plugins::INTER_POD_AFFINITY);
         }
         while let Some(change) = self.suspects.next(&mut changes.nodes) {
@@ -228,11 +221,7 @@ impl Leading {
 
 fn keep<T>(map: &mut std::collections::BTreeMap<String, T>, key: String, value: Option<T>) {
     match value {
-        Some(value) => {
-            map.insert(key, value);
-        }
-        None => {
-            map.remove(&key);
-        }
-    }
+        Some(value) => map.insert(key, value),
+        None => map.remove(&key),
+    };
 }
