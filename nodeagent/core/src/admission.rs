@@ -45,14 +45,8 @@ pub fn rejection<'a>(
     if count >= max_pods {
         return reject("pods", 1, count, max_pods);
     }
-    if let Some(Shortage {
-        name,
-        wanted,
-        used,
-        capacity,
-    }) = shortage(pod, others.clone(), allocatable)
-    {
-        return reject(name, wanted, used, capacity);
+    if let Some(short) = shortage(pod, others.clone(), allocatable) {
+        return reject(short.name, short.wanted, short.used, short.capacity);
     }
     let mut taken: BTreeMap<(i32, String), BTreeSet<String>> = BTreeMap::new();
     for (port, protocol, ip) in others.flat_map(host_ports) {
@@ -128,12 +122,7 @@ pub fn resize_pending<'a>(
     allocatable: &BTreeMap<String, Quantity>,
 ) -> Option<ResizePending> {
     let short = shortage(pod, others, allocatable)?;
-    let Shortage {
-        name,
-        wanted,
-        capacity,
-        ..
-    } = short;
+    let (name, wanted, capacity) = (short.name, short.wanted, short.capacity);
     let infeasible = wanted > capacity;
     let message = if infeasible {
         format!("Node didn't have enough capacity: {name}, requested: {wanted}, capacity: {capacity}")

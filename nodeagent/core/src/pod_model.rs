@@ -2,7 +2,9 @@
 
 use crate::limits::MAX_GRACE_SECONDS;
 use fnv::FnvHasher;
-use k8s_openapi::api::core::v1::{Container, EphemeralContainer, Pod, ResourceRequirements, Volume};
+use k8s_openapi::api::core::v1::{
+    Container, EphemeralContainer, Pod, PodSecurityContext, ResourceRequirements, Volume,
+};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use std::collections::BTreeMap;
 use std::hash::Hasher as _;
@@ -116,37 +118,26 @@ impl PodModel {
         let spec = pod.spec.as_ref();
         let limits = spec.and_then(|spec| spec.resources.as_ref()?.limits.as_ref());
         let mut containers = Vec::new();
+        let mut add = |kind, mut spec, target| {
+            if kind != ContainerKind::Ephemeral {
+                inherit_limits(&mut spec, limits);
+            }
+            containers.push(PodContainer { kind, spec, target });
+        };
         for container in spec.iter().flat_map(|s| s.init_containers.iter().flatten()) {
             let kind = if container.restart_policy.as_deref() == Some("Always") {
                 ContainerKind::Sidecar
             } else {
                 ContainerKind::Init
             };
-            containers.push(PodContainer {
-                kind,
-                spec: container.clone(),
-                target: None,
-            });
+            add(kind, container.clone(), None);
         }
         for container in spec.iter().flat_map(|s| &s.containers) {
-            containers.push(PodContainer {
-                kind: ContainerKind::Regular,
-                spec: container.clone(),
-                target: None,
-            });
+            add(ContainerKind::Regular, container.clone(), None);
         }
         for container in spec.iter().flat_map(|s| s.ephemeral_containers.iter().flatten()) {
-            containers.push(PodContainer {
-                kind: ContainerKind::Ephemeral,
-                spec: from_ephemeral(container),
-                target: container.target_container_name.clone(),
-            });
-        }
-        for container in containers
-            .iter_mut()
-            .filter(|c| c.kind != ContainerKind::Ephemeral)
-        {
-            inherit_limits(&mut container.spec, limits);
+            let target = container.target_container_name.clone();
+            add(ContainerKind::Ephemeral, from_ephemeral(container), target);
         }
         let restart_policy = spec
             .and_then(|s| s.restart_policy.as_deref())
@@ -194,10 +185,22 @@ impl PodModel {
             .any(|rule| rule.action == RESTART_ALL)
     }
 
+    pub fn security_context(&self) -> Option<&PodSecurityContext> {
+        self.pod.spec.as_ref()?.security_context.as_ref()
+    }
+
+    pub fn fs_group(&self) -> Option<i64> {
+        self.security_context()?.fs_group
+    }
+
+    pub fn volumes(&self) -> impl Iterator<Item = &Volume> {
+        self.pod.spec.iter().flat_map(|s| s.volumes.iter().flatten())
+    }
+
     /// References of images that are mounted as volumes.
     pub fn volume_images(&self) -> impl Iterator<Item = &str> {
-        let volumes = self.pod.spec.iter().flat_map(|s| s.volumes.iter().flatten());
-        volumes.filter_map(|volume| volume.image.as_ref()?.reference.as_deref())
+        self.volumes()
+            .filter_map(|volume| volume.image.as_ref()?.reference.as_deref())
     }
 
     pub fn is_deleted(&self) -> bool {
@@ -206,17 +209,9 @@ impl PodModel {
 
     /// Returns the termination grace period: that of the deletion if there is one, otherwise that of the spec.
     pub fn grace_period_seconds(&self) -> i64 {
-        self.pod
-            .metadata
-            .deletion_grace_period_seconds
-            .or_else(|| {
-                self.pod
-                    .spec
-                    .as_ref()
-                    .and_then(|s| s.termination_grace_period_seconds)
-            })
-            .unwrap_or(30)
-            .clamp(0, MAX_GRACE_SECONDS)
+        let of_spec = || self.pod.spec.as_ref()?.termination_grace_period_seconds;
+        let seconds = self.pod.metadata.deletion_grace_period_seconds.or_else(of_spec);
+        seconds.unwrap_or(30).clamp(0, MAX_GRACE_SECONDS)
     }
 
     /// Returns the phase in the pod's stored status, or `Pending` if it has none.

@@ -163,51 +163,45 @@ impl HandlerTarget {
 }
 
 /// A common view of the actions of probes and lifecycle hooks.
-pub trait Handler {
-    fn exec(&self) -> Option<&ExecAction>;
-    fn http_get(&self) -> Option<&HTTPGetAction>;
-    fn tcp_socket(&self) -> Option<&TCPSocketAction>;
-    fn grpc(&self) -> Option<&GRPCAction> {
-        None
-    }
-    fn sleep_seconds(&self) -> Option<i64> {
-        None
+pub struct Handler<'a> {
+    exec: Option<&'a ExecAction>,
+    http_get: Option<&'a HTTPGetAction>,
+    tcp_socket: Option<&'a TCPSocketAction>,
+    grpc: Option<&'a GRPCAction>,
+    sleep_seconds: Option<i64>,
+}
+
+impl<'a> From<&'a Probe> for Handler<'a> {
+    fn from(probe: &'a Probe) -> Self {
+        Self {
+            exec: probe.exec.as_ref(),
+            http_get: probe.http_get.as_ref(),
+            tcp_socket: probe.tcp_socket.as_ref(),
+            grpc: probe.grpc.as_ref(),
+            sleep_seconds: None,
+        }
     }
 }
 
-impl Handler for Probe {
-    fn exec(&self) -> Option<&ExecAction> {
-        self.exec.as_ref()
-    }
-    fn http_get(&self) -> Option<&HTTPGetAction> {
-        self.http_get.as_ref()
-    }
-    fn tcp_socket(&self) -> Option<&TCPSocketAction> {
-        self.tcp_socket.as_ref()
-    }
-    fn grpc(&self) -> Option<&GRPCAction> {
-        self.grpc.as_ref()
-    }
-}
-
-impl Handler for LifecycleHandler {
-    fn exec(&self) -> Option<&ExecAction> {
-        self.exec.as_ref()
-    }
-    fn http_get(&self) -> Option<&HTTPGetAction> {
-        self.http_get.as_ref()
-    }
-    fn tcp_socket(&self) -> Option<&TCPSocketAction> {
-        self.tcp_socket.as_ref()
-    }
-    fn sleep_seconds(&self) -> Option<i64> {
-        self.sleep.as_ref().map(|s| s.seconds)
+impl<'a> From<&'a LifecycleHandler> for Handler<'a> {
+    fn from(hook: &'a LifecycleHandler) -> Self {
+        Self {
+            exec: hook.exec.as_ref(),
+            http_get: hook.http_get.as_ref(),
+            tcp_socket: hook.tcp_socket.as_ref(),
+            grpc: None,
+            sleep_seconds: hook.sleep.as_ref().map(|sleep| sleep.seconds),
+        }
     }
 }
 
 /// Resolves the action of a probe or hook. Returns `None` if it has no valid action.
-pub fn handler_target(handler: &impl Handler, container: &PodContainer) -> Option<HandlerTarget> {
-    if let Some(exec) = handler.exec() {
+pub fn handler_target<'a>(
+    handler: impl Into<Handler<'a>>,
+    container: &PodContainer,
+) -> Option<HandlerTarget> {
+    let handler = handler.into();
+    if let Some(exec) = handler.exec {
         return Some(HandlerTarget::Exec(exec.command.clone().unwrap_or_default()));
     }
     let no_port = |port: &IntOrString| {
@@ -217,7 +211,7 @@ pub fn handler_target(handler: &impl Handler, container: &PodContainer) -> Optio
         };
         Some(HandlerTarget::NoPort(name))
     };
-    if let Some(http) = handler.http_get() {
+    if let Some(http) = handler.http_get {
         let Some(port) = resolve_port(&http.port, container) else {
             return no_port(&http.port);
         };
@@ -239,7 +233,7 @@ pub fn handler_target(handler: &impl Handler, container: &PodContainer) -> Optio
                 .collect(),
         });
     }
-    if let Some(tcp) = handler.tcp_socket() {
+    if let Some(tcp) = handler.tcp_socket {
         let Some(port) = resolve_port(&tcp.port, container) else {
             return no_port(&tcp.port);
         };
@@ -248,13 +242,13 @@ pub fn handler_target(handler: &impl Handler, container: &PodContainer) -> Optio
             port,
         });
     }
-    if let Some(grpc) = handler.grpc() {
+    if let Some(grpc) = handler.grpc {
         return Some(HandlerTarget::Grpc {
             port: u16::try_from(grpc.port).ok()?,
             service: grpc.service.clone().unwrap_or_default(),
         });
     }
-    let seconds = u64::try_from(handler.sleep_seconds()?).ok()?;
+    let seconds = u64::try_from(handler.sleep_seconds?).ok()?;
     Some(HandlerTarget::Sleep(Duration::from_secs(seconds)))
 }
 

@@ -14,9 +14,7 @@ use crate::CsiVolume;
 use crate::container::{EnvironmentSources, field_value, resource_value};
 use crate::limits::{Budget, TooLarge};
 use crate::pod_model::PodModel;
-use k8s_openapi::api::core::v1::{
-    DownwardAPIVolumeFile, KeyToPath, NFSVolumeSource, PodSecurityContext, Volume,
-};
+use k8s_openapi::api::core::v1::{DownwardAPIVolumeFile, KeyToPath, NFSVolumeSource, Volume};
 use std::collections::BTreeMap;
 
 const DEFAULT_MODE: i32 = 0o644;
@@ -268,13 +266,15 @@ pub fn volume_plan(
 /// Returns the mode of a token file: 0600 if the pod has a common user or an `fsGroup`, otherwise the volume's mode,
 /// so that any user can read it. Follows `collectData` in `pkg/volume/projected`.
 fn token_mode(model: &PodModel, owner: Option<u32>, mode: i32) -> i32 {
-    let security = pod_security(model);
-    let has_group = security.is_some_and(|security| security.fs_group.is_some());
-    if has_group || owner.is_some() { 0o600 } else { mode }
+    if model.fs_group().is_some() || owner.is_some() {
+        0o600
+    } else {
+        mode
+    }
 }
 
 fn common_user(model: &PodModel) -> Option<u32> {
-    let of_pod = pod_security(model).and_then(|security| security.run_as_user);
+    let of_pod = model.security_context().and_then(|security| security.run_as_user);
     let mut users = model.containers.iter().map(|container| {
         let own = container.spec.security_context.as_ref();
         own.and_then(|own| own.run_as_user).or(of_pod)
@@ -282,10 +282,6 @@ fn common_user(model: &PodModel) -> Option<u32> {
     let first = users.next()??;
     let is_common = users.all(|user| user == Some(first));
     u32::try_from(first).ok().filter(|_| is_common)
-}
-
-fn pod_security(model: &PodModel) -> Option<&PodSecurityContext> {
-    model.pod.spec.as_ref()?.security_context.as_ref()
 }
 
 fn config_map(

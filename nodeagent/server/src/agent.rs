@@ -3,7 +3,7 @@
 use crate::NodeAgentConfig;
 use crate::cluster_dns;
 use crate::containerd::Preload;
-use crate::context::Context;
+use crate::context::{Context, PARALLEL_PULLS};
 use crate::csi::CsiDrivers;
 use crate::device_claims::DeviceClaims;
 use crate::device_plugins::DevicePlugins;
@@ -29,13 +29,13 @@ use k8s_openapi::api::core::v1::{Node, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kube::api::Api;
 use kube::runtime::watcher;
-use kubeclient::{ClientConfig, Credentials, EventKind, EventRecorder, Informer, Servers, Writer};
+use kubeclient::{Credentials, EventKind, EventRecorder, Informer, Servers, Writer};
 use nodeagent_core::{DnsSettings, Registries};
 use std::error::Error;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use support::Env;
-use tokio::sync::{Notify, watch};
+use tokio::sync::{Notify, Semaphore, watch};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
@@ -170,15 +170,7 @@ impl NodeAgent {
                 .clone()
                 .map_or(Credentials::Anonymous, Credentials::Token)
         };
-        let (client, handle) = kubeclient::replaceable_client(
-            &env,
-            &ClientConfig {
-                servers: config.api_servers.clone(),
-                ca_pem: config.ca_pem.clone(),
-                credentials: credentials.clone(),
-                user_agent: crate::USER_AGENT.to_owned(),
-            },
-        )?;
+        let (client, handle) = kubeclient::replaceable_client(&env, &config.api_client(credentials.clone()))?;
         let servers = handle.servers().clone();
         let services: Informer<Service> = Informer::all(Api::all(client.clone()), &env);
         let resolv = node::name_servers(host.as_ref()).await.unwrap_or_default();
@@ -195,7 +187,7 @@ impl NodeAgent {
                 node: resolv,
             }),
             runtime_name: health.name,
-            pulls: Context::pull_permits(),
+            pulls: Semaphore::new(PARALLEL_PULLS),
             image_records: ImageRecords::new(Arc::clone(&runtime), Arc::clone(&host), data_dir),
             user_ranges: tokio::sync::Mutex::default(),
             probes: ProbeCounts::default(),
@@ -216,6 +208,7 @@ impl NodeAgent {
             config,
             env: env.clone(),
         });
+        let shared = || Arc::clone(&context);
         let root = &context.config.cgroup_root;
         if let Err(error) = context.host.limit_pods(root, context.pod_limits()).await {
             tracing::warn!(%error, "failed to limit the pods' cgroup; pods can use the resources that are reserved for the system");
@@ -243,39 +236,36 @@ impl NodeAgent {
         // responds.
         let slices: Informer<EndpointSlice> = Informer::all(Api::all(client.clone()), &env);
         if let Some(sink) = service_rules.clone() {
-            let proxy = service_proxy::proxy_services(Arc::clone(&context), slices.store().clone(), sink);
+            let proxy = service_proxy::proxy_services(shared(), slices.store().clone(), sink);
             tasks.spawn(forever(proxy));
         }
         if let Some(nft) = machine_network {
-            tasks.spawn(forever(node::reconcile_machine_network(
-                Arc::clone(&context),
-                nft,
-            )));
+            tasks.spawn(forever(node::reconcile_machine_network(shared(), nft)));
             tasks.spawn(supervised(
                 "name server update",
-                Arc::clone(&context),
+                shared(),
                 node::watch_name_servers,
             ));
-            let (context, slices, cancel) = (Arc::clone(&context), slices.store().clone(), cancel.clone());
+            let (context, slices, cancel) = (shared(), slices.store().clone(), cancel.clone());
             tasks.spawn(tasks::supervise("DNS server", move || {
                 cluster_dns::serve(Arc::clone(&context), slices.clone(), cancel.clone())
             }));
         }
         // This task also keeps the EndpointSlice informer alive for the others.
-        let input = (Arc::clone(&context), servers, Arc::new(slices));
+        let input = (shared(), servers, Arc::new(slices));
         tasks.spawn(supervised("server list", input, |(context, servers, slices)| {
             watch_api_servers(context, servers, slices)
         }));
         // Start the plugin registry before any pod, because pods may wait for devices.
         tasks.spawn(supervised(
             "device plugin registry",
-            Arc::clone(&context),
+            shared(),
             plugins::serve_device_plugins,
         ));
         pod::adopt_logs(&context).await;
-        let manager = Arc::new(PodManager::new(Arc::clone(&context)));
+        let manager = Arc::new(PodManager::new(shared()));
         started.send_replace(Some((Arc::clone(&context), Arc::clone(&manager))));
-        let running = || (Arc::clone(&context), Arc::clone(&manager));
+        let running = || (shared(), Arc::clone(&manager));
         let bound = format!("spec.nodeName={}", context.config.node_name);
         let selection = watcher::Config {
             page_size: None,
@@ -291,7 +281,7 @@ impl NodeAgent {
                 bound: pods.store().clone(),
                 statics: statics.clone(),
             };
-            tasks.spawn(forever(network_policy::enforce(Arc::clone(&context), sink, own)));
+            tasks.spawn(forever(network_policy::enforce(shared(), sink, own)));
         }
         // Read static pods before the node is registered, because the API server may be one of them.
         tasks.spawn(supervised(
@@ -310,31 +300,19 @@ impl NodeAgent {
         node::register(&context).await;
         context.node_event(EventKind::Normal, "Starting", "Starting kubelet.".to_owned());
         let nodes: Informer<Node> = Informer::all(Api::all(client), &env);
-        tasks.spawn(supervised(
-            "lease renewal",
-            Arc::clone(&context),
-            node::renew_lease,
-        ));
-        let input = (Arc::clone(&context), nodes.store().clone());
+        tasks.spawn(supervised("lease renewal", shared(), node::renew_lease));
+        let input = (shared(), nodes.store().clone());
         tasks.spawn(supervised("node status", input, |(context, nodes)| {
             node::report_status(context, nodes)
         }));
-        tasks.spawn(supervised(
-            "host port report",
-            Arc::clone(&context),
-            node::report_host_ports,
-        ));
-        tasks.spawn(supervised(
-            "plugin registry",
-            Arc::clone(&context),
-            plugins::watch_plugins,
-        ));
+        tasks.spawn(supervised("host port report", shared(), node::report_host_ports));
+        tasks.spawn(supervised("plugin registry", shared(), plugins::watch_plugins));
         tasks.spawn(supervised(
             "pod resources server",
             running(),
             |(context, pods)| pod_resources::serve(context, pods),
         ));
-        let input = (Arc::clone(&context), Arc::new(nodes));
+        let input = (shared(), Arc::new(nodes));
         tasks.spawn(supervised("route update", input, |(context, nodes)| {
             node::sync_pod_routes(context, nodes)
         }));

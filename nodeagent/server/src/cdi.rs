@@ -8,9 +8,6 @@ use std::path::Path;
 const SPECIFICATIONS: [&str; 2] = ["/var/run/cdi", "/etc/cdi"];
 
 /// Adds CDI devices to a container's configuration. `ids` have the form `example.com/gpu=0`.
-///
-/// # Errors
-/// When the runtime can't add them.
 pub(crate) async fn add(
     context: &Context,
     ids: Vec<String>,

@@ -42,7 +42,7 @@ pub(crate) async fn serve(
     addresses::claim(&own)
         .await
         .context("failed to assign the address of cluster DNS")?;
-    let server = DnsServer::over(config, context.services.clone(), slices, context.env.clone());
+    let server = DnsServer::new(config, context.services.clone(), slices, context.env.clone());
     let forwarder = server.forwarder();
     let watch_machine = async {
         while settings.changed().await.is_ok() {

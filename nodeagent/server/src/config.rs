@@ -7,9 +7,10 @@ pub use handlers::{HandlerError, RuntimeHandler};
 use crate::registries::RegistrySources;
 use ipnet::{IpNet, Ipv6Net};
 use k8s_openapi::api::core::v1::Taint;
+use kubeclient::{ClientConfig, Credentials};
 use nodeagent_core::{CgroupDriver, Family, NodeResources, Thresholds};
 use std::collections::BTreeMap;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 use support::tls::Identity;
@@ -38,8 +39,9 @@ pub struct NodeAgentConfig {
     pub logs_dir: PathBuf,
     /// `host:port` of the HTTPS endpoints.
     pub listen: String,
-    /// Certificate common names, and below groups, that may use the HTTPS endpoints without an access review.
+    /// The certificate common names that may use the HTTPS endpoints without an access review.
     pub allowed_names: Vec<String>,
+    /// The groups that may use the HTTPS endpoints without an access review.
     pub allowed_groups: Vec<String>,
     /// The name servers that are written to the `resolv.conf` of pods.
     pub cluster_dns: Vec<String>,
@@ -157,7 +159,7 @@ impl NodeAgentConfig {
             data_dir,
             run_dir,
             kubelet_dir: "/var/lib/kubelet".into(),
-            listen: format!("{}:10250", bracketed(node_ip)),
+            listen: SocketAddr::new(node_ip, 10250).to_string(),
             allowed_names: vec!["kube-apiserver-kubelet-client".to_owned()],
             allowed_groups: vec!["system:masters".to_owned()],
             cluster_dns: vec!["10.96.0.10".to_owned()],
@@ -189,6 +191,16 @@ impl NodeAgentConfig {
             external_runtime: None,
             registries: RegistrySources::default(),
             network_plugin: None,
+        }
+    }
+
+    /// Returns the settings for a client of the API servers.
+    pub(crate) fn api_client(&self, credentials: Credentials) -> ClientConfig {
+        ClientConfig {
+            servers: self.api_servers.clone(),
+            ca_pem: self.ca_pem.clone(),
+            credentials,
+            user_agent: crate::USER_AGENT.to_owned(),
         }
     }
 
@@ -263,12 +275,5 @@ impl Default for ContainerdConfig {
             pause_image: "localhost/trireme/pause:1".to_owned(),
             handlers: Vec::new(),
         }
-    }
-}
-
-fn bracketed(ip: IpAddr) -> String {
-    match ip {
-        IpAddr::V4(ip) => ip.to_string(),
-        IpAddr::V6(ip) => format!("[{ip}]"),
     }
 }

@@ -49,9 +49,6 @@ pub(crate) struct Containerd {
 impl Containerd {
     /// Writes containerd's configuration without starting it. `may_lower_scores` tells whether the agent may lower
     /// OOM scores.
-    ///
-    /// # Errors
-    /// When files cannot be written.
     pub fn new(
         config: &NodeAgentConfig,
         registries: watch::Receiver<Registries>,

@@ -15,6 +15,7 @@ use crate::runtime::Runtime;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, Pod, Service};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use kube::{Client, Resource as _};
 use kubeclient::{EventKind, EventRecorder, Store};
 use nodeagent_core::{
@@ -28,7 +29,7 @@ use tokio::sync::{Notify, Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 
 /// The maximum number of concurrent pulls. More would only compete for the registry and the disk.
-const PARALLEL_PULLS: usize = 4;
+pub(crate) const PARALLEL_PULLS: usize = 4;
 /// Longer event messages are truncated, because they may quote a pod's spec or output, and thousands are cached.
 const MAX_EVENT_BYTES: usize = 4096;
 /// The pods' cgroup limit leaves at least this much memory to the system, because eviction may come too late.
@@ -72,11 +73,6 @@ pub(crate) struct Context {
 }
 
 impl Context {
-    /// Creates the semaphore that limits concurrent image pulls.
-    pub fn pull_permits() -> Semaphore {
-        Semaphore::new(PARALLEL_PULLS)
-    }
-
     /// Waits until the image import has reached the stage `wanted`.
     pub async fn preloaded(&self, wanted: Preload) {
         // If the import task has ended, there is nothing more to wait for.
@@ -164,6 +160,11 @@ impl Context {
         self.config.logs_dir.join("pods").join(name)
     }
 
+    /// Records a warning event for a pod or one of its containers.
+    pub fn warn(&self, model: &PodModel, container: Option<&str>, reason: &str, message: &str) {
+        self.event(model, container, EventKind::Warning, reason, message.to_owned());
+    }
+
     /// Records an event for a pod or one of its containers.
     pub fn event(
         &self,
@@ -185,6 +186,17 @@ impl Context {
         });
         let message = &message[..message.floor_char_boundary(MAX_EVENT_BYTES)];
         self.recorder.event(object, kind, reason, message);
+    }
+
+    /// Returns an owner reference to this node, whose Node object has the given UID.
+    pub fn node_owner(&self, uid: String) -> OwnerReference {
+        OwnerReference {
+            api_version: "v1".to_owned(),
+            kind: "Node".to_owned(),
+            name: self.config.node_name.clone(),
+            uid,
+            ..OwnerReference::default()
+        }
     }
 
     pub fn node_event(&self, kind: EventKind, reason: &str, message: String) {

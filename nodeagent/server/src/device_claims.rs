@@ -7,6 +7,7 @@ mod driver;
 pub(crate) use driver::DeviceDriver;
 
 use crate::host::NodeHost;
+use crate::locks::NamedLocks;
 use k8s_openapi::api::resource::v1::ResourceClaim;
 use kube::{Api, Client};
 use nodeagent_core::{
@@ -46,7 +47,8 @@ pub(crate) struct DeviceClaims {
     drivers: Mutex<BTreeMap<String, DeviceDriver>>,
     /// The checkpoint of prepared claims. `None` until it has been read from disk.
     table: tokio::sync::Mutex<Option<ClaimTable>>,
-    locks: Mutex<BTreeMap<String, Arc<tokio::sync::Mutex<()>>>>,
+    /// Held while a claim is prepared or unprepared.
+    locks: NamedLocks,
 }
 
 impl DeviceClaims {
@@ -57,36 +59,25 @@ impl DeviceClaims {
             path: data_dir.join(FILE),
             drivers: Mutex::default(),
             table: tokio::sync::Mutex::default(),
-            locks: Mutex::default(),
+            locks: NamedLocks::default(),
         }
     }
 
     pub fn insert(&self, driver: DeviceDriver) {
-        self.drivers().insert(driver.name().to_owned(), driver);
+        self.drivers.lock().insert(driver.name().to_owned(), driver);
     }
 
     pub fn remove(&self, name: &str) {
-        self.drivers().remove(name);
+        self.drivers.lock().remove(name);
     }
 
     pub fn has(&self, name: &str) -> bool {
-        self.drivers().contains_key(name)
+        self.drivers.lock().contains_key(name)
     }
 
     fn driver(&self, name: &str) -> Result<DeviceDriver, DraError> {
-        let driver = self.drivers().get(name).cloned();
+        let driver = self.drivers.lock().get(name).cloned();
         driver.ok_or_else(|| DraError::NoDriver(name.to_owned()))
-    }
-
-    fn drivers(&self) -> parking_lot::MutexGuard<'_, BTreeMap<String, DeviceDriver>> {
-        self.drivers.lock()
-    }
-
-    /// Returns the lock to hold while a claim is prepared or unprepared.
-    fn lock_for(&self, claim: &str) -> Arc<tokio::sync::Mutex<()>> {
-        let mut locks = self.locks.lock();
-        locks.retain(|_, lock| Arc::strong_count(lock) > 1);
-        Arc::clone(locks.entry(claim.to_owned()).or_default())
     }
 
     /// Reads or changes the table. Changes are written to disk first.
@@ -107,9 +98,6 @@ impl DeviceClaims {
     }
 
     /// Has the drivers prepare all claims of a pod. Claims that are already prepared are skipped.
-    ///
-    /// # Errors
-    /// When a claim can't be used now.
     pub async fn prepare(&self, model: &PodModel) -> Result<(), DraError> {
         let claims = pod_claims(&model.pod)?;
         let api: Api<ResourceClaim> = Api::namespaced(self.client.clone(), &model.namespace);
@@ -129,8 +117,7 @@ impl DeviceClaims {
     ) -> Result<(), DraError> {
         let drivers = drivers_for(found, claim, &model.pod)?;
         let uid = found.metadata.uid.as_deref().unwrap_or_default();
-        let lock = self.lock_for(uid);
-        let _guard = lock.lock().await;
+        let _guard = self.locks.lock(uid).await;
         let begin = |table: &mut ClaimTable| table.begin(found, drivers, &model.uid);
         for name in self.with_table(begin).await? {
             let devices = self
@@ -144,13 +131,9 @@ impl DeviceClaims {
     }
 
     /// Unprepares the claims of a terminated pod, except those that other pods use.
-    ///
-    /// # Errors
-    /// When a driver is unavailable or fails.
     pub async fn release(&self, pod: &str) -> Result<(), DraError> {
         for uid in self.with_table(|table| table.leave(pod)).await? {
-            let lock = self.lock_for(&uid);
-            let _guard = lock.lock().await;
+            let _guard = self.locks.lock(&uid).await;
             // Another pod may have started to use the claim in the meantime.
             let unused = self.with_table(|table| {
                 let is_unused = table.leave(pod).contains(&uid);

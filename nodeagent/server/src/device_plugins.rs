@@ -17,13 +17,14 @@ pub(crate) use offers::ContainerDevices;
 
 use crate::grpc_client::DriverError;
 use crate::host::NodeHost;
+use crate::locks::NamedLocks;
 use k8s_openapi::api::core::v1::ResourceStatus;
 use nodeagent_core::{
     AllocatedDevices, ContainerConfig, DeviceChoiceError, DeviceRequest, DeviceTable, PodContainer, PodModel,
     device_requests,
 };
 use offers::State;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use plugin::Plugin;
 use registration::Registered;
 use std::collections::{BTreeMap, BTreeSet};
@@ -75,7 +76,7 @@ pub(crate) struct DevicePlugins {
     /// Held while the checkpoint is written.
     writing: tokio::sync::Mutex<()>,
     /// One lock per resource, held while its devices are allocated.
-    locks: Mutex<BTreeMap<String, Arc<tokio::sync::Mutex<()>>>>,
+    locks: NamedLocks,
     registrations: mpsc::Sender<Registered>,
     /// The queue of new registrations. [`Self::watch`] holds the lock.
     registered: tokio::sync::Mutex<mpsc::Receiver<Registered>>,
@@ -101,30 +102,21 @@ impl DevicePlugins {
             status_due,
             state: Mutex::new(State::new(table.unwrap_or_default())),
             writing: tokio::sync::Mutex::default(),
-            locks: Mutex::default(),
+            locks: NamedLocks::default(),
             registrations,
             registered: tokio::sync::Mutex::new(registered),
         }
     }
 
-    fn locked(&self) -> MutexGuard<'_, State> {
-        self.state.lock()
-    }
-
-    fn lock_for(&self, resource: &str) -> Arc<tokio::sync::Mutex<()>> {
-        let mut locks = self.locks.lock();
-        Arc::clone(locks.entry(resource.to_owned()).or_default())
-    }
-
     async fn write(&self) -> io::Result<()> {
         let _writing = self.writing.lock().await;
-        let text = self.locked().table.to_json();
+        let text = self.state.lock().table.to_json();
         self.host.replace_file(&self.path, &text).await
     }
 
     /// Returns the total and the healthy number of devices for each resource.
     pub fn amounts(&self) -> BTreeMap<String, (usize, usize)> {
-        self.locked().offers.amounts()
+        self.state.lock().offers.amounts()
     }
 
     /// Allocates devices to the containers of a pod. Existing allocations are kept.
@@ -133,12 +125,11 @@ impl DevicePlugins {
     /// When too few devices are available, or the plugin fails.
     pub async fn allocate(&self, model: &PodModel) -> Result<(), AllocationError> {
         let needs = {
-            let state = self.locked();
+            let state = self.state.lock();
             device_requests(model, |resource| state.offers.has(resource))
         };
         for need in needs {
-            let lock = self.lock_for(&need.resource);
-            let _guard = lock.lock().await;
+            let _guard = self.locks.lock(&need.resource).await;
             self.allocate_one(model, &need).await?;
         }
         Ok(())
@@ -146,7 +137,7 @@ impl DevicePlugins {
 
     async fn allocate_one(&self, model: &PodModel, need: &DeviceRequest) -> Result<(), AllocationError> {
         let (plugin, choice) = {
-            let state = self.locked();
+            let state = self.state.lock();
             let (plugin, healthy) = state.offers.plugin(&need.resource)?;
             let choice = state.table.choose(model, need, &healthy)?;
             (plugin, choice)
@@ -158,22 +149,19 @@ impl DevicePlugins {
         let ids = choice.finish(&preferred);
         let edits = plugin.allocate(&ids).await?;
         let given = AllocatedDevices { ids, edits };
-        self.locked().table.give(&model.uid, need, given);
+        self.state.lock().table.give(&model.uid, need, given);
         self.write().await.map_err(AllocationError::Checkpoint)
     }
 
     /// Adds a container's devices to its configuration. Returns the CDI IDs that remain to be applied.
     pub fn add_to(&self, pod: &str, config: &mut ContainerConfig) -> Vec<String> {
-        self.locked().table.add_to(pod, config)
+        self.state.lock().table.add_to(pod, config)
     }
 
     /// Calls `PreStartContainer` on the plugins that require it. This must precede each start of a container.
-    ///
-    /// # Errors
-    /// When a plugin can't make its devices ready.
     pub async fn pre_start(&self, model: &PodModel, container: &PodContainer) -> Result<(), DriverError> {
         let plugins: Vec<(Plugin, BTreeSet<String>)> = {
-            let state = self.locked();
+            let state = self.state.lock();
             let given = state.table.of_container(&model.uid, container.name());
             let plugin = |(resource, given): (&String, &AllocatedDevices)| {
                 let plugin = state.offers.any_plugin(resource)?;
@@ -192,7 +180,7 @@ impl DevicePlugins {
     /// # Errors
     /// When the checkpoint can't be written.
     pub async fn release(&self, pod: &str) -> io::Result<()> {
-        let had_some = self.locked().table.release(pod);
+        let had_some = self.state.lock().table.release(pod);
         if had_some {
             self.write().await?;
         }
@@ -202,7 +190,7 @@ impl DevicePlugins {
     /// Releases the devices of all pods for which `is_here` is false, and forgets plugins that have been gone for too
     /// long.
     pub async fn tidy(&self, is_here: impl Fn(&str) -> bool) {
-        let is_new = self.locked().tidy(is_here);
+        let is_new = self.state.lock().tidy(is_here);
         if is_new && let Err(error) = self.write().await {
             tracing::warn!(%error,
                 "failed to write the device checkpoint after releasing devices"
@@ -212,27 +200,27 @@ impl DevicePlugins {
 
     /// Returns the health of the devices of each regular container.
     pub fn health(&self, model: &PodModel) -> BTreeMap<String, Vec<ResourceStatus>> {
-        self.locked().health(model)
+        self.state.lock().health(model)
     }
 
     /// The pods with a device whose state has changed since the last call.
     pub fn take_affected(&self) -> BTreeSet<String> {
-        std::mem::take(&mut self.locked().affected)
+        std::mem::take(&mut self.state.lock().affected)
     }
 
     /// The devices of a container.
     pub fn of_container(&self, pod: &str, container: &str) -> Vec<ContainerDevices> {
-        self.locked().of_container(pod, container)
+        self.state.lock().of_container(pod, container)
     }
 
     /// Returns all healthy devices.
     pub fn allocatable(&self) -> Vec<ContainerDevices> {
-        self.locked().offers.allocatable()
+        self.state.lock().offers.allocatable()
     }
 
     /// Handles a new device list from a plugin's `ListAndWatch` stream.
     async fn listed(&self, from: &Registered, devices: Vec<proto::device_plugin::Device>) {
-        let is_new = self.locked().listed(from, devices);
+        let is_new = self.state.lock().listed(from, devices);
         self.status_due.notify_one();
         if is_new && let Err(error) = self.write().await {
             tracing::warn!(%error,
@@ -242,7 +230,7 @@ impl DevicePlugins {
     }
 
     fn gone(&self, from: &Registered) {
-        if self.locked().gone(from) {
+        if self.state.lock().gone(from) {
             tracing::info!("a device plugin has disconnected");
             self.status_due.notify_one();
         }

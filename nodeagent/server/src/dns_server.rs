@@ -16,8 +16,7 @@ mod upstream;
 use futures::future::{join, join_all};
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
-use kube::Api;
-use kubeclient::{Informer, Store};
+use kubeclient::Store;
 use nodeagent_core::{DnsOutcome, DnsZone, Forwarding, finish_chase, respond, server_failure};
 use parking_lot::RwLock;
 use records::sync_zone;
@@ -65,8 +64,6 @@ pub struct DnsServer {
     shared: Arc<Shared>,
     listen: Vec<SocketAddr>,
     env: Env,
-    /// The server's own informers, which stop with it.
-    _informers: Option<(Informer<Service>, Informer<EndpointSlice>)>,
 }
 
 /// A handle for changing the upstream resolvers of a running server.
@@ -93,17 +90,8 @@ struct Shared {
 }
 
 impl DnsServer {
-    /// Starts to watch Services and EndpointSlices; must be called inside a tokio runtime.
-    pub fn new(config: DnsServerConfig, client: kube::Client, env: Env) -> Self {
-        let services = Informer::all(Api::all(client.clone()), &env);
-        let slices = Informer::all(Api::all(client), &env);
-        let mut server = Self::over(config, services.store().clone(), slices.store().clone(), env);
-        server._informers = Some((services, slices));
-        server
-    }
-
     /// Creates a server that reads from existing informer caches.
-    pub fn over(
+    pub fn new(
         config: DnsServerConfig,
         services: Store<Service>,
         slices: Store<EndpointSlice>,
@@ -118,7 +106,6 @@ impl DnsServer {
             }),
             listen: config.listen,
             env,
-            _informers: None,
         }
     }
 
@@ -127,13 +114,11 @@ impl DnsServer {
     }
 
     /// Serves UDP and TCP until cancelled.
-    ///
-    /// # Errors
-    /// When an address can't be listened on.
     pub async fn run(self, cancel: CancellationToken) -> anyhow::Result<()> {
         let mut servers = Vec::new();
         for address in &self.listen {
-            let socket = udp::bind(*address).await?;
+            // This is always a real socket, because simulated networks support only TCP.
+            let socket = tokio::net::UdpSocket::bind(*address).await?;
             let listener = self.env.net.listen(&address.to_string()).await?;
             servers.push(join(
                 udp::serve(socket, Arc::clone(&self.shared)),

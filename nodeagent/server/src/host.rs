@@ -24,6 +24,7 @@ pub use fake::FakeHost;
 pub use linux::LinuxHost;
 pub use network::{RouteTable, RoutesSet, remove_network};
 
+pub(crate) use atomic_files::replace_durably;
 pub(crate) use cgroups::Cgroups;
 pub(crate) use directories::protect_directories;
 

@@ -24,6 +24,7 @@ mod grpc_health;
 mod host;
 mod image_records;
 mod linux_node;
+mod locks;
 mod network_policy;
 mod network_rules;
 mod nftables;

@@ -17,7 +17,7 @@ use crate::policy_gate::{BACKLOG, Gate, NotIsolated, Request, RulesError};
 use crate::rule_states::Rules;
 use crate::tasks;
 use k8s_openapi::api::core::v1::Pod;
-use kubeclient::{EventKind, Store};
+use kubeclient::Store;
 use nodeagent_core::{
     POD_BRIDGE, PodModel, PodObservation, PolicyInput, Watched, bridge_rules_removal, exemption_rules,
     plan_policies, policy_rules_probe,
@@ -91,8 +91,12 @@ pub(crate) async fn isolate(
     let passed = ending.run_until_cancelled(timeout(GATE_TIMEOUT, gate.pass(model, observed)));
     let passed = passed.await.ok_or(NotIsolated::Pending)?;
     passed.unwrap_or(Err(NotIsolated::Pending)).inspect_err(|error| {
-        let message = format!("network is not ready: {error}");
-        context.event(model, None, EventKind::Warning, "NetworkNotReady", message);
+        context.warn(
+            model,
+            None,
+            "NetworkNotReady",
+            &format!("network is not ready: {error}"),
+        );
     })
 }
 

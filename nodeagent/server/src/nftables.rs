@@ -21,15 +21,9 @@ pub(crate) const RECHECK: Duration = Duration::from_secs(10);
 #[async_trait]
 pub trait RulesetSink: Send + Sync + 'static {
     /// Applies a transaction in the syntax of `nft -f`.
-    ///
-    /// # Errors
-    /// When the kernel or `nft` rejects it.
     async fn apply(&self, transaction: &str) -> io::Result<()>;
 
     /// Applies an incremental change atomically.
-    ///
-    /// # Errors
-    /// As [`apply`](Self::apply).
     async fn change(&self, change: RulesetChange) -> io::Result<()> {
         self.apply(&change.text).await
     }
@@ -41,17 +35,11 @@ pub trait RulesetSink: Send + Sync + 'static {
     }
 
     /// Deletes the conntrack entries of UDP flows to endpoints that the ruleset no longer has.
-    ///
-    /// # Errors
-    /// When `conntrack` fails.
     async fn end_stale_flows(&self, _ruleset: &Ruleset) -> io::Result<()> {
         Ok(())
     }
 
     /// Deletes the conntrack entries of all connections from and to `address`.
-    ///
-    /// # Errors
-    /// As [`apply`](Self::apply).
     async fn end_flows_of(&self, _address: IpAddr) -> io::Result<()> {
         Ok(())
     }
@@ -65,9 +53,6 @@ pub trait RulesetSink: Send + Sync + 'static {
     }
 
     /// Makes packets between two ports of a bridge pass through netfilter.
-    ///
-    /// # Errors
-    /// When the kernel can't do this.
     fn filter_bridges(&self, _families: &[Family]) -> io::Result<()> {
         Ok(())
     }

@@ -26,13 +26,7 @@ type Key = (String, String);
 /// The time of a request, and the object that it returned.
 type Entry<K> = (Instant, Option<Arc<K>>);
 
-struct Cache<K>(Mutex<BTreeMap<Key, Entry<K>>>);
-
-impl<K> Default for Cache<K> {
-    fn default() -> Self {
-        Self(Mutex::new(BTreeMap::new()))
-    }
-}
+type Cache<K> = Mutex<BTreeMap<Key, Entry<K>>>;
 
 pub(crate) struct Objects {
     client: Client,
@@ -98,7 +92,7 @@ impl Objects {
         let key = (namespace.to_owned(), name.to_owned());
         let now = Instant::now();
         {
-            let entries = cache.0.lock();
+            let entries = cache.lock();
             // Only existing objects are cached, because a missing one may be created at any moment.
             if let Some((at, Some(object))) = entries.get(&key)
                 && now.duration_since(*at) < FRESH
@@ -108,7 +102,7 @@ impl Objects {
         }
         let api: Api<K> = Api::namespaced(self.client.clone(), namespace);
         let object = api.get_opt(name).await?.map(Arc::new);
-        let mut entries = cache.0.lock();
+        let mut entries = cache.lock();
         entries.retain(|_, (at, _)| now.duration_since(*at) < FRESH);
         entries.insert(key, (now, object.clone()));
         Ok(object)

@@ -1,7 +1,7 @@
 //! The container runtime behind a trait with the CRI's verbs.
 //!
 //! Two implementations: [`CriRuntime`] speaks to containerd or another runtime, [`FakeRuntime`] keeps everything in
-//! memory and obeys a seed, for simulations and tests.
+//! memory and behaves deterministically for a given seed, for simulations and tests.
 
 mod convert;
 mod cri;

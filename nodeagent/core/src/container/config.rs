@@ -51,6 +51,15 @@ pub struct VolumePaths {
     pub target_id: Option<String>,
 }
 
+impl VolumePaths {
+    fn of_volume(&self, volume: &str, container: &PodContainer) -> Result<&String, ConfigError> {
+        self.volumes.get(volume).ok_or_else(|| ConfigError::Volume {
+            volume: volume.to_owned(),
+            container: container.name().to_owned(),
+        })
+    }
+}
+
 pub fn sandbox_config(
     model: &PodModel,
     attempt: u32,
@@ -128,9 +137,6 @@ pub fn sandbox_config(
 }
 
 /// Builds the runtime's configuration for one attempt of a container.
-///
-/// # Errors
-/// See [`ConfigError`].
 pub fn container_config(
     model: &PodModel,
     container: &PodContainer,
@@ -233,7 +239,7 @@ fn annotations(model: &PodModel, container: &PodContainer, attempt: u32) -> BTre
 
 /// Returns the pod's `fsGroup` and `supplementalGroups`.
 fn pod_groups(model: &PodModel) -> Vec<i64> {
-    let security = model.pod.spec.as_ref().and_then(|s| s.security_context.as_ref());
+    let security = model.security_context();
     security
         .iter()
         .flat_map(|s| {
@@ -265,23 +271,20 @@ fn namespaces(model: &PodModel, target: Option<String>) -> Namespaces {
     }
 }
 
+fn must_be_read_only(model: &PodModel, name: &str) -> bool {
+    model.volumes().any(|v| v.name == name && is_read_only(v))
+}
+
 /// Returns the container's raw block volumes (`volumeDevices`).
 fn devices(
     model: &PodModel,
     container: &PodContainer,
     paths: &VolumePaths,
 ) -> Result<Vec<Device>, ConfigError> {
-    let volumes = || model.pod.spec.iter().flat_map(|s| s.volumes.iter().flatten());
     let devices = container.spec.volume_devices.iter().flatten();
     let device = |device: &VolumeDevice| -> Result<Device, ConfigError> {
-        let host_path = paths
-            .volumes
-            .get(&device.name)
-            .ok_or_else(|| ConfigError::Volume {
-                volume: device.name.clone(),
-                container: container.name().to_owned(),
-            })?;
-        let read_only = volumes().any(|volume| volume.name == device.name && is_read_only(volume));
+        let host_path = paths.of_volume(&device.name, container)?;
+        let read_only = must_be_read_only(model, &device.name);
         let permissions = if read_only {
             Device::READ_ONLY
         } else {
@@ -301,28 +304,20 @@ fn mounts(
     container: &PodContainer,
     paths: &VolumePaths,
 ) -> Result<Vec<Mount>, ConfigError> {
-    let volumes = || model.pod.spec.iter().flat_map(|s| s.volumes.iter().flatten());
-    let must_read_only = |name: &str| volumes().any(|volume| volume.name == name && is_read_only(volume));
     let mut mounts = Vec::new();
     let mut has_hosts = false;
     for (index, mount) in container.spec.volume_mounts.iter().flatten().enumerate() {
         has_hosts |= mount.mount_path == "/etc/hosts";
         let host_path = match paths.sub_paths.get(&index) {
             Some(path) => path,
-            None => paths
-                .volumes
-                .get(&mount.name)
-                .ok_or_else(|| ConfigError::Volume {
-                    volume: mount.name.clone(),
-                    container: container.name().to_owned(),
-                })?,
+            None => paths.of_volume(&mount.name, container)?,
         };
         let container_path = if mount.mount_path.starts_with('/') {
             mount.mount_path.clone()
         } else {
             format!("/{}", mount.mount_path)
         };
-        let read_only = mount.read_only == Some(true) || must_read_only(&mount.name);
+        let read_only = mount.read_only == Some(true) || must_be_read_only(model, &mount.name);
         let recursive_read_only = match mount.recursive_read_only.as_deref() {
             Some("Enabled") if !paths.recursive_read_only => {
                 let text = format!(

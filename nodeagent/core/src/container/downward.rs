@@ -10,9 +10,6 @@ use std::collections::BTreeMap;
 
 /// Resolves a `fieldRef` path. `pod_ips` and `host_ips` are passed separately, because the pod's status may not have
 /// them yet.
-///
-/// # Errors
-/// A path that is not supported.
 pub fn field_value(
     model: &PodModel,
     path: &str,

@@ -103,14 +103,8 @@ fn from_source(
             return missing("configmap", &reference.name, reference.optional).map(|()| None);
         };
         let value = map.data.as_ref().and_then(|d| d.get(&reference.key)).cloned();
-        return keyed(
-            model,
-            "ConfigMap",
-            &reference.name,
-            &reference.key,
-            reference.optional,
-            value,
-        );
+        let (name, key) = (&reference.name, &reference.key);
+        return keyed(model, "ConfigMap", name, key, reference.optional, value);
     }
     if let Some(reference) = &from.secret_key_ref {
         let Some(secret) = sources.secrets.get(&reference.name) else {
@@ -118,14 +112,8 @@ fn from_source(
         };
         let value = secret.data.as_ref().and_then(|d| d.get(&reference.key));
         let value = value.map(|v| String::from_utf8_lossy(&v.0).into_owned());
-        return keyed(
-            model,
-            "Secret",
-            &reference.name,
-            &reference.key,
-            reference.optional,
-            value,
-        );
+        let (name, key) = (&reference.name, &reference.key);
+        return keyed(model, "Secret", name, key, reference.optional, value);
     }
     if let Some(reference) = &from.file_key_ref {
         return from_file(reference, sources, searched);

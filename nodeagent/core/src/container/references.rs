@@ -47,37 +47,23 @@ pub fn environment_files(container: &PodContainer) -> BTreeSet<(String, String)>
 }
 
 pub fn references(model: &PodModel) -> References {
-    let mut found = References::default();
+    let (mut maps, mut secrets) = (BTreeSet::new(), BTreeSet::new());
     for container in &model.containers {
         for from in container.spec.env_from.iter().flatten() {
-            found
-                .environment_config_maps
-                .extend(from.config_map_ref.iter().map(|r| r.name.clone()));
-            found
-                .environment_secrets
-                .extend(from.secret_ref.iter().map(|r| r.name.clone()));
+            maps.extend(from.config_map_ref.iter().map(|r| r.name.clone()));
+            secrets.extend(from.secret_ref.iter().map(|r| r.name.clone()));
         }
-        for from in container
-            .spec
-            .env
-            .iter()
-            .flatten()
-            .filter_map(|e| e.value_from.as_ref())
-        {
-            found
-                .environment_config_maps
-                .extend(from.config_map_key_ref.iter().map(|r| r.name.clone()));
-            found
-                .environment_secrets
-                .extend(from.secret_key_ref.iter().map(|r| r.name.clone()));
+        let variables = container.spec.env.iter().flatten();
+        for from in variables.filter_map(|variable| variable.value_from.as_ref()) {
+            maps.extend(from.config_map_key_ref.iter().map(|r| r.name.clone()));
+            secrets.extend(from.secret_key_ref.iter().map(|r| r.name.clone()));
         }
     }
-    let Some(spec) = &model.pod.spec else { return found };
-    found.pull_secrets = spec
-        .image_pull_secrets
-        .iter()
-        .flatten()
-        .map(|s| s.name.clone())
-        .collect();
-    found
+    let spec = model.pod.spec.iter();
+    let pull_secrets = spec.flat_map(|spec| spec.image_pull_secrets.iter().flatten());
+    References {
+        environment_config_maps: maps,
+        environment_secrets: secrets,
+        pull_secrets: pull_secrets.map(|secret| secret.name.clone()).collect(),
+    }
 }

@@ -41,14 +41,14 @@ pub(super) struct ImageUser<'a> {
 
 /// Whether the pod sets `supplementalGroupsPolicy: Strict`.
 pub fn has_strict_groups(model: &PodModel) -> bool {
-    let security = model.pod.spec.as_ref().and_then(|s| s.security_context.as_ref());
+    let security = model.security_context();
     let policy = security.and_then(|s| s.supplemental_groups_policy.as_deref());
     policy == Some("Strict")
 }
 
 /// Whether the container or its pod asks for an SELinux label.
 pub fn has_se_linux_options(model: &PodModel, container: &PodContainer) -> bool {
-    let pod = model.pod.spec.as_ref().and_then(|s| s.security_context.as_ref());
+    let pod = model.security_context();
     let own = container.spec.security_context.as_ref();
     let options = own
         .and_then(|c| c.se_linux_options.as_ref())
@@ -63,7 +63,7 @@ pub(super) fn security_context(
     supplemental_groups: Vec<i64>,
     also_masked: &[String],
 ) -> Result<SecurityContext, ConfigError> {
-    let pod = model.pod.spec.as_ref().and_then(|s| s.security_context.as_ref());
+    let pod = model.security_context();
     let own = container.spec.security_context.as_ref();
     let privileged = own.and_then(|c| c.privileged) == Some(true);
     let run_as_user = own

@@ -30,9 +30,6 @@ pub enum ForwardingError {
 
 impl Forwarding {
     /// Parses the data of the `kube-dns` ConfigMap.
-    ///
-    /// # Errors
-    /// When a field isn't in the format of kube-dns.
     pub fn parse(data: &BTreeMap<String, String>) -> Result<Self, ForwardingError> {
         let text = |field: &str| data.get(field).filter(|text| !text.trim().is_empty());
         let mut forwarding = Self::default();

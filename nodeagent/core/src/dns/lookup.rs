@@ -92,12 +92,7 @@ impl DnsZone {
             [label] => {
                 let endpoints = self.endpoints(namespace, service);
                 let matching = endpoints.iter().filter(|endpoint| endpoint.label == *label);
-                let addresses: Vec<IpAddr> = matching.map(|endpoint| endpoint.address).collect();
-                if addresses.is_empty() {
-                    Lookup::NxDomain
-                } else {
-                    Lookup::Addresses(addresses)
-                }
+                some_addresses(matching.map(|endpoint| endpoint.address).collect())
             }
             _ => Lookup::NxDomain,
         }

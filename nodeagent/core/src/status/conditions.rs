@@ -21,10 +21,28 @@ pub(super) struct Inputs<'a> {
     pub disruption: Option<&'a str>,
 }
 
+#[derive(Clone)]
 struct ConditionValue {
     status: bool,
     reason: Option<&'static str>,
     message: Option<String>,
+}
+
+impl ConditionValue {
+    fn plain(status: bool) -> Self {
+        Self {
+            status,
+            reason: None,
+            message: None,
+        }
+    }
+
+    fn because(status: bool, reason: &'static str) -> Self {
+        Self {
+            reason: Some(reason),
+            ..Self::plain(status)
+        }
+    }
 }
 
 /// The conditions that every pod has.
@@ -53,11 +71,7 @@ pub(super) fn conditions(inputs: &Inputs<'_>, api: &[PodCondition], now: Timesta
     let initialized = initialized(inputs);
     let containers_ready = containers_ready(inputs);
     let ready = ready(inputs, &containers_ready, api);
-    let sandbox = ConditionValue {
-        status: inputs.sandbox_ready,
-        reason: None,
-        message: None,
-    };
+    let sandbox = ConditionValue::plain(inputs.sandbox_ready);
     let mut result: Vec<PodCondition> = [sandbox, initialized, ready, containers_ready]
         .into_iter()
         .zip(ALWAYS)
@@ -100,11 +114,7 @@ pub(super) fn conditions(inputs: &Inputs<'_>, api: &[PodCondition], now: Timesta
         }
     }
     if !result.iter().any(|c| c.type_ == "PodScheduled") {
-        let scheduled = ConditionValue {
-            status: true,
-            reason: None,
-            message: None,
-        };
+        let scheduled = ConditionValue::plain(true);
         result.push(condition("PodScheduled", scheduled, inputs, api, now));
     }
     result
@@ -150,21 +160,9 @@ fn restarting(inputs: &Inputs<'_>) -> ConditionValue {
     }
 }
 
-fn completed() -> ConditionValue {
-    ConditionValue {
-        status: false,
-        reason: Some("PodCompleted"),
-        message: None,
-    }
-}
-
 fn initialized(inputs: &Inputs<'_>) -> ConditionValue {
     if inputs.phase == "Succeeded" {
-        return ConditionValue {
-            status: true,
-            reason: Some("PodCompleted"),
-            message: None,
-        };
+        return ConditionValue::because(true, "PodCompleted");
     }
     // Initialization is over once any regular container has started.
     let past = inputs.regular.iter().any(|s| {
@@ -185,11 +183,7 @@ fn initialized(inputs: &Inputs<'_>) -> ConditionValue {
         .map(|(container, _)| container.name())
         .collect();
     if past || incomplete.is_empty() {
-        return ConditionValue {
-            status: true,
-            reason: None,
-            message: None,
-        };
+        return ConditionValue::plain(true);
     }
     ConditionValue {
         status: false,
@@ -203,14 +197,8 @@ fn initialized(inputs: &Inputs<'_>) -> ConditionValue {
 
 fn containers_ready(inputs: &Inputs<'_>) -> ConditionValue {
     match inputs.phase {
-        "Succeeded" => return completed(),
-        "Failed" => {
-            return ConditionValue {
-                status: false,
-                reason: Some("PodFailed"),
-                message: None,
-            };
-        }
+        "Succeeded" => return ConditionValue::because(false, "PodCompleted"),
+        "Failed" => return ConditionValue::because(false, "PodFailed"),
         _ => {}
     }
     let sidecars = inputs
@@ -225,11 +213,7 @@ fn containers_ready(inputs: &Inputs<'_>) -> ConditionValue {
         .map(|s| s.name.as_str())
         .collect();
     if unready.is_empty() {
-        return ConditionValue {
-            status: true,
-            reason: None,
-            message: None,
-        };
+        return ConditionValue::plain(true);
     }
     ConditionValue {
         status: false,
@@ -240,11 +224,7 @@ fn containers_ready(inputs: &Inputs<'_>) -> ConditionValue {
 
 fn ready(inputs: &Inputs<'_>, containers: &ConditionValue, api: &[PodCondition]) -> ConditionValue {
     if !containers.status {
-        return ConditionValue {
-            status: false,
-            reason: containers.reason,
-            message: containers.message.clone(),
-        };
+        return containers.clone();
     }
     let gates = inputs
         .model
@@ -267,11 +247,7 @@ fn ready(inputs: &Inputs<'_>, containers: &ConditionValue, api: &[PodCondition])
         }
     }
     if problems.is_empty() {
-        return ConditionValue {
-            status: true,
-            reason: None,
-            message: None,
-        };
+        return ConditionValue::plain(true);
     }
     ConditionValue {
         status: false,

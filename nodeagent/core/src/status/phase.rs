@@ -2,7 +2,7 @@
 
 use super::containers::RESTARTING_ALL;
 use crate::pod_model::{ContainerKind, PodContainer, PodModel};
-use k8s_openapi::api::core::v1::{ContainerState, ContainerStateTerminated, ContainerStatus};
+use k8s_openapi::api::core::v1::{ContainerStateTerminated, ContainerStatus};
 
 #[derive(Default)]
 struct ContainerCounts {
@@ -25,46 +25,26 @@ pub(super) fn phase(
     let mut failed_init = false;
     let mut failed_for_good = false;
     for (container, status) in model.init_sequence().zip(init) {
-        let state = status.state.as_ref();
         let sidecar = container.kind == ContainerKind::Sidecar;
-        match state {
-            Some(ContainerState {
-                terminated: Some(t), ..
-            }) => {
-                failed_init |= !sidecar && t.exit_code != 0;
-                failed_for_good |= !sidecar && t.exit_code != 0 && !restarts(model, container, t);
-            }
-            Some(ContainerState { running: Some(_), .. }) => {
-                pending_init |= !sidecar || status.started != Some(true);
-            }
-            _ => match last_end(status) {
-                Some(t) => {
-                    failed_init |= !sidecar && t.exit_code != 0;
-                    failed_for_good |= !sidecar && t.exit_code != 0 && !restarts(model, container, t);
-                }
-                None => pending_init = true,
-            },
+        if is_running(status) && end(status).is_none() {
+            pending_init |= !sidecar || status.started != Some(true);
+        } else if let Some(t) = end(status).or(last_end(status)) {
+            failed_init |= !sidecar && t.exit_code != 0;
+            failed_for_good |= !sidecar && t.exit_code != 0 && !restarts(model, container, t);
+        } else {
+            pending_init = true;
         }
     }
     let mut tally = ContainerCounts::default();
     for (container, status) in model.of_kind(ContainerKind::Regular).zip(regular) {
-        let again = |t| usize::from(restarts(model, container, t));
-        match status.state.as_ref() {
-            Some(ContainerState { running: Some(_), .. }) => tally.running += 1,
-            Some(ContainerState {
-                terminated: Some(t), ..
-            }) => {
-                tally.stopped += 1;
-                tally.succeeded += usize::from(t.exit_code == 0);
-                tally.restarting += again(t);
-            }
-            _ => match last_end(status) {
-                Some(t) => {
-                    tally.stopped += 1;
-                    tally.restarting += again(t);
-                }
-                None => tally.waiting += 1,
-            },
+        if is_running(status) {
+            tally.running += 1;
+        } else if let Some(t) = end(status).or(last_end(status)) {
+            tally.stopped += 1;
+            tally.succeeded += usize::from(end(status).is_some_and(|end| end.exit_code == 0));
+            tally.restarting += usize::from(restarts(model, container, t));
+        } else {
+            tally.waiting += 1;
         }
     }
     if failed_for_good {
@@ -97,6 +77,14 @@ pub(super) fn phase(
 fn restarts(model: &PodModel, container: &PodContainer, end: &ContainerStateTerminated) -> bool {
     end.reason.as_deref() == Some(RESTARTING_ALL)
         || container.restarts_after(end.exit_code, model.restart_policy)
+}
+
+fn is_running(status: &ContainerStatus) -> bool {
+    status.state.as_ref().is_some_and(|state| state.running.is_some())
+}
+
+fn end(status: &ContainerStatus) -> Option<&ContainerStateTerminated> {
+    status.state.as_ref()?.terminated.as_ref()
 }
 
 fn last_end(status: &ContainerStatus) -> Option<&ContainerStateTerminated> {

@@ -18,9 +18,6 @@ pub enum BindingError {
 }
 
 /// Checks that the claim and its PersistentVolume are bound to each other and usable by the pod.
-///
-/// # Errors
-/// When the pod's `volume` must not be mounted through this claim.
 pub fn check_binding(
     model: &PodModel,
     volume: &Volume,

@@ -66,7 +66,7 @@ impl VolumeTable {
             let state = self.states.get(&volume.name);
             state.is_some_and(|s| s.mounted.is_some() || s.retry_at.is_some_and(is_soon))
         };
-        volumes(model).filter(|volume| !waits(volume)).collect()
+        model.volumes().filter(|volume| !waits(volume)).collect()
     }
 
     /// Returns the mounted volumes whose files must be kept in sync with API objects.
@@ -75,7 +75,8 @@ impl VolumeTable {
             let state = self.states.get(&volume.name);
             state.is_some_and(|state| state.mounted.is_some())
         };
-        volumes(model)
+        model
+            .volumes()
             .filter(|volume| has_files(volume) && is_there(volume))
             .collect()
     }
@@ -101,7 +102,7 @@ impl VolumeTable {
 
     /// Returns the problem and the retry time of a volume that isn't mounted yet. `None` if all are mounted.
     pub fn missing(&self, model: &PodModel) -> Option<(String, Timestamp)> {
-        let missing = volumes(model).filter_map(|volume| {
+        let missing = model.volumes().filter_map(|volume| {
             let state = self.states.get(&volume.name).cloned().unwrap_or_default();
             let waiting = || format!("volume \"{}\" isn't ready", volume.name);
             let at = state.retry_at.unwrap_or(Timestamp::MIN);
@@ -109,10 +110,6 @@ impl VolumeTable {
         });
         missing.min_by_key(|(_, at)| *at)
     }
-}
-
-fn volumes(model: &PodModel) -> impl Iterator<Item = &Volume> {
-    model.pod.spec.iter().flat_map(|s| s.volumes.iter().flatten())
 }
 
 #[cfg(test)]

@@ -58,9 +58,6 @@ impl FromStr for RuntimeHandler {
 
 impl RuntimeHandler {
     /// Checks that the handler's program is installed.
-    ///
-    /// # Errors
-    /// When there is no such executable.
     pub fn check(&self) -> Result<(), HandlerError> {
         let is_executable = |path: PathBuf| {
             let found = path.metadata();

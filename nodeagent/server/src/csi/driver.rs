@@ -31,9 +31,6 @@ pub(crate) struct Driver {
 
 impl Driver {
     /// Connects to the driver at `socket`, and queries its node information and capabilities.
-    ///
-    /// # Errors
-    /// When the driver returns an error or doesn't respond.
     pub async fn connect(name: &str, socket: &Path) -> Result<Self, DriverError> {
         let mut node = NodeClient::new(unix_channel(socket));
         let info = node.node_get_info(request(NodeGetInfoRequest {}, TIMEOUT)).await;
@@ -111,21 +108,15 @@ impl Driver {
     }
 
     pub async fn stage(&self, message: NodeStageVolumeRequest) -> Result<(), DriverError> {
-        let done = self
-            .node
-            .clone()
-            .node_stage_volume(request(message, TIMEOUT))
-            .await;
-        Ok(done.map(drop)?)
+        let mut node = self.node.clone();
+        node.node_stage_volume(request(message, TIMEOUT)).await?;
+        Ok(())
     }
 
     pub async fn publish(&self, message: NodePublishVolumeRequest) -> Result<(), DriverError> {
-        let done = self
-            .node
-            .clone()
-            .node_publish_volume(request(message, TIMEOUT))
-            .await;
-        Ok(done.map(drop)?)
+        let mut node = self.node.clone();
+        node.node_publish_volume(request(message, TIMEOUT)).await?;
+        Ok(())
     }
 
     /// Whether the driver supports `NodeExpandVolume`.
@@ -134,12 +125,9 @@ impl Driver {
     }
 
     pub async fn expand(&self, message: NodeExpandVolumeRequest) -> Result<(), DriverError> {
-        let done = self
-            .node
-            .clone()
-            .node_expand_volume(request(message, TIMEOUT))
-            .await;
-        Ok(done.map(drop)?)
+        let mut node = self.node.clone();
+        node.node_expand_volume(request(message, TIMEOUT)).await?;
+        Ok(())
     }
 
     /// Succeeds if the driver no longer has the volume, because an earlier response may have been lost in a crash.
@@ -148,11 +136,8 @@ impl Driver {
             volume_id: handle.to_owned(),
             target_path: target.to_string_lossy().into_owned(),
         };
-        let done = self
-            .node
-            .clone()
-            .node_unpublish_volume(request(message, TIMEOUT))
-            .await;
+        let mut node = self.node.clone();
+        let done = node.node_unpublish_volume(request(message, TIMEOUT)).await;
         Ok(ignore_not_found(done)?)
     }
 
@@ -161,11 +146,8 @@ impl Driver {
             volume_id: handle.to_owned(),
             staging_target_path: staging.to_string_lossy().into_owned(),
         };
-        let done = self
-            .node
-            .clone()
-            .node_unstage_volume(request(message, TIMEOUT))
-            .await;
+        let mut node = self.node.clone();
+        let done = node.node_unstage_volume(request(message, TIMEOUT)).await;
         Ok(ignore_not_found(done)?)
     }
 }

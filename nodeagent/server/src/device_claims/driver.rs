@@ -43,11 +43,8 @@ impl DeviceDriver {
         let message = NodePrepareResourcesRequest {
             claims: vec![claim(namespace, name, uid)],
         };
-        let response = self
-            .client
-            .clone()
-            .node_prepare_resources(request(message, TIMEOUT))
-            .await;
+        let mut client = self.client.clone();
+        let response = client.node_prepare_resources(request(message, TIMEOUT)).await;
         let response = response.map_err(|status| DraError::Call(PREPARE, status))?;
         let mut claims = response.into_inner().claims;
         let prepared = claims.remove(uid).ok_or(DraError::Skipped(PREPARE))?;
@@ -68,11 +65,8 @@ impl DeviceDriver {
         let message = NodeUnprepareResourcesRequest {
             claims: vec![claim(namespace, name, uid)],
         };
-        let response = self
-            .client
-            .clone()
-            .node_unprepare_resources(request(message, TIMEOUT))
-            .await;
+        let mut client = self.client.clone();
+        let response = client.node_unprepare_resources(request(message, TIMEOUT)).await;
         let response = response.map_err(|status| DraError::Call(UNPREPARE, status))?;
         match response.into_inner().claims.remove(uid) {
             Some(done) if done.error.is_empty() => Ok(()),

@@ -62,11 +62,8 @@ impl Plugin {
                 allocation_size: i32::try_from(amount).unwrap_or(i32::MAX),
             }],
         };
-        let response = self
-            .client
-            .clone()
-            .get_preferred_allocation(request(message, TIMEOUT))
-            .await;
+        let mut client = self.client.clone();
+        let response = client.get_preferred_allocation(request(message, TIMEOUT)).await;
         let response = response.map_err(|status| AllocationError::Preference(status.into()))?;
         let mut containers = response.into_inner().container_responses.into_iter();
         Ok(containers
@@ -82,11 +79,8 @@ impl Plugin {
                 devices_ids: ids.iter().cloned().collect(),
             }],
         };
-        let response = self
-            .client
-            .clone()
-            .allocate(request(message, PREPARE_TIMEOUT))
-            .await;
+        let mut client = self.client.clone();
+        let response = client.allocate(request(message, PREPARE_TIMEOUT)).await;
         let response = response.map_err(|status| AllocationError::Allocate(status.into()))?;
         let container = response.into_inner().container_responses.into_iter().next();
         let container = container.ok_or(AllocationError::EmptyResponse)?;
@@ -101,9 +95,8 @@ impl Plugin {
         let message = PreStartContainerRequest {
             devices_ids: ids.iter().cloned().collect(),
         };
-        let done = self
-            .client
-            .clone()
+        let mut client = self.client.clone();
+        let done = client
             .pre_start_container(request(message, PREPARE_TIMEOUT))
             .await;
         Ok(done.map(drop)?)

@@ -49,9 +49,7 @@ async fn world(upstreams: Vec<SocketAddr>) -> World {
         slices: slices.store().clone(),
         upstream: Upstream::new(upstreams, Vec::new(), &env),
     });
-    let socket = udp::bind("127.0.0.1:0".parse().expect("an address"))
-        .await
-        .expect("a port");
+    let socket = UdpSocket::bind("127.0.0.1:0").await.expect("a port");
     let address = socket.local_addr().expect("an address");
     let mut tasks = tokio::task::JoinSet::new();
     tasks.spawn(udp::serve(socket, Arc::clone(&shared)));

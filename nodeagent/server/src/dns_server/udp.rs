@@ -2,7 +2,6 @@
 
 use super::Shared;
 use super::upstream::Transport;
-use std::net::SocketAddr;
 use std::sync::Arc;
 use tokio::net::UdpSocket;
 use tokio::sync::Semaphore;
@@ -12,11 +11,6 @@ use tokio::sync::Semaphore;
 const MAX_QUERIES: usize = 512;
 /// The size of the receive buffer, which is larger than any query.
 const BUFFER: usize = 4096;
-
-/// Binds a real socket, because simulated networks support only TCP.
-pub(super) async fn bind(address: SocketAddr) -> std::io::Result<UdpSocket> {
-    UdpSocket::bind(address).await
-}
 
 pub(super) async fn serve(socket: UdpSocket, shared: Arc<Shared>) {
     let socket = Arc::new(socket);

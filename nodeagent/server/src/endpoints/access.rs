@@ -26,13 +26,8 @@ const DENY_TTL: Duration = Duration::from_secs(30);
 const MAX_ENTRIES: usize = 1024;
 
 /// A cache whose entries expire.
+#[derive(Default)]
 struct TtlCache<K, V>(Mutex<BTreeMap<K, (V, Instant)>>);
-
-impl<K, V> Default for TtlCache<K, V> {
-    fn default() -> Self {
-        Self(Mutex::new(BTreeMap::new()))
-    }
-}
 
 impl<K: Ord, V: Clone> TtlCache<K, V> {
     fn get(&self, key: &K) -> Option<V> {

@@ -38,29 +38,18 @@ const BACKLOG: usize = 16;
 /// The maximum size of the header of the runtime's upgrade response.
 const MAX_HEAD: usize = 16 << 10;
 
-pub(super) struct Target {
-    namespace: String,
-    pod: String,
-    container: String,
-    attach: bool,
-}
-
-impl Target {
-    pub fn new(namespace: &str, pod: &str, container: &str, attach: bool) -> Self {
-        Self {
-            namespace: namespace.to_owned(),
-            pod: pod.to_owned(),
-            container: container.to_owned(),
-            attach,
-        }
-    }
+pub(super) struct Target<'a> {
+    pub namespace: &'a str,
+    pub pod: &'a str,
+    pub container: &'a str,
+    pub attach: bool,
 }
 
 pub(super) async fn handle(
     endpoints: Arc<Endpoints>,
     mut request: Request<Incoming>,
     query: &Query,
-    target: Target,
+    target: Target<'_>,
 ) -> Response {
     let context = Arc::clone(&endpoints.context);
     let options = StreamOptions {
@@ -69,10 +58,10 @@ pub(super) async fn handle(
         stderr: query.flag(&["error", "stderr"]) && !query.flag(&["tty"]),
         tty: query.flag(&["tty"]),
     };
-    let Some(view) = endpoints.pods.find(&target.namespace, &target.pod) else {
+    let Some(view) = endpoints.pods.find(target.namespace, target.pod) else {
         return response::not_found(format!("pod \"{}\"", target.pod));
     };
-    let running = view.observed.latest(&target.container).filter(|c| c.is_running());
+    let running = view.observed.latest(target.container).filter(|c| c.is_running());
     let Some(container) = running else {
         let text = format!("container not found (\"{}\")", target.container);
         return response::text(StatusCode::NOT_FOUND, text);

@@ -62,12 +62,13 @@ pub(super) async fn handle(
         ["containerLogs", namespace, pod, container] => {
             logs::handle(&endpoints, namespace, pod, container, &query).await
         }
-        ["exec", namespace, pod, .., container] => {
-            let target = remote_command::Target::new(namespace, pod, container, false);
-            remote_command::handle(endpoints, request, &query, target).await
-        }
-        ["attach", namespace, pod, .., container] => {
-            let target = remote_command::Target::new(namespace, pod, container, true);
+        [verb @ ("exec" | "attach"), namespace, pod, .., container] => {
+            let target = remote_command::Target {
+                namespace,
+                pod,
+                container,
+                attach: *verb == "attach",
+            };
             remote_command::handle(endpoints, request, &query, target).await
         }
         ["portForward", namespace, pod, ..] => port_forward::handle(endpoints, request, namespace, pod).await,

@@ -39,6 +39,22 @@ pub(super) fn swap(
     Ok(())
 }
 
+/// Replaces one file atomically, and makes the change survive a power loss. Only the agent can read the file.
+pub(crate) fn replace_durably(path: &Path, data: &[u8]) -> io::Result<()> {
+    let next = path.with_extension("next");
+    if let Some(parent) = path.parent() {
+        fs::create_dir_all(parent)?;
+    }
+    let mut options = fs::OpenOptions::new();
+    options.write(true).create(true).truncate(true).mode(0o600);
+    let mut file = options.open(&next)?;
+    io::Write::write_all(&mut file, data)?;
+    file.sync_all()?;
+    fs::rename(next, path)?;
+    path.parent()
+        .map_or(Ok(()), |parent| fs::File::open(parent)?.sync_all())
+}
+
 /// Whether files were already written here.
 pub(super) fn is_in_use(directory: &Path) -> bool {
     fs::symlink_metadata(directory.join(DATA)).is_ok()

@@ -64,50 +64,46 @@ impl FakeHost {
     /// Makes the agent serve real unix sockets, so that other programs can connect to it.
     #[must_use]
     pub fn with_sockets(self) -> Self {
-        self.locked().has_sockets = true;
+        self.state.lock().has_sockets = true;
         self
     }
 
     pub fn routes(&self) -> BTreeMap<String, String> {
-        self.locked().routes.clone()
+        self.state.lock().routes.clone()
     }
 
     pub fn pod_cidr(&self) -> Option<String> {
-        self.locked().pod_cidr.clone()
+        self.state.lock().pod_cidr.clone()
     }
 
     /// Returns the paths of all files and directories that currently exist.
     pub fn paths(&self) -> Vec<PathBuf> {
-        self.locked().files.keys().cloned().collect()
+        self.state.lock().files.keys().cloned().collect()
     }
 
     /// Sets the simulated disk usage of a directory. The disk has 100 GiB and a million inodes.
     pub fn fill(&self, dir: &Path, usage: DiskUsage) {
-        self.locked().filled.insert(dir.to_owned(), usage);
+        self.state.lock().filled.insert(dir.to_owned(), usage);
     }
 
     /// Sets the simulated resource usage of a cgroup.
     pub fn occupy(&self, group: &str, usage: GroupUsage) {
-        self.locked().cgroups.insert(group.to_owned(), usage);
+        self.state.lock().cgroups.insert(group.to_owned(), usage);
     }
 
     /// Sets whether the node's address is gone from the machine.
     pub fn lose_address(&self, is_lost: bool) {
-        self.locked().has_lost_address = is_lost;
+        self.state.lock().has_lost_address = is_lost;
     }
 
     /// Sets whether the machine is shutting down.
     pub fn shut_down(&self, down: bool) {
-        self.locked().shutting_down = down;
+        self.state.lock().shutting_down = down;
     }
 
     /// Sets whether connections to pods are refused, which makes TCP and HTTP probes fail.
     pub fn refuse_connections(&self, refuse: bool) {
-        self.locked().refuse_connections = refuse;
-    }
-
-    fn locked(&self) -> parking_lot::MutexGuard<'_, State> {
-        self.state.lock()
+        self.state.lock().refuse_connections = refuse;
     }
 }
 
@@ -132,7 +128,7 @@ impl RouteTable for FakeHost {
 
     async fn set(&self, _origin: &RouteOrigin, routes: &PodRoutes) -> io::Result<RoutesSet> {
         let others = routes.others.iter();
-        self.locked().routes = others
+        self.state.lock().routes = others
             .map(|(range, route)| (range.to_string(), route.node_address.to_string()))
             .collect();
         Ok(RoutesSet::default())
@@ -174,11 +170,11 @@ impl NodeHost for FakeHost {
     }
 
     async fn has_address(&self, _address: IpAddr) -> bool {
-        !self.locked().has_lost_address
+        !self.state.lock().has_lost_address
     }
 
     async fn is_shutting_down(&self) -> bool {
-        self.locked().shutting_down
+        self.state.lock().shutting_down
     }
 
     async fn prepare(&self) -> io::Result<()> {
@@ -186,7 +182,7 @@ impl NodeHost for FakeHost {
     }
 
     async fn configure_pod_network(&self, ranges: &[IpNet], _mtu: u32) -> io::Result<()> {
-        self.locked().pod_cidr = ranges.first().map(ToString::to_string);
+        self.state.lock().pod_cidr = ranges.first().map(ToString::to_string);
         Ok(())
     }
 
@@ -195,7 +191,7 @@ impl NodeHost for FakeHost {
     }
 
     async fn write_file(&self, path: &Path, data: &[u8], _mode: u32) -> io::Result<()> {
-        self.locked().files.insert(path.to_owned(), data.to_vec());
+        self.state.lock().files.insert(path.to_owned(), data.to_vec());
         Ok(())
     }
 
@@ -204,7 +200,7 @@ impl NodeHost for FakeHost {
     }
 
     async fn read_file(&self, path: &Path) -> io::Result<Vec<u8>> {
-        let state = self.locked();
+        let state = self.state.lock();
         let file = state.files.get(path).cloned();
         file.ok_or_else(|| io::Error::new(io::ErrorKind::NotFound, path.display().to_string()))
     }
@@ -239,7 +235,7 @@ impl NodeHost for FakeHost {
         _group: Option<i64>,
         _version: &str,
     ) -> io::Result<()> {
-        let mut state = self.locked();
+        let mut state = self.state.lock();
         state.files.retain(|path, _| !path.starts_with(directory));
         for (path, file) in files {
             state.files.insert(directory.join(path), file.data.clone());
@@ -260,7 +256,7 @@ impl NodeHost for FakeHost {
     }
 
     async fn create_volume_dir(&self, path: &Path) -> io::Result<()> {
-        self.locked().files.entry(path.join(".")).or_default();
+        self.state.lock().files.entry(path.join(".")).or_default();
         Ok(())
     }
 
@@ -269,13 +265,13 @@ impl NodeHost for FakeHost {
     }
 
     async fn directory_usage(&self, path: &Path) -> DiskUsage {
-        let state = self.locked();
+        let state = self.state.lock();
         let below = state.filled.iter().filter(|(dir, _)| dir.starts_with(path));
         below.map(|(_, usage)| *usage).sum()
     }
 
     async fn list_directory(&self, path: &Path) -> io::Result<Vec<String>> {
-        let state = self.locked();
+        let state = self.state.lock();
         let below = state.files.keys().filter_map(|file| file.strip_prefix(path).ok());
         let names = below.filter_map(|rest| rest.components().next());
         let names: BTreeSet<String> = names
@@ -290,10 +286,10 @@ impl NodeHost for FakeHost {
     }
 
     async fn clear_sockets(&self, directory: &Path) -> io::Result<bool> {
-        if self.locked().has_sockets {
+        if self.state.lock().has_sockets {
             std::fs::create_dir_all(directory)?;
         }
-        Ok(self.locked().has_sockets)
+        Ok(self.state.lock().has_sockets)
     }
 
     async fn empty_directory(&self, _path: &Path, _options: EmptyDirOptions) -> io::Result<()> {
@@ -313,14 +309,14 @@ impl NodeHost for FakeHost {
     }
 
     async fn remove_tree(&self, path: &Path) -> io::Result<()> {
-        let mut state = self.locked();
+        let mut state = self.state.lock();
         state.files.retain(|file, _| !file.starts_with(path));
         state.filled.retain(|dir, _| !dir.starts_with(path));
         Ok(())
     }
 
     async fn create_pod_cgroup(&self, cgroups: &PodCgroups, _resources: &LinuxResources) -> io::Result<()> {
-        self.locked().cgroups.entry(cgroups.pod.clone()).or_default();
+        self.state.lock().cgroups.entry(cgroups.pod.clone()).or_default();
         Ok(())
     }
 
@@ -333,13 +329,13 @@ impl NodeHost for FakeHost {
     }
 
     async fn pod_cgroups(&self, _cgroup_root: &str) -> BTreeSet<String> {
-        let state = self.locked();
+        let state = self.state.lock();
         let uids = state.cgroups.keys().filter_map(|group| group.rsplit_once("/pod"));
         uids.map(|(_, uid)| uid.to_owned()).collect()
     }
 
     async fn group_usage(&self, group: &str) -> GroupUsage {
-        let state = self.locked();
+        let state = self.state.lock();
         let below = state
             .cgroups
             .iter()
@@ -351,7 +347,7 @@ impl NodeHost for FakeHost {
     }
 
     async fn remove_pod_cgroup(&self, cgroups: &PodCgroups) -> io::Result<()> {
-        self.locked().cgroups.remove(&cgroups.pod);
+        self.state.lock().cgroups.remove(&cgroups.pod);
         Ok(())
     }
 
@@ -360,7 +356,7 @@ impl NodeHost for FakeHost {
     }
 
     async fn dial(&self, address: &str) -> io::Result<BoxedIo> {
-        if self.locked().refuse_connections {
+        if self.state.lock().refuse_connections {
             return Err(io::Error::new(
                 io::ErrorKind::ConnectionRefused,
                 address.to_owned(),

@@ -13,9 +13,9 @@ use ipnet::IpNet;
 use nodeagent_core::{ClassShares, FileEntry, Headroom, LinuxResources, NfsShare, NodeResources, PodCgroups};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
-use std::io::{self, Read as _, Seek as _, SeekFrom, Write as _};
+use std::io::{self, Read as _, Seek as _, SeekFrom};
 use std::net::{IpAddr, UdpSocket};
-use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _};
+use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use support::{BoxedIo, Env};
@@ -165,7 +165,7 @@ impl NodeHost for LinuxHost {
             if let Some(parent) = path.parent() {
                 fs::create_dir_all(parent)?;
             }
-            // Written in place, because a container may have mounted this file.
+            // Write in place, because a container may have mounted this file.
             fs::write(&path, data)?;
             fs::set_permissions(path, fs::Permissions::from_mode(mode))
         })
@@ -177,23 +177,7 @@ impl NodeHost for LinuxHost {
         let guard = Arc::clone(&self.replacing).lock_owned().await;
         blocking(move || {
             let _guard = guard;
-            let next = path.with_extension("next");
-            if let Some(parent) = path.parent() {
-                fs::create_dir_all(parent)?;
-            }
-            let mut options = fs::OpenOptions::new();
-            let mut file = options
-                .write(true)
-                .create(true)
-                .truncate(true)
-                .mode(0o600)
-                .open(&next)?;
-            file.write_all(&data)?;
-            file.sync_all()?;
-            fs::rename(next, &path)?;
-            // The caller goes on to do what the file records, so the new name must survive a power loss.
-            path.parent()
-                .map_or(Ok(()), |parent| fs::File::open(parent)?.sync_all())
+            atomic_files::replace_durably(&path, &data)
         })
         .await
     }

@@ -2,8 +2,7 @@
 
 use rustix::io::Errno;
 use rustix::mount::{
-    MountFlags, MountPropagationFlags, UnmountFlags, mount, mount_bind, mount_bind_recursive, mount_change,
-    unmount,
+    MountFlags, MountPropagationFlags, UnmountFlags, mount, mount_bind_recursive, mount_change, unmount,
 };
 use std::ffi::CString;
 use std::fs;
@@ -39,11 +38,6 @@ pub(super) fn tmpfs(path: &Path, size_bytes: Option<i64>, options: &str) -> io::
         Err(error) if error.kind() == io::ErrorKind::InvalidInput => attempt(""),
         result => result,
     }
-}
-
-pub(super) fn bind(source: &Path, target: &Path) -> io::Result<()> {
-    mount_bind(source, target)?;
-    Ok(())
 }
 
 pub(super) fn is_mount_point(path: &Path) -> io::Result<bool> {

@@ -33,7 +33,7 @@ pub(super) fn bind(volume: &Path, sub_path: &str, target: &Path) -> io::Result<P
     } else {
         fs::File::create(target)?;
     }
-    mounts::bind(&through, target)?;
+    rustix::mount::mount_bind(&through, target)?;
     Ok(target.to_owned())
 }
 

@@ -4,7 +4,7 @@
 
 use crate::host::network::notifications::{Received, Subscription};
 use nodeagent_core::{Watched, changed_tables};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, OnceLock};
 use support::panics::{self, Panicked};
@@ -57,7 +57,7 @@ impl Observer {
         self.reader.get_or_init(|| self.start());
         loop {
             let changed = self.shared.changed.notified();
-            if let Some(seen) = self.shared.locked().seen.remove(&watched) {
+            if let Some(seen) = self.shared.state.lock().seen.remove(&watched) {
                 return seen;
             }
             changed.await;
@@ -65,19 +65,19 @@ impl Observer {
     }
 
     pub fn note_own_process(&self, id: Option<u32>) {
-        let processes = &mut self.shared.locked().own_processes;
+        let processes = &mut self.shared.state.lock().own_processes;
         processes.truncate(OWN_PROCESSES);
         processes.push_front(id.unwrap_or_default());
     }
 
     pub fn note_own_socket(&self, port: u32) {
-        self.shared.locked().own_socket = Some(port);
+        self.shared.state.lock().own_socket = Some(port);
     }
 
     /// Pauses the subscription if a transaction of this size is large. Hold the guard until the transaction is done.
     pub fn pause_for(&self, bytes: usize) -> Option<Pause<'_>> {
         (bytes > LARGE_BYTES).then(|| {
-            let mut state = self.shared.locked();
+            let mut state = self.shared.state.lock();
             state.pauses += 1;
             state.listen();
             Pause(&self.shared)
@@ -89,7 +89,7 @@ impl Observer {
         let subscription =
             subscription.inspect_err(|error| tracing::warn!(%error, "failed to watch nftables"));
         let subscription = Arc::new(subscription.ok()?);
-        let mut state = self.shared.locked();
+        let mut state = self.shared.state.lock();
         state.subscription = Some(Arc::clone(&subscription));
         state.listen();
         self.shared.note(&mut state, Watched::ALL, Interference::Possible);
@@ -103,13 +103,15 @@ impl Shared {
         loop {
             match subscription.receive().await {
                 Ok(Received::Datagram(datagram)) => {
-                    let mut state = self.locked();
+                    let mut state = self.state.lock();
                     let foreign = changed_tables(&datagram).filter(|(_, port)| !state.is_own(*port));
                     let foreign: Vec<Watched> = foreign.map(|(watched, _)| watched).collect();
                     self.note(&mut state, foreign, Interference::Certain);
                 }
                 // Another program may have loaded a large set, for example.
-                Ok(Received::Overflow) => self.note(&mut self.locked(), Watched::ALL, Interference::Possible),
+                Ok(Received::Overflow) => {
+                    self.note(&mut self.state.lock(), Watched::ALL, Interference::Possible)
+                }
                 Err(error) => return tracing::warn!(%error, "failed to watch nftables"),
             }
         }
@@ -121,10 +123,6 @@ impl Shared {
             *seen = interference.max(*seen);
             self.changed.notify_waiters();
         }
-    }
-
-    fn locked(&self) -> MutexGuard<'_, State> {
-        self.state.lock()
     }
 }
 
@@ -144,7 +142,7 @@ impl State {
 
 impl Drop for Pause<'_> {
     fn drop(&mut self) {
-        let mut state = self.0.locked();
+        let mut state = self.0.state.lock();
         state.pauses -= 1;
         if state.pauses == 0 {
             state.listen();

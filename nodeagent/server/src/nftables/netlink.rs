@@ -18,9 +18,6 @@ pub(super) struct Netlink {
 
 impl Netlink {
     /// Sends a batch, which the kernel executes completely or not at all.
-    ///
-    /// # Errors
-    /// When the kernel rejects the batch.
     pub async fn send(&self, batch: Vec<u8>, observer: Arc<Observer>) -> io::Result<()> {
         self.with_socket(move |socket, port| {
             observer.note_own_socket(port);

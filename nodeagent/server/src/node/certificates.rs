@@ -13,10 +13,10 @@ use k8s_openapi::api::certificates::v1::{CertificateSigningRequest, CertificateS
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::Client;
 use kube::api::{Api, PostParams};
-use kubeclient::{ClientConfig, Credentials};
+use kubeclient::Credentials;
 use rcgen::{CertificateParams, DistinguishedName, DnType, KeyPair};
 use std::net::IpAddr;
-use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::PathBuf;
 use std::time::Duration;
 use support::tls::Identity;
@@ -176,9 +176,6 @@ impl Certificates {
     }
 
     /// A self-signed certificate, used until the cluster has signed one (upstream's default).
-    ///
-    /// # Errors
-    /// When no key can be generated.
     pub fn self_signed(&self) -> anyhow::Result<Identity> {
         let key = KeyPair::generate()?;
         let mut params = CertificateParams::new(vec![self.node_name.clone(), self.node_ip.to_string()])?;
@@ -196,23 +193,8 @@ impl Certificates {
             std::fs::create_dir_all(parent)?;
             std::fs::set_permissions(parent, std::fs::Permissions::from_mode(0o700))?;
         }
-        let fresh = self.path.with_extension("next");
-        let mut options = std::fs::OpenOptions::new();
-        let mut file = options
-            .write(true)
-            .create(true)
-            .truncate(true)
-            .mode(0o600)
-            .open(&fresh)?;
-        use std::io::Write as _;
-        write!(file, "{}{}", identity.cert_pem, identity.key_pem)?;
-        // A power loss must not leave half a key under the final name.
-        file.sync_all()?;
-        std::fs::rename(fresh, &self.path)?;
-        if let Some(parent) = self.path.parent() {
-            std::fs::File::open(parent)?.sync_all()?;
-        }
-        Ok(())
+        let text = format!("{}{}", identity.cert_pem, identity.key_pem);
+        Ok(crate::host::replace_durably(&self.path, text.as_bytes())?)
     }
 
     /// Renews the certificate before it expires and calls `use_it` with each new one. If `current` is `None`, one is
@@ -276,9 +258,6 @@ impl Certificates {
 
 /// The node's identity for the API server: from the configuration, from an earlier run, or requested with the
 /// bootstrap token.
-///
-/// # Errors
-/// When there is none of these.
 pub(crate) async fn client_identity(config: &NodeAgentConfig, env: &Env) -> anyhow::Result<Identity> {
     if let Some(identity) = &config.identity {
         return Ok(identity.clone());
@@ -294,15 +273,7 @@ pub(crate) async fn client_identity(config: &NodeAgentConfig, env: &Env) -> anyh
             certificates.missing_reason()
         );
     };
-    let client = kubeclient::client(
-        env,
-        &ClientConfig {
-            servers: config.api_servers.clone(),
-            ca_pem: config.ca_pem.clone(),
-            credentials: Credentials::Token(token.clone()),
-            user_agent: crate::USER_AGENT.to_owned(),
-        },
-    )?;
+    let client = kubeclient::client(env, &config.api_client(Credentials::Token(token.clone())))?;
     let mut backoff = Backoff::new(RETRY_INITIAL, RETRY_MAX, env.random.fork());
     loop {
         match certificates.request(&client).await {

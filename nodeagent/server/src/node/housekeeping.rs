@@ -7,7 +7,6 @@ use super::pressure::Pressure;
 use crate::context::Context;
 use crate::host::HostLoad;
 use crate::pod::{PodManager, PodView, remove_logs};
-use kubeclient::EventKind;
 use nodeagent_core::{
     Candidate, DiskUse, ImageHistory, Signal, StoredImage, has_disk_limit, over_limit, victim,
 };
@@ -178,9 +177,7 @@ impl Housekeeper {
     /// Evicts a pod. `is_disruption` is true if the cause is node pressure, and not the pod's own limits.
     async fn end(&self, view: &PodView, message: String, is_disruption: bool) {
         tracing::warn!(pod = %view.model.name, namespace = %view.model.namespace, message, "evicting a pod");
-        let kind = EventKind::Warning;
-        self.context
-            .event(&view.model, None, kind, "Evicted", message.clone());
+        self.context.warn(&view.model, None, "Evicted", &message);
         self.pods
             .evict(&view.model.uid, "Evicted", message, is_disruption)
             .await;

@@ -3,7 +3,7 @@
 use crate::context::Context;
 use k8s_openapi::api::coordination::v1::{Lease, LeaseSpec};
 use k8s_openapi::api::core::v1::Node;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::{MicroTime, ObjectMeta, OwnerReference};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{MicroTime, ObjectMeta};
 use kube::api::{Api, PostParams};
 use std::error::Error;
 use std::sync::Arc;
@@ -67,15 +67,7 @@ async fn renew(context: &Context, held: Option<Lease>) -> kube::Result<Lease> {
         metadata: ObjectMeta {
             name: Some(name.clone()),
             namespace: Some(NAMESPACE.to_owned()),
-            owner_references: owner.map(|uid| {
-                vec![OwnerReference {
-                    api_version: "v1".to_owned(),
-                    kind: "Node".to_owned(),
-                    name: name.clone(),
-                    uid,
-                    ..OwnerReference::default()
-                }]
-            }),
+            owner_references: owner.map(|uid| vec![context.node_owner(uid)]),
             ..ObjectMeta::default()
         },
         spec: Some(spec(context)),

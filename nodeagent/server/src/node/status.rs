@@ -228,32 +228,18 @@ pub(super) async fn compute(context: &Context, old: Option<&NodeStatus>) -> Node
     let pressure = Pressure::measure(context).await;
     let problem = machine_problem(context).await;
     let health = context.runtime.health().await;
-    let (ready, message, version) = match &health {
-        Ok(health) if context.shutting_down.is_cancelled() => {
-            let version = format!("{}://{}", health.name, health.version);
-            (false, "node is shutting down".to_owned(), version)
-        }
-        Ok(health) if health.network_ready => {
-            let problem = problem.or_else(|| context.rule_states.problem());
-            let ready = problem.is_none();
-            let text = problem.unwrap_or_else(|| "kubelet is posting ready status".to_owned());
-            (ready, text, format!("{}://{}", health.name, health.version))
-        }
-        Ok(health) => (
-            false,
-            health.message.clone(),
-            format!("{}://{}", health.name, health.version),
-        ),
-        Err(error) => (false, error.to_string(), String::new()),
+    let problem = match &health {
+        Ok(_) if context.shutting_down.is_cancelled() => Some("node is shutting down".to_owned()),
+        Ok(health) if health.network_ready => problem.or_else(|| context.rule_states.problem()),
+        Ok(health) => Some(health.message.clone()),
+        Err(error) => Some(error.to_string()),
     };
     let facts = &context.host_facts;
     let now = Time(context.now());
-    let runtime_version = if version.is_empty() {
-        old.and_then(|s| s.node_info.as_ref())
-            .map(|i| i.container_runtime_version.clone())
-            .unwrap_or_default()
-    } else {
-        version
+    let runtime_version = match (&health, old.and_then(|old| old.node_info.as_ref())) {
+        (Ok(health), _) => format!("{}://{}", health.name, health.version),
+        (Err(_), Some(old)) => old.container_runtime_version.clone(),
+        (Err(_), None) => String::new(),
     };
     let address = |type_: &str, address: String| NodeAddress {
         type_: type_.to_owned(),
@@ -273,7 +259,7 @@ pub(super) async fn compute(context: &Context, old: Option<&NodeStatus>) -> Node
         capacity: Some(capacity),
         declared_features: Some(FEATURES.map(str::to_owned).to_vec()),
         allocatable: Some(allocatable),
-        conditions: Some(conditions(&pressure, ready, &message, &now)),
+        conditions: Some(conditions(&pressure, problem.as_deref(), &now)),
         daemon_endpoints: Some(NodeDaemonEndpoints {
             kubelet_endpoint: Some(DaemonEndpoint {
                 port: port.and_then(|p| p.parse().ok()).unwrap_or(10250),
@@ -326,7 +312,8 @@ async fn machine_problem(context: &Context) -> Option<String> {
     external::network_problem(&context.config, context.host.as_ref()).await
 }
 
-fn conditions(pressure: &Pressure, ready: bool, message: &str, now: &Time) -> Vec<NodeCondition> {
+/// Returns the conditions that the agent owns. The node is ready unless there is a `problem`.
+fn conditions(pressure: &Pressure, problem: Option<&str>, now: &Time) -> Vec<NodeCondition> {
     let (memory, disk) = (pressure.short.contains(&Signal::Memory), pressure.is_on_disk());
     let pids = pressure.short.contains(&Signal::Pids);
     let condition = |type_: &str, status: bool, reason: &str, message: &str| NodeCondition {
@@ -337,51 +324,22 @@ fn conditions(pressure: &Pressure, ready: bool, message: &str, now: &Time) -> Ve
         last_heartbeat_time: Some(now.clone()),
         last_transition_time: Some(now.clone()),
     };
-    let pressure = |type_: &str, under: bool, bad: &str, good: &str, what: &str| {
-        if under {
-            condition(
-                type_,
-                true,
-                bad,
-                &format!("kubelet has insufficient {what} available"),
-            )
-        } else {
-            condition(
-                type_,
-                false,
-                good,
-                &format!("kubelet has sufficient {what} available"),
-            )
-        }
+    let pressure = |type_: &str, under: bool, [bad, good]: [&str; 2], what: &str| {
+        let (reason, prefix) = if under { (bad, "in") } else { (good, "") };
+        let message = format!("kubelet has {prefix}sufficient {what} available");
+        condition(type_, under, reason, &message)
     };
+    let memory_reasons = ["KubeletHasInsufficientMemory", "KubeletHasSufficientMemory"];
+    let disk_reasons = ["KubeletHasDiskPressure", "KubeletHasNoDiskPressure"];
+    let pid_reasons = ["KubeletHasInsufficientPID", "KubeletHasSufficientPID"];
     vec![
-        pressure(
-            OWNED[0],
-            memory,
-            "KubeletHasInsufficientMemory",
-            "KubeletHasSufficientMemory",
-            "memory",
-        ),
-        pressure(
-            OWNED[1],
-            disk,
-            "KubeletHasDiskPressure",
-            "KubeletHasNoDiskPressure",
-            "disk space",
-        ),
-        pressure(
-            OWNED[2],
-            pids,
-            "KubeletHasInsufficientPID",
-            "KubeletHasSufficientPID",
-            "PID",
-        ),
-        condition(
-            OWNED[3],
-            ready,
-            if ready { "KubeletReady" } else { "KubeletNotReady" },
-            message,
-        ),
+        pressure(OWNED[0], memory, memory_reasons, "memory"),
+        pressure(OWNED[1], disk, disk_reasons, "disk space"),
+        pressure(OWNED[2], pids, pid_reasons, "PID"),
+        match problem {
+            None => condition(OWNED[3], true, "KubeletReady", "kubelet is posting ready status"),
+            Some(problem) => condition(OWNED[3], false, "KubeletNotReady", problem),
+        },
     ]
 }
 

@@ -4,7 +4,7 @@ use crate::context::Context;
 use k8s_openapi::api::resource::v1::ResourceSlice;
 use kube::Api;
 use kube::api::{DeleteParams, ListParams};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -86,15 +86,12 @@ fn node_selector(context: &Context) -> String {
     format!("spec.nodeName={}", context.config.node_name)
 }
 
-async fn published(context: &Context) -> kube::Result<Vec<String>> {
+async fn published(context: &Context) -> kube::Result<BTreeSet<String>> {
     let slices: Api<ResourceSlice> = Api::all(context.client.clone());
     let slices = slices
         .list(&ListParams::default().fields(&node_selector(context)))
         .await?;
-    let mut drivers: Vec<String> = slices.items.into_iter().map(|slice| slice.spec.driver).collect();
-    drivers.sort();
-    drivers.dedup();
-    Ok(drivers)
+    Ok(slices.items.into_iter().map(|slice| slice.spec.driver).collect())
 }
 
 async fn remove(context: &Context, driver: &str) -> kube::Result<()> {

@@ -10,7 +10,7 @@ use crate::device_claims::DeviceDriver;
 use crate::grpc_client::{DriverError, unix_channel};
 use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::api::storage::v1::{CSINode, CSINodeDriver, CSINodeSpec};
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::api::{Api, Patch, PatchParams, PostParams};
 use proto::plugins::registration_client::RegistrationClient;
 use proto::plugins::{InfoRequest, PluginInfo, RegistrationStatus};
@@ -92,30 +92,22 @@ pub(crate) async fn watch_plugins(context: Arc<Context>) {
                 continue;
             }
         };
-        let gone: Vec<String> = plugins
-            .keys()
-            .filter(|name| !sockets.contains_key(*name))
-            .cloned()
-            .collect();
-        for name in gone {
-            match plugins.remove(&name) {
-                Some(Plugin::Registered {
-                    driver: DriverName::Storage(driver),
-                    ..
-                }) => {
+        for (_, gone) in plugins.extract_if(.., |name, _| !sockets.contains_key(name)) {
+            let Plugin::Registered { driver, .. } = gone else {
+                continue;
+            };
+            match driver {
+                DriverName::Storage(driver) => {
                     tracing::info!(driver, "deregistered a CSI driver");
                     context.csi_drivers.remove(&driver);
                     reported_at = None;
                 }
-                Some(Plugin::Registered {
-                    driver: DriverName::Devices(driver),
-                    ..
-                }) => {
+                DriverName::Devices(driver) => {
                     tracing::info!(driver, "deregistered a DRA driver");
                     context.device_claims.remove(&driver);
                     cleanup.driver_removed(&driver);
                 }
-                _ => {}
+                DriverName::Resource(_) => {}
             }
         }
         for (name, socket_id) in sockets {
@@ -248,13 +240,7 @@ async fn update_csi_node(context: &Context) -> kube::Result<()> {
             all.replace(name, &PostParams::default(), &found).await?;
         }
         None => {
-            let owner = OwnerReference {
-                api_version: "v1".to_owned(),
-                kind: "Node".to_owned(),
-                name: name.clone(),
-                uid: node.metadata.uid.unwrap_or_default(),
-                ..OwnerReference::default()
-            };
+            let owner = context.node_owner(node.metadata.uid.unwrap_or_default());
             let metadata = ObjectMeta {
                 name: Some(name.clone()),
                 owner_references: Some(vec![owner]),

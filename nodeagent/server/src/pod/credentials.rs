@@ -3,7 +3,6 @@
 use crate::context::Context;
 use crate::image_records::PullCredentials;
 use k8s_openapi::api::core::v1::Secret;
-use kubeclient::EventKind;
 use nodeagent_core::{
     CredentialId, CredentialsError, DockerFormat, Keyring, PodModel, RegistryAuth, references, registry_of,
 };
@@ -13,12 +12,12 @@ use std::io::ErrorKind;
 
 /// The maximum number of a pod's credentials that are tried for one image.
 const MAX_CREDENTIALS: usize = 32;
-/// The Secret keys, and below the files in the kubelet directory, that hold credentials. The first one that exists is
-/// used.
+/// The Secret keys that hold credentials. The first one that exists is used.
 const SECRET_KEYS: [(&str, DockerFormat); 2] = [
     (".dockerconfigjson", DockerFormat::ConfigJson),
     (".dockercfg", DockerFormat::Legacy),
 ];
+/// The files in the kubelet directory that hold credentials. The first valid one is used.
 const NODE_FILES: [(&str, DockerFormat); 2] = [
     ("config.json", DockerFormat::ConfigJson),
     (".dockercfg", DockerFormat::Legacy),
@@ -27,15 +26,7 @@ const NODE_FILES: [(&str, DockerFormat); 2] = [
 pub(super) async fn of_pod(context: &Context, model: &PodModel, image: &str) -> Vec<PullCredentials> {
     let mut keyring = Keyring::default();
     let mut seen = BTreeSet::new();
-    let warn = |text| {
-        context.event(
-            model,
-            None,
-            EventKind::Warning,
-            "FailedToRetrieveImagePullSecret",
-            text,
-        )
-    };
+    let warn = |text: String| context.warn(model, None, "FailedToRetrieveImagePullSecret", &text);
     for name in references(model).pull_secrets {
         if !seen.insert(name.clone()) {
             continue;

@@ -56,8 +56,8 @@ pub(super) async fn run_hook(
         tokio::time::sleep((*time).min(limit)).await;
         return Ok(());
     }
-    if let HandlerTarget::Http { .. } = target {
-        let response = timeout(limit, http_hook(context, pod_ips, target)).await;
+    if let Some((endpoint, headers)) = HttpTarget::of(target, pod_ips) {
+        let response = timeout(limit, http_hook(context, endpoint, headers)).await;
         return response.unwrap_or_else(|_| Err(anyhow!("{} timed out", describe(target))));
     }
     match probe(context, id, pod_ips, target, limit).await {
@@ -98,61 +98,28 @@ async fn network_probe(
     pod_ips: &[String],
     target: &HandlerTarget,
 ) -> anyhow::Result<Option<String>> {
+    if let Some((endpoint, headers)) = HttpTarget::of(target, pod_ips) {
+        return get_with_redirects(context, endpoint, headers).await;
+    }
     let own = pod_ips.first().cloned().unwrap_or_default();
     match target {
         HandlerTarget::Tcp { host, port } => {
             dial(context, host.as_ref().unwrap_or(&own), *port).await?;
             Ok(None)
         }
-        HandlerTarget::Http {
-            https,
-            host,
-            port,
-            path,
-            headers,
-        } => {
-            let endpoint = HttpTarget {
-                https: *https,
-                host: host.clone().unwrap_or(own),
-                port: *port,
-                path: path.clone(),
-            };
-            get_with_redirects(context, endpoint, headers).await
-        }
         HandlerTarget::Grpc { port, service } => {
             let stream = dial(context, &own, *port).await?;
             crate::grpc_health::check(stream, service).await?;
             Ok(None)
         }
-        HandlerTarget::Exec(_)
-        | HandlerTarget::Sleep(_)
-        | HandlerTarget::NoPort(_)
-        | HandlerTarget::TooLarge(_) => Ok(None),
+        _ => Ok(None),
     }
 }
 
 /// Sends the HTTP request of a lifecycle hook. Any response counts as success, because the container has received the
 /// request. If the server doesn't speak TLS, the request is repeated without it. Follows kubelet
 /// `pkg/kubelet/lifecycle/handlers.go`, `runHTTPHandler`.
-async fn http_hook(context: &Context, pod_ips: &[String], target: &HandlerTarget) -> anyhow::Result<()> {
-    let HandlerTarget::Http {
-        https,
-        host,
-        port,
-        path,
-        headers,
-    } = target
-    else {
-        return Ok(());
-    };
-    let mut endpoint = HttpTarget {
-        https: *https,
-        host: host
-            .clone()
-            .unwrap_or_else(|| pod_ips.first().cloned().unwrap_or_default()),
-        port: *port,
-        path: path.clone(),
-    };
+async fn http_hook(context: &Context, mut endpoint: HttpTarget, headers: &Headers) -> anyhow::Result<()> {
     let mut response = endpoint.get(context, headers).await;
     if response.is_err() && endpoint.https {
         endpoint.https = false;
@@ -165,7 +132,7 @@ async fn http_hook(context: &Context, pod_ips: &[String], target: &HandlerTarget
 async fn get_with_redirects(
     context: &Context,
     mut endpoint: HttpTarget,
-    headers: &[(String, String)],
+    headers: &Headers,
 ) -> anyhow::Result<Option<String>> {
     for _ in 0..MAX_REDIRECTS {
         let response = endpoint.get(context, headers).await?;
@@ -191,6 +158,8 @@ async fn dial(context: &Context, host: &str, port: u16) -> anyhow::Result<BoxedI
     stream.with_context(|| format!("dial tcp {address}"))
 }
 
+type Headers = [(String, String)];
+
 /// The target of an HTTP request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct HttpTarget {
@@ -206,6 +175,27 @@ struct HttpResponse {
 }
 
 impl HttpTarget {
+    /// Returns the target and the headers of an HTTP action, or `None` for other actions.
+    fn of<'a>(target: &'a HandlerTarget, pod_ips: &[String]) -> Option<(Self, &'a Headers)> {
+        let HandlerTarget::Http {
+            https,
+            host,
+            port,
+            path,
+            headers,
+        } = target
+        else {
+            return None;
+        };
+        let endpoint = Self {
+            https: *https,
+            host: host.as_ref().or(pod_ips.first()).cloned().unwrap_or_default(),
+            port: *port,
+            path: path.clone(),
+        };
+        Some((endpoint, headers))
+    }
+
     /// Resolves a redirect's `location`. Returns `None` if it leads to another host.
     fn redirected(&self, location: &str) -> Option<Self> {
         if let Some(rest) = location.strip_prefix("//") {
@@ -241,7 +231,7 @@ impl HttpTarget {
     }
 
     /// Sends a request on a new connection.
-    async fn get(&self, context: &Context, headers: &[(String, String)]) -> anyhow::Result<HttpResponse> {
+    async fn get(&self, context: &Context, headers: &Headers) -> anyhow::Result<HttpResponse> {
         let stream = dial(context, &self.host, self.port).await?;
         let stream = if self.https {
             crate::tls::connect_unverified(&self.host, stream).await?
@@ -258,7 +248,7 @@ impl HttpTarget {
 async fn exchange(
     mut stream: BoxedIo,
     endpoint: &HttpTarget,
-    headers: &[(String, String)],
+    headers: &Headers,
 ) -> std::io::Result<HttpResponse> {
     // Prevent header injection, because the pod's spec controls a request that comes from the node.
     if let Some((name, _)) = headers

@@ -53,7 +53,7 @@ pub(super) async fn ensure(
         biased;
         () = pulls.ending.cancelled() => Err(ActionError::ending()),
         image = fetch(context, model, wanted, pulls) => image.inspect(|image| {
-            pulls.allowed().insert(image.id.clone());
+            pulls.allowed.lock().insert(image.id.clone());
         }),
     }
 }
@@ -101,8 +101,7 @@ async fn fetch(
         }
         (_, None) => {
             let text = format!("Container image \"{image}\" is not present with pull policy of Never");
-            let reason = "ErrImageNeverPull";
-            context.event(model, container, EventKind::Warning, reason, text.clone());
+            context.warn(model, container, "ErrImageNeverPull", &text);
             return Err(ActionError::new("ErrImageNeverPull", text, 10));
         }
     }
@@ -118,15 +117,14 @@ async fn fetch(
     }
     match pull(context, model, wanted).await {
         Ok(info) => {
-            pulls.locked().remove(image);
+            pulls.failed.lock().remove(image);
             Ok(info)
         }
         Err(error) => {
             pulls.note_failure(image, &error);
             let text = format!("Failed to pull image \"{image}\": {error}");
-            context.event(model, container, EventKind::Warning, "Failed", text.clone());
-            let short = "Error: ErrImagePull".to_owned();
-            context.event(model, container, EventKind::Warning, "Failed", short);
+            context.warn(model, container, "Failed", &text);
+            context.warn(model, container, "Failed", "Error: ErrImagePull");
             // Retry soon, so that the status changes to `ImagePullBackOff`.
             Err(ActionError::new("ErrImagePull", text, 1))
         }
@@ -141,7 +139,7 @@ async fn may_use(
     image: &ImageInfo,
     pulls: &Pulls,
 ) -> Result<bool, RuntimeError> {
-    let was_allowed = pulls.allowed().contains(&image.id);
+    let was_allowed = pulls.allowed.lock().contains(&image.id);
     if was_allowed || context.image_records.allows(image, &[]).await? {
         return Ok(true);
     }
@@ -151,24 +149,16 @@ async fn may_use(
 }
 
 impl Pulls {
-    fn allowed(&self) -> parking_lot::MutexGuard<'_, BTreeSet<String>> {
-        self.allowed.lock()
-    }
-
-    fn locked(&self) -> parking_lot::MutexGuard<'_, BTreeMap<String, FailedPulls>> {
-        self.failed.lock()
-    }
-
     /// Returns the remaining back-off for an image, and the error that caused it.
     fn backing_off(&self, image: &str) -> Option<(Duration, String)> {
-        let all = self.locked();
+        let all = self.failed.lock();
         let failed = all.get(image)?;
         let left = failed.back_off_until.saturating_duration_since(Instant::now());
         (!left.is_zero()).then(|| (left, failed.last_error.clone()))
     }
 
     fn note_failure(&self, image: &str, error: &RuntimeError) {
-        let mut all = self.locked();
+        let mut all = self.failed.lock();
         let count = all.get(image).map_or(0, |failed| failed.count);
         let delay = (BACKOFF_INITIAL * 2_u32.pow(count.min(5))).min(BACKOFF_MAX);
         let failed = FailedPulls {

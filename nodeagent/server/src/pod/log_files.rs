@@ -37,7 +37,7 @@ pub(super) async fn remove_all(context: &Context, model: &PodModel) -> io::Resul
     context.host.remove_tree(&dir).await
 }
 
-fn file(context: &Context, model: &PodModel, name: &str, attempt: u32) -> PathBuf {
+pub(super) fn file(context: &Context, model: &PodModel, name: &str, attempt: u32) -> PathBuf {
     context.log_dir(model).join(name).join(format!("{attempt}.log"))
 }
 
@@ -62,10 +62,7 @@ pub(crate) async fn remove(context: &Context, model: &PodModel, container: &Obse
     let newest = file(context, model, &container.name, container.attempt);
     let older = (1..=ROTATED).map(|n| rotated(&newest, n));
     let link = link(context, model, &container.name, &container.id);
-    for path in std::iter::once(link)
-        .chain(std::iter::once(newest.clone()))
-        .chain(older)
-    {
+    for path in [link, newest.clone()].into_iter().chain(older) {
         if let Err(error) = context.host.remove_tree(&path).await {
             tracing::debug!(path = %path.display(), %error, "failed to remove a log file");
         }

@@ -19,10 +19,9 @@ pub(crate) async fn rotate_logs(context: Arc<Context>, pods: Arc<PodManager>) {
     loop {
         ticks.tick().await;
         for view in pods.views() {
-            let directory = context.log_dir(&view.model);
             let containers = view.observed.containers.iter();
             for container in containers.filter(|c| c.state == ContainerState::Running) {
-                let path = directory.join(format!("{}/{}.log", container.name, container.attempt));
+                let path = super::log_files::file(&context, &view.model, &container.name, container.attempt);
                 match context.host.rotate_file(&path, MAX_BYTES, MAX_FILES).await {
                     Ok(false) => continue,
                     Ok(true) => {}

@@ -9,7 +9,7 @@ use crate::context::Context;
 use crate::runtime::PodSummary;
 use k8s_openapi::api::core::v1::{Pod, PodSpec, Service};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use kubeclient::{Change, EventKind, Informer, Store, object_key};
+use kubeclient::{Change, Informer, Store, object_key};
 use nodeagent_core::{
     ClassShares, PodModel, ResizePending, class_shares, has_same_requests, os_mismatch, rejection,
     resize_pending,
@@ -74,12 +74,8 @@ impl PodManager {
 
     /// Terminates a pod permanently. `is_disruption` is true if the node is the cause, and not the pod.
     pub async fn evict(&self, uid: &str, reason: &str, message: String, is_disruption: bool) {
-        let command = Command::Evict {
-            reason: reason.to_owned(),
-            message,
-            is_disruption,
-        };
-        self.send(uid, command).await;
+        self.send(uid, Command::evict(reason.to_owned(), message, is_disruption))
+            .await;
     }
 
     /// Stops a pod within `grace_seconds` for a node shutdown.
@@ -181,13 +177,8 @@ impl PodManager {
             });
         let eviction = admission_failure.map(|(reason, message)| {
             let model = PodModel::new(Arc::clone(&pod));
-            self.context
-                .event(&model, None, EventKind::Warning, &reason, message.clone());
-            Command::Evict {
-                reason,
-                message,
-                is_disruption: false,
-            }
+            self.context.warn(&model, None, &reason, &message);
+            Command::evict(reason, message, false)
         });
         self.spawn(uid, pod, eviction, tasks);
     }
@@ -301,6 +292,21 @@ impl PodManager {
         });
     }
 
+    /// Starts a worker that removes an orphan. Its Pod is a placeholder with the name from `summary`.
+    fn remove_orphan(&self, uid: &str, summary: &PodSummary, tasks: &mut JoinSet<String>) {
+        let pod = Pod {
+            metadata: ObjectMeta {
+                name: Some(summary.name.clone()),
+                namespace: Some(summary.namespace.clone()),
+                uid: Some(uid.to_owned()),
+                ..ObjectMeta::default()
+            },
+            spec: Some(PodSpec::default()),
+            ..Pod::default()
+        };
+        self.spawn(uid.to_owned(), Arc::new(pod), Some(Command::Gone), tasks);
+    }
+
     fn forget(&self, uid: &str) {
         self.context.probes.forget(uid);
         self.workers.lock().remove(uid);
@@ -308,10 +314,7 @@ impl PodManager {
 
     /// Sends a command to a pod's worker. Returns false if there is no such worker.
     async fn send(&self, uid: &str, command: Command) -> bool {
-        let commands = {
-            let workers = self.workers.lock();
-            workers.get(uid).map(|h| h.commands.clone())
-        };
+        let commands = self.workers.lock().get(uid).map(|h| h.commands.clone());
         match commands {
             Some(commands) => commands.send(command).await.is_ok(),
             None => false,
@@ -338,12 +341,7 @@ impl PodManager {
             }
             if !self.send(uid, Command::Observe).await && complete {
                 tracing::info!(pod = %summary.name, namespace = %summary.namespace, %uid, "removing a pod that no longer exists");
-                self.spawn(
-                    uid.clone(),
-                    Arc::new(orphan(uid, summary)),
-                    Some(Command::Gone),
-                    tasks,
-                );
+                self.remove_orphan(uid, summary, tasks);
             }
         }
         for uid in overview.keys().filter(|uid| !present.contains_key(*uid)) {
@@ -388,24 +386,19 @@ impl PodManager {
                 name: name.to_owned(),
                 ..PodSummary::default()
             };
-            let pod = orphan(&uid, &summary);
-            self.spawn(uid, Arc::new(pod), Some(Command::Gone), tasks);
+            self.remove_orphan(&uid, &summary, tasks);
         }
     }
 
     /// Releases the devices of pods that were deleted while no agent ran. Such pods may have no containers by which
     /// to find them.
     async fn release_orphaned_devices(&self, tasks: &mut JoinSet<String>) {
-        let is_known = |uid: &str| {
-            let workers = self.workers.lock();
-            workers.contains_key(uid)
-        };
+        let is_known = |uid: &str| self.workers.lock().contains_key(uid);
         let context = &self.context;
         context.device_plugins.tidy(is_known).await;
         for uid in context.device_claims.pods().await {
             if !is_known(&uid) {
-                let pod = orphan(&uid, &PodSummary::default());
-                self.spawn(uid, Arc::new(pod), Some(Command::Gone), tasks);
+                self.remove_orphan(&uid, &PodSummary::default(), tasks);
             }
         }
     }
@@ -413,18 +406,4 @@ impl PodManager {
 
 fn phase(pod: &Pod) -> Option<String> {
     pod.status.as_ref().and_then(|s| s.phase.clone())
-}
-
-/// Builds a placeholder Pod from the runtime labels of an orphan.
-fn orphan(uid: &str, summary: &PodSummary) -> Pod {
-    Pod {
-        metadata: ObjectMeta {
-            name: Some(summary.name.clone()),
-            namespace: Some(summary.namespace.clone()),
-            uid: Some(uid.to_owned()),
-            ..ObjectMeta::default()
-        },
-        spec: Some(PodSpec::default()),
-        ..Pod::default()
-    }
 }

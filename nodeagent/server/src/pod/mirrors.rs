@@ -90,12 +90,8 @@ async fn create(context: &Context, origin: &Pod) {
             labels: origin.metadata.labels.clone(),
             annotations: Some(annotations),
             owner_references: Some(vec![OwnerReference {
-                api_version: "v1".to_owned(),
-                kind: "Node".to_owned(),
-                name: context.config.node_name.clone(),
-                uid: node.metadata.uid.unwrap_or_default(),
                 controller: Some(true),
-                ..OwnerReference::default()
+                ..context.node_owner(node.metadata.uid.unwrap_or_default())
             }]),
             ..ObjectMeta::default()
         },

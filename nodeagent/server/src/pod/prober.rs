@@ -4,7 +4,6 @@ use super::handlers;
 use super::sources;
 use super::worker::Command;
 use crate::context::Context;
-use kubeclient::EventKind;
 use nodeagent_core::{
     ContainerKind, HandlerTarget, PodModel, PodObservation, PodState, ProbeKind, ProbeOutcome, ProbeSettings,
     ProbeTracker, handler_target, probe_settings,
@@ -156,23 +155,14 @@ impl Probe {
     }
 
     fn record_event(&self, outcome: &ProbeOutcome) {
-        let text = match outcome {
+        let (reason, verb, text) = match outcome {
             ProbeOutcome::Success => return,
-            ProbeOutcome::Warning(text) => {
-                let text = format!("{} probe warning: {text}", self.kind.title());
-                let container = Some(self.container.as_str());
-                let (kind, reason) = (EventKind::Warning, "ProbeWarning");
-                return self.context.event(&self.model, container, kind, reason, text);
-            }
-            ProbeOutcome::Failure(text) => format!("{} probe failed: {text}", self.kind.title()),
-            ProbeOutcome::Unknown(text) => format!("{} probe errored: {text}", self.kind.title()),
+            ProbeOutcome::Warning(text) => ("ProbeWarning", "warning", text),
+            ProbeOutcome::Failure(text) => ("Unhealthy", "failed", text),
+            ProbeOutcome::Unknown(text) => ("Unhealthy", "errored", text),
         };
-        self.context.event(
-            &self.model,
-            Some(&self.container),
-            EventKind::Warning,
-            "Unhealthy",
-            text,
-        );
+        let text = format!("{} probe {verb}: {text}", self.kind.title());
+        self.context
+            .warn(&self.model, Some(&self.container), reason, &text);
     }
 }

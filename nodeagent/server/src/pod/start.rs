@@ -8,7 +8,6 @@ use super::users;
 use super::{handlers, steps::sandbox_of};
 use crate::cdi;
 use crate::context::Context;
-use crate::runtime::RuntimeError;
 use anyhow::{Context as _, bail};
 use k8s_openapi::api::core::v1::VolumeMount;
 use kubeclient::EventKind;
@@ -42,14 +41,12 @@ pub(super) async fn start(
     let container = model
         .container(&target.name)
         .ok_or_else(|| ActionError::new("CreateContainerConfigError", "no such container", 10))?;
-    if target.attempt > 0 && observed.latest(&target.name).is_some_and(|c| c.exit_code != 0) {
+    if target.attempt > 1 && observed.latest(&target.name).is_some_and(|c| c.exit_code != 0) {
         let text = format!(
             "Back-off restarting failed container {} in pod {}_{}({})",
             target.name, model.name, model.namespace, model.uid
         );
-        if target.attempt > 1 {
-            context.event(model, Some(&target.name), EventKind::Warning, "BackOff", text);
-        }
+        context.warn(model, Some(&target.name), "BackOff", &text);
     }
     let wanted = images::ImageRequest {
         reference: container.spec.image.as_deref().unwrap_or_default(),
@@ -65,17 +62,11 @@ pub(super) async fn start(
     if shared.pulls.ending.is_cancelled() {
         return Err(ActionError::ending());
     }
-    let failed = |reason: &str, error: &RuntimeError| {
+    if let Err(error) = context.runtime.start_container(&id).await {
         let text = without_ids(&error.to_string());
-        let event = format!("Error: {text}");
-        context.event(model, Some(&target.name), EventKind::Warning, "Failed", event);
-        shared.failure(&target.name, reason, text)
-    };
-    context
-        .runtime
-        .start_container(&id)
-        .await
-        .map_err(|error| failed("RunContainerError", &error))?;
+        context.warn(model, Some(&target.name), "Failed", &format!("Error: {text}"));
+        return Err(shared.failure(&target.name, "RunContainerError", text));
+    }
     shared.succeeded(&target.name);
     let text = "Container started".to_owned();
     context.event(model, Some(&target.name), EventKind::Normal, "Started", text);
@@ -102,20 +93,14 @@ async fn create(
     let name = container.name();
     if has_se_linux_options(model, container) {
         // Upstream runs such pods on nodes without SELinux, and common charts rely on that.
-        let text = "seLinuxOptions are ignored: this node does not apply SELinux labels".to_owned();
-        context.event(model, Some(name), EventKind::Warning, "SELinuxNotEnforced", text);
+        let text = "seLinuxOptions are ignored: this node does not apply SELinux labels";
+        context.warn(model, Some(name), "SELinuxNotEnforced", text);
     }
-    let config_error = |error: &dyn Display| {
-        let text = format!("{error:#}");
-        context.event(
-            model,
-            Some(name),
-            EventKind::Warning,
-            "Failed",
-            format!("Error: {text}"),
-        );
-        shared.failure(name, "CreateContainerConfigError", text)
+    let failed = |reason: &str, text: String| {
+        context.warn(model, Some(name), "Failed", &format!("Error: {text}"));
+        shared.failure(name, reason, text)
     };
+    let config_error = |error: &dyn Display| failed("CreateContainerConfigError", format!("{error:#}"));
     let ips = sources::pod_ips(context, model, observed);
     let mut sources = sources::of_environment(context, model, &ips)
         .await
@@ -169,12 +154,7 @@ async fn create(
         .runtime
         .create_container(&target.sandbox_id, &config, &sandbox)
         .await
-        .map_err(|error| {
-            let text = without_ids(&error.to_string());
-            let event = format!("Error: {text}");
-            context.event(model, Some(name), EventKind::Warning, "Failed", event);
-            shared.failure(name, "CreateContainerError", text)
-        })?;
+        .map_err(|error| failed("CreateContainerError", without_ids(&error.to_string())))?;
     let text = "Container created".to_owned();
     context.event(model, Some(name), EventKind::Normal, "Created", text);
     Ok(id)
@@ -286,12 +266,8 @@ async fn post_start(
     container: &PodContainer,
     id: &str,
 ) -> Result<(), ActionError> {
-    let hook = container
-        .spec
-        .lifecycle
-        .as_ref()
-        .and_then(|l| l.post_start.as_ref());
-    let Some(target) = hook.and_then(|hook| handler_target(hook, container)) else {
+    let hooks = container.spec.lifecycle.as_ref();
+    let Some(target) = hooks.and_then(|hooks| handler_target(hooks.post_start.as_ref()?, container)) else {
         return Ok(());
     };
     let ips = sources::pod_ips(context, model, observed);
@@ -299,13 +275,7 @@ async fn post_start(
     let Err(error) = result else { return Ok(()) };
     let text = format!("PostStartHook failed: {error:#}");
     let name = Some(container.name());
-    context.event(
-        model,
-        name,
-        EventKind::Warning,
-        "FailedPostStartHook",
-        text.clone(),
-    );
+    context.warn(model, name, "FailedPostStartHook", &text);
     let killing = "FailedPostStartHook".to_owned();
     context.event(model, name, EventKind::Normal, "Killing", killing);
     let grace = model.grace_period_seconds();

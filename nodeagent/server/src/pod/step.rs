@@ -62,7 +62,7 @@ impl Step {
                 cause,
             } => {
                 if context.env.injected_bug.is(support::Bug::DeletionConfirmedEarly) && model.is_deleted() {
-                    steps::confirm_deletion(&context, &model).await;
+                    steps::delete_now(&context, &model.pod.metadata).await;
                 }
                 let ok = steps::stop_container(
                     &context,

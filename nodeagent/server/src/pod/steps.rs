@@ -136,13 +136,11 @@ impl ActionState {
 
     /// Marks the container as stopping. Returns true on the first call, so that its preStop hook runs only once.
     pub fn is_first_stop(&self, id: &str) -> bool {
-        let mut hooked = self.hooked.lock();
-        hooked.insert(id.to_owned())
+        self.hooked.lock().insert(id.to_owned())
     }
 
     pub fn succeeded(&self, what: &str) {
-        let mut failures = self.failures.lock();
-        failures.remove(what);
+        self.failures.lock().remove(what);
     }
 }
 
@@ -188,13 +186,15 @@ pub(super) async fn create_sandbox(
     shared: &ActionState,
     attempt: u32,
 ) -> Result<(), ActionError> {
+    let failed = |reason: &str, text: String| {
+        context.warn(model, None, reason, &text);
+        Err(shared.failure("", "ContainerCreating", text))
+    };
     match context.device_plugins.allocate(model).await {
         Ok(()) => {}
         Err(error) if error.is_retryable() => {
             let text = format!("Failed to allocate devices: {error}");
-            let reason = "FailedAllocateDevices";
-            context.event(model, None, EventKind::Warning, reason, text.clone());
-            return Err(shared.failure("", "ContainerCreating", text));
+            return failed("FailedAllocateDevices", text);
         }
         Err(error) => {
             let text = format!("Pod was rejected: Allocate failed due to {error}, which is unexpected");
@@ -205,20 +205,17 @@ pub(super) async fn create_sandbox(
         }
     }
     if let Err(missing) = shared.volumes.prepare(context, model, &[], &shared.pulls).await {
-        let text = missing.problem;
-        context.event(model, None, EventKind::Warning, "FailedMount", text.clone());
+        context.warn(model, None, "FailedMount", &missing.problem);
         return Err(ActionError {
             reason: "ContainerCreating".to_owned(),
-            message: text,
+            message: missing.problem,
             retry_after: missing.retry_at.duration_since(context.env.clock.now()),
             is_final: false,
         });
     }
     if let Err(error) = context.device_claims.prepare(model).await {
         let text = format!("Failed to prepare dynamic resources: {error}");
-        let reason = "FailedPrepareDynamicResources";
-        context.event(model, None, EventKind::Warning, reason, text.clone());
-        return Err(shared.failure("", "ContainerCreating", text));
+        return failed("FailedPrepareDynamicResources", text);
     }
     let host = &context.host;
     let cgroups = PodCgroups::new(&context.config.cgroup_root, qos_class(&model.pod), &model.uid);
@@ -229,14 +226,7 @@ pub(super) async fn create_sandbox(
     };
     if let Err(error) = made.await {
         let text = format!("Failed to prepare pod: {error}");
-        context.event(
-            model,
-            None,
-            EventKind::Warning,
-            "FailedCreatePodContainer",
-            text.clone(),
-        );
-        return Err(shared.failure("", "ContainerCreating", text));
+        return failed("FailedCreatePodContainer", text);
     }
     let mut config = sandbox_of(context, model, attempt);
     match isolation(context, model).await {
@@ -246,9 +236,7 @@ pub(super) async fn create_sandbox(
         }
         Err(error) => {
             let text = format!("Failed to create pod sandbox: {error:#}");
-            let (kind, reason) = (EventKind::Warning, "FailedCreatePodSandBox");
-            context.event(model, None, kind, reason, text.clone());
-            return Err(shared.failure("", "ContainerCreating", text));
+            return failed("FailedCreatePodSandBox", text);
         }
     }
     tokio::select! {
@@ -257,18 +245,9 @@ pub(super) async fn create_sandbox(
         () = context.preloaded(Preload::BuiltIn) => {}
     }
     if let Err(error) = context.runtime.run_sandbox(&config).await {
-        let text = format!(
-            "Failed to create pod sandbox: {}",
-            without_ids(&error.to_string())
-        );
-        context.event(
-            model,
-            None,
-            EventKind::Warning,
-            "FailedCreatePodSandBox",
-            text.clone(),
-        );
-        return Err(shared.failure("", "ContainerCreating", text));
+        let error = without_ids(&error.to_string());
+        let text = format!("Failed to create pod sandbox: {error}");
+        return failed("FailedCreatePodSandBox", text);
     }
     shared.succeeded("");
     Ok(())
@@ -356,19 +335,7 @@ pub(super) async fn resize(
         let limited = context.host.create_pod_cgroup(&cgroups, &limits).await;
         limited.context("failed to set the pod's cgroup limits")
     };
-    match resized.await {
-        Ok(()) => {
-            let text = "Container resized".to_owned();
-            context.event(model, Some(name), EventKind::Normal, "ResizeCompleted", text);
-            Ok(())
-        }
-        Err(error) => {
-            let text = format!("{error:#}");
-            let event = format!("Resize failed: {text}");
-            context.event(model, Some(name), EventKind::Warning, "ResizeError", event);
-            Err(ActionError::new("Error", text, MAX_RETRY_SECONDS))
-        }
-    }
+    report_resize(context, model, Some(name), resized.await)
 }
 
 /// Sets new limits for the pod as a whole, unless it already uses more memory.
@@ -386,19 +353,25 @@ pub(super) async fn resize_pod(context: &Context, model: &PodModel) -> Result<()
         let limited = context.host.create_pod_cgroup(&cgroups, &limits).await;
         Ok(limited?)
     };
-    match resized.await {
-        Ok(()) => {
-            let text = "Pod resized".to_owned();
-            context.event(model, None, EventKind::Normal, "ResizeCompleted", text);
-            Ok(())
-        }
-        Err(error) => {
-            let text = format!("{error:#}");
-            let event = format!("Resize failed: {text}");
-            context.event(model, None, EventKind::Warning, "ResizeError", event);
-            Err(ActionError::new("Error", text, MAX_RETRY_SECONDS))
-        }
+    report_resize(context, model, None, resized.await)
+}
+
+/// Records the event for the resize of a container, or of the whole pod if `container` is `None`.
+fn report_resize(
+    context: &Context,
+    model: &PodModel,
+    container: Option<&str>,
+    result: anyhow::Result<()>,
+) -> Result<(), ActionError> {
+    if let Err(error) = result {
+        let text = format!("{error:#}");
+        context.warn(model, container, "ResizeError", &format!("Resize failed: {text}"));
+        return Err(ActionError::new("Error", text, MAX_RETRY_SECONDS));
     }
+    let what = container.map_or("Pod", |_| "Container");
+    let text = format!("{what} resized");
+    context.event(model, container, EventKind::Normal, "ResizeCompleted", text);
+    Ok(())
 }
 
 /// Runs the preStop hook, then stops the container, killing it after the grace period. Returns true on success.
@@ -442,19 +415,15 @@ pub(super) async fn run_pre_stop(
     let Some(container) = model.container(name).filter(|_| grace_seconds > 0) else {
         return;
     };
-    let hook = container
-        .spec
-        .lifecycle
-        .as_ref()
-        .and_then(|l| l.pre_stop.as_ref());
-    let Some(target) = hook.and_then(|hook| handler_target(hook, container)) else {
+    let hooks = container.spec.lifecycle.as_ref();
+    let Some(target) = hooks.and_then(|hooks| handler_target(hooks.pre_stop.as_ref()?, container)) else {
         return;
     };
     let ips = sources::pod_ips(context, model, observed);
     let timeout = Duration::from_secs(u64::try_from(grace_seconds).unwrap_or(0));
     if let Err(error) = handlers::run_hook(context, id, &ips, &target, timeout).await {
         let text = format!("PreStopHook failed: {error:#}");
-        context.event(model, Some(name), EventKind::Warning, "FailedPreStopHook", text);
+        context.warn(model, Some(name), "FailedPreStopHook", &text);
     }
 }
 
@@ -476,8 +445,7 @@ pub(super) async fn termination_message(
     if !text.is_empty() || container.exit_code == 0 || from_logs != Some("FallbackToLogsOnError") {
         return text;
     }
-    let log = format!("{}/{}.log", container.name, container.attempt);
-    let log = context.log_dir(model).join(log);
+    let log = log_files::file(context, model, &container.name, container.attempt);
     let data = context
         .host
         .read_end(&log, LOG_END_BYTES)
@@ -543,7 +511,7 @@ pub(super) async fn release_volumes(
     tracing::warn!( %error, "failed to unmount a pod's volumes; retrying");
     let text = format!("Unmounting volumes failed: {error}");
     let failure = shared.failure(VOLUME_TEARDOWN, "FailedUnMount", text.clone());
-    context.event(model, None, EventKind::Warning, "FailedUnMount", text);
+    context.warn(model, None, "FailedUnMount", &text);
     Err(failure.retry_after.unsigned_abs())
 }
 
@@ -577,15 +545,10 @@ pub(super) async fn finalize(
     }
     // Write the final status before the pod is deleted.
     let last = status_writer::write(context, &model.pod, status).await;
-    if matches!(last, StatusWrite::Failed) || !confirm_deletion(context, model).await {
+    if matches!(last, StatusWrite::Failed) || !delete_now(context, &model.pod.metadata).await {
         return Err(RETRY);
     }
     Ok(())
-}
-
-/// Deletes the pod from the API server. Returns true if it is gone, or was replaced by another of the same name.
-pub(super) async fn confirm_deletion(context: &Context, model: &PodModel) -> bool {
-    delete_now(context, &model.pod.metadata).await
 }
 
 /// Deletes the pod with this UID without a grace period. Returns true if it is gone or was replaced.

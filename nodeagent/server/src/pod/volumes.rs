@@ -18,7 +18,7 @@ use super::sources::{self, SourceError};
 use super::steps::ActionError;
 use crate::context::Context;
 use crate::grpc_client::DriverError;
-use crate::host::EmptyDirOptions;
+use crate::host::{EmptyDirOptions, Ownership};
 use crate::runtime::RuntimeError;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Volume;
@@ -113,7 +113,7 @@ pub(super) struct PodVolumes {
 impl PodVolumes {
     /// Host paths by volume name.
     pub fn paths(&self) -> BTreeMap<String, String> {
-        let mounted = self.locked().mounted().into_iter();
+        let mounted = self.table.lock().mounted().into_iter();
         mounted.map(|(name, volume)| (name, volume.path)).collect()
     }
 
@@ -131,7 +131,7 @@ impl PodVolumes {
         let mut round = self.round.lock().await;
         self.restore(context, model, &mut round).await;
         self.set_up_missing(context, model, pod_ips, pulls).await;
-        match self.locked().missing(model) {
+        match self.table.lock().missing(model) {
             Some((problem, retry_at)) => Err(NotReady { problem, retry_at }),
             None => Ok(()),
         }
@@ -150,27 +150,11 @@ impl PodVolumes {
         self.restore(context, model, &mut round).await;
         // A pod that an older agent started has no record, so its volumes count as missing.
         let mut problems = self.set_up_missing(context, model, pod_ips, pulls).await;
-        let due = self.locked().to_refresh(model);
-        let results = futures::future::join_all(due.into_iter().map(|volume| async move {
-            let result = set_up(context, model, volume, pod_ips, self, pulls).await;
-            (volume, result)
-        }));
-        for (volume, result) in results.await {
-            match result {
-                Ok(mounted) => self.locked().set_up(&volume.name, mounted),
-                Err(error) => problems.extend(self.note_failure(context, volume, &error)),
-            }
-        }
-        let mounted = self.locked().mounted();
-        let spec = model.pod.spec.as_ref();
-        let security = spec.and_then(|spec| spec.security_context.as_ref());
-        let volumes = model
-            .pod
-            .spec
-            .iter()
-            .flat_map(|spec| spec.volumes.iter().flatten());
-        for volume in volumes.filter(|volume| mounted.contains_key(&volume.name)) {
-            if let Err(error) = maintenance::maintain(context, model, volume, security).await {
+        let due = self.table.lock().to_refresh(model);
+        problems.extend(self.set_up_all(context, model, due, pod_ips, pulls).await);
+        let mounted = self.table.lock().mounted();
+        for volume in model.volumes().filter(|v| mounted.contains_key(&v.name)) {
+            if let Err(error) = maintenance::maintain(context, model, volume).await {
                 problems.push(format!("volume \"{}\" isn't up to date: {error}", volume.name));
             }
         }
@@ -178,9 +162,6 @@ impl PodVolumes {
     }
 
     /// Unmounts all volumes of the pod. A volume that other pods use stays staged.
-    ///
-    /// # Errors
-    /// When a volume can't be unmounted now.
     pub async fn release(&self, context: &Context, uid: &str) -> Result<(), MountError> {
         let _round = self.round.lock().await;
         csi::release(context, uid).await?;
@@ -188,7 +169,7 @@ impl PodVolumes {
         for part in ["volume-subpaths", "volumes", RECORD] {
             context.host.remove_tree(&dir.join(part)).await?;
         }
-        *self.locked() = VolumeTable::default();
+        *self.table.lock() = VolumeTable::default();
         Ok(())
     }
 
@@ -199,10 +180,24 @@ impl PodVolumes {
         pod_ips: &[String],
         pulls: &Pulls,
     ) -> Vec<String> {
-        let due = self.locked().to_set_up(model, context.env.clock.now());
+        let due = self.table.lock().to_set_up(model, context.env.clock.now());
         if due.is_empty() {
             return Vec::new();
         }
+        let problems = self.set_up_all(context, model, due, pod_ips, pulls).await;
+        self.record(context, model).await;
+        problems
+    }
+
+    /// Sets up or updates the volumes concurrently. Returns the problems that haven't been reported yet.
+    async fn set_up_all(
+        &self,
+        context: &Context,
+        model: &PodModel,
+        due: Vec<&Volume>,
+        pod_ips: &[String],
+        pulls: &Pulls,
+    ) -> Vec<String> {
         let results = futures::future::join_all(due.into_iter().map(|volume| async move {
             let result = set_up(context, model, volume, pod_ips, self, pulls).await;
             (volume, result)
@@ -210,11 +205,10 @@ impl PodVolumes {
         let mut problems = Vec::new();
         for (volume, result) in results.await {
             match result {
-                Ok(mounted) => self.locked().set_up(&volume.name, mounted),
+                Ok(mounted) => self.table.lock().set_up(&volume.name, mounted),
                 Err(error) => problems.extend(self.note_failure(context, volume, &error)),
             }
         }
-        self.record(context, model).await;
         problems
     }
 
@@ -224,7 +218,7 @@ impl PodVolumes {
             volume.name
         );
         let now = context.env.clock.now();
-        self.locked().failed(&volume.name, &text, now).then_some(text)
+        self.table.lock().failed(&volume.name, &text, now).then_some(text)
     }
 
     /// Reads the record once. A volume that doesn't exist any more is set up again.
@@ -232,24 +226,19 @@ impl PodVolumes {
         if std::mem::replace(read, true) {
             return;
         }
-        let mut found = recorded(context, &context.pod_dir(&model.uid)).await;
-        let names: Vec<String> = found.keys().cloned().collect();
-        for name in names {
-            let volume = &found[&name];
-            let there = context
-                .host
-                .volume_exists(Path::new(&volume.path), volume.in_memory)
-                .await;
-            if !there {
-                found.remove(&name);
+        let mut found = BTreeMap::new();
+        for (name, volume) in recorded(context, &context.pod_dir(&model.uid)).await {
+            let path = Path::new(&volume.path);
+            if context.host.volume_exists(path, volume.in_memory).await {
+                found.insert(name, volume);
             }
         }
-        *self.locked() = VolumeTable::restored(found);
+        *self.table.lock() = VolumeTable::restored(found);
     }
 
     async fn record(&self, context: &Context, model: &PodModel) {
         let path = context.pod_dir(&model.uid).join(RECORD);
-        let text = match serde_json::to_vec(&self.locked().mounted()) {
+        let text = match serde_json::to_vec(&self.table.lock().mounted()) {
             Ok(text) => text,
             Err(error) => return tracing::error!(%error, "failed to write the record of a pod's volumes"),
         };
@@ -257,10 +246,15 @@ impl PodVolumes {
             tracing::warn!( %error, "failed to write the record of a pod's volumes");
         }
     }
+}
 
-    fn locked(&self) -> parking_lot::MutexGuard<'_, VolumeTable> {
-        self.table.lock()
-    }
+/// Returns how the pod's `fsGroup` is applied to a volume, if the pod has one.
+fn ownership(model: &PodModel) -> Option<Ownership> {
+    let security = model.security_context()?;
+    Some(Ownership {
+        group: security.fs_group?,
+        only_if_root_differs: security.fs_group_change_policy.as_deref() == Some("OnRootMismatch"),
+    })
 }
 
 /// Reads the mounted volumes from `volumes.json` in a pod's directory.
@@ -288,12 +282,7 @@ async fn set_up(
         None
     };
     let sources = sources::of_volume(context, model, pod_ips, volume).await?;
-    let security = model
-        .pod
-        .spec
-        .as_ref()
-        .and_then(|spec| spec.security_context.as_ref());
-    let group = security.and_then(|context| context.fs_group);
+    let group = model.fs_group();
     let own = |kind: &str| -> PathBuf {
         let dir = context.pod_dir(&model.uid).join("volumes");
         dir.join(format!("kubernetes.io~{kind}")).join(&volume.name)
@@ -336,7 +325,7 @@ async fn set_up(
             let found = claims::find(context, model, volume, &name).await?;
             match CsiVolume::persistent(&found) {
                 Some(volume) => {
-                    let path = csi::set_up(context, model, &volume, security).await?;
+                    let path = csi::set_up(context, model, &volume).await?;
                     Ok(there(&path, true))
                 }
                 None => match claims::share(&found) {
@@ -345,7 +334,7 @@ async fn set_up(
                         context.host.mount_nfs(&share, &path).await?;
                         Ok(there(&path, true))
                     }
-                    None => Ok(there(&claims::set_up(context, found, security).await?, false)),
+                    None => Ok(there(&claims::set_up(context, model, found).await?, false)),
                 },
             }
         }
@@ -355,7 +344,7 @@ async fn set_up(
             Ok(there(&path, true))
         }
         VolumePlan::Csi(volume) => {
-            let path = csi::set_up(context, model, &volume, security).await?;
+            let path = csi::set_up(context, model, &volume).await?;
             Ok(there(&path, true))
         }
         VolumePlan::Image {

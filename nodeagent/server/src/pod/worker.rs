@@ -14,10 +14,9 @@ use super::steps::{self, ActionError, ActionResult, ActionState};
 use crate::context::Context;
 use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::{Pod, PodStatus};
-use kubeclient::EventKind;
 use nodeagent_core::{
-    Action, ContainerState, Plan, PodModel, PodObservation, PodState, ProbeKind, ResizePending, WHOLE_POD,
-    plan,
+    Action, ContainerState, Plan, PodModel, PodObservation, PodState, ProbeKind, ResizePending,
+    TerminationCause, WHOLE_POD, plan,
 };
 use std::sync::Arc;
 use std::time::Duration;
@@ -53,13 +52,20 @@ pub(crate) enum Command {
         success: bool,
     },
     /// Terminates the pod permanently, because the node evicts or rejects it.
-    Evict {
-        reason: String,
-        message: String,
-        is_disruption: bool,
-    },
+    Evict(TerminationCause),
     /// Stops the pod until the agent starts again, because the machine is shutting down.
     Shutdown { grace_seconds: i64 },
+}
+
+impl Command {
+    pub fn evict(reason: String, message: String, is_disruption: bool) -> Self {
+        Self::Evict(TerminationCause {
+            reason,
+            message,
+            is_disruption,
+            grace_seconds: Some(0),
+        })
+    }
 }
 
 /// The view of a pod for the HTTP endpoints.
@@ -204,17 +210,8 @@ impl Worker {
                     }
                 }
             }
-            Command::Evict {
-                reason,
-                message,
-                is_disruption,
-            } => {
-                self.state.cause.get_or_insert(nodeagent_core::TerminationCause {
-                    reason,
-                    message,
-                    is_disruption,
-                    grace_seconds: Some(0),
-                });
+            Command::Evict(cause) => {
+                self.state.cause.get_or_insert(cause);
             }
             Command::Shutdown { grace_seconds } => self.state.shut_down(&self.model, grace_seconds),
         }
@@ -222,14 +219,8 @@ impl Worker {
 
     fn reject(&mut self, failure: &ActionError) {
         let (reason, message) = (failure.reason.clone(), failure.message.clone());
-        let kind = EventKind::Warning;
-        self.context
-            .event(&self.model, None, kind, &reason, message.clone());
-        self.handle_command(Command::Evict {
-            reason,
-            message,
-            is_disruption: false,
-        });
+        self.context.warn(&self.model, None, &reason, &message);
+        self.handle_command(Command::evict(reason, message, false));
     }
 
     /// Updates the pod, but ignores older versions: the response to our own write may arrive before an earlier watch
@@ -262,19 +253,13 @@ impl Worker {
     }
 
     async fn read_termination_messages(&mut self) {
-        let ended: Vec<_> = self
-            .observed
-            .containers
-            .iter()
-            .filter(|c| c.state == ContainerState::Exited)
-            .cloned()
-            .collect();
-        for container in ended {
-            let known = self.state.container(&container.name).termination_messages.clone();
+        let containers = self.observed.containers.iter();
+        for container in containers.filter(|c| c.state == ContainerState::Exited) {
+            let known = &self.state.container(&container.name).termination_messages;
             if known.contains_key(&container.id) {
                 continue;
             }
-            let message = steps::termination_message(&self.context, &self.model, &container).await;
+            let message = steps::termination_message(&self.context, &self.model, container).await;
             self.state
                 .container(&container.name)
                 .termination_messages
@@ -479,7 +464,7 @@ impl Worker {
                 .refresh(&context, &model, &ips, &shared.pulls)
                 .await
             {
-                context.event(&model, None, EventKind::Warning, "FailedMount", problem);
+                context.warn(&model, None, "FailedMount", &problem);
             }
             ActionResult::Refreshed
         });

@@ -69,35 +69,23 @@ impl CriRuntime {
 
     pub(crate) async fn settings(&self) -> Result<RuntimeSettings> {
         let mut settings = self.verbose_settings().await?;
-        let version = self
-            .runtime()
-            .version(with_timeout(cri::VersionRequest::default()))
-            .await;
-        settings.name = version.map_err(error)?.into_inner().runtime_name;
-        match self
-            .runtime()
-            .runtime_config(with_timeout(cri::RuntimeConfigRequest::default()))
-            .await
-        {
+        settings.name = self.version().await?.runtime_name;
+        let request = with_timeout(cri::RuntimeConfigRequest::default());
+        match self.runtime().runtime_config(request).await {
             Ok(response) => {
-                let driver = response
-                    .into_inner()
-                    .linux
-                    .map(|linux| match linux.cgroup_driver() {
-                        cri::CgroupDriver::Systemd => CgroupDriver::Systemd,
-                        cri::CgroupDriver::Cgroupfs => CgroupDriver::Cgroupfs,
-                    });
+                let linux = response.into_inner().linux;
+                let driver = linux.map(|linux| match linux.cgroup_driver() {
+                    cri::CgroupDriver::Systemd => CgroupDriver::Systemd,
+                    cri::CgroupDriver::Cgroupfs => CgroupDriver::Cgroupfs,
+                });
                 settings.cgroup_driver = driver.or(settings.cgroup_driver);
             }
             Err(status) if status.code() == tonic::Code::Unimplemented => {}
-            Err(status) => return Err(error(status)),
+            Err(status) => return Err(status.into()),
         }
-        let disks = self
-            .images
-            .clone()
-            .image_fs_info(with_timeout(cri::ImageFsInfoRequest::default()))
-            .await;
-        let mut disks = disks.map_err(error)?.into_inner().image_filesystems.into_iter();
+        let request = with_timeout(cri::ImageFsInfoRequest::default());
+        let disks = self.images.clone().image_fs_info(request).await?;
+        let mut disks = disks.into_inner().image_filesystems.into_iter();
         settings.image_dir = disks.find_map(|disk| Some(disk.fs_id?.mountpoint.into()));
         Ok(settings)
     }
@@ -120,11 +108,7 @@ impl CriRuntime {
     }
 
     async fn verbose_settings(&self) -> Result<RuntimeSettings> {
-        let status = self
-            .runtime()
-            .status(with_timeout(cri::StatusRequest { verbose: true }))
-            .await;
-        let info = status.map_err(error)?.into_inner().info;
+        let info = self.status(true).await?.info;
         let config = info
             .get("config")
             .and_then(|text| serde_json::from_str(text).ok());
@@ -148,8 +132,56 @@ impl CriRuntime {
         config
     }
 
+    async fn sandboxes(&self, label_selector: HashMap<String, String>) -> Result<Vec<cri::PodSandbox>> {
+        let filter = Some(cri::PodSandboxFilter {
+            label_selector,
+            ..Default::default()
+        });
+        let request = with_timeout(cri::ListPodSandboxRequest { filter });
+        Ok(self.runtime().list_pod_sandbox(request).await?.into_inner().items)
+    }
+
+    async fn containers(&self, filter: cri::ContainerFilter) -> Result<Vec<cri::Container>> {
+        let request = with_timeout(cri::ListContainersRequest { filter: Some(filter) });
+        let response = self.runtime().list_containers(request).await?;
+        Ok(response.into_inner().containers)
+    }
+
+    async fn container_status(&self, id: String, verbose: bool) -> Result<cri::ContainerStatusResponse> {
+        let request = with_timeout(cri::ContainerStatusRequest {
+            container_id: id,
+            verbose,
+        });
+        Ok(self.runtime().container_status(request).await?.into_inner())
+    }
+
+    async fn sandbox_status(&self, id: String, verbose: bool) -> Result<cri::PodSandboxStatusResponse> {
+        let request = with_timeout(cri::PodSandboxStatusRequest {
+            pod_sandbox_id: id,
+            verbose,
+        });
+        Ok(self.runtime().pod_sandbox_status(request).await?.into_inner())
+    }
+
+    async fn version(&self) -> Result<cri::VersionResponse> {
+        let request = with_timeout(cri::VersionRequest::default());
+        Ok(self.runtime().version(request).await?.into_inner())
+    }
+
+    async fn status(&self, verbose: bool) -> Result<cri::StatusResponse> {
+        let request = with_timeout(cri::StatusRequest { verbose });
+        Ok(self.runtime().status(request).await?.into_inner())
+    }
+
     fn runtime(&self) -> RuntimeServiceClient<Channel> {
         self.runtime.clone()
+    }
+}
+
+fn with_labels(label_selector: HashMap<String, String>) -> cri::ContainerFilter {
+    cri::ContainerFilter {
+        label_selector,
+        ..Default::default()
     }
 }
 
@@ -157,14 +189,16 @@ fn with_timeout<T>(message: T) -> tonic::Request<T> {
     request(message, REQUEST_TIMEOUT)
 }
 
-fn error(status: tonic::Status) -> RuntimeError {
-    let message = status.message().to_owned();
-    match status.code() {
-        tonic::Code::NotFound => RuntimeError::NotFound(message),
-        tonic::Code::Unavailable => RuntimeError::Unavailable(message),
-        tonic::Code::DeadlineExceeded => RuntimeError::TimedOut,
-        tonic::Code::Unknown if message.contains("transport error") => RuntimeError::Unavailable(message),
-        _ => RuntimeError::Failed(message),
+impl From<tonic::Status> for RuntimeError {
+    fn from(status: tonic::Status) -> Self {
+        let message = status.message().to_owned();
+        match status.code() {
+            tonic::Code::NotFound => Self::NotFound(message),
+            tonic::Code::Unavailable => Self::Unavailable(message),
+            tonic::Code::DeadlineExceeded => Self::TimedOut,
+            tonic::Code::Unknown if message.contains("transport error") => Self::Unavailable(message),
+            _ => Self::Failed(message),
+        }
     }
 }
 
@@ -176,26 +210,18 @@ fn pid_in(info: &HashMap<String, String>) -> Option<u32> {
 
 /// Treats `NotFound` as success, because the object is already gone.
 fn ignore_not_found<T>(result: std::result::Result<T, tonic::Status>) -> Result<()> {
-    grpc_client::ignore_not_found(result).map_err(error)
+    Ok(grpc_client::ignore_not_found(result)?)
 }
 
 #[async_trait]
 impl Runtime for CriRuntime {
     async fn health(&self) -> Result<RuntimeHealth> {
-        let version = self
-            .runtime()
-            .version(with_timeout(cri::VersionRequest::default()))
-            .await;
+        let version = self.version().await;
         if version.is_err() {
             *self.configured.lock().await = None;
         }
-        let version = version.map_err(error)?.into_inner();
-        let status = self
-            .runtime()
-            .status(with_timeout(cri::StatusRequest::default()))
-            .await
-            .map_err(error)?
-            .into_inner();
+        let version = version?;
+        let status = self.status(false).await?;
         let handlers = status.runtime_handlers.into_iter().map(|handler| {
             let features = handler.features.unwrap_or_default();
             let features = HandlerFeatures {
@@ -234,30 +260,8 @@ impl Runtime for CriRuntime {
     }
 
     async fn list_pods(&self) -> Result<BTreeMap<String, PodSummary>> {
-        let sandboxes = self
-            .runtime()
-            .list_pod_sandbox(with_timeout(cri::ListPodSandboxRequest {
-                filter: Some(cri::PodSandboxFilter {
-                    label_selector: self.own.clone(),
-                    ..Default::default()
-                }),
-            }))
-            .await
-            .map_err(error)?
-            .into_inner()
-            .items;
-        let containers = self
-            .runtime()
-            .list_containers(with_timeout(cri::ListContainersRequest {
-                filter: Some(cri::ContainerFilter {
-                    label_selector: self.own.clone(),
-                    ..Default::default()
-                }),
-            }))
-            .await
-            .map_err(error)?
-            .into_inner()
-            .containers;
+        let sandboxes = self.sandboxes(self.own.clone()).await?;
+        let containers = self.containers(with_labels(self.own.clone())).await?;
         let mut pods: BTreeMap<String, PodSummary> = BTreeMap::new();
         let mut add_to_pod = |labels: &HashMap<String, String>, put: &mut dyn FnMut(&mut PodSummary)| {
             let get = |key: &str| labels.get(key).cloned().unwrap_or_default();
@@ -291,61 +295,23 @@ impl Runtime for CriRuntime {
         let mut selector = self.own.clone();
         selector.insert(label::POD_UID.to_owned(), pod_uid.to_owned());
         let mut observation = PodObservation::default();
-        let sandboxes = self
-            .runtime()
-            .list_pod_sandbox(with_timeout(cri::ListPodSandboxRequest {
-                filter: Some(cri::PodSandboxFilter {
-                    label_selector: selector.clone(),
-                    ..Default::default()
-                }),
-            }))
-            .await
-            .map_err(error)?
-            .into_inner()
-            .items;
-        for sandbox in sandboxes {
-            let message = cri::PodSandboxStatusRequest {
-                pod_sandbox_id: sandbox.id,
-                verbose: false,
+        for sandbox in self.sandboxes(selector.clone()).await? {
+            let status = match self.sandbox_status(sandbox.id, false).await {
+                Err(RuntimeError::NotFound(_)) => continue,
+                response => response?.status,
             };
-            match self.runtime().pod_sandbox_status(with_timeout(message)).await {
-                Ok(response) => {
-                    let status = response.into_inner().status;
-                    observation
-                        .sandboxes
-                        .extend(status.map(convert::observed_sandbox));
-                }
-                Err(status) if status.code() == tonic::Code::NotFound => {}
-                Err(status) => return Err(error(status)),
-            }
+            observation
+                .sandboxes
+                .extend(status.map(convert::observed_sandbox));
         }
-        let containers = self
-            .runtime()
-            .list_containers(with_timeout(cri::ListContainersRequest {
-                filter: Some(cri::ContainerFilter {
-                    label_selector: selector,
-                    ..Default::default()
-                }),
-            }))
-            .await
-            .map_err(error)?
-            .into_inner()
-            .containers;
-        for container in containers {
-            let message = cri::ContainerStatusRequest {
-                container_id: container.id,
-                verbose: false,
+        for container in self.containers(with_labels(selector)).await? {
+            let status = match self.container_status(container.id, false).await {
+                Err(RuntimeError::NotFound(_)) => continue,
+                response => response?.status,
             };
-            match self.runtime().container_status(with_timeout(message)).await {
-                Ok(response) => {
-                    let status = response.into_inner().status;
-                    observation
-                        .containers
-                        .extend(status.map(|s| convert::observed_container(s, &container.pod_sandbox_id)));
-                }
-                Err(status) if status.code() == tonic::Code::NotFound => {}
-                Err(status) => return Err(error(status)),
-            }
+            let observed =
+                status.map(|status| convert::observed_container(status, &container.pod_sandbox_id));
+            observation.containers.extend(observed);
         }
         Ok(observation)
     }
@@ -356,7 +322,7 @@ impl Runtime for CriRuntime {
             runtime_handler: config.runtime_handler.clone(),
         };
         let response = self.runtime().run_pod_sandbox(with_timeout(message)).await;
-        Ok(response.map_err(error)?.into_inner().pod_sandbox_id)
+        Ok(response?.into_inner().pod_sandbox_id)
     }
 
     async fn stop_sandbox(&self, id: &str) -> Result<()> {
@@ -372,33 +338,20 @@ impl Runtime for CriRuntime {
     }
 
     async fn sandbox_pid(&self, id: &str) -> Result<u32> {
-        let message = cri::PodSandboxStatusRequest {
-            pod_sandbox_id: id.to_owned(),
-            verbose: true,
-        };
-        let response = self.runtime().pod_sandbox_status(with_timeout(message)).await;
-        if let Some(pid) = pid_in(&response.map_err(error)?.into_inner().info) {
+        if let Some(pid) = pid_in(&self.sandbox_status(id.to_owned(), true).await?.info) {
             return Ok(pid);
         }
         // CRI-O starts no pause process for most pods. Their containers are in the same network namespace.
-        let filter = Some(cri::ContainerFilter {
+        let running = cri::ContainerFilter {
             pod_sandbox_id: id.to_owned(),
             state: Some(cri::ContainerStateValue {
                 state: cri::ContainerState::ContainerRunning.into(),
             }),
             ..Default::default()
-        });
-        let running = self
-            .runtime()
-            .list_containers(with_timeout(cri::ListContainersRequest { filter }))
-            .await;
-        for container in running.map_err(error)?.into_inner().containers {
-            let message = cri::ContainerStatusRequest {
-                container_id: container.id,
-                verbose: true,
-            };
-            let status = self.runtime().container_status(with_timeout(message)).await;
-            if let Some(pid) = status.ok().and_then(|status| pid_in(&status.into_inner().info)) {
+        };
+        for container in self.containers(running).await? {
+            let status = self.container_status(container.id, true).await;
+            if let Some(pid) = status.ok().and_then(|status| pid_in(&status.info)) {
                 return Ok(pid);
             }
         }
@@ -425,16 +378,13 @@ impl Runtime for CriRuntime {
             sandbox_config: Some(self.sandbox_config(sandbox)),
         };
         let response = self.runtime().create_container(with_timeout(message)).await;
-        Ok(response.map_err(error)?.into_inner().container_id)
+        Ok(response?.into_inner().container_id)
     }
 
     async fn start_container(&self, id: &str) -> Result<()> {
         let container_id = id.to_owned();
         let message = cri::StartContainerRequest { container_id };
-        self.runtime()
-            .start_container(with_timeout(message))
-            .await
-            .map_err(error)?;
+        self.runtime().start_container(with_timeout(message)).await?;
         Ok(())
     }
 
@@ -461,29 +411,20 @@ impl Runtime for CriRuntime {
             linux: Some(convert::resources(resources)),
             ..Default::default()
         };
-        let response = self
-            .runtime()
-            .update_container_resources(with_timeout(message))
-            .await;
-        response.map_err(error)?;
+        let request = with_timeout(message);
+        self.runtime().update_container_resources(request).await?;
         Ok(())
     }
 
     async fn log_path(&self, id: &str) -> Result<String> {
-        let message = cri::ContainerStatusRequest {
-            container_id: id.to_owned(),
-            verbose: false,
-        };
-        let response = self.runtime().container_status(with_timeout(message)).await;
-        let status = response.map_err(error)?.into_inner().status;
+        let status = self.container_status(id.to_owned(), false).await?.status;
         Ok(status.unwrap_or_default().log_path)
     }
 
     async fn reopen_log(&self, id: &str) -> Result<()> {
         let container_id = id.to_owned();
         let message = cri::ReopenContainerLogRequest { container_id };
-        let response = self.runtime().reopen_container_log(with_timeout(message)).await;
-        response.map_err(error)?;
+        self.runtime().reopen_container_log(with_timeout(message)).await?;
         Ok(())
     }
 
@@ -494,12 +435,8 @@ impl Runtime for CriRuntime {
             cmd: command.to_vec(),
             timeout: i64::try_from(timeout.as_secs().max(1)).unwrap_or(i64::MAX),
         };
-        let response = self
-            .runtime()
-            .exec_sync(request(message, timeout + Duration::from_secs(10)))
-            .await
-            .map_err(error)?
-            .into_inner();
+        let request = request(message, timeout + Duration::from_secs(10));
+        let response = self.runtime().exec_sync(request).await?.into_inner();
         Ok(ExecOutput {
             stdout: response.stdout.to_vec(),
             stderr: response.stderr.to_vec(),
@@ -517,7 +454,7 @@ impl Runtime for CriRuntime {
             stderr: options.stderr,
         };
         let response = self.runtime().exec(with_timeout(message)).await;
-        Ok(response.map_err(error)?.into_inner().url)
+        Ok(response?.into_inner().url)
     }
 
     async fn attach_url(&self, id: &str, options: &StreamOptions) -> Result<String> {
@@ -529,7 +466,7 @@ impl Runtime for CriRuntime {
             stderr: options.stderr,
         };
         let response = self.runtime().attach(with_timeout(message)).await;
-        Ok(response.map_err(error)?.into_inner().url)
+        Ok(response?.into_inner().url)
     }
 
     async fn image(&self, name: &str) -> Result<Option<ImageInfo>> {
@@ -538,11 +475,7 @@ impl Runtime for CriRuntime {
             verbose: false,
         };
         let response = self.images.clone().image_status(with_timeout(message)).await;
-        Ok(response
-            .map_err(error)?
-            .into_inner()
-            .image
-            .map(convert::image_info))
+        Ok(response?.into_inner().image.map(convert::image_info))
     }
 
     async fn pull_image(&self, name: &str, auth: Option<RegistryAuth>) -> Result<String> {
@@ -557,27 +490,15 @@ impl Runtime for CriRuntime {
             }),
             sandbox_config: None,
         };
-        let response = self
-            .images
-            .clone()
-            .pull_image(request(message, PULL_TIMEOUT))
-            .await;
-        Ok(response.map_err(error)?.into_inner().image_ref)
+        let request = request(message, PULL_TIMEOUT);
+        let response = self.images.clone().pull_image(request).await;
+        Ok(response?.into_inner().image_ref)
     }
 
     async fn list_images(&self) -> Result<Vec<ImageInfo>> {
-        let response = self
-            .images
-            .clone()
-            .list_images(with_timeout(cri::ListImagesRequest::default()))
-            .await
-            .map_err(error)?;
-        Ok(response
-            .into_inner()
-            .images
-            .into_iter()
-            .map(convert::image_info)
-            .collect())
+        let request = with_timeout(cri::ListImagesRequest::default());
+        let response = self.images.clone().list_images(request).await?.into_inner();
+        Ok(response.images.into_iter().map(convert::image_info).collect())
     }
 
     async fn remove_image(&self, id: &str) -> Result<()> {
@@ -599,21 +520,12 @@ impl Runtime for CriRuntime {
     }
 
     async fn usage(&self) -> Result<Vec<ContainerUsage>> {
-        let response = self
-            .runtime()
-            .list_container_stats(with_timeout(cri::ListContainerStatsRequest {
-                filter: Some(cri::ContainerStatsFilter {
-                    label_selector: self.own.clone(),
-                    ..Default::default()
-                }),
-            }))
-            .await
-            .map_err(error)?;
-        Ok(response
-            .into_inner()
-            .stats
-            .into_iter()
-            .map(convert::usage)
-            .collect())
+        let filter = Some(cri::ContainerStatsFilter {
+            label_selector: self.own.clone(),
+            ..Default::default()
+        });
+        let request = with_timeout(cri::ListContainerStatsRequest { filter });
+        let response = self.runtime().list_container_stats(request).await?.into_inner();
+        Ok(response.stats.into_iter().map(convert::usage).collect())
     }
 }

@@ -23,7 +23,7 @@ pub(crate) async fn ctr(socket: &Path, words: &[&str], input: &[u8]) -> io::Resu
     run(ctr, words, input).await
 }
 
-/// Runs an image tool without a timeout, because archives can be large. Its error has all of its error output.
+/// Runs an image tool without a timeout, because archives can be large. An error includes the tool's stderr.
 pub(crate) async fn run(mut tool: Command, words: &[&str], input: &[u8]) -> io::Result<String> {
     let outcome = command::run(tool.args(words), input).await?;
     if outcome.success {

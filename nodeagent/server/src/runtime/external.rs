@@ -36,9 +36,6 @@ pub(crate) struct RuntimeSettings {
 
 impl ExternalRuntime {
     /// Checks that a CRI runtime responds at the socket.
-    ///
-    /// # Errors
-    /// When it doesn't.
     pub async fn reach(&self) -> anyhow::Result<()> {
         let health = CriRuntime::new(&self.socket).health().await;
         health.map(drop).with_context(|| {

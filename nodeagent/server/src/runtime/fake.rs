@@ -72,17 +72,17 @@ impl FakeRuntime {
 
     /// Returns the configuration with which a container of this name was last created.
     pub fn configuration(&self, container: &str) -> Option<ContainerConfig> {
-        self.locked().configurations.get(container).cloned()
+        self.state.lock().configurations.get(container).cloned()
     }
 
     pub fn set_behaviour(&self, behaviour: FakeBehaviour) {
-        self.locked().behaviour = behaviour;
+        self.state.lock().behaviour = behaviour;
     }
 
     /// Simulates a power loss, which stops all sandboxes and containers.
     pub fn crash(&self) {
         let now = self.clock.now();
-        let mut state = self.locked();
+        let mut state = self.state.lock();
         for pod in state.pods.values_mut() {
             for sandbox in &mut pod.observation.sandboxes {
                 sandbox.ready = false;
@@ -97,7 +97,7 @@ impl FakeRuntime {
     /// Returns the namespace, pod name and container name of each running container.
     pub fn running(&self) -> Vec<(String, String, String)> {
         let now = self.clock.now();
-        let mut state = self.locked();
+        let mut state = self.state.lock();
         state.settle(now);
         let pods = state.pods.values();
         pods.flat_map(|pod| {
@@ -107,12 +107,8 @@ impl FakeRuntime {
         .collect()
     }
 
-    fn locked(&self) -> parking_lot::MutexGuard<'_, State> {
-        self.state.lock()
-    }
-
     fn enter(&self) -> Result<parking_lot::MutexGuard<'_, State>> {
-        let mut state = self.locked();
+        let mut state = self.state.lock();
         if state.behaviour.down {
             return Err(RuntimeError::Unavailable("fake runtime is down".to_owned()));
         }
@@ -121,7 +117,7 @@ impl FakeRuntime {
     }
 
     async fn delay(&self) {
-        let latency = self.locked().behaviour.latency;
+        let latency = self.state.lock().behaviour.latency;
         if !latency.is_zero() {
             tokio::time::sleep(latency).await;
         }
@@ -404,7 +400,7 @@ impl Runtime for FakeRuntime {
     }
 
     async fn pull_image(&self, name: &str, _auth: Option<RegistryAuth>) -> Result<String> {
-        let pull = self.locked().behaviour.pull;
+        let pull = self.state.lock().behaviour.pull;
         self.delay().await;
         tokio::time::sleep(pull).await;
         let _state = self.enter()?;

@@ -115,7 +115,7 @@ impl Session {
         let id = self.next_id;
         self.next_id += 2;
         let (sender, data) = mpsc::channel(READ_BACKLOG);
-        lock(&self.readers).insert(id, sender);
+        self.readers.lock().insert(id, sender);
         let mut prefix = id.to_be_bytes().to_vec();
         prefix.extend_from_slice(&[0; 6]);
         let message = Outgoing::Headers {
@@ -173,10 +173,6 @@ async fn send(outgoing: &mpsc::Sender<Outgoing>, message: Outgoing) -> io::Resul
     sent.map_err(|_| io::Error::from(io::ErrorKind::BrokenPipe))
 }
 
-fn lock(readers: &Readers) -> parking_lot::MutexGuard<'_, BTreeMap<u32, mpsc::Sender<Unread>>> {
-    readers.lock()
-}
-
 async fn write_all(mut io: WriteHalf<BoxedIo>, mut outgoing: mpsc::Receiver<Outgoing>) {
     let mut encoder = Encoder::default();
     while let Some(message) = outgoing.recv().await {
@@ -213,7 +209,7 @@ impl Reader {
             tracing::debug!(%error, "a SPDY connection ended with an error");
         }
         // Dropping the senders ends all streams for their readers.
-        lock(&self.readers).clear();
+        self.readers.lock().clear();
     }
 
     async fn read_all(&mut self) -> io::Result<()> {
@@ -234,7 +230,7 @@ impl Reader {
     }
 
     async fn data(&mut self, stream: u32, flags: u8, data: Bytes) {
-        let sender = lock(&self.readers).get(&stream).cloned();
+        let sender = self.readers.lock().get(&stream).cloned();
         if let Some(sender) = sender
             && !data.is_empty()
             && let Ok(bytes) = u32::try_from(data.len())
@@ -242,10 +238,10 @@ impl Reader {
             && sender.send((data, room)).await.is_err()
         {
             // The stream's reader is gone, so further data is dropped.
-            lock(&self.readers).remove(&stream);
+            self.readers.lock().remove(&stream);
         }
         if flags & FIN != 0 {
-            lock(&self.readers).remove(&stream);
+            self.readers.lock().remove(&stream);
         }
     }
 
@@ -257,13 +253,13 @@ impl Reader {
                 // The headers are unused, but must be decoded to keep the compression state in sync.
                 self.decoder.decode(body.get(4..).unwrap_or_default())?;
                 if flags & FIN != 0 {
-                    lock(&self.readers).remove(&id);
+                    self.readers.lock().remove(&id);
                 }
                 Ok(())
             }
             RST_STREAM => {
                 let id = frame::leading_id(body)?;
-                lock(&self.readers).remove(&id);
+                self.readers.lock().remove(&id);
                 Ok(())
             }
             PING => send(&self.outgoing, Outgoing::Frame(frame::control(PING, 0, body))).await,
@@ -284,10 +280,10 @@ impl Reader {
             )
             .await;
         };
-        lock(&self.readers).retain(|_, reader| !reader.is_closed());
+        self.readers.lock().retain(|_, reader| !reader.is_closed());
         let (sender, data) = mpsc::channel(READ_BACKLOG);
         if flags & FIN == 0 {
-            lock(&self.readers).insert(id, sender);
+            self.readers.lock().insert(id, sender);
         }
         let reply = Outgoing::Headers {
             kind: SYN_REPLY,

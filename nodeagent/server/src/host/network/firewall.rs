@@ -9,9 +9,6 @@ use std::io;
 const FIREWALLD: &str = "firewall-cmd --zone=trusted";
 
 /// Opens the nftables-based firewalls for pod traffic. Returns the names of those that were changed.
-///
-/// # Errors
-/// When one of them can't be opened.
 pub(crate) async fn open_nftables(allowed_traffic: &AllowedTraffic) -> io::Result<Vec<&'static str>> {
     let chains = base_chains().await?;
     let mut changed = Vec::new();

@@ -62,9 +62,6 @@ impl HostPortRules {
     }
 
     /// Deletes the restored rules of sandboxes that are gone.
-    ///
-    /// # Errors
-    /// When the plugin fails.
     pub async fn remove_stale(&mut self) -> io::Result<()> {
         while let Some(index) = self.restored.iter().position(|(file, _)| !file.exists()) {
             let (_, mappings) = self.restored.swap_remove(index);

@@ -13,9 +13,6 @@ use std::net::Ipv4Addr;
 /// have stopped, and the pods of the node must have ended. This function is idempotent.
 ///
 /// Forwarding stays on, because other programs may rely on it by now.
-///
-/// # Errors
-/// When `ip`, `nft` or `iptables` fails.
 pub async fn remove_network(node_name: Option<&str>) -> io::Result<()> {
     if let Some(network) = node_name.map(cni::network_name) {
         remove_host_ports(&network).await?;

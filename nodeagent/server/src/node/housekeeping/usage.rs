@@ -53,8 +53,7 @@ impl PodFiles {
         let dir = context
             .pod_dir(&model.uid)
             .join("volumes/kubernetes.io~empty-dir");
-        let volumes = model.pod.spec.iter().flat_map(|s| s.volumes.iter().flatten());
-        let on_disk = volumes.filter(|volume| {
+        let on_disk = model.volumes().filter(|volume| {
             let empty = volume.empty_dir.as_ref();
             empty.is_some_and(|empty| empty.medium.as_deref() != Some("Memory"))
         });

@@ -1,9 +1,8 @@
 //! Mounts PVCs whose volume has no CSI driver: `hostPath`, `local` and `nfs`.
 
-use super::{MountError, provisioned};
+use super::{MountError, ownership, provisioned};
 use crate::context::Context;
-use crate::host::Ownership;
-use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeSpec, PodSecurityContext, Volume};
+use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeSpec, Volume};
 use nodeagent_core::{NfsShare, PodModel, check_binding};
 use std::path::{Path, PathBuf};
 
@@ -31,8 +30,8 @@ pub(super) fn share(volume: &PersistentVolume) -> Option<NfsShare> {
 
 pub(super) async fn set_up(
     context: &Context,
+    model: &PodModel,
     volume: PersistentVolume,
-    security: Option<&PodSecurityContext>,
 ) -> Result<PathBuf, MountError> {
     let spec = volume.spec.unwrap_or_default();
     let (path, kind) = dir(&spec).ok_or(MountError::UnsupportedVolume)?;
@@ -43,13 +42,7 @@ pub(super) async fn set_up(
     }
     let is_provisioned = provisioned::make(context, &path, &volume.metadata).await?;
     context.host.check_host_path(&path, kind).await?;
-    let group = security.and_then(|s| s.fs_group);
-    if let Some(group) = group.filter(|_| is_provisioned || spec.local.is_some()) {
-        let policy = security.and_then(|s| s.fs_group_change_policy.as_deref());
-        let ownership = Ownership {
-            group,
-            only_if_root_differs: policy == Some("OnRootMismatch"),
-        };
+    if let Some(ownership) = ownership(model).filter(|_| is_provisioned || spec.local.is_some()) {
         context.host.apply_fs_group(Path::new(&path), ownership).await?;
     }
     Ok(path)

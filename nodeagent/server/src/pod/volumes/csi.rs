@@ -5,11 +5,9 @@
 //!
 //! Directories and files follow kubelet `pkg/volume/csi` (1.36).
 
-use super::{MountError, tokens};
+use super::{MountError, ownership, tokens};
 use crate::context::Context;
 use crate::csi::Driver;
-use crate::host::Ownership;
-use k8s_openapi::api::core::v1::PodSecurityContext;
 use k8s_openapi::api::storage::v1::{CSIDriver, CSIDriverSpec, VolumeAttachment, VolumeAttachmentStatus};
 use kube::api::Api;
 use nodeagent_core::{CsiRecord, CsiVolume, PodModel};
@@ -34,7 +32,6 @@ pub(super) async fn set_up(
     context: &Context,
     model: &PodModel,
     volume: &CsiVolume,
-    security: Option<&PodSecurityContext>,
 ) -> Result<PathBuf, MountError> {
     let driver = find(context, &volume.driver)?;
     let driver_spec = driver_spec(context, volume).await?;
@@ -54,9 +51,8 @@ pub(super) async fn set_up(
         report(context, &record.unique_name()).await?;
         attached(context, &record.attachment).await?
     };
-    let lock = context.csi_drivers.lock_for(&record.unique_name());
-    let _guard = lock.lock().await;
-    let group = security.and_then(|security| security.fs_group);
+    let _guard = context.csi_drivers.locks.lock(&record.unique_name()).await;
+    let group = model.fs_group();
     let capability = Some(driver.capability(volume, group));
     let mut volume_context: HashMap<String, String> = volume.attributes.clone().into_iter().collect();
     let mut staging = String::new();
@@ -100,12 +96,7 @@ pub(super) async fn set_up(
     driver.publish(request).await?;
     let policy = driver_spec.fs_group_policy.as_deref();
     let given = !driver.applies_fs_group() && !volume.read_only && volume.needs_fs_group(policy);
-    if let Some(group) = group.filter(|_| given) {
-        let change = security.and_then(|security| security.fs_group_change_policy.as_deref());
-        let ownership = Ownership {
-            group,
-            only_if_root_differs: change == Some("OnRootMismatch"),
-        };
+    if given && let Some(ownership) = ownership(model) {
         context.host.apply_fs_group(&target, ownership).await?;
     }
     Ok(target)
@@ -116,10 +107,9 @@ pub(super) async fn republish(
     context: &Context,
     model: &PodModel,
     volume: &CsiVolume,
-    security: Option<&PodSecurityContext>,
 ) -> Result<(), MountError> {
     if driver_spec(context, volume).await?.requires_republish == Some(true) {
-        set_up(context, model, volume, security).await?;
+        set_up(context, model, volume).await?;
     }
     Ok(())
 }
@@ -136,8 +126,7 @@ pub(super) async fn expand(
         return Ok(false);
     }
     let record = volume.record(String::new());
-    let lock = context.csi_drivers.lock_for(&record.unique_name());
-    let _guard = lock.lock().await;
+    let _guard = context.csi_drivers.locks.lock(&record.unique_name()).await;
     let dir = pods(context).join(&model.uid).join(VOLUMES).join(&volume.name);
     let staging = if driver.stages() {
         staging_of(context, &record).to_string_lossy().into_owned()
@@ -166,8 +155,7 @@ pub(super) async fn release(context: &Context, uid: &str) -> Result<(), MountErr
     let was_attached = records.iter().any(|(_, record)| !record.attachment.is_empty());
     for (volume, record) in records {
         let driver = find(context, &record.driver)?;
-        let lock = context.csi_drivers.lock_for(&record.unique_name());
-        let _guard = lock.lock().await;
+        let _guard = context.csi_drivers.locks.lock(&record.unique_name()).await;
         driver.unpublish(&record.handle, &volume.join(MOUNT)).await?;
         let staging = staging_of(context, &record);
         if driver.stages() && record.is_staged() && !is_used_beside(context, uid, &record).await? {

@@ -2,19 +2,14 @@
 
 use super::{MountError, csi};
 use crate::context::Context;
-use k8s_openapi::api::core::v1::{PersistentVolumeClaim, PodSecurityContext, Volume};
+use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Volume};
 use kube::api::{Api, PostParams};
 use kubeclient::EventKind;
 use nodeagent_core::{CsiVolume, PodModel, check_binding, expanded, growth};
 
-pub(super) async fn maintain(
-    context: &Context,
-    model: &PodModel,
-    volume: &Volume,
-    security: Option<&PodSecurityContext>,
-) -> Result<(), MountError> {
+pub(super) async fn maintain(context: &Context, model: &PodModel, volume: &Volume) -> Result<(), MountError> {
     if let Some(own) = CsiVolume::of_pod(model, volume) {
-        return csi::republish(context, model, &own, security).await;
+        return csi::republish(context, model, &own).await;
     }
     let name = match (&volume.persistent_volume_claim, &volume.ephemeral) {
         (Some(claim), _) => claim.claim_name.clone(),
@@ -43,5 +38,5 @@ pub(super) async fn maintain(
         );
         context.event(model, None, EventKind::Normal, "FileSystemResizeSuccessful", text);
     }
-    csi::republish(context, model, &source, security).await
+    csi::republish(context, model, &source).await
 }

@@ -54,7 +54,7 @@ impl Tokens {
         wanted: &TokenProjection,
     ) -> Result<String, MountError> {
         let key = (volume.to_owned(), wanted.path.clone());
-        let kept = self.locked().get(&key).cloned();
+        let kept = self.0.lock().get(&key).cloned();
         if let Some(kept) = &kept
             && kept.rotate_at > Instant::now()
         {
@@ -63,7 +63,7 @@ impl Tokens {
         match request(context, model, wanted).await {
             Ok(token) => {
                 let text = token.text.clone();
-                self.locked().insert(key, token);
+                self.0.lock().insert(key, token);
                 Ok(text)
             }
             // Keep the old token, which may still be valid.
@@ -75,10 +75,6 @@ impl Tokens {
                 None => Err(MountError::Token(Box::new(error))),
             },
         }
-    }
-
-    fn locked(&self) -> parking_lot::MutexGuard<'_, BTreeMap<(String, String), Token>> {
-        self.0.lock()
     }
 }
 

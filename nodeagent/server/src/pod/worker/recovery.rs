@@ -2,7 +2,6 @@
 //! The pod's containers keep running.
 
 use super::{Command, UNIT, Worker};
-use kubeclient::EventKind;
 use std::sync::Arc;
 use std::time::Duration;
 use support::{Backoff, panics};
@@ -26,8 +25,8 @@ impl Worker {
             self = self.successor().await;
             let (context, model) = (&self.context, &self.model);
             tracing::error!("failed to sync a pod; restarting its worker");
-            let text = "The node agent had an internal error with this pod and will try again".to_owned();
-            context.event(model, None, EventKind::Warning, "FailedSync", text);
+            let text = "The node agent had an internal error with this pod and will try again";
+            context.warn(model, None, "FailedSync", text);
             if started.elapsed() > STABLE {
                 backoff = None;
             }
