@@ -10,13 +10,13 @@ use futures::stream::FuturesUnordered;
 use kubeclient::Credentials;
 use std::process::Stdio;
 use std::time::Duration;
-use support::Env;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::process::Command;
 use trireme_config::pki::{Holder, Pki};
 use trireme_config::{api, kubeconfig};
 use trireme_local::cluster::Cluster;
+use trireme_machines::access::Access;
 use trireme_machines::cli::{Cluster as Which, Target};
 
 /// How long to wait for the browser's request. A browser that has to start first needs a few seconds.
@@ -91,12 +91,7 @@ async fn token(access: &kubeconfig::Access) -> anyhow::Result<String> {
     if let Credentials::Token(token) = &access.credentials {
         return Ok(token.clone());
     }
-    let client = api::client(
-        &Env::production(),
-        std::slice::from_ref(&access.server),
-        &access.ca_pem,
-        access.credentials.clone(),
-    )?;
+    let client = Access::remote(access)?.client;
     let request = http::Request::post(TOKEN_PATH).body(Vec::new())?;
     let response = api::bounded(client.request_text(request)).await;
     match response {

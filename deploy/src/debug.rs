@@ -16,7 +16,7 @@ pub enum Command {
 
 #[derive(Debug, Args)]
 pub struct Bundle {
-    /// File to write [default: trireme-debug-TIME.tar.gz in the current folder]
+    /// File to write [default: trireme-debug-TIME.tar.gz in the current directory]
     pub file: Option<PathBuf>,
     /// Number of recent lines of each log
     #[arg(long, value_name = "LINES", default_value_t = 5000)]
@@ -26,9 +26,6 @@ pub struct Bundle {
 }
 
 /// Runs a `trireme debug` subcommand.
-///
-/// # Errors
-/// When the command fails.
 pub fn run(command: &Command) -> anyhow::Result<()> {
     match command {
         Command::Bundle(options) => single_threaded()?.block_on(bundle::write(options)),

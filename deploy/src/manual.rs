@@ -20,7 +20,7 @@ pub enum Command {
     ///
     /// For bash: trireme completion bash > /etc/bash_completion.d/trireme
     Completion { shell: Shell },
-    /// Write the manual pages to a folder
+    /// Write the manual pages to a directory
     Man {
         /// Created if it doesn't exist
         directory: PathBuf,
@@ -38,9 +38,6 @@ pub enum Command {
 }
 
 /// Runs the command. `cli` is the definition of the whole command line.
-///
-/// # Errors
-/// When the output can't be written.
 pub fn run(command: &Command, cli: clap::Command) -> anyhow::Result<()> {
     match command {
         Command::Completion { shell } => {
@@ -80,7 +77,7 @@ mod tests {
 
     #[test]
     fn bash_completes_commands_and_flags() {
-        let directory = tempfile::tempdir().expect("a folder");
+        let directory = tempfile::tempdir().expect("a directory");
         let script = directory.path().join("trireme");
         std::fs::write(&script, completion(Shell::Bash, Cli::command())).expect("written");
         // Bash passes the command, the word to complete, and the previous word.
@@ -105,7 +102,7 @@ mod tests {
 
     #[test]
     fn every_command_has_a_manual_page() {
-        let directory = tempfile::tempdir().expect("a folder");
+        let directory = tempfile::tempdir().expect("a directory");
         run(
             &Command::Man {
                 directory: directory.path().to_owned(),

@@ -6,9 +6,6 @@ use trireme_machines::cli::operations::{Backup, Command};
 use trireme_machines::{backup, keys, restore};
 
 /// Runs a maintenance command: `keys`, `backup`, `restore` or `upgrade`.
-///
-/// # Errors
-/// When the command fails.
 pub fn run(command: Command) -> anyhow::Result<()> {
     match command {
         Command::Keys(options) => keys::run(&options),

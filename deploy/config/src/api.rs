@@ -29,19 +29,19 @@ pub const READY: &str = "/readyz?exclude=stored-objects";
 
 /// Returns a client for this machine's API server. It uses the administrator's certificate and reloads it after
 /// renewals.
-///
-/// # Errors
-/// Fails if the keys can't be read.
 pub fn of_server(env: &Env, server: &Server) -> anyhow::Result<kube::Client> {
     let pki = Pki::new(&server.keys.pki);
     let credentials = Credentials::Files(pki.identity_files(Holder::Admin));
     client(env, &[server.api_address()], &pki.ca()?, credentials)
 }
 
+/// Returns a client for `servers` that uses the administrator's certificate in `pki`.
+pub fn as_admin(env: &Env, servers: &[String], pki: &Pki) -> anyhow::Result<kube::Client> {
+    let credentials = Credentials::Certificate(pki.identity(Holder::Admin)?);
+    client(env, servers, &pki.ca()?, credentials)
+}
+
 /// Returns a client for the API servers in `servers`, each given as `host:port`.
-///
-/// # Errors
-/// Fails if the credentials or the CA's certificate can't be used.
 pub fn client(
     env: &Env,
     servers: &[String],
@@ -62,23 +62,20 @@ pub fn client(
 /// # Errors
 /// Fails if the API server is unreachable or isn't ready. In the second case, the error carries its message.
 pub async fn ready(client: &kube::Client) -> anyhow::Result<()> {
-    let request = http::Request::get(READY).body(Vec::new())?;
-    bounded(client.request_text(request)).await.map(drop)
+    get(client, READY).await.map(drop)
 }
 
 /// Like [`ready`], but also fails if a stored value is unreadable.
-///
-/// # Errors
-/// Fails if the API server is unreachable or a check fails.
 pub async fn healthy(client: &kube::Client) -> anyhow::Result<()> {
-    let request = http::Request::get("/readyz").body(Vec::new())?;
-    bounded(client.request_text(request)).await.map(drop)
+    get(client, "/readyz").await.map(drop)
+}
+
+/// Sends a GET request with a short timeout, and returns the response body.
+pub async fn get(client: &kube::Client, path: &str) -> anyhow::Result<String> {
+    bounded(client.request_text(http::Request::get(path).body(Vec::new())?)).await
 }
 
 /// Checks whether the node is ready. The inner error is the reason why it isn't.
-///
-/// # Errors
-/// Fails if the API server doesn't respond.
 pub async fn node_ready(client: &kube::Client, name: &str) -> anyhow::Result<Result<(), String>> {
     Ok(ready_condition(client, name).await?.and_then(is_true))
 }
@@ -105,17 +102,11 @@ pub fn internal_address(node: &Node) -> Option<&str> {
 }
 
 /// Whether the node has joined and reported its state, ready or not.
-///
-/// # Errors
-/// Fails if the API server doesn't respond.
 pub async fn node_joined(client: &kube::Client, name: &str) -> anyhow::Result<Result<(), String>> {
     Ok(ready_condition(client, name).await?.map(drop))
 }
 
 /// Returns the node's `Ready` condition, or the reason why it has none.
-///
-/// # Errors
-/// Fails if the API server doesn't respond.
 pub async fn ready_condition(
     client: &kube::Client,
     name: &str,
@@ -133,9 +124,6 @@ pub async fn ready_condition(
 }
 
 /// Deletes the Node object. Succeeds if it is already gone.
-///
-/// # Errors
-/// Fails if the API server rejects the request or doesn't respond.
 pub async fn forget_node(client: &kube::Client, name: &str) -> anyhow::Result<()> {
     let nodes: Api<Node> = Api::all(client.clone());
     match bounded(nodes.delete(name, &DeleteParams::default())).await {
@@ -150,9 +138,6 @@ pub fn is_status(error: &anyhow::Error, code: u16) -> bool {
 }
 
 /// Gets a Service by namespace and name.
-///
-/// # Errors
-/// Fails if the Service doesn't exist or the request fails.
 pub async fn service(client: &kube::Client, namespace: &str, name: &str) -> anyhow::Result<Service> {
     let services: Api<Service> = Api::namespaced(client.clone(), namespace);
     bounded(services.get_opt(name))
@@ -161,9 +146,6 @@ pub async fn service(client: &kube::Client, namespace: &str, name: &str) -> anyh
 }
 
 /// Whether some endpoint of the Service is ready.
-///
-/// # Errors
-/// Fails if the API server doesn't respond.
 pub async fn has_endpoint(client: &kube::Client, namespace: &str, service: &str) -> anyhow::Result<bool> {
     let slices: Api<EndpointSlice> = Api::namespaced(client.clone(), namespace);
     let of_service = ListParams::default().labels(&format!("kubernetes.io/service-name={service}"));

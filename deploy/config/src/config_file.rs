@@ -54,7 +54,8 @@ pub fn flags(command: &Command, text: &str, given: impl Fn(&str) -> bool) -> any
     Ok(flags)
 }
 
-fn has_flag(command: &Command, name: &str) -> bool {
+/// Whether the command has the flag `--NAME`.
+pub fn has_flag(command: &Command, name: &str) -> bool {
     command
         .get_arguments()
         .any(|argument| argument.get_long() == Some(name))

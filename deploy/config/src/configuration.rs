@@ -6,7 +6,7 @@ use crate::flags::{
 };
 use crate::machine::{self, Part};
 use crate::members::{self, CLIENT_PORT, KnownMember, PEER_PORT};
-use crate::pki::{Holder, Names, Pki};
+use crate::pki::{Holder, Names, OF_SERVERS, OF_STORES, Pki};
 use anyhow::{Context as _, bail};
 use apiserver_server::{
     ApiServerConfig, DefaultTolerations, KubeletConfig, ServiceAccountConfig, ServingLimits, StoreConfig,
@@ -36,7 +36,8 @@ const LEASE_RENEWALS: u32 = 4;
 const LEARNED: &str = "servers";
 /// Memory that a server's node reserves for the control plane if `--kube-reserved` isn't set.
 const SERVER_MEMORY_BYTES: i64 = 256 << 20;
-const AGENT_PORT: u16 = 10250;
+/// The node agent's port, which is the same as the kubelet's.
+pub const AGENT_PORT: u16 = 10250;
 const ISSUER: &str = "https://kubernetes.default.svc.cluster.local";
 
 impl ClusterNetwork {
@@ -212,6 +213,20 @@ impl Server {
                 .collect(),
             service: self.network.api()?,
         })
+    }
+
+    /// Returns the holders of this machine's certificates.
+    pub fn holders(&self) -> &'static [Holder] {
+        if self.store_only { &OF_STORES } else { &OF_SERVERS }
+    }
+
+    /// Returns the listen addresses with this server's IP address replaced by `address`.
+    pub fn listen_at(&self, address: IpAddr) -> Vec<String> {
+        let moved = |listen: &String| match listen.parse::<SocketAddr>() {
+            Ok(socket) if socket.ip() == self.address => SocketAddr::new(address, socket.port()).to_string(),
+            _ => listen.clone(),
+        };
+        self.listen.iter().map(moved).collect()
     }
 
     /// Returns the name and address of every server. Without `--member`, that is only this server.

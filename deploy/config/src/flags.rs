@@ -95,8 +95,8 @@ pub struct ConfigFile {
 #[derive(Debug, Clone, Args, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct Keys {
-    /// Folder with the cluster's keys and certificates
-    #[arg(long, value_name = "FOLDER")]
+    /// Directory with the cluster's keys and certificates
+    #[arg(long, value_name = "DIRECTORY")]
     pub pki: PathBuf,
 }
 
@@ -123,8 +123,8 @@ pub struct Server {
     #[command(flatten)]
     #[serde(flatten)]
     pub virtual_ip: VirtualIp,
-    /// Folder for the store
-    #[arg(long, value_name = "FOLDER", default_value = "/var/lib/trireme-server")]
+    /// Directory for the store
+    #[arg(long, value_name = "DIRECTORY", default_value = "/var/lib/trireme-server")]
     pub data: PathBuf,
     /// Name of this server's store member, one of `--member`
     #[arg(long, default_value = "member-1")]
@@ -133,7 +133,7 @@ pub struct Server {
     #[arg(long = "member", value_name = "NAME=ADDRESS")]
     #[serde(rename = "member", skip_serializing_if = "Vec::is_empty")]
     pub members: Vec<String>,
-    /// What to do if the folder is empty
+    /// What to do if the directory is empty
     #[arg(long, value_enum, default_value_t)]
     pub store_state: StoreState,
     /// Run only the store member
@@ -315,13 +315,13 @@ pub struct ApiServer {
     /// Connect to the store without TLS; for a stock etcd on loopback
     #[arg(long)]
     pub plain_store: bool,
-    /// Certificate of the store's authority [default: store-ca.crt in the folder given by --pki]
+    /// Certificate of the store's authority [default: store-ca.crt in the directory given by --pki]
     #[arg(long, value_name = "FILE")]
     pub store_ca: Option<PathBuf>,
-    /// Client certificate for the store [default: apiserver-store-client.crt in the same folder]
+    /// Client certificate for the store [default: apiserver-store-client.crt in the same directory]
     #[arg(long, value_name = "FILE", requires = "store_key")]
     pub store_cert: Option<PathBuf>,
-    /// Its key [default: apiserver-store-client.key in the same folder]
+    /// Its key [default: apiserver-store-client.key in the same directory]
     #[arg(long, value_name = "FILE", requires = "store_cert")]
     pub store_key: Option<PathBuf>,
     #[command(flatten)]
@@ -434,8 +434,8 @@ pub struct AgentPods {
     #[arg(long, value_name = "ADDRESS")]
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub cluster_dns: Vec<std::net::IpAddr>,
-    /// Folder with manifests of static pods, which this node runs without the API server
-    #[arg(long, value_name = "FOLDER")]
+    /// Directory with manifests of static pods, which this node runs without the API server
+    #[arg(long, value_name = "DIRECTORY")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pod_manifest_path: Option<PathBuf>,
     /// Time for pods to stop when the machine shuts down [upstream: 0s]

@@ -68,9 +68,6 @@ pub fn read(path: &Path) -> anyhow::Result<Access> {
 }
 
 /// Like [`read`], but reads the named context.
-///
-/// # Errors
-/// Fails in the same cases as [`read`].
 pub fn read_context(path: &Path, context: &str) -> anyhow::Result<Access> {
     read_any(path, Some(context))
 }
@@ -148,9 +145,6 @@ pub fn path() -> anyhow::Result<PathBuf> {
 }
 
 /// Returns the kubeconfig files to change. Under `sudo`, the invoking user's file comes first.
-///
-/// # Errors
-/// Fails in the same cases as [`path`].
 pub fn paths() -> anyhow::Result<Vec<PathBuf>> {
     let of_user = named().is_none().then(sudo::home).flatten();
     let mut paths = Vec::from_iter(of_user.map(|home| home.join(IN_HOME)));
@@ -191,9 +185,6 @@ pub fn add(path: &Path, entry: &Entry<'_>) -> anyhow::Result<()> {
 }
 
 /// Removes the entry. If it was the current context, `current-context` is cleared.
-///
-/// # Errors
-/// Fails in the same cases as [`add`].
 pub fn remove(path: &Path, name: &str) -> anyhow::Result<()> {
     if !path.exists() {
         return Ok(());
@@ -266,7 +257,7 @@ mod tests {
 
     #[test]
     fn other_entries_survive_adding_and_removing_ours() {
-        let directory = tempfile::tempdir().expect("a folder");
+        let directory = tempfile::tempdir().expect("a directory");
         let path = directory.path().join("config");
         std::fs::write(&path, THEIRS).expect("written");
         let identity = Identity {
@@ -305,7 +296,7 @@ mod tests {
 
     #[test]
     fn comments_and_a_namespace_in_our_context_stay() {
-        let directory = tempfile::tempdir().expect("a folder");
+        let directory = tempfile::tempdir().expect("a directory");
         let path = directory.path().join("config");
         let theirs = "# Mine\nkind: Config\nclusters:\n  # Careful\n  - name: prod  # Frankfurt\n    cluster: {server: 'https://p'}\n\n\
                       users:\n- name: prod\n  user: {exec: {command: login}}\ncontexts:\n- name: prod\n  context: {cluster: prod}\n\
@@ -331,7 +322,7 @@ mod tests {
 
     #[test]
     fn a_file_that_is_not_a_kubeconfig_is_not_changed() {
-        let directory = tempfile::tempdir().expect("a folder");
+        let directory = tempfile::tempdir().expect("a directory");
         let path = directory.path().join("config");
         std::fs::write(&path, "just text").expect("written");
         assert!(remove(&path, "trireme").is_err());
@@ -340,7 +331,7 @@ mod tests {
 
     #[test]
     fn a_handwritten_file_means_the_same_after_a_change() {
-        let directory = tempfile::tempdir().expect("a folder");
+        let directory = tempfile::tempdir().expect("a directory");
         let path = directory.path().join("config");
         let text = "\u{feff}current-context: no
 contexts: [{name: no, context: {cluster: c, user: u}}]

@@ -10,24 +10,25 @@ pub(crate) const SERVER_DATA: &str = "/var/lib/trireme-server";
 pub(crate) const AGENT_DATA: &str = "/var/lib/trireme-agent";
 pub(crate) const AGENT_RUN: &str = "/run/trireme-agent";
 
-/// The folders of a machine. They are absolute, because units don't run in the user's folder.
+/// The directories of a machine. They are absolute, because units don't run in the user's directory.
 #[derive(Debug, Clone, Args)]
 pub struct Directories {
-    /// Folder for keys, certificates and configuration
-    #[arg(long, value_name = "FOLDER", default_value = "/etc/trireme", value_parser = absolute)]
+    /// Directory for keys, certificates and configuration
+    #[arg(long, value_name = "DIRECTORY", default_value = "/etc/trireme", value_parser = absolute)]
     pub pki: PathBuf,
-    /// Folder for the store
-    #[arg(long, value_name = "FOLDER", default_value = SERVER_DATA, value_parser = absolute)]
+    /// Directory for the store
+    #[arg(long, value_name = "DIRECTORY", default_value = SERVER_DATA, value_parser = absolute)]
     pub server_data: PathBuf,
-    /// Folder for a node's persistent data: images, volumes, certificates
-    #[arg(long, value_name = "FOLDER", default_value = AGENT_DATA, value_parser = absolute)]
+    /// Directory for a node's persistent data: images, volumes, certificates
+    #[arg(long, value_name = "DIRECTORY", default_value = AGENT_DATA, value_parser = absolute)]
     pub agent_data: PathBuf,
-    /// Folder for sockets and the state of a node's runtime
-    #[arg(long, value_name = "FOLDER", default_value = AGENT_RUN, value_parser = absolute)]
+    /// Directory for sockets and the state of a node's runtime
+    #[arg(long, value_name = "DIRECTORY", default_value = AGENT_RUN, value_parser = absolute)]
     pub agent_run: PathBuf,
 }
 
-fn absolute(path: &str) -> std::io::Result<PathBuf> {
+/// Makes a path absolute, because units don't run in the working directory of the command that saves the flag.
+pub(crate) fn absolute(path: &str) -> std::io::Result<PathBuf> {
     std::path::absolute(path)
 }
 
@@ -78,9 +79,6 @@ impl Directories {
     }
 
     /// Writes the configuration file of a part.
-    ///
-    /// # Errors
-    /// Fails if the directory can't be written.
     pub fn write(&self, part: Part, options: &impl Serialize) -> anyhow::Result<()> {
         write_config(&self.pki, part, options)
     }
@@ -103,9 +101,6 @@ pub fn moving(pki: &Path) -> PathBuf {
 }
 
 /// Writes the configuration file of a part to the PKI directory.
-///
-/// # Errors
-/// Fails if the directory can't be written.
 pub fn write_config(pki: &Path, part: Part, options: &impl Serialize) -> anyhow::Result<()> {
     let text = format!(
         "# Configuration of `trireme {0}`: its flags, as `trireme {0} --help` lists them.\n{1}",
@@ -129,9 +124,6 @@ pub fn host_name() -> anyhow::Result<String> {
 }
 
 /// Checks that a machine name is a valid node name (RFC 1123).
-///
-/// # Errors
-/// Fails if the name is invalid.
 pub fn check_name(name: &str) -> anyhow::Result<()> {
     let good = |label: &str| {
         !label.is_empty()
@@ -150,15 +142,15 @@ pub fn check_name(name: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The folders of an agent.
+/// The directories of an agent.
 #[derive(Debug, Clone, Args, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct AgentDirectories {
-    /// Folder for persistent data: images, volumes, certificates
-    #[arg(long, value_name = "FOLDER", default_value = "/var/lib/trireme-agent")]
+    /// Directory for persistent data: images, volumes, certificates
+    #[arg(long, value_name = "DIRECTORY", default_value = AGENT_DATA)]
     pub data: PathBuf,
-    /// Folder for sockets and the state of the container runtime
-    #[arg(long, value_name = "FOLDER", default_value = "/run/trireme-agent")]
+    /// Directory for sockets and the state of the container runtime
+    #[arg(long, value_name = "DIRECTORY", default_value = AGENT_RUN)]
     pub run: PathBuf,
 }
 

@@ -43,8 +43,6 @@ pub struct Members {
 }
 
 impl Members {
-    /// # Errors
-    /// Fails if the keys can't be read.
     pub fn new(env: &Env, pki: &Pki, endpoints: Vec<String>) -> anyhow::Result<Self> {
         let files = TlsFiles {
             identity: pki.identity_files(Holder::StoreClient),
@@ -83,9 +81,6 @@ impl Members {
     }
 
     /// Returns the status of the member at `endpoint`.
-    ///
-    /// # Errors
-    /// Fails if the member doesn't respond.
     pub async fn status(&self, endpoint: &str) -> anyhow::Result<StatusResponse> {
         let mut client = MaintenanceClient::new(self.channel(endpoint));
         Ok(timeout(ANSWER, client.status(StatusRequest {}))
@@ -115,9 +110,6 @@ impl Members {
     }
 
     /// Changes a member's peer URL.
-    ///
-    /// # Errors
-    /// Fails if the store rejects the request, or no member responds.
     pub async fn update(&self, id: u64, peer_url: &str) -> anyhow::Result<()> {
         let response = self.ask(|channel| {
             let peer_ur_ls = vec![peer_url.to_owned()];
@@ -295,9 +287,6 @@ pub fn known(pki: &Path) -> anyhow::Result<Vec<KnownMember>> {
 }
 
 /// Saves the member list if it has changed.
-///
-/// # Errors
-/// Fails if the file can't be written.
 pub fn remember(pki: &Path, members: &[KnownMember]) -> anyhow::Result<()> {
     if known(pki).is_ok_and(|known| known == members) {
         return Ok(());

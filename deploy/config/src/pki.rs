@@ -172,8 +172,12 @@ impl Holder {
         }
     }
 
-    fn is_of_store(self) -> bool {
-        matches!(self, Self::StoreMember | Self::StoreClient)
+    /// Returns the file name, without the extension, of the CA that issues this holder's certificate.
+    fn ca(self) -> &'static str {
+        match self {
+            Self::StoreMember | Self::StoreClient => "store-ca",
+            _ => "ca",
+        }
     }
 }
 
@@ -202,9 +206,6 @@ impl Pki {
     }
 
     /// Like [`Pki::ensure`], for a server with these names. A reissued certificate keeps its existing names.
-    ///
-    /// # Errors
-    /// Fails in the same cases as [`Pki::ensure`].
     pub fn ensure_named(&self, names: &Names, random: &Random, now: Timestamp) -> anyhow::Result<()> {
         files::private_directory(&self.directory)?;
         self.ensure_authority("ca", "kubernetes", now)?;
@@ -251,8 +252,7 @@ impl Pki {
     ) -> anyhow::Result<Vec<&'static str>> {
         let mut issued = Vec::new();
         for holder in holders {
-            let file = if holder.is_of_store() { "store-ca" } else { "ca" };
-            if self.ensure_certificate(*holder, &self.authority(file)?, names, now, anew)? {
+            if self.ensure_certificate(*holder, &self.authority(holder.ca())?, names, now, anew)? {
                 issued.push(holder.file());
             }
         }
@@ -295,9 +295,6 @@ impl Pki {
     }
 
     /// Issues a client certificate for a node's agent.
-    ///
-    /// # Errors
-    /// Fails if the CA's certificate or key can't be loaded.
     pub fn node_identity(&self, node: &str, now: Timestamp) -> anyhow::Result<Identity> {
         let request = CertificateRequest {
             common_name: format!("system:node:{node}"),
@@ -311,14 +308,7 @@ impl Pki {
 
     /// Whether the directory has the CA keys that are needed to issue certificates for `holders`.
     pub fn can_issue(&self, holders: &[Holder]) -> bool {
-        let needed = |holder: &Holder| {
-            if holder.is_of_store() {
-                "store-ca.key"
-            } else {
-                "ca.key"
-            }
-        };
-        holders.iter().all(|holder| self.path(needed(holder)).exists())
+        holders.iter().all(|holder| self.pair(holder.ca()).key.exists())
     }
 
     /// Returns the validity period of each leaf certificate in the directory.
@@ -359,18 +349,15 @@ impl Pki {
     }
 
     pub fn identity(&self, holder: Holder) -> anyhow::Result<Identity> {
-        let file = holder.file();
+        let IdentityFiles { cert, key } = self.identity_files(holder);
         Ok(Identity {
-            cert_pem: files::read(&self.path(&format!("{file}.crt")))?,
-            key_pem: files::read(&self.path(&format!("{file}.key")))?,
+            cert_pem: files::read(&cert)?,
+            key_pem: files::read(&key)?,
         })
     }
 
     /// Returns the subject alternative names of the API server's certificate, or none if this machine has no such
     /// certificate.
-    ///
-    /// # Errors
-    /// Fails if the certificate can't be read.
     pub fn api_server_names(&self) -> anyhow::Result<Vec<String>> {
         let path = self.identity_files(Holder::ApiServer).cert;
         if !path.try_exists()? {
@@ -389,9 +376,6 @@ impl Pki {
 
     /// Reads the public keys that verify service account tokens, including that of the signing key. Returns an empty
     /// string if the file is missing.
-    ///
-    /// # Errors
-    /// Fails if the file can't be read.
     pub fn account_public_keys(&self) -> anyhow::Result<String> {
         let path = self.path("sa.pub");
         if path.exists() {
@@ -422,7 +406,10 @@ impl Pki {
 
     /// Returns the certificate and key paths of `holder`, for components that reload them.
     pub fn identity_files(&self, holder: Holder) -> IdentityFiles {
-        let file = holder.file();
+        self.pair(holder.file())
+    }
+
+    fn pair(&self, file: &str) -> IdentityFiles {
         IdentityFiles {
             cert: self.path(&format!("{file}.crt")),
             key: self.path(&format!("{file}.key")),
@@ -430,27 +417,18 @@ impl Pki {
     }
 
     fn authority(&self, file: &str) -> anyhow::Result<CertificateAuthority> {
-        let (cert, key) = (
-            self.path(&format!("{file}.crt")),
-            self.path(&format!("{file}.key")),
-        );
+        let IdentityFiles { cert, key } = self.pair(file);
         CertificateAuthority::from_pem(&files::read(&cert)?, &files::read(&key)?)
             .with_context(|| format!("{} or its key is damaged", cert.display()))
     }
 
     fn ensure_authority(&self, file: &str, name: &str, now: Timestamp) -> anyhow::Result<()> {
-        let (cert, key) = (
-            self.path(&format!("{file}.crt")),
-            self.path(&format!("{file}.key")),
-        );
+        let IdentityFiles { cert, key } = self.pair(file);
         if cert.exists() {
             return Ok(());
         }
         // A new CA would invalidate the existing certificates.
-        let of_store = file == "store-ca";
-        let mut signed = OF_SERVERS
-            .iter()
-            .filter(|holder| holder.is_of_store() == of_store);
+        let mut signed = OF_SERVERS.iter().filter(|holder| holder.ca() == file);
         if let Some(holder) = signed.find(|holder| self.path(&format!("{}.crt", holder.file())).exists()) {
             bail!(
                 "{} is missing, but {}.crt, which it has signed, is there: restore it, or use an empty directory for \
@@ -544,6 +522,15 @@ impl Pki {
     }
 }
 
+/// Returns the mode of a file in the PKI directory. Only certificates and public keys are readable by everyone.
+pub fn mode_of(name: &str) -> u32 {
+    if name.ends_with(".crt") || name.ends_with(".pub") {
+        files::PUBLIC
+    } else {
+        files::SECRET
+    }
+}
+
 /// Generates a random key in the format of the [`ENCRYPTION_KEY`] file.
 pub fn new_encryption_key(random: &Random) -> String {
     let mut key = [0; ENCRYPTION_KEY_BYTES];
@@ -564,9 +551,6 @@ struct Certificate {
 
 /// Whether the first CA in `authority_pem` issued the first certificate in `certificate_pem`. Compares names only, not
 /// signatures.
-///
-/// # Errors
-/// Fails if either text isn't a certificate.
 pub fn is_issued_by(certificate_pem: &str, authority_pem: &str) -> anyhow::Result<bool> {
     let authority = Certificate::parse(authority_pem)?;
     Ok(Certificate::parse(certificate_pem)?.issuer == authority.subject)
@@ -622,7 +606,7 @@ mod tests {
 
     #[test]
     fn what_is_good_stays_and_what_is_due_is_renewed() {
-        let directory = tempfile::tempdir().expect("a folder");
+        let directory = tempfile::tempdir().expect("a directory");
         let pki = Pki::new(directory.path());
         let (now, random) = (Timestamp::now(), Random::from_os());
         let addresses = ["10.200.0.1".parse().expect("an address")];
@@ -661,7 +645,7 @@ mod tests {
 
     #[test]
     fn a_new_address_is_added_to_those_that_a_certificate_has() {
-        let directory = tempfile::tempdir().expect("a folder");
+        let directory = tempfile::tempdir().expect("a directory");
         let pki = Pki::new(directory.path());
         for address in ["10.0.0.1", "10.0.0.4"] {
             let address = [address.parse().expect("an address")];
@@ -678,7 +662,7 @@ mod tests {
 
     #[test]
     fn a_running_server_renews_what_is_due_and_adds_new_endpoints_only() {
-        let directory = tempfile::tempdir().expect("a folder");
+        let directory = tempfile::tempdir().expect("a directory");
         let (pki, now) = (Pki::new(directory.path()), Timestamp::now());
         pki.ensure(&[], &Random::from_os(), now).expect("made");
         let wanted = Names::of(&["10.0.0.9".parse().expect("an address")]);
@@ -696,7 +680,7 @@ mod tests {
 
     #[test]
     fn an_authority_that_is_lost_is_not_replaced_in_silence() {
-        let directory = tempfile::tempdir().expect("a folder");
+        let directory = tempfile::tempdir().expect("a directory");
         let pki = Pki::new(directory.path());
         pki.ensure(&[], &Random::from_os(), Timestamp::now())
             .expect("made");
@@ -709,11 +693,14 @@ mod tests {
 
     #[test]
     fn secrets_are_for_the_owner_only() {
-        let directory = tempfile::tempdir().expect("a folder");
+        let directory = tempfile::tempdir().expect("a directory");
         Pki::new(directory.path())
             .ensure(&[], &Random::from_os(), Timestamp::now())
             .expect("made");
-        for entry in std::fs::read_dir(directory.path()).expect("a folder").flatten() {
+        for entry in std::fs::read_dir(directory.path())
+            .expect("a directory")
+            .flatten()
+        {
             let mode = entry.metadata().expect("a file").permissions().mode() & 0o777;
             let public = entry.path().extension().is_some_and(|e| e == "crt" || e == "pub");
             assert_eq!(

@@ -48,9 +48,6 @@ impl Directories {
     }
 
     /// Reads the saved server configuration.
-    ///
-    /// # Errors
-    /// Fails if the file is missing or invalid.
     pub fn server(&self) -> anyhow::Result<Server> {
         let file = self.config(Part::Server);
         ensure!(
@@ -62,9 +59,6 @@ impl Directories {
     }
 
     /// Reads the saved agent configuration.
-    ///
-    /// # Errors
-    /// Fails if the file is missing or invalid.
     pub fn node(&self) -> anyhow::Result<Agent> {
         let file = self.config(Part::Agent);
         agent_of(&files::read(&file)?).with_context(|| format!("in {}", file.display()))

@@ -39,9 +39,6 @@ pub struct Notes {
 
 impl Notes {
     /// Creates a store client from a server's configuration.
-    ///
-    /// # Errors
-    /// Fails if the keys can't be read.
     pub fn new(env: &Env, server: &Server) -> anyhow::Result<Self> {
         let options = server.apiserver(&members::known(&server.keys.pki)?)?;
         let tls = store_tls(&options)?;
@@ -63,9 +60,6 @@ impl Notes {
     }
 
     /// Reads all records below `prefix`, which must end in a slash. The prefix is stripped from the returned keys.
-    ///
-    /// # Errors
-    /// Fails in the same cases as [`Notes::read`].
     pub async fn below<T: DeserializeOwned>(&self, prefix: &str) -> anyhow::Result<Vec<Note<T>>> {
         self.range(prefix, after(prefix)).await
     }
@@ -92,9 +86,6 @@ impl Notes {
     }
 
     /// Writes a record, replacing an existing one.
-    ///
-    /// # Errors
-    /// Fails if no store member accepts the write.
     pub async fn write(&self, key: &str, content: &impl Serialize) -> anyhow::Result<()> {
         let value = serde_json::to_vec(content)?;
         self.ask(|mut client| {
@@ -116,9 +107,6 @@ impl Notes {
     }
 
     /// Like [`Notes::replace`], but writes raw bytes, for values that the API server owns.
-    ///
-    /// # Errors
-    /// Fails in the same cases as [`Notes::replace`].
     pub async fn replace_bytes(&self, key: &str, revision: i64, value: &[u8]) -> anyhow::Result<bool> {
         let answer = self.ask(|mut client| {
             let request = TxnRequest {
@@ -140,9 +128,6 @@ impl Notes {
     }
 
     /// Removes a record, and with `and_below` also all records below its key.
-    ///
-    /// # Errors
-    /// Fails if no store member accepts the write.
     pub async fn remove(&self, key: &str, and_below: bool) -> anyhow::Result<()> {
         let end = if and_below {
             after(&format!("{key}/"))
@@ -192,9 +177,6 @@ impl Notes {
     }
 
     /// Reads the raw value of a key with a linearizable read.
-    ///
-    /// # Errors
-    /// Fails in the same cases as [`Notes::keys`].
     pub async fn bytes(&self, key: &str) -> anyhow::Result<Option<Note<Bytes>>> {
         let found = self.ask(|mut client| {
             let request = RangeRequest {
@@ -212,9 +194,6 @@ impl Notes {
     }
 
     /// Compacts the store at its current revision, which discards all earlier values.
-    ///
-    /// # Errors
-    /// Fails if no member accepts the request.
     pub async fn forget_history(&self) -> anyhow::Result<()> {
         let newest = self.ask(|mut client| async move {
             let request = RangeRequest {

@@ -13,9 +13,6 @@ pub fn run(program: &str, args: &[&str]) -> anyhow::Result<String> {
 }
 
 /// Like [`run`], but writes `input` to the program's standard input.
-///
-/// # Errors
-/// Fails in the same cases as [`run`].
 pub fn run_with_input(program: &str, args: &[&str], input: &[u8]) -> anyhow::Result<String> {
     let shown = || format!("`{program} {}`", args.join(" "));
     let mut child = Command::new(program)

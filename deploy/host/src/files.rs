@@ -9,7 +9,7 @@ use std::fs::{File, OpenOptions};
 use std::io::ErrorKind::{InvalidInput, PermissionDenied, ReadOnlyFilesystem, Unsupported};
 use std::io::Write as _;
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// Mode of files that everyone may read.
 pub const PUBLIC: u32 = 0o644;
@@ -19,14 +19,9 @@ const STICKY: u32 = 0o1000;
 
 /// Replaces `path` atomically: writes a temporary file next to it, syncs it and renames it. Writes are durable in call
 /// order, so after a crash a later file never exists without the earlier ones.
-///
-/// # Errors
-/// Fails if the directory can't be written.
 pub fn write(path: &Path, content: &[u8], mode: u32) -> anyhow::Result<()> {
     let attempt = || -> std::io::Result<()> {
-        let mut beside = path.as_os_str().to_owned();
-        beside.push(".new");
-        let beside = Path::new(&beside);
+        let beside = &with_suffix(path, "new");
         // Remove any leftover temporary file, because it could have a different mode.
         match std::fs::remove_file(beside) {
             Err(error) if error.kind() != std::io::ErrorKind::NotFound => return Err(error),
@@ -44,10 +39,14 @@ pub fn write(path: &Path, content: &[u8], mode: u32) -> anyhow::Result<()> {
     attempt().with_context(|| format!("failed to write {}", path.display()))
 }
 
+/// Returns `path` with `.SUFFIX` appended.
+pub fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
+    let mut name = path.as_os_str().to_owned();
+    name.push(format!(".{suffix}"));
+    name.into()
+}
+
 /// Renames a file or directory, and syncs both parent directories.
-///
-/// # Errors
-/// Fails if either parent directory can't be written.
 pub fn rename(from: &Path, to: &Path) -> std::io::Result<()> {
     std::fs::rename(from, to)?;
     sync_parent(to)?;
@@ -58,9 +57,6 @@ pub fn rename(from: &Path, to: &Path) -> std::io::Result<()> {
 }
 
 /// Removes a file durably. Succeeds if it doesn't exist.
-///
-/// # Errors
-/// Fails if the directory can't be written.
 pub fn remove(path: &Path) -> anyhow::Result<()> {
     match std::fs::remove_file(path) {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
@@ -82,9 +78,6 @@ fn sync_parent(path: &Path) -> std::io::Result<()> {
 
 /// Creates a temporary file at `path` and unlinks it at once. `path` must not be in use. The content disappears when
 /// the process exits, even after a crash.
-///
-/// # Errors
-/// Fails if the directory can't be written.
 pub fn nameless(path: &Path) -> anyhow::Result<File> {
     remove(path)?;
     let mut options = OpenOptions::new();
@@ -100,9 +93,6 @@ pub fn nameless(path: &Path) -> anyhow::Result<File> {
 }
 
 /// Opens a lock file, and creates it if necessary. Only the owner can read it.
-///
-/// # Errors
-/// Fails if the directory can't be written.
 pub fn open_secret(path: &Path) -> anyhow::Result<File> {
     let mut options = OpenOptions::new();
     let file = options
@@ -115,18 +105,12 @@ pub fn open_secret(path: &Path) -> anyhow::Result<File> {
 }
 
 /// Reads a text file in UTF-8, or in UTF-16 as PowerShell writes it.
-///
-/// # Errors
-/// Fails if the file can't be read or decoded.
 pub fn read(path: &Path) -> anyhow::Result<String> {
     let attempt = || anyhow::Ok(yaml::decode(&std::fs::read(path)?)?.into_owned());
     attempt().with_context(|| format!("failed to read {}", path.display()))
 }
 
 /// Creates an empty file that only the owner may read. An existing file is replaced, because it would keep its mode.
-///
-/// # Errors
-/// Fails if the directory can't be written.
 pub fn create_secret(path: &Path) -> anyhow::Result<File> {
     let attempt = || {
         if path.symlink_metadata().is_ok_and(|found| found.is_file()) {
@@ -144,9 +128,6 @@ pub fn create_secret(path: &Path) -> anyhow::Result<File> {
 
 /// Creates a directory that only the owner may read, with its parents. An existing one is made private too, unless it
 /// is another user's, read-only, or shared like `/tmp`.
-///
-/// # Errors
-/// Fails if a parent can't be written.
 pub fn private_directory(path: &Path) -> anyhow::Result<()> {
     let attempt = || {
         let is_new = |directory: &&Path| !directory.as_os_str().is_empty() && !directory.exists();
@@ -168,9 +149,6 @@ pub fn private_directory(path: &Path) -> anyhow::Result<()> {
 }
 
 /// Removes a directory recursively. Succeeds if it doesn't exist.
-///
-/// # Errors
-/// Fails if something in it can't be removed.
 pub fn remove_directory(path: &Path) -> anyhow::Result<()> {
     match std::fs::remove_dir_all(path) {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
@@ -193,7 +171,7 @@ mod tests {
 
     #[test]
     fn an_existing_directory_becomes_private_unless_it_is_shared() {
-        let directory = tempfile::tempdir().expect("a folder");
+        let directory = tempfile::tempdir().expect("a directory");
         for (before, after) in [(0o755, 0o700), (0o1777, 0o1777)] {
             std::fs::set_permissions(directory.path(), Permissions::from_mode(before)).expect("changed");
             private_directory(directory.path()).expect("made");
@@ -203,7 +181,7 @@ mod tests {
 
     #[test]
     fn a_secret_does_not_inherit_the_mode_of_the_file_that_it_replaces() {
-        let directory = tempfile::tempdir().expect("a folder");
+        let directory = tempfile::tempdir().expect("a directory");
         let path = directory.path().join("backup");
         write(&path, b"earlier", PUBLIC).expect("written");
         create_secret(&path).expect("created");

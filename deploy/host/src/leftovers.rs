@@ -21,7 +21,7 @@ struct Mount<'a> {
     point: PathBuf,
 }
 
-/// Unmounts everything at or below `folder`, innermost first.
+/// Unmounts everything at or below `directory`, innermost first.
 ///
 /// # Errors
 /// Fails if something is still mounted afterwards.
@@ -38,10 +38,7 @@ pub fn unmount_below(directory: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Undoes a bind mount of `folder` onto itself. Any other mount at that path is left alone.
-///
-/// # Errors
-/// Fails if the mount can't be detached.
+/// Undoes a bind mount of `directory` onto itself. Any other mount at that path is left alone.
 pub fn unmount_from_itself(directory: &Path) -> anyhow::Result<()> {
     match directory.canonicalize() {
         Ok(directory) if is_bound_on_itself(&table()?, &directory) => detach(&directory),
@@ -82,7 +79,7 @@ fn mounts(table: &[u8]) -> impl DoubleEndedIterator<Item = Mount<'_>> {
     })
 }
 
-/// Returns the mount points at or below `folder`, most recent first.
+/// Returns the mount points at or below `directory`, most recent first.
 fn mounts_below(table: &[u8], directory: &Path) -> Vec<PathBuf> {
     let points = mounts(table).rev().map(|mount| mount.point);
     points.filter(|point| point.starts_with(directory)).collect()
@@ -173,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn a_disk_is_not_taken_for_a_bind_mount_of_its_folder() {
+    fn a_disk_is_not_taken_for_a_bind_mount_of_its_directory() {
         let table = "1 0 8:1 / / rw\n2 1 8:1 /a/k /a/k rw\n3 1 8:2 / /b/k rw\n4 1 8:1 /x/c/k /c/k rw\n";
         let bound =
             ["/a/k", "/b/k", "/c/k", "/d"].map(|path| is_bound_on_itself(table.as_bytes(), Path::new(path)));
@@ -183,7 +180,7 @@ mod tests {
     /// Reproduces the mounts under systemd, where a volume is listed twice.
     #[test]
     fn a_mount_below_shared_ones_goes_at_once_and_through_a_link() {
-        let directory = tempfile::tempdir().expect("a folder");
+        let directory = tempfile::tempdir().expect("a directory");
         let script = "cd \"$0\"; mkdir -p root/pods/volume; ln -s . link; mount --bind --make-shared root root; \
                       mount --rbind root/pods root/pods; mount -t tmpfs tmpfs root/pods/volume";
         run("sh", &["-ec", script, &directory.path().to_string_lossy()]).expect("this test needs root");

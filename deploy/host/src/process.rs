@@ -132,9 +132,6 @@ impl Processes {
     }
 
     /// Starts the process unless it is already running. It keeps running after this command exits.
-    ///
-    /// # Errors
-    /// Fails if the process can't be started.
     pub fn start(&self, launch: &Launch<'_>) -> anyhow::Result<Identity> {
         if let Some(running) = self.find(launch.name) {
             return Ok(running);
@@ -314,7 +311,8 @@ fn with_descendants(mut set: BTreeSet<i32>, parents: &BTreeMap<i32, i32>) -> BTr
     }
 }
 
-fn pids() -> impl Iterator<Item = i32> {
+/// Returns the ids of all processes.
+pub fn pids() -> impl Iterator<Item = i32> {
     std::fs::read_dir("/proc")
         .into_iter()
         .flatten()

@@ -4,9 +4,6 @@ use anyhow::Context as _;
 use tokio::runtime::{Builder, Runtime};
 
 /// Builds a current-thread runtime, which is enough for commands that mostly wait.
-///
-/// # Errors
-/// Fails if the runtime can't be started.
 pub fn single_threaded() -> anyhow::Result<Runtime> {
     Builder::new_current_thread()
         .enable_all()
@@ -15,9 +12,6 @@ pub fn single_threaded() -> anyhow::Result<Runtime> {
 }
 
 /// Builds a multi-threaded runtime, for commands that may bootstrap and run a store.
-///
-/// # Errors
-/// Fails if its threads can't be started.
 pub fn multi_threaded() -> anyhow::Result<Runtime> {
     let runtime = Builder::new_multi_thread().enable_all().build();
     runtime.context("failed to start the runtime")

@@ -49,6 +49,20 @@ impl Steps {
     }
 }
 
+/// Retries `attempt` until it succeeds or `patience` expires, and prints what it is waiting for.
+pub async fn until<T>(
+    patience: Duration,
+    mut attempt: impl AsyncFnMut() -> anyhow::Result<T>,
+) -> anyhow::Result<T> {
+    let mut waiting = Waiting::new(patience);
+    loop {
+        match attempt().await {
+            Ok(done) => return Ok(done),
+            Err(reason) => waiting.because(&format!("{reason:#}")).await?,
+        }
+    }
+}
+
 /// Pauses between attempts. If a step takes long, it prints the reason, and again whenever the reason changes.
 pub struct Waiting {
     start: Instant,

@@ -10,7 +10,6 @@ pub mod disk;
 pub mod fault;
 pub mod forwarder;
 mod images;
-mod join;
 pub mod pause;
 mod single_process;
 
@@ -24,8 +23,6 @@ use crate::profile::{self, Machine, Profile, Role, Topology};
 use crate::{machine, network, preflight};
 use anyhow::{Context as _, bail, ensure};
 use clap::ValueEnum as _;
-use jiff::Timestamp;
-use kubeclient::Credentials;
 use rustix::process::Signal;
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
@@ -35,7 +32,7 @@ use trireme_config::flags::Cni;
 use trireme_config::pki::{Holder, Pki};
 use trireme_config::{api, kubeconfig};
 use trireme_host::output::explain;
-use trireme_host::process::{self, Processes};
+use trireme_host::process::{self, Identity, Processes};
 use trireme_host::steps::Steps;
 use trireme_host::{command, files, leftovers, sudo};
 use trireme_machines::access::Access;
@@ -96,9 +93,6 @@ impl Cluster {
 
     /// Checks that the cluster is started. Call this before connecting: while the cluster is stopped, packets for its
     /// addresses would leave by the host's default route.
-    ///
-    /// # Errors
-    /// When the cluster is stopped.
     pub fn ensure_started(&self) -> anyhow::Result<()> {
         ensure!(
             network::exists(&self.profile),
@@ -110,9 +104,6 @@ impl Cluster {
 
     /// Checks that the cluster is neither stopped nor paused. Call this before sending API requests, which would get no
     /// response.
-    ///
-    /// # Errors
-    /// When the cluster is stopped or paused.
     pub fn ensure_serving(&self) -> anyhow::Result<()> {
         self.ensure_started()?;
         ensure!(
@@ -129,9 +120,11 @@ impl Cluster {
     /// When the cluster is stopped or paused, or its keys can't be read.
     pub fn client(&self) -> anyhow::Result<kube::Client> {
         self.ensure_serving()?;
-        let pki = Pki::new(&self.profile.pki());
-        let credentials = Credentials::Certificate(pki.identity(Holder::Admin)?);
-        api::client(&self.env, &[self.profile.api_address()], &pki.ca()?, credentials)
+        api::as_admin(
+            &self.env,
+            &[self.profile.api_address()],
+            &Pki::new(&self.profile.pki()),
+        )
     }
 
     /// Returns access to the API and the store with the administrator's keys.
@@ -158,6 +151,17 @@ impl Cluster {
                 .map(|machine| (machine.name.clone(), profile.address_of(machine))),
         );
         components
+    }
+
+    /// Returns the processes in a component's namespace that run the same binary as the component.
+    fn own_processes(&self, name: &str) -> Vec<Identity> {
+        let program = |process: Identity| std::fs::read_link(format!("/proc/{}/exe", process.pid)).ok();
+        let Some(own) = self.processes.find(name).and_then(program) else {
+            return Vec::new();
+        };
+        let mut processes = fault::inhabitants(&self.profile, name);
+        processes.retain(|process| program(*process).as_ref() == Some(&own));
+        processes
     }
 
     /// The socket of a node's container runtime.
@@ -192,9 +196,6 @@ impl Cluster {
     }
 
     /// Starts a machine's process with its usual command, unless it is already running.
-    ///
-    /// # Errors
-    /// When it can't be started.
     pub fn start_again(&self, name: &str) -> anyhow::Result<()> {
         match (self.profile.machine(name), self.profile.topology) {
             (None, _) => self.start_control_plane(),
@@ -216,9 +217,6 @@ impl Cluster {
     }
 
     /// Makes the cluster the current context of the user's kubeconfig.
-    ///
-    /// # Errors
-    /// When the keys can't be read or the file can't be written.
     pub fn write_kubeconfig(&self) -> anyhow::Result<()> {
         let pki = Pki::new(&self.profile.pki());
         let entry = kubeconfig::Entry {
@@ -230,14 +228,6 @@ impl Cluster {
         kubeconfig::paths()?
             .iter()
             .try_for_each(|path| kubeconfig::add(path, &entry))
-    }
-
-    /// Creates a bootstrap token with which nodes can join.
-    ///
-    /// # Errors
-    /// When the API server rejects the request.
-    pub async fn token(&self, client: &kube::Client, hours: u32) -> anyhow::Result<String> {
-        join::create_token(client, &self.env.random, Timestamp::now(), hours).await
     }
 
     /// Installs the CNI plugin, if one was given, and waits until all nodes are ready. A node without a pod network
@@ -530,22 +520,15 @@ fn plan_machines(profile: &mut Profile, options: &Up) -> anyhow::Result<()> {
         );
     }
     let is_new = profile.machines().next().is_none();
+    let is_highly_available = profile.topology.is_some_and(Topology::is_highly_available);
+    ensure!(
+        is_highly_available || options.servers.is_none(),
+        "--servers needs a --topology that begins with `ha-`"
+    );
     let Some(topology) = profile.topology else {
-        ensure!(
-            options.servers.is_none(),
-            "--servers needs a --topology that begins with `ha-`"
-        );
         return profile.grow(Role::Node, options.nodes.unwrap_or(u8::from(is_new)));
     };
-    let servers = if topology.is_highly_available() {
-        options.servers.unwrap_or(3)
-    } else {
-        ensure!(
-            options.servers.is_none(),
-            "--servers needs a --topology that begins with `ha-`"
-        );
-        1
-    };
+    let servers = options.servers.unwrap_or(if is_highly_available { 3 } else { 1 });
     // An existing cluster only grows if more servers are requested explicitly.
     if is_new || options.servers.is_some() {
         profile.grow(Role::Server, servers)?;
@@ -582,9 +565,6 @@ pub async fn stop(name: &str) -> anyhow::Result<()> {
 }
 
 /// Stops the cluster and removes all of its state, its kubeconfig context included.
-///
-/// # Errors
-/// As [`stop`].
 pub async fn delete(name: &str) -> anyhow::Result<()> {
     sudo::require_root()?;
     let _guard = profile::lock(name)?;
@@ -609,9 +589,6 @@ pub async fn delete(name: &str) -> anyhow::Result<()> {
 }
 
 /// Adds one node to the cluster and waits until it is ready.
-///
-/// # Errors
-/// As [`up`].
 pub async fn add_node(name: &str) -> anyhow::Result<()> {
     preflight::check()?;
     let _guard = profile::lock(name)?;

@@ -11,9 +11,6 @@ use std::process::ExitCode;
 use trireme_host::runtime::single_threaded;
 
 /// Runs a command for local clusters, and returns its exit code.
-///
-/// # Errors
-/// When the command fails.
 pub fn run(command: Command) -> anyhow::Result<ExitCode> {
     let done = match command {
         Command::Up(options) => single_threaded()?.block_on(cluster::up(&options)),

@@ -7,17 +7,11 @@ use trireme_host::command::run;
 const DOCKER: &str = "DOCKER-USER";
 
 /// Allows forwarding from and to the cluster's subnet.
-///
-/// # Errors
-/// When `iptables` rejects a rule.
 pub fn open(subnet: &str, tag: &str) -> anyhow::Result<()> {
     change(&missing(&listing(), subnet, tag))
 }
 
 /// Removes the rules that [`open`] added.
-///
-/// # Errors
-/// When `iptables` fails to delete a rule.
 pub fn close(tag: &str) -> anyhow::Result<()> {
     change(&present(&listing(), tag))
 }

@@ -66,9 +66,6 @@ struct Component {
 }
 
 /// Prints the cluster's state and returns the matching exit code.
-///
-/// # Errors
-/// When the profile can't be read.
 pub async fn status(options: &Status) -> anyhow::Result<ExitCode> {
     let name = match options.target.cluster() {
         Which::Local(name) => name,

@@ -8,9 +8,6 @@ const CRI_NAMESPACE: &str = "k8s.io";
 
 /// Imports an archive (an OCI layout, or the output of `docker save`) into the runtime at `socket`. Returns the names
 /// of its images.
-///
-/// # Errors
-/// When the runtime rejects the archive.
 pub fn import(socket: &Path, archive: &[u8]) -> anyhow::Result<Vec<String>> {
     let text = ctr(socket, &["images", "import", "-"], archive)?;
     // `ctr` prints lines such as `unpacking docker.io/library/x:1 (sha256:...)...done`.
@@ -22,9 +19,6 @@ pub fn import(socket: &Path, archive: &[u8]) -> anyhow::Result<Vec<String>> {
 }
 
 /// Returns the names of the images in the runtime at `socket`, except for bare digests.
-///
-/// # Errors
-/// When the runtime doesn't respond.
 pub fn list(socket: &Path) -> anyhow::Result<Vec<String>> {
     let text = ctr(socket, &["images", "ls", "-q"], &[])?;
     Ok(text

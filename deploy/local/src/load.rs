@@ -7,9 +7,6 @@ use trireme_machines::cli::{Cluster as Which, Target};
 use trireme_machines::images;
 
 /// Loads an image archive into all nodes and prints the names of its images.
-///
-/// # Errors
-/// When the cluster can't be reached or rejects the archive.
 pub fn load_archive(target: &Target, archive: &[u8]) -> anyhow::Result<()> {
     let names = match target.cluster() {
         Which::Local(profile) => {

@@ -43,9 +43,6 @@ const SET_UP: &str = "\
     while [ $# -gt 0 ]; do mount --bind \"$1\" \"$2\"; shift 2; done";
 
 /// Creates the node's mount and UTS namespaces unless they exist.
-///
-/// # Errors
-/// When a directory, mount or namespace can't be created.
 pub fn make(profile: &Profile, node: &Machine) -> anyhow::Result<()> {
     let files = Files::of(profile, node);
     let in_use = !process::inhabitants(&profile.namespace_of(node)).is_empty();
@@ -117,9 +114,6 @@ fn unshare(args: &[&str]) -> anyhow::Result<()> {
 }
 
 /// Unpins the node's namespaces. The kernel destroys them when their last process exits.
-///
-/// # Errors
-/// When the namespace files can't be unmounted or removed.
 pub fn remove(profile: &Profile, node: &Machine) -> anyhow::Result<()> {
     Files::of(profile, node).remove()
 }

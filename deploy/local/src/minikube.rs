@@ -99,9 +99,6 @@ pub enum Addons {
 
 /// Supports `-p NAME` before the subcommand, as minikube does. In that case, re-executes this program with the name in
 /// `TRIREME_PROFILE`.
-///
-/// # Errors
-/// When this program can't be started again.
 pub fn accept_leading_profile() -> anyhow::Result<()> {
     let arguments: Vec<OsString> = std::env::args_os().skip(1).collect();
     let Some((name, rest)) = leading_profile(&arguments) else {
@@ -126,9 +123,6 @@ fn leading_profile(arguments: &[OsString]) -> Option<(String, &[OsString])> {
 }
 
 /// Runs one of the minikube-compatible commands.
-///
-/// # Errors
-/// When the command fails.
 pub fn run(command: Command) -> anyhow::Result<()> {
     match command {
         Command::Ssh(options) => ssh::enter(&options),

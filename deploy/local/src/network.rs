@@ -75,9 +75,6 @@ impl Device {
 }
 
 /// Creates the missing parts of the cluster's network.
-///
-/// # Errors
-/// When `ip`, `sysctl` or `nft` fails.
 pub fn make(profile: &Profile) -> anyhow::Result<()> {
     make_lan(profile)?;
     for machine in profile.machines() {
@@ -87,9 +84,6 @@ pub fn make(profile: &Profile) -> anyhow::Result<()> {
 }
 
 /// Removes everything that [`make`] created.
-///
-/// # Errors
-/// When `ip` or `nft` fails.
 pub fn remove(profile: &Profile) -> anyhow::Result<()> {
     for machine in profile.machines() {
         remove_node(profile, machine)?;
@@ -112,9 +106,6 @@ pub fn exists(profile: &Profile) -> bool {
 }
 
 /// Removes one node's namespace with everything in it.
-///
-/// # Errors
-/// When `ip` fails.
 pub fn remove_node(profile: &Profile, node: &Machine) -> anyhow::Result<()> {
     remove_namespace(&profile.namespace_of(node))?;
     // Delete the port explicitly: a process that is still in the namespace would keep the veth pair, and its name,

@@ -72,7 +72,7 @@ pub struct Profile {
     pub store_disk_mib: Option<u32>,
 }
 
-/// Where API servers and members of the store are.
+/// How API servers and store members are distributed over machines.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ValueEnum)]
 #[serde(rename_all = "kebab-case")]
 pub enum Topology {
@@ -215,9 +215,6 @@ impl Profile {
     }
 
     /// Adds machines of a role until there are `count`; existing ones stay.
-    ///
-    /// # Errors
-    /// When there would be too many.
     pub fn grow(&mut self, role: Role, count: u8) -> anyhow::Result<()> {
         while self.of_role(role).len() < usize::from(count) {
             self.add(role)?;
@@ -265,8 +262,6 @@ impl Profile {
         self.servers.iter().chain(&self.stores).chain(&self.nodes)
     }
 
-    /// # Errors
-    /// When the profile's directory can't be written.
     pub fn save(&self) -> anyhow::Result<()> {
         let mut stored = self.clone();
         if self.regions.is_some() || self.store_disk_mib.is_some() {
@@ -289,9 +284,6 @@ impl Profile {
     }
 
     /// Finds a node by name. The profile's prefix may be omitted, as in `2`.
-    ///
-    /// # Errors
-    /// When there is no such node.
     pub fn node(&self, name: &str) -> anyhow::Result<&Machine> {
         let found = self.machine(name).filter(|machine| machine.role == Role::Node);
         found.with_context(|| {
@@ -472,9 +464,6 @@ fn lock_file(path: &Path, purpose: &str) -> anyhow::Result<Guard> {
 }
 
 /// Returns all profiles on this machine, sorted by name.
-///
-/// # Errors
-/// When one can't be read.
 pub fn list() -> anyhow::Result<Vec<Profile>> {
     let entries = match std::fs::read_dir(STATE_ROOT) {
         Ok(entries) => entries,
@@ -631,7 +620,7 @@ mod tests {
     }
 
     #[test]
-    fn names_that_would_leave_their_folder_are_refused() {
+    fn names_that_would_leave_their_directory_are_refused() {
         for name in ["", "..", "a/b", "A", "-a", "a-", "a.b"] {
             assert!(check_name(name).is_err(), "{name}");
         }

@@ -195,8 +195,7 @@ async fn wait(access: &Access, server: &str) -> anyhow::Result<()> {
         api::READY
     };
     api::wait_for(PATIENCE, || async {
-        let request = http::Request::get(path).body(Vec::new())?;
-        let response = api::bounded(client.request_text(request)).await;
+        let response = api::get(&client, path).await;
         Ok(response.map(drop).map_err(|error| format!("{server}: {error:#}")))
     })
     .await

@@ -63,9 +63,6 @@ impl UserAccess {
 }
 
 /// The addresses of the nodes, workers first.
-///
-/// # Errors
-/// When the API server doesn't respond.
 pub async fn node_addresses(client: &kube::Client) -> anyhow::Result<Vec<Ipv4Addr>> {
     let nodes = api::bounded(Api::<Node>::all(client.clone()).list(&ListParams::default())).await?;
     let mut nodes = nodes.items;

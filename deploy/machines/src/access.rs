@@ -27,9 +27,6 @@ pub struct Access {
 impl Access {
     /// Creates access with the administrator's certificate in `keys`. If that directory has no server configuration,
     /// the store is taken to have a single member at `store`.
-    ///
-    /// # Errors
-    /// Fails if the keys can't be read.
     pub fn by_keys(keys: &Path, api_server: String, store: Ipv4Addr) -> anyhow::Result<Self> {
         let (env, pki) = (Env::production(), Pki::new(keys));
         let (ca_pem, credentials) = (pki.ca()?, Credentials::Certificate(pki.identity(Holder::Admin)?));
@@ -44,9 +41,6 @@ impl Access {
     }
 
     /// Creates access from a kubeconfig. If it is in a server's PKI directory, that server's keys are used too.
-    ///
-    /// # Errors
-    /// Fails if the files can't be used.
     pub fn by_kubeconfig(file: &Path) -> anyhow::Result<Self> {
         let remote = Self::remote(&kubeconfig::read(file)?)?;
         let directory = file.parent().unwrap_or(Path::new("."));
@@ -61,9 +55,6 @@ impl Access {
     }
 
     /// Creates access that uses only the API, not the store.
-    ///
-    /// # Errors
-    /// Fails if the credentials can't be used.
     pub fn remote(entry: &kubeconfig::Access) -> anyhow::Result<Self> {
         let (env, credentials) = (Env::production(), entry.credentials.clone());
         Ok(Self {
@@ -82,9 +73,6 @@ impl Access {
     }
 
     /// Returns a client for a single API server or node agent.
-    ///
-    /// # Errors
-    /// Fails if the credentials can't be used.
     pub fn client_of(&self, server: &str) -> anyhow::Result<kube::Client> {
         api::client(
             &self.env,
@@ -95,9 +83,6 @@ impl Access {
     }
 
     /// Returns a client for store membership, or `None` if the store is external or its keys aren't on this machine.
-    ///
-    /// # Errors
-    /// Fails if the keys can't be read.
     pub fn members(&self) -> anyhow::Result<Option<Members>> {
         match &self.keys {
             Some(keys) if !self.stores.is_empty() => {
@@ -108,9 +93,6 @@ impl Access {
     }
 
     /// Returns `host:port` of every API server in the `kubernetes` EndpointSlice.
-    ///
-    /// # Errors
-    /// Fails if no API server responds.
     pub async fn api_servers(&self) -> anyhow::Result<Vec<String>> {
         let slices: Api<EndpointSlice> = Api::namespaced(self.client.clone(), "default");
         let slice = api::bounded(slices.get("kubernetes")).await?;
@@ -139,9 +121,6 @@ fn stores(keys: &Path) -> anyhow::Result<Option<Vec<String>>> {
 }
 
 /// Returns a client for the current context of a kubeconfig.
-///
-/// # Errors
-/// Fails if the kubeconfig can't be used.
 pub fn client_of(env: &Env, file: &Path) -> anyhow::Result<kube::Client> {
     let access = kubeconfig::read(file)?;
     api::client(env, &[access.server], &access.ca_pem, access.credentials)

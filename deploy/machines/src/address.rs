@@ -17,7 +17,7 @@ use tokio::time::{sleep, timeout};
 use trireme_config::configuration::api_servers;
 use trireme_config::flags::{Agent, Server};
 use trireme_config::machine::{self, Part};
-use trireme_config::pki::{Holder, OF_SERVERS, OF_STORES, Pki};
+use trireme_config::pki::{Holder, Pki};
 use trireme_config::saved;
 use trireme_host::ip::is_local;
 use trireme_host::output::explain;
@@ -29,9 +29,6 @@ const LOOK: Duration = Duration::from_secs(2);
 const CONNECTING: Duration = Duration::from_secs(3);
 
 /// Records a worker's auto-detected address. `None` records that the user chose the address.
-///
-/// # Errors
-/// Fails if the directory can't be written.
 pub fn note_detected(pki: &Path, address: Option<IpAddr>) -> anyhow::Result<()> {
     match address {
         Some(address) => files::write(
@@ -116,9 +113,6 @@ async fn source(agent: &Agent) -> Option<IpAddr> {
 }
 
 /// Deletes the agent's serving certificate, so that it requests one for its new address at the next start.
-///
-/// # Errors
-/// Fails if the directory can't be written.
 pub fn forget_serving_certificate(agent: &Agent) -> anyhow::Result<()> {
     files::remove(&agent.directories.data.join("pki/kubelet-server.pem"))
 }
@@ -130,11 +124,7 @@ pub fn forget_serving_certificate(agent: &Agent) -> anyhow::Result<()> {
 /// Fails if the CA keys are missing, or a file can't be written.
 pub fn certify(server: &Server, former: Option<IpAddr>) -> anyhow::Result<()> {
     let pki = Pki::new(&server.keys.pki).with_validity(server.certificate_validity);
-    let holders = if server.store_only {
-        &OF_STORES[..]
-    } else {
-        &OF_SERVERS[..]
-    };
+    let holders = server.holders();
     anyhow::ensure!(
         pki.can_issue(holders),
         "the keys of the CAs aren't in {}",

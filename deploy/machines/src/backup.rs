@@ -24,7 +24,7 @@ use kvstore_backup_cli::ConnectOptions;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use std::fs::File;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use trireme_config::api;
@@ -121,7 +121,7 @@ pub async fn write(
         );
     }
     let mut contents = Contents::of(keys)?;
-    let unsealed = beside(file, "store");
+    let unsealed = files::with_suffix(file, "store.part");
     let snapshot = files::nameless(&unsealed)?;
     let endpoint = match (current(access, keys).await?, staleness) {
         (Some(endpoint), _) => endpoint,
@@ -137,7 +137,7 @@ pub async fn write(
     let fetched = fetch(access, keys, &endpoint, (&snapshot, &unsealed)).await;
     fetched.with_context(|| format!("store member {endpoint}"))?;
 
-    let fresh = beside(file, "new");
+    let fresh = files::with_suffix(file, "new.part");
     let packing = || -> anyhow::Result<u64> {
         let out = files::create_secret(&fresh)?;
         let out = contents.pack(&snapshot, out, passphrase, &access.env.random)?;
@@ -154,12 +154,6 @@ pub async fn write(
         bytes: bytes?,
         contents,
     })
-}
-
-fn beside(file: &Path, ending: &str) -> PathBuf {
-    let mut name = file.as_os_str().to_owned();
-    name.push(format!(".{ending}.part"));
-    name.into()
 }
 
 /// Finds a member that has every acknowledged write. Returns `None` if there is no quorum.
@@ -207,9 +201,6 @@ async fn fetch(
 }
 
 /// Returns the record of the last backup, if there is one.
-///
-/// # Errors
-/// Fails if the API server rejects the request.
 pub async fn last(client: &kube::Client) -> anyhow::Result<Option<Record>> {
     let maps: Api<ConfigMap> = Api::namespaced(client.clone(), NAMESPACE);
     let map = api::bounded(maps.get_opt(RECORD)).await?;
@@ -221,9 +212,6 @@ pub async fn last(client: &kube::Client) -> anyhow::Result<Option<Record>> {
 }
 
 /// Records in the cluster that a backup was just saved to `file`.
-///
-/// # Errors
-/// Fails if the API server rejects the request.
 pub async fn remember(client: &kube::Client, file: &Path) -> anyhow::Result<()> {
     let maps: Api<ConfigMap> = Api::namespaced(client.clone(), NAMESPACE);
     let time = Timestamp::now().strftime("%Y-%m-%dT%H:%M:%SZ").to_string();

@@ -21,9 +21,6 @@ use trireme_host::runtime::multi_threaded;
 pub type LocalClient = fn(&str) -> anyhow::Result<kube::Client>;
 
 /// Runs the subcommand.
-///
-/// # Errors
-/// Returns the subcommand's error.
 pub fn run(command: Command, local: LocalClient) -> anyhow::Result<()> {
     multi_threaded()?.block_on(async {
         match command {

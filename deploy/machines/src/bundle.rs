@@ -30,9 +30,6 @@ pub struct Bundle {
 
 impl Bundle {
     /// Encrypts and authenticates the bundle, binding it to the token with this id.
-    ///
-    /// # Errors
-    /// Fails if encryption fails.
     pub fn seal(&self, key: &str, token_id: &str, random: &Random) -> anyhow::Result<Vec<u8>> {
         seal(&serde_json::to_vec(self)?, key, token_id, random)
     }
@@ -48,9 +45,6 @@ impl Bundle {
 }
 
 /// Encrypts `text` with `about` as associated data, so that the result can't be used in another context.
-///
-/// # Errors
-/// Fails if encryption fails.
 pub fn seal(text: &[u8], key: &str, about: &str, random: &Random) -> anyhow::Result<Vec<u8>> {
     let mut nonce = [0; NONCE];
     random.fill(&mut nonce);

@@ -9,10 +9,10 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 use trireme_config::flags::{
-    AgentRuntime, ClusterNetwork, ConfigFile, ExternalStore, Location, NodeMonitoring, StoreTimers,
-    Tolerations, VirtualIp, duration,
+    Agent, AgentPods, AgentRuntime, ClusterNetwork, ConfigFile, ExternalStore, Location, NodeMonitoring,
+    StoreTimers, Tolerations, VirtualIp, duration,
 };
-use trireme_config::machine::Directories;
+use trireme_config::machine::{Directories, check_name, host_name};
 
 /// The profile that commands use if none is given.
 pub const DEFAULT_PROFILE: &str = "trireme";
@@ -87,6 +87,40 @@ pub struct Machine {
     pub given: GivenFlags,
 }
 
+impl Machine {
+    /// Returns `--name` or else the host name, after checking that it is a valid node name.
+    pub(crate) fn checked_name(&self) -> anyhow::Result<String> {
+        let name = self.name.clone().map_or_else(host_name, Ok)?;
+        check_name(&name)?;
+        Ok(name)
+    }
+
+    /// Builds the configuration of this machine's agent, without a token file. `server` is its first API server.
+    pub(crate) fn agent(
+        &self,
+        name: &str,
+        address: IpAddr,
+        server: String,
+        network: &ClusterNetwork,
+    ) -> Agent {
+        Agent {
+            file: ConfigFile::default(),
+            name: name.to_owned(),
+            address,
+            servers: vec![server],
+            ca: self.directories.pki.join("ca.crt"),
+            token_file: None,
+            place: self.place.clone(),
+            directories: self.directories.agent(),
+            runtime: self.runtime.clone(),
+            pods: AgentPods::default(),
+            node_lease_duration_seconds: 12,
+            node_status_update_frequency: Duration::from_secs(5),
+            network: network.clone(),
+        }
+    }
+}
+
 #[derive(Debug, Clone, Args)]
 pub struct Init {
     #[command(flatten)]
@@ -140,7 +174,7 @@ pub struct Leave {
     /// Leave without telling the cluster, for example because it has no quorum or was recovered without this machine
     #[arg(long)]
     pub force: bool,
-    /// Keep the folders of the node's persistent volumes
+    /// Keep the directories of the node's persistent volumes
     #[arg(long)]
     pub keep_volumes: bool,
     /// Delete the node's persistent volumes, whatever their reclaim policy is
@@ -184,11 +218,11 @@ pub struct Target {
     /// Name of a local cluster
     #[arg(short, long, env = "TRIREME_PROFILE")]
     pub profile: Option<String>,
-    /// Kubeconfig of an administrator [default: admin.conf in the folder given by --pki]
+    /// Kubeconfig of an administrator [default: admin.conf in the directory given by --pki]
     #[arg(long, value_name = "FILE")]
     pub kubeconfig: Option<PathBuf>,
-    /// Folder with this machine's keys
-    #[arg(long, value_name = "FOLDER", default_value = "/etc/trireme")]
+    /// Directory with this machine's keys
+    #[arg(long, value_name = "DIRECTORY", default_value = "/etc/trireme")]
     pub pki: PathBuf,
 }
 

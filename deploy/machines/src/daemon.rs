@@ -13,9 +13,8 @@ use std::process::ExitCode;
 use support::panics::supervise;
 use support::traces::TraceExport;
 use support::{Env, telemetry};
-use tokio::runtime::Builder;
 use tokio_util::sync::CancellationToken;
-use trireme_config::flags::{Agent, Command, Server, ServerAction, ServerRole, StoreState};
+use trireme_config::flags::{Agent, Command, Server, ServerRole, StoreState};
 use trireme_config::{configuration, machine, members};
 use trireme_host::output::explain;
 use trireme_host::runtime;
@@ -28,12 +27,11 @@ const AFTER_REMOVAL: &str = "It was removed, or the cluster was recovered withou
                              `trireme leave --force --keep-volumes`";
 
 /// Runs the role until it exits.
-///
-/// # Errors
-/// Returns the role's error.
 pub fn run(command: Command) -> anyhow::Result<ExitCode> {
     let ended = match command {
-        Command::Server(ServerRole::LookAfter(action)) => look_after_servers(&action),
+        Command::Server(ServerRole::LookAfter(action)) => {
+            runtime::multi_threaded()?.block_on(servers::run(&action))
+        }
         Command::Server(ServerRole::Run(options)) => {
             let traces = traces::export(
                 "trireme-server",
@@ -69,20 +67,12 @@ pub fn run(command: Command) -> anyhow::Result<ExitCode> {
     }
 }
 
-/// Runs a subcommand of `trireme server`, such as `list`.
-fn look_after_servers(action: &ServerAction) -> anyhow::Result<()> {
-    runtime::multi_threaded()?.block_on(servers::run(action))
-}
-
 /// Whether the error means that this machine's member was removed from the store.
 fn is_removed(error: &anyhow::Error) -> bool {
     matches!(error.downcast_ref(), Some(MemberError::Removed))
 }
 
 /// Runs a role until it ends, or until SIGTERM or SIGINT.
-///
-/// # Errors
-/// Returns the role's error.
 fn until_stopped<F>(
     traces: anyhow::Result<Option<TraceExport>>,
     role: impl FnOnce(CancellationToken) -> F,
@@ -92,10 +82,7 @@ where
 {
     telemetry::init(telemetry::Format::Text);
     support::panics::install_hook();
-    let runtime = Builder::new_multi_thread()
-        .enable_all()
-        .build()
-        .context("failed to start the runtime")?;
+    let runtime = runtime::multi_threaded()?;
     let _inside = runtime.enter();
     // This must be dropped before the runtime, which sends the last spans to the collector.
     let _traces = traces?

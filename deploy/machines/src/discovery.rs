@@ -43,9 +43,6 @@ pub fn with_port(server: &str) -> String {
 }
 
 /// Performs a TLS handshake without verifying the server's certificate chain.
-///
-/// # Errors
-/// Fails if the handshake fails.
 pub async fn handshake(address: &str, stream: TcpStream) -> anyhow::Result<TlsStream<TcpStream>> {
     let provider = Arc::new(ring::default_provider());
     let config = ClientConfig::builder_with_provider(Arc::clone(&provider))
@@ -60,9 +57,6 @@ pub async fn handshake(address: &str, stream: TcpStream) -> anyhow::Result<TlsSt
 
 impl UnverifiedServer {
     /// Connects to `address` (`host:port`) and records the server's certificate chain.
-    ///
-    /// # Errors
-    /// Fails if the connection or the TLS handshake fails.
     pub async fn at(address: &str) -> anyhow::Result<Self> {
         let greet = async { handshake(address, TcpStream::connect(address).await?).await };
         let stream = timeout(PATIENCE, greet)
@@ -82,9 +76,6 @@ impl UnverifiedServer {
 
     /// Returns the CA certificate with this hash from the server's chain, in PEM. The caller must then call
     /// [`UnverifiedServer::verify`].
-    ///
-    /// # Errors
-    /// Fails if the chain has no such certificate.
     pub fn authority(&self, hash: &str) -> anyhow::Result<String> {
         let address = &self.called;
         let found = self
@@ -220,7 +211,7 @@ mod tests {
     use trireme_config::pki::{Holder, Pki};
 
     fn keys() -> (tempfile::TempDir, Pki) {
-        let directory = tempfile::tempdir().expect("a folder");
+        let directory = tempfile::tempdir().expect("a directory");
         let pki = Pki::new(directory.path());
         let address = "10.0.0.1".parse().expect("an address");
         pki.ensure(&[address], &Random::from_os(), Timestamp::now())

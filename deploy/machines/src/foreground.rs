@@ -27,9 +27,6 @@ struct Running {
 
 impl Children {
     /// Starts the parts, and restarts each one that exits until [`Children::stop`] is called.
-    ///
-    /// # Errors
-    /// Fails if this program can't be found.
     pub fn start(directories: &Directories, parts: &[Part]) -> anyhow::Result<Self> {
         let program = std::env::current_exe().context("failed to find this program")?;
         let supervise = |part: &Part| {

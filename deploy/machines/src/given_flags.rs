@@ -8,6 +8,7 @@ use clap::parser::ValueSource;
 use clap::{ArgAction, ArgMatches, Args as _, Command, CommandFactory as _};
 use serde_json::{Map, Value};
 use std::collections::BTreeMap;
+use trireme_config::config_file::has_flag;
 use trireme_config::flags::{Cli, ClusterNetwork};
 use trireme_config::machine::Part;
 use trireme_config::saved::{agent_of, server_of};
@@ -198,12 +199,12 @@ fn shown(value: &Value) -> String {
 fn why_fixed(key: &str) -> Option<&'static str> {
     match key {
         "name" => Some("a machine keeps its name until `trireme leave`"),
-        "data" | "run" => Some("stop the machine, move the folder and edit its configuration"),
+        "data" | "run" => Some("stop the machine, move the directory and edit its configuration"),
         "store" => Some("edit server.yaml if the same store has other addresses"),
         "container-runtime-endpoint" => {
             Some("its pods would stay in the former runtime; run `trireme leave` first")
         }
-        _ if has(&ClusterNetwork::augment_args(Command::new("network")), key) => {
+        _ if has_flag(&ClusterNetwork::augment_args(Command::new("network")), key) => {
             Some("all machines of a cluster share it, and it is chosen when the cluster is created")
         }
         _ => None,
@@ -213,12 +214,6 @@ fn why_fixed(key: &str) -> Option<&'static str> {
 fn role(part: Part) -> Command {
     let role = Cli::command().find_subcommand(part.role()).cloned();
     role.expect("each part is a command")
-}
-
-fn has(command: &Command, flag: &str) -> bool {
-    command
-        .get_arguments()
-        .any(|argument| argument.get_long() == Some(flag))
 }
 
 fn is_switch(role: &Command, key: &str) -> bool {
@@ -232,7 +227,7 @@ fn is_switch(role: &Command, key: &str) -> bool {
 fn key<'a>(part: Part, role: &Command, flag: &'a str) -> Option<&'a str> {
     match RENAMED.iter().find(|(renamed, ..)| *renamed == flag) {
         Some((_, owner, key)) => (*owner == part).then_some(key),
-        None => has(role, flag).then_some(flag),
+        None => has_flag(role, flag).then_some(flag),
     }
 }
 

@@ -70,18 +70,12 @@ pub async fn load(access: &Access, archive: &[u8]) -> anyhow::Result<Vec<String>
 }
 
 /// Returns a client for the node's agent.
-///
-/// # Errors
-/// Fails if the node has no address.
 pub fn agent_of(access: &Access, node: &Node) -> anyhow::Result<kube::Client> {
     let address = api::internal_address(node).context("it has no address")?;
     access.client_of(&format!("{address}:10250"))
 }
 
 /// Uploads an archive for an agent to import. Returns the image names.
-///
-/// # Errors
-/// Fails if the agent is unreachable or rejects the archive.
 pub async fn send(agent: &kube::Client, archive: &[u8]) -> anyhow::Result<Vec<String>> {
     let request = http::Request::post("/images/import").body(archive.to_vec())?;
     match timeout(PATIENCE, agent.request_text(request)).await {

@@ -8,7 +8,7 @@ use jiff::Timestamp;
 use std::path::Path;
 use support::Env;
 use trireme_config::kubeconfig;
-use trireme_config::pki::{Holder, OF_SERVERS, OF_STORES, Pki};
+use trireme_config::pki::{Holder, Pki};
 use trireme_config::saved::server_of;
 use trireme_host::files;
 
@@ -16,9 +16,6 @@ use trireme_host::files;
 const SOON_DAYS: i64 = 30;
 
 /// Runs the subcommand.
-///
-/// # Errors
-/// Fails if a file is missing or corrupt, or can't be written.
 pub fn run(keys: &Keys) -> anyhow::Result<()> {
     match (&keys.command, &keys.make) {
         (Some(KeyCommand::List { pki }), _) => list(pki),
@@ -61,11 +58,7 @@ fn renew(directory: &Path) -> anyhow::Result<()> {
         )
     })?;
     let pki = Pki::new(directory).with_validity(server.certificate_validity);
-    let holders = if server.store_only {
-        &OF_STORES[..]
-    } else {
-        &OF_SERVERS[..]
-    };
+    let holders = server.holders();
     if !pki.can_issue(holders) {
         bail!("the keys of the CAs aren't in {}", directory.display());
     }

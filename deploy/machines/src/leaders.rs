@@ -57,9 +57,6 @@ pub async fn within(client: &kube::Client, patience: Duration) -> Vec<Leader> {
 }
 
 /// Waits until all leaders are healthy.
-///
-/// # Errors
-/// Fails if a leader is still unhealthy after `patience`.
 pub async fn wait(client: &kube::Client, patience: Duration) -> anyhow::Result<()> {
     for leader in within(client, patience).await {
         ensure!(leader.healthy, "{leader}");

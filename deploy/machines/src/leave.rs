@@ -18,7 +18,6 @@ use anyhow::{Context as _, ensure};
 use apiserver_server::store_health::host;
 use futures::future::join_all;
 use k8s_openapi::api::core::v1::Node;
-use kubeclient::Credentials;
 use std::time::Duration;
 use support::Env;
 use tokio::time::timeout;
@@ -27,7 +26,7 @@ use trireme_config::configuration::{API_PORT, api_servers};
 use trireme_config::flags::{Agent, Server};
 use trireme_config::machine::{Directories, Part};
 use trireme_config::members::{self, KnownMember, Members};
-use trireme_config::pki::{Holder, Pki};
+use trireme_config::pki::Pki;
 use trireme_config::store::Notes;
 use trireme_host::output::explain;
 use trireme_host::steps::Steps;
@@ -267,9 +266,7 @@ impl Leaving {
         others.extend(beside_members.map(|endpoint| format!("{}:{API_PORT}", host(&endpoint))));
         others.retain(|other| *other != server.api_address());
         ensure!(!others.is_empty(), "no other server is known");
-        let pki = Pki::new(&server.keys.pki);
-        let admin = Credentials::Certificate(pki.identity(Holder::Admin)?);
-        let client = api::client(&self.env, &others, &pki.ca()?, admin)?;
+        let client = api::as_admin(&self.env, &others, &Pki::new(&server.keys.pki))?;
         let forget = async || {
             let nodes = kube::Api::<Node>::all(client.clone());
             let node = api::bounded(nodes.get_opt(&agent.name)).await?;

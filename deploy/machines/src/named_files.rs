@@ -51,9 +51,6 @@ pub struct Missing {
 impl NamedFiles {
     /// Reads the files that the settings of `server` refer to. `root` is the root directory of its machine, which isn't
     /// `/` in a local cluster.
-    ///
-    /// # Errors
-    /// Fails if the settings can't be serialized.
     pub fn of(server: &Server, root: &Path) -> anyhow::Result<Self> {
         let mut named = Self::default();
         for (setting, path) in settings(server)? {
@@ -87,9 +84,6 @@ impl NamedFiles {
     }
 
     /// Returns the settings whose files would be missing on this machine even after [`NamedFiles::put_back`].
-    ///
-    /// # Errors
-    /// Fails if the settings can't be serialized.
     pub fn missing(&self, server: &Server) -> anyhow::Result<Vec<Missing>> {
         let mut needed = settings(server)?;
         needed.retain(|(setting, path)| !WRITTEN.contains(&setting.as_str()) && !self.0.contains_key(path));
@@ -109,9 +103,6 @@ impl NamedFiles {
 
     /// Writes the files that this machine lacks, and creates the directories for the server's output files. Returns a
     /// notice for each file that already exists with different content.
-    ///
-    /// # Errors
-    /// Fails if a directory can't be written.
     pub fn put_back(&self, server: &Server) -> anyhow::Result<Vec<String>> {
         let mut remarks = Vec::new();
         for (path, file) in &self.0 {
@@ -206,7 +197,7 @@ mod tests {
 
     #[test]
     fn files_return_with_those_that_they_name() {
-        let top = tempfile::tempdir().expect("a folder");
+        let top = tempfile::tempdir().expect("a directory");
         let directory = top.path().join("etc");
         std::fs::create_dir(&directory).expect("made");
         let at = |name: &str| directory.join(name);

@@ -184,8 +184,7 @@ fn node(node: Node) -> Part {
         .flatten()
         .find(|condition| condition.type_ == "Ready");
     let said = match ready {
-        Some(ready) if ready.status == "True" => Ok(()),
-        Some(ready) => Err(ready.message.or(ready.reason).unwrap_or(ready.status)),
+        Some(ready) => api::is_true(ready),
         None => Err("has not reported yet".to_owned()),
     };
     Part {

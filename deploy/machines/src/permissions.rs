@@ -37,9 +37,6 @@ const STORE: &str = "store";
 const RBAC: &str = "rbac.authorization.k8s.io";
 
 /// Allows joining nodes to request certificates, which are approved automatically.
-///
-/// # Errors
-/// Fails if the API server rejects the request.
 pub async fn allow(client: &kube::Client) -> anyhow::Result<()> {
     for (name, role, group) in BINDINGS {
         let binding = json!({
@@ -60,9 +57,6 @@ pub struct Settings {
 }
 
 /// Publishes the cluster's settings for joining machines.
-///
-/// # Errors
-/// Fails if the API server rejects the request.
 pub async fn publish(
     client: &kube::Client,
     network: &ClusterNetwork,
@@ -84,9 +78,6 @@ pub async fn publish(
 }
 
 /// Publishes the addresses of the store if they have changed.
-///
-/// # Errors
-/// Fails if the API server rejects the request.
 pub async fn publish_store(client: &kube::Client, endpoints: &[String]) -> anyhow::Result<()> {
     let maps: Api<ConfigMap> = Api::namespaced(client.clone(), SYSTEM);
     let text = endpoints.join(",");
@@ -104,9 +95,6 @@ pub async fn publish_store(client: &kube::Client, endpoints: &[String]) -> anyho
 }
 
 /// Returns the published settings, or the defaults if there are none.
-///
-/// # Errors
-/// Fails if the API server rejects the request or doesn't respond.
 pub async fn settings(client: &kube::Client) -> anyhow::Result<Settings> {
     let maps: Api<ConfigMap> = Api::namespaced(client.clone(), SYSTEM);
     let map = match patiently(|| maps.get(SETTINGS)).await {
@@ -148,9 +136,6 @@ pub async fn settings(client: &kube::Client) -> anyhow::Result<Settings> {
 }
 
 /// Creates a Role with `rules` in `kube-system`, and binds it to `subjects`.
-///
-/// # Errors
-/// Fails if the API server rejects the request.
 pub async fn let_read(
     client: &kube::Client,
     name: &str,
@@ -170,9 +155,6 @@ pub async fn let_read(
 }
 
 /// Creates the object unless it already exists.
-///
-/// # Errors
-/// Fails if the API server rejects the request.
 pub async fn create<K>(api: &Api<K>, object: Value) -> anyhow::Result<()>
 where
     K: kube::Resource + Clone + std::fmt::Debug + serde::Serialize + DeserializeOwned,

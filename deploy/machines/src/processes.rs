@@ -112,15 +112,11 @@ impl Running {
     }
 }
 
-/// Returns the ids of all processes.
-pub fn pids() -> impl Iterator<Item = i32> {
-    let entries = std::fs::read_dir("/proc").into_iter().flatten().flatten();
-    entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok())
-}
-
 fn all() -> impl Iterator<Item = Running> {
     let own = i32::try_from(std::process::id()).unwrap_or_default();
-    pids().filter(move |pid| *pid != own).filter_map(Running::of)
+    process::pids()
+        .filter(move |pid| *pid != own)
+        .filter_map(Running::of)
 }
 
 /// Finds the process that runs `part` with this PKI directory.
@@ -155,9 +151,6 @@ pub fn supervisor(pki: &Path) -> Option<Running> {
 }
 
 /// Stops the machine's server and agent, and the supervisor that would restart them. Pods keep running.
-///
-/// # Errors
-/// Fails if systemd rejects the request, or a process doesn't exit.
 pub async fn stop(pki: &Path) -> anyhow::Result<()> {
     if let Some(supervisor) = supervisor(pki) {
         process::end(&[supervisor.identity], STOP).await?;

@@ -24,9 +24,6 @@ impl Current {
 }
 
 /// Returns the first of `endpoints` that serves a linearizable read. All are queried concurrently.
-///
-/// # Errors
-/// Fails if the keys can't be read.
 pub async fn find(env: &Env, pki: &Pki, endpoints: &[String]) -> anyhow::Result<Option<Current>> {
     let mut asked = FuturesOrdered::new();
     for endpoint in endpoints {

@@ -75,18 +75,12 @@ fn record(server: &Server) -> anyhow::Result<Machine> {
 }
 
 /// Returns the records of all machines.
-///
-/// # Errors
-/// Fails if no member responds.
 pub async fn all(notes: &Notes) -> anyhow::Result<Vec<Machine>> {
     let found = notes.below::<Machine>(MACHINES).await?;
     Ok(found.into_iter().map(|note| note.content).collect())
 }
 
 /// Removes the record of the machine at this address. If that machine is still running, it writes a new one.
-///
-/// # Errors
-/// Fails if no store member accepts the write.
 pub async fn remove(notes: &Notes, address: &str) -> anyhow::Result<()> {
     notes.remove(&format!("{MACHINES}{address}"), false).await
 }

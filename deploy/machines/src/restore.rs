@@ -24,7 +24,7 @@ use support::Env;
 use trireme_config::flags::{Keys, Server};
 use trireme_config::machine::{Directories, Part};
 use trireme_config::members::{self, KnownMember};
-use trireme_config::pki::{Pki, SHARED};
+use trireme_config::pki::{Pki, SHARED, mode_of};
 use trireme_config::saved;
 use trireme_host::steps::Steps;
 use trireme_host::{files, sudo};
@@ -117,9 +117,7 @@ fn stage(
         bail!("the backup lacks {name}");
     }
     for (name, text) in &contents.keys {
-        let is_public = name.ends_with(".crt") || name.ends_with(".pub");
-        let mode = if is_public { files::PUBLIC } else { files::SECRET };
-        files::write(&staged.keys.pki.join(name), text.as_bytes(), mode)?;
+        files::write(&staged.keys.pki.join(name), text.as_bytes(), mode_of(name))?;
     }
     let pki = Pki::new(&staged.keys.pki).with_validity(server.certificate_validity);
     pki.ensure_named(&saved::names(server)?, &env.random, env.clock.now())?;

@@ -21,9 +21,6 @@ use trireme_config::store::Notes;
 const CONNECTING: Duration = Duration::from_secs(2);
 
 /// Runs the subcommand.
-///
-/// # Errors
-/// Returns the subcommand's error.
 pub async fn run(action: &ServerAction) -> anyhow::Result<()> {
     match action {
         ServerAction::List { directories } => list(directories).await,

@@ -6,6 +6,7 @@ use crate::systemd;
 use anyhow::Context as _;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;
+use kube::ResourceExt as _;
 use kube::api::{Api, Patch, PatchParams};
 use kubeclient::Credentials;
 use serde_json::json;
@@ -34,53 +35,45 @@ const PATIENCE: Duration = Duration::from_secs(180);
 /// The label for control plane nodes, as in kubeadm.
 pub const CONTROL_PLANE: &str = "node-role.kubernetes.io/control-plane";
 
-/// The machine's running parts, supervised either by systemd or by this process.
-pub enum Started {
-    BySystemd,
-    Here(Children),
+/// Starts the machine's parts and waits for `ready`. `what` names the machine in the error after a signal.
+///
+/// With systemd, this returns once the parts are ready, and leaves them running even after a failure. In the
+/// foreground, it supervises them until a signal arrives.
+pub async fn run(
+    machine: &Machine,
+    what: &str,
+    ready: impl Future<Output = anyhow::Result<()>>,
+    cancel: CancellationToken,
+) -> anyhow::Result<()> {
+    let children = start(machine)?;
+    let result = tokio::select! {
+        biased;
+        () = cancel.cancelled() => Err(anyhow::anyhow!("stopped before the {what} was ready")),
+        result = ready => result,
+    };
+    if let Some(children) = children {
+        if result.is_ok() {
+            cancel.run_until_cancelled(children.ended()).await;
+        }
+        children.stop().await;
+    }
+    result
 }
 
-impl Started {
-    /// Starts all parts of the machine, with systemd if it is running and `--foreground` isn't given.
-    ///
-    /// # Errors
-    /// Fails if systemd rejects the request, or this program can't be found.
-    pub fn new(machine: &Machine) -> anyhow::Result<Self> {
-        let (directories, parts) = (&machine.directories, machine.directories.parts());
-        if !machine.foreground {
-            if systemd::is_running() {
-                systemd::start(directories, &parts)?;
-                return Ok(Self::BySystemd);
-            }
-            println!("  systemd isn't running: everything runs in the foreground until SIGTERM or Ctrl-C");
+/// Starts all parts as systemd units. Without systemd or with `--foreground`, starts and returns child processes.
+fn start(machine: &Machine) -> anyhow::Result<Option<Children>> {
+    let (directories, parts) = (&machine.directories, machine.directories.parts());
+    if !machine.foreground {
+        if systemd::is_running() {
+            systemd::start(directories, &parts)?;
+            return Ok(None);
         }
-        Ok(Self::Here(Children::start(directories, &parts)?))
+        println!("  systemd isn't running: everything runs in the foreground until SIGTERM or Ctrl-C");
     }
-
-    /// Stops foreground parts after a failure. Parts under systemd are left alone, and systemd keeps restarting them.
-    pub async fn abandon(self) {
-        if let Self::Here(children) = self {
-            children.stop().await;
-        }
-    }
-
-    /// Waits for a signal to stop if the parts run in the foreground. Returns at once with systemd.
-    pub async fn stay(self, cancel: CancellationToken) {
-        if let Self::Here(children) = self {
-            tokio::select! {
-                biased;
-                () = cancel.cancelled() => {}
-                () = children.ended() => {}
-            }
-            children.stop().await;
-        }
-    }
+    Children::start(directories, &parts).map(Some)
 }
 
 /// Writes the configuration of a server's agent, and issues its client certificate if it has none.
-///
-/// # Errors
-/// Fails if a file can't be written.
 pub fn prepare_node_of_server(machine: &Machine, server: &Server, agent: &Agent) -> anyhow::Result<()> {
     let directories = &machine.directories;
     let file = directories.agent_data.join("pki/kubelet-client.pem");
@@ -94,9 +87,6 @@ pub fn prepare_node_of_server(machine: &Machine, server: &Server, agent: &Agent)
 }
 
 /// Writes the administrator's kubeconfig, with a context for this server and one for each endpoint.
-///
-/// # Errors
-/// Fails if a key is missing or the file can't be written.
 pub fn write_kubeconfig(directory: &Path, server: &Server) -> anyhow::Result<()> {
     let pki = Pki::new(directory);
     let (ca_pem, identity) = (pki.ca()?, pki.identity(Holder::Admin)?);
@@ -121,13 +111,8 @@ pub fn write_kubeconfig(directory: &Path, server: &Server) -> anyhow::Result<()>
 }
 
 /// Waits until this machine's API server is ready. Returns an administrator's client for it.
-///
-/// # Errors
-/// Fails if the API server isn't ready in time.
 pub async fn wait_for_server(env: &Env, steps: &Steps, server: &Server) -> anyhow::Result<kube::Client> {
-    let pki = Pki::new(&server.keys.pki);
-    let credentials = Credentials::Certificate(pki.identity(Holder::Admin)?);
-    let client = api::client(env, &[server.api_address()], &pki.ca()?, credentials)?;
+    let client = api::as_admin(env, &[server.api_address()], &Pki::new(&server.keys.pki))?;
     let ready = api::wait_for(PATIENCE, || async {
         Ok(api::ready(&client).await.map_err(|error| explain(&error)))
     });
@@ -138,9 +123,6 @@ pub async fn wait_for_server(env: &Env, steps: &Steps, server: &Server) -> anyho
 }
 
 /// Waits until this machine's store member is a voter. Updates its peer URL if the store has an old one.
-///
-/// # Errors
-/// Fails if the member doesn't become a voter in time.
 pub async fn wait_for_member(env: &Env, steps: &Steps, server: &Server) -> anyhow::Result<()> {
     let (pki, peer_url) = (Pki::new(&server.keys.pki), server.peer_url());
     let known = members::known(&server.keys.pki)?;
@@ -174,29 +156,15 @@ pub async fn wait_for_member(env: &Env, steps: &Steps, server: &Server) -> anyho
 }
 
 /// Waits until the machine's node is ready, and prints that as a step. `since` is when its agent was started.
-///
-/// # Errors
-/// Fails if the node isn't ready in time.
 pub async fn wait_for_node(env: &Env, steps: &Steps, agent: &Agent, since: Timestamp) -> anyhow::Result<()> {
     let what = format!("waiting for node {} to be ready", agent.name);
-    let waiting = async {
-        node_reports(env, agent, Some(since)).await?;
-        unit_has_started(agent).await
-    };
-    steps.step(&what, waiting).await
+    steps.step(&what, node_is_ready(env, agent, since)).await
 }
 
 /// Waits until the agent's node is ready and its systemd unit has started. Uses the node's own credentials.
-///
-/// # Errors
-/// Fails if the node isn't ready in time.
-pub async fn node_is_ready(env: &Env, agent: &Agent) -> anyhow::Result<()> {
-    node_reports(env, agent, None).await?;
-    unit_has_started(agent).await
-}
-
-/// Waits until the agent's unit has started. The agent notifies systemd only after it has seen its own status report.
-async fn unit_has_started(agent: &Agent) -> anyhow::Result<()> {
+pub async fn node_is_ready(env: &Env, agent: &Agent, since: Timestamp) -> anyhow::Result<()> {
+    node_reports(env, agent, since).await?;
+    // The agent notifies systemd only after it has seen its own status report.
     let is_starting = || {
         agent
             .ca
@@ -215,10 +183,7 @@ async fn unit_has_started(agent: &Agent) -> anyhow::Result<()> {
 
 /// Waits until the agent's node is ready. A condition from before `since` is ignored, because an earlier agent process
 /// wrote it.
-///
-/// # Errors
-/// Fails if the node isn't ready in time.
-pub async fn node_reports(env: &Env, agent: &Agent, since: Option<Timestamp>) -> anyhow::Result<()> {
+pub async fn node_reports(env: &Env, agent: &Agent, since: Timestamp) -> anyhow::Result<()> {
     let client = api::wait_for(PATIENCE, || async {
         let client = as_node(env, agent)?;
         Ok(client.ok_or_else(|| NOT_ADMITTED.to_owned()))
@@ -229,7 +194,7 @@ pub async fn node_reports(env: &Env, agent: &Agent, since: Option<Timestamp>) ->
         Ok(condition
             .unwrap_or_else(|error| Err(explain(&error)))
             .and_then(|condition| {
-                if since.is_some_and(|since| !api::is_reported(&condition, since, env.clock.now())) {
+                if !api::is_reported(&condition, since, env.clock.now()) {
                     return Err("its agent hasn't reported since it was started".to_owned());
                 }
                 // With an external CNI plugin, any report is enough: the node only becomes ready once the user has
@@ -245,9 +210,6 @@ pub async fn node_reports(env: &Env, agent: &Agent, since: Option<Timestamp>) ->
 }
 
 /// Returns a client with this node's credentials, or `None` while the node has no certificate.
-///
-/// # Errors
-/// Fails if a file can't be read.
 pub fn as_node(env: &Env, agent: &Agent) -> anyhow::Result<Option<kube::Client>> {
     let file = agent.directories.data.join("pki/kubelet-client.pem");
     if !file.exists() {
@@ -267,17 +229,13 @@ pub fn as_node(env: &Env, agent: &Agent) -> anyhow::Result<Option<kube::Client>>
 
 /// Adds the control plane label, which agents aren't allowed to set. Does nothing if the node has it, so that later
 /// changes are kept.
-///
-/// # Errors
-/// Fails if the API server rejects the request.
 pub async fn mark_server(client: &kube::Client, node: &str) -> anyhow::Result<()> {
     let nodes: Api<Node> = Api::all(client.clone());
-    let present = api::patiently(|| nodes.get(node))
+    if api::patiently(|| nodes.get(node))
         .await?
-        .metadata
-        .labels
-        .unwrap_or_default();
-    if present.contains_key(CONTROL_PLANE) {
+        .labels()
+        .contains_key(CONTROL_PLANE)
+    {
         return Ok(());
     }
     let patch = json!({"metadata": {"labels": {CONTROL_PLANE: ""}, "annotations": {PENDING: "true"}}});

@@ -20,9 +20,6 @@ pub fn is_running() -> bool {
 }
 
 /// Writes, enables and starts the units of these parts. Doesn't wait for them to start.
-///
-/// # Errors
-/// Fails if a unit can't be written, or systemd rejects it.
 pub fn start(directories: &Directories, parts: &[Part]) -> anyhow::Result<()> {
     let program = std::env::current_exe().context("failed to find this program")?;
     for part in parts {
@@ -38,17 +35,11 @@ pub fn start(directories: &Directories, parts: &[Part]) -> anyhow::Result<()> {
 }
 
 /// Stops the part's unit. It stays enabled, so it starts again at boot.
-///
-/// # Errors
-/// Fails if systemd rejects the request.
 pub fn stop(part: Part) -> anyhow::Result<()> {
     command::run("systemctl", &["stop", &part.unit()]).map(drop)
 }
 
 /// Restarts the part, even after systemd has given up on it. Doesn't wait for it.
-///
-/// # Errors
-/// Fails if systemd rejects the request.
 pub fn restart(part: Part) -> anyhow::Result<()> {
     // This fails for a unit that isn't loaded, which has nothing to reset.
     let _not_loaded = command::run("systemctl", &["reset-failed", &part.unit()]);
@@ -73,9 +64,6 @@ pub fn is_installed(pki: &Path, part: Part) -> bool {
 
 /// Updates a running part's unit to this release's version, unless it was edited manually. Returns whether it was
 /// updated.
-///
-/// # Errors
-/// Fails if the unit can't be written, or systemd rejects it.
 pub fn refresh(pki: &Path, part: Part) -> anyhow::Result<bool> {
     let Some(program) = program(pki, part) else {
         return Ok(false);
@@ -129,9 +117,6 @@ pub fn last_words(part: Part) -> Option<String> {
 }
 
 /// Stops the part and removes its unit. Succeeds if there is no unit.
-///
-/// # Errors
-/// Fails if systemd rejects the request.
 pub fn remove(part: Part) -> anyhow::Result<()> {
     let file = file(part);
     if !file.exists() {
@@ -260,7 +245,7 @@ mod tests {
 
     #[test]
     fn systemd_understands_the_units() {
-        let directory = tempfile::tempdir().expect("a folder");
+        let directory = tempfile::tempdir().expect("a directory");
         for part in [Part::Server, Part::Agent] {
             let file = directory.path().join(part.unit());
             let text = unit(

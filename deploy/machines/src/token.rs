@@ -111,18 +111,12 @@ impl TypedValueParser for TokenParser {
 }
 
 /// Returns the SHA-256 hash of the public key in a PEM-encoded CA certificate.
-///
-/// # Errors
-/// Fails if the text isn't a certificate.
 pub fn authority_hash(ca_pem: &str) -> anyhow::Result<String> {
     let block = pem::parse(ca_pem).context("failed to parse the CA certificate")?;
     hash_of(block.contents())
 }
 
 /// Returns the SHA-256 hash of the public key in a DER-encoded certificate.
-///
-/// # Errors
-/// Fails if the bytes aren't a certificate.
 pub fn hash_of(der: &[u8]) -> anyhow::Result<String> {
     let (_, certificate) =
         x509_parser::parse_x509_certificate(der).context("failed to parse the certificate as DER")?;

@@ -185,9 +185,6 @@ pub struct Listed {
 }
 
 /// Lists all tokens of the cluster.
-///
-/// # Errors
-/// Fails if the API server rejects the request.
 pub async fn list(client: &kube::Client) -> anyhow::Result<Vec<Listed>> {
     let secrets: Api<Secret> = Api::namespaced(client.clone(), SYSTEM);
     let tokens = ListParams::default().fields("type=bootstrap.kubernetes.io/token");

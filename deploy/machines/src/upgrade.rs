@@ -12,7 +12,6 @@ mod service;
 mod turns;
 
 use std::time::Duration;
-use trireme_host::steps::Waiting;
 
 pub use turns::offer_to_nodes;
 
@@ -21,15 +20,3 @@ pub use turns::offer_to_nodes;
 pub const PATIENCE: Duration = Duration::from_secs(180);
 /// How long a machine waits for its turn, and for the cluster to become healthy again.
 pub const TURN: Duration = Duration::from_secs(1800);
-
-/// Retries `attempt` until it succeeds or `patience` expires, and prints what it is waiting for.
-async fn until(
-    patience: Duration,
-    mut attempt: impl AsyncFnMut() -> anyhow::Result<()>,
-) -> anyhow::Result<()> {
-    let mut waiting = Waiting::new(patience);
-    while let Err(reason) = attempt().await {
-        waiting.because(&format!("{reason:#}")).await?;
-    }
-    Ok(())
-}

@@ -17,9 +17,6 @@ const UNREACHABLE: &str = "node.kubernetes.io/unreachable";
 
 /// Deletes the servers' leases and records, and marks the nodes as unreachable, so that no pod is bound to a node
 /// before it has reported again. The store must have no other clients. An empty store isn't changed.
-///
-/// # Errors
-/// Fails if a store request fails.
 pub async fn forget(store: &Notes, now: Timestamp) -> anyhow::Result<()> {
     store.remove(API_SERVERS, true).await?;
     store.remove(MACHINES.trim_end_matches('/'), true).await?;

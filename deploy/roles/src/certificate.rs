@@ -56,7 +56,7 @@ mod tests {
 
     #[test]
     fn every_certificate_and_authority_has_its_end() {
-        let directory = tempfile::tempdir().expect("a folder");
+        let directory = tempfile::tempdir().expect("a directory");
         let (pki, now) = (Pki::new(directory.path()), Timestamp::now());
         pki.ensure(&[], &Random::from_os(), now).expect("made");
         let text = ends(&pki);

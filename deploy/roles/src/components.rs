@@ -16,9 +16,6 @@ use trireme_config::pki::{Holder, Pki};
 
 /// Runs an API server, which also serves `metrics` and the output of `backup_metrics`. `store` is the cluster id of the
 /// in-process store member.
-///
-/// # Errors
-/// Fails if the API server can't start.
 pub async fn apiserver(
     options: ApiServer,
     store: Option<u64>,
@@ -86,9 +83,6 @@ fn pod_routes(options: &ApiServer, cancel: CancellationToken) -> anyhow::Result<
 }
 
 /// Runs a scheduler until cancelled.
-///
-/// # Errors
-/// Fails if its configuration can't be used.
 pub async fn scheduler(
     options: ApiClient,
     metrics: Registry,
@@ -104,9 +98,6 @@ pub async fn scheduler(
 }
 
 /// Runs all controllers until cancelled.
-///
-/// # Errors
-/// Fails if their configuration can't be used.
 pub async fn controllers(
     options: Controllers,
     metrics: Registry,

@@ -31,9 +31,6 @@ pub fn run(program: &str, arguments: &[String]) -> ExitCode {
 
 /// Bootstraps a new cluster's store in the server's data directory. If the data comes from a backup, the machines
 /// recorded in it are marked as gone.
-///
-/// # Errors
-/// Fails if the member can't start.
 pub async fn bootstrap_store(server: &Server) -> anyhow::Result<()> {
     let env = Env::production();
     let mut config = configuration::member(&Server {

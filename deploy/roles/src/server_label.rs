@@ -7,7 +7,6 @@
 use controllers::API_SERVER_LABEL;
 use k8s_openapi::api::core::v1::Node;
 use kube::api::{Api, Patch, PatchParams};
-use kubeclient::Credentials;
 use serde_json::json;
 use std::convert::Infallible;
 use std::time::Duration;
@@ -15,7 +14,7 @@ use support::{Backoff, Env};
 use trireme_config::api::{self, bounded};
 use trireme_config::configuration::api_servers;
 use trireme_config::flags::Agent;
-use trireme_config::pki::{Holder, Pki};
+use trireme_config::pki::Pki;
 
 /// The label with which a server's node registers. Any node may set it, so it grants nothing. It only keeps a new
 /// server from being taken for a worker before it has its other labels.
@@ -49,8 +48,7 @@ fn keys_of_server(agent: &Agent) -> Option<Pki> {
 }
 
 async fn label(env: &Env, agent: &Agent, pki: &Pki) -> anyhow::Result<()> {
-    let admin = Credentials::Certificate(pki.identity(Holder::Admin)?);
-    let nodes: Api<Node> = Api::all(api::client(env, &api_servers(agent), &pki.ca()?, admin)?);
+    let nodes: Api<Node> = Api::all(api::as_admin(env, &api_servers(agent), pki)?);
     let patch = Patch::Merge(json!({"metadata": {"labels": {API_SERVER_LABEL: ""}}}));
     bounded(nodes.patch(&agent.name, &PatchParams::default(), &patch)).await?;
     Ok(())

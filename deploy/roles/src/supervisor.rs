@@ -1,7 +1,7 @@
 //! Runs several roles in one process: starts them in order and stops them in reverse order. If one exits, all are
 //! stopped.
 
-use anyhow::{Context as _, anyhow};
+use anyhow::anyhow;
 use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
@@ -71,7 +71,7 @@ fn reason(
 ) -> anyhow::Error {
     match ended {
         Some(Ok((name, Ok(())))) => anyhow!("{name} ended unexpectedly"),
-        Some(Ok((name, Err(error)))) => Err::<(), _>(error).context(name).expect_err("it is an error"),
+        Some(Ok((name, Err(error)))) => error.context(name),
         Some(Err(panic)) => anyhow!(panic),
         None => anyhow!("no role was started"),
     }

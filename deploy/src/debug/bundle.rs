@@ -17,12 +17,11 @@ use std::fs::File;
 use std::io::{Read as _, Seek as _, SeekFrom};
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use trireme_config::api::bounded;
+use trireme_config::api::{bounded, get};
 use trireme_host::files;
 use trireme_host::output::explain;
 use trireme_local::access;
 use trireme_local::cluster::Cluster;
-use trireme_local::profile::Profile;
 use trireme_machines::access::Access;
 use trireme_machines::cli::{Cluster as Which, Target};
 
@@ -82,9 +81,6 @@ const LEFT_OUT: [&str; 4] = [
 ];
 
 /// Writes the archive and prints its path.
-///
-/// # Errors
-/// When it can't be written.
 pub async fn write(options: &Bundle) -> anyhow::Result<()> {
     let now = Timestamp::now();
     let name = format!("trireme-debug-{}", now.strftime("%Y%m%d-%H%M%S"));
@@ -187,10 +183,6 @@ async fn secrets(access: &Access) -> anyhow::Result<Vec<Secret>> {
     Ok(bounded(secrets.list(&ListParams::default())).await?.items)
 }
 
-async fn get(client: &kube::Client, path: &str) -> anyhow::Result<String> {
-    bounded(client.request_text(http::Request::get(path).body(Vec::new())?)).await
-}
-
 fn about(now: Timestamp, unread: Option<&anyhow::Error>) -> Value {
     let read = |path: &str| {
         std::fs::read_to_string(path)
@@ -246,9 +238,6 @@ fn status(target: &Target) -> String {
 /// Logs of the components on this machine, by name.
 fn logs(options: &Bundle) -> Vec<(String, String)> {
     if let Which::Local(name) = options.target.cluster() {
-        if !matches!(Profile::load(&name), Ok(Some(_))) {
-            return Vec::new();
-        }
         let Ok(cluster) = Cluster::open(&name) else {
             return Vec::new();
         };

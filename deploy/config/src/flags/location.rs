@@ -61,9 +61,6 @@ impl Location {
 }
 
 /// Validates a non-empty label value. Source: `IsValidLabelValue` (1.36).
-///
-/// # Errors
-/// Returns a description of the valid values.
 pub fn label_value(text: &str) -> Result<String, String> {
     let is_end = |c: char| c.is_ascii_alphanumeric();
     let is_inner = |c: char| is_end(c) || matches!(c, '-' | '_' | '.');

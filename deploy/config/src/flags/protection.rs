@@ -78,9 +78,6 @@ pub struct Protection {
 
 impl Protection {
     /// Configures the server according to these flags.
-    ///
-    /// # Errors
-    /// Fails if a file can't be read or is invalid.
     pub fn apply(&self, mut server: ApiServer) -> anyhow::Result<ApiServer> {
         if let (Some(policy), Some(log)) = (&self.audit_policy_file, &self.audit_log_path) {
             let audit = AuditLog::open(&read(policy)?, log);

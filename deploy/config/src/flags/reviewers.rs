@@ -89,9 +89,6 @@ fn version_or_default(given: Option<&String>) -> String {
 
 impl Reviewers {
     /// Configures the server according to these flags.
-    ///
-    /// # Errors
-    /// Fails if a file can't be read or is invalid.
     pub fn apply(&self, mut server: ApiServer) -> anyhow::Result<ApiServer> {
         if self.anonymous_auth == Some(false) {
             server = server.with_anonymous(Anonymous::Nowhere);

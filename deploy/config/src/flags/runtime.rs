@@ -2,6 +2,7 @@
 //!
 //! Unset flags aren't saved, because earlier releases reject a configuration file with an unknown key.
 
+use crate::machine::absolute;
 use anyhow::{Context as _, bail, ensure};
 use clap::{Args, ValueEnum};
 use nodeagent_server::{
@@ -105,9 +106,6 @@ impl AgentRuntime {
     }
 
     /// Checks that the external container runtime responds, if one is configured.
-    ///
-    /// # Errors
-    /// Fails if the runtime doesn't respond.
     pub async fn reach(&self) -> anyhow::Result<()> {
         match self.external() {
             Some(runtime) => runtime.reach().await,
@@ -232,11 +230,6 @@ fn socket(endpoint: &str) -> &str {
     endpoint.strip_prefix("unix://").unwrap_or(endpoint)
 }
 
-/// Makes a path absolute, because the agent's working directory differs from that of the command that saves the flag.
-fn absolute(text: &str) -> std::io::Result<PathBuf> {
-    std::path::absolute(text)
-}
-
 #[cfg(test)]
 mod tests {
     use crate::configuration;
@@ -311,7 +304,7 @@ mod tests {
 
     #[test]
     fn a_servers_node_reserves_memory_for_it_unless_told_otherwise() {
-        let pki = tempfile::tempdir().expect("a folder");
+        let pki = tempfile::tempdir().expect("a directory");
         let ca = pki.path().join("ca.crt");
         let reserved = |more: &str| {
             let text = AGENT.replace("/dev/null", &ca.to_string_lossy()) + more;

@@ -1,6 +1,6 @@
 //! Writes a file that belongs to the user, preserving its owner, mode, extended attributes and links.
 
-use super::{SECRET, STICKY, rename};
+use super::{SECRET, STICKY, rename, with_suffix};
 use crate::sudo::{self, Owner};
 use anyhow::Context as _;
 use rustix::fs::{XattrFlags, fsetxattr, getxattr, listxattr};
@@ -16,9 +16,6 @@ const ATTRIBUTE_BYTES: usize = 64 << 10;
 
 /// Replaces the content of `path`, atomically unless hard links or ownership prevent that. A new file is private and
 /// belongs to the owner of its directory.
-///
-/// # Errors
-/// Fails if the file can't be written.
 pub fn write_theirs(path: &Path, content: &[u8]) -> anyhow::Result<()> {
     let attempt = || {
         let target = behind_links(path)?;
@@ -93,10 +90,8 @@ fn make_directories(file: &Path) -> io::Result<Option<Owner>> {
 }
 
 fn replace(path: &Path, content: &[u8], old: Option<&Metadata>, owner: Option<Owner>) -> io::Result<()> {
-    let mut beside = path.as_os_str().to_owned();
     // Use an unusual suffix, so that the temporary file doesn't replace one of the user's.
-    beside.push(format!(".trireme-{}", std::process::id()));
-    let beside = Path::new(&beside);
+    let beside = &with_suffix(path, &format!("trireme-{}", std::process::id()));
     let _none_is_left = std::fs::remove_file(beside);
     let mut file = File::options()
         .write(true)
@@ -156,7 +151,7 @@ mod tests {
 
     #[test]
     fn a_file_keeps_owner_mode_and_links() {
-        let directory = tempfile::tempdir().expect("a folder");
+        let directory = tempfile::tempdir().expect("a directory");
         let [file, soft, hard] = ["file", "soft", "hard"].map(|name| directory.path().join(name));
         fs::write(&file, "the first text").expect("written");
         chown(&file, Some(1234), Some(5678)).expect("this test needs root");
@@ -172,8 +167,8 @@ mod tests {
     }
 
     #[test]
-    fn new_files_and_folders_belong_to_the_owner_of_the_home() {
-        let home = tempfile::tempdir().expect("a folder");
+    fn new_files_and_directories_belong_to_the_owner_of_the_home() {
+        let home = tempfile::tempdir().expect("a directory");
         chown(home.path(), Some(1234), Some(5678)).expect("this test needs root");
         write_theirs(&home.path().join(".kube/config"), b"text").expect("written");
         assert_eq!(

@@ -145,7 +145,7 @@ impl Writes {
     pub async fn clean_up(&self, durability: &Durability) -> anyhow::Result<()> {
         let namespace = &self.namespace;
         if !matches!(durability, Durability::Checked { lost, .. } if lost.is_empty()) {
-            bail!("failed to delete the test namespace {namespace}; the next run deletes it");
+            bail!("the test namespace {namespace} is kept for inspection; the next run deletes it");
         }
         let namespaces: Api<Namespace> = Api::all(self.access.client_of(&self.addresses[0])?);
         let deleted = api::bounded(namespaces.delete(namespace, &DeleteParams::default())).await;

@@ -46,8 +46,8 @@ pub struct Run {
     /// Longest time from the end of a fault until the whole cluster is healthy
     #[arg(long, value_name = "DURATION", default_value = "2m", value_parser = limit)]
     pub max_recovery: Duration,
-    /// Folder for report.html, report.json and junit.xml
-    #[arg(long, value_name = "FOLDER", default_value = "chaos-report")]
+    /// Directory for report.html, report.json and junit.xml
+    #[arg(long, value_name = "DIRECTORY", default_value = "chaos-report")]
     pub report: PathBuf,
     /// Print the faults without causing them
     #[arg(long)]

@@ -40,18 +40,15 @@ pub struct Build {
     /// Name of the image, such as `app:1`
     #[arg(short, long)]
     pub tag: String,
-    /// The Dockerfile [default: `Dockerfile` in FOLDER]
+    /// The Dockerfile [default: `Dockerfile` in DIRECTORY]
     #[arg(short, long)]
     pub file: Option<PathBuf>,
-    /// Folder with everything that the build needs
+    /// Directory with everything that the build needs
     pub directory: PathBuf,
 }
 
 /// Parses minikube's `--driver`, which selects where nodes run. Here they always run in namespaces of this machine,
 /// which corresponds to the driver `none`.
-///
-/// # Errors
-/// For any other driver.
 pub fn driver(text: &str) -> Result<String, String> {
     match text {
         "none" | "native" | "auto" => Ok("none".to_owned()),
@@ -73,9 +70,6 @@ pub enum Network {
 }
 
 /// Parses `--cni`. Accepts minikube's values, except for plugin names such as `calico`.
-///
-/// # Errors
-/// For anything else.
 pub fn cni(text: &str) -> Result<Network, String> {
     match text {
         "bridge" | "auto" | "true" | "" => Ok(Network::BuiltIn),
@@ -91,9 +85,6 @@ pub fn cni(text: &str) -> Result<Network, String> {
 }
 
 /// Parses `--kubernetes-version`. Accepts only the implemented version, in its usual spellings.
-///
-/// # Errors
-/// For any other version.
 pub fn kubernetes_version(text: &str) -> Result<String, String> {
     let version = text.strip_prefix('v').unwrap_or(text);
     let patch = version.strip_prefix(KUBERNETES);

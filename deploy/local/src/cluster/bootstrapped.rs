@@ -24,11 +24,10 @@ use trireme_host::output::explain;
 use trireme_host::process::Launch;
 use trireme_host::steps::Steps;
 use trireme_machines::cli::NO_TOKENS;
-use trireme_machines::setup::PENDING;
+use trireme_machines::setup::{CONTROL_PLANE, PENDING};
 
 /// The name of the load balancer process that listens on the API endpoint.
 pub const BALANCER: &str = "balancer";
-const CONTROL_PLANE_LABEL: &str = "node-role.kubernetes.io/control-plane";
 /// How long a machine gets to shut down. It covers the shutdown timeouts of its server and its agent.
 const MACHINE_PATIENCE: Duration = Duration::from_secs(60);
 
@@ -133,7 +132,7 @@ impl Cluster {
         let nodes: kube::Api<Node> = kube::Api::all(client.clone());
         for server in &self.profile.servers {
             let is_done = |node: &Node| {
-                let is_marked = node.labels().contains_key(CONTROL_PLANE_LABEL) || !new.contains(&server);
+                let is_marked = node.labels().contains_key(CONTROL_PLANE) || !new.contains(&server);
                 is_marked && !node.annotations().contains_key(PENDING)
             };
             api::wait_for(START_PATIENCE, || async {
@@ -247,18 +246,12 @@ impl Cluster {
 
     /// Stops a machine's process gracefully, and starts it again from the cluster's current binary. Its pods keep
     /// running.
-    ///
-    /// # Errors
-    /// When the process can't be stopped or started.
     pub async fn restart(&self, name: &str) -> anyhow::Result<()> {
         self.stop_machine(name).await?;
         self.start_again(name)
     }
 
     /// Stops a machine's process gracefully. Its pods keep running.
-    ///
-    /// # Errors
-    /// When the process doesn't exit.
     pub async fn stop_machine(&self, name: &str) -> anyhow::Result<()> {
         self.processes.stop(name, MACHINE_PATIENCE).await
     }
@@ -280,7 +273,7 @@ impl Cluster {
         api::wait_for(START_PATIENCE, || async {
             self.must_run(&server.name)?;
             if !self.is_made(server) {
-                return Ok(Err("the token is still being created".to_owned()));
+                return Ok(Err("it is still being set up".to_owned()));
             }
             let client = self.access()?.client_of(&self.api_of(server))?;
             Ok(api::ready(&client).await.map_err(|error| explain(&error)))
@@ -344,10 +337,10 @@ impl Cluster {
         let output = command
             .env_remove("TRIREME_PROFILE")
             .output()
-            .context("creating a token")?;
+            .context("failed to create a token")?;
         if !output.status.success() {
             bail!(
-                "creating a token: {}",
+                "failed to create a token: {}",
                 String::from_utf8_lossy(&output.stderr).trim()
             );
         }

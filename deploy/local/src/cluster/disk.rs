@@ -14,7 +14,6 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use trireme_host::command::run;
 use trireme_host::files;
-use trireme_host::process::{self, Identity};
 
 /// Where the store's part of the disk is mounted, relative to the machine's directory.
 const DATA: &str = "root/var/lib/trireme-server";
@@ -105,7 +104,7 @@ impl<'a> Disk<'a> {
         let throttle = Throttle::find().context(Throttle::MISSING)?;
         let group = throttle.create(&control_group(self.machine))?;
         throttle.limit(&group, &self.device()?, Some(iops))?;
-        for process in self.users(cluster) {
+        for process in cluster.own_processes(&self.machine.name) {
             let moved = set(&group.join("cgroup.procs"), &process.pid.to_string());
             if process.is_alive() {
                 moved?;
@@ -115,9 +114,6 @@ impl<'a> Disk<'a> {
     }
 
     /// Removes the limit that [`Disk::slow`] set.
-    ///
-    /// # Errors
-    /// When the kernel rejects the change.
     pub fn speed_up(&self) -> anyhow::Result<()> {
         match self.throttled() {
             Some((throttle, group)) => throttle.limit(&group, &self.device()?, None),
@@ -126,9 +122,6 @@ impl<'a> Disk<'a> {
     }
 
     /// Frees the space that [`Disk::fill`] allocated.
-    ///
-    /// # Errors
-    /// When the filler file can't be removed.
     pub fn clear(&self) -> anyhow::Result<()> {
         if self.is_full() {
             fs::remove_file(self.filler()).context("failed to remove the filler")?;
@@ -150,19 +143,6 @@ impl<'a> Disk<'a> {
         let group = throttle.root().join(control_group(self.machine));
         let limits = fs::read_to_string(group.join(throttle.file())).ok()?;
         (!limits.trim().is_empty() && is_mount_point(&self.top())).then_some((throttle, group))
-    }
-
-    /// Returns the machine's processes that run the Trireme binary.
-    fn users(&self, cluster: &Cluster) -> Vec<Identity> {
-        let program = |process: &Identity| fs::read_link(format!("/proc/{}/exe", process.pid)).ok();
-        let own = cluster
-            .processes
-            .find(&self.machine.name)
-            .as_ref()
-            .and_then(program);
-        let mut processes = process::inhabitants(&cluster.profile.namespace_of(self.machine));
-        processes.retain(|process| own.is_some() && program(process) == own);
-        processes
     }
 
     /// Checks that the disk is mounted. Otherwise a fault would hit the host's disk.
@@ -279,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn a_folder_on_the_hosts_disk_is_never_filled() {
+    fn a_directory_on_the_hosts_disk_is_never_filled() {
         let directory = tempfile::tempdir().unwrap();
         let machine = Machine {
             name: "blue-store-1".to_owned(),

@@ -28,9 +28,6 @@ pub const NO_DISKS: &str = "the store shares the host's disk; \
                             `trireme up --topology TOPOLOGY --store-disk 2Gi` gives each member of a new cluster its own";
 
 /// Kills all processes of a machine. Unlike in a power failure, unsynced writes survive.
-///
-/// # Errors
-/// When the processes don't exit.
 pub async fn kill(profile: &Profile, machine: &str) -> anyhow::Result<()> {
     process::kill(&inhabitants(profile, machine)).await?;
     set_forwarding(profile, machine, false);
@@ -57,9 +54,6 @@ fn set_forwarding(profile: &Profile, machine: &str, is_on: bool) {
 }
 
 /// Resumes a machine's processes, and starts the machine if it isn't running.
-///
-/// # Errors
-/// When it can't be started.
 pub fn revive(cluster: &Cluster, machine: &str) -> anyhow::Result<()> {
     resume(&cluster.profile, machine);
     cluster.start_again(machine)
@@ -84,9 +78,6 @@ fn own_disk<'a>(profile: &'a Profile, machine: &str) -> Option<Disk<'a>> {
 }
 
 /// Ends the faults of a machine's disk.
-///
-/// # Errors
-/// When the I/O limit or the filler file can't be removed.
 pub fn heal_disk(profile: &Profile, machine: &str) -> anyhow::Result<()> {
     own_disk(profile, machine).map_or(Ok(()), |disk| disk.speed_up().and(disk.clear()))
 }
@@ -105,9 +96,6 @@ pub async fn end_all(cluster: &Cluster) -> anyhow::Result<()> {
 }
 
 /// Describes the current faults for `trireme status`, one per line.
-///
-/// # Errors
-/// When the list can't be read.
 pub fn list(profile: &Profile) -> anyhow::Result<Vec<String>> {
     let mut lines = load(profile)?.describe();
     let processes = process::Processes::new(&profile.run_directory(), &profile.logs());
@@ -138,7 +126,7 @@ pub fn names(profile: &Profile) -> Vec<String> {
     beside_switch.into_iter().chain(machines).collect()
 }
 
-fn inhabitants(profile: &Profile, name: &str) -> Vec<Identity> {
+pub(super) fn inhabitants(profile: &Profile, name: &str) -> Vec<Identity> {
     process::inhabitants(&match profile.machine(name) {
         Some(machine) => profile.namespace_of(machine),
         None => profile.lan_namespace(),
@@ -162,9 +150,6 @@ fn load(profile: &Profile) -> anyhow::Result<Links> {
 }
 
 /// Deletes the records of network faults and delays, so that the next network starts without them.
-///
-/// # Errors
-/// When the list can't be removed.
 pub fn forget(profile: &Profile) -> anyhow::Result<()> {
     for file in [file(profile), forwarder::file(profile)] {
         match std::fs::remove_file(file) {
@@ -176,9 +161,6 @@ pub fn forget(profile: &Profile) -> anyhow::Result<()> {
 }
 
 /// Applies the delays of regions and faults after the network was created or machines were added.
-///
-/// # Errors
-/// When the delays or the network rules can't be applied.
 pub async fn restore_delays(cluster: &Cluster) -> anyhow::Result<()> {
     let profile = &cluster.profile;
     if profile.regions.is_none() && !forwarder::file(profile).exists() {
@@ -190,9 +172,6 @@ pub async fn restore_delays(cluster: &Cluster) -> anyhow::Result<()> {
 }
 
 /// Replaces the set of cut, lossy and delayed links.
-///
-/// # Errors
-/// When the cluster is stopped, or the network rules can't be applied.
 pub async fn set_links(cluster: &Cluster, links: &Links) -> anyhow::Result<()> {
     cluster.ensure_started()?;
     let profile = &cluster.profile;

@@ -13,9 +13,6 @@ use trireme_host::files;
 
 impl Cluster {
     /// Imports an image archive into every node, and keeps it for future nodes. Returns the names of its images.
-    ///
-    /// # Errors
-    /// When a container runtime rejects the archive.
     pub fn load_image(&self, archive: &[u8]) -> anyhow::Result<Vec<String>> {
         let mut names = Vec::new();
         let file = format!("{}.tar", hex::encode(Sha256::digest(archive)));

@@ -9,7 +9,6 @@ use crate::profile::{self, Profile};
 use anyhow::ensure;
 use rustix::process::Signal;
 use std::path::PathBuf;
-use trireme_host::process::{Identity, inhabitants};
 use trireme_host::{files, sudo};
 
 /// # Errors
@@ -58,20 +57,9 @@ fn marker(profile: &Profile) -> PathBuf {
 
 /// Signals every process in the cluster's namespaces that runs the Trireme binary.
 fn signal(cluster: &Cluster, signal: Signal) {
-    let program = |process: Identity| std::fs::read_link(format!("/proc/{}/exe", process.pid)).ok();
     for (name, _) in cluster.components() {
-        let Some(component) = cluster.processes.find(&name) else {
-            continue;
-        };
-        let namespace = match cluster.profile.machine(&name) {
-            Some(machine) => cluster.profile.namespace_of(machine),
-            None => cluster.profile.lan_namespace(),
-        };
-        let own = program(component);
-        for process in inhabitants(&namespace) {
-            if own.is_some() && program(process) == own {
-                process.signal(signal);
-            }
+        for process in cluster.own_processes(&name) {
+            process.signal(signal);
         }
     }
 }

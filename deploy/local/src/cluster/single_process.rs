@@ -14,6 +14,8 @@ use trireme_host::output::explain;
 use trireme_host::process::Launch;
 use trireme_host::steps::Steps;
 use trireme_machines::permissions;
+use trireme_machines::token::Token;
+use trireme_machines::tokens::{self, TokenRole};
 
 /// How long the bootstrap tokens of the cluster's nodes are valid.
 const LOCAL_TOKEN_HOURS: u32 = 1;
@@ -88,7 +90,7 @@ impl Cluster {
             if self.processes.find(&node.name).is_none() {
                 let token = match &token {
                     Some(token) => token,
-                    None => token.insert(self.token(client, LOCAL_TOKEN_HOURS).await?),
+                    None => token.insert(self.create_token(client).await?),
                 };
                 files::private_directory(&directory)?;
                 files::write(&self.token_file(node), token.as_bytes(), files::SECRET)?;
@@ -96,6 +98,14 @@ impl Cluster {
             self.start_agent(node)?;
         }
         Ok(())
+    }
+
+    /// Creates a bootstrap token with which nodes can join.
+    async fn create_token(&self, client: &kube::Client) -> anyhow::Result<String> {
+        let random = &self.env.random;
+        let token = Token::new(random, String::new(), false);
+        tokens::put(client, random, &token, TokenRole::Node, LOCAL_TOKEN_HOURS, None).await?;
+        Ok(token.bootstrap())
     }
 
     fn token_file(&self, node: &Machine) -> PathBuf {

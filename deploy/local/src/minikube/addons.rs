@@ -28,7 +28,7 @@ const ADDONS: &[Addon] = &[
     built_in("dns", "every node answers the cluster's DNS address"),
     built_in(
         "storage-provisioner",
-        "StorageClass `standard`: folders on the nodes",
+        "StorageClass `standard`: directories on the nodes",
     ),
     built_in("network-policy", "every node enforces NetworkPolicies"),
     built_in("metrics-server", "`kubectl top` and autoscaling work"),

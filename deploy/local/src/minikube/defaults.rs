@@ -49,9 +49,6 @@ pub fn run(command: &Config) -> anyhow::Result<()> {
 }
 
 /// Appends the user's defaults to `arguments` if the command is an `up` that creates a new cluster.
-///
-/// # Errors
-/// When the file with the defaults can't be used.
 pub fn expand(mut arguments: Vec<OsString>) -> anyhow::Result<Vec<OsString>> {
     if arguments.get(1).is_none_or(|command| command != UP) {
         return Ok(arguments);

@@ -36,9 +36,6 @@ pub fn build(options: &Build) -> anyhow::Result<()> {
 
 /// Rejects `docker-env`, which in minikube points the Docker client at an engine inside the cluster. There is none
 /// here, so a script that evaluates the output must fail instead of building an image that no pod can use.
-///
-/// # Errors
-/// Always.
 pub fn docker_env() -> anyhow::Result<()> {
     let Some(engine) = running_engine() else {
         bail!(

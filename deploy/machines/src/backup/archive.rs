@@ -75,9 +75,6 @@ pub fn key_names() -> impl Iterator<Item = &'static str> {
 
 impl Contents {
     /// Collects the backup contents of the server whose PKI directory is `keys`.
-    ///
-    /// # Errors
-    /// Fails if a file can't be read or is corrupt.
     pub fn of(keys: &Path) -> anyhow::Result<Self> {
         let read = |name: &str| {
             let path = keys.join(name);
@@ -113,9 +110,6 @@ impl Contents {
     }
 
     /// Writes the encrypted backup to `out`, and returns the file.
-    ///
-    /// # Errors
-    /// Fails if the backup can't be written.
     pub fn pack(
         &self,
         mut snapshot: &File,

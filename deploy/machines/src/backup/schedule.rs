@@ -62,9 +62,6 @@ impl Plan {
     }
 
     /// Saves this schedule in the PKI directory `keys`, and creates the backup directory if necessary.
-    ///
-    /// # Errors
-    /// Fails if a directory can't be written.
     pub fn install(&self, keys: &Path) -> anyhow::Result<()> {
         // Keep the mode of an existing directory, which may have other uses. Each backup file is private anyway.
         if !self.directory.is_dir() {
@@ -185,7 +182,7 @@ async fn look(keys: &Path) -> anyhow::Result<()> {
     remember(&access.client, &path).await
 }
 
-/// Lists the scheduled backups in `folder` that are dated up to `now`, oldest first.
+/// Lists the scheduled backups in `directory` that are dated up to `now`, oldest first.
 fn saved(directory: &Path, now: Timestamp) -> anyhow::Result<Vec<(Timestamp, PathBuf)>> {
     let mut found = Vec::new();
     for entry in
@@ -217,7 +214,7 @@ mod tests {
         let time = Timestamp::from_second(1_800_000_000).expect("a time");
         let name = time.strftime(NAME).to_string();
         assert_eq!(time_of(&name).expect("a name"), time);
-        let directory = tempfile::tempdir().expect("a folder");
+        let directory = tempfile::tempdir().expect("a directory");
         for other in [
             "mine.backup",
             "trireme-20990101T000000Z.backup",

@@ -83,8 +83,6 @@ pub struct Sealer<W> {
 }
 
 impl<W: Write> Sealer<W> {
-    /// # Errors
-    /// Fails if the header can't be written.
     pub fn new(mut out: W, passphrase: &[u8], random: &Random) -> anyhow::Result<Self> {
         let (mut salt, mut prefix) = ([0; SALT], [0; PREFIX]);
         random.fill(&mut salt);
@@ -114,17 +112,13 @@ impl<W: Write> Sealer<W> {
             aad: &self.seal.header,
         };
         let sealed = self.seal.cipher.encrypt(Nonce::from_slice(&nonce), payload);
-        self.out.write_all(
-            &sealed.map_err(|_| io::Error::other("failed to encrypt the servers' shared keys"))?,
-        )?;
+        self.out
+            .write_all(&sealed.map_err(|_| io::Error::other("failed to encrypt the backup"))?)?;
         self.chunk.clear();
         Ok(())
     }
 
     /// Writes the last chunk and returns the inner writer.
-    ///
-    /// # Errors
-    /// Fails if the chunk can't be written.
     pub fn finish(mut self) -> io::Result<W> {
         self.write_chunk(true)?;
         Ok(self.out)

@@ -8,7 +8,7 @@
 use crate::bootstrap::reconfigure;
 use crate::cli::{Init, Machine};
 use crate::doctor::{self, Subject};
-use crate::setup::{self, Started};
+use crate::setup;
 use crate::token::{Token, authority_hash};
 use crate::tokens::{self, Source, TokenRole};
 use crate::{permissions, unfinished, upgrade};
@@ -22,8 +22,8 @@ use support::Env;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use trireme_config::configuration::{check_agent, store_tls};
-use trireme_config::flags::{Agent, AgentPods, ConfigFile, ExternalStore, Keys, Server, StoreState};
-use trireme_config::machine::{self, Part};
+use trireme_config::flags::{Agent, ConfigFile, ExternalStore, Keys, Server, StoreState};
+use trireme_config::machine::Part;
 use trireme_config::pki::Pki;
 use trireme_config::saved;
 use trireme_host::ip::{self, ELSEWHERE};
@@ -38,16 +38,13 @@ const NODE_HOURS: u32 = 24;
 const SERVER_HOURS: u32 = 1;
 
 /// Bootstraps a cluster, or starts this machine if it is already a server.
-///
-/// # Errors
-/// Returns the error of the step that failed.
 pub async fn init(options: &Init, cancel: CancellationToken) -> anyhow::Result<()> {
     let machine = &options.machine;
     sudo::require_root()?;
     let env = Env::production();
     let directories = &machine.directories;
     unfinished::reject_if_restoring(&directories.pki)?;
-    crate::unfinished::reject_if_leaving(&directories.pki)?;
+    unfinished::reject_if_leaving(&directories.pki)?;
     let steps;
     if directories.config(Part::Server).exists() {
         let server = directories.server()?;
@@ -90,25 +87,12 @@ pub async fn init(options: &Init, cancel: CancellationToken) -> anyhow::Result<(
 }
 
 /// Starts the server and its agent, if it has one, and waits until they are ready.
-///
-/// # Errors
-/// Returns the error of the step that failed.
 pub async fn start(steps: &Steps, options: &Init, cancel: CancellationToken) -> anyhow::Result<()> {
     let (env, machine) = (Env::production(), &options.machine);
     let server = machine.directories.server()?;
     let since = env.clock.now();
-    let started = Started::new(machine)?;
-    let result = tokio::select! {
-        biased;
-        () = cancel.cancelled() => Err(anyhow::anyhow!("stopped before the server was ready")),
-        result = get_ready(&env, steps, options, &server, since) => result,
-    };
-    if let Err(error) = result {
-        started.abandon().await;
-        return Err(error);
-    }
-    started.stay(cancel).await;
-    Ok(())
+    let ready = get_ready(&env, steps, options, &server, since);
+    setup::run(machine, "server", ready, cancel).await
 }
 
 /// Builds a server's configuration from the flags of `init`.
@@ -117,11 +101,7 @@ pub async fn start(steps: &Steps, options: &Init, cancel: CancellationToken) -> 
 /// Fails if the machine has no usable name or address, or flags contradict each other.
 pub fn plan(options: &Init) -> anyhow::Result<Server> {
     let machine = &options.machine;
-    let name = match &machine.name {
-        Some(name) => name.clone(),
-        None => machine::host_name()?,
-    };
-    machine::check_name(&name)?;
+    let name = machine.checked_name()?;
     let address = match machine.address {
         Some(address) => address,
         None => ip::towards(ELSEWHERE)?,
@@ -264,21 +244,12 @@ fn changed_files(given: &ExternalStore, server: &Server) -> anyhow::Result<Vec<(
 
 /// Builds the configuration of the agent that runs on a server.
 pub fn agent(machine: &Machine, server: &Server) -> Agent {
-    Agent {
-        file: ConfigFile::default(),
-        name: server.name.clone(),
-        address: server.address,
-        servers: vec![server.api_address()],
-        ca: machine.directories.pki.join("ca.crt"),
-        token_file: None,
-        place: machine.place.clone(),
-        directories: machine.directories.agent(),
-        runtime: machine.runtime.clone(),
-        pods: AgentPods::default(),
-        node_lease_duration_seconds: 12,
-        node_status_update_frequency: std::time::Duration::from_secs(5),
-        network: server.network.clone(),
-    }
+    machine.agent(
+        &server.name,
+        server.address,
+        server.api_address(),
+        &server.network,
+    )
 }
 
 async fn get_ready(

@@ -10,7 +10,7 @@ use crate::cli::{Join, Machine};
 use crate::discovery::{self, UnverifiedServer};
 use crate::doctor::{self, Subject};
 use crate::permissions::{self, Settings};
-use crate::setup::{self, Started};
+use crate::setup;
 use crate::token::{Token, hash_of};
 use crate::tokens::{self, TokenRole};
 use crate::{address, unfinished};
@@ -21,24 +21,21 @@ use std::net::IpAddr;
 use support::Env;
 use tokio_util::sync::CancellationToken;
 use trireme_config::configuration::{api_servers, check_agent};
-use trireme_config::flags::{Agent, AgentPods, ConfigFile, ExternalStore, Keys, Server, StoreState};
-use trireme_config::machine::{self, Part};
+use trireme_config::flags::{Agent, ConfigFile, ExternalStore, Keys, Server, StoreState};
+use trireme_config::machine::Part;
 use trireme_config::members::{self, DEDICATED, KnownMember, Members};
-use trireme_config::pki::{OF_STORES, Pki};
+use trireme_config::pki::{OF_STORES, Pki, mode_of};
 use trireme_config::{api, saved};
 use trireme_host::output::explain;
 use trireme_host::steps::Steps;
 use trireme_host::{files, ip, sudo};
 
 /// Joins a cluster, or starts a machine that has joined already.
-///
-/// # Errors
-/// Returns the error of the step that failed.
 pub async fn join(options: &Join, cancel: CancellationToken) -> anyhow::Result<()> {
     let machine = &options.machine;
     sudo::require_root()?;
     unfinished::reject_if_restoring(&machine.directories.pki)?;
-    crate::unfinished::reject_if_leaving(&machine.directories.pki)?;
+    unfinished::reject_if_leaving(&machine.directories.pki)?;
     ensure!(
         !machine.no_node || options.as_server || options.as_store,
         "--no-node needs --server: a machine without either would have nothing to do"
@@ -65,19 +62,8 @@ pub async fn join(options: &Join, cancel: CancellationToken) -> anyhow::Result<(
         steps = Steps::begin("this machine has already joined; starting it:");
         repeat(&env, options).await?;
     }
-    let since = env.clock.now();
-    let started = Started::new(machine)?;
-    let result = tokio::select! {
-        biased;
-        () = cancel.cancelled() => Err(anyhow::anyhow!("stopped before the machine was ready")),
-        result = get_ready(&env, &steps, machine, since) => result,
-    };
-    if let Err(error) = result {
-        started.abandon().await;
-        return Err(error);
-    }
-    started.stay(cancel).await;
-    Ok(())
+    let ready = get_ready(&env, &steps, machine, env.clock.now());
+    setup::run(machine, "machine", ready, cancel).await
 }
 
 /// Applies the arguments of a repeated `join` to a machine that has already joined.
@@ -89,15 +75,10 @@ async fn repeat(env: &Env, options: &Join) -> anyhow::Result<()> {
         .then(|| directories.server())
         .transpose()?;
     if let Some(server) = &server {
-        let role = if server.store_only {
-            "store member"
+        let (role, differs) = if server.store_only {
+            ("store member", options.as_server)
         } else {
-            "server"
-        };
-        let differs = if server.store_only {
-            options.as_server
-        } else {
-            options.as_store
+            ("server", options.as_store)
         };
         ensure!(
             !differs,
@@ -169,11 +150,7 @@ impl<'a> Joining<'a> {
             "--token is missing; `trireme init` prints one, and `trireme token create` on a server creates others",
         )?;
         let first = discovery::with_port(&options.server);
-        let name = match &machine.name {
-            Some(name) => name.clone(),
-            None => machine::host_name()?,
-        };
-        machine::check_name(&name)?;
+        let name = machine.checked_name()?;
         let address = match machine.address {
             Some(address) => address,
             None => ip::towards(&first)?,
@@ -272,21 +249,10 @@ impl<'a> Joining<'a> {
 
     /// Builds the configuration of a worker's agent.
     fn agent(&self, contact: &Contact) -> Agent {
-        let directories = &self.machine.directories;
+        let (server, network) = (contact.address.clone(), &contact.settings.network);
         Agent {
-            file: ConfigFile::default(),
-            name: self.name.clone(),
-            address: self.address,
-            servers: vec![contact.address.clone()],
-            ca: directories.pki.join("ca.crt"),
-            token_file: Some(directories.pki.join("join-token")),
-            place: self.machine.place.clone(),
-            directories: directories.agent(),
-            runtime: self.machine.runtime.clone(),
-            pods: AgentPods::default(),
-            node_lease_duration_seconds: 12,
-            node_status_update_frequency: std::time::Duration::from_secs(5),
-            network: contact.settings.network.clone(),
+            token_file: Some(self.machine.directories.pki.join("join-token")),
+            ..self.machine.agent(&self.name, self.address, server, network)
         }
     }
 
@@ -317,9 +283,7 @@ impl<'a> Joining<'a> {
             let server = self.server(&first);
             files::private_directory(&directories.pki)?;
             for (name, text) in &bundle.files {
-                let public = name.ends_with(".crt") || name.ends_with(".pub");
-                let mode = if public { files::PUBLIC } else { files::SECRET };
-                files::write(&directories.pki.join(name), text.as_bytes(), mode)?;
+                files::write(&directories.pki.join(name), text.as_bytes(), mode_of(name))?;
             }
             for remark in bundle.named.put_back(&server)? {
                 eprintln!("{remark}");
@@ -370,12 +334,7 @@ impl<'a> Joining<'a> {
                     .files
                     .get(name)
                     .with_context(|| format!("{name} is missing"))?;
-                let mode = if name.ends_with(".crt") {
-                    files::PUBLIC
-                } else {
-                    files::SECRET
-                };
-                files::write(&directories.pki.join(name), text.as_bytes(), mode)?;
+                files::write(&directories.pki.join(name), text.as_bytes(), mode_of(name))?;
             }
             pki.issue(&OF_STORES, &server.names()?, Timestamp::now())?;
             anyhow::Ok((server, first.external))

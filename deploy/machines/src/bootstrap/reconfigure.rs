@@ -8,7 +8,7 @@ use crate::doctor::{self, Subject};
 use crate::given_flags::{Applied, GivenFlags};
 use crate::{address, processes};
 use anyhow::{Context as _, bail, ensure};
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 use support::Env;
 use trireme_config::configuration;
 use trireme_config::flags::{Agent, Server};
@@ -172,11 +172,7 @@ async fn refuse_copy(env: &Env, before: &Server) -> anyhow::Result<()> {
 
 /// Returns the server's configuration text with `listen` entries changed from the old address to the new one.
 fn listening(text: &str, before: &Server, address: IpAddr) -> anyhow::Result<String> {
-    let moved = |listen: &String| match listen.parse::<SocketAddr>() {
-        Ok(socket) if socket.ip() == before.address => SocketAddr::new(address, socket.port()).to_string(),
-        _ => listen.clone(),
-    };
-    let listen: Vec<String> = before.listen.iter().map(moved).collect();
+    let listen = before.listen_at(address);
     yaml_edit::edit(text, &|_| false, |settings| {
         if listen != before.listen {
             settings.insert("listen".to_owned(), listen.into());

@@ -33,14 +33,14 @@ pub struct Keys {
 pub enum KeyCommand {
     /// List this machine's certificates and their expiry
     List {
-        /// Folder with the keys
-        #[arg(long, value_name = "FOLDER", default_value = "/etc/trireme")]
+        /// Directory with the keys
+        #[arg(long, value_name = "DIRECTORY", default_value = "/etc/trireme")]
         pki: PathBuf,
     },
     /// Renew this server's certificates now; they are also renewed automatically
     Renew {
-        /// Folder with the keys
-        #[arg(long, value_name = "FOLDER", default_value = "/etc/trireme")]
+        /// Directory with the keys
+        #[arg(long, value_name = "DIRECTORY", default_value = "/etc/trireme")]
         pki: PathBuf,
     },
     /// Replace the cluster's certificate authorities and service account key while it runs, for example after a server was
@@ -50,8 +50,8 @@ pub enum KeyCommand {
 
 #[derive(Debug, Clone, Args)]
 pub struct Rotate {
-    /// Folder with the keys
-    #[arg(long, value_name = "FOLDER", default_value = "/etc/trireme")]
+    /// Directory with the keys
+    #[arg(long, value_name = "DIRECTORY", default_value = "/etc/trireme")]
     pub pki: PathBuf,
     /// How long pods have to read their new tokens before the old ones are refused
     #[arg(long, value_name = "DURATION", default_value = "2m", value_parser = duration)]
@@ -60,8 +60,8 @@ pub struct Rotate {
 
 #[derive(Debug, Clone, Args)]
 pub struct MakeKeys {
-    /// Folder with the cluster's keys and certificates
-    #[arg(long, value_name = "FOLDER")]
+    /// Directory with the cluster's keys and certificates
+    #[arg(long, value_name = "DIRECTORY")]
     pub pki: PathBuf,
     /// Address of an API server or store member; repeatable
     #[arg(long = "address", required = true)]
@@ -95,7 +95,7 @@ pub struct Schedule {
     #[arg(long, value_name = "DURATION", default_value = "6h", value_parser = duration)]
     pub every: Duration,
     /// Directory for the backups
-    #[arg(long = "folder", value_name = "FOLDER", required_unless_present = "off")]
+    #[arg(long = "folder", value_name = "DIRECTORY", required_unless_present = "off")]
     pub directory: Option<PathBuf>,
     /// Number of backups to keep
     #[arg(long, default_value_t = 28)]
@@ -106,8 +106,8 @@ pub struct Schedule {
     /// Stop regular backups
     #[arg(long)]
     pub off: bool,
-    /// Folder with this machine's keys
-    #[arg(long, value_name = "FOLDER", default_value = "/etc/trireme")]
+    /// Directory with this machine's keys
+    #[arg(long, value_name = "DIRECTORY", default_value = "/etc/trireme")]
     pub pki: PathBuf,
 }
 

@@ -2,7 +2,6 @@
 
 use super::Subject;
 use super::finding::{Check, Finding};
-use super::ports::AGENT_PORT;
 use crate::access::Access;
 use crate::overview::{Overview, Section};
 use crate::setup::as_node;
@@ -14,6 +13,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use support::Env;
 use trireme_config::api;
+use trireme_config::configuration::AGENT_PORT;
 use trireme_config::flags::Agent;
 use trireme_host::output::explain;
 
@@ -23,9 +23,6 @@ const NODES: Check = Check("nodes");
 const ON_IT: &str = "run `trireme doctor` on that machine";
 
 /// Checks the cluster. Returns the findings, and `subject` extended with the machines that it must be able to reach.
-///
-/// # Errors
-/// Fails if the kubeconfig can't be used.
 pub async fn examine(kubeconfig: &Path, mut subject: Subject) -> anyhow::Result<(Vec<Finding>, Subject)> {
     let access = Access::by_kubeconfig(kubeconfig)?;
     let overview = Overview::of(&access, &[]).await;

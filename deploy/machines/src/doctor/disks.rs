@@ -48,7 +48,7 @@ pub fn examine(subject: &Subject) -> Vec<Finding> {
                     "{} is in memory, so a reboot loses the store",
                     directory.display()
                 ),
-                "choose a folder on a disk with --server-data",
+                "choose a directory on a disk with --server-data",
             )
         } else {
             sync(directory, measure_syncs(existing(directory)))
@@ -57,7 +57,7 @@ pub fn examine(subject: &Subject) -> Vec<Finding> {
     findings
 }
 
-/// Returns `folder` or its nearest existing ancestor.
+/// Returns `directory` or its nearest existing ancestor.
 fn existing(directory: &Path) -> &Path {
     directory
         .ancestors()

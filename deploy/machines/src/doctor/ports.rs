@@ -7,14 +7,13 @@ use crate::processes;
 use nodeagent_server::{OVERLAY_PORT, WIREGUARD_PORT};
 use std::io::ErrorKind;
 use std::net::{SocketAddr, TcpListener};
+use trireme_config::configuration::AGENT_PORT;
 use trireme_config::flags::Cni;
 use trireme_config::machine::Part;
 use trireme_config::members::{CLIENT_PORT, PEER_PORT};
 
 const PORTS: Check = Check("ports");
 const SERVICES: Check = Check("services");
-/// The node agent's port, which is the same as the kubelet's.
-pub const AGENT_PORT: u16 = 10250;
 
 /// A listening component's name, the part that it belongs to, and its address.
 type Listener = (&'static str, Part, SocketAddr);

@@ -1,6 +1,6 @@
 //! Removes what a node leaves behind on its machine. Every function is idempotent.
 
-use crate::processes::{self, STOP};
+use crate::processes::STOP;
 use anyhow::Context as _;
 use nodeagent_server::NodeAgentConfig;
 use std::io::ErrorKind::NotFound;
@@ -27,9 +27,6 @@ const OF_KUBELET: [&str; 5] = [
 const LOGS: [&str; 2] = ["/var/log/pods", "/var/log/containers"];
 
 /// Lists the directories of the node's persistent volumes.
-///
-/// # Errors
-/// Fails if the volumes directory can't be read.
 pub fn volumes(directories: &Directories) -> anyhow::Result<Vec<PathBuf>> {
     let mut volumes = entries(&directories.agent_data.join(VOLUMES))?;
     volumes.retain(|volume| !volume.ends_with("lost+found"));
@@ -37,9 +34,6 @@ pub fn volumes(directories: &Directories) -> anyhow::Result<Vec<PathBuf>> {
 }
 
 /// Removes the node's pods from the external container runtime and from systemd. The agent must have stopped.
-///
-/// # Errors
-/// Fails if the runtime doesn't respond, or rejects the request.
 pub async fn release_runtime(agent: &Agent) -> anyhow::Result<()> {
     let directories = agent.directories.clone();
     let mut config = NodeAgentConfig::new(&agent.name, agent.address, directories.data, directories.run);
@@ -48,9 +42,6 @@ pub async fn release_runtime(agent: &Agent) -> anyhow::Result<()> {
 }
 
 /// Terminates the node's pod processes and removes their cgroups. The agent must have stopped.
-///
-/// # Errors
-/// Fails if a process doesn't exit.
 pub async fn end_pods(directories: &Directories, agent: Option<&Agent>) -> anyhow::Result<()> {
     let group = agent.map(|agent| format!("trireme-{}", agent.name));
     if let Some(group) = &group {
@@ -67,9 +58,6 @@ pub async fn end_pods(directories: &Directories, agent: Option<&Agent>) -> anyho
 }
 
 /// Removes the node's mounts, data and logs.
-///
-/// # Errors
-/// Fails if something can't be unmounted or removed.
 pub fn remove_node_files(directories: &Directories, keep_volumes: bool) -> anyhow::Result<()> {
     let kubelet = Path::new(KUBELET);
     // Remove these first, because volumes from the data directory are mounted below them.
@@ -87,11 +75,8 @@ pub fn remove_node_files(directories: &Directories, keep_volumes: bool) -> anyho
         .try_for_each(|directory| empty(Path::new(directory), &[]))
 }
 
-/// Removes all entries of `folder` except those in `kept`. Also removes `folder` itself, unless it is a mount point or
+/// Removes all entries of `directory` except those in `kept`. Also removes `directory` itself, unless it is a mount point or
 /// isn't empty.
-///
-/// # Errors
-/// Fails if something can't be unmounted or removed.
 pub fn empty(directory: &Path, kept: &[&str]) -> anyhow::Result<()> {
     let mut entries = entries(directory)?;
     entries.retain(|path| !kept.iter().any(|name| path.ends_with(name)));
@@ -130,8 +115,5 @@ fn with_argument(path: &Path) -> Vec<Identity> {
         let words = std::fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
         words.split(|byte| *byte == 0).any(|word| word == path) && network(&pid.to_string()) == own
     };
-    processes::pids()
-        .filter(is_ours)
-        .filter_map(Identity::of)
-        .collect()
+    process::pids().filter(is_ours).filter_map(Identity::of).collect()
 }

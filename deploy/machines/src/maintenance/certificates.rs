@@ -7,7 +7,7 @@ use support::Env;
 use tokio::time::{Instant, sleep};
 use trireme_config::flags::Server;
 use trireme_config::machine::admin_conf;
-use trireme_config::pki::{OF_SERVERS, OF_STORES, Pki};
+use trireme_config::pki::Pki;
 
 /// Interval between checks of the certificates. It is shorter if certificates are valid for a few minutes only.
 const LOOK: Duration = Duration::from_secs(60);
@@ -19,11 +19,7 @@ const REPEAT: Duration = Duration::from_secs(24 * 3600);
 /// Renews certificates until dropped.
 pub async fn renew(env: &Env, server: &Server) {
     let pki = Pki::new(&server.keys.pki).with_validity(server.certificate_validity);
-    let holders = if server.store_only {
-        &OF_STORES[..]
-    } else {
-        &OF_SERVERS[..]
-    };
+    let holders = server.holders();
     let look = LOOK.min(server.certificate_validity / 6);
     let mut warned: Option<Instant> = None;
     loop {

@@ -13,7 +13,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 use support::Env;
 use tokio::time::sleep;
-use trireme_config::api::bounded;
+use trireme_config::api::{bounded, get};
 use trireme_config::flags::Server;
 use trireme_config::machine::{Part, admin_conf, config};
 use trireme_config::saved::agent_of as agent_options;
@@ -110,8 +110,7 @@ async fn complete_node(
     archives: &BTreeMap<String, PathBuf>,
 ) -> anyhow::Result<usize> {
     let agent = agent_of(access, node)?;
-    let request = http::Request::get("/images/archives").body(Vec::new())?;
-    let present: Vec<String> = serde_json::from_str(&bounded(agent.request_text(request)).await?)?;
+    let present: Vec<String> = serde_json::from_str(&get(&agent, "/images/archives").await?)?;
     let mut sent = 0;
     for (name, path) in archives.iter().filter(|(name, _)| !present.contains(name)) {
         let archive = std::fs::read(path).with_context(|| format!("failed to read {}", path.display()))?;

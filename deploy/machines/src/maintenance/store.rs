@@ -98,9 +98,6 @@ async fn api_server_uses(client: &kube::Client, known: &[KnownMember]) -> anyhow
 /// Checks whether this server's member was removed because the store has migrated. If so, configures the server to
 /// start without a member. The data directory is kept as a precaution; its files can't be moved, because the database
 /// may still be closing.
-///
-/// # Errors
-/// Fails if a file can't be read or written.
 pub fn moved(server: &Server) -> anyhow::Result<bool> {
     let pki = &server.keys.pki;
     let marker = moving(pki);

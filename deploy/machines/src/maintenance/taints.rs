@@ -6,6 +6,7 @@
 
 use crate::setup::{CONTROL_PLANE, PENDING};
 use k8s_openapi::api::core::v1::{Node, Taint};
+use kube::ResourceExt as _;
 use kube::api::{Api, ListParams, PostParams};
 use std::time::Duration;
 use tokio::time::sleep;
@@ -71,10 +72,7 @@ async fn has_ready_worker(nodes: &Api<Node>) -> anyhow::Result<bool> {
 }
 
 fn is_pending(node: &Node) -> bool {
-    node.metadata
-        .annotations
-        .as_ref()
-        .is_some_and(|annotations| annotations.contains_key(PENDING))
+    node.annotations().contains_key(PENDING)
 }
 
 fn is_ready(node: &Node) -> bool {

@@ -65,8 +65,7 @@ fn client(access: &Access, member: &StoreMember) -> anyhow::Result<kube::Client>
 }
 
 async fn scrape(client: Option<&kube::Client>) -> Option<String> {
-    let request = http::Request::get("/metrics").body(Vec::new()).ok()?;
-    api::bounded(client?.request_text(request)).await.ok()
+    api::get(client?, "/metrics").await.ok()
 }
 
 /// Returns the mean round-trip time to member `id` between two scrapes, or `None` if there was no new sample.

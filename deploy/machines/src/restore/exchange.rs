@@ -77,9 +77,6 @@ impl Exchange {
     }
 
     /// Moves the new files into place. Returns a notice for each directory in which former files were set aside.
-    ///
-    /// # Errors
-    /// Fails if a directory can't be written.
     pub fn swap(&self) -> anyhow::Result<Vec<String>> {
         let Directories {
             pki,
@@ -120,9 +117,6 @@ impl Exchange {
     }
 
     /// Removes the marker file, so that the server can start.
-    ///
-    /// # Errors
-    /// Fails if a directory can't be written.
     pub fn finish(self) -> anyhow::Result<()> {
         let name = files::read(&self.marker())?;
         files::remove(&self.marker())?;
@@ -177,9 +171,7 @@ impl Drop for Exchange {
 /// Moves the `moved` paths and copies the `copied` paths into the directory `aside`. Returns that directory unless it
 /// is empty.
 fn set_aside(aside: &Path, moved: &[PathBuf], copied: &[PathBuf]) -> anyhow::Result<Option<PathBuf>> {
-    let mut partial = aside.as_os_str().to_owned();
-    partial.push(".partial");
-    let partial = PathBuf::from(partial);
+    let partial = files::with_suffix(aside, "partial");
     let is_done = aside.exists();
     if is_done {
         // Keep these too. They usually come from the earlier attempt, but the user may have moved the original files
@@ -229,7 +221,7 @@ mod tests {
     }
 
     fn aside(directory: &Path) -> PathBuf {
-        let mut found = entries(directory).expect("a folder");
+        let mut found = entries(directory).expect("a directory");
         found.retain(|path| path.to_string_lossy().contains(REPLACED));
         assert_eq!(found.len(), 1, "{found:?}");
         found.remove(0)
@@ -237,7 +229,7 @@ mod tests {
 
     #[test]
     fn an_interrupted_exchange_is_repeated_and_keeps_the_former_files() {
-        let top = tempfile::tempdir().expect("a folder");
+        let top = tempfile::tempdir().expect("a directory");
         let at = |name: &str| top.path().join(name);
         let directories = Directories {
             pki: at("pki"),
@@ -248,7 +240,7 @@ mod tests {
         let former = ["pki/ca.key", "pki/server.yaml", "data/CURRENT", "data/7.sst"];
         let staying = ["pki/passphrase", "data/images/a.tar", "agent/volumes/v/rows"];
         for name in former.iter().chain(&staying) {
-            create_dir_all(at(name).parent().expect("a folder")).expect("made");
+            create_dir_all(at(name).parent().expect("a directory")).expect("made");
             write(at(name), "former").expect("written");
         }
         let read = |path: PathBuf| read_to_string(path).expect("a file");
@@ -272,7 +264,7 @@ mod tests {
         assert_eq!([read(at("pki/ca.key")), read(at("data/CURRENT"))], ["second"; 2]);
         assert!(!at("data/7.sst").exists() && !at("data/8.sst").exists());
         assert_eq!(read(aside(&at("data")).join("attempt-2/8.sst")), "first");
-        for (directory, name) in former.map(|path| path.split_once('/').expect("a folder")) {
+        for (directory, name) in former.map(|path| path.split_once('/').expect("a directory")) {
             assert_eq!(read(aside(&at(directory)).join(name)), "former");
         }
         for name in staying {

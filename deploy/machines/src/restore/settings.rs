@@ -10,7 +10,7 @@ use crate::named_files::Missing;
 use anyhow::{Context as _, bail};
 use clap::Parser as _;
 use serde_json::{Map, Value};
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 use std::path::Path;
 use trireme_config::flags::{Agent, Server};
 use trireme_config::machine::{Directories, Part};
@@ -164,9 +164,6 @@ impl Settings {
 }
 
 /// Returns the address of the server that saved the backup.
-///
-/// # Errors
-/// Fails if the server configuration in the backup can't be parsed.
 pub fn saved_by(contents: &Contents) -> anyhow::Result<Option<IpAddr>> {
     Ok(saved(contents)?.map(|server| server.address))
 }
@@ -200,12 +197,8 @@ fn on_this_machine(saved: Server, new: Server, remarks: &mut Vec<String>) -> Ser
             "NOT RESTORED: region and zone, which describe a machine; use --region and --zone".to_owned(),
         );
     }
-    let moved = |listen: &String| match listen.parse::<SocketAddr>() {
-        Ok(socket) if socket.ip() == saved.address => SocketAddr::new(new.address, socket.port()).to_string(),
-        _ => listen.clone(),
-    };
     Server {
-        listen: saved.listen.iter().map(moved).collect(),
+        listen: saved.listen_at(new.address),
         keys: new.keys,
         address: new.address,
         data: new.data,
@@ -357,7 +350,7 @@ mod tests {
     }
 
     #[test]
-    fn a_server_keeps_its_name_and_folders_and_is_told_what_changes() {
+    fn a_server_keeps_its_name_and_directories_and_is_told_what_changes() {
         let own = "pki: /etc/trireme\naddress: 10.0.0.3\nname: mine\ndata: /disk\nstore-state: existing";
         let former = PreviousConfig {
             server: Some(server_of(own).expect("a server")),

@@ -177,9 +177,6 @@ impl Keys {
     }
 
     /// Returns the `kid` of tokens that are signed with the new key.
-    ///
-    /// # Errors
-    /// Fails if the key is corrupt.
     pub fn account_key_id(&self) -> anyhow::Result<String> {
         let block = pem::parse(&self.accounts.new.public)?;
         let (_, key) = SubjectPublicKeyInfo::from_der(block.contents())?;
@@ -220,7 +217,7 @@ impl Sealed {
     /// Decrypts the rotation's keys with a server's encryption keys.
     ///
     /// # Errors
-    /// Fails if `folder` isn't the PKI directory of one of this cluster's servers.
+    /// Fails if `directory` isn't the PKI directory of one of this cluster's servers.
     pub fn keys(&self, id: &str, directory: &Path) -> anyhow::Result<Keys> {
         for own in Pki::new(directory).encryption_keys()? {
             for sealed in [&self.servers, &self.servers_anew] {
@@ -237,7 +234,7 @@ impl Sealed {
     /// Returns the contents of a machine's key files after `step`.
     ///
     /// # Errors
-    /// Fails if none of the keys in `folder` decrypts the rotation's keys.
+    /// Fails if none of the keys in `directory` decrypts the rotation's keys.
     pub fn files(&self, id: &str, step: Step, directory: &Path, store_only: bool) -> anyhow::Result<Files> {
         let mut files = Files::new();
         let mut add = |public: &'static str, private: &'static str, key: Key| {
@@ -278,7 +275,7 @@ mod tests {
     use trireme_config::pki::{Holder, Names, OF_SERVERS, Pki, is_issued_by};
 
     fn directory() -> tempfile::TempDir {
-        let directory = tempfile::tempdir().expect("a folder");
+        let directory = tempfile::tempdir().expect("a directory");
         let (random, now) = (Random::from_os(), Timestamp::now());
         Pki::new(directory.path())
             .ensure(&[], &random, now)
@@ -293,7 +290,7 @@ mod tests {
     }
 
     #[test]
-    fn each_step_leaves_a_folder_that_can_issue_and_the_last_one_nothing_old() {
+    fn each_step_leaves_a_directory_that_can_issue_and_the_last_one_nothing_old() {
         let directory = directory();
         let pki = Pki::new(directory.path());
         let (random, now, names) = (Random::from_os(), Timestamp::now(), Names::of(&[]));
@@ -326,7 +323,7 @@ mod tests {
 
     #[test]
     fn members_of_the_store_can_go_on_from_any_step_and_read_nothing_else() {
-        let (server, member) = (directory(), tempfile::tempdir().expect("a folder"));
+        let (server, member) = (directory(), tempfile::tempdir().expect("a directory"));
         for name in trireme_config::pki::SHARED_BY_STORES {
             std::fs::copy(server.path().join(name), member.path().join(name)).expect("copied");
         }

@@ -34,39 +34,26 @@ pub struct Done {
 pub struct Board(Notes);
 
 impl Board {
-    /// # Errors
-    /// Fails if the keys can't be read.
     pub fn new(env: &Env, server: &Server) -> anyhow::Result<Self> {
         Notes::new(env, server).map(Self)
     }
 
     /// Returns the current rotation, if there is one.
-    ///
-    /// # Errors
-    /// Fails if no store member responds.
     pub async fn record(&self) -> anyhow::Result<Option<Record>> {
         Ok(self.0.read(RECORD).await?.map(|note| note.content))
     }
 
-    /// # Errors
-    /// Fails if no store member accepts the write.
     pub async fn write(&self, record: &Record) -> anyhow::Result<()> {
         self.0.write(RECORD, record).await
     }
 
     /// Returns each machine's progress, by address.
-    ///
-    /// # Errors
-    /// Fails if no store member responds.
     pub async fn done(&self) -> anyhow::Result<BTreeMap<String, Done>> {
         let notes = self.0.below(DONE).await?;
         Ok(notes.into_iter().map(|note| (note.key, note.content)).collect())
     }
 
     /// Records the progress of the machine at `address`.
-    ///
-    /// # Errors
-    /// Fails if no store member accepts the write.
     pub async fn tell(&self, address: &str, done: &Done) -> anyhow::Result<()> {
         self.0.write(&format!("{DONE}{address}"), done).await
     }
@@ -77,9 +64,6 @@ impl Board {
     }
 
     /// Ends the rotation by deleting its records.
-    ///
-    /// # Errors
-    /// Fails if no store member accepts the write.
     pub async fn clear(&self) -> anyhow::Result<()> {
         self.0.remove(RECORD, true).await
     }

@@ -10,12 +10,14 @@ use super::{front_proxy, secrets};
 use crate::access::Access;
 use crate::cli::operations::Rotate;
 use crate::overview::Overview;
-use crate::{permissions, records, servers, tokens};
+use crate::permissions::{self, SYSTEM};
+use crate::{records, servers, tokens};
 use anyhow::{Context as _, ensure};
 use apiserver_server::store_health::host;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use k8s_openapi::api::core::v1::{ConfigMap, Node, Secret};
+use kube::ResourceExt as _;
 use kube::api::{Api, ListParams, Patch, PatchParams};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -29,15 +31,15 @@ use trireme_config::flags::Server;
 use trireme_config::machine::{Part, admin_conf, config};
 use trireme_config::saved::server_of;
 use trireme_host::runtime::single_threaded;
-use trireme_host::steps::{Steps, Waiting};
+use trireme_host::steps::{Steps, until};
 use trireme_host::{files, sudo};
 
 /// How long to wait for a slow or unreachable machine. After that, the command fails; running it again resumes the
-/// rotation.
+/// rotation. Every request is retried, because servers restart during the rotation.
 const PATIENCE: Duration = Duration::from_secs(1800);
 /// An API server that isn't listed this long after its turn began counts as gone.
 const RETURN: Duration = Duration::from_secs(90);
-const SYSTEM: &str = "kube-system";
+
 /// The ConfigMap that tells aggregated API servers which CAs to trust.
 const AUTHENTICATION: &str = "extension-apiserver-authentication";
 const ACCOUNT_TOKEN: &str = "kubernetes.io/service-account-token";
@@ -45,9 +47,6 @@ const ACCOUNT_TOKEN: &str = "kubernetes.io/service-account-token";
 const AGENTS: usize = 50;
 
 /// Whether a rotation is in progress. No machine can join during one.
-///
-/// # Errors
-/// Fails if the store doesn't respond.
 pub async fn is_under_way(env: &Env, server: &Server) -> anyhow::Result<bool> {
     Ok(Board::new(env, server)?.record().await?.is_some())
 }
@@ -142,22 +141,22 @@ impl Rotation {
                 self.board.write(&record).await?;
             }
             if step == Step::Trust {
-                let revoking = until(|| self.revoke_tokens());
+                let revoking = until(PATIENCE, || self.revoke_tokens());
                 steps.step("revoking join tokens", revoking).await?;
             }
-            until(|| self.tell_aggregated(step)).await?;
-            for (address, has_api) in until(|| self.machines()).await? {
+            until(PATIENCE, || self.tell_aggregated(step)).await?;
+            for (address, has_api) in until(PATIENCE, || self.machines()).await? {
                 let began = Instant::now();
-                let turn = until(|| self.advance(&address, has_api, began));
+                let turn = until(PATIENCE, || self.advance(&address, has_api, began));
                 steps.step(&format!("{address} {machine}"), turn).await?;
             }
             let following = async {
-                until(|| self.publish(step, true)).await?;
-                until(|| self.nodes_follow(step)).await
+                until(PATIENCE, || self.publish(step, true)).await?;
+                until(PATIENCE, || self.nodes_follow(step)).await
             };
             steps.step(nodes, following).await?;
             if step == Step::Use {
-                let renewing = until(|| self.renew_tokens());
+                let renewing = until(PATIENCE, || self.renew_tokens());
                 steps
                     .step("replacing service account tokens in Secrets", renewing)
                     .await?;
@@ -172,7 +171,7 @@ impl Rotation {
                 steps.step(&what, waiting).await?;
             }
         }
-        until(|| self.publish(Step::Forget, false)).await?;
+        until(PATIENCE, || self.publish(Step::Forget, false)).await?;
         self.board.clear().await
     }
 
@@ -257,10 +256,7 @@ impl Rotation {
             .await?
             .items;
         let wanted = fingerprint(&self.keys.api.after(step).public);
-        let lacks = |node: &&Node| {
-            let annotations = node.metadata.annotations.as_ref();
-            annotations.and_then(|all| all.get(TRUSTS)) != Some(&wanted)
-        };
+        let lacks = |node: &&Node| node.annotations().get(TRUSTS) != Some(&wanted);
         let late: Vec<&Node> = nodes.iter().filter(lacks).collect();
         let name = late.first().and_then(|node| node.metadata.name.as_deref());
         ensure!(
@@ -298,7 +294,9 @@ impl Rotation {
 
     /// Re-encrypts the stored Secrets. All API servers must already encrypt with the new key.
     async fn encrypt_anew(&self, steps: &Steps) -> anyhow::Result<()> {
-        let encrypting = until(|| secrets::encrypt_anew(self.board.store(), &self.pki, &self.env.random));
+        let encrypting = until(PATIENCE, || {
+            secrets::encrypt_anew(self.board.store(), &self.pki, &self.env.random)
+        });
         let unreadable = steps
             .step("encrypting stored Secrets with the new key", encrypting)
             .await?;
@@ -349,18 +347,4 @@ fn signer_of(token: &[u8]) -> Option<String> {
     let header = token.split(|byte| *byte == b'.').next()?;
     let header: Value = serde_json::from_slice(&URL_SAFE_NO_PAD.decode(header).ok()?).ok()?;
     header["kid"].as_str().map(str::to_owned)
-}
-
-/// Retries `attempt` until it succeeds or times out. Any request may fail, because servers restart during the rotation.
-async fn until<T, F>(mut attempt: impl FnMut() -> F) -> anyhow::Result<T>
-where
-    F: Future<Output = anyhow::Result<T>>,
-{
-    let mut waiting = Waiting::new(PATIENCE);
-    loop {
-        match attempt().await {
-            Ok(done) => return Ok(done),
-            Err(reason) => waiting.because(&format!("{reason:#}")).await?,
-        }
-    }
 }

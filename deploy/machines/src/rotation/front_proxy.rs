@@ -11,9 +11,6 @@ use trireme_config::store::Notes;
 
 /// Reads the current front-proxy CA, if there is one. If it can't be decrypted, returns a new one, so that a rotation
 /// repairs it.
-///
-/// # Errors
-/// Fails if the store doesn't respond.
 pub async fn read(env: &Env, store: &Notes, pki: &Path) -> anyhow::Result<Option<Key>> {
     let Some(stored) = store.bytes(FrontProxyCa::KEY).await? else {
         return Ok(None);

@@ -15,7 +15,7 @@ use support::Env;
 use tokio::time::sleep;
 use trireme_config::flags::Server;
 use trireme_config::machine::admin_conf;
-use trireme_config::pki::{ENCRYPTION_KEY, OF_SERVERS, OF_STORES, Pki};
+use trireme_config::pki::{ENCRYPTION_KEY, Pki, mode_of};
 use trireme_host::files;
 
 /// Polling interval for the rotation record. Each poll reads one key, normally from the local member.
@@ -103,14 +103,10 @@ fn prepare(env: &Env, server: &Server, shared: &Files, step: Step) -> anyhow::Re
     files::remove_directory(&next)?;
     files::private_directory(&next)?;
     for (name, text) in shared {
-        files::write(&next.join(name), text.as_bytes(), mode(name))?;
+        files::write(&next.join(name), text.as_bytes(), mode_of(name))?;
     }
     if step == Step::Use {
-        let holders = if server.store_only {
-            &OF_STORES[..]
-        } else {
-            &OF_SERVERS[..]
-        };
+        let holders = server.holders();
         for holder in holders {
             // Copy the old certificates first, so that the reissued ones keep their names.
             let (from, to) = (
@@ -120,7 +116,7 @@ fn prepare(env: &Env, server: &Server, shared: &Files, step: Step) -> anyhow::Re
             for (from, to) in [(from.cert, to.cert), (from.key, to.key)] {
                 if from.exists() {
                     let name = to.file_name().unwrap_or_default().to_string_lossy().into_owned();
-                    files::write(&to, files::read(&from)?.as_bytes(), mode(&name))?;
+                    files::write(&to, files::read(&from)?.as_bytes(), mode_of(&name))?;
                 }
             }
         }
@@ -131,18 +127,7 @@ fn prepare(env: &Env, server: &Server, shared: &Files, step: Step) -> anyhow::Re
     files::write(&next.join(COMPLETE), b"", files::PUBLIC)
 }
 
-fn mode(name: &str) -> u32 {
-    if name.ends_with(".crt") || name.ends_with(".pub") {
-        files::PUBLIC
-    } else {
-        files::SECRET
-    }
-}
-
 /// Replaces the machine's files if the staging directory holds a complete set.
-///
-/// # Errors
-/// Fails if the directory can't be written.
 pub fn finish(server: &Server) -> anyhow::Result<()> {
     let pki = &server.keys.pki;
     let next = pki.join(NEXT);
@@ -175,7 +160,7 @@ mod tests {
 
     #[test]
     fn a_machine_that_is_interrupted_has_all_old_or_all_new_files() {
-        let directory = tempfile::tempdir().expect("a folder");
+        let directory = tempfile::tempdir().expect("a directory");
         let (env, path) = (Env::production(), directory.path());
         let text = format!("pki: {}\naddress: 10.0.0.1\nname: m", path.display());
         let server = server_of(&text).expect("a server");

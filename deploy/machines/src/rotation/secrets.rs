@@ -9,9 +9,6 @@ use trireme_config::store::Notes;
 /// Re-encrypts all stored values with the first encryption key, then compacts the store so that its history needs no
 /// old key either. It is safe to interrupt and run again. Returns the store keys of values that no key decrypts; these
 /// were already unreadable.
-///
-/// # Errors
-/// Fails if the store doesn't respond.
 pub async fn encrypt_anew(store: &Notes, pki: &Path, random: &Random) -> anyhow::Result<Vec<String>> {
     let mut unreadable = Vec::new();
     let keys = Pki::new(pki).encryption_keys()?;

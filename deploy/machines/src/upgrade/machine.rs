@@ -8,10 +8,10 @@
 //! - If a part doesn't start, the whole machine rolls back to the previous binary, and the other machines abort their
 //!   upgrades.
 
+use super::TURN;
 use super::release::{Installed, Release};
 use super::service::{Config, Goal, Service};
 use super::turns::{Attempt, Board, Outcome, Permission, offer_to_nodes};
-use super::{TURN, until};
 use crate::access::Access;
 use crate::overview::{self, Overview};
 use crate::setup::as_node;
@@ -26,7 +26,7 @@ use trireme_config::members::{self, Members};
 use trireme_config::pki::Pki;
 use trireme_config::store::Notes;
 use trireme_host::output::explain;
-use trireme_host::steps::{Steps, Waiting};
+use trireme_host::steps::{Steps, Waiting, until};
 
 /// How long to retry reporting the outcome to the other machines. If that fails, the turn expires by itself.
 const TELLING: Duration = Duration::from_secs(30);

@@ -5,7 +5,8 @@ use sha2::{Digest as _, Sha256};
 use std::fs::File;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
-use trireme_host::{command, files};
+use trireme_host::command;
+use trireme_host::files::{self, with_suffix};
 
 /// The binary to install.
 pub struct Release {
@@ -26,7 +27,7 @@ impl Release {
     /// Fails if the file isn't a Trireme binary that runs on this machine.
     pub fn at(path: PathBuf) -> anyhow::Result<Self> {
         let version = command::run(&path.to_string_lossy(), &["--version"])
-            .with_context(|| format!("{} isn't running here", path.display()))?;
+            .with_context(|| format!("failed to run {}", path.display()))?;
         ensure!(
             version.starts_with("trireme "),
             "{} is another program",
@@ -42,7 +43,7 @@ impl Release {
     /// # Errors
     /// Fails if the directory can't be written. The file at `path` is then unchanged.
     pub fn install(&self, path: &Path, working: Option<&Path>) -> anyhow::Result<Installed> {
-        let (fresh, kept) = (beside(path, "new"), beside(path, "previous"));
+        let (fresh, kept) = (with_suffix(path, "new"), with_suffix(path, "previous"));
         let installing = || {
             let is_there = self.is(path);
             let previous = working.filter(|working| !self.is(working));
@@ -84,9 +85,6 @@ impl Release {
 
 impl Installed {
     /// Restores the previous binary, if there is one.
-    ///
-    /// # Errors
-    /// Fails if the directory can't be written.
     pub fn undo(&self) -> anyhow::Result<()> {
         let Some(previous) = &self.previous else {
             return Ok(());
@@ -103,14 +101,11 @@ pub fn is_same_file(one: &Path, other: &Path) -> bool {
 
 /// Atomically replaces `to` with the file `from`. Prefers a hard link to a copy, because that also works on a full
 /// disk.
-///
-/// # Errors
-/// Fails if the directory can't be written.
 pub fn duplicate(from: &Path, to: &Path) -> anyhow::Result<()> {
     if is_same_file(from, to) {
         return Ok(());
     }
-    let partial = beside(to, "part");
+    let partial = with_suffix(to, "part");
     files::remove(&partial)?;
     if from.is_symlink() || std::fs::hard_link(from, &partial).is_err() {
         copy(from, &partial)?;
@@ -123,12 +118,6 @@ fn copy(from: &Path, to: &Path) -> anyhow::Result<()> {
     files::remove(to)?;
     std::fs::copy(from, to)?;
     Ok(File::open(to)?.sync_all()?)
-}
-
-fn beside(path: &Path, ending: &str) -> PathBuf {
-    let mut name = path.as_os_str().to_owned();
-    name.push(format!(".{ending}"));
-    name.into()
 }
 
 fn digest(path: &Path) -> std::io::Result<String> {
@@ -150,7 +139,7 @@ mod tests {
 
     #[test]
     fn the_previous_program_is_kept_and_can_be_put_back() {
-        let directory = tempfile::tempdir().expect("a folder");
+        let directory = tempfile::tempdir().expect("a directory");
         let at = |name: &str| directory.path().join(name);
         let both = || ["trireme", "trireme.previous"].map(|name| read_to_string(at(name)).expect(name));
         write(at("trireme"), "old").expect("written");
@@ -172,7 +161,7 @@ mod tests {
 
     #[test]
     fn after_a_package_manager_the_running_program_is_the_previous_one() {
-        let directory = tempfile::tempdir().expect("a folder");
+        let directory = tempfile::tempdir().expect("a directory");
         let (path, running) = (directory.path().join("trireme"), directory.path().join("exe"));
         write(&path, "new").expect("written");
         write(&running, "old").expect("written");

@@ -1,26 +1,25 @@
 //! Restarts this machine's server or agent through its supervisor, and checks that it comes back.
 
+use super::PATIENCE;
 use super::crashes::{self, STEADY};
-use super::{PATIENCE, until};
 use crate::processes::{self, Running, STOP};
-use crate::setup::{node_is_ready, node_reports};
+use crate::setup::node_is_ready;
 use crate::{overview, systemd};
-use anyhow::{Context as _, anyhow, ensure};
+use anyhow::{Context as _, ensure};
 use jiff::Timestamp;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use support::Env;
 use tokio::time::timeout;
 use trireme_config::api;
+use trireme_config::configuration::AGENT_PORT;
 use trireme_config::flags::{Agent, Server};
 use trireme_config::machine::{Part, config};
 use trireme_config::members::{self, CLIENT_PORT, Members};
 use trireme_config::pki::Pki;
 use trireme_config::saved::{agent_of, server_of};
+use trireme_host::steps::until;
 use trireme_host::{files, process};
-
-/// The node agent's HTTPS port.
-const AGENT_PORT: u16 = 10250;
 
 pub enum Config {
     Server(Box<Server>),
@@ -57,9 +56,6 @@ pub struct Service {
 
 impl Service {
     /// Looks up a part and its supervisor. Returns `None` if the part isn't set up on this machine.
-    ///
-    /// # Errors
-    /// Fails if the part's configuration can't be read.
     pub fn find(env: &Env, pki: &Path, part: Part) -> anyhow::Result<Option<Self>> {
         let file = config(pki, part);
         if !file.exists() {
@@ -184,10 +180,7 @@ impl Service {
     async fn is_ready(&self, since: Timestamp) -> anyhow::Result<()> {
         self.listens().await?;
         let server = match &self.config {
-            Config::Agent(agent) => {
-                node_reports(&self.env, agent, Some(since)).await?;
-                return node_is_ready(&self.env, agent).await;
-            }
+            Config::Agent(agent) => return node_is_ready(&self.env, agent, since).await,
             Config::Server(server) => server,
         };
         if !server.store_only {
@@ -203,12 +196,11 @@ impl Service {
         let store = overview::store(&members, known).await;
         let own = store.into_iter().find(|member| member.endpoint == own);
         let own = own.context("the store doesn't list this machine's member")?;
-        match own.healthy {
-            true => Ok(()),
-            false => Err(anyhow!(
-                "its member of the store: {}",
-                own.message.unwrap_or_default()
-            )),
-        }
+        ensure!(
+            own.healthy,
+            "its member of the store: {}",
+            own.message.unwrap_or_default()
+        );
+        Ok(())
     }
 }

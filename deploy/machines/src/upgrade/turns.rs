@@ -115,9 +115,6 @@ pub enum Board {
 }
 
 /// Creates the nodes' ConfigMap unless it exists, and allows nodes to read and patch it.
-///
-/// # Errors
-/// Fails if the API server rejects the request.
 pub async fn offer_to_nodes(admin: &kube::Client) -> anyhow::Result<()> {
     let rules = json!([{"apiGroups": [""], "resources": ["configmaps"], "resourceNames": [NAME], "verbs": ["get", "patch"]}]);
     let nodes = json!([{"apiGroup": "rbac.authorization.k8s.io", "kind": "Group", "name": "system:nodes"}]);

@@ -37,8 +37,6 @@ pub struct Prober {
 }
 
 impl Prober {
-    /// # Errors
-    /// Fails if the CA's certificate can't be used.
     pub fn new(
         env: &Env,
         ca_pem: &str,
