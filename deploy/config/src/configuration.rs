@@ -594,7 +594,7 @@ mod tests {
         };
         assert_eq!(
             rejection("--member b:10.0.0.2"),
-            "--member b:10.0.0.2: not NAME=ADDRESS"
+            "--member b:10.0.0.2: expected NAME=ADDRESS"
         );
         let alone = rejection("--member a=10.0.0.1");
         assert!(alone.contains("--name is b, but no --member"), "{alone}");

@@ -4,6 +4,7 @@ use crate::config::{ConnectionLimits, Serves};
 use crate::http::HttpEndpoints;
 use crate::local::Local;
 use crate::metrics::{Counted, Metrics};
+use crate::route::Route;
 use crate::services::LearnerGuard;
 use crate::unary::{Call, Record, ResponseBody, UnaryMethod, is_plain, too_large};
 use crate::write_coalescing::CoalescedStream;
@@ -45,9 +46,6 @@ pub enum Endpoint {
     Client,
     Peer,
 }
-
-/// A gRPC service, or a single method of one.
-pub type Route = BoxCloneSyncService<Request<Body>, Response<Body>, Infallible>;
 
 /// Routes requests to gRPC services and HTTP endpoints.
 #[derive(Clone, Default)]

@@ -50,6 +50,7 @@ mod reclaimer;
 mod recovered;
 mod reply;
 mod restored;
+mod route;
 mod services;
 mod status;
 mod store;

@@ -98,7 +98,7 @@ impl Stage {
                 Ok(lines(
                     found
                         .iter()
-                        .map(|lease| format!("lease {} ttl {}", lease.id, lease.ttl)),
+                        .map(|lease| format!("lease {} ttl {}", lease.id.0, lease.ttl)),
                 ))
             }
             "attached" => {

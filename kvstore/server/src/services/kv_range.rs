@@ -2,7 +2,7 @@
 
 use super::{Shared, kv};
 use crate::encoded::{Encoded, EncodedCodec, Pieces};
-use crate::grpc_server::Route;
+use crate::route::Route;
 use crate::unary::Reply;
 use bytes::Bytes;
 use futures::FutureExt as _;

@@ -5,7 +5,7 @@ use super::watch_stream::{StreamOptions, serve};
 use super::{Shared, requires_leader};
 use crate::auth::Origin;
 use crate::encoded::{Encoded, EncodedCodec};
-use crate::grpc_server::Route;
+use crate::route::Route;
 use futures::future::ready;
 use http::Request as HttpRequest;
 use proto::etcdserverpb::WatchRequest;
