@@ -304,9 +304,12 @@ impl std::io::Write for Tripwire {
     fn write(&mut self, line: &[u8]) -> std::io::Result<usize> {
         // After a panic, the logger's buffer still holds the earlier lines.
         let text = String::from_utf8_lossy(line);
-        for step in ["observed", "scheduling"] {
+        for (step, message) in [
+            ("observed", "change of a pod"),
+            ("scheduling", "scheduling a pod"),
+        ] {
             assert!(
-                !text.ends_with(&format!("{step} pod=\"default/{step}\"\n")),
+                !text.ends_with(&format!("{message} pod=\"default/{step}\"\n")),
                 "tripped"
             );
         }
