@@ -67,7 +67,7 @@ pub fn reset_fields(has_status: bool, custom: bool, subresource: &str) -> &'stat
 pub fn track_update(schema: Option<Schema<'_>>, live: Option<&Value>, new: &mut Value, writer: &Writer<'_>) {
     let mut managed = decode_live_or_new(live, new, writer);
     take_managed_fields(new);
-    // After a reset, and for objects without managed fields, nothing is tracked until the first apply.
+    // If an existing object has no managed fields, or a client cleared them, tracking starts with the next apply.
     if managed.is_empty() && live.is_some_and(|live| !tree::uid(live).is_empty()) {
         return;
     }
@@ -141,8 +141,8 @@ fn empty_object(of: &Value) -> Value {
     })
 }
 
-/// Returns a copy with the empty structs and lists that Go always serializes (`spec: {}`, `containers: null`), so that
-/// they never count as added fields.
+/// Returns a copy of `value` with the empty structs and lists added that Go always serializes (`spec: {}`,
+/// `containers: null`). A comparison then never reports them as added fields.
 fn filled(value: &Value, schema: Option<Schema<'_>>) -> Value {
     let mut copy = value.clone();
     if let Some(schema) = schema {

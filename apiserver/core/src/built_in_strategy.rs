@@ -20,7 +20,7 @@ use crate::{defaults, names, tree, validation, zero_values};
 struct BuiltIn {
     group: String,
     plural: String,
-    /// The schema of the first served version. Kinds with a generation have no other.
+    /// The schema of the first served version. Kinds that have a `metadata.generation` have only one version.
     schema: Option<ObjectRef<'static>>,
     /// Whether only the status subresource may write `status`. It is then cleared on create and preserved on update.
     status: bool,
@@ -50,8 +50,8 @@ fn schema(group: &str, plural: &str) -> Option<ObjectRef<'static>> {
     kubeschema::schema_for(group, version, &resource.kind)?.object()
 }
 
-/// Whether `status` is cleared on create. Nodes aren't listed, because agents register them with a status; updates of a
-/// Node still preserve it.
+/// Whether `status` is cleared on create. This is false for Nodes, because node agents register them with a status. An
+/// update of a Node still preserves its status.
 fn has_status(group: &str, plural: &str) -> bool {
     matches!(
         (group, plural),
@@ -105,8 +105,8 @@ impl BuiltIn {
         (&self.group, &self.plural)
     }
 
-    /// Whether anything besides metadata and status changed. For Deployments, annotations count too
-    /// (`deployment/strategy.go`), and for EndpointSlices, labels.
+    /// Whether anything besides metadata and status changed. A change of a Deployment's annotations
+    /// (`deployment/strategy.go`) or of an EndpointSlice's labels also counts.
     fn spec_changed(&self, new: &Value, old: &Value) -> bool {
         let ignored = ["metadata", "status", "kind", "apiVersion"];
         let is_same = self
@@ -133,7 +133,7 @@ impl Strategy for BuiltIn {
         if self.status {
             tree::remove(object, &["status"]);
         }
-        // As in upstream, a CSIDriver starts without a generation, and that of a PriorityClass never rises.
+        // As in upstream, a new CSIDriver has no generation, and a PriorityClass keeps its first generation.
         if (self.generation && self.plural != "csidrivers") || self.plural == "priorityclasses" {
             first_generation(object);
         }

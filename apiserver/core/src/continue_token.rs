@@ -18,7 +18,7 @@ pub struct ContinueToken {
     pub start_key: String,
 }
 
-/// The reason why a token is invalid. The messages are upstream's, and go to clients with their causes.
+/// The reason why a token is invalid. The messages are upstream's, and include the cause because clients see them.
 #[derive(Debug, thiserror::Error)]
 pub enum InvalidToken {
     #[error("continue key is not valid: {0}")]

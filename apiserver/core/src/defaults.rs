@@ -30,8 +30,8 @@ use crate::{GroupVersionKind, zero_values};
 pub(crate) use devices::set_taint_times;
 pub(crate) use service::is_externally_accessible;
 
-/// Adds the empty structs that a stored object of a built-in kind lacks, and the defaults in them. Earlier releases
-/// stored objects without them. Returns whether the object changed.
+/// Adds missing non-pointer structs to a stored built-in object, then applies defaults. Earlier releases stored objects
+/// without these structs. Returns whether the object changed.
 pub fn complete(object: &mut Value) -> bool {
     if !zero_values::add_structs(object) {
         return false;
@@ -93,7 +93,7 @@ pub fn apply(group: &str, plural: &str, object: &mut Value) {
 }
 
 /// Rewrites the quantities in `fields` in their canonical form (`0.5` → `500m`). A field holds one quantity or a map of
-/// them. Invalid ones stay for validation.
+/// them. Invalid quantities are left unchanged, so that validation reports them.
 fn canonicalize<V: View<'static>>(holder: &mut Edit<'_, V>, fields: &[Field<V>]) {
     let rewrite = |value: &mut Value| {
         if let Ok(quantity) = Quantity::from_value(value) {
@@ -124,7 +124,7 @@ fn add_missing<V: View<'static>>(holder: &mut Edit<'_, V>, to: Field<V>, from: F
     }
 }
 
-/// Returns a copy of a template's labels if it has some and `current`, which defaults to them, is empty.
+/// Returns a copy of a template's `labels` as the default for `current`, if `current` is empty and `labels` isn't.
 fn inherited(labels: Map<'_, &str>, current: Map<'_, &str>) -> Option<Value> {
     labels
         .raw()

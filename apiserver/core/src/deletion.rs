@@ -28,7 +28,7 @@ const MAX_GRACE_SECONDS: i64 = i64::MAX / 1_000_000_000;
 pub enum DeletionOutcome {
     /// Remove the object now. The value is its final state, for watchers.
     Remove(Value),
-    /// Store this marked state. The object is removed later.
+    /// Store this object, which is marked for deletion. It is removed later.
     Update(Value),
     /// The object is already being deleted and nothing changes; respond with it as it is.
     AlreadyDeleting,
@@ -48,7 +48,7 @@ pub fn delete(
     let style = resource.strategy.delete_style();
     let deleting = Object::new(object).metadata().deletion_timestamp().is_some();
     if deleting && has_contents(object, style) {
-        // The namespace controller is already deleting its contents.
+        // The namespace controller is already deleting the namespace's contents.
         return Ok(DeletionOutcome::AlreadyDeleting);
     }
     let mut new = object.clone();
@@ -94,7 +94,7 @@ fn has_contents(object: &Value, style: DeleteStyle) -> bool {
     style == DeleteStyle::Namespace && !Namespace::new(object).spec().finalizers().is_empty()
 }
 
-/// Sets the grace period of a terminating object to `grace` if that is shorter. Returns whether it is.
+/// Reduces the grace period of a terminating object to `grace`. Returns false if `grace` isn't shorter.
 fn shorten(object: &mut Value, now: jiff::Timestamp, grace: i64) -> bool {
     let mut object = Object::edit(object);
     let mut metadata = object.metadata();

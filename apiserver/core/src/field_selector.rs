@@ -132,8 +132,8 @@ pub struct FieldRule {
     namespaced: bool,
     /// The supported fields besides name and namespace. Most are the dotted path of their value.
     extra: Vec<String>,
-    /// Whether upstream has a field label conversion for this resource, which rejects unknown fields with another
-    /// message.
+    /// Whether upstream has a field label conversion function for this resource. If so, the error for an unknown field
+    /// has a different message.
     has_label_conversion: bool,
 }
 

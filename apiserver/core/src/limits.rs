@@ -5,13 +5,14 @@ use crate::{ApiError, Resource, tree};
 use kubeschema::json::RESERVED_KEY;
 use serde_json::Value;
 
-/// The maximum nesting depth, including `managedFields`. Clients decode 127 levels, and lists and reviews add a few.
+/// The maximum nesting depth of an object, including `managedFields`. Clients can decode 127 levels, and wrapping the
+/// object in a list or a review adds a few levels.
 pub(crate) const MAX_DEPTH: usize = 120;
 /// The maximum size of a request body. It also applies to the results of patches and webhooks.
 pub(crate) const MAX_BYTES: usize = 3 << 20;
 
-/// Checks an object before it is stored. An object that already exceeds a limit may be updated as long as it doesn't
-/// grow, so that its finalizers can be removed.
+/// Checks an object's size and depth before it is stored. An object that already exceeds a limit may be updated as long
+/// as it doesn't grow, so that its finalizers can be removed.
 ///
 /// # Errors
 /// Returns 413 if the object is too large, and 422 if clients couldn't decode it.

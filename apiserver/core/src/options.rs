@@ -294,7 +294,7 @@ impl DeleteOptions {
                     "decoded object cannot be converted to DeleteOptions: unexpected kind {kind:?}"
                 )));
             }
-            // The body's types aren't checked, and a grace period that isn't a number must not read as zero.
+            // The body isn't type-checked. Treat a non-numeric grace period as absent, not as zero.
             options.grace_period_seconds = body.get(Body::GRACE_PERIOD_SECONDS).and_then(Value::as_i64);
             options.orphan_dependents = body.get(Body::ORPHAN_DEPENDENTS).and_then(Value::as_bool);
             options.ignore_read_errors =

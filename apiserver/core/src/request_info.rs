@@ -34,7 +34,7 @@ pub struct RequestInfo {
     pub below_namespace: bool,
 }
 
-/// The path of a request ends where a resource must follow.
+/// The request path ends before it names a resource.
 #[derive(Debug, thiserror::Error)]
 #[error("unable to determine kind and namespace from url, {0}")]
 pub struct MissingResource(String);
@@ -134,12 +134,12 @@ impl RequestInfo {
         }
     }
 
-    /// Whether the selectors in the query count for authorization.
+    /// Whether authorization takes the query's label and field selectors into account for this request.
     pub fn has_selectors(&self) -> bool {
         !self.deprecated_watch && matches!(self.verb.as_str(), "list" | "watch" | "deletecollection")
     }
 
-    /// Splits the path after the subresource. The rest isn't decoded, because a proxy forwards it.
+    /// Splits the path after the subresource. The remainder isn't percent-decoded, because a proxy forwards it as is.
     pub fn split_after_subresource(&self) -> (&str, &str) {
         let path = self.path.trim_end_matches('/');
         let further_parts = self.parts.len().saturating_sub(3);
@@ -170,8 +170,8 @@ pub fn query_value(query: &str, name: &str) -> Option<String> {
         .map(|(_, value)| value)
 }
 
-/// The parameters of a raw query, decoded, in order. Only the first value of a repeated parameter counts, unless it is a
-/// list. So authorization, admission and the handler see the same value.
+/// Decodes the parameters of a raw query, in order. A repeated parameter yields only its first value, except for list
+/// parameters such as `command`. This ensures that authorization, admission and the handler see the same value.
 pub fn query_pairs(query: &str) -> impl Iterator<Item = (String, String)> + '_ {
     let pairs = query.split('&').filter(|pair| !pair.is_empty()).map(|pair| {
         let (key, value) = pair.split_once('=').unwrap_or((pair, ""));

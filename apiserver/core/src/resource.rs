@@ -37,8 +37,8 @@ pub struct Resource {
     pub short_names: Vec<String>,
     pub categories: Vec<String>,
     pub subresources: Vec<Subresource>,
-    /// The prefix of its objects in the store: `/registry/pods`, `/registry/apps/deployments` (without a slash at the
-    /// end). Two served resources with the same prefix are two views of the same objects.
+    /// The key prefix of the resource's objects in the store, without a trailing slash, such as `/registry/pods`. Two
+    /// served resources with the same prefix expose the same stored objects.
     pub storage_prefix: String,
     /// The kind and version that objects have in the store.
     pub storage_kind: GroupVersionKind,
@@ -76,7 +76,7 @@ impl Resource {
         self.gvk().api_version()
     }
 
-    /// The schema of its objects.
+    /// Returns the schema of this resource's objects.
     pub fn schema(&self) -> Option<Schema<'_>> {
         match &self.defined_by {
             Some(version) => version.schema(),

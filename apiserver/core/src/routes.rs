@@ -1,4 +1,4 @@
-//! The table of routes. A request for a resource reaches a handler only if a row allows it.
+//! The routing table. A resource request reaches a handler only if it matches a row of the table.
 //!
 //! Authorization trusts the namespace and the verb derived from the path. A path with the wrong scope, or a method that
 //! doesn't match its verb, must therefore reach no handler. Follows `apiserver/pkg/endpoints/installer.go` (1.36), but

@@ -1,8 +1,9 @@
 //! Chooses the cluster IPs and node ports of Services.
 //!
-//! Follows `pkg/registry/core/service/{ipallocator,portallocator,storage/alloc.go}` (1.36). A range has two bands: the
-//! lower one is reserved for addresses that users choose, as long as the upper one has room. The caller reports which
-//! addresses are taken. The server uses a guarded write, so that two API servers can't allocate the same one.
+//! Follows `pkg/registry/core/service/{ipallocator,portallocator,storage/alloc.go}` (1.36). A range has two bands. The
+//! lower band is kept for addresses that users choose, and is allocated automatically only when the upper band is full.
+//! The caller reports which addresses are taken. The server uses a conditional write, so that two API servers can't
+//! allocate the same address.
 
 mod allocation;
 

@@ -119,7 +119,7 @@ pub struct ApiError {
     pub reason: Reason,
     pub message: String,
     pub details: Option<Box<Details>>,
-    /// A token with which an expired list can continue, inconsistently.
+    /// A continue token that resumes an expired list at the latest revision, so the pages may be inconsistent.
     pub continue_token: Option<String>,
 }
 

@@ -4,7 +4,7 @@
 //! of error and texts. The shape (types, unknown fields) is checked earlier, by the schema.
 //!
 //! Upstream lets an existing object keep some values that newer checks reject; here, the updated object is validated as
-//! a whole. The exception is `pod/platform.rs`, whose rules stored objects may violate.
+//! a whole. The exception is the rules in `pod/platform.rs`: an update may keep existing violations of those.
 
 mod admission_policy;
 mod autoscaling;
@@ -228,7 +228,7 @@ fn immutable_in_spec<'a, V: View<'a>>(new: &'a Value, old: &'a Value, fields: &[
 }
 
 fn finalizers(group: &str, plural: &str, object: &Value) -> ErrorList {
-    // Upstream doesn't apply this check to these kinds.
+    // Upstream doesn't check the finalizer names of these kinds.
     if matches!(group, EXTENSIONS | "apiregistration.k8s.io" | ADMISSION)
         || matches!(plural, "leases" | "runtimeclasses" | "poddisruptionbudgets")
         || (group, plural) == ("", "events")

@@ -16,7 +16,7 @@ fn schema_of(object: &Value) -> Option<ObjectRef<'static>> {
     kubeschema::schema_for(&kind.group, &kind.version, &kind.kind)?.object()
 }
 
-/// Adds the absent structs that aren't pointers to an object of a built-in kind. Returns whether there were any.
+/// Adds the missing non-pointer structs to an object of a built-in kind. Returns whether any were added.
 pub(crate) fn add_structs(object: &mut Value) -> bool {
     schema_of(object).is_some_and(|schema| add_below(object, schema))
 }
@@ -26,7 +26,7 @@ fn add_below(value: &mut Value, object: ObjectRef<'_>) -> bool {
         return false;
     };
     let mut added = false;
-    // Looking up the fields that are present is cheaper than looking for all that the type has.
+    // Iterate over the object's fields, which is cheaper than looking up every field of the schema.
     for (name, value) in fields
         .iter_mut()
         .filter(|(_, value)| value.is_object() || value.is_array())
@@ -74,7 +74,7 @@ fn zero(schema: Schema<'_>) -> Option<Value> {
     }
 }
 
-/// Whether Go decodes `view` and the tree `other` to equal values (`Semantic.DeepEqual`).
+/// Whether Go would decode the struct `view` and the JSON `other` to equal values (`Semantic.DeepEqual`).
 pub fn same_as<'a, V: View<'a>>(view: V, other: Option<&Value>) -> bool {
     view.is_set() == other.is_some() && same_structs(view.raw(), other, schema_of_view::<V>(), &[])
 }

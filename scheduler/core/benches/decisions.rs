@@ -1,6 +1,6 @@
 //! Scheduling decisions per second at 5,000 nodes, and the cost of each kind of rule relative to a plain pod.
 //!
-//! The ratios are the point: they hold on any machine. `cargo bench -p scheduler-core [-- PART-OF-A-NAME]`.
+//! Only the ratios are comparable across machines. Run `cargo bench -p scheduler-core [-- PART-OF-A-NAME]`.
 
 use k8s_openapi::api::core::v1::{Node, Pod};
 use scheduler_core::{Cluster, NodeInfo, PodInfo, Selector, Volumes, preempt, schedule};

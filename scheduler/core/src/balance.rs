@@ -4,7 +4,7 @@ use crate::resources::Amounts;
 
 const BALANCED: i64 = 100;
 
-/// 100 if the same fraction of CPU and memory is used, 50 if all of one and nothing of the other is.
+/// Returns 100 if equal fractions of CPU and memory are used, down to 50 if one is fully used and the other is unused.
 pub(crate) fn balance(has: &Amounts, cpu: i64, memory: i64) -> i64 {
     if has.milli_cpu == 0 || has.memory == 0 {
         return BALANCED;

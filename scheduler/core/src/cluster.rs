@@ -3,7 +3,8 @@
 //! Invariants:
 //! - A node's `requested` is the sum over its pods, including assumed and nominated ones.
 //! - A pod is on at most one node. An older version of a pod never replaces a newer one.
-//! - Slots of nodes and pods are reused, so a slot is only valid until the next change.
+//! - Nodes and pods are addressed by array indexes, called slots. Slots are reused, so a slot is only valid until the
+//!   next change.
 
 mod accounting;
 mod classes;
@@ -33,7 +34,7 @@ pub struct Cluster {
     pub(crate) requested: Vec<Amounts>,
     /// Like `requested`, with defaults for containers without requests. Used for scoring.
     pub(crate) score_requested: Vec<Amounts>,
-    /// The exact sums behind `requested` and `score_requested`.
+    /// The sums behind `requested` and `score_requested`, in wider integers that don't saturate.
     totals: Vec<(Total, Total)>,
     /// Each node's current balance between CPU and memory usage, cached for scoring.
     pub(crate) balances: Vec<i64>,
@@ -50,7 +51,7 @@ pub struct Cluster {
     nomination_ranks: BTreeSet<(i32, PodSlot)>,
     classes: PodClasses,
 
-    /// Topology indexes by label key. Only keys that some node has are indexed, because pods can name any number.
+    /// The topology indexes by label key. Pods can name any number of keys, so only keys that a node has are indexed.
     topologies: BTreeMap<String, Topology>,
     /// How many nodes have each label.
     label_nodes: BTreeMap<String, usize>,
@@ -75,7 +76,7 @@ pub(crate) struct PlacedPod {
     pub(crate) info: Arc<PodInfo>,
     node: NodeSlot,
     class: ClassId,
-    /// The pod was assigned to the node here, but hasn't been seen bound yet.
+    /// Whether this scheduler chose the node for the pod but hasn't yet seen the binding in the API.
     pub(crate) assumed: bool,
 }
 
@@ -85,7 +86,7 @@ impl Cluster {
         self.known_nodes
     }
 
-    /// Pods that hold resources, assumed ones included.
+    /// The number of pods that use resources on a node, including assumed pods.
     pub fn pod_count(&self) -> usize {
         self.pod_slots.len()
     }
@@ -111,7 +112,7 @@ impl Cluster {
             .map(|node| node.name.as_str())
     }
 
-    /// The node that a pod is on, and whether that is only assumed.
+    /// Returns the pod with this key, the name of its node, and whether the pod is only assumed on that node.
     pub fn placement(&self, key: &str) -> Option<(&Arc<PodInfo>, &str, bool)> {
         let placed = self.pods[*self.pod_slots.get(key)?].as_ref()?;
         Some((&placed.info, self.node_name(placed.node), placed.assumed))
@@ -150,7 +151,7 @@ impl Cluster {
         }
     }
 
-    /// Removes a node; its pods stay counted under its name until they are gone too.
+    /// Removes a node. Its pods are still counted under the node's name until they are removed too.
     pub fn remove_node(&mut self, name: &str) {
         let Some(&slot) = self.node_slots.get(name) else {
             return;
@@ -193,7 +194,7 @@ impl Cluster {
         self.place(Arc::clone(pod), node, true);
     }
 
-    /// Reverts an assumption. Does nothing if the pod has been seen bound in the meantime.
+    /// Removes an assumed pod from its node. Does nothing if the pod has been seen bound in the meantime.
     pub fn forget(&mut self, key: &str) {
         if self.placement(key).is_some_and(|(_, _, assumed)| assumed) {
             self.remove_pod(key);
@@ -206,7 +207,7 @@ impl Cluster {
         self.vacate(slot)
     }
 
-    /// Indexes the topologies in the pod's terms and constraints.
+    /// Builds an index for each topology key in the pod's affinity terms and spread constraints.
     pub fn index_topologies_of(&mut self, pod: &PodInfo) {
         let keys = pod.affinity.topology_keys().chain(
             pod.spread

@@ -72,7 +72,7 @@ fn decide(
     let mut diagnosis = Diagnosis::of_nodes(cluster.node_count());
     let mut candidates: Vec<NodeSlot> = Vec::new();
     let mut feasible: Vec<NodeSlot> = Vec::new();
-    // Consecutive nodes are mostly rejected for the same reason. Counting them in runs saves map lookups.
+    // Consecutive nodes are mostly rejected for the same reason. Counting each such sequence at once saves map lookups.
     let mut run: Option<(Reason, usize)> = None;
     let check = |slot: NodeSlot, info: &NodeInfo| {
         state.check(cluster, slot, info)?;

@@ -76,8 +76,8 @@ pub(crate) enum NotReady {
 }
 
 impl NotReady {
-    /// Whether this is a normal state of a new pod, which isn't reported. The pod's status may name a generated claim
-    /// before the claim informer has seen it.
+    /// Whether this error is normal for a new pod, and so isn't reported. For example, the pod's status may name a
+    /// generated claim before the claim informer has seen that claim.
     pub(crate) fn is_transient(&self) -> bool {
         matches!(
             self,
@@ -214,7 +214,7 @@ impl Devices {
         Ok(needs)
     }
 
-    /// What must be written before `pod` is bound to `node`: allocations, and the reservation of every claim for the pod.
+    /// Returns the claim writes needed to bind `pod` to `node`: the new allocations, and a reservation of every claim.
     pub fn actions(&self, pod: &PodInfo, node: &str, info: &NodeInfo) -> Vec<ClaimAction> {
         if pod.device_claims.is_empty() {
             return Vec::new();
@@ -241,7 +241,7 @@ impl Devices {
         actions
     }
 
-    /// Marks the allocated devices as used before the API shows it, so that no other pod gets them.
+    /// Marks the allocated devices as used before the allocation is written, so that no other pod gets them.
     pub fn assume(&mut self, actions: &[ClaimAction]) {
         for action in actions {
             if let Some(allocation) = &action.allocation {
@@ -308,7 +308,7 @@ impl DeviceNeeds<'_> {
         Search::new(self.devices, &self.pending, &self.effort, name, &node.labels).run()
     }
 
-    /// Whether one of the claims has a request with alternatives in order of preference.
+    /// Whether any unallocated claim has a request with a `firstAvailable` list of alternatives.
     pub(crate) fn has_preferences(&self) -> bool {
         self.pending.iter().any(PendingClaim::has_preferences)
     }

@@ -1,4 +1,5 @@
-//! Why a pod fits on no node: counts of reasons for users, and the rejecting plugins for the queue.
+//! Explains why a pod fits on no node. Users see how many nodes failed for each reason, and the queue learns which
+//! plugins rejected the pod.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -36,7 +37,8 @@ impl Plugins {
     }
 }
 
-/// Which standard resources a node lacks. It needs no allocation, because it is built for thousands of nodes.
+/// The standard resources that a node lacks. This type avoids heap allocation, because it is built for thousands of
+/// nodes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Shortage {
     pub pods: bool,
@@ -170,9 +172,9 @@ impl Reason {
 pub struct Diagnosis {
     pub(crate) nodes: usize,
     pub(crate) rejections: BTreeMap<Reason, usize>,
-    /// The reason why the pod can't be scheduled on any node, if it doesn't depend on nodes.
+    /// Set if the pod can't be scheduled for a reason that is independent of nodes, such as a missing PVC.
     pub(crate) pod: Option<String>,
-    /// Whether this is a normal transient state of a new pod, which isn't reported.
+    /// Whether the failure is temporary and normal for a new pod. Such failures aren't reported.
     pub is_transient: bool,
     plugins: Plugins,
 }

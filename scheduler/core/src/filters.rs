@@ -52,7 +52,7 @@ impl<'a> PreFiltered<'a> {
         Ok(Self { devices, ..others })
     }
 
-    /// Like [`PreFiltered::new`], but skips DRA. For nodes that are known to have the pod's devices.
+    /// Like [`PreFiltered::new`], but skips the DRA checks. Use it for nodes that are known to have the pod's devices.
     pub(crate) fn without_devices(
         cluster: &'a Cluster,
         volumes: &'a Volumes,
@@ -130,8 +130,7 @@ impl<'a> PreFiltered<'a> {
     }
 }
 
-/// Whether the resources and ports that are in use on this node leave room for `pod`. Looks at nothing outside of the
-/// node.
+/// Whether this node has enough free resources and free host ports for `pod`. The state of other nodes isn't examined.
 pub(crate) fn has_room(cluster: &Cluster, slot: NodeSlot, node: &NodeInfo, pod: &PodInfo) -> bool {
     resources::check(cluster, slot, node, pod).is_ok()
         && (pod.host_ports.is_empty() || ports_are_free(cluster, slot, pod))

@@ -59,7 +59,7 @@ pub struct PodInfo {
     pub claims: Vec<String>,
     /// The PVCs in `claims` that belong to generic ephemeral volumes.
     pub ephemeral_claims: Vec<String>,
-    /// The pod's ResourceClaims in order, without entries for which no claim is needed.
+    /// The pod's ResourceClaims in order. Entries that need no claim according to the pod's status are omitted.
     pub device_claims: Vec<DeviceClaim>,
     pub controller: Option<OwnerReference>,
 }

@@ -16,9 +16,9 @@ use std::time::Duration;
 
 const INITIAL_BACKOFF: Duration = Duration::from_secs(1);
 const MAX_BACKOFF: Duration = Duration::from_secs(10);
-/// An idle scheduler shortens a woken pod's backoff to this time, multiplied by the number of queued pods.
-/// Upstream doesn't wait at all (`SchedulerPopFromBackoffQ`), but thousands of unschedulable pods would keep
-/// this scheduler busy.
+/// When no pod is ready, the backoff of a requeued pod is shortened to this time multiplied by the number of queued
+/// pods. Upstream doesn't wait at all (`SchedulerPopFromBackoffQ`), but retrying thousands of unschedulable pods
+/// without a delay would keep this scheduler busy.
 const IDLE_BACKOFF: Duration = Duration::from_millis(5);
 const MAX_IDLE_BACKOFF: Duration = Duration::from_secs(1);
 /// An unschedulable pod is tried again after this long even if nothing seems to have changed.
@@ -38,7 +38,7 @@ pub struct SchedulingQueue {
     /// The unschedulable pods by the plugins that rejected them, so that an event touches only the pods it can help.
     rejected_by: BTreeMap<Plugins, BTreeSet<String>>,
     sequence: u64,
-    /// The number of cluster events so far. `latest` holds, for each plugin, that number at its last event.
+    /// The number of cluster events so far. For each plugin, `latest` holds this count as of the plugin's last event.
     events: u64,
     latest: [u64; 32],
 }
@@ -183,7 +183,7 @@ impl SchedulingQueue {
         }
     }
 
-    /// When [`SchedulingQueue::pop`] may return another pod without any event.
+    /// Returns the time at which [`SchedulingQueue::pop`] may next return a pod if no cluster event arrives.
     pub fn next_at(&self) -> Option<Duration> {
         let backoff = self.if_idle.first().map(|(at, _)| *at);
         let flush = self
@@ -210,7 +210,7 @@ impl SchedulingQueue {
         self.entries.contains_key(key)
     }
 
-    /// Whether exactly this pod is waiting, and not another one with its name.
+    /// Whether the queue contains this pod. A pod with the same name but another UID doesn't count.
     pub fn holds(&self, pod: &PodInfo) -> bool {
         self.entries
             .get(&pod.key)
@@ -277,7 +277,8 @@ impl SchedulingQueue {
         IDLE_BACKOFF.saturating_mul(waiting).min(MAX_IDLE_BACKOFF)
     }
 
-    /// Puts a pod into backoff after an attempt that ended at `since`. An idle scheduler may retry it after `least`.
+    /// Puts a pod into backoff after an attempt that ended at `since`. If no other pod is ready, the pod may be retried
+    /// as early as `since + least`.
     fn back_off(&mut self, key: &str, since: Duration, least: Duration) {
         if let Some(entry) = self.entries.get_mut(key) {
             let until = since + backoff(entry.attempts);
@@ -313,7 +314,7 @@ impl SchedulingQueue {
         }
     }
 
-    /// Removes a pod from wherever it waits. `pod` is the version with which it was added.
+    /// Removes a pod from the index of its current state. `pod` must be the version with which it was added.
     fn leave(&mut self, key: &str, pod: &PodInfo) {
         let Some(entry) = self.entries.get(key) else {
             return;

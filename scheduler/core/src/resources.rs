@@ -19,7 +19,7 @@ pub struct Amounts {
     pub pods: i64,
 }
 
-/// An exact sum of amounts. A sum that saturates would be too small once a huge request is subtracted again.
+/// A sum of amounts in `i128`. A saturating `i64` sum would end up too small when a huge request is subtracted again.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Total([i128; 4]);
 

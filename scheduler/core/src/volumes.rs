@@ -18,7 +18,7 @@ use kuberules::node_affinity::NodeTerms;
 use kuberules::selector::{Labels, Selector};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The annotation for a claim's class from before `spec.storageClassName` existed. It still takes precedence.
+/// The legacy annotation for a PVC's StorageClass. It takes precedence over `spec.storageClassName`.
 const CLASS_ANNOTATION: &str = "volume.beta.kubernetes.io/storage-class";
 /// The PVC annotation that tells the provisioner for which node to create the volume.
 pub const SELECTED_NODE: &str = "volume.kubernetes.io/selected-node";
@@ -47,7 +47,7 @@ pub struct Volumes {
     assumed: Assumed,
 }
 
-/// Decisions that haven't been seen written yet: the claim for each volume, and the node for each claim.
+/// Volume decisions that the API doesn't show yet: the PVC chosen for each PV, and the node chosen for each PVC.
 #[derive(Debug, Default)]
 struct Assumed {
     claim_of: BTreeMap<String, String>,
@@ -78,7 +78,7 @@ pub struct Volume {
     modes: Vec<String>,
     labels: Labels,
     nodes: Option<NodeTerms>,
-    /// The PV's topology labels: each key, its current name, and the allowed values.
+    /// The PV's topology labels. Each entry has the label key, the key's non-legacy name, and the allowed values.
     zones: Vec<(&'static str, &'static str, Vec<String>)>,
     block: bool,
     attributes_class: String,
@@ -346,7 +346,7 @@ impl Volumes {
         Ok(needs)
     }
 
-    /// What must be written before `pod` is bound to `node`; empty when its claims are all bound.
+    /// Returns the PV and PVC writes needed to bind `pod` to `node`. There are none if all its PVCs are bound.
     pub fn actions(&self, pod: &PodInfo, node: &str, info: &NodeInfo) -> Vec<VolumeAction> {
         self.needs(pod)
             .ok()
@@ -354,7 +354,7 @@ impl Volumes {
             .unwrap_or_default()
     }
 
-    /// Counts a decision for a pod on `node` before the API shows it, so that no other pod gets the same volume.
+    /// Records the volume decisions for a pod on `node` before they are written, so that no other pod gets the volumes.
     pub fn assume(&mut self, actions: &[VolumeAction], node: &str) {
         for action in actions {
             match action {
@@ -397,7 +397,7 @@ impl Volumes {
 }
 
 impl VolumeNeeds<'_> {
-    /// The number of comparisons with each volume that the unbound claims may take.
+    /// The maximum number of comparisons needed to match the pod's unbound PVCs against one PV.
     pub(crate) fn size(&self) -> usize {
         let claims = self.unbound.iter();
         claims
@@ -427,7 +427,7 @@ impl VolumeNeeds<'_> {
         for (key, claim, class) in &self.unbound {
             let selected = all.assumed.node_of.get(key).unwrap_or(&claim.selected_node);
             if !selected.is_empty() {
-                // A volume is already being provisioned for the claim, for this node only.
+                // A volume is already being provisioned for the claim, so only the node selected for it fits.
                 if selected != name {
                     return None;
                 }

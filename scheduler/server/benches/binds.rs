@@ -1,7 +1,7 @@
 //! Pods bound per second at 5,000 nodes by a real scheduler, API server and store, each a process of its own.
 //!
-//! `cargo bench -p scheduler-server --bench binds -- PATH/TO/trireme [NODES [PODS]]`. Only the speed of that
-//! binary counts, so this client may be a debug build. Compare two binaries in one go, on a quiet machine.
+//! `cargo bench -p scheduler-server --bench binds -- PATH/TO/trireme [NODES [PODS]]`. Only the `trireme` binary is
+//! measured, so this client may be a debug build. Compare two binaries back to back, on an idle machine.
 
 use futures::{StreamExt as _, TryStreamExt as _};
 use k8s_openapi::api::core::v1::{Namespace, Node, Pod, ServiceAccount};
@@ -86,7 +86,7 @@ impl ControlPlane {
             .arg(&pki)
             .stdout(Stdio::null())
             .status()?;
-        anyhow::ensure!(made.success(), "no keys");
+        anyhow::ensure!(made.success(), "`trireme keys` failed");
         let read = |name: &str| std::fs::read_to_string(pki.join(name));
         let [store, peer, api] = [(); 3].map(|()| format!("127.0.0.1:{}", free_port()));
         let config = ClientConfig {
@@ -157,10 +157,10 @@ impl ControlPlane {
         let namespaces: Api<Namespace> = Api::all(self.client.clone());
         let deadline = Instant::now() + PATIENCE;
         while let Err(error) = namespaces.get(NAMESPACE).await {
-            anyhow::ensure!(Instant::now() < deadline, "the API server doesn't serve: {error}");
+            anyhow::ensure!(Instant::now() < deadline, "the API server isn't ready: {error}");
             sleep(Duration::from_millis(100)).await;
         }
-        // No controllers run here that would create this, or remove the taint of new nodes.
+        // No controllers run, so create the default ServiceAccount and remove the taint of new nodes here.
         let accounts: Api<ServiceAccount> = Api::namespaced(self.client.clone(), NAMESPACE);
         let account = serde_json::from_value(json!({"metadata": {"name": "default"}}))?;
         accounts.create(&PostParams::default(), &account).await?;
@@ -203,7 +203,7 @@ impl ControlPlane {
         all(calls).await
     }
 
-    /// When the first pod of a group was seen on a node, and when `count` were.
+    /// Waits until `count` pods of `group` are bound. Returns when the first and the last binding were seen.
     async fn bound(&self, group: &str, count: usize) -> anyhow::Result<(Instant, Instant)> {
         let pods: Api<Pod> = Api::namespaced(self.client.clone(), NAMESPACE);
         let params = WatchParams::default()
@@ -217,10 +217,10 @@ impl ControlPlane {
                     first.get_or_insert_with(Instant::now);
                     seen += 1;
                 }
-                Some(Ok(WatchEvent::Error(error))) => anyhow::bail!("the watch: {}", error.message),
+                Some(Ok(WatchEvent::Error(error))) => anyhow::bail!("watch failed: {}", error.message),
                 Some(Err(error)) => return Err(error.into()),
                 Some(Ok(_)) => {}
-                None => anyhow::bail!("the watch ended at {seen} pods"),
+                None => anyhow::bail!("the watch ended after only {seen} pods were bound"),
             }
         }
         let last = Instant::now();
@@ -238,7 +238,7 @@ async fn all(calls: impl Iterator<Item = impl Future<Output = anyhow::Result<()>
 impl Drop for ControlPlane {
     fn drop(&mut self) {
         for process in &mut self.processes {
-            // It may have ended by itself.
+            // Ignore errors: the process may already have exited.
             let _ended = process.kill();
             let _ended = process.wait();
         }

@@ -20,8 +20,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// How long the volumes of a pod may take to be bound (upstream: `bindTimeoutSeconds`).
 const VOLUME_TIMEOUT: Duration = Duration::from_secs(600);
-/// The first interval between checks of claims that are being bound. It doubles each time. The claims are read from
-/// the informer.
+/// The initial interval for polling the informer cache until a pod's PVCs are bound. The interval doubles after each
+/// poll.
 const VOLUME_POLL_FIRST: Duration = Duration::from_millis(10);
 const VOLUME_POLL_MAX: Duration = Duration::from_millis(500);
 /// The timeout of one write, after which the object is read to learn the outcome. It is long because slow

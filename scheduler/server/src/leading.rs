@@ -32,9 +32,9 @@ use tokio::task::{JoinError, JoinSet};
 use tokio::time::Instant;
 use tracing::Instrument as _;
 
-/// The most bindings that send requests at the same time: enough to hide the store's latency at thousands of
-/// bindings per second, and few enough for the streams of one HTTP/2 connection. At the limit, scheduling
-/// pauses. Bindings that wait for volumes don't count.
+/// The maximum number of bindings that send requests at the same time. It is high enough to hide the store's latency at
+/// thousands of bindings per second, and low enough for one HTTP/2 connection. At the limit, scheduling pauses.
+/// Bindings that wait for volumes don't count.
 const MAX_BINDINGS: usize = 100;
 /// The limit on concurrent status writes, and separately on concurrent evictions.
 const MAX_REPORTS: usize = 32;
@@ -234,7 +234,7 @@ impl Leading {
             device_claims: self.watches.device_claims.store().clone(),
             permits: Arc::clone(&self.permits),
         };
-        // The span has the highest level, so that warnings keep their context under any filter.
+        // Use an error-level span, so that warnings keep the pod and node fields under any log filter.
         let span = tracing::error_span!("bind", pod = binding.pod.key, node = binding.node);
         self.bindings.spawn(async move {
             let bind = panics::contained("binding", binder.bind(Arc::clone(&binding), permit));
@@ -257,7 +257,7 @@ impl Leading {
         // Apply the written claims now, because the watch may deliver them later.
         let present = self.watches.device_claims.store();
         for (key, claim) in claims {
-            // Skip a claim that was deleted in the meantime, because no later event would remove it again.
+            // Skip a claim that was deleted in the meantime: no later event would remove it from the cache.
             if present
                 .get(key)
                 .is_some_and(|known| known.metadata.uid == claim.metadata.uid)
@@ -271,7 +271,7 @@ impl Leading {
         }
         let (pod, now) = (&binding.pod, self.now());
         self.volumes.forget(&binding.volumes);
-        // Another pod with the same name may be waiting by now.
+        // Check the UID, because another pod with the same name may be in the queue by now.
         let waits = self.queue.holds(pod);
         match outcome {
             Outcome::Bound => {
@@ -358,7 +358,7 @@ impl Leading {
                 }
                 self.nominate(pod, &preemption.node);
                 change.nominated_node = Some(preemption.node);
-                // Retry the pod whenever another pod leaves its node, because that may be one of the victims.
+                // Retry the preemptor whenever any pod leaves a node, because that pod may be one of the victims.
                 plugins = plugins.with(freed_by_pod());
                 let eviction = preempting::evict(
                     self.client.clone(),

@@ -14,7 +14,7 @@ use support::Env;
 /// Defines [`Watches`] from one list, so that no method can miss an informer.
 macro_rules! watches {
     ($($name:ident: $kind:ty,)*) => {
-        /// The scheduler's informers. They also run in a standby.
+        /// The scheduler's informers. They also run while this instance isn't the leader.
         #[derive(Clone)]
         pub(crate) struct Watches {
             $(pub(crate) $name: Informer<$kind>,)*

@@ -97,7 +97,7 @@ pub(super) fn validate_signing(
     permitted(request, object, context, "sign")
 }
 
-/// Checks that the user may `verb` for the CSR's signer, or for all signers of its domain.
+/// Checks that the user has the permission `verb` on the CSR's signer, or on all signers in the signer's domain.
 fn permitted(
     request: &Request<'_>,
     object: Option<&Value>,

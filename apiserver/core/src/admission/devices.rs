@@ -25,7 +25,7 @@ pub(super) fn validate(
         "resourceclaimtemplates" => (ResourceClaimTemplate::new(object).spec().spec(), "spec.spec"),
         _ => return Ok(()),
     };
-    // The spec is immutable, and an allocation can only be added or removed, so only new ones need a check.
+    // Check only a new claim or a new allocation: the spec is immutable, and an allocation is only added or removed.
     let requested = match request.subresource {
         "" if request.old.is_none() => admin_request(spec, spec_path),
         "status"

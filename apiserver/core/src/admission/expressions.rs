@@ -113,7 +113,7 @@ impl Expression {
     }
 }
 
-/// The `matchConditions` of a webhook or policy. It applies only if all of them are true.
+/// The `matchConditions` of a webhook or policy. The webhook or policy applies only if all conditions are true.
 #[derive(Debug, Clone, Default)]
 pub(super) struct MatchConditions {
     expressions: Vec<Expression>,

@@ -65,7 +65,7 @@ fn container_defaults(range: &Value) -> (BTreeMap<&str, &Value>, BTreeMap<&str, 
     (requests, limits)
 }
 
-/// Adds the `defaults` that a container's requests or limits lack, and returns their names.
+/// Adds the `defaults` that a container's requests or limits lack. Returns the names of the added resources.
 fn fill<'a>(
     mut resources: Edit<'_, ResourceRequirements<'static>>,
     field: Field<ResourceRequirements<'static>>,
@@ -137,7 +137,7 @@ fn items<'a>(range: &'a Value, kind: &'a str) -> impl Iterator<Item = LimitRange
     items.filter(move |item| item.type_() == kind)
 }
 
-/// Checks a PVC's requests against the minimum and maximum. Its limits are ignored.
+/// Checks a PVC's requests against the LimitRange's minimum and maximum. The PVC's own limits are ignored.
 fn check_claim_bounds(limit: LimitRangeItem<'_>, requests: &Amounts, errors: &mut Vec<String>) {
     const KIND: &str = "PersistentVolumeClaim";
     for (name, min) in amounts(limit.min()) {

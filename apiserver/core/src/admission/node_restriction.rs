@@ -122,8 +122,8 @@ fn volume_claim(write: &Write<'_>) -> Result<(), ApiError> {
     write.deny("is not allowed to update fields other than status.capacity and status.conditions")
 }
 
-/// Checks that a node creates and deletes only its own ResourceSlices. The authorizer can't: it sees neither the body
-/// of a create nor the items of a collection delete.
+/// Checks that a node creates and deletes only its own ResourceSlices. The authorizer can't check this, because it sees
+/// neither the body of a create nor the items of a collection delete.
 fn slice(write: &Write<'_>) -> Result<(), ApiError> {
     let (slice, verb) = match write.request.operation {
         Operation::Create => (write.new, "create"),
@@ -147,8 +147,8 @@ fn named(write: &Write<'_>, kind: &str) -> Result<(), ApiError> {
     )))
 }
 
-/// Requires a node's CSR to have the node's user as its only common name, because signers differ in which of several
-/// they use.
+/// Requires the only common name in a node's CSR to be the node's user name. If a CSR had several common names,
+/// different signers would use different ones.
 fn signing_request(write: &Write<'_>) -> Result<(), ApiError> {
     let request = write.request;
     let spec = CertificateSigningRequest::new(write.new).spec();

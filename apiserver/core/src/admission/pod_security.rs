@@ -49,7 +49,7 @@ pub(super) fn validate(
         return Ok(());
     }
     let Some(namespace) = context.objects.get("", "namespaces", "", request.namespace) else {
-        // Fail closed: without the namespace, its policy is unknown.
+        // Fail closed: if the namespace is missing, its pod security policy is unknown.
         if is_pod {
             let why = format!("failed to look up namespace \"{}\"", request.namespace);
             return Err(ApiError::internal(why));
@@ -107,8 +107,8 @@ fn namespace(request: &Request<'_>, new: &Value, context: &mut Context<'_>) -> R
     Ok(())
 }
 
-/// Returns one warning for each set of violations among existing pods, with one pod's name and the number of others
-/// (`EvaluatePodsInNamespace`). One pod of each controller is checked before the remaining pods.
+/// Returns one warning for each distinct set of violations among existing pods (`EvaluatePodsInNamespace`). A warning
+/// names one pod and counts the others. One pod of each controller is checked before the remaining pods.
 fn existing(namespace: &str, pods: Vec<Arc<Value>>, policy: Policy) -> Vec<String> {
     let mut controllers = BTreeSet::new();
     let (first, rest): (Vec<_>, Vec<_>) = pods.iter().partition(|pod| {

@@ -74,7 +74,7 @@ pub struct PolicyContext<'a> {
     pub convert: &'a dyn Fn(&Value, &GroupVersionKind) -> Result<Value, String>,
 }
 
-/// A failure of a policy, to which its failure policy applies. The messages are upstream's.
+/// An error in evaluating a policy. The policy's `failurePolicy` decides the outcome. The messages are upstream's.
 #[derive(Debug, thiserror::Error)]
 enum PolicyError {
     #[error(transparent)]
@@ -99,8 +99,8 @@ enum PolicyError {
 }
 
 impl Policy {
-    /// Parses a policy and picks its own bindings from `bindings`. Also returns the CEL environment with its variables.
-    /// The fields that are read here are the same in a mutating policy.
+    /// Parses a policy and selects the `bindings` that refer to it. Also returns a CEL environment that declares the
+    /// policy's variables. This works for mutating policies too, because they have the same fields.
     fn read(policy: ValidatingAdmissionPolicy<'_>, bindings: &[Arc<Value>]) -> (Self, Env) {
         let spec = policy.spec();
         let params = param_kind(policy);

@@ -24,7 +24,7 @@ const REQUIRED_RESOURCES: [(&str, Side, &str); 6] = [
     ("requests.memory", Side::Requests, "memory"),
 ];
 
-/// The quota usage of one write. It doesn't hold the object, because writes are queued until their quotas are updated.
+/// The quota usage of one write. The object itself isn't kept, because writes wait in a queue for their quota update.
 #[derive(Debug, Clone)]
 pub struct QuotaCharge {
     resource: GroupResource,
@@ -53,7 +53,7 @@ impl QuotaCharge {
             return None;
         }
         let usage = Usage::of_json(&qualified, new);
-        // An object whose usage can't be read must still be able to lose its finalizers.
+        // If the usage can't be computed, don't charge updates that keep the spec, so finalizers can be removed.
         if usage.is_err() && old.is_some_and(|old| old["spec"] == new["spec"]) {
             return None;
         }

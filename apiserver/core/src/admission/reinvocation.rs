@@ -1,7 +1,7 @@
-//! Decides which policies and webhooks are called again because the object has changed since.
+//! Decides which policies and webhooks are called again because the object has changed since their first call.
 //!
-//! After a round in which something changed the object, the plugins run again, and with them those webhooks and policies
-//! that want to see later changes. None is called for the first time in the second round. Follows
+//! If anything changes the object in the first round, the built-in plugins run a second time. So do the webhooks and
+//! policies with `reinvocationPolicy: IfNeeded` that missed a change. The second round calls no new ones. Follows
 //! `admission/plugin/webhook/mutating/reinvocationcontext.go` of `k8s.io/apiserver` 1.36.
 
 use serde_json::Value;
@@ -41,7 +41,7 @@ impl Reinvocation {
         self.to_reinvoke.append(&mut self.invoked);
     }
 
-    /// Records an invocation. `interested` is true if its `reinvocationPolicy` is `IfNeeded`.
+    /// Records a call of the webhook or policy `key`. `interested` means that it has `reinvocationPolicy: IfNeeded`.
     pub fn invoked(&mut self, key: &str, interested: bool) {
         if interested {
             self.invoked.insert(key.to_owned());

@@ -90,8 +90,8 @@ impl<'a> Review<'a> {
         Some(Object::new(holder).metadata().labels().raw())
     }
 
-    /// The `AdmissionRequest` without `uid`, `object` and `oldObject`: a part of what webhooks receive, and the
-    /// variable `request` of expressions.
+    /// Builds the `AdmissionRequest` without `uid`, `object` and `oldObject`. The result is sent to webhooks as part of
+    /// the review, and is the value of the CEL variable `request`.
     pub fn request(&self, matched: &Matched) -> Map<String, Value> {
         let kind = |kind: &GroupVersionKind| json!({"group": kind.group, "version": kind.version, "kind": kind.kind});
         let resource = |resource: &GroupVersionResource| json!({"group": resource.group, "version": resource.version, "resource": resource.resource});

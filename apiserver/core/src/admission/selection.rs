@@ -21,8 +21,8 @@ pub type Equivalents<'a> = &'a dyn Fn() -> Vec<Arc<Resource>>;
 pub(super) struct Matcher {
     rules: Vec<Rule>,
     excluded: Vec<Rule>,
-    /// Whether to match all requests because there are no rules. This holds for policies; a webhook without rules
-    /// matches nothing.
+    /// Whether an empty list of rules matches all requests. This is true for policies; a webhook without rules matches
+    /// nothing.
     match_all: bool,
     /// Whether to also match requests for other versions of a resource (`matchPolicy: Equivalent`).
     equivalent: bool,
@@ -63,7 +63,7 @@ impl Matcher {
         }
     }
 
-    /// Parses the rules and selectors of a webhook, whose selectors and `matchPolicy` are those of a policy.
+    /// Parses the rules and selectors of a webhook. Its selectors and `matchPolicy` have the same form as a policy's.
     pub(super) fn for_webhook(hook: MutatingWebhook<'_>) -> Self {
         Self {
             rules: hook.rules().iter().map(|rule| Rule::read(rule.cast())).collect(),

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 const NOT_READY: &str = "node.kubernetes.io/not-ready";
 const UNREACHABLE: &str = "node.kubernetes.io/unreachable";
 
-/// Upstream's default for both tolerations.
+/// Upstream's default `tolerationSeconds` for both not-ready and unreachable nodes.
 const UPSTREAM_SECONDS: i64 = 300;
 
 /// The default `tolerationSeconds` for not-ready and unreachable nodes.
@@ -22,8 +22,8 @@ pub struct DefaultTolerations {
     /// `--default-not-ready-toleration-seconds`, for nodes that send heartbeats but aren't ready. It must be long
     /// enough that a restart of the container runtime evicts no pods.
     pub not_ready_seconds: i64,
-    /// `--default-unreachable-toleration-seconds`. This starts only after the node has sent no heartbeat for the whole
-    /// grace period of the node lifecycle controller.
+    /// `--default-unreachable-toleration-seconds`. This time starts to run only after the node has sent no heartbeat
+    /// for the whole grace period of the node lifecycle controller.
     pub unreachable_seconds: i64,
 }
 

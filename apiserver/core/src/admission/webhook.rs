@@ -21,7 +21,7 @@ const DEFAULT_TIMEOUT_SECONDS: u64 = 10;
 /// One webhook of a mutating or validating webhook configuration.
 #[derive(Debug, Clone)]
 pub struct Webhook {
-    /// The name of the webhook configuration that contains it.
+    /// The name of the webhook configuration that contains this webhook.
     pub configuration: String,
     pub name: String,
     /// The `clientConfig`: a URL or Service, and the CA bundle.
@@ -29,11 +29,11 @@ pub struct Webhook {
     pub timeout: Duration,
     /// Whether failed calls are ignored (`failurePolicy: Ignore`).
     pub ignore_failure: bool,
-    /// Whether it is called again if the object changes after its call (`reinvocationPolicy: IfNeeded`).
+    /// Whether the webhook is called again if the object changes after its call (`reinvocationPolicy: IfNeeded`).
     pub reinvoked: bool,
-    /// Whether it may be called for dry-run requests.
+    /// Whether the webhook may be called for dry-run requests.
     dry_run: bool,
-    /// The first of its `admissionReviewVersions` that this server supports.
+    /// The first of the webhook's `admissionReviewVersions` that this server supports.
     version: Option<&'static str>,
     matcher: Matcher,
     conditions: MatchConditions,
@@ -68,7 +68,7 @@ impl Webhook {
         hooks.collect()
     }
 
-    /// Whether its rules and selectors match the request.
+    /// Whether the webhook's rules and selectors match the request.
     ///
     /// # Errors
     /// Returns 404 if a namespace selector needs the request's namespace and it doesn't exist.
@@ -100,7 +100,8 @@ impl Webhook {
     /// Builds the `AdmissionReview` to send. The objects in `review` must already be in the matched version.
     ///
     /// # Errors
-    /// Fails if the webhook doesn't support dry runs and this is one, or accepts no known `AdmissionReview` version.
+    /// Fails if the request is a dry run and the webhook doesn't support dry runs, or if the webhook accepts no known
+    /// `AdmissionReview` version.
     pub fn build_review(&self, review: &Review<'_>, matched: &Matched, uid: &str) -> Result<Value, Failure> {
         if review.dry_run && !self.dry_run {
             let why = format!("admission webhook {:?} does not support dry run", self.name);

@@ -108,7 +108,7 @@ fn visit_list(
             ([], [new]) => visit(None, Some(new), rule.item, path, out),
             ([old], []) => visit(Some(old), None, rule.item, path, out),
             ([old], [new]) => visit(Some(old), Some(new), rule.item, path, out),
-            // Repeated items are treated as one, because they can't be distinguished.
+            // List items with the same key are compared as a group, because they can't be distinguished.
             ([_, _, ..], [_, _, ..]) if left != right => out.modified.insert(path),
             ([_, _, ..], [_, _, ..]) => {}
             ([_, _, ..], rest) => {

@@ -1,8 +1,8 @@
 //! Sets of field paths, and their `FieldsV1` form.
 //!
-//! A set is a tree: the members of a level and the sets below its elements. `f:name` is a field, `k:{…}` an item of
-//! a list by its keys, `v:…` an item of a set by its value, `i:…` an item by index; `.` says that an element with
-//! children is a member itself.
+//! A set is a tree: each node holds the path elements that are members, and a child set for each longer path. In
+//! `FieldsV1`, `f:name` is a field, `k:{…}` is a list item identified by its keys, `v:…` is a set item identified by
+//! its value, and `i:…` is a list item identified by its index. `.` marks an element with children as a member itself.
 //!
 //! Follows `structured-merge-diff/v6/fieldpath/{set,serialize}.go`.
 
@@ -16,7 +16,7 @@ use super::typed::Node;
 /// A `FieldsV1` tree that is nested deeper than this is rejected.
 const MAX_DEPTH: usize = 100;
 
-/// One step of a path. Keys and values are kept as their JSON text, keys in the order of their names.
+/// One step of a field path. List keys and values are stored as JSON text, with the keys sorted by name.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum PathElement {
     Field(String),
@@ -197,7 +197,8 @@ impl FieldSet {
         })
     }
 
-    /// Returns a set with `members`, and with what `keep` leaves of each child. Empty children are dropped.
+    /// Returns a set with `members`, in which each child set is replaced by the result of `keep`. Empty child sets are
+    /// dropped.
     fn narrowed<'a>(
         &self,
         members: impl Iterator<Item = &'a PathElement>,

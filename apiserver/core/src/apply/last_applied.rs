@@ -44,9 +44,9 @@ pub(super) fn without_allowed(
         .collect()
 }
 
-/// Writes the configuration into the annotation, if the object had one.
+/// Writes the configuration into the last-applied annotation, if the live object has that annotation.
 pub(super) fn refresh(object: &mut Value, live: &Value, config: &Value) {
-    /// Larger annotations are left out, because their total size is limited.
+    /// A larger last-applied annotation is omitted, because the total size of annotations is limited.
     const MAX_BYTES: usize = 262_144;
     if tree::annotation(live, ANNOTATION).is_none_or(str::is_empty) {
         return;

@@ -78,7 +78,7 @@ pub(super) fn update(
     );
 }
 
-/// Takes changed and removed fields from every manager but `except`.
+/// Removes the added, modified and removed fields from the field set of every manager other than `except`.
 fn take_over(managed: &mut ManagedFields, changes: &Comparison, except: Option<&ManagerKey>) {
     let lost = changes.modified.union(&changes.added).union(&changes.removed);
     managed.entries.retain(|key, owned| {
@@ -144,7 +144,7 @@ fn prune(node: Node<'_>, merged: Value, managed: &ManagedFields, last: &FieldSet
     let last = last.with_named_fields(node);
     let empty = || Value::Object(serde_json::Map::new());
     let pruned = remove(&merged, &last, node).unwrap_or_else(empty);
-    // Add back what any manager owns, the applying one included.
+    // Add back the fields that any manager owns, including the manager that is applying.
     let all = managed
         .entries
         .values()

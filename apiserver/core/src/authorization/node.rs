@@ -128,7 +128,7 @@ fn lease(node: &str, a: &Attributes<'_>) -> Result<(), NotAllowed> {
             "can only access leases in the \"{NODE_LEASE_NAMESPACE}\" system namespace"
         ));
     }
-    // A create has no name yet; admission checks the one in the body.
+    // A create request has no name in its URL; admission checks the name in the body.
     if a.verb != "create" && a.name != node {
         return not_allowed("can only access node lease with the same name as the requesting node");
     }

@@ -41,7 +41,7 @@ pub(super) fn prepare_update(resource: (&str, &str), new: &mut Value, old: &Valu
     }
 }
 
-/// Makes a new PersistentVolume or PVC pending.
+/// Sets the phase of a new PersistentVolume or PVC to `Pending`.
 fn create_volume(volume: &mut Value) {
     PersistentVolume::edit(volume).set(PersistentVolume::STATUS, json!({"phase": "Pending"}));
 }
@@ -202,7 +202,7 @@ pub(super) fn prepare_subresource(
     }
 }
 
-/// Replaces all of `new` but its metadata with `old`, and returns what was replaced.
+/// Resets everything in `new` except the metadata to the values in `old`. Returns the previous contents of `new`.
 fn reset(new: &mut Value, old: &Value) -> Value {
     let mut wanted = std::mem::replace(new, old.clone());
     if let Some(metadata) = Object::edit(&mut wanted).remove(Object::METADATA) {

@@ -38,10 +38,10 @@ fn has_health_port(spec: ServiceSpec<'_>) -> bool {
     is_load_balancer(spec) && spec.external_traffic_policy() == "Local"
 }
 
-/// Removes a field if the new type doesn't have it, the old one did, and the user didn't change it. The server has
-/// set most of these fields, so manifests can't remove them.
+/// Removes each field that only the old Service type supports, unless the user changed that field. The server set most
+/// of these fields itself, so users can't remove them by editing a manifest.
 fn drop_type_dependent_fields(spec: &mut Edit<'_, ServiceSpec<'static>>, old: ServiceSpec<'_>) {
-    // Decided for all fields before any is removed, because the health check port depends on the traffic policy.
+    // Evaluate all conditions before removing any field, because the health check port depends on the traffic policy.
     let lost = |has: fn(ServiceSpec<'_>) -> bool| has(old) && !has(spec.view());
     let fields = [
         (ServiceSpec::HEALTH_CHECK_NODE_PORT, lost(has_health_port)),

@@ -33,7 +33,7 @@ struct Header {
 impl Header {
     fn spec_id(&self) -> String {
         let metadata = &self.metadata;
-        // Deletion increments the generation without changing the spec, so undo that.
+        // Deleting a CRD increments its generation without changing the spec, so subtract that increment.
         let generation = metadata.generation - i64::from(metadata.deletion_timestamp.is_some());
         format!("{}/{generation}", metadata.uid)
     }
@@ -196,7 +196,7 @@ impl Crd {
         self.condition("Established")
     }
 
-    /// Whether the CRD's status is known to be up to date.
+    /// Whether the CRD is established and all names in its spec are accepted, so that its status needs no update.
     pub fn is_settled(&self) -> bool {
         self.is_established()
             && self.condition("NamesAccepted")
@@ -304,8 +304,8 @@ impl Crd {
         FieldRule::custom(self.is_namespaced(), fields)
     }
 
-    /// Prunes and defaults an object read from the store by the current schema, and sets the storage version unless a
-    /// webhook converts. Returns whether the object changed.
+    /// Prunes and defaults a stored object according to the current schema. Also converts it to the storage version,
+    /// unless the CRD has a conversion webhook. Returns whether the object changed.
     pub fn complete(&self, object: &mut Value) -> bool {
         let stored = crate::tree::text(object, &["apiVersion"])
             .rsplit('/')
@@ -359,7 +359,7 @@ impl CustomVersion {
         self.version().subresources.status.is_some()
     }
 
-    /// The paths of its `scale` subresource, if it has one.
+    /// The JSON paths of this version's `scale` subresource, if it has one.
     pub fn scale(&self) -> Option<&ScalePaths> {
         self.version().subresources.scale.as_ref()
     }

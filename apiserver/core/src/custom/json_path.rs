@@ -136,7 +136,7 @@ fn name(text: &str) -> (String, usize) {
     (name, text.len())
 }
 
-/// The position of the closing bracket for one that was opened before `text`. Brackets in quotes don't count.
+/// Finds the `]` that closes a `[` that comes just before `text`. Brackets inside quotes are ignored.
 fn closing(text: &str) -> Option<usize> {
     let (mut depth, mut quote, mut escaped) = (0, None, false);
     for (at, c) in text.char_indices() {

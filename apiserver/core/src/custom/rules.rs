@@ -19,7 +19,7 @@ const EXHAUSTED: &str =
 #[derive(Debug)]
 pub(super) struct Rules {
     decl: Decl,
-    /// Whether errors include the value. They don't for objects and lists.
+    /// Whether the node is a scalar. Errors include the invalid value only for scalars, not for objects and lists.
     is_scalar: bool,
     rules: Vec<Rule>,
 }
@@ -94,7 +94,7 @@ fn compile(rule: ValidationRule<'_>, decl: &Decl) -> Rule {
     }
 }
 
-/// Finds errors in the rules of a schema and of everything below it. The schema must be valid otherwise.
+/// Finds errors in the CEL rules of a schema and its nested schemas. The schema must already have passed validation.
 pub(crate) fn check(schema: &Value, path: &FieldPath) -> ErrorList {
     let mut check = Check::default();
     check.schema(Props::new(schema), true, 1, path);
@@ -109,8 +109,8 @@ pub(crate) fn check(schema: &Value, path: &FieldPath) -> ErrorList {
     check.errors
 }
 
-/// The estimated cost limits of one rule and of all rules in a schema (`StaticEstimatedCostLimit` and its CRD-wide
-/// total).
+/// The limit on the estimated cost of one CEL rule (`StaticEstimatedCostLimit`). The next constant limits the total of
+/// all rules in a schema.
 const RULE_COST: u64 = 10_000_000;
 const TOTAL_COST: u64 = 100_000_000;
 
@@ -137,7 +137,7 @@ struct Check {
 }
 
 impl Check {
-    /// Checks the rules of a schema node. `times` is the most occurrences of this node that an object can have.
+    /// Checks the rules of a schema node. `times` is the maximum number of times that the node can occur in an object.
     fn schema(&mut self, schema: Props<'_>, resource: bool, times: u64, path: &FieldPath) {
         let rules = schema.x_kubernetes_validations();
         if !rules.is_empty()

@@ -213,7 +213,7 @@ impl Compiler {
         if !KEYWORDS.into_iter().any(|keyword| schema.has(keyword)) {
             return None;
         }
-        // Decoding doesn't check the types below `items`, so a limit that isn't a number must not read as zero.
+        // Schemas below `items` aren't type-checked on decoding. Treat a non-numeric limit as absent, not as zero.
         let number = |field| schema.get(field)?.as_f64();
         let size = |field| usize::try_from(schema.get(field)?.as_u64()?).ok();
         let pattern = schema.pattern();

@@ -285,7 +285,7 @@ impl Walk {
             .not
             .as_ref()
             .is_some_and(|not| validate_alternative(not).is_empty());
-        // Report the errors of the alternative that has the fewest.
+        // Report only the errors of the alternative with the fewest errors.
         let closest =
             |outcomes: Vec<ErrorList>| outcomes.into_iter().min_by_key(Vec::len).unwrap_or_default();
         if !any_of.is_empty() && !any_of.iter().any(Vec::is_empty) {

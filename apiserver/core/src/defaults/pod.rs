@@ -19,7 +19,7 @@ pub(super) fn pod(object: &mut Value) {
     let host_network = spec.view().host_network();
     let finish = |mut container: Edit<'_, Container<'static>>| {
         requests_from_limits(container.resources());
-        // Templates don't get this default. Otherwise, the host ports would remain after `hostNetwork` is turned off.
+        // Pod templates don't get default host ports, because those would remain after `hostNetwork` is turned off.
         for mut port in container.ports().filter(|_| host_network) {
             if let Some(number) = port.view().get_as::<Option<i64>>(ContainerPort::CONTAINER_PORT) {
                 port.set_if_zero(ContainerPort::HOST_PORT, number);
@@ -31,7 +31,7 @@ pub(super) fn pod(object: &mut Value) {
     requests_from_limits(spec.resources());
 }
 
-/// Resources with a limit but without a request get the limit as request.
+/// Defaults each missing request to the limit of the same resource.
 fn requests_from_limits(mut resources: Edit<'_, ResourceRequirements<'static>>) {
     add_missing(
         &mut resources,
@@ -98,7 +98,8 @@ fn container(mut container: Edit<'_, Container<'static>>) {
     }
 }
 
-/// Returns the default pull policy: `Always` for the tag `latest` or without tag and digest, otherwise `IfNotPresent`.
+/// Returns the default pull policy: `Always` if the image has the tag `latest` or has neither a tag nor a digest, and
+/// `IfNotPresent` otherwise.
 fn pull_policy(image: &str) -> &'static str {
     let (name, digest) = match image.split_once('@') {
         Some((name, digest)) => (name, Some(digest)),
@@ -132,7 +133,7 @@ fn http_get(get: Edit<'_, HTTPGetAction<'static>>) {
     }
 }
 
-/// Defaults the selectors of a downward API file, or those of an environment variable's source.
+/// Defaults the `fieldRef` and `resourceFieldRef` of a downward API file or of an environment variable's source.
 fn field_selectors(mut holder: Edit<'_, DownwardAPIVolumeFile<'static>>) {
     if let Some(mut field) = holder.field_ref().present() {
         field.set_if_zero(ObjectFieldSelector::API_VERSION, "v1");

@@ -68,7 +68,7 @@ impl Normalizer {
         self.value(value, schema)
     }
 
-    /// Drops the unknown fields of a struct and, unless it is part of a custom resource, its nulls and zero values.
+    /// Drops the unknown fields of a struct. For built-in types, also drops nulls and zero values.
     fn object(
         &mut self,
         map: &mut Map<String, Value>,
@@ -212,8 +212,8 @@ fn zero_of(schema: Schema<'_>) -> Value {
     }
 }
 
-/// Whether upstream would leave the value out: plain zero scalars, empty lists and maps (which are the same as
-/// absent ones in the store). Empty structs, quantities and int-or-strings are kept.
+/// Whether upstream would omit the value. It omits zero scalars that aren't pointers, and empty lists and maps, which
+/// the store doesn't distinguish from absent ones. Empty structs, quantities and int-or-strings are kept.
 fn is_zero(value: &Value, schema: Schema<'_>, presence: Presence) -> bool {
     match (schema.shape(), value) {
         (Shape::Scalar(Scalar::IntOrString | Scalar::Quantity), _) => false,

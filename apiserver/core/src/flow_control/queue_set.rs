@@ -41,9 +41,9 @@ struct Level {
     exempt: bool,
     /// The priority level's nominal number of seats.
     nominal: usize,
-    /// How many of its seats other levels may borrow while they are free.
+    /// How many of this level's seats other levels may borrow while the seats are free.
     lendable: usize,
-    /// The most seats that it may borrow; `None` means no limit.
+    /// The maximum number of seats that this level may borrow; `None` means no limit.
     borrows: Option<usize>,
     running: usize,
     queues: Vec<Queue>,
@@ -244,7 +244,7 @@ impl Level {
                     .min_by_key(|index| level.queues[*index].waiting.len());
                 match shortest {
                     Some(index) => level.queues[index].waiting.push_back((ticket, flow)),
-                    // The level no longer has queues; keep the waiting requests in an extra one.
+                    // The level no longer has queues; add a queue to hold the request that is still waiting.
                     None => level.queues.push(Queue {
                         waiting: VecDeque::from([(ticket, flow)]),
                         served: 0,

@@ -66,7 +66,7 @@ pub(super) fn for_resources(resources: &[&Resource]) -> Definitions {
         "meta.v1.DeleteOptions".into(),
         "meta.v1.APIResourceList".into(),
     ];
-    // Lists and custom resources refer to these.
+    // List kinds and custom resources refer to `ListMeta` and `ObjectMeta`, so always include both.
     generator.subschema_for::<k8s_openapi::apimachinery::pkg::apis::meta::v1::ListMeta>();
     generator.subschema_for::<k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta>();
     for resource in resources {

@@ -1,4 +1,4 @@
-// The types are listed by package, as `k8s-openapi` has them; included by `definitions.rs`.
+// The root types of the OpenAPI definitions, grouped by `k8s-openapi` package. `definitions.rs` includes this file.
 roots! {
     "admissionregistration.v1" => api::admissionregistration::v1: MutatingAdmissionPolicy,
         MutatingAdmissionPolicyBinding, MutatingWebhookConfiguration, ValidatingAdmissionPolicy,

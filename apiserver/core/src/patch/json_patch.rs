@@ -9,7 +9,8 @@ use crate::status::ApiError;
 
 /// The most operations in one patch (upstream's `maxJSONPatchOperations`).
 const MAX_OPERATIONS: usize = 10_000;
-/// The most values that one patch may copy or move deeper. A parsed value takes far more memory than its JSON.
+/// The maximum number of values that one patch may copy, or move to a deeper path. Values are limited as well as bytes,
+/// because a parsed value takes far more memory than its JSON.
 const MAX_COPIED_VALUES: usize = 100_000;
 
 /// The bytes and values that a patch may still copy.

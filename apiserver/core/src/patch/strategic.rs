@@ -1,7 +1,7 @@
 //! Strategic merge patch.
 //!
-//! Lists with a merge strategy are merged by their merge key, or as sets of scalars; directives (`$patch`,
-//! `$retainKeys`, `$deleteFromPrimitiveList/…`, `$setElementOrder/…`) steer it.
+//! Lists with a merge strategy are merged by their merge key, or as sets of scalars. Directives (`$patch`,
+//! `$retainKeys`, `$deleteFromPrimitiveList/…`, `$setElementOrder/…`) control the merge.
 //!
 //! Follows `apimachinery/pkg/util/strategicpatch/patch.go`, `mergeMap` (1.36).
 

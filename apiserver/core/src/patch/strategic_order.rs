@@ -21,7 +21,7 @@ fn position(list: &[Value], item: &Value, key: Option<&str>) -> Option<usize> {
     list.iter().position(|other| same_item(other, item, key))
 }
 
-/// Sorts `merged` by `patch_order` for the items in it, and interleaves the other items by `server_order`.
+/// Sorts the items of `merged` that are in `patch_order` by that order, and interleaves the rest by `server_order`.
 pub(super) fn order(
     merged: Vec<Value>,
     patch_order: &[Value],
@@ -49,7 +49,7 @@ pub(super) fn order(
     }
 }
 
-/// Whether the items appear in `wanted`, in its order.
+/// Whether all `items` appear in `wanted`, in the same order.
 pub(super) fn in_order(items: &[&Value], wanted: &[Value], key: Option<&str>) -> bool {
     let mut rest = wanted.iter();
     items

@@ -20,7 +20,7 @@ pub(crate) struct Reference<'a> {
     pub location: Location<'a>,
 }
 
-/// The kind of a referenced object. If a pod has several, error messages report the first in this order.
+/// The kind of a referenced object. If a pod references several kinds, errors report the first one in this order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Kind {
     ServiceAccount,
@@ -31,7 +31,7 @@ pub(crate) enum Kind {
     VolumeClaim,
     CsiDriver,
     Endpoints,
-    /// A token of the pod's service account. The name is its audience.
+    /// A token of the pod's service account. The reference's name is the token's audience.
     Token,
     TrustBundle,
     CertificateSigner,
@@ -45,7 +45,8 @@ pub(crate) enum Location<'a> {
     PullSecret {
         index: usize,
     },
-    /// In a container's environment. `list` names the field with the container, and `variable` is `None` for `envFrom`.
+    /// In a container's environment. `list` is the spec field that lists the container. `variable` is `None` for
+    /// `envFrom`.
     Environment {
         list: &'static str,
         container: &'a str,
@@ -169,7 +170,7 @@ impl<'a> Collector<'a> {
             if let Some((_, kind, name)) = named.into_iter().find(|(field, ..)| is(*field)) {
                 self.add(kind, name, location);
             } else if is(Volume::EPHEMERAL) {
-                // The pod's name is truncated, because admission sees unvalidated pods.
+                // Truncate the pod's name: admission runs before validation limits its length.
                 let claim = format!("{:.253}-{}", pod.metadata().name(), volume.name());
                 self.add(Kind::VolumeClaim, claim, location);
             } else if is(Volume::CSI) {
@@ -222,8 +223,8 @@ impl<'a> Collector<'a> {
         }
     }
 
-    /// Collects the pod's ResourceClaims. A generated claim in the status counts only if the spec has a template for
-    /// it.
+    /// Collects the pod's ResourceClaims. A generated claim that the pod's status names is included only if the spec
+    /// has a matching entry with a claim template.
     fn resource_claims(&mut self, pod: Pod<'a>) {
         let location = Location::Elsewhere;
         let mut generated = BTreeSet::new();

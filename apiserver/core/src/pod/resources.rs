@@ -1,4 +1,4 @@
-//! Gives the rules of `kuberules` access to the resources of a pod in JSON.
+//! Lets the `kuberules` crate read the resource requests and limits of a pod that is given as JSON.
 
 use kuberules::resources::{Amounts, Container, ContainerKind, PodResources, Side};
 use kubeview::core_v1::{Pod, PodSpec, ResourceRequirements};

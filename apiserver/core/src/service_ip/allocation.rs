@@ -28,10 +28,10 @@ pub struct Allocated {
 /// Allocates cluster IPs and node ports from the cluster's configured ranges.
 #[derive(Clone, Debug)]
 pub struct ServiceAllocator {
-    /// One range, or two of different families; the first one's family is the default.
+    /// The Service IP ranges: one, or two of different IP families. The first range's family is the default.
     pub networks: Vec<IpNet>,
-    /// Further ranges from ServiceCIDRs. They are used when the first one of their family is full, or when a user
-    /// requests an address in them.
+    /// Further ranges from ServiceCIDRs. They are used when the range in `networks` of the same IP family is full, or
+    /// when a user requests an address in them.
     pub more_networks: Vec<IpNet>,
     pub node_ports: RangeInclusive<u16>,
 }
@@ -61,7 +61,7 @@ fn ports_of(spec: ServiceSpec<'_>) -> BTreeSet<u16> {
         .collect()
 }
 
-/// The allocations that an update or a deletion (without `new`) releases.
+/// Returns the IPs and node ports that an update or a deletion releases. `new` is `None` for a deletion.
 pub fn released(new: Option<&Value>, old: &Value) -> Allocated {
     let (new, old) = (
         new.map(Service::new).unwrap_or_default().spec(),
@@ -276,7 +276,7 @@ impl ServiceAllocator {
                 }
                 by_port.push((number, protocol, asked));
             } else if wants {
-                // The same port in another protocol gets the same node port.
+                // Entries with the same port number but different protocols share one node port.
                 let shared = by_port
                     .iter()
                     .find(|(known, other, _)| *known == number && *other != protocol)

@@ -99,7 +99,7 @@ fn mutation(mutation: Mutation<'_>, env: &Env, path: &FieldPath) -> ErrorList {
         _ => (apply, patch, Type::object("Object")),
     };
     let at = path.child(field);
-    // Both kinds of patches consist of one expression.
+    // A JSON patch and an apply configuration both have only an `expression`, so one type reads both.
     let mut errors = Vec::from_iter(match mutation.get(field).map(ApplyConfiguration::new) {
         Some(patch) => expression(patch, ApplyConfiguration::EXPRESSION, env, &[ty], &at),
         None => Some(FieldError::required(

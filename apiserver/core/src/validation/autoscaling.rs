@@ -95,7 +95,8 @@ fn metric_spec(metric: MetricSpec<'_>, path: &FieldPath) -> ErrorList {
 /// Validates the source of a metric of the type `kind`.
 fn metric_source(source: &Value, kind: &str, path: &FieldPath) -> ErrorList {
     use ContainerResourceMetricSource as Resource;
-    // The other three sources have a subset of the fields of one of these two.
+    // Read every metric source as an object source or a resource source: these two types cover the other three's
+    // fields.
     let (object, resource) = (ObjectMetricSource::new(source), Resource::new(source));
     let mut errors = ErrorList::new();
     if kind == "Object" {

@@ -43,7 +43,7 @@ fn is_indexed(spec: JobSpec<'_>) -> bool {
     spec.completion_mode() == Some(INDEXED)
 }
 
-/// A generated selector must match the pods of this job only.
+/// Checks that a Job's generated selector matches only that Job's pods.
 fn generated_selector(job: Job<'_>) -> ErrorList {
     let mut errors = ErrorList::new();
     let (meta, selector) = (job.metadata(), job.spec().selector());
@@ -134,7 +134,7 @@ fn job_spec(spec: JobSpec<'_>, path: &FieldPath) -> ErrorList {
             let why = "only \"Never\" is supported when podFailurePolicy is specified";
             errors.push(FieldError::invalid(&path, policy, why));
         }
-        // An unset policy defaults to `Always`, so report it as missing and list the valid values.
+        // An unset `restartPolicy` defaults to `Always`, so report `Always` as missing and list the valid values.
         "" | "Always" => errors.push(FieldError::required(
             &path,
             "valid values: \"OnFailure\", \"Never\"",
@@ -226,7 +226,7 @@ pub(super) fn job_update(new: &Value, old: &Value) -> ErrorList {
     errors
 }
 
-/// Copies the fields of a pod template that may change while its Job is idle.
+/// Copies the fields of a pod template that may change while its Job is suspended and has no running pods.
 fn copy_mutable_fields<'a>(from: PodTemplateSpec<'a>, to: &mut Value) {
     let mut to = PodTemplateSpec::edit(to);
     to.metadata().copy_from(from.metadata(), ObjectMeta::ANNOTATIONS);

@@ -17,7 +17,7 @@ pub(super) const NEGATIVE: &str = "must be greater than or equal to 0";
 /// A check of a string, such as [`label`].
 pub(super) type Rule = fn(&str, &FieldPath) -> ErrorList;
 
-/// Returns the tree of a struct, or `null` if it is absent.
+/// Returns the JSON value of an API struct, or `null` if the struct is absent.
 pub(super) fn tree_of<'a>(view: impl View<'a>) -> &'a Value {
     view.raw().unwrap_or(&Value::Null)
 }
@@ -102,7 +102,7 @@ pub(super) fn selector<'a, V: View<'a>>(view: V, field: Field<V>, path: &FieldPa
     label_selector::validate(view.get_as(field), &path.child(field))
 }
 
-/// Whether `field` has changed, as Go compares it.
+/// Whether `field` differs between `new` and `old`, by Go's semantic equality.
 pub(super) fn changed<'a, V: View<'a>>(new: V, old: V, field: Field<V>) -> bool {
     !crate::zero_values::same_field(new, old, field)
 }

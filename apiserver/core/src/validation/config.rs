@@ -58,7 +58,7 @@ pub(super) fn secret(object: &Value) -> ErrorList {
         "kubernetes.io/dockerconfigjson" => &[".dockerconfigjson"],
         "kubernetes.io/ssh-auth" => &["ssh-privatekey"],
         "kubernetes.io/tls" => &["tls.crt", "tls.key"],
-        // Either key is enough.
+        // A basic-auth Secret needs only one of the keys `username` and `password`.
         "kubernetes.io/basic-auth" if !data.contains_key("username") && !data.contains_key("password") => {
             &["username", "password"]
         }

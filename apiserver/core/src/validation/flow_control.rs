@@ -34,8 +34,8 @@ pub(super) fn status(object: &Value) -> ErrorList {
     errors
 }
 
-/// Rejects changes to `exempt` and `catch-all`, which keep administrators' access and give every request a priority
-/// level.
+/// Rejects changes to the mandatory objects `exempt` and `catch-all`. They ensure that administrators keep their access
+/// and that every request has a priority level.
 fn mandatory(plural: &str, object: &Value) -> Option<FieldError> {
     let name = tree::name(object);
     if ![EXEMPT, CATCH_ALL].contains(&name) {
@@ -43,7 +43,7 @@ fn mandatory(plural: &str, object: &Value) -> Option<FieldError> {
     }
     let defaults = kubeschema::startup_objects().remove(plural)?;
     let mut fixed = defaults.into_iter().find(|known| tree::name(known) == name)?;
-    // A FlowSchema has no `type`, so only its whole spec is read through this view.
+    // This also works for a FlowSchema: it has no `spec.type`, so its spec is only compared as a whole.
     let spec = PriorityLevelConfiguration::new(object).spec();
     let mut fixed = PriorityLevelConfiguration::edit(&mut fixed);
     let mut exception = "";

@@ -363,7 +363,7 @@ fn canonical_cidr(text: &str, path: &FieldPath) -> ErrorList {
     vec![FieldError::invalid(path, text, why)]
 }
 
-/// Validates an update of a ServiceCIDR. The only change allowed is a second CIDR for a single-stack one.
+/// Validates an update of a ServiceCIDR. The only change allowed is adding a second CIDR to a single-stack ServiceCIDR.
 pub(super) fn service_cidr_update(object: &Value, old: &Value) -> ErrorList {
     let (new, old) = (ServiceCIDR::new(object).spec(), ServiceCIDR::new(old).spec());
     match (new.cidrs().as_slice(), old.cidrs().as_slice()) {

@@ -230,7 +230,8 @@ fn resource_claims(spec: PodSpec<'_>, path: &FieldPath) -> ErrorList {
     errors
 }
 
-/// With `hostNetwork`, `hostPort` must equal `containerPort`. Templates may omit it, because pods get it by defaulting.
+/// With `hostNetwork`, `hostPort` must equal `containerPort`. Pod templates may omit `hostPort`, because it is
+/// defaulted when the pod is created.
 fn host_network_ports(spec: PodSpec<'_>, is_pod: bool, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
     if !spec.host_network() {

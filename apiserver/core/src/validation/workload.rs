@@ -16,8 +16,8 @@ use crate::label_selector::LabelSelector;
 use crate::validation::check::{items, supported, tree_of};
 use crate::{metadata, tree};
 
-/// Checks that a workload's selector is present, valid, not empty, and matches the labels of its pod template. The
-/// specs of all workloads in the group `apps` have these two fields of a ReplicaSet's.
+/// Checks that a workload's selector is present, valid, not empty, and matches the labels of its pod template. Any
+/// `apps` workload can be passed as a ReplicaSet, because all of them have `selector` and `template`.
 fn selector(spec: ReplicaSetSpec<'_>, kind: &str, path: &FieldPath) -> ErrorList {
     let (selector, at) = (spec.selector(), path.child("selector"));
     if !selector.is_set() {
@@ -312,7 +312,8 @@ pub(super) fn controller_revision(object: &Value) -> ErrorList {
 
 /// Validates a workload's status: no counter is negative or greater than `status.replicas`.
 pub(super) fn status(new: &Value, old: &Value) -> ErrorList {
-    // A StatefulSet has all but one of the counters that are compared. Those that another kind lacks read as 0.
+    // Read every workload's status as a StatefulSet's, which has all compared counters but `fullyLabeledReplicas`. A
+    // counter that a kind lacks reads as 0.
     let (status, path) = (StatefulSet::new(new).status(), FieldPath::new("status"));
     let mut errors = ErrorList::new();
     let Some(fields) = tree_of(status).as_object() else {

@@ -58,8 +58,8 @@ impl Cluster {
         seen
     }
 
-    /// Temporarily removes a pod from its node. Until it is put back, nothing else may change. Returns whether it was
-    /// there.
+    /// Temporarily removes a pod from its node. The cluster must not change otherwise until the pod is put back.
+    /// Returns whether the pod was on a node.
     pub(crate) fn lift(&mut self, slot: PodSlot) -> bool {
         let Some(placed) = &self.pods[slot] else {
             return false;
@@ -111,7 +111,7 @@ impl Cluster {
         }
     }
 
-    /// Gives a pod a slot on a node.
+    /// Adds a pod to a node, and returns the pod's slot (its index in `pods`).
     pub(super) fn occupy(&mut self, info: Arc<PodInfo>, node: &str, assumed: bool) -> PodSlot {
         for key in info.affinity.topology_keys() {
             self.index_topology(key);
@@ -132,7 +132,7 @@ impl Cluster {
         slot
     }
 
-    /// Frees a slot and everything that its pod used.
+    /// Removes the pod in `slot` from its node, and releases the resources that the pod used.
     pub(super) fn vacate(&mut self, slot: PodSlot) -> Option<Arc<PodInfo>> {
         self.lift(slot);
         let placed = self.pods[slot].take()?;

@@ -1,7 +1,7 @@
 //! Equivalence classes of pods: pods with the same namespace, labels and inter-pod affinity terms.
 //!
-//! The pods of a controller are alike, so selectors are matched once per class instead of once per pod. What
-//! remains is to add up the class's counts per node.
+//! The pods of a controller are alike, so selectors are matched once per class instead of once per pod. A plugin then
+//! only adds up the matching classes' pod counts for each node.
 
 use super::NodeSlot;
 use crate::pod_info::{PodAffinity, PodInfo};
@@ -32,7 +32,8 @@ pub(crate) struct ClassKey {
 #[derive(Debug, Default)]
 pub(crate) struct PodClass {
     pub(crate) key: Arc<ClassKey>,
-    /// The class's pod counts per node, sorted by slot. An entry stays at zero while its pods are temporarily removed.
+    /// The class's pod count on each node, sorted by node slot. An entry is kept, even with a count of zero, while its
+    /// pods are temporarily removed.
     nodes: Vec<OnNode>,
 }
 

@@ -33,7 +33,7 @@ pub(super) struct Pools {
     pool_of: BTreeMap<String, PoolId>,
     /// For each node, how many node-local slices each pool has on it.
     of_node: BTreeMap<String, BTreeMap<PoolId, usize>>,
-    /// How many slices of each pool aren't local to one node.
+    /// For each pool, the number of its slices that aren't local to a single node.
     elsewhere: BTreeMap<PoolId, usize>,
 }
 

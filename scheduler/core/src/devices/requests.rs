@@ -143,15 +143,15 @@ impl<'a> PendingClaim<'a> {
 }
 
 impl<'a> Alternative<'a> {
-    /// The CEL expressions of the class, then of the request. Each comes with its class, if any, and its
-    /// index, for error messages.
+    /// Returns the CEL selectors of the device class, then those of the request. For error messages, each selector
+    /// comes with its index and, if it belongs to the class, with that class.
     pub(super) fn selectors(&self) -> impl Iterator<Item = (Option<&'a DeviceClass>, usize, &'a str)> {
         let class = self.class;
         let of_class = class.spec.selectors.iter().flatten().enumerate();
         let of_class = of_class.map(move |(index, selector)| (Some(class), index, selector));
         let own = self.selectors.iter().enumerate();
         let own = own.map(|(index, selector)| (None, index, selector));
-        // A selector without a CEL expression is of an unknown, later type. It selects nothing.
+        // A selector without a CEL expression has a type from a later Kubernetes release. It selects nothing.
         of_class.chain(own).map(|(class, index, selector)| {
             let expression = selector.cel.as_ref().map(|cel| cel.expression.as_str());
             (class, index, expression.unwrap_or("false"))

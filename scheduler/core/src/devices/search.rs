@@ -24,8 +24,8 @@ const MAX_DEVICES: usize = 32;
 const MAX_POD_DEVICES: usize = 256;
 /// How many devices and alternatives are tried on one node before the search fails. Upstream times out after 10 s.
 const MAX_STEPS: u32 = 20_000;
-/// This many steps per node don't count against the shared budget, so that long searches on other nodes can't
-/// hide an easy solution.
+/// The number of search steps per node that don't count against the budget that all nodes share. A node with an easy
+/// solution is then found even if long searches on other nodes have used up the budget.
 const FREE_STEPS: u32 = 64;
 /// The search budget that all nodes share, counted in devices examined.
 pub(super) const SHARED_EFFORT: usize = 2_000_000;
@@ -138,7 +138,7 @@ impl<'a> Search<'a> {
         own.count().saturating_add(count) <= MAX_DEVICES && self.chosen.len() + count <= MAX_POD_DEVICES
     }
 
-    /// Chooses `left` devices, beginning with the one at `from`, and continues with the next request.
+    /// Chooses `left` more devices from the candidates at index `from` and later, then continues with the next request.
     fn pick(
         &mut self,
         at: At,

@@ -18,7 +18,7 @@ const ATTEMPT_BUDGET: u64 = 10 * SELECTOR_BUDGET;
 /// The fixed cost that is charged for each evaluation on a device.
 const DEVICE_COST: u64 = 20;
 
-/// Why it is unknown whether a selector selects a device. The text appears in the pod's events.
+/// The reason why a selector has no result for a device. The text appears in the pod's events.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum SelectorError {
     #[error("CEL compile error: {0}")]

@@ -1,7 +1,7 @@
 //! Computes the writes that allocate and reserve a claim, which may have changed since the decision.
 //!
-//! Each step looks at the current claim. So a step whose response was lost is recognized as done, and a claim
-//! that somebody else allocated or deleted is left alone.
+//! Each write is computed from the claim's current state. A write whose response was lost is therefore recognized as
+//! done, and a claim that another client has allocated or deleted is left alone.
 
 use super::{DEVICE_FINALIZER, allocation_of};
 use crate::pod_info::PodInfo;
@@ -85,7 +85,7 @@ impl ClaimAction {
         Ok(ClaimWrite::Status(next))
     }
 
-    /// The write that removes the reservation of a pod that wasn't bound. The allocation stays for the next attempt.
+    /// Returns the write that unreserves the claim after a failed binding. The allocation stays for the next attempt.
     pub fn undo(&self, current: &ResourceClaim, pod: &PodInfo) -> ClaimWrite {
         if !users(current).any(|user| user.uid == pod.uid) {
             return ClaimWrite::Done;

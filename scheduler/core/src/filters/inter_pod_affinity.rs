@@ -15,7 +15,7 @@ pub(crate) struct AffinityState {
     required: Vec<(String, Vec<i64>)>,
     /// For each required anti-affinity term, its topology key and, per domain, whether a matching pod is there.
     anti: Vec<(String, Vec<bool>)>,
-    /// Whether this is the first pod of a group that should run together. It may start anywhere.
+    /// Whether this is the first pod of a group with affinity to each other. Such a pod may run in any domain.
     starts_group: bool,
 }
 
@@ -94,7 +94,7 @@ fn required(cluster: &Cluster, pod: &PodInfo) -> Vec<(String, Vec<i64>)> {
         return counts;
     }
     for class in cluster.classes().all() {
-        // A pod counts for every term's topology, but only if it matches them all.
+        // An existing pod is counted only if it matches all terms. It is then counted in each term's topology.
         let shared = &class.key;
         if !matches_all(cluster, terms, &shared.namespace, &shared.labels) {
             continue;

@@ -96,7 +96,7 @@ impl SpreadState {
     }
 }
 
-/// Whether a node's pods count for a constraint of `pod`.
+/// Whether the pods on `node` are included in the counts of `constraint`, given its node affinity and taints policies.
 pub(crate) fn counts_node(
     cluster: &Cluster,
     constraint: &SpreadConstraint,

@@ -102,7 +102,7 @@ impl AffinityTerm {
         }
     }
 
-    /// The number of comparisons that matching one pod may take.
+    /// The maximum number of comparisons needed to match one pod against this term.
     pub(crate) fn size(&self) -> usize {
         let selectors = self.selector.iter().chain(&self.namespace_selector);
         1 + selectors.map(Selector::size).sum::<usize>()

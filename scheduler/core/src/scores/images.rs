@@ -22,7 +22,8 @@ pub(super) fn locality(cluster: &Cluster, slot: NodeSlot, pod: &PodInfo) -> i64 
         .iter()
         .filter_map(|image| {
             let size = info.images.get(image)?;
-            // An image that only few nodes have counts little. Otherwise, all pods would go to these nodes.
+            // Scale the score by the fraction of nodes that have the image. Otherwise, all pods would go to the few
+            // nodes that have a rare image.
             let spread = i64::try_from(cluster.image_spread(image)).unwrap_or(0);
             Some(i64::try_from(i128::from(*size) * i128::from(spread) / i128::from(nodes)).unwrap_or(0))
         })

@@ -7,7 +7,7 @@ use crate::cluster::{Cluster, NodeSlot, PodClass};
 use crate::pod_info::{AffinityTerm, PodInfo};
 use std::collections::BTreeMap;
 
-/// The weight of a required affinity of an existing pod that the new pod satisfies.
+/// The score weight of an existing pod's required affinity term, if the new pod matches that term.
 const HARD_AFFINITY_WEIGHT: i64 = 1;
 
 /// Scores `nodes`, or returns `None` if no term applies.

@@ -23,7 +23,7 @@ impl Limits {
 }
 
 impl Volumes {
-    /// Whether the pod's volumes that aren't on the node yet exceed the limit of a driver.
+    /// Whether adding the pod's volumes to the node would exceed a driver's limit. Volumes already there count once.
     pub(crate) fn exceed_limits(&self, cluster: &Cluster, slot: NodeSlot, pod: &PodInfo) -> bool {
         let limits = self.limits.get(cluster.node_name(slot));
         let Some(Limits(limits)) = limits.filter(|limits| !limits.0.is_empty()) else {

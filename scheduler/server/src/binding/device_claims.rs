@@ -46,8 +46,8 @@ impl Binder {
         }
     }
 
-    /// Writes until `next` finds nothing more to write. Returns the claim in that state. If the response of a write
-    /// was lost, the claim is read.
+    /// Updates the claim until `next` returns no further write, and returns the final claim. If the response to a write
+    /// is lost, the claim is read again to learn the outcome.
     async fn write_claim(
         &self,
         action: &ClaimAction,

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 /// delay is long because each panic forces a relist of all objects.
 const SKIP_DURATION: Duration = Duration::from_secs(300);
 
-/// What the scheduler is working on.
+/// The object that the scheduler is processing, which is blamed if the scheduler panics.
 pub(super) enum Subject {
     /// The scheduler is adding this version of an object to its cache.
     Change {
@@ -40,7 +40,7 @@ pub(super) struct Suspects {
 }
 
 impl Suspects {
-    /// The next change that isn't known to cause a panic. It becomes the current subject.
+    /// Returns the next change that isn't known to cause a panic, and records its object as the one being processed.
     pub(super) fn next<K: kube::Resource>(&mut self, changes: &mut Changes<K>) -> Option<Change<K>> {
         self.current = None;
         loop {
@@ -59,7 +59,7 @@ impl Suspects {
         }
     }
 
-    /// Records that the current subject caused a panic, so that it is skipped.
+    /// Records that the object being processed caused a panic, so that it is skipped.
     pub(super) fn blame(&mut self) {
         self.pods.retain(|_, since| since.elapsed() < SKIP_DURATION);
         match self.current.take() {

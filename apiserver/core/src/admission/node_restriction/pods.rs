@@ -34,8 +34,8 @@ pub(super) fn check(write: &Write<'_>) -> Result<(), ApiError> {
     }
 }
 
-/// Rejects changes of labels, which would add the pod to Services and policies, and of claim statuses, which would let
-/// the node read the named claims.
+/// Rejects a pod status update that changes labels or ResourceClaim statuses. New labels could add the pod to Services
+/// and policies, and new claim statuses would let the node read the claims that they name.
 fn status(write: &Write<'_>) -> Result<(), ApiError> {
     let pods @ [_, old] = [write.new, write.old].map(Pod::new);
     own(write, old, "update pod status for")?;
@@ -82,8 +82,8 @@ fn mirror(write: &Write<'_>) -> Result<(), ApiError> {
     }
 }
 
-/// Requires the Node to be the mirror pod's controller. Otherwise a workload could adopt it in place of one of its own
-/// pods.
+/// Requires the Node to be the mirror pod's controller. Otherwise, a workload controller could adopt the mirror pod and
+/// count it as one of its replicas.
 fn owner(write: &Write<'_>) -> Result<(), ApiError> {
     let node = write.node;
     let is_node =

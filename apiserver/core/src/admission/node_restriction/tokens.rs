@@ -1,4 +1,4 @@
-//! A node may request only tokens that are bound to its own pods, for the audiences that their volumes need.
+//! A node may request only tokens that are bound to its own pods, and only for audiences that the pods' volumes need.
 
 use super::Write;
 use crate::authorization::Attributes;
@@ -11,7 +11,8 @@ use kubeview::storage_v1::CSIDriver;
 use kubeview::{Field, View};
 use serde_json::Value;
 
-/// The RBAC verb that grants further audiences. A rule gives the audience as resource and the service account as name.
+/// The RBAC verb that lets a node request tokens for further audiences. In such a rule, `resources` lists the audiences
+/// and `resourceNames` lists the service accounts.
 const AUDIENCE_VERB: &str = "request-serviceaccounts-token-audience";
 /// The CSI drivers to which in-tree volume sources have been migrated (`k8s.io/csi-translation-lib`).
 const MIGRATED: [(Field<Volume>, &str); 7] = [
@@ -101,7 +102,7 @@ fn driver_of_claim(write: &Write<'_>, claim: &str) -> Option<String> {
         return None;
     }
     let volume = write.objects.get("", "persistentvolumes", "", volume)?;
-    // A PersistentVolume names these sources as a pod's volume does.
+    // These volume sources have the same field names in a PersistentVolume as in a pod's volume.
     driver_of(PersistentVolume::new(&volume).spec().cast()).map(str::to_owned)
 }
 

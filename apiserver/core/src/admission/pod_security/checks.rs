@@ -129,7 +129,7 @@ impl<'a> Subject<'a> {
         (!names.is_empty()).then(|| format!("{} {}", plural("container", names.len()), quoted(&names)))
     }
 
-    /// Like [`Subject::failing`], but also checks the pod's own security context: `pod and container "a"`.
+    /// Formats the pod and containers for whose security context `sets` is true, such as `pod and container "a"`.
     /// `sets` may read only the fields that the security contexts of pods and containers share.
     fn setters(&self, mut sets: impl FnMut(SecurityContext<'a>) -> bool) -> Option<String> {
         let pod = sets(self.spec.security_context().cast()).then(|| "pod".to_owned());

@@ -23,7 +23,7 @@ pub(super) struct Policy {
     pub(super) minor: Option<u32>,
 }
 
-/// The `enforce` and `warn` policies of a namespace. Its `audit` labels are only validated.
+/// The `enforce` and `warn` policies of a namespace. The `audit` labels are validated but have no effect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Policies {
     pub(super) enforce: Policy,

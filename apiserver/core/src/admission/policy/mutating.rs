@@ -30,7 +30,7 @@ struct Mutation {
 }
 
 impl MutatingPolicy {
-    /// Parses a policy and picks its own bindings from the list of all `MutatingAdmissionPolicyBinding`s.
+    /// Parses a policy and selects the `MutatingAdmissionPolicyBinding`s in `bindings` that refer to it.
     pub fn read(policy: &Value, bindings: &[Arc<Value>]) -> Self {
         let policy = MutatingAdmissionPolicy::new(policy);
         let (common, env) = Policy::read(policy.cast(), bindings);

@@ -58,7 +58,7 @@ struct BindingResult {
 }
 
 impl ValidatingPolicy {
-    /// Parses a policy and picks its own bindings from the list of all `ValidatingAdmissionPolicyBinding`s.
+    /// Parses a policy and selects the `ValidatingAdmissionPolicyBinding`s in `bindings` that refer to it.
     pub fn read(policy: &Value, bindings: &[Arc<Value>]) -> Self {
         let policy = ValidatingAdmissionPolicy::new(policy);
         let (common, env) = Policy::read(policy, bindings);

@@ -35,7 +35,7 @@ struct Volume {
 }
 
 impl NodeGraph {
-    /// Adds a pod. One that isn't bound to a node grants nothing.
+    /// Adds or updates a pod. A pod that isn't bound to a node grants no access.
     pub fn upsert_pod(&mut self, pod: &Value) {
         let key = (tree::namespace(pod).to_owned(), tree::name(pod).to_owned());
         self.remove_pod(&key.0, &key.1);
@@ -64,7 +64,7 @@ impl NodeGraph {
     pub fn upsert_volume(&mut self, volume: &Value) {
         let spec = PersistentVolume::new(volume).spec();
         let (claim, csi) = (spec.claim_ref(), spec.csi());
-        // Several in-tree sources have a `secretRef` like that of RBD.
+        // Several in-tree volume sources have a `secretRef` field, so read each source as if it were an RBD source.
         let sources = spec.raw().and_then(Value::as_object).into_iter().flatten();
         let secrets = sources
             .map(|(_, source)| RBDPersistentVolumeSource::new(source).secret_ref())

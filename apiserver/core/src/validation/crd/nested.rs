@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use super::check;
 use crate::field_error::{ErrorList, FieldError, FieldPath};
 
-/// The keywords that are forbidden in nested schemas, each with the word for its zero value in the error.
+/// The keywords that are forbidden in nested schemas, each with the word that its error uses for "not set".
 const DESCRIBING: [(Field<Schema<'static>>, &str); 13] = [
     (Schema::TYPE, "empty"),
     (Schema::ADDITIONAL_PROPERTIES, "undefined"),
@@ -27,7 +27,8 @@ const DESCRIBING: [(Field<Schema<'static>>, &str); 13] = [
 
 /// Validates the `allOf`, `anyOf`, `oneOf` and `not` schemas of one schema node.
 pub(super) fn restrictions(schema: Schema<'_>, path: &FieldPath, errors: &mut ErrorList) {
-    // An `anyOf` that only spells out `x-kubernetes-int-or-string` may specify types, here or in the first `allOf`.
+    // An `anyOf` that only restates `x-kubernetes-int-or-string` may specify types. Such an `anyOf` may be in this
+    // schema or in the first item of its `allOf`.
     let first = schema.all_of().first().filter(|first| is_int_or_string(*first));
     for (alternative, at) in alternatives(schema, is_int_or_string(schema), path) {
         let skip_any_of = first.is_some() && at == path.child("allOf").index(0);

@@ -238,7 +238,7 @@ fn spread_keys(constraint: Constraint<'_>, path: &FieldPath) -> ErrorList {
     if !keys.is_empty() && !selector.is_set() {
         return vec![FieldError::forbidden(path, NO_SELECTOR)];
     }
-    // The create hook has added each key to the selector once, so a second occurrence comes from the user.
+    // On create, the server added each key to the selector once, so a second occurrence comes from the user.
     let mut selected: BTreeSet<&str> = selector.match_labels().keys().collect();
     let expressions = selector.match_expressions().iter().map(|item| item.key());
     let repeated: BTreeSet<&str> = expressions.filter(|key| !selected.insert(key)).collect();

@@ -176,7 +176,7 @@ fn ports(container: Container<'_>, path: &FieldPath) -> ErrorList {
     errors
 }
 
-/// Reports host ports that are already in `taken`, and adds the container's to it.
+/// Reports the container's host ports that are already in `taken`, and adds the others to `taken`.
 fn host_ports(container: Container<'_>, taken: &mut BTreeSet<String>, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
     for (port, path) in items(container.ports(), &path.child("ports")) {

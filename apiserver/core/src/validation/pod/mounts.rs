@@ -44,7 +44,7 @@ pub(super) fn mounts(container: Container<'_>, volumes: &Volumes<'_>, path: &Fie
     errors
 }
 
-/// Validates `subPath` and `subPathExpr`. As in upstream, some errors have the path of the list, `list_path`.
+/// Validates `subPath` and `subPathExpr`. As in upstream, some errors are reported at `list_path`, the mount list.
 fn sub_path(mount: VolumeMount<'_>, of_image: bool, path: &FieldPath, list_path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
     let (plain, expanded) = (mount.sub_path(), mount.sub_path_expr());

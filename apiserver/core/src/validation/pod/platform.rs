@@ -1,7 +1,7 @@
 //! Validates OS-specific pod settings (`validateWindows`, `validateLinux`, `ValidateAppArmorPodAnnotations`,
 //! `ValidateSeccompPodAnnotations`), and runs the other pod rules that stored objects may violate.
 //!
-//! PodSecurity skips checks of Linux settings in Windows pods. That is safe only because they can't have any.
+//! PodSecurity skips checks of Linux settings in Windows pods. That is safe only because this module forbids them.
 //! Stored objects may violate these rules, so an update is rejected only for the errors that it adds.
 
 use std::collections::BTreeSet;

@@ -36,7 +36,7 @@ pub(in super::super) fn update(new: &Value, old: &Value) -> ErrorList {
     }
     if let Some(error) = deadline(new, old, &path) {
         errors.push(error);
-        // As in upstream, a rejected value ends the validation, but a removed one doesn't.
+        // As in upstream, an invalid new deadline ends the validation early, but removing the deadline doesn't.
         if new.active_deadline_seconds().is_some() {
             return errors;
         }
@@ -124,7 +124,8 @@ fn only_removed_gates(new: PodSpec<'_>, old: PodSpec<'_>, path: &FieldPath) -> E
     errors
 }
 
-/// While a pod has scheduling gates, its node selection may be narrowed. Reverts these fields in `spec`.
+/// Checks that a pod with scheduling gates only narrows its node selection. Then resets the node selection in `spec` to
+/// that of `old`.
 fn gated_changes(mut spec: Edit<'_, PodSpec<'static>>, old: PodSpec<'_>, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
     let selector = spec.view().node_selector();
@@ -328,7 +329,7 @@ fn removed(
     errors
 }
 
-/// Whether claims, or resources other than CPU and memory, differ.
+/// Whether `now` and `before` differ in their claims, or in any resource other than CPU and memory.
 fn changes_others<'a>(now: ResourceRequirements<'a>, before: ResourceRequirements<'a>) -> bool {
     let is_other = |&(name, _): &(&str, &Value)| !matches!(name, "cpu" | "memory");
     let others = |amounts: Map<'a, &'a Value>| amounts.iter().filter(is_other);
