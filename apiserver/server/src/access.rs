@@ -1,4 +1,5 @@
-//! Authorizes requests: the group system:masters and health checks first, then the authorizers of `authz`.
+//! Authorizes requests. The group `system:masters` and health checks are always allowed. All other requests go to the
+//! authorizers of `authz`.
 
 mod indexers;
 
@@ -43,7 +44,8 @@ fn is_health(path: &str) -> bool {
 /// Authorizes a request.
 ///
 /// # Errors
-/// 403 with upstream's message; 500 if a webhook failed that might have allowed the request.
+/// 403 with upstream's message if the request isn't allowed. 500 instead if an authorization webhook failed and no
+/// authorizer allowed or denied the request.
 pub(crate) async fn authorize(
     state: &State,
     user: &UserInfo,

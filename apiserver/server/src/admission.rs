@@ -1,8 +1,8 @@
 //! Admission control: plugins, policies and webhooks that may change or reject a write.
 //!
 //! The order is upstream's. First come the mutating plugins, policies and webhooks, then those that asked for
-//! reinvocation. The validating plugins, policies and webhooks then check the final object. A cache miss reruns only
-//! the plugins, not the webhooks.
+//! reinvocation. The validating plugins, policies and webhooks then check the final object. If a plugin needs an object
+//! that isn't in the watch caches, the object is read from the store and only the plugins run again.
 
 mod cel_inputs;
 mod conversions;
@@ -92,7 +92,7 @@ pub(crate) async fn validate(
 }
 
 /// Runs policies and webhooks on an object that is posted to a subresource: a `Binding`, an `Eviction` or a
-/// `TokenRequest`. The writes that result from it aren't sent to them again.
+/// `TokenRequest`. The writes that result from this object skip policies and webhooks.
 pub(crate) async fn admit_posted(
     state: &State,
     resource: &Resource,
@@ -109,7 +109,7 @@ pub(crate) async fn admit_posted(
     Ok(())
 }
 
-/// Runs mutating policies and webhooks on an object that was sent to a subresource. Plugins don't apply to it.
+/// Runs mutating policies and webhooks on an object that was sent to a subresource. Admission plugins aren't run.
 async fn mutate_posted(
     state: &State,
     resource: &Resource,

@@ -183,7 +183,8 @@ async fn sync_api_services(state: &State) -> Result<(), ApiError> {
     let start = Start::After(cache.revision());
     let mut changes = cache.subscribe(start, Filter::default())?.queue;
     loop {
-        // Only simulations run without TLS. They skip this, because generated keys would make them nondeterministic.
+        // Only simulations run without TLS. They skip the front proxy's CA, because generating keys isn't
+        // deterministic.
         if state.config.serving.is_some() {
             match front_proxy::refresh(state, &mut ca).await {
                 Ok(()) => {}
@@ -271,7 +272,7 @@ async fn check_all(state: &State, remotes: Vec<Remote>) -> Result<(), ApiError> 
     }
     *state.aggregation.remotes.write() = Arc::new(known.clone());
     if openapi::update(state, &known).await {
-        // An empty change of the registry invalidates the cached OpenAPI documents.
+        // Any call of `change_registry`, even one that changes nothing, invalidates the cached OpenAPI documents.
         state.change_registry(|_| {});
     }
     Ok(())

@@ -80,7 +80,7 @@ impl LogFile {
             .mode(0o600)
             .open(path)?;
         make_private(path);
-        // A failure to list the directory is ignored, because the log works without that.
+        // If the directory can't be listed, the rotated files keep their modes. That doesn't affect logging.
         for old in old_files(path).unwrap_or_default() {
             make_private(&old);
         }
@@ -135,7 +135,8 @@ fn old_files(log: &Path) -> std::io::Result<Vec<PathBuf>> {
     Ok(old)
 }
 
-/// Sets mode 0600 on a file that everybody may read. A mode such as 0640 is the administrator's choice, and stays.
+/// Restricts a world-readable file to mode 0600. Other modes, such as 0640, are the administrator's choice and are
+/// kept.
 fn make_private(path: &Path) {
     let is_public = path
         .symlink_metadata()
@@ -278,8 +279,8 @@ impl Record {
         }
     }
 
-    /// Records the response and writes the final event. For a long-running request, that happens when its body is
-    /// dropped.
+    /// Records the response and writes the final event. For a long-running request, the event is written when the
+    /// response body is dropped.
     pub(crate) async fn complete(mut self, response: Response, long_running: bool) -> Response {
         let status = response.status().as_u16();
         self.event["responseStatus"] = json!({"metadata": {}, "code": status});

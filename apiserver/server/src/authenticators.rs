@@ -1,4 +1,4 @@
-//! The verifiers of tokens that need no stored objects: service account keys, OIDC issuers and the token webhook.
+//! Verifies tokens without reading stored objects: with service account keys, OIDC issuers or the token webhook.
 
 mod claims;
 mod configuration;

@@ -98,7 +98,8 @@ pub struct ServingLimits {
     pub body_bytes: usize,
     /// The timeout of all requests except long-running ones, such as watches, logs and exec.
     pub request_timeout: Duration,
-    /// Upstream's `--max-requests-inflight`. Added to `max_writes`, it gives the seats that the priority levels share.
+    /// Upstream's `--max-requests-inflight`. The sum of this and `max_writes` is the number of seats that API Priority
+    /// and Fairness divides among the priority levels.
     pub max_reads: usize,
     /// Upstream's `--max-mutating-requests-inflight`. See `max_reads`.
     pub max_writes: usize,

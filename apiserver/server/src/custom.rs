@@ -27,7 +27,7 @@ const CATCH_UP: Duration = Duration::from_secs(1);
 /// Looks up the resource of a request. For an unknown one, catches up with the store first, because its CRD may be new.
 ///
 /// # Errors
-/// 404 only if it is certain that no CRD defines it.
+/// 404 only if it is certain that no CRD defines the resource.
 pub(crate) async fn resource_of(state: &State, info: &RequestInfo) -> Result<Arc<Resource>, ApiError> {
     let find = || {
         let registry = state.registry();

@@ -20,8 +20,8 @@ use serde_json::Value;
 
 const RBAC: &str = "rbac.authorization.k8s.io";
 const DEVICES: &str = "resource.k8s.io";
-/// The fields that the garbage collector changes, which need no check. Any other change can grant permissions, even a
-/// label through role aggregation.
+/// The fields that the garbage collector changes, which need no check. A change of any other field can grant
+/// permissions. Even a label can, through ClusterRole aggregation.
 const HARMLESS: [[&str; 2]; 3] = [
     ["metadata", "ownerReferences"],
     ["metadata", "finalizers"],

@@ -42,7 +42,8 @@ impl QueueSet {
     fn leave(&mut self, level: &str) {
         for ticket in self.levels.leave(level) {
             if let Some(waiting) = self.waiting.remove(&ticket) {
-                // If the client has just disconnected, dropping its `Waiting` releases the seat.
+                // If the client has just disconnected, the send fails, and its `Waiting` releases the seat when
+                // dropped.
                 let _ = waiting.send(());
             }
         }

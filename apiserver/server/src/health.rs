@@ -1,8 +1,8 @@
 //! `/healthz`, `/livez`, `/readyz` with their named checks.
 //!
-//! The leader checks of the scheduler and the controllers fail at their own paths and in verbose output, but don't
-//! change the overall status. They fail on all servers at once, and load balancers would cut off the API that is needed
-//! for the repair.
+//! The checks that the scheduler and the controllers have a leader don't affect the overall status. Their failures show
+//! only at their own paths and in verbose output. Such a check fails on all API servers at once, so load balancers
+//! would otherwise cut off the API that is needed for the repair.
 
 use crate::http::{Response, text_response};
 use crate::leaders;
@@ -89,8 +89,8 @@ impl Health {
             } else {
                 let passed = self.check(name).await.is_ok();
                 failed |= !passed;
-                // Endpoints of another cluster's store are named in the output, because only an operator can correct
-                // them.
+                // The output names store endpoints that belong to another cluster, because only an operator can correct
+                // that configuration.
                 let foreign = match *name {
                     "etcd" => self.state.store.foreign_endpoints(),
                     _ => String::new(),

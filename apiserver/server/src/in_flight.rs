@@ -23,12 +23,13 @@ use tokio_util::sync::CancellationToken;
 
 /// The limit of unread response bytes for one user. It is enough for about a hundred large lists at once.
 const USER_BYTES: usize = 128 << 20;
-/// Above this total of all users, the limit for one user drops to [`CROWDED_USER_BYTES`].
+/// When the unread bytes of all users exceed this total, the limit for one user drops to [`CROWDED_USER_BYTES`].
 const CROWDED_BYTES: usize = 384 << 20;
 const CROWDED_USER_BYTES: usize = 2 << 20;
-/// Above this total, only administrators, nodes and the control plane get large responses.
+/// When the unread bytes of all users exceed this total, only administrators, nodes and the control plane get large
+/// responses.
 const TOTAL_BYTES: usize = 512 << 20;
-/// Writes and running watches continue until their user exceeds the limit by this much.
+/// Writes and running watches continue until their user exceeds the limit of unread bytes by this much.
 const MARGIN_BYTES: usize = 16 << 20;
 /// A client that reads nothing for this long is disconnected. It equals upstream's timeout for a whole response.
 const STALL_SECONDS: u32 = 60;
@@ -77,7 +78,7 @@ impl InFlight {
     /// Starts counting the bytes of one response.
     ///
     /// # Errors
-    /// 429 for a write if the user exceeds the limit by more than the margin.
+    /// 429 for a write if the user's unread bytes exceed the limit by more than `MARGIN_BYTES`.
     pub(crate) fn begin(
         &self,
         user: &UserInfo,
@@ -166,7 +167,7 @@ impl Transfer {
         let [own, user, total] = self.counters().map(|bytes| bytes.load(Relaxed));
         let others = user.saturating_sub(own);
         match total.saturating_sub(own) {
-            // The margin isn't added to the total limit, because it would add up over many users.
+            // `margin` isn't added to `TOTAL_BYTES`, because each of many users could then use that much extra memory.
             TOTAL_BYTES.. if !self.is_system => margin == 0 || others > 0,
             CROWDED_BYTES.. if !self.is_system => others >= CROWDED_USER_BYTES + margin,
             _ => others >= USER_BYTES + margin,
@@ -183,7 +184,7 @@ impl Transfer {
             self.set_seat(None);
         }
         if self.own.load(Relaxed) == 0 {
-            // Nothing is unread, so the server is the slow side and the client isn't stalled.
+            // The client has read everything sent so far. It is waiting for the server, so it doesn't count as stalled.
             self.stalled_seconds.fetch_min(1, Relaxed);
         } else if seconds >= STALL_SECONDS && (self.kind != Kind::Stream || self.exceeds_limit_by(0)) {
             self.hang_up.cancel();
@@ -192,7 +193,7 @@ impl Transfer {
 }
 
 impl Charge {
-    /// Charges more bytes. Returns whether the user is still below the limit.
+    /// Counts more bytes against the user's limit. Returns whether the user is still below that limit.
     pub(crate) fn grow(&mut self, bytes: usize) -> bool {
         self.add(bytes);
         !self.transfer.exceeds_limit_by(0)

@@ -13,13 +13,13 @@ use std::time::Duration;
 
 /// The components that elect a leader. Each uses the Lease `kube-system/kube-NAME`.
 pub(crate) const COMPONENTS: [&str; 2] = ["scheduler", "controller-manager"];
-/// The annotation in which a leader reports why it can't work, as `REASON HOLDER`. It counts only if it names the
-/// current holder, because a successor of another release might leave it in place.
+/// The annotation in which a leader reports why it can't work, as `REASON HOLDER`. It is ignored unless it names the
+/// Lease's current holder, because a new leader that runs another release might not remove it.
 const DEGRADED_ANNOTATION: &str = "trireme/holder-trouble";
-/// A lease counts as renewed for `leaseDurationSeconds`, clamped to this range. A leader with slow writes sets a longer
-/// duration.
+/// A Lease counts as held for `leaseDurationSeconds` after its last renewal, clamped to this range of seconds. A leader
+/// whose writes are slow sets a longer duration.
 const RENEWED_WITHIN: RangeInclusive<i64> = 15..=180;
-/// The limit for waiting for the Lease cache, because health checks and metrics must respond even without a store.
+/// How long to wait for the Lease cache. Health checks and metrics must respond even if the store is unreachable.
 const CACHE_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]

@@ -46,7 +46,10 @@ impl ApiServer {
     /// # Errors
     /// When a key or certificate can't be used, or an address is missing.
     pub fn new(config: ApiServerConfig, env: Env) -> anyhow::Result<Self> {
-        anyhow::ensure!(!config.listen.is_empty(), "no address to listen on");
+        anyhow::ensure!(
+            !config.listen.is_empty(),
+            "the API server has no address to listen on"
+        );
         anyhow::ensure!(
             !config.store.endpoints.is_empty(),
             "no store endpoint is configured"
@@ -111,7 +114,7 @@ impl ApiServer {
         }
     }
 
-    /// Also uses members that join the store later, at the addresses that they advertise.
+    /// Makes the server also connect to members that join the store later, at the addresses that they advertise.
     #[must_use]
     pub fn with_member_sync(self) -> Self {
         Self {

@@ -59,7 +59,7 @@ fn port_key(port: u16) -> String {
     format!("{PORTS}{port}")
 }
 
-/// The allocations of other Services, from this server's caches and from failed reservations.
+/// The IPs and node ports that other Services use, as known from the watch caches and from conflicting reservations.
 struct Allocations {
     ips: BTreeSet<IpAddr>,
     ports: BTreeSet<u16>,
@@ -106,7 +106,7 @@ pub(crate) async fn reserve(
                 *new = candidate;
                 return Ok(reserved);
             }
-            // Another Service has reserved it, but the cache doesn't show that yet.
+            // Another Service has reserved the IP, but the cache doesn't show that yet.
             Err(Contested::Ip(ip)) => {
                 allocations.ips.insert(ip);
             }
@@ -223,7 +223,7 @@ fn used_ports(service: &Value) -> BTreeSet<u16> {
     released(None, service).ports.into_iter().collect()
 }
 
-/// Releases the allocations that a changed (`new`) or removed Service no longer has.
+/// Releases the cluster IPs and node ports of `old` that `new` doesn't use. `new` is `None` for a deleted Service.
 pub(crate) async fn release_unused(state: &State, resource: &Resource, new: Option<&Value>, old: &Value) {
     if !is_service(resource) {
         return;
@@ -237,7 +237,7 @@ pub(crate) async fn release_unused(state: &State, resource: &Resource, new: Opti
     }
 }
 
-/// Deletes a reservation. If this fails, the repair loop finds it.
+/// Deletes a reservation. If this fails, the repair loop deletes it later.
 async fn delete_reservation(state: &State, key: &str) {
     let deleted = match state.store.get(key).await {
         Ok((Some(stored), _)) => state.store.delete(key, stored.mod_revision).await.map(|_| ()),

@@ -33,8 +33,8 @@ const OBJECTS_EVERY: Duration = Duration::from_secs(60);
 const REPAIR_EVERY: Duration = Duration::from_secs(180);
 const RETRY: Duration = Duration::from_millis(300);
 const RETRY_MAX: Duration = Duration::from_secs(3);
-/// The interval between repairs during start-up. It is longer than any store call, so a reservation that stays orphaned
-/// for this time isn't in use.
+/// The interval between repairs of Service IP reservations during start-up. It is longer than any store call, so no
+/// write in progress can own a reservation that has had no Service for this long.
 const REPAIR_AT_START: Duration = Duration::from_secs(20);
 
 /// Creates the start-up objects, marks the server as started, and maintains the objects until dropped.
@@ -84,8 +84,8 @@ pub(crate) async fn run(state: Arc<State>, health: Arc<Health>) {
     tokio::join!(biased; stay_listed(&state), maintenance);
 }
 
-/// Keeps this replica in the endpoints of `default/kubernetes`. Its key expires, so this loop must not wait for slower
-/// maintenance work.
+/// Keeps this replica in the endpoints of `default/kubernetes`. The replica's store key expires unless it is renewed,
+/// so this loop must not wait for slower maintenance work.
 async fn stay_listed(state: &State) {
     loop {
         let next = Instant::now() + INTERVAL;

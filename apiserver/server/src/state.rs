@@ -35,8 +35,8 @@ use support::Env;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
-/// The maximum number of concurrent lists that read from the store. Each copies its objects into memory, so further
-/// ones wait.
+/// The maximum number of concurrent list requests that read from the store. Each copies its objects into memory, so
+/// further lists must wait.
 const STORE_LISTS: usize = 4;
 
 pub(crate) struct State {
@@ -124,7 +124,7 @@ impl State {
         Arc::clone(&served.registry)
     }
 
-    /// Changes the registry. Requests in progress continue with the previous state.
+    /// Changes the registry. Requests in progress continue with the previous registry.
     pub(crate) fn change_registry(&self, change: impl FnOnce(&mut Registry)) {
         let mut served = self.registry.write();
         served.changes += 1;

@@ -44,7 +44,7 @@ fn open(path: &Path) -> Result<Database<File>, InspectError> {
         path: path.display().to_string(),
         source,
     })?;
-    // A copy from a data directory has no checksum.
+    // A missing checksum is accepted, because a database file copied from a data directory has none.
     verify(&file)?;
     Ok(Database::open(file)?)
 }

@@ -20,14 +20,16 @@ const LOST_AND_FOUND: &str = "lost+found";
 /// Why a restore failed.
 #[derive(Debug, thiserror::Error)]
 pub enum RestoreError {
-    #[error("--mark-compacted required if --bump-revision > 0, and the other way round")]
+    #[error(
+        "--mark-compacted required if --bump-revision > 0, and --bump-revision required with --mark-compacted"
+    )]
     BumpWithoutMark,
     #[error("--initial-cluster {0:?} is not `name=url,name=url`")]
     InitialCluster(String),
     #[error("--initial-cluster doesn't name this member, {0:?}")]
     NotInCluster(String),
     #[error(
-        "--initial-cluster has {name:?} at {cluster:?}, but --initial-advertise-peer-urls is {advertised:?}"
+        "--initial-cluster has member {name:?} at {cluster:?}, but --initial-advertise-peer-urls is {advertised:?}"
     )]
     PeerUrls {
         name: String,
@@ -146,8 +148,9 @@ impl Target for EngineTarget {
     }
 }
 
-/// A temporary directory inside the data directory, which may be a mount point. While it exists, the store refuses to
-/// open, so a partial state never looks complete. Everything is removed unless the restore finishes.
+/// A temporary directory for a restore in progress. It is inside the data directory, because that may be a mount point.
+/// The store refuses to open while the temporary directory exists, so a partial restore never looks complete. If the
+/// restore doesn't finish, everything that it wrote is removed.
 struct Unfinished {
     path: PathBuf,
     target: PathBuf,
@@ -198,7 +201,7 @@ impl Drop for Unfinished {
         if self.finished {
             return;
         }
-        // Cleanup errors are ignored in favour of the original one. Whatever remains is still marked as unfinished.
+        // Cleanup errors are ignored in favour of the restore's error. Whatever remains is still marked as unfinished.
         let _ = clear_unfinished(&self.target);
         if self.made {
             let _ = std::fs::remove_dir(&self.target);
@@ -223,7 +226,7 @@ fn clear_unfinished(target: &Path) -> std::io::Result<()> {
             std::fs::remove_file(entry.path())?;
         }
     }
-    // Remove the marker last, so that an interrupted cleanup is repeated.
+    // Remove the directory that marks the restore as unfinished last, so that an interrupted cleanup is repeated.
     std::fs::remove_dir_all(unfinished)
 }
 

@@ -20,9 +20,9 @@ pub enum SaveError {
     Rejected(Status),
     #[error("the snapshot stream was interrupted: {}", .0.message())]
     Broken(Status),
-    #[error("the stream ended {0} bytes early")]
+    #[error("the snapshot stream ended {0} bytes early")]
     Short(u64),
-    #[error("the stream ended without a checksum")]
+    #[error("the snapshot stream ended without a checksum")]
     NoChecksum,
     #[error("the checksum does not match: the backup was damaged in transit")]
     Damaged,

@@ -2,8 +2,8 @@
 //! read in order.
 //!
 //! A file is a sequence of pages. Pages 0 and 1 are copies of the meta page, which points to the root of a tree of leaf
-//! and branch pages. A page with much content is followed by overflow pages. The values of the root tree are buckets:
-//! either the root of a separate tree, or, for small buckets, the only page of that tree itself.
+//! and branch pages. A page with much content is followed by overflow pages. The values of the root tree are buckets. A
+//! large bucket points to the root page of its own tree, and a small bucket contains its only page inline.
 //!
 //! All numbers are little endian. bbolt uses the machine's byte order, and all machines that etcd supports are little
 //! endian.

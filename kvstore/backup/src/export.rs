@@ -134,7 +134,8 @@ fn meta_records(meta: &StoredMeta, origin: &Origin) -> Vec<(&'static [u8], Vec<u
             let done = RevisionKey::bound(meta.compaction_done).encode();
             records.push((schema::FINISHED_COMPACTION, done));
         }
-        // If the scheduled compaction is ahead of the finished one, etcd resumes it when it starts.
+        // If the scheduled compaction revision is higher than the finished one, etcd resumes the compaction at
+        // start-up.
         let bound = RevisionKey::bound(meta.compacted).encode();
         records.push((schema::SCHEDULED_COMPACTION, bound));
     }

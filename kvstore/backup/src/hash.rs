@@ -58,7 +58,8 @@ pub fn hash_history<S: Source>(
         }
         Ok::<(), StatusError>(())
     };
-    // First find the newest version of each key up to the revision. Of the compacted versions, only these are hashed.
+    // First find the newest version of each key up to `revision`. At or below the compacted revision, only these
+    // versions are hashed.
     let mut current = compacted.max(Revision::FIRST);
     let mut kept = BTreeMap::new();
     each(&mut |at, _, value| {
@@ -108,11 +109,11 @@ pub fn hash_history<S: Source>(
 pub enum HashHistoryError {
     #[error(transparent)]
     Status(#[from] StatusError),
-    #[error("no bucket \"key\": not an etcd snapshot")]
+    #[error("the file has no bucket \"key\", so it is not an etcd snapshot")]
     NoHistory,
-    #[error("revision {0} is compacted: the oldest is {1}")]
+    #[error("revision {0} is compacted: the oldest revision in the backup is {1}")]
     Compacted(Revision, Revision),
-    #[error("revision {0} is in the future: the newest is {1}")]
+    #[error("revision {0} is in the future: the newest revision in the backup is {1}")]
     Future(Revision, Revision),
 }
 

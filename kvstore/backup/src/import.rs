@@ -10,7 +10,7 @@ use prost::Message as _;
 use proto::etcdserverpb::AlarmMember;
 use proto::mvccpb::KeyValue;
 
-/// The size of keys and values in a batch: large enough for the disk, and small compared with a member's memory.
+/// The maximum size of the keys and values in a batch. It allows efficient disk writes but needs little memory.
 const BATCH_BYTES: usize = 1 << 20;
 /// The maximum number of records in a batch.
 const BATCH_RECORDS: usize = 10_000;
@@ -20,9 +20,9 @@ const BATCH_RECORDS: usize = 10_000;
 pub enum ImportError<T: std::error::Error> {
     #[error(transparent)]
     Format(#[from] FormatError),
-    #[error("no bucket {0:?}: not an etcd snapshot")]
+    #[error("the file has no bucket {0:?}, so it is not an etcd snapshot")]
     NoBucket(&'static str),
-    #[error("a damaged record in bucket {bucket:?}: {what}")]
+    #[error("the backup has a damaged record in bucket {bucket:?}: {what}")]
     Record {
         bucket: &'static str,
         what: &'static str,
@@ -35,8 +35,8 @@ pub enum ImportError<T: std::error::Error> {
     Target(#[source] T),
 }
 
-/// Raises the revision of a restored state, so that no revision that clients may have seen is used again. Everything
-/// up to there counts as compacted, so that watchers that request older events get an error.
+/// Raises the revision of a restored state, so that no revision that clients may have seen is used again. All revisions
+/// up to the raised one count as compacted, so that watchers that request older events get an error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RevisionBump(pub u64);
 
@@ -240,7 +240,7 @@ impl<S: Source> Buckets<'_, S> {
         while let Some((key, value)) = entries.next()? {
             let at = RevisionKey::parse(key).ok_or_else(|| damaged_event("not a revision"))?;
             events.newest = at.main;
-            // etcd's own restore adds an empty record to raise the revision.
+            // Skip the empty record that etcd's own restore adds to raise the revision.
             if value.is_empty() {
                 continue;
             }

@@ -37,7 +37,7 @@ pub struct RevisionKey {
 }
 
 impl RevisionKey {
-    /// The key with which etcd stores the revision of a compaction.
+    /// Returns the revision key that etcd stores in the bucket `meta` to record a compaction at `main`.
     pub const fn bound(main: Revision) -> Self {
         Self {
             main,

@@ -34,7 +34,7 @@ const SECURITY: [(&str, &str, &str); 12] = [
     ),
 ];
 
-/// Flags of the kind [`Kind::Text`] whose parts are separated by commas. The file may have a list for them.
+/// Flags of the kind [`Kind::Text`] whose parts are separated by commas. In the file, they may be YAML lists.
 const JOINED: [&str; 3] = ["initial-cluster", "auth-token", "log-package-levels"];
 
 /// A value in the file.
@@ -89,7 +89,7 @@ fn security(key: &str) -> Option<(&'static str, &'static str)> {
 
 fn entries<'a>(group: &str, map: &'a Node) -> Result<Vec<Entry<'a>>, ConfigError> {
     let mut entries = map.entries(group)?;
-    // Sort lower-case keys last: if a key occurs in two spellings, etcd uses that one.
+    // Sort lower-case keys last: if a key occurs in two spellings, etcd uses the lower-case one.
     entries.sort_by_key(|(key, _)| !key.contains(char::is_uppercase));
     let dot = if group.is_empty() { "" } else { "." };
     let entries = entries.into_iter().map(|(key, value)| Entry {
@@ -117,7 +117,7 @@ fn put(name: Option<&str>, entry: &Entry<'_>, settings: &mut Settings) -> Result
         }
         _ => single(value)?,
     };
-    // An empty string counts as missing in etcd's file.
+    // As in etcd, an empty string in the configuration file leaves the flag unset.
     if text.is_empty() {
         return Ok(());
     }

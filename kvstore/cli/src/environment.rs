@@ -19,7 +19,7 @@ pub fn apply(variables: &BTreeMap<String, String>, settings: &mut Settings) -> R
             settings.remark(format!("environment variable {variable}={value} is ignored"));
             continue;
         }
-        // etcd refuses to start in this case. Here, the command line takes precedence.
+        // etcd refuses to start if both a flag and its variable are set. Here, the flag takes precedence.
         if settings.is_set(flag.name) {
             settings.remark(format!(
                 "environment variable {variable}={value} is shadowed by the command-line flag --{}",

@@ -206,7 +206,10 @@ impl Members {
             match timeout(CONNECT, TcpStream::connect(&member.address)).await {
                 Ok(Ok(connection)) => return Some(connection),
                 _ => {
-                    tracing::warn!(address = member.address, "deactivated endpoint");
+                    tracing::warn!(
+                        address = member.address,
+                        "failed to connect to a member; deactivated endpoint"
+                    );
                     member.avoid(Instant::now() + self.retry);
                 }
             }

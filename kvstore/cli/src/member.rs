@@ -64,8 +64,8 @@ impl Options {
         Ok(config)
     }
 
-    /// One listener for each address, which may serve both plain and TLS connections. If there are separate addresses
-    /// for HTTP, the others only serve gRPC.
+    /// Returns one listener for each client address. A listener may serve both plain and TLS connections. If
+    /// `--listen-client-http-urls` is set, the listeners of `--listen-client-urls` serve only gRPC.
     fn client_listeners(&self) -> Vec<ClientListener> {
         let serves = if self.listen_client_http.is_empty() {
             Serves::All
@@ -175,7 +175,7 @@ impl Options {
                 .then(|| settings.duration("compact-hash-check-time")),
         );
         config.corrupt_check = CorruptCheck {
-            // The initial check is always enabled, because it runs in the background.
+            // The corruption check at start-up is always enabled, because it runs in the background.
             initial: check.initial,
             interval: asked
                 .filter(|interval| !interval.is_zero())
@@ -212,7 +212,7 @@ fn retention(mode: &str, text: &str) -> Result<AutoCompaction, ConfigError> {
     };
     Ok(match (nanoseconds, mode) {
         (..=0, _) => AutoCompaction::Off,
-        // etcd interprets the nanoseconds of a duration as a number of revisions.
+        // In `revision` mode, etcd takes a duration's number of nanoseconds as the number of revisions to keep.
         (revisions, "revision") => AutoCompaction::Revisions(revisions.unsigned_abs()),
         (nanoseconds, _) => AutoCompaction::Periodic(value::positive(nanoseconds)),
     })

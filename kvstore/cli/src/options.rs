@@ -7,7 +7,7 @@ use crate::url::{Scheme, Url};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-/// Why a configuration is invalid. The messages are etcd's where etcd rejects the same.
+/// Why a configuration is invalid. The messages are etcd's where etcd rejects the same configuration.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct ConfigError(pub String);
@@ -28,7 +28,7 @@ pub struct Options {
     pub listen_client_http: Vec<Url>,
     pub listen_metrics: Vec<Url>,
     pub listen_peer: Vec<Url>,
-    /// `None` if listen URLs were given without advertised ones.
+    /// The advertised client URLs. `None` if `--listen-client-urls` was given without `--advertise-client-urls`.
     pub advertise_client: Option<Vec<Url>>,
     pub advertise_peer: Vec<Url>,
     /// The peer URLs of every member by name.
@@ -69,8 +69,8 @@ impl Options {
                 _ => urls(name),
             }
         };
-        // Listen URLs from a flag or a variable require advertised URLs. With a configuration file, the default applies
-        // (etcd `configFromCmdLine`).
+        // If a flag or a variable sets `listen-client-urls`, `advertise-client-urls` must be set too. With a
+        // configuration file, it has a default instead (etcd `configFromCmdLine`).
         let missing = settings
             .source("listen-client-urls")
             .is_some_and(|source| source != Source::File)
@@ -125,8 +125,9 @@ impl Options {
     }
 }
 
-/// The peer URLs of the initial cluster by name. As in etcd, the default is this member at its advertised URLs, unless
-/// only these URLs are set and the name is the default.
+/// Returns the peer URLs of the initial cluster by member name. The default is this member at its advertised peer URLs.
+/// As in etcd, the flag's literal default applies instead if those URLs are set but the name is `default`, except with
+/// `--pki`.
 fn initial_cluster(
     settings: &Settings,
     name: &str,

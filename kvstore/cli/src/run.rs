@@ -42,7 +42,7 @@ impl Surroundings {
     }
 }
 
-/// The source address of this machine's connections to others. Nothing is sent.
+/// Returns the source IP address that this machine uses for outgoing connections. No packet is sent.
 fn own_address() -> Option<String> {
     let socket = UdpSocket::bind("0.0.0.0:0").ok()?;
     // Connect to an address that is reserved for documentation. Any address outside this machine would work.
@@ -141,7 +141,7 @@ pub fn main(program: &str, arguments: &[String]) -> ExitCode {
             ExitCode::FAILURE
         }
         Err(rejection) => {
-            // Start logging, in case the error came before that. A second initialization has no effect.
+            // The error may have occurred before logging was initialized. Initializing it twice has no effect.
             telemetry::init(telemetry::Format::Etcd);
             tracing::error!(error = %rejection, "failed to verify flags");
             ExitCode::FAILURE
@@ -217,7 +217,7 @@ fn run(
             }
         });
         member.run(cancel).await?;
-        tracing::info!("stopped cleanly");
+        tracing::info!("the store member stopped cleanly");
         Ok(())
     })
 }

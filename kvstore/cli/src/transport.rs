@@ -239,7 +239,7 @@ fn version(text: &str) -> Option<TlsVersion> {
     }
 }
 
-/// Validates cipher suites and returns their IANA names. Go abbreviates two of them.
+/// Validates cipher suites and returns their IANA names. Go also accepts the two ChaCha20 suites without `_SHA256`.
 fn suites(names: Vec<String>) -> Result<Vec<String>, ConfigError> {
     names
         .into_iter()

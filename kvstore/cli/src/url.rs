@@ -199,14 +199,15 @@ fn split_scheme(text: &str) -> Result<(&str, &str), UrlError> {
     Ok(("", text))
 }
 
-/// The port of `host` with its colon, if it has one that doesn't consist of digits.
+/// Returns the port of `host`, including the colon, if that port contains a character other than a digit.
 fn invalid_port(host: &str) -> Option<&str> {
     let rest = &host[host.rfind(']').map_or(0, |bracket| bracket + 1)..];
     let port = &rest[rest.rfind(':')?..];
     port[1..].contains(|c: char| !c.is_ascii_digit()).then_some(port)
 }
 
-/// `net.SplitHostPort`: the host without brackets, and the port; `None` for anything else.
+/// Splits `host:port` like Go's `net.SplitHostPort`, and removes the host's brackets. Returns `None` if it is
+/// malformed.
 fn split_host_port(text: &str) -> Option<(&str, &str)> {
     let (host, port) = text.rsplit_once(':')?;
     match host.strip_prefix('[') {

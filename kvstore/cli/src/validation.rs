@@ -113,7 +113,7 @@ fn bootstrap_flags(settings: &Settings) -> Result<(), ConfigError> {
     if endpoints.iter().any(|endpoint| endpoint.trim().is_empty()) {
         return reject("--discovery-endpoints must not contain empty endpoints");
     }
-    // In a configuration file, `proxy` is ignored, because etcd's own sample file contains it.
+    // `discovery-fallback: proxy` is accepted in a configuration file, because etcd's own sample file contains it.
     let fallback = settings.source("discovery-fallback");
     if settings.text("discovery-fallback") == "proxy" && fallback.is_some_and(|source| source != Source::File)
     {
@@ -249,7 +249,7 @@ pub fn check_no_etcd_data(options: &Options) -> Result<(), ConfigError> {
 /// Checks the initial cluster before the first start. `resolve` returns the sorted addresses of a `host:port`.
 ///
 /// # Errors
-/// When this member isn't part of it.
+/// When this member isn't part of the initial cluster.
 pub fn bootstrap(
     options: &Options,
     resolve: impl Fn(&str) -> std::io::Result<Vec<String>>,

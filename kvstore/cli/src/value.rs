@@ -11,7 +11,7 @@ pub enum Value {
     Text(String),
     Int(i64),
     Uint(u64),
-    /// Nanoseconds. Negative values are accepted and mean "off" where that is allowed.
+    /// A duration in nanoseconds. It may be negative, which turns a feature off for the flags that allow that.
     Duration(i64),
     Urls(Vec<Url>),
     List(Vec<String>),
@@ -55,7 +55,7 @@ pub fn boolean(text: &str) -> Result<bool, ValueError> {
     }
 }
 
-/// `strconv.ParseUint` with base 0: decimal, `0x`, `0o`, `0b`, and octal by a leading zero.
+/// Parses like Go's `strconv.ParseUint` with base 0: decimal, `0x`, `0o`, `0b`, or octal with a leading zero.
 pub fn unsigned(text: &str, max: u64) -> Result<u64, ValueError> {
     let lower = text.to_ascii_lowercase();
     let (digits, radix) = match lower.as_bytes() {

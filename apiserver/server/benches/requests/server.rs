@@ -15,7 +15,7 @@ use support::{Network as _, TokioNetwork};
 
 pub struct Server {
     pub name: String,
-    /// Whether it has custom resources, webhooks and policies.
+    /// Whether the server has custom resources, webhooks and policies.
     pub extended: bool,
     address: String,
     tls: ClientTls,
@@ -60,7 +60,7 @@ impl std::fmt::Display for Measured {
 }
 
 impl Server {
-    /// `NAME=KUBECONFIG[,PID...]`.
+    /// Parses a server from an argument of the form `NAME=KUBECONFIG[,PID...]`.
     pub fn parse(text: &str, extended: bool) -> Self {
         let (name, rest) = text.split_once('=').expect("NAME=KUBECONFIG[,PID...]");
         let mut parts = rest.split(',');
@@ -94,7 +94,7 @@ impl Server {
         }
     }
 
-    /// User and system time of its processes so far.
+    /// Returns the user and system CPU time that the server's processes have used so far.
     pub fn processor_ms(&self) -> f64 {
         let used = |pid: &u32| {
             let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).expect("the process runs");
@@ -147,7 +147,7 @@ impl Server {
         (status, serde_json::from_slice(&body).unwrap_or_default())
     }
 
-    /// Creates an object unless it is there.
+    /// Creates an object unless it already exists.
     pub async fn ensure(&self, path: &str, object: &Value) {
         let (status, response) = self.ask(Method::POST, path, object).await;
         assert!(matches!(status, 200 | 201 | 409), "{path}: {response}");

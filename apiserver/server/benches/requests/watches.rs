@@ -1,4 +1,4 @@
-//! Watches as node agents have them: each sees the pods of one node.
+//! Watches like those of node agents: each watch selects the pods of one node.
 
 use super::server::{Measured, Server};
 use super::works::{NODES, PODS, pod_path};
@@ -15,7 +15,7 @@ const LATEST: Duration = Duration::from_secs(30);
 /// A label that contains the time at which the change was sent.
 const SENT: &str = "bench-sent";
 
-/// Measures the time from each update's request to its arrival at the one watch that matches it.
+/// Measures the time from sending each pod update until its event arrives at the one watch that selects the pod.
 pub async fn changes(server: &Server, round: usize, pods: usize) -> Measured {
     let start = Instant::now();
     // The pods may have labels of earlier runs.

@@ -65,7 +65,7 @@ pub fn pod_path(number: usize) -> String {
     format!("{PODS}/pod-{number:06}")
 }
 
-/// Like a Deployment's pods, already bound.
+/// Builds a pod that resembles those of a Deployment and is already bound to a node.
 fn pod(number: usize) -> String {
     let variables: Vec<Value> = (0..24)
         .map(|variable| json!({"name": format!("SETTING_{variable}"), "value": format!("{number:08}-{variable:04}-{:x<40}", "")}))
@@ -82,7 +82,7 @@ fn pod(number: usize) -> String {
     .to_string()
 }
 
-/// Each round creates its share of the pods.
+/// Creates this round's share of the pods.
 async fn creates(server: &Server, round: usize, options: &Options) -> Measured {
     let share = options.pods / options.rounds;
     let first = round * share;
@@ -90,7 +90,7 @@ async fn creates(server: &Server, round: usize, options: &Options) -> Measured {
     server.load(CLIENTS, share, create).await
 }
 
-/// Visits the pods out of order.
+/// Maps a request number to a pod number, so that the pods are visited out of order.
 fn scattered(number: usize, pods: usize) -> usize {
     number * 7_919 % pods
 }
@@ -117,7 +117,7 @@ async fn lists(server: &Server, query: &str) -> Measured {
     server.load(1, 5, list).await
 }
 
-/// One sample is all pages together.
+/// Lists the pods page by page. Each latency sample covers all pages of one list.
 async fn pages(server: &Server) -> Measured {
     let mut connection = server.connect().await;
     let mut latencies = Vec::new();

@@ -20,8 +20,8 @@ pub(crate) fn start_indexers(state: &Arc<State>, background: &Background<'_>) {
     }
 }
 
-/// The state of one indexing task. It survives a panic, so that objects deleted meanwhile are still removed from the
-/// index.
+/// The state of one indexing task. It outlives a panic of the task, so that objects that are deleted before the task
+/// restarts are still removed from the index.
 #[derive(Default)]
 struct Progress {
     known: BTreeSet<(String, String)>,

@@ -194,7 +194,7 @@ impl Params for Parameters<'_> {
             (true, given) => given,
         };
         let cache = self.state.cache_of(resource);
-        // An unfilled cache can't tell which parameters exist.
+        // Until the watch cache has completed its initial list, it can't tell which parameter objects exist.
         if cache.revision() == 0 {
             return Err(format!(
                 "paramKind kind `{}` not yet synced to use for admission",

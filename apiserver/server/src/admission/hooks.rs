@@ -47,7 +47,7 @@ fn evaluation_context<'a>(
     }
 }
 
-/// Runs the mutating policies and webhooks. `object` is `None` for a deletion. Returns whether it was changed.
+/// Runs the mutating policies and webhooks. `object` is `None` for a deletion. Returns whether the object was changed.
 pub(super) async fn mutate(
     state: &State,
     subject: &Subject<'_>,
@@ -135,7 +135,7 @@ pub(super) async fn mutate(
     Ok(changed)
 }
 
-/// Applies a webhook's patch to the object, in the API version that the webhook was sent.
+/// Applies a webhook's patch to the object, in the API version in which the object was sent to the webhook.
 async fn patched(
     state: &State,
     subject: &Subject<'_>,

@@ -42,8 +42,9 @@ pub(super) async fn prepare(state: &State) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// How often the plugins may run for one write before it fails. Each run may find another missing object. A node's token
-/// request needs the most runs: for the pod, a PVC, its volume, its driver, and each authorization webhook.
+/// How many times the plugins may run for one write before the write fails. Each run may ask for another object that
+/// the caches lack. A node's token request needs the most runs: for the pod, a PVC, its volume, its driver, and each
+/// authorization webhook.
 const MAX_ROUNDS: usize = 16;
 
 type Key = (String, String, String, String);
@@ -52,7 +53,7 @@ pub(super) struct ObjectLookup<'a> {
     state: &'a State,
     fetched: BTreeMap<Key, Option<Arc<Value>>>,
     missed: Mutex<BTreeSet<Key>>,
-    /// The namespaced lists that the caches returned empty. The name in these keys is empty.
+    /// The lists, by resource and namespace, for which the watch caches returned no objects. These keys have no name.
     empty: Mutex<BTreeSet<Key>>,
     rounds: usize,
     authorizer: DeferredAuthorizer<'a>,

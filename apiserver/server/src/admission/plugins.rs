@@ -62,7 +62,7 @@ async fn run<T>(
             };
             (plugins(writer, &mut context), context.warnings)
         };
-        // Either outcome may be based on a cache that is behind, so missing objects are read from the store.
+        // Both success and rejection may rest on an outdated cache, so objects that it lacked are read from the store.
         if objects.fetch_missing().await? {
             continue;
         }

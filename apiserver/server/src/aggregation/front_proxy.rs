@@ -1,10 +1,10 @@
-//! The client certificates that API servers present to aggregated servers. A separate CA signs them and nothing else.
+//! The client certificates that API servers present to aggregated servers. A dedicated CA signs them.
 //!
 //! The CA certificate and the header names are published in the ConfigMap `extension-apiserver-authentication`, which
 //! aggregated servers watch.
 //!
 //! API servers of earlier releases keep another CA in a Secret, where many users can read its key. That CA is trusted
-//! only while such a server runs. Then the Secret is deleted.
+//! only while such a server runs. The Secret is deleted once the last of these servers has stopped.
 
 use super::FrontProxyCa;
 use crate::objects::fetch;

@@ -16,7 +16,7 @@ use support::tls::{CertificateAuthority, TlsError};
 /// The CA that all API servers of a cluster share.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FrontProxyCa {
-    /// The certificates that aggregated servers trust. The first one belongs to the key.
+    /// The CA certificates that aggregated servers trust. The first one matches this CA's private key.
     pub cert_pem: String,
     pub key_pem: String,
 }

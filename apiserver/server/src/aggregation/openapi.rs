@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Refreshes the documents of the available servers where that is due. Returns whether any document has changed.
+/// Fetches the OpenAPI documents of available servers that are due for a refresh. Returns whether any has changed.
 pub(super) async fn update(state: &State, remotes: &BTreeMap<GroupVersion, Remote>) -> bool {
     let documents = &state.aggregation.documents;
     let due = remotes

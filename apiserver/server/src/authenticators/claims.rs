@@ -231,8 +231,8 @@ impl Claims {
         ensure!(
             !reads(&username.text, "claims.email")
                 || all.any(|expression| reads(&expression.text, "claims.email_verified")),
-            "claimMappings.username.expression: claims.email_verified must be used in it, in claimMappings.extra or in \
-             claimValidationRules when claims.email is used"
+            "claimMappings.username.expression: claims.email_verified must be used in this expression, in \
+             claimMappings.extra or in claimValidationRules when claims.email is used"
         );
         Ok(())
     }

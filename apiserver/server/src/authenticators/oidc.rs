@@ -1,7 +1,7 @@
 //! ID tokens of an OpenID Connect issuer.
 //!
-//! The issuer's keys are fetched over HTTPS when a token needs one that isn't known, at most once in ten seconds. Follows
-//! `apiserver/plugin/pkg/authenticator/token/oidc` (Kubernetes 1.36).
+//! The issuer's keys are fetched over HTTPS when a token names an unknown key, but at most once every ten seconds.
+//! Follows `apiserver/plugin/pkg/authenticator/token/oidc` (Kubernetes 1.36).
 
 use super::claims::Claims;
 use super::configuration::Jwt;
@@ -25,7 +25,7 @@ use tokio::time::Instant;
 const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
 const MIN_FETCH_INTERVAL: Duration = Duration::from_secs(10);
 const MAX_RESPONSE_BYTES: usize = 1 << 20;
-/// The accepted signature algorithms. None is symmetric, because a symmetric verification key could also sign tokens.
+/// The accepted signature algorithms. All are asymmetric, because a symmetric key that verifies could also sign.
 const ALGORITHMS: [Algorithm; 9] = [
     Algorithm::RS256,
     Algorithm::RS384,
@@ -48,7 +48,8 @@ pub struct OidcConfig {
     /// The CA bundle for the issuer's serving certificate.
     pub ca_pem: String,
     pub username_claim: String,
-    /// The prefix of user names. As upstream, the default is the issuer and `#`, or no prefix for the claim `email`.
+    /// The prefix of user names. As upstream, the default is the issuer URL followed by `#`. If user names come from
+    /// the claim `email`, the default is no prefix.
     pub username_prefix: Option<String>,
     pub groups_claim: Option<String>,
     pub groups_prefix: String,
@@ -174,7 +175,7 @@ impl Oidc {
         };
         if find(&keys.set).is_none() {
             let recently = keys.fetched.is_some_and(|at| at.elapsed() < MIN_FETCH_INTERVAL);
-            anyhow::ensure!(!recently, "the issuer has no such key");
+            anyhow::ensure!(!recently, "the OIDC issuer has no key with the token's key ID");
             keys.fetched = Some(Instant::now());
             keys.set = Some(
                 self.fetch_keys()
@@ -182,7 +183,7 @@ impl Oidc {
                     .context("failed to fetch the keys of the OIDC issuer")?,
             );
         }
-        let key = find(&keys.set).context("the issuer has no such key")?;
+        let key = find(&keys.set).context("the OIDC issuer has no key with the token's key ID")?;
         Ok(DecodingKey::from_jwk(&key)?)
     }
 
@@ -204,7 +205,7 @@ impl Oidc {
             uri.scheme_str() == Some("https"),
             "{url:?} isn't an https:// address"
         );
-        let host = uri.host().context("the URL has no host")?;
+        let host = uri.host().context("the OIDC issuer's URL has no host")?;
         let address = format!("{host}:{}", uri.port_u16().unwrap_or(443));
         let fetching = async {
             let stream = self.env.net.connect(&address).await?;

@@ -80,7 +80,7 @@ pub(crate) enum TokenError {
 
 pub(crate) struct TokenKeys {
     signing: EncodingKey,
-    /// The keys that verify tokens. The first one belongs to `signing`.
+    /// The keys that verify tokens. The first one is the public half of `signing`.
     keys: Vec<PublicKey>,
     issuer: String,
 }

@@ -47,8 +47,8 @@ impl TokenWebhook {
         })
     }
 
-    /// Returns the token's user and those of `audiences` for which it is valid, or `None` if the webhook rejects it or
-    /// fails. `own` is this API server's audience.
+    /// Returns the token's user, and those of `audiences` for which the token is valid. Returns `None` if the webhook
+    /// rejects the token or fails. `own` is this API server's audience.
     pub(crate) async fn authenticate(
         &self,
         token: &str,

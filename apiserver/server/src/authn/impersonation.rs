@@ -1,7 +1,7 @@
 //! `Impersonate-*` headers: acting as another user, if the authorizers allow it.
 //!
-//! Follows apiserver/pkg/endpoints/filters/impersonation (Kubernetes 1.36). The verb `impersonate` is tried first, and
-//! the client sees its denial if nothing else allows the request.
+//! Follows apiserver/pkg/endpoints/filters/impersonation (Kubernetes 1.36). The verb `impersonate` is checked first,
+//! then constrained impersonation. If both are denied, the client gets the denial of `impersonate`.
 
 mod constrained;
 
@@ -54,7 +54,7 @@ pub(crate) async fn impersonated(
         }
     };
     add_implied_groups(&mut granted.user);
-    tracing::debug!(by = %requester.username, "as" = %granted.user.username, "impersonation");
+    tracing::debug!(by = %requester.username, "as" = %granted.user.username, "allowed an impersonation");
     Ok(Some(granted))
 }
 

@@ -74,7 +74,7 @@ pub(super) async fn authenticate(
         add("pod-uid", &pod.uid);
     }
     if let Some(node) = &private.node {
-        // A token that is bound to a pod depends only on that pod. The node must exist only if no pod is bound.
+        // The node must still exist only for a token that isn't bound to a pod. Otherwise only the pod is checked.
         if private.pod.is_none() && !exists(state, "nodes", "", node).await? {
             return Ok(None);
         }
@@ -106,8 +106,8 @@ async fn exists(
     exists_and_passes(state, resource, namespace, &wanted.name, same).await
 }
 
-/// Whether the object's `deletionTimestamp` has passed by more than the leeway. A finalizer or a lost node can keep a
-/// deleted object in the store. A pod's timestamp includes its grace period.
+/// Whether the object's `deletionTimestamp` is more than `DELETION_LEEWAY` in the past. A finalizer or a lost node can
+/// keep a deleted object in the store. A pod's timestamp includes its grace period.
 fn is_deleted(object: &Value, now: Timestamp) -> bool {
     match Object::new(object).metadata().deletion_timestamp().unwrap_or("") {
         "" => false,

@@ -1,7 +1,8 @@
 //! The chain of authorizers, which are tried in order until one allows or denies.
 //!
 //! CEL expressions of policies use the chain too, and they can't wait for a webhook. So [`Authorizers::decide`] takes
-//! the webhook results so far and returns the webhook whose result is missing. The caller calls it and decides again.
+//! the webhook results so far and returns the next webhook that is needed. The caller calls that webhook, then runs
+//! `decide` again with the additional result.
 
 use super::{AccessDecision, AccessRequest, Authorizer, WebhookAuthorizer};
 use crate::user::UserInfo;

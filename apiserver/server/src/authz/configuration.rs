@@ -212,7 +212,7 @@ impl Authorizers {
                 AuthorizerConfig::AlwaysDeny => ChainEntry::AlwaysDeny,
                 AuthorizerConfig::Webhook(config) => {
                     let webhook = WebhookAuthorizer::new(config, env)
-                        .with_context(|| format!("authorizer {:?}", config.name))?;
+                        .with_context(|| format!("failed to configure the authorizer {:?}", config.name))?;
                     ChainEntry::Webhook(Box::new(webhook))
                 }
             })

@@ -30,7 +30,7 @@ pub(crate) struct Authorizer {
     rbac: RwLock<RbacIndex>,
     graph: RwLock<NodeGraph>,
     node: NodeAuthorizer,
-    /// The number of resources that have been indexed completely.
+    /// The number of resource types whose initial objects have all been indexed.
     filled: watch::Sender<usize>,
 }
 

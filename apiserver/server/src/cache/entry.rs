@@ -15,7 +15,7 @@ pub(crate) type FieldsOf = Arc<dyn Fn(&Value) -> BTreeMap<String, String> + Send
 #[derive(Clone)]
 pub(crate) struct Decoding {
     pub fields: FieldsOf,
-    /// The CRD of a custom resource. It brings stored objects into their current form.
+    /// The CRD of a custom resource. Its current schema is used to prune and default stored objects.
     pub crd: Option<Arc<Crd>>,
 }
 

@@ -14,8 +14,8 @@ use tokio_util::sync::CancellationToken;
 /// The page size of the initial list. It shrinks after a timeout, so that a slow link still makes progress.
 const PAGE: i64 = 2000;
 const MIN_PAGE: i64 = 20;
-/// How often an idle cache requests a progress notification. This advances bookmarks, so that clients never fall behind
-/// the compaction.
+/// How often an idle cache requests a progress notification. This advances the revision in bookmarks, so that a
+/// watching client's resourceVersion isn't compacted away.
 const IDLE_PROGRESS: Duration = Duration::from_secs(30);
 const PROGRESS_RETRY: Duration = Duration::from_secs(1);
 /// If a store member doesn't respond to a progress request within this time, the watch moves to another member.
@@ -116,7 +116,8 @@ async fn fill(
     Ok(())
 }
 
-/// Watches the store and resumes after errors. Returns when the history after the cache's revision is gone.
+/// Watches the store and resumes after errors. Returns when the store no longer has the changes after the cache's
+/// revision, for example after a compaction.
 async fn watch_store(
     cache: &WatchCache,
     store: &StoreClient,
@@ -143,7 +144,8 @@ async fn watch_store(
         let next = resumed_at + 1 + skipped;
         let failure = match StoreWatch::open(store, cache.prefix.as_bytes(), &end, next).await {
             Ok(watch) => {
-                // The result is cached after the first successful check. Until then, each new watch checks again.
+                // `supports_progress` caches its first successful check. Until then, each new watch asks the store
+                // again.
                 let exact_progress = store.supports_progress().await;
                 let progress = exact_progress.then_some(&mut was_silent);
                 run(cache, store, watch, (decoding, source), progress).await
@@ -165,7 +167,8 @@ async fn watch_store(
 }
 
 /// Applies the messages of one watch until it fails. `was_silent` is `None` if the store doesn't support progress
-/// requests. If the previous watch was silent, `Created` doesn't count as progress, but any later message does.
+/// requests. Otherwise it says whether the previous watch left a progress request unanswered. If so, only a message
+/// after `Created` shows that this watch works.
 async fn run(
     cache: &WatchCache,
     store: &StoreClient,
@@ -187,8 +190,8 @@ async fn run(
                 requested_at.get_or_insert_with(Instant::now);
                 continue;
             }
-            // etcd drops progress requests while a watch is catching up or is ahead of the member, so they are
-            // repeated.
+            // etcd drops progress requests while a watch is catching up or is ahead of the member, so the request is
+            // repeated until it is answered.
             () = tokio::time::sleep(if requested_at.is_some() { PROGRESS_RETRY } else { IDLE_PROGRESS }), if exact_progress => {
                 watch.request_progress();
                 requested_at.get_or_insert_with(Instant::now);

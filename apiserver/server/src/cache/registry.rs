@@ -15,7 +15,7 @@ use tokio_util::task::TaskTracker;
 
 /// How long a reader waits for a cache to catch up, as upstream (cacher: blockTimeout).
 const FRESH_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long a reader waits for the first fill.
+/// How long a reader waits for a cache to complete its initial list.
 const READY_TIMEOUT: Duration = Duration::from_secs(15);
 
 pub(crate) struct Caches {
@@ -123,8 +123,8 @@ impl Caches {
         }
     }
 
-    /// Like [`Caches::ready`], but also requires that the cache isn't stale. For reads that accept a slightly old
-    /// state.
+    /// Like [`Caches::ready`], but also requires that the cache isn't stale. Use this for reads that accept slightly
+    /// outdated data.
     pub(crate) async fn serving(&self, cache: &WatchCache) -> Result<(), CacheError> {
         self.ready(cache).await?;
         match cache.is_stale() {
@@ -175,7 +175,8 @@ impl Caches {
             return Ok(cache.wait_until(revision, self.wait_timeout()).await?);
         }
         // Without exact progress notifications (etcd before 3.5.13), the cache is up to date when it has the newest
-        // write below the prefix and as many keys as the store. Any further change would alter one of the two.
+        // write below the prefix and as many keys as the store. A missed write would show in the newest revision, and a
+        // missed deletion in the number of keys.
         let end = super::reflector::prefix_end(&cache.prefix);
         let mut waited = Duration::ZERO;
         loop {

@@ -1,7 +1,8 @@
 //! Decides when a watch cache becomes stale and when it recovers.
 //!
-//! A cache is stale if the store's quorum doesn't respond, or if its own watch makes no progress for the same time. It
-//! keeps its contents and history, so clients can resume their watches afterwards without listing again.
+//! A cache becomes stale when the store's quorum hasn't responded for some time, or when the cache's own store watch
+//! has made no progress for equally long. A stale cache keeps its contents and history, so clients can resume their
+//! watches afterwards without listing again.
 
 use super::WatchCache;
 use crate::store::Connectivity;
@@ -25,7 +26,7 @@ impl Source {
             .send_modify(|since| *since = since.or_else(|| Some(Instant::now())));
     }
 
-    /// Restarts the timer, because a page of a new list has arrived.
+    /// Restarts the timer after which the cache becomes stale, because a page of a new list has arrived.
     pub(super) fn page_listed(&self) {
         self.0.send_replace(Some(Instant::now()));
     }

@@ -15,8 +15,8 @@ use tokio::time::Instant;
 /// The queue length of one watcher: one second of events at 1,000 changes per second. A watcher whose queue is full is
 /// dropped, and its client resumes from its last resourceVersion.
 const WATCHER_QUEUE: usize = 1024;
-/// The bounds of the event history for watches that start in the past: minimum length, maximum length and age. All but
-/// the minimum are upstream's (cacher/watch_cache.go).
+/// The event history keeps at least `RING_MIN` and at most `RING_MAX` events. Above the minimum, events are dropped
+/// after `RING_AGE`. The maximum and the age are upstream's (cacher/watch_cache.go).
 const RING_MIN: usize = 1000;
 const RING_MAX: usize = 102_400;
 const RING_AGE: Duration = Duration::from_secs(75);
@@ -89,7 +89,7 @@ pub(crate) struct Page {
     pub entries: Vec<Arc<Entry>>,
     /// The revision of the snapshot that the page is from.
     pub revision: i64,
-    /// The number of matching entries after this page. With selectors, it is only 0 or 1.
+    /// The number of matching entries after this page. With selectors, it is 1 if any entry remains and 0 otherwise.
     pub remaining: usize,
 }
 
@@ -110,7 +110,7 @@ struct State {
     unreadable: BTreeMap<String, Defect>,
     ring: VecDeque<(Instant, Arc<Event>)>,
     ring_bytes: usize,
-    /// All changes after this revision are in the ring.
+    /// The event history, `ring`, contains all changes after this revision.
     history_after: i64,
     revision: i64,
     watchers: Vec<Watcher>,
@@ -134,7 +134,7 @@ impl WatchCache {
         }
     }
 
-    /// Returns the revision up to which all changes have been applied, or 0 before the first fill.
+    /// Returns the revision up to which all changes have been applied, or 0 before the initial list is complete.
     pub(crate) fn revision(&self) -> i64 {
         *self.revision.borrow()
     }
@@ -158,7 +158,7 @@ impl WatchCache {
         self.read(|state| state.unreadable.len())
     }
 
-    /// Fails if an unreadable value could match. Call it before acting on the absence of an object.
+    /// Fails if an unreadable stored value could match `filter`. Call this before relying on an object's absence.
     pub(crate) fn check_readable(&self, filter: &Filter) -> Result<(), Unreadable> {
         self.read(|state| state.check_readable(&self.prefix, filter))
     }
@@ -284,7 +284,7 @@ impl WatchCache {
         })
     }
 
-    /// Waits for the first fill.
+    /// Waits until the cache has completed its initial list.
     pub(crate) async fn ready(&self, within: Duration) -> Result<(), CacheError> {
         self.wait_until(1, within).await.map_err(|_| CacheError::NotReady)
     }
@@ -346,8 +346,8 @@ impl WatchCache {
                 }
             };
             if state.unreadable.remove(&key).is_some() {
-                // The history lacks the unreadable version of this object, so clients with older revisions must list
-                // again.
+                // The key's previous value was unreadable, so the event history has a gap. Clients that watch from an
+                // older revision must list again.
                 state.history_after = changed_at;
             }
             let previous = match &current {
@@ -414,8 +414,8 @@ impl State {
         }
     }
 
-    /// Returns the state at `revision` of each object that has changed since. The value is `None` if the object didn't
-    /// exist.
+    /// For each object that has changed since `revision`, returns its state at that revision, or `None` if it didn't
+    /// exist then.
     fn before_changes_since(&self, revision: i64) -> BTreeMap<&str, Option<&Arc<Entry>>> {
         let first = self.ring.partition_point(|(_, event)| event.revision <= revision);
         let mut before = BTreeMap::new();

@@ -1,4 +1,4 @@
-//! Renders responses in the encoding and the view that the client requested.
+//! Renders responses in the requested encoding and view (the object itself, a table, or only its metadata).
 
 use super::Call;
 use crate::http::{Accepted, Encoding, Response, View, bytes_response, encode, negotiate};
@@ -17,7 +17,7 @@ pub(crate) const PLAIN: Accepted = Accepted {
     view: View::Object,
 };
 
-/// Responds with a value in the requested encoding, without converting it to another view.
+/// Responds with a value in the requested encoding, without converting it to a table or partial metadata.
 pub(crate) fn value_response(code: u16, value: &Value, accepted: Accepted) -> Response {
     let status = StatusCode::from_u16(code).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
     if accepted.encoding == Encoding::Protobuf {
@@ -64,7 +64,7 @@ pub(crate) fn error_response(error: &ApiError, headers: &HeaderMap) -> Response 
     )
 }
 
-/// Responds with an object in the requested view and encoding.
+/// Responds with an object in the requested encoding, as a table or partial metadata if the client asked for that.
 pub(crate) fn object_response(
     call: &Call,
     resource: &Resource,
@@ -79,7 +79,7 @@ pub(crate) fn object_response(
     ))
 }
 
-/// Responds with a list of computed objects in the requested view and encoding.
+/// Like `object_response`, for a list of objects that are computed and not stored.
 pub(crate) fn list_response(call: &Call, resource: &Resource, items: &[Value]) -> Result<Response, ApiError> {
     let list = match call.accepted.view {
         View::Object | View::Discovery(_) => {

@@ -2,8 +2,8 @@
 //! it for a token with the same permissions. The token expires after eight hours, or with the certificate.
 //!
 //! - Only client certificates are exchanged. If tokens were, a session could be extended forever.
-//! - The token is signed with the cluster's service-account key, so that every replica accepts it. Its issuer is
-//!   different, so that it can't be used as a service account's.
+//! - The token is signed with the cluster's service-account key, so that every replica accepts it. The token names a
+//!   different issuer, so that it can't be used as a service account token.
 
 use crate::http::{Peer, Response, text_response};
 use crate::state::State;

@@ -5,7 +5,7 @@ use crate::store_health::{evaluate, observe};
 use serde_json::{Value, json};
 
 /// Reports the health of the store's members. Only this API server's endpoints are queried, so the report also shows
-/// which ones it uses.
+/// which members this API server uses.
 pub(crate) async fn members(state: &State) -> Value {
     json!(evaluate(&observe(state.store.members(), |_| None).await))
 }

@@ -26,8 +26,8 @@ use support::panics;
 use support::traces::Span;
 use tokio::time::Instant;
 
-/// While the store is unreachable, the server closes connections of at least this age. This limits how often clients
-/// reconnect if no server works.
+/// While the store is unreachable, the server closes client connections, but only those of at least this age. This
+/// limits how often clients reconnect when no API server can reach the store.
 const MIN_CONNECTION_AGE: Duration = Duration::from_secs(5);
 
 /// The state of a request that is still needed after its handler has returned.
@@ -232,7 +232,8 @@ impl HandlerChain {
             Some((resource, Route::Verb(verb))) => Some((resource, verb)),
             None => None,
         };
-        // The body of a watch isn't read. A watch has no flow control seat, so nothing would limit that memory.
+        // The body of a long-running request isn't buffered. Such a request takes no flow control seat, so nothing
+        // would limit the memory of these bodies.
         let body = match long_running {
             true => Bytes::new(),
             false => within(timeout, read_body(body, state.config.limits.body_bytes)).await?,
@@ -396,7 +397,8 @@ async fn within<T>(
     tokio::time::timeout(timeout, work).await.map_err(timed_out)?
 }
 
-/// Returns the query for the authorizers. It is empty if the verb ignores selectors, so that they can't grant access.
+/// Returns the query string from which authorizers read selectors. It is empty for a verb that ignores selectors,
+/// because a selector without effect must not grant access.
 fn selectors<'q>(info: &RequestInfo, query: &'q str) -> &'q str {
     if info.has_selectors() { query } else { "" }
 }

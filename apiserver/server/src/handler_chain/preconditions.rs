@@ -1,5 +1,5 @@
-//! Preconditions of a resource request other than authorization: a reachable store, and the leader's term for fenced
-//! writes.
+//! Checks the preconditions of a resource request other than authorization. The store must be reachable, and a fenced
+//! write, which is valid only while its sender is the leader, must name that leader's term.
 
 use crate::cache::CacheError;
 use crate::state::State;
@@ -32,7 +32,7 @@ pub(super) async fn require_store(state: &State, info: &RequestInfo, query: &str
 }
 
 /// Parses the fencing header, if any. The result of a fenced write reveals who holds the Lease, so the user needs
-/// permission to read it.
+/// permission to read that Lease.
 pub(super) async fn term_of(state: &State, user: &UserInfo, parts: &Parts) -> Result<Option<Term>, ApiError> {
     let Some(header) = parts.headers.get(FENCE) else {
         return Ok(None);

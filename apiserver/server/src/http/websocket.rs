@@ -90,7 +90,8 @@ pub(crate) fn accept_websocket(key: &str, protocol: Option<HeaderValue>) -> Resp
     response
 }
 
-/// Returns the settings for a socket that ignores incoming messages. The default settings would buffer 64 MiB of them.
+/// Returns the settings for a socket that ignores incoming messages. The default settings would buffer 64 MiB of such
+/// messages.
 pub(crate) fn send_only() -> WebSocketConfig {
     let limit = Some(64 << 10);
     WebSocketConfig::default()

@@ -49,7 +49,7 @@ fn is_small(response: &Response) -> bool {
 
 struct ChargedBody {
     inner: Body,
-    /// The charge for a body that is already in memory. It moves to the body's only frame.
+    /// The bytes counted against the user's limit for a buffered body. The body's only frame takes over this charge.
     unsent: Option<Charge>,
     transfer: Arc<Transfer>,
 }
@@ -67,8 +67,8 @@ impl AsRef<[u8]> for ChargedBytes {
 
 impl ChargedBody {
     fn charged(&mut self, bytes: Bytes) -> Bytes {
-        // Bytes shared with the cache need no extra memory. They get a small charge only to detect whether the client
-        // reads.
+        // Bytes shared with the watch cache need no extra memory. A few of them are still counted, because their
+        // release shows that the client is reading.
         let is_cached = !bytes.is_unique() && self.transfer.kind != Kind::Stream;
         let size = if is_cached {
             bytes.len().min(SMALL_BYTES)
@@ -94,8 +94,8 @@ impl http_body::Body for ChargedBody {
         let Some(frame) = ready!(Pin::new(&mut self.inner).poll_frame(context)?) else {
             return Poll::Ready(None);
         };
-        // The limit is checked for each frame, because idle streams are free and a user may have opened any number of
-        // them.
+        // The user's limit is checked for each frame. An idle stream counts no bytes, so a user may have opened many
+        // streams that now all send data.
         if matches!(self.transfer.kind, Kind::Watch | Kind::Stream)
             && self.transfer.exceeds_limit_by(MARGIN_BYTES)
         {

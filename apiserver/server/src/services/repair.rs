@@ -1,5 +1,5 @@
-//! Repairs the reservations of Services. It releases those that a crash left without a Service, and creates those that
-//! a Service lacks.
+//! Repairs the reservations of cluster IPs and node ports. Releases reservations whose Service doesn't exist, as after
+//! a crash, and creates the missing reservations of existing Services.
 
 use super::{PORTS, address, address_key, port_key, used_ports};
 use crate::cache::Filter;

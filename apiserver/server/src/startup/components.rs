@@ -48,8 +48,8 @@ const NETWORK_POLICIES: &str = "trireme:network-policies";
 /// The name of the role and the binding that allow reading `cluster-info`.
 const CLUSTER_INFO: &str = "kubeadm:bootstrap-signer-clusterinfo";
 
-/// Allows reading `kube-public/cluster-info`, which gives the servers' addresses to clients that have a token but no
-/// certificate yet.
+/// Builds the Role that allows reading the ConfigMap `kube-public/cluster-info`. Clients that have a token but no
+/// certificate yet find the API servers' addresses there.
 pub(super) fn cluster_info_role() -> Value {
     json!({
         "metadata": {"name": CLUSTER_INFO, "namespace": "kube-public"},

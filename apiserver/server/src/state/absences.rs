@@ -9,7 +9,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How long a confirmation is cached, as upstream. The cache saves most writes a read of the store.
+/// How long the store's confirmation that a namespace has no such objects is cached, as upstream. Without this, most
+/// writes would need an extra read of the store.
 const VALID_FOR: Duration = Duration::from_secs(30);
 /// The cache size: enough for two resources in 10,000 namespaces. A full cache is cleared.
 const MAX_CONFIRMATIONS: usize = 20_000;

@@ -14,7 +14,7 @@ pub(crate) struct QuotaQueues(Mutex<BTreeMap<String, Arc<NamespaceQueue>>>);
 #[derive(Default)]
 pub(crate) struct NamespaceQueue {
     waiting: Mutex<Vec<Waiting>>,
-    /// Held by the write that charges the quotas for the whole queue.
+    /// The request that holds this lock updates the ResourceQuotas on behalf of all writes in the queue.
     pub serving: tokio::sync::Mutex<()>,
 }
 

@@ -70,7 +70,7 @@ impl StoreClient {
         }
     }
 
-    /// Pins the cluster ID of the store, as if the client had used that store before.
+    /// Pins the cluster ID of the store, so that the client rejects the stores of other clusters.
     pub(crate) fn expecting(mut self, cluster: Option<u64>) -> Self {
         self.endpoints.expected = cluster;
         self
@@ -194,8 +194,8 @@ impl StoreClient {
         Ok(response.id)
     }
 
-    /// Returns the known compaction revision. All replicas reject lists at earlier revisions, even if their caches have
-    /// them.
+    /// Returns the known compaction revision. All replicas reject lists at earlier revisions, even if their watch
+    /// caches still hold those revisions.
     pub(crate) fn compacted(&self) -> i64 {
         self.compacted.load(Ordering::Relaxed)
     }

@@ -74,8 +74,8 @@ impl Codec {
         [PREFIX, &nonce, &sealed].concat().into()
     }
 
-    /// Decrypts a value if possible, and otherwise returns it still encrypted. It then counts as one unreadable object
-    /// and doesn't fail the whole range.
+    /// Decrypts a value if possible, and otherwise returns it still encrypted. Such a value counts as one unreadable
+    /// object, and doesn't fail the read of the whole range.
     pub(crate) fn read(&self, kv: KeyValue) -> Stored {
         let sealed = kv.value.strip_prefix(PREFIX);
         let opened = sealed.and_then(|sealed| self.unseal(&kv.key, sealed).ok());

@@ -1,7 +1,7 @@
 //! Compacts the store's history that is older than five minutes. One replica does this in each round.
 //!
-//! The replicas coordinate through one key. The one that increases its version compacts to the revision of the previous
-//! round (upstream: storage/etcd3/compact.go).
+//! The replicas compete to write one store key in each round. The replica whose write succeeds compacts up to the
+//! revision that the store had in the previous round (upstream: storage/etcd3/compact.go).
 
 use super::{Put, StoreClient, StoreError};
 use std::time::Duration;
@@ -52,7 +52,7 @@ impl Round {
                 }
             }
             Put::Conflict(found) => {
-                // Another replica won this round. The next round starts from the current revisions.
+                // Another replica compacts in this round. Record the key's and the store's revision for the next round.
                 self.seen = found.map_or(0, |stored| stored.mod_revision);
                 self.previous = store.current_revision().await?;
             }

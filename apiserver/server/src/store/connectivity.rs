@@ -9,7 +9,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-/// The length of a measurement window. A latency sample counts for one to two windows.
+/// The length of a window in which the highest latency is recorded. The current and the previous window are used.
 const WINDOW: Duration = Duration::from_secs(15);
 /// At this latency, timeouts are doubled.
 const SLOW: Duration = Duration::from_secs(1);

@@ -1,7 +1,7 @@
-//! Chooses the store member to use. Calls go to one member until it fails, then to a live one.
+//! Chooses the store member to use. All calls go to one member until it fails, and then to another member.
 //!
-//! - After a failure, the first member that reports a leader is used. During an election all members reject requests,
-//!   so simply taking the next one could select the dead one.
+//! - After a failure, the first member that reports a leader is used. Trying the members in turn wouldn't work: all of
+//!   them reject requests during an election, so the search could end at the dead member.
 //! - An endpoint that responds with another cluster's ID ([`super::identity`]) isn't used until that changes.
 //! - The timeouts below are for a fast store. They grow with its measured latency ([`super::connectivity`]).
 //! - The members may change while calls are in flight ([`super::membership`]).
@@ -104,7 +104,8 @@ impl Table {
 
 pub(crate) struct Endpoints {
     table: RwLock<Table>,
-    /// Held while a member is chosen, so that calls that fail together choose only once. Contains the last result.
+    /// Held while a store member is chosen, so that calls that fail together share one choice. Contains the last
+    /// result.
     choosing: Mutex<Found>,
     identity: RwLock<Option<Arc<StoreIdentity>>>,
     /// Held while the store is identified, so that concurrent calls do this only once. Contains the reason for the last
@@ -113,7 +114,7 @@ pub(crate) struct Endpoints {
     identifications: AtomicU64,
     /// The pinned cluster ID, if one was configured.
     pub(super) expected: Option<u64>,
-    /// How many identifications in a row have failed while an endpoint timed out.
+    /// How many consecutive attempts to identify the store have failed with an endpoint timing out.
     late_probes: AtomicU32,
     /// The highest revision in any response of the store in use.
     newest_revision: AtomicI64,
@@ -122,8 +123,8 @@ pub(crate) struct Endpoints {
     env: Env,
 }
 
-/// The member that a call went to. `choice` counts the selections, so that a call can tell whether another one has
-/// chosen since.
+/// The store member that a call was sent to. `choice` increases with each selection of a member, so a failed call can
+/// tell whether another call has already selected a new member.
 #[derive(Debug, Clone)]
 pub(super) struct Chosen {
     endpoint: Arc<Endpoint>,
@@ -261,14 +262,15 @@ impl Endpoints {
         let _ = self.choose(chosen, false).await;
     }
 
-    /// Chooses a member, unless another call already has. `again` means that the failed one may be chosen again.
+    /// Chooses a member after `failed`, unless another call already has. If `again` is set, the failed member is
+    /// eligible.
     async fn choose(&self, failed: &Chosen, again: bool) -> Found {
         let mut last = self.choosing.lock().await;
         let Table { members, chosen } = self.table();
         if chosen.choice != failed.choice {
             return match *last {
                 Found::NoLeader => Found::NoLeader,
-                // Only the call that made the choice gets `Foreign`, so only that call identifies the store again.
+                // Only the call that chose the member gets `Foreign`, so that the store is identified again only once.
                 Found::Member | Found::Foreign => Found::Member,
             };
         }
@@ -295,8 +297,8 @@ impl Endpoints {
         )
         .await;
         let found = found.ok().and_then(|(first, _)| first);
-        // A member that responds without a leader is preferred to a silent one, where a write would have an unknown
-        // outcome.
+        // A member that responds but has no leader is preferred to one that doesn't respond, because a write to the
+        // latter would have an unknown outcome.
         let next = found
             .or_else(|| alive.get().copied())
             .or_else(|| others.clone().find(|member| !member.is_foreign()))

@@ -1,7 +1,8 @@
 //! Detects a store that holds the data of another kind of API server, before anything is read from it or written to it.
 //!
 //! In a store without our identity record, every object must be in our format. A store with the record may contain
-//! corrupt values, which must not stop the cluster. It is rejected only if its first namespaces are all unreadable.
+//! corrupt values, which must not stop the cluster. Such a store is rejected only if its first few Namespace objects
+//! are all unreadable.
 
 use super::{Defect, StoreError, client, codec};
 use bytes::Bytes;
@@ -34,8 +35,8 @@ pub(super) async fn check_all(channel: &Channel) -> Result<(), StoreError> {
     }
 }
 
-/// Checks the first namespaces of a store that has an identity record. Earlier versions wrote that record into any
-/// store.
+/// Checks the first few Namespace objects of a store that has an identity record. The record alone proves nothing,
+/// because earlier releases also wrote it into stores with another API server's data.
 pub(super) async fn check_namespaces(channel: &Channel) -> Result<(), StoreError> {
     let page = read(
         channel,

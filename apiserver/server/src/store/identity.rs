@@ -7,7 +7,8 @@
 //! - An API server that knows its store uses no other, except a restored copy that has replaced it.
 //! - An empty store counts as a new cluster only if a majority of the endpoints respond. Otherwise the store with the
 //!   data may just be down.
-//! - A recovery writes the record itself ([`store_record`]), and decides whether running API servers switch.
+//! - A disaster recovery writes the identity record itself ([`store_record`]). That record determines whether running
+//!   API servers switch to the recovered store.
 //!
 //! This module does no I/O; [`super::endpoints`] does.
 
@@ -72,7 +73,8 @@ pub(super) enum Undecided {
 }
 
 impl ObservedStore {
-    /// Whether the record was written for this store, and not for the one from which it was restored.
+    /// Whether the identity record names this store's own cluster ID. In a freshly restored copy, it names the
+    /// original's.
     fn is_settled(&self) -> bool {
         self.lineage.first() == Some(&self.cluster)
     }
@@ -107,7 +109,7 @@ pub(super) fn decide(
         };
     }
     let members = |cluster: u64| seen.iter().filter(|seen| seen.cluster == cluster).count();
-    // A store has been replaced if a restored copy of it has written its own record.
+    // A store has been replaced if a restored copy of it has an identity record with the copy's own cluster ID.
     let replaced =
         |cluster: u64| (seen.iter()).any(|other| other.is_settled() && other.descends_from(cluster));
     let rank = |seen: &ObservedStore| {

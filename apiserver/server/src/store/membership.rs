@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
-/// The interval between member lists. The first list and retries use the shorter one.
+/// The interval between requests for the member list. The first request and retries wait only `FIRST_INTERVAL`.
 const INTERVAL: Duration = Duration::from_secs(5);
 const FIRST_INTERVAL: Duration = Duration::from_secs(1);
 /// How long an endpoint may take to identify its member.

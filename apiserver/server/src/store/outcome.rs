@@ -3,9 +3,9 @@
 //! If an update or a deletion was applied, it is the key's next change after the revision that it compared. A creation
 //! is harder, because its condition, that the key is absent, holds again after a deletion. So the key's current state
 //! proves nothing, and the request may still be in flight. Two measures solve this:
-//! - A creation also requires that the store's identity record hasn't been written after a given revision. Rewriting
-//!   the record unchanged therefore revokes the request, whenever it arrives.
-//! - The key's history between these two revisions shows whether the request arrived before that.
+//! - A creation also requires that the store's identity record hasn't been written after a given revision. Writing the
+//!   record again, with the same value, therefore revokes the creation: it fails if it arrives later.
+//! - The key's history between the given revision and that write shows whether the creation was applied earlier.
 
 use super::client::{bytes_of, kv, requiring_leader, revision_of};
 use super::write::{belongs_to, put_of};
@@ -17,7 +17,7 @@ use tokio::time::{sleep, timeout};
 
 /// The timeout for reading the history of a key from a fast store.
 const HISTORY_TIMEOUT: Duration = Duration::from_secs(5);
-/// etcd drops progress requests while a watch catches up, so they are repeated.
+/// The interval at which a progress request is repeated, because etcd drops such requests while a watch catches up.
 const PROGRESS_RETRY: Duration = Duration::from_millis(50);
 
 /// A creation that may have reached the store.
@@ -29,7 +29,8 @@ pub(super) struct Creation<'a> {
     pub cluster: Option<u64>,
 }
 
-/// Returns a comparison that holds until [`StoreClient::outcome_of`] revokes the requests made at revision `since`.
+/// Returns a comparison that holds if the identity record hasn't been written after revision `since`.
+/// [`StoreClient::outcome_of`] writes the record to revoke creations that carry this comparison.
 pub(super) fn not_revoked(since: i64) -> Compare {
     Compare {
         result: CompareResult::Less.into(),

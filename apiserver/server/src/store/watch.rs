@@ -160,8 +160,8 @@ impl StoreWatch {
     }
 }
 
-/// Returns the error that ends a watch when calls fail over. A member that has stopped applying entries keeps its
-/// watches open, and only calls detect that.
+/// Returns the error that ends a watch when unary calls fail over to another member. The watch must move too, because
+/// it can't detect by itself that its member has stopped applying entries.
 fn left() -> StoreError {
     StoreError::Unavailable("the client failed over to another store member".to_owned())
 }

@@ -2,11 +2,11 @@
 //!
 //! Invariants:
 //! - A write takes effect at most once. An update or a deletion compares a revision that never recurs, so it may be
-//!   retried. A creation requires that the key is absent, which can recur, so it is retried only if it wasn't executed
-//!   and no longer can be ([`super::outcome`]).
+//!   retried. A creation requires that the key is absent, which can recur, so it is retried only once it is certain
+//!   that the earlier attempt wasn't applied and never will be ([`super::outcome`]).
 //! - After an attempt without a response, a failed comparison proves nothing, because that attempt may have caused it.
 //!   The outcome is then [`StoreError::Unknown`], unless the key's history shows that a different write came first.
-//!   Equal bytes prove nothing, because two clients can make the same change.
+//!   Finding our own value in the store proves nothing either, because two clients can make the same change.
 
 use super::client::{bytes_of, guarded, kv, requiring_leader, revision_of, traced};
 use super::endpoints::{RetryPolicy, StoreIdentity};
@@ -62,8 +62,8 @@ enum TxnResult {
 }
 
 impl StoreClient {
-    /// Writes `value` if `guard` holds. For a new key, the value must be unique if the caller needs to know that it was
-    /// the creator.
+    /// Writes `value` if `guard` holds. A caller that creates a key and must know whether its own write succeeded has
+    /// to use a value that no other client would write.
     pub(crate) async fn put<'a>(
         &self,
         key: &str,
@@ -90,8 +90,8 @@ impl StoreClient {
         value: &[u8],
         guard: Guard<'_>,
     ) -> Result<Put, StoreError> {
-        // The outcome can only be checked later if the store supports progress requests. Only they prove that the
-        // key's history has no further event.
+        // The outcome of a lost creation can only be determined if the store supports progress requests, because only a
+        // progress notification proves that the key's history has no further event.
         if !self.knows_progress() || !self.can_fence() {
             let result = self.txn(request, guard, RetryPolicy::NeverButWait, None).await?;
             return self.outcome(result, key, guard, Some(value)).await;
@@ -167,8 +167,8 @@ impl StoreClient {
     }
 
     /// Sends a conditional write. It also compares the identity record, because another cluster's store may appear at
-    /// the same address after any reconnect. If `revocable` is set, the write can be revoked, and `revocable` receives
-    /// the revision that the last attempt was made at.
+    /// the same address after any reconnect. If `revocable` is set, the write also carries the comparison
+    /// `not_revoked`, and `revocable` receives the revision that the last attempt passed to it.
     async fn txn(
         &self,
         mut request: TxnRequest,
@@ -219,7 +219,7 @@ impl StoreClient {
                     continue;
                 }
             }
-            // The write was revoked as a side effect of revoking another one, so it is sent again.
+            // If the identity record was rewritten to revoke another write, this write failed too. It is sent again.
             let record = found_by(&response, request.failure.len() - 1);
             if since
                 .zip(record)

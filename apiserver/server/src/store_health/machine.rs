@@ -1,5 +1,5 @@
-//! The record that each server and store machine writes about itself. It doesn't expire, so a dead machine is still
-//! counted.
+//! The record that each machine with an API server or a store member writes about itself. The record doesn't expire, so
+//! a dead machine is still counted.
 
 use serde::{Deserialize, Serialize};
 

@@ -14,8 +14,8 @@ use tokio::time::{sleep, timeout};
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
-/// The timeout of each step. A new connection or a read takes about 1.5 s with round trips of 300 ms and syncs of 200
-/// ms.
+/// The timeout of each step in querying a member. A new connection or a read takes about 1.5 s with round trips of 300
+/// ms and syncs of 200 ms.
 const STEP_TIMEOUT: Duration = Duration::from_secs(4);
 const PAUSE: Duration = Duration::from_millis(100);
 /// A key that is never written.
@@ -62,7 +62,8 @@ impl Observation {
             .max_by_key(|report| (report.has_read, report.status.raft_applied_index))
     }
 
-    /// Returns the report of the leader with the highest term. A former leader may still claim an older one.
+    /// Returns the report of the leader with the highest term. A deposed leader may still report itself as the leader
+    /// of an older term.
     pub(super) fn leader(&self) -> Option<&MemberReport> {
         let leaders = self
             .reports()
@@ -115,7 +116,7 @@ pub async fn observe(
     });
     join_all(progress).await;
 
-    // The missing members may only be unreachable from this machine. A test write shows whether there is a quorum.
+    // Members that didn't respond may be unreachable only from this machine. A test write shows if a quorum exists.
     let readers = observation.endpoints.iter().zip(channels());
     let readers =
         readers.filter(|(endpoint, _)| endpoint.report.as_ref().is_ok_and(|report| report.has_read));

@@ -105,8 +105,8 @@ pub(crate) async fn proxy_request(
 }
 
 /// Sandboxes a backend's page, so that it gets its own origin. In the API server's origin, it could read the console's
-/// token and use the browser's client certificate. Browsers enforce all policies of a response, so the backend can't
-/// override this one.
+/// token and use the browser's client certificate. Browsers enforce every `Content-Security-Policy` header of a
+/// response, so the backend can't lift the sandbox with its own.
 fn sandbox(headers: &mut HeaderMap) {
     let policy = "sandbox allow-scripts allow-forms allow-popups allow-modals allow-downloads";
     headers.append(CONTENT_SECURITY_POLICY, HeaderValue::from_static(policy));

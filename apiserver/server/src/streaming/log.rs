@@ -1,5 +1,5 @@
-//! Serves pod logs over HTTP or a WebSocket. An error from the node becomes a `Status`, because clients display nothing
-//! else.
+//! Serves pod logs over HTTP or a WebSocket. An error from the node becomes a `Status`, because clients display only
+//! errors in that form.
 //!
 //! Follows `registry/generic/rest/response_checker.go` and `wsstream/stream.go` (Kubernetes 1.36).
 
@@ -122,7 +122,7 @@ impl WebSocketRequest {
     }
 }
 
-/// Sends the logs as messages, an empty one first, until they end or the client closes.
+/// Sends an empty message and then the logs, until the logs end or the client closes the socket.
 async fn send<S>(socket: WebSocketStream<S>, logs: Body, base64: bool)
 where
     S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin,

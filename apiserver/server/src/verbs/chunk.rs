@@ -27,8 +27,8 @@ impl Chunks {
     }
 
     pub(super) fn pop(&mut self) -> Option<Bytes> {
-        // A large piece that is shared with the cache is sent alone, without a copy. Other pieces are joined and sent
-        // at once, because bytes only count against the user's limit when they are sent.
+        // A large piece that is shared with the watch cache is sent alone, without a copy. Other pieces are joined and
+        // returned now, because bytes that stay in this buffer don't count against the user's memory limit.
         let joined = self
             .pieces
             .iter()

@@ -1,9 +1,10 @@
 //! Finds the existing object that an update or a deletion starts from. The first attempt uses the cache, which saves a
 //! store read.
 //!
-//! An outdated copy does no harm, because the store accepts a write only if the object hasn't changed, and a conflict
-//! returns the newer state. A result without a write (an error or a no-op) is returned only after the store has
-//! confirmed the state. Follows `GuaranteedUpdate` in etcd3/store.go (Kubernetes 1.36).
+//! An outdated cached object does no harm: the store accepts a write only if the object hasn't changed, and a conflict
+//! returns the current object. If an attempt ends in an error or changes nothing, that result is returned only after
+//! the store has confirmed that the cached object is current. Follows `GuaranteedUpdate` in etcd3/store.go (Kubernetes
+//! 1.36).
 
 use crate::objects::{fetch_for_update, parse, to_served_version};
 use crate::state::State;
@@ -49,7 +50,7 @@ pub(super) struct Attempts<'a, T> {
     namespace: &'a str,
     name: &'a str,
     next: Option<Existing>,
-    /// The revision and the result of an attempt that started from the cache and wrote nothing.
+    /// The result of an attempt that used the cached object and wrote nothing, with that object's revision.
     unconfirmed: Option<(i64, Result<T, ApiError>)>,
 }
 

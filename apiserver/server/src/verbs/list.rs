@@ -82,7 +82,8 @@ async fn select_entries(
     let prefix = resource.key_prefix(namespace);
     if !options.continue_token.is_empty() {
         let token = ContinueToken::decode(&options.continue_token).map_err(ApiError::bad_request)?;
-        // A version of -1 means that the first page's revision was compacted, so the list continues at the current one.
+        // A resourceVersion of -1 in the token means that the first page's revision was compacted. The list then
+        // continues at the current revision.
         let revision = token.resource_version.max(0);
         return at_revision(
             state,

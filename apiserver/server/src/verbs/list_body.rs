@@ -43,8 +43,8 @@ pub(super) async fn respond(
             .transpose()
     };
     if resource.has_conversion_webhook() {
-        // All items are converted before the status line is sent, because the webhook may fail. The reserved memory
-        // covers the copies in the review and its response.
+        // All items are converted before the status line is sent, because the conversion webhook may fail. The reserved
+        // memory covers the copies of the items in the webhook's request and response.
         let _copies = reserve(size * 4)?;
         let values = items.iter().map(parse).collect();
         let converted = all_to_served_version(state, values, resource).await?;

@@ -62,7 +62,7 @@ pub(crate) async fn charge(
         }
         let batch = queue.take();
         let served = tokio::time::timeout_at(deadline, Box::pin(serve(state, namespace, &batch))).await;
-        // After an error, a quota may already have been charged. So the whole batch fails and isn't retried.
+        // An error may occur after a quota's usage was increased. So the whole batch fails and isn't retried.
         let rejections = served.unwrap_or_else(|_| Err(too_long()));
         let rejections = rejections.unwrap_or_else(|error| vec![Some(error); batch.len()]);
         for (waiting, rejection) in batch.into_iter().zip(rejections) {
@@ -76,8 +76,8 @@ pub(crate) async fn charge(
     }
 }
 
-/// Whether the namespace has quotas. An empty cache is verified against the store only for writes that can increase
-/// usage, so that a Lease renewal doesn't wait for it.
+/// Whether the namespace has ResourceQuotas. If the cache has none, the store is asked too, but only for writes that
+/// can increase usage. So a Lease renewal never waits for that read.
 async fn has_quotas(
     state: &State,
     resource: &Resource,
@@ -147,8 +147,8 @@ fn evaluate(quotas: &[Arc<Value>], queue: &[Waiting]) -> Vec<Option<ApiError>> {
     queue.iter().map(&mut evaluate).collect()
 }
 
-/// Updates one quota for all accepted writes. If the stored quota has less room than the cached one, the writes that no
-/// longer fit are rejected.
+/// Adds the usage of all accepted writes to one ResourceQuota. If the stored quota has less unused capacity than the
+/// cached one, the writes that would now exceed it are rejected.
 async fn write(
     state: &State,
     namespace: &str,

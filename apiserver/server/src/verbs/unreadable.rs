@@ -97,7 +97,11 @@ pub(super) async fn delete(
         if let Put::Conflict(_) = deleted {
             return Err(ApiError::modified(&group_resource, name));
         }
-        tracing::warn!(key, user = call.user.username, "deleted an unreadable value");
+        tracing::warn!(
+            key,
+            user = call.user.username,
+            "deleted an unreadable value from the store"
+        );
     }
     Ok(value_response(
         200,

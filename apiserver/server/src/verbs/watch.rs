@@ -25,10 +25,11 @@ use tokio::sync::mpsc::{self};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-/// A watch without `timeoutSeconds` ends after one to two times this duration, like upstream's `--min-request-timeout`.
+/// A watch without `timeoutSeconds` ends after a random time between this duration and twice this duration, as with
+/// upstream's `--min-request-timeout`.
 const MIN_TIMEOUT: Duration = Duration::from_secs(1800);
 const BOOKMARK_INTERVAL: Duration = Duration::from_secs(60);
-/// The last bookmark comes this long before the end, so that the client's next watch starts from there.
+/// The last bookmark is sent this long before a watch times out, so that the client can resume from a recent revision.
 const BOOKMARK_BEFORE_END: Duration = Duration::from_secs(2);
 /// The cap for `timeoutSeconds`. Clients send the largest integer for "no limit", which would overflow the clock.
 const MAX_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 3600);
@@ -172,8 +173,8 @@ struct WatchView {
 }
 
 impl WatchView {
-    /// Applies the remaining field selector to an event that the cache reported as `change`. Returns `None` if the
-    /// client doesn't see it.
+    /// Applies the field requirements that need the conversion webhook to an event that the cache reported as `change`.
+    /// Returns the event type for the client, or `None` if the event isn't sent.
     async fn change(&self, change: Change, event: &Event) -> Result<Option<Change>, ApiError> {
         if self.selector.is_empty() {
             return Ok(Some(change));
@@ -244,7 +245,7 @@ impl WatchView {
 /// The initial events of a watch, which are sent before those in the queue.
 struct Initial {
     events: std::vec::IntoIter<(Change, Arc<Event>)>,
-    /// The revision of the bookmark that marks their end, if the client wants one.
+    /// The revision of the bookmark that marks the end of the initial events, if the client wants one.
     end_bookmark: Option<i64>,
     _charge: Charge,
 }
@@ -292,8 +293,8 @@ impl WatchStream {
                     }
                     break;
                 }
-                // The cache ended the watch: the client was too slow, the history or the store was lost, or a value is
-                // unreadable.
+                // The cache ended the watch. Either the client was too slow, the cache lost its history or its contact
+                // with the store, or a stored value is unreadable.
                 Err(TryRecvError::Disconnected) => {
                     self.ended = true;
                     self.cache.check_readable(&self.filter)?;
@@ -349,7 +350,7 @@ impl WatchStream {
     }
 
     fn add_bookmark(&mut self) {
-        // The queue holds all events up to this revision.
+        // All events up to the cache's revision are already queued, so the bookmark is sent once the queue is drained.
         self.bookmark_due = Some(self.cache.revision());
         let last = self.deadline - BOOKMARK_BEFORE_END.min(self.deadline - Instant::now());
         let next = Instant::now() + BOOKMARK_INTERVAL;

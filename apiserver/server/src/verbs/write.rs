@@ -60,7 +60,7 @@ impl Changed {
 }
 
 /// Backs off after a conflict. The number of attempts is unlimited, because clients don't expect a conflict for a
-/// change without a resourceVersion. Only the request's timeout ends them (upstream: `GuaranteedUpdate` in
+/// change without a resourceVersion. Only the request's timeout ends the retries (upstream: `GuaranteedUpdate` in
 /// `etcd3/store.go`).
 pub(super) async fn pause(state: &State, attempt: u32) {
     if attempt >= QUICK_ATTEMPTS {

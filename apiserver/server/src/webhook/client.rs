@@ -8,7 +8,7 @@ use http::{HeaderValue, Request, StatusCode};
 use http_body_util::{BodyExt as _, Full, Limited};
 use support::traces;
 
-/// The size limit of a webhook's response. It leaves room for a patch that repeats the largest object.
+/// The size limit of a webhook's response. It is large enough for a patch that contains an object of the maximum size.
 const MAX_RESPONSE_BYTES: usize = 16 << 20;
 
 /// The connection pool and the metrics that all webhook calls share.

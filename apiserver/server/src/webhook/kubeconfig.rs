@@ -111,7 +111,7 @@ pub(crate) struct ReviewServer {
     env: Env,
     /// The `host:port` to connect to.
     host: String,
-    /// The `host:port` for whose host the server's certificate must be valid.
+    /// A `host:port`. The server's certificate must be valid for this host.
     certified: String,
     path: String,
     /// The TLS settings, or `None` for plain HTTP.

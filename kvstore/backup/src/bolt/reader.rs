@@ -52,9 +52,9 @@ impl Source for Vec<u8> {
 pub enum FormatError {
     #[error(transparent)]
     Io(#[from] io::Error),
-    #[error("not a bbolt database, or its meta pages are damaged")]
+    #[error("the file is not a bbolt database, or its meta pages are damaged")]
     NoMeta,
-    #[error("the file is truncated: {found} bytes of {expected}")]
+    #[error("the file is truncated: it has {found} bytes of the expected {expected}")]
     Truncated { found: u64, expected: u64 },
     #[error("page {page} is damaged: {what}")]
     Page { page: u64, what: &'static str },
@@ -273,7 +273,7 @@ pub struct Entries<'a, S> {
     start: Option<Location>,
     /// Whether the values are buckets.
     of_buckets: bool,
-    /// The path from the root: pages, each with its next element.
+    /// The pages from the root to the current page, each with the index of its next element.
     path: Vec<(Page, usize)>,
     visited: Visited,
     last_key: Option<Vec<u8>>,

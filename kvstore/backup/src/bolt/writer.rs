@@ -25,7 +25,7 @@ pub enum WriteError {
     KeyTooLong(usize),
     #[error("a value of {0} bytes is too long for the file format")]
     ValueTooLong(usize),
-    #[error("keys out of order in bucket {0:?}")]
+    #[error("failed to write the backup: keys out of order in bucket {0:?}")]
     Order(String),
 }
 

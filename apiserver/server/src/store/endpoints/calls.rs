@@ -34,8 +34,8 @@ const LEADERLESS: Duration = Duration::from_secs(5);
 pub(in crate::store) enum RetryPolicy {
     Always,
     Never,
-    /// Like `Never`, but waits for a silent member as long as the connection lasts, because only that member knows the
-    /// outcome.
+    /// Never retries, and keeps waiting for an unresponsive member as long as the connection lasts, because only that
+    /// member knows whether the write was applied.
     NeverButWait,
 }
 
@@ -152,8 +152,8 @@ impl Endpoints {
                                 self.newest_revision.fetch_max(revision, Ordering::Relaxed);
                                 return Ok(response.into_inner());
                             }
-                            // The response is from another cluster ID. A restored copy has the original's identity
-                            // record, so it may have applied the write.
+                            // The response has another cluster ID. That store may still have applied the write, because
+                            // a restored copy of our store has the same identity record.
                             *in_doubt |= response.get_ref().has_written();
                             chosen.endpoint.record_cluster(cluster, Some(identity.cluster));
                             Some(Undecided::Foreign(cluster).to_string())
