@@ -28,7 +28,8 @@ pub struct Applied {
 /// Applies `command`. A rejected command changes nothing.
 ///
 /// # Errors
-/// When the store can't be read. The member must then stop, because it can't know what the others did.
+/// When the store can't be read. The member must then stop, because it can't compute the result that the other members
+/// got.
 pub fn apply(state: &mut Overlay<'_>, command: &Command) -> Result<Applied, ReadError> {
     let (reply, events) = match Error::split(run(state, command))? {
         Ok((response, events)) => (Ok(response), events),
@@ -44,7 +45,7 @@ pub fn apply(state: &mut Overlay<'_>, command: &Command) -> Result<Applied, Read
 fn run(state: &mut Overlay<'_>, command: &Command) -> Result<(Response, Vec<Event>), Error> {
     check_alarms(state, command)?;
     if let Some(request) = &command.put {
-        // A single put checks the lease first, a put in a transaction checks the key first, as in etcd.
+        // As in etcd, a single put checks the lease first, whereas a put in a transaction checks the key first.
         txn::check_lease(state, request)?;
         txn::check_put_state(state, request)?;
         let mut mutation = Mutation::begin(state)?;
@@ -90,12 +91,12 @@ fn run(state: &mut Overlay<'_>, command: &Command) -> Result<(Response, Vec<Even
         return Ok((Response::Alarm(response), Vec::new()));
     }
     if command.checkpoint.is_some() {
-        // A checkpoint doesn't change the state. Members only hash their data when they apply it.
+        // A checkpoint doesn't change the state. It only tells each member to hash its data at this log position.
         return Ok((Response::Done, Vec::new()));
     }
     if let Some(request) = &command.cluster_member_attr_set {
         let attributes = request.member_attributes.clone().unwrap_or_default();
-        // A removed member's last attributes may arrive after its removal.
+        // Ignore attributes that a member published but that are applied only after its removal.
         if !removed_member::is_removed_member(state, MemberId(request.member_id))? {
             meta::write_member_attributes(state, MemberId(request.member_id), &attributes);
         }
@@ -107,10 +108,11 @@ fn run(state: &mut Overlay<'_>, command: &Command) -> Result<(Response, Vec<Even
     Err(Rejection::UnsupportedCommand.into())
 }
 
-/// A corrupt cluster rejects all writes, a full one those that make it grow (etcd `applierV3Corrupt`,
-/// `applierV3Capped`). A single corrupt member is no reason to reject writes, because it stops serving.
+/// Rejects all writes if the cluster is corrupt, and writes that add data if the store is full (etcd
+/// `applierV3Corrupt`, `applierV3Capped`). A single corrupt member is no reason to reject writes, because it stops
+/// serving.
 ///
-/// etcd does this before it checks the sender's permission.
+/// etcd checks the alarms before it checks the sender's permission.
 pub(crate) fn check_alarms(state: &Overlay<'_>, command: &Command) -> Result<(), Error> {
     let grows = match command {
         Command { put: Some(_), .. }

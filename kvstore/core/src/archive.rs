@@ -73,7 +73,7 @@ pub fn each_event<E: From<ReadError>>(
     Ok(())
 }
 
-/// Calls `visit` with every lease, in the order of its id's bytes.
+/// Calls `visit` with every lease, sorted by the bytes of the lease id.
 pub fn each_lease<E: From<ReadError>>(
     view: &dyn Read,
     mut visit: impl FnMut(LeaseRecord) -> Result<(), E>,
@@ -127,8 +127,8 @@ pub fn restore_meta(batch: &mut Batch, kept: &StoredMeta, stored_bytes: u64) {
     }
 }
 
-/// Derives the counts and the keys of each lease from the live keys and leases of `view`. `write` receives them in
-/// batches of about `batch_writes`.
+/// Rebuilds the key counts and the lease-to-key index from the live keys and leases of `view`. `write` receives the
+/// resulting records in batches of about `batch_writes` writes.
 pub fn restore_derived<E: From<ReadError>>(
     view: &dyn Read,
     batch_writes: usize,
@@ -141,7 +141,7 @@ pub fn restore_derived<E: From<ReadError>>(
     while let Some((key, value)) = cursor.entry() {
         counts.add(key, &mut batch);
         let kv = encoding::parse_kv(Space::Live, Bytes::copy_from_slice(value))?;
-        // etcd also ignores a lease that doesn't exist when it starts (`lessor.Attach`).
+        // Don't attach a key to a lease that doesn't exist. etcd does the same at startup (`lessor.Attach`).
         if kv.lease != 0 && lease::lease(view, LeaseId(kv.lease))?.is_some() {
             lease::attach_in(&mut batch, LeaseId(kv.lease), key);
         }

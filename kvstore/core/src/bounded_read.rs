@@ -1,4 +1,4 @@
-//! A view that interrupts a read once it has used up its budget.
+//! A view of the store that interrupts a read once the read has visited a given number of bytes (its budget).
 
 use crate::read::{Cursor, Read, ReadError, Space};
 use bytes::Bytes;
@@ -86,7 +86,7 @@ impl Cursor for BoundedCursor<'_> {
         self.cursor.advance()
     }
 
-    /// Charges the size of the value here, because callers read an entry before they advance.
+    /// Subtracts the value's size from the budget here, because callers read an entry before they advance.
     fn entry(&self) -> Option<(&[u8], &[u8])> {
         let entry = self.cursor.entry();
         spend(self.budget, entry.map_or(0, |(_, value)| value.len()));

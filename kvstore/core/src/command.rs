@@ -14,7 +14,7 @@ pub fn is_read_only(txn: &TxnRequest) -> bool {
         .all(|op| matches!(op.request, Some(request_op::Request::RequestRange(_))))
 }
 
-/// Whether a command can read or delete any number of keys, however short it is.
+/// Whether a command can read or delete an unlimited number of keys, even if the command itself is small.
 pub fn may_take_long(command: &Command) -> bool {
     if command.lease_revoke.is_some() {
         return true;

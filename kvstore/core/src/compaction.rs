@@ -1,8 +1,9 @@
-//! Compaction: the logical limit takes effect at once, and superseded versions are removed in small steps afterwards.
+//! Compaction: old revisions become unreadable at once, and superseded versions are removed in small steps afterwards.
 //!
 //! Each event makes the previous versions of its key obsolete. A step therefore visits only the events between the last
-//! compaction and this one instead of the whole history, so the cost depends on the writes and not on the data. A
-//! tombstone at exactly the compacted revision is kept until the next compaction, because a watcher may start there.
+//! compaction and this one instead of the whole history, so the cost depends on the number of writes and not on the
+//! size of the store. A tombstone at exactly the compacted revision is kept until the next compaction, because a
+//! watcher may start there.
 
 use crate::encoding::{self, Kind, Position};
 use crate::meta::{self, Meta};
@@ -31,7 +32,7 @@ pub struct CompactionStep {
     pub batch: Batch,
     /// The revision up to which superseded versions are removed after this step.
     pub reached: Revision,
-    /// Whether everything up to the compacted revision of this view has been removed.
+    /// Whether this step completes the removal of superseded versions up to the compacted revision.
     pub finished: bool,
     /// The total size freed by this and all earlier steps; see [`crate::StoredBytes`].
     pub bytes_removed: u64,
@@ -71,18 +72,18 @@ pub fn compaction_step(view: &dyn Read, max_events: usize) -> Result<CompactionS
         if position.revision > bound {
             break;
         }
-        // Stop only between revisions, so that `done` is exact.
+        // Stop only between revisions, so that the recorded progress never includes a partly processed revision.
         if visited >= max_events && position.revision > last {
             return Ok(removal.finish(last, false));
         }
         last = position.revision;
-        // Events of `done` don't count. Otherwise, a step that only visited them again would make no progress.
+        // Don't count the events of revision `done`. Otherwise, a step could revisit only those and make no progress.
         visited += usize::from(position.revision > done);
         let (kind, kv) = encoding::parse_history_value(value)?;
         if kind == Kind::Tombstone && position.revision < bound {
             removal.tombstone(position, &kv.key, value);
         }
-        // If a put created its key, only a tombstone can precede it, and that is removed when the loop visits it.
+        // Skip a put that created its key: the only earlier version can be a tombstone, which this loop removes anyway.
         if kind == Kind::Tombstone || Revision(kv.create_revision) < position.revision {
             removal.versions_before(&kv.key, position.revision)?;
         }
@@ -94,7 +95,7 @@ pub fn compaction_step(view: &dyn Read, max_events: usize) -> Result<CompactionS
 /// The deletions of one step.
 struct Removal<'a> {
     view: &'a dyn Read,
-    /// A single cursor for all keys, because creating one costs more than moving it.
+    /// A single cursor for all keys, because creating a cursor costs more than moving one.
     versions: Box<dyn Cursor + 'a>,
     /// The revision that earlier steps have reached.
     done: Revision,
@@ -126,8 +127,8 @@ impl Removal<'_> {
             }
             self.batch.delete(Space::Keys, found.to_vec());
             self.batch.delete(Space::History, at);
-            // Events visited in this step have already deleted their predecessors. A key that is overwritten many
-            // times therefore costs one deletion for each version, not one for each pair.
+            // Events visited in this step have already deleted their predecessors. A key that is overwritten many times
+            // therefore costs a linear number of deletions, not a quadratic one.
             if old >= self.done {
                 break;
             }

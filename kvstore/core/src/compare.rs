@@ -36,13 +36,13 @@ fn holds(view: &dyn Read, compare: &Compare) -> Result<bool, ReadError> {
         }
     };
     if found.is_empty() {
-        // A missing key has no value to compare, and its numbers are zero.
+        // A missing key has no value to compare, and its version, revisions and lease count as zero.
         return Ok(compare.target() != CompareTarget::Value && holds_for(compare, &KeyValue::default()));
     }
     Ok(found.iter().all(|kv| holds_for(compare, kv)))
 }
 
-/// As in etcd, an unknown target compares as equal, and an unknown result always holds.
+/// As in etcd, an unknown `target` compares as equal, and a condition with an unknown `result` operator is true.
 fn holds_for(compare: &Compare, kv: &KeyValue) -> bool {
     let union = compare.target_union.as_ref();
     let ordering = match CompareTarget::try_from(compare.target) {

@@ -2,8 +2,8 @@
 //!
 //! The key space is divided into buckets of at most [`MAX_BUCKET_KEYS`] live keys. `Counts` stores the number of live
 //! keys of each bucket under its first possible key; the first bucket starts at the empty key. A count adds up whole
-//! buckets and visits keys only in the two at the ends of the range: for a million keys, a few thousand small records
-//! instead of a million values.
+//! buckets and visits keys only in the two buckets at the ends of the range. For a million keys, it reads a few
+//! thousand small records instead of a million values.
 //!
 //! Invariants: the counts of all buckets add up to the number of live keys. No bucket is empty, except the first.
 
@@ -12,8 +12,8 @@ use crate::overlay::Overlay;
 use crate::read::{Batch, Read, ReadError, Space};
 use bytes::Bytes;
 
-/// A bucket is split when it becomes larger than this. It is large enough to keep the table small, and small enough to
-/// visit a bucket within microseconds.
+/// A bucket is split when it holds more keys than this. The limit is large enough to keep the table small, and small
+/// enough to visit a bucket within microseconds.
 const MAX_BUCKET_KEYS: u64 = 512;
 
 /// Records that `key` exists now. Call it after writing the live record.
@@ -97,7 +97,7 @@ pub fn count(view: &dyn Read, range: &KeyRange) -> Result<u64, ReadError> {
     }
 }
 
-/// Divides the live keys of a state under construction into buckets, in order.
+/// Divides the live keys of a state that is being restored into buckets. Keys must be added in order.
 #[derive(Default)]
 pub struct Rebuild {
     start: Bytes,

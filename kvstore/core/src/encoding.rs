@@ -5,7 +5,7 @@
 //!   `sub` needn't be part of the order.
 //! - `Live`: key → `mvccpb.KeyValue`.
 //!
-//! Escaping preserves the order of keys of any length: `00` becomes `00 ff`, and the end is `00 01`.
+//! Escaping preserves the order of keys of any length: `00` becomes `00 ff`, and `00 01` marks the end of the key.
 
 use crate::read::{ReadError, Space};
 use crate::revision::Revision;
@@ -96,7 +96,7 @@ pub fn key_versions(key: &[u8]) -> (Vec<u8>, Vec<u8>) {
     (start, end)
 }
 
-/// The position to seek for the newest entry of `key` at or before `revision`.
+/// The encoded key to seek to in order to find the newest entry of `key` at or before `revision`.
 pub fn version_key(key: &[u8], revision: Revision) -> Vec<u8> {
     let (mut out, _) = key_versions(key);
     out.extend((!revision.0).to_be_bytes());

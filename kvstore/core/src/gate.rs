@@ -8,7 +8,7 @@ use crate::overlay::Overlay;
 use crate::read::{Read, ReadError};
 use crate::rejection::Error;
 
-/// Authorizes commands before they are applied. Remembers the auth state after the last command.
+/// Authorizes commands before they are applied. Caches the auth state as of the last applied command.
 #[derive(Debug)]
 pub struct Gate {
     state: AuthState,
@@ -28,7 +28,7 @@ impl Gate {
         self.state
     }
 
-    /// Like [`crate::apply`], after checking the sender's permissions.
+    /// Checks the sender's permissions, and then applies `command` like [`crate::apply`].
     ///
     /// # Errors
     /// When the store can't be read. The member must stop then.

@@ -1,7 +1,7 @@
-//! Hashes of a member's data, equal on members with equal data.
+//! Hashes of a member's data. Members with equal data compute equal hashes.
 //!
 //! Both hashes read the whole state, so they are computed in slices. After each slice, the caller can pause or stop.
-//! They don't depend on how many compacted versions a member has removed so far.
+//! The hashes don't depend on how many compacted versions a member has removed so far.
 
 use crate::encoding::{self, Kind, Position};
 use crate::meta::{self, Meta};
@@ -9,10 +9,10 @@ use crate::read::{Cursor, Read, ReadError, Space};
 use crate::rejection::{Error, Rejection};
 use crate::revision::Revision;
 
-/// The version of the definition of [`state_hash`]. Hashes of different versions can't be compared.
+/// The version of the algorithm of [`state_hash`]. Hashes of different versions can't be compared.
 pub const STATE_HASH_DEFINITION: u32 = 1;
 
-/// Bytes to read between two pauses.
+/// The number of bytes that are hashed in one slice. The caller can pause between slices.
 const SLICE_BYTES: usize = 1 << 20;
 
 /// The initial input of the history hash: the name of etcd's bucket of keys. It keeps an empty history from hashing to
@@ -67,9 +67,9 @@ pub fn hash_kv(view: &dyn Read, revision: Revision, on_slice: OnSlice<'_>) -> Re
     }))
 }
 
-/// Hashes the whole replicated state: all stored versions in both orders, live keys, leases, alarms, users and
-/// members. It excludes what each member keeps for itself, and the counts, which follow from the live keys. `None` if
-/// the computation was stopped.
+/// Hashes the whole replicated state: all stored versions (both by revision and by key), live keys, leases, alarms,
+/// users and members. It excludes member-local records, and the key counts, which are derived from the live keys.
+/// `None` if the computation was stopped.
 pub fn state_hash(view: &dyn Read, on_slice: OnSlice<'_>) -> Result<Option<u32>, ReadError> {
     let meta = Meta::read(view)?;
     let up_to = UpTo {
@@ -150,7 +150,7 @@ struct UpTo {
 
 fn add_history(view: &dyn Read, up_to: UpTo, sum: &mut Sum<'_>) -> Result<bool, ReadError> {
     let UpTo { revision, compacted } = up_to;
-    // If the compaction has finished, every remaining event is hashed without a check.
+    // If the compaction has finished, no superseded events are left, so there is no need to check each event.
     let clean = meta::compaction_done(view)? >= compacted;
     let mut versions = view.cursor(Space::Keys);
     let mut cursor = view.scan(Space::History);
@@ -185,7 +185,7 @@ fn is_kept(
     if kind == Kind::Tombstone {
         return Ok(false);
     }
-    // The event is superseded if its key has a later version up to the compacted revision.
+    // The event is superseded if its key has a newer version at or before the compacted revision.
     versions.seek(&encoding::version_key(&kv.key, compacted))?;
     let Some((found, _)) = versions.entry() else {
         return Ok(true);
@@ -194,13 +194,13 @@ fn is_kept(
     Ok(!later || found >= encoding::key_versions(&kv.key).1.as_slice())
 }
 
-/// Hashes the `Keys` space. For each key, this covers the versions from the compacted revision on, and the one before
-/// it if that is a put.
+/// Hashes the `Keys` space. For each key, this covers the versions from the compacted revision on, and the newest
+/// version before that revision if it is a put.
 fn add_keys(view: &dyn Read, sum: &mut Sum<'_>) -> Result<bool, ReadError> {
     let compacted = Meta::read(view)?.compacted;
     let mut cursor = view.scan(Space::Keys);
     cursor.seek(&[])?;
-    // The key whose newest version before the compacted revision has been seen.
+    // The key for which the newest version before the compacted revision was already seen. Its older ones are skipped.
     let mut settled: Option<Vec<u8>> = None;
     while let Some((entry, value)) = cursor.entry() {
         let (key, revision) = encoding::parse_version_key(entry)?;

@@ -22,12 +22,12 @@ pub struct HistoryPage {
 pub struct PageLimits {
     /// The maximum number of visited revisions, matching or not.
     pub revisions: i64,
-    /// A page ends after the revision with which its events reach this size.
+    /// Once the events of a page reach this many bytes, the page ends after the current revision.
     pub bytes: usize,
 }
 
-/// Reads the events of `range` in `revisions`, in as many whole revisions as `limits`
-/// allow. With `previous`, events include their previous values unless those are compacted.
+/// Reads the events for the keys in `range` within `revisions`. The page holds as many whole revisions as `limits`
+/// allow. If `previous` is set, events include their previous values unless those are compacted.
 ///
 /// The caller has to make sure that the first revision isn't compacted.
 pub fn history_page(

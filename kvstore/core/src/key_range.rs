@@ -1,4 +1,4 @@
-//! An etcd key range: a single key, an interval, or all keys from one on.
+//! An etcd key range: a single key, an interval, or all keys from a start key onwards.
 
 use bytes::Bytes;
 
@@ -48,7 +48,7 @@ impl KeyRange {
         }
     }
 
-    /// Whether the range is always empty.
+    /// Whether the range can't contain any key.
     pub fn is_empty(&self) -> bool {
         matches!(&self.end, End::Before(end) if *end <= self.start)
     }

@@ -70,14 +70,14 @@ impl Read for Overlay<'_> {
 struct OverlayCursor<'a> {
     base: Box<dyn Cursor + 'a>,
     pending: &'a Pending,
-    /// The pending entries from the cursor's position on; `None` before the first forward seek.
+    /// The pending writes at or after the cursor's position; `None` before the first forward seek.
     ahead: Option<Peekable<btree_map::Range<'a, Bytes, Option<Bytes>>>>,
-    /// The pending entry that [`Cursor::seek_back`] found; `None` if the cursor is on an entry of the base.
+    /// The pending entry that [`Cursor::seek_back`] found; `None` if the cursor is on an entry of the base view.
     back: Option<(&'a Bytes, &'a Bytes)>,
 }
 
 impl OverlayCursor<'_> {
-    /// Skips entries of the base that were overwritten or deleted.
+    /// Skips entries of the base view that were overwritten or deleted.
     fn settle(&mut self) -> Result<(), ReadError> {
         let Some(ahead) = &mut self.ahead else {
             return Ok(());
@@ -96,14 +96,14 @@ impl OverlayCursor<'_> {
         Ok(())
     }
 
-    /// Moves to the last visible entry up to `end`. The base cursor must be positioned there already.
+    /// Moves to the last visible entry up to `end`. The base view's cursor must already be at its last such entry.
     fn back_to(&mut self, end: std::ops::Bound<&[u8]>) -> Result<(), ReadError> {
         self.back = None;
         let pending = self.pending.range::<[u8], _>((std::ops::Bound::Unbounded, end));
         for (key, value) in pending.rev() {
             match self.base.entry() {
                 Some((base, _)) if base > key.as_ref() => return Ok(()),
-                // A pending write overwrites or deletes this entry of the base.
+                // A pending write overwrites or deletes this entry of the base view.
                 Some((base, _)) if base == key.as_ref() => self.base.retreat()?,
                 _ => {}
             }

@@ -11,7 +11,7 @@ pub fn put_cost(request: &PutRequest) -> u64 {
     KEY_OVERHEAD + (request.key.len() + request.value.len()) as u64
 }
 
-/// The cost of the more expensive branch; 0 if neither contains a put.
+/// The quota cost in bytes of the transaction's more expensive branch; 0 if neither branch contains a put.
 pub fn txn_cost(request: &TxnRequest) -> u64 {
     branch_cost(&request.success).max(branch_cost(&request.failure))
 }

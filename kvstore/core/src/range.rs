@@ -14,8 +14,8 @@ use proto::mvccpb::KeyValue;
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
-/// A count at an earlier revision is computed from the current one by undoing at most this many revisions. Beyond
-/// that, counting the keys is cheaper.
+/// The number of keys at an earlier revision is computed from the current number by undoing later changes, for at most
+/// this many revisions. For older revisions, counting the keys one by one is cheaper.
 const MAX_UNDONE_REVISIONS: i64 = 2_000;
 
 /// The tag of field 2, `kvs`, of an `etcdserverpb.RangeResponse`.
@@ -46,8 +46,8 @@ pub struct EncodedRange {
     pub count: i64,
 }
 
-/// Like [`range`], but copies the stored records unchanged, because they have the same encoding. `None` if that isn't
-/// possible because they would have to be sorted, filtered or trimmed.
+/// Like [`range`], but copies the stored records unchanged, because they are already encoded as the response needs
+/// them. Returns `None` if the records would have to be sorted, filtered or trimmed.
 ///
 /// # Errors
 /// The same as for [`range`].
@@ -95,8 +95,8 @@ pub fn encoded_range(view: &dyn Read, request: &RangeRequest) -> Result<Option<E
     Ok(Some(response))
 }
 
-/// Collects encoded `kvs` fields in chunks, so that a long response needs no large allocation and is never copied to
-/// grow.
+/// Collects encoded `kvs` fields in chunks, so that a long response needs no large allocation and no buffer has to be
+/// reallocated.
 #[derive(Default)]
 struct Chunks {
     full: Vec<Bytes>,
@@ -154,7 +154,7 @@ fn count_at(
     Ok(i64::try_from(count).unwrap_or(i64::MAX))
 }
 
-/// Like [`range`], within a command whose writes have advanced the revision to `current`.
+/// Like [`range`], but runs within a command whose writes have advanced the revision to `current`.
 pub fn range_at(
     view: &dyn Read,
     request: &RangeRequest,
@@ -235,7 +235,7 @@ impl<'a> Selection<'a> {
     }
 
     /// Whether only the first keys of the range are fetched. If a sort target but no order is given, etcd fetches the
-    /// first keys and sorts them afterwards, and so does this function.
+    /// first keys and sorts them afterwards. This store does the same.
     fn is_plain(&self) -> bool {
         let r = self.request;
         let key_order = r.sort_target() == SortTarget::Key && self.order != SortOrder::Descend
@@ -381,7 +381,8 @@ fn each_past_key(
     Ok(())
 }
 
-/// The number of keys in `range` at `revision`. For a recent revision, it undoes later changes to the current count.
+/// The number of keys in `range` at `revision`. For a recent revision, it starts from the current count and undoes the
+/// later changes.
 fn count_past(
     view: &dyn Read,
     range: &KeyRange,
@@ -427,7 +428,7 @@ fn at(view: &dyn Read, position: Position) -> Result<KeyValue, ReadError> {
     Ok(encoding::parse_history_value(&stored(view, position)?)?.1)
 }
 
-/// The history record at `position`, as referenced by a key's versions.
+/// Reads the history record at `position`, which comes from the index of a key's versions.
 fn stored(view: &dyn Read, position: Position) -> Result<Bytes, ReadError> {
     view.get(Space::History, &encoding::history_key(position))?
         .ok_or_else(|| ReadError::corrupt(Space::Keys, format!("no history at {position:?}")))

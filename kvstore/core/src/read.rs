@@ -1,8 +1,8 @@
-//! The view of an ordered key-value store that the core reads, and the writes that it returns.
+//! The traits through which this crate reads an ordered key-value store, and the types of the writes that it returns.
 
 use bytes::Bytes;
 
-/// A set of keys with its own order.
+/// A separate, ordered key space of the store, like a bucket in etcd's database or a column family in RocksDB.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Space {
     /// Metadata of the state machine: revisions, alarms, member attributes, the applied log id.
@@ -111,7 +111,7 @@ pub enum ReadError {
     #[error("corrupt record in {space}: {what}")]
     Corrupt { space: &'static str, what: String },
     /// The read has used up the budget of a [`crate::BoundedRead`].
-    #[error("the read exceeded its budget")]
+    #[error("the read exceeded its budget of bytes and was interrupted")]
     Interrupted,
 }
 
@@ -131,8 +131,8 @@ pub trait Read {
     /// Creates a cursor over `space`. It has no position until the first seek.
     fn cursor(&self, space: Space) -> Box<dyn Cursor + '_>;
 
-    /// Like [`Read::cursor`], for full scans. It doesn't fill the cache, where it would displace frequently used
-    /// data.
+    /// Like [`Read::cursor`], for full scans. The scanned data isn't added to the cache, where it would displace
+    /// frequently used data.
     fn scan(&self, space: Space) -> Box<dyn Cursor + '_> {
         self.cursor(space)
     }

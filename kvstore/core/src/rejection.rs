@@ -101,7 +101,7 @@ pub enum Error {
 }
 
 impl Error {
-    /// Separates the rejection, which concerns the client, from errors of this member.
+    /// Moves a rejection, which is returned to the client, into the inner result. Read errors stay in the outer one.
     ///
     /// # Errors
     /// When reading the store failed.

@@ -42,8 +42,9 @@ pub fn check_delete(request: &DeleteRangeRequest) -> Result<(), Rejection> {
     Ok(())
 }
 
-/// Checks a transaction with its nested transactions: the longest list may have at most `max_ops` operations (nested
-/// lists get the remainder), and a branch may not write a key twice.
+/// Checks a transaction and its nested transactions. The longest of `compare`, `success` and `failure` may have at most
+/// `max_ops` items, and its length is subtracted from the limit for nested transactions. A branch may not write a key
+/// twice.
 ///
 /// # Errors
 /// [`Rejection::TooManyOps`], [`Rejection::DuplicateKey`], or the error of an invalid operation.

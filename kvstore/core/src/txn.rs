@@ -65,7 +65,7 @@ pub fn read_only_txn(view: &dyn Read, request: &TxnRequest) -> Result<TxnRespons
     })
 }
 
-/// Checks a put against `view`: its lease must exist, and so must the key if the put keeps its value or lease.
+/// Checks a put against `view`: its lease must exist. With `ignore_value` or `ignore_lease`, the key must exist too.
 pub fn check_put_state(view: &dyn Read, put: &PutRequest) -> Result<(), Error> {
     if (put.ignore_value || put.ignore_lease) && view.get(Space::Live, &put.key)?.is_none() {
         return Err(Rejection::KeyNotFound.into());
@@ -120,7 +120,7 @@ pub fn header(revision: Revision) -> ResponseHeader {
     }
 }
 
-/// The selected branch, and those of the nested transactions in order.
+/// The branch that a transaction's conditions selected, and the selected branches of its nested transactions in order.
 struct Branch<'a> {
     succeeded: bool,
     ops: &'a [RequestOp],

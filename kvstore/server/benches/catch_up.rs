@@ -1,8 +1,8 @@
-//! What it costs when a member that is far behind gets the whole state: time, and memory on both sides.
+//! Measures the time and the memory (of sender and receiver) needed to send a snapshot to a member that is far behind.
 //!
-//! `cargo bench -p kvstore-server --bench catch_up -- [MEBIBYTES]`. Three members, each a process of its own so
-//! that its memory can be told, on loopback and real disks. One is stopped, the others take that many
-//! mebibytes of values, and it is started again.
+//! `cargo bench -p kvstore-server --bench catch_up -- [MEBIBYTES]`. Three members run on loopback and real disks, each
+//! in its own process so that its memory can be measured. One member is stopped, that many mebibytes of values are
+//! written to the others, and the member is started again.
 
 #![allow(clippy::unwrap_used, clippy::disallowed_methods)]
 
@@ -100,14 +100,14 @@ fn channel(address: &str) -> Channel {
     support::grpc_channel(&Env::production(), address, None)
 }
 
-/// A line of `/proc/PID/status`, in mebibytes.
+/// The value on the given line of `/proc/PID/status`, in mebibytes.
 fn memory(process: &Child, line: &str) -> u64 {
     let status = std::fs::read_to_string(format!("/proc/{}/status", process.id())).unwrap();
     let value = status.lines().find_map(|found| found.strip_prefix(line)).unwrap();
     value.split_whitespace().next().unwrap().parse::<u64>().unwrap() >> 10
 }
 
-/// Begins a new high-water mark.
+/// Resets the peak memory usage that the kernel records for `process`.
 fn forget_peak(process: &Child) {
     std::fs::write(format!("/proc/{}/clear_refs", process.id()), "5").unwrap();
 }

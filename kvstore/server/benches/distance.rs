@@ -1,4 +1,4 @@
-//! Measures the store beside etcd between distant members and on slow disks, both with their default settings.
+//! Compares this store with etcd when members are far apart and disks are slow. Both use their default settings.
 //!
 //! `cargo bench -p kvstore-server --bench distance -- [OPTION…]` prints a table. `TRIREME` and `ETCD` name the programs;
 //! otherwise they are taken from the path. Slow syncs need `strace`.
@@ -19,9 +19,9 @@ use std::time::{Duration, Instant};
 
 /// The number of writes whose latency is measured.
 const WRITES: usize = 9;
-/// The interval of attempts to write after the leader's death. None waits for another.
+/// The interval between write attempts after the leader is killed. An attempt doesn't wait for the previous one.
 const ATTEMPTS: Duration = Duration::from_millis(25);
-/// A store that takes longer for anything doesn't work.
+/// The timeout of each step. A store that exceeds it is reported as not working.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 struct Figures {
@@ -90,7 +90,7 @@ fn median(sorted: &[Duration]) -> Duration {
     sorted[sorted.len() / 2]
 }
 
-/// `None` if the store doesn't work in this cell.
+/// Measures one store with the settings of one table cell. Returns `None` if the store doesn't work with them.
 async fn measure(program: &[String], cell: Cell, kills: u64) -> Option<Figures> {
     let mut cluster = Cluster::start(program, cell).await;
     let (leader, first_term) = tokio::time::timeout(PATIENCE, cluster.settled()).await.ok()?;

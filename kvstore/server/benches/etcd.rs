@@ -3,10 +3,10 @@
 //! and sync every acknowledged write.
 //!
 //! `cargo bench -p kvstore-server --bench etcd -- [OPTION…]`:
-//! - `--members N`: members of each cluster, 3 unless said;
-//! - `--only WORK` (repeatable), `--list`: which loads;
-//! - `--ours` / `--theirs`: one side alone, for profiling;
-//! - `--scale PERCENT`: how long each load is, 100 unless said;
+//! - `--members N`: the number of members in each cluster, 3 by default;
+//! - `--only WORK` (repeatable), `--list`: select or list the workloads;
+//! - `--ours` / `--theirs`: run only Trireme or only etcd, for profiling;
+//! - `--scale PERCENT`: the length of each workload, 100 by default;
 //! - `--rounds N`: how often each load is run on each side; the best of each is shown.
 // Members run in real time, outside of any simulation.
 #![allow(clippy::unwrap_used, clippy::disallowed_methods)]
@@ -67,7 +67,7 @@ fn options() -> Options {
 }
 
 fn main() {
-    // The same program is a member when it is called as one.
+    // The benchmark starts its own executable with this argument to run a Trireme member.
     if std::env::args().nth(1).as_deref() == Some(member::COMMAND) {
         return member::run();
     }

@@ -16,7 +16,7 @@ use tonic::{Request, Status};
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Caller {
     pub username: String,
-    /// The auth revision that a token is bound to; without one, the current revision applies.
+    /// The auth revision that the caller's token is bound to. If `None`, the current auth revision applies.
     pub revision: Option<u64>,
 }
 

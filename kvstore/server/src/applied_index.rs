@@ -32,7 +32,7 @@ impl AppliedIndex {
     /// Reports that everything up to `index` is applied. The index can go back when the state is replaced.
     pub fn advance(&self, index: u64) {
         let mut waiters = self.waiters.lock();
-        // Update the index under the lock, so that no waiter that found it too low is missed.
+        // Update the index under the lock, so that a task can't see the old index and register after the wake-up.
         self.index.store(index, Ordering::Release);
         let later = waiters.1.split_off(&(index + 1, 0));
         let reached = std::mem::replace(&mut waiters.1, later);

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 pub use kvstore_storage::applied as read;
 
-/// Records the position in the same batch as the applied changes.
+/// Records the last applied log id and the membership in the same batch as the applied changes.
 pub fn write(state: &mut Overlay<'_>, applied: &Applied) {
     state.put(Space::Meta, APPLIED_KEY, Bytes::from(applied.encode_to_vec()));
 }

@@ -17,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 const HOUR: Duration = Duration::from_secs(3600);
 /// How often to check the number of revisions.
 const REVISIONS_INTERVAL: Duration = Duration::from_secs(300);
-/// How many revisions are recorded in a period.
+/// How many times the current revision is sampled in each compaction period.
 const SAMPLES: u32 = 10;
 
 /// Compacts according to `mode` while this member is the leader, until `cancel`.
@@ -103,8 +103,8 @@ impl Plan {
     }
 }
 
-/// Periodic compaction. It samples the revision ten times in each period (or hour, if that is shorter), and compacts
-/// once in each period (or hour). The first compaction happens after a whole period.
+/// Periodic compaction. It compacts once per period or once per hour, whichever is shorter, and samples the revision
+/// ten times in that interval. The first compaction happens after a whole period.
 struct Periodic {
     period: Duration,
     noted: VecDeque<Revision>,

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use tokio::sync::oneshot;
 
-/// The waiting requests, by the number of their command.
+/// The waiting requests, indexed by the random number that identifies their command.
 #[derive(Default)]
 pub struct AwaitedCommands {
     count: AtomicUsize,
@@ -62,7 +62,7 @@ impl Awaited<'_> {
     pub async fn reply(&mut self) -> Reply {
         match (&mut self.applied).await {
             Ok(reply) => reply,
-            // Another task has registered the same number since.
+            // Another task has since registered the same command number, so this waiter will never get a reply.
             Err(_) => std::future::pending().await,
         }
     }

@@ -46,8 +46,8 @@ pub async fn publish(
         }),
         ..Command::default()
     };
-    // Publishing shows the member as started, and operators rely on that. So wait until it is a voter, unless it is a
-    // learner.
+    // Once published, the member appears as started in the member list, and operators rely on that. So first wait until
+    // the member is a voter. A learner publishes without waiting.
     while !consensus.is_voter(id) && !consensus.is_learner(id) {
         tokio::select! {
             biased;

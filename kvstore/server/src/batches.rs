@@ -9,16 +9,16 @@ use tokio::sync::{Semaphore, mpsc};
 
 /// The usual maximum number of batches in flight. With only one, the leader would be idle while the response travels.
 const IN_FLIGHT: usize = 4;
-/// After waiting this long, another batch starts anyway, up to `SLOW_IN_FLIGHT` more. Between regions and on slow
-/// disks, batches take long although the leader isn't busy.
+/// When proposals have waited this long, a batch starts even beyond the `IN_FLIGHT` limit, up to `SLOW_IN_FLIGHT` extra
+/// batches. This helps between regions and on slow disks, where batches are slow although the leader isn't busy.
 const LONGEST_WAIT: Duration = Duration::from_millis(20);
 const SLOW_IN_FLIGHT: usize = 32;
-/// The maximum number of proposals in a batch, and the size after which no further one is added.
+/// The maximum number of proposals in a batch. A batch also ends once it reaches `MAX_BYTES`.
 const MAX_PROPOSALS: usize = 1024;
 const MAX_BYTES: usize = 4 << 20;
 
 /// Collects the proposals from `proposals` into batches and passes them to `deliver`, until all senders are dropped.
-/// Each delivery is a task.
+/// Each call of `deliver` runs in its own task.
 pub async fn run<P, F>(
     mut proposals: mpsc::Receiver<P>,
     size: impl Fn(&P) -> usize,

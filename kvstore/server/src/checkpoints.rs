@@ -30,14 +30,14 @@ enum Stage {
 }
 
 impl Stage {
-    /// Takes the hash if it is ready. Returns whether it is still being computed.
+    /// Collects the hash from the background read if it is ready. Returns whether the hash is still being computed.
     fn is_hashing(&mut self) -> bool {
         let Self::Hashing(work) = self else { return false };
         match work.poll() {
             None => return true,
             Some(Ok(hash)) => *self = Self::Done(hash),
             Some(Err(error)) => {
-                // The error has poisoned the engine, and the member is about to stop.
+                // Logging is enough: the read error has poisoned the storage engine, so the member is about to stop.
                 tracing::error!(%error, "failed to hash the state for a consistency check");
                 *self = Self::Done(None);
             }
@@ -53,8 +53,8 @@ pub struct Checkpoints {
 }
 
 impl Checkpoints {
-    /// Takes a view of `state`, which has just applied the entry at `index`, and starts hashing it. Does nothing
-    /// while another hash is being computed: a member that is so far behind is skipped this time.
+    /// Takes a view of `state`, which has just applied the entry at `index`, and starts hashing it. Does nothing while
+    /// another hash is being computed: this member is then left out of this consistency check.
     pub fn take(&self, state: &StateCache, index: u64, definition: u32) {
         let mut stages = self.stages.lock();
         let busy = stages.values_mut().any(Stage::is_hashing);
@@ -63,7 +63,7 @@ impl Checkpoints {
                 index,
                 busy,
                 definition,
-                "skipping a consistency check: a hash is still being computed, or its version is unknown"
+                "skipping a consistency check: an earlier hash is still being computed, or the hash version is unknown"
             );
             return;
         }

@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 /// a quarter of the disk's time.
 const PAUSE_FACTOR: u32 = 3;
 
-/// Runs until `cancel` and processes each compaction in steps.
+/// Processes each compaction in steps, until `cancel` is cancelled.
 ///
 /// # Errors
 /// When the disk fails; the member must stop.

@@ -48,8 +48,9 @@ pub enum InitialState {
     New,
     /// The cluster is running, and this member was added to it.
     Existing,
-    /// Like [`InitialState::Existing`], but suitable for every start. The member never bootstraps a cluster, even if
-    /// its data is lost. It waits for admission without a time limit, and needs to know only some of the other members.
+    /// Like [`InitialState::Existing`], but this value can stay set for all later starts. The member never bootstraps a
+    /// cluster, even if its data is lost. It waits for admission without a time limit, and needs to know only some of
+    /// the other members.
     Join,
 }
 
@@ -99,13 +100,13 @@ pub struct MemberConfig {
     pub host_whitelist: Vec<String>,
     /// `host:port` to listen on for other members. A single-member cluster doesn't need it.
     pub peer_listen: Option<String>,
-    /// Further addresses for members.
+    /// Further addresses on which to listen for other members.
     pub peer_listeners: Vec<PeerListener>,
     pub peer_tls: Option<PeerTls>,
-    /// URLs at which other members reach this one (etcd `--initial-advertise-peer-urls`). If empty, those in the
-    /// initial cluster.
+    /// URLs at which other members reach this one (etcd `--initial-advertise-peer-urls`). If empty, this member's URLs
+    /// in the initial cluster are used.
     pub peer_advertise: Vec<String>,
-    /// All members of the cluster that this one founds or joins, including itself. Ignored once the data directory
+    /// All members of the cluster that this one bootstraps or joins, including itself. Ignored once the data directory
     /// belongs to a member.
     pub initial_cluster: Vec<ClusterPeer>,
     pub initial_state: InitialState,
@@ -116,16 +117,16 @@ pub struct MemberConfig {
     pub strict_reconfig: bool,
     /// The maximum number of learners.
     pub max_learners: usize,
-    /// How long the leader must have been in contact with a voter to count it as healthy in such changes (etcd
-    /// `HealthInterval`, 5 s). Zero: the voter only has to be reachable now.
+    /// How long the leader must have been in contact with a voter to count it as healthy in a membership change (etcd
+    /// `HealthInterval`, 5 s). If zero, the voter only has to be reachable now.
     pub health_interval: Duration,
     /// The interval of a leader's heartbeats.
     pub heartbeat: Duration,
-    /// The shortest election timeout: how long a leader may be silent before another is elected. Distance and late
-    /// heartbeats lengthen it.
+    /// The shortest election timeout: how long a leader may be silent before another is elected. The actual timeout
+    /// grows with network latency and with late heartbeats.
     pub election_timeout: Duration,
-    /// The number of applied entries after which the log is truncated. As many entries are kept for members that are
-    /// behind.
+    /// The number of applied entries after which the log is truncated. The same number of entries is kept for members
+    /// that are behind.
     pub snapshot_entries: u64,
     /// The maximum number of operations in a transaction.
     pub max_txn_ops: usize,
@@ -202,7 +203,7 @@ impl MemberConfig {
         }
     }
 
-    /// All addresses for clients.
+    /// All listeners for clients.
     pub(crate) fn all_client_listeners(&self) -> Vec<ClientListener> {
         let security = match self.client_tls {
             Some(_) => ListenerSecurity::Tls,
@@ -216,7 +217,7 @@ impl MemberConfig {
         short.chain(self.client_listeners.iter().cloned()).collect()
     }
 
-    /// All addresses for members.
+    /// All listeners for connections from other members.
     pub(crate) fn all_peer_listeners(&self) -> Vec<PeerListener> {
         let short = self.peer_listen.iter().map(|address| PeerListener {
             address: address.clone(),
@@ -225,7 +226,7 @@ impl MemberConfig {
         short.chain(self.peer_listeners.iter().cloned()).collect()
     }
 
-    /// The timeout of a request (etcd: 5 s and two election timeouts).
+    /// The timeout of a request (as in etcd, 5 s plus two election timeouts).
     pub fn request_timeout(&self) -> Duration {
         Duration::from_secs(5) + self.election_timeout * 4
     }

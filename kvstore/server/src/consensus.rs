@@ -93,7 +93,7 @@ impl Consensus {
         }
     }
 
-    /// Enables the bugs that a simulation injects.
+    /// Enables a deliberate bug, with which a simulation test proves that it can detect such a bug.
     pub fn with_injected_bug(mut self, injected_bug: InjectedBug) -> Self {
         self.injected_bug = injected_bug;
         self
@@ -115,7 +115,7 @@ impl Consensus {
         &self.peers
     }
 
-    /// How long it takes to notice the loss of a leader and to elect another, with one failed attempt.
+    /// How long it takes to notice the loss of a leader and to elect another, allowing for one failed election.
     pub fn failover_time(&self) -> Duration {
         (self.contact.timeout() * 3).max(self.contact.timeout() + self.contact.round() * 2)
     }
@@ -130,9 +130,9 @@ impl Consensus {
         })
     }
 
-    /// The leader, while this member is in contact with it: a follower must hear from it, a leader from a quorum.
-    /// Raft itself remembers a lost leader until there is another one. (etcd forgets it when it starts an election,
-    /// or through `CheckQuorum` if it is the leader itself.)
+    /// The leader, if this member is in contact with it. If this member is the leader, it must hear from a quorum. Raft
+    /// itself remembers a lost leader until there is another one. (etcd forgets it when it starts an election, or
+    /// through `CheckQuorum` if it is the leader itself.)
     pub fn connected_leader(&self) -> Option<MemberId> {
         self.with_metrics(|metrics| {
             let in_touch = match metrics.state {
@@ -382,9 +382,9 @@ impl Consensus {
         self.proposals.propose(bytes).await
     }
 
-    /// Sends a request to the leader: `here` runs on this member, `there` on another. `FAILED_PRECONDITION` from
-    /// either means that it isn't the leader. The request must be safe to repeat, because it is sent again if the
-    /// leader is lost.
+    /// Sends a request to the leader: calls `here` if this member leads, and `there` if another member does.
+    /// `FAILED_PRECONDITION` from either means that the member that was asked isn't the leader. The request must be
+    /// safe to repeat, because it is sent again if the leader is lost.
     pub async fn at_leader<T, F, G>(
         &self,
         here: impl Fn() -> F,
@@ -449,7 +449,7 @@ impl Consensus {
         }
     }
 
-    /// Runs `future` with a seed for openraft, which takes its randomness from the calling task.
+    /// Runs `future` with a task-local random seed, from which openraft draws its random numbers.
     async fn seeded<F: Future>(&self, future: F) -> F::Output {
         Runtime::scope(self.random.u64(), future).await
     }

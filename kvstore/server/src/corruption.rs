@@ -28,7 +28,7 @@ use tokio_util::sync::CancellationToken;
 
 /// How often the leader checks whether a comparison is due.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// The minimum time between requested comparisons.
+/// The minimum time between two consistency checks that members have requested.
 const SPACING: Duration = Duration::from_secs(10);
 /// The interval at which a member that is still hashing is asked again.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -38,10 +38,10 @@ const RPC_TIMEOUT: Duration = Duration::from_secs(2);
 const FAILURES: u32 = 10;
 /// A member that is still hashing after this time is skipped. Only a store of several terabytes would take longer.
 const HASH_TIMEOUT: Duration = Duration::from_secs(3600);
-/// After a comparison, pause for this many times its duration.
+/// The pause after a consistency check is the check's duration times this factor.
 const PAUSE_FACTOR: u32 = 10;
-/// If no majority agrees and some members didn't respond, alarms are raised only after this many such comparisons in a
-/// row.
+/// A check is inconclusive if no majority has the same hash and some members didn't respond. Alarms are raised only
+/// after this many inconclusive checks in a row.
 const INCONCLUSIVE: u32 = 3;
 
 /// Runs the leader's consistency checks.
@@ -49,7 +49,7 @@ pub struct Checker {
     pub options: CorruptCheck,
     pub consensus: Consensus,
     pub store: Arc<Store>,
-    /// Notified when a member requests a comparison.
+    /// Notified when a member requests a consistency check.
     pub soon: Arc<Notify>,
 }
 
@@ -61,7 +61,7 @@ struct Last {
 }
 
 impl Checker {
-    /// Compares the members while this one is the leader, until `cancel`.
+    /// Compares the members' data periodically while this member is the leader, until `cancel` is cancelled.
     pub async fn run(self, cancel: CancellationToken) {
         if self.options.interval.is_zero() {
             return;
@@ -206,7 +206,7 @@ impl Checker {
                 tracing::error!(
                     ?ids,
                     wait,
-                    "the data of the members differs, and no majority agrees"
+                    "the data of the members differs, and no majority agrees on one hash"
                 );
                 if wait {
                     return;
@@ -230,7 +230,7 @@ impl Checker {
     }
 }
 
-/// Asks the leader for a comparison, once there is a leader; used by a member that has just started.
+/// Waits for a leader and asks it for a consistency check. A member calls this when it has just started.
 pub async fn ask_for_check(
     options: CorruptCheck,
     consensus: Consensus,
@@ -261,8 +261,8 @@ pub async fn ask_for_check(
     }
 }
 
-/// Keeps this member from leading while it is marked as corrupt and a majority of the voters isn't. Runs until
-/// `cancel`.
+/// Keeps this member from leading while it has a CORRUPT alarm, provided that a majority of the voters is healthy. Runs
+/// until `cancel` is cancelled.
 pub async fn avoid_leading_if_corrupt(consensus: Consensus, store: Arc<Store>, cancel: CancellationToken) {
     let mut alarms = store.alarms.changes();
     let mut metrics = consensus.raft().server_metrics();
@@ -280,7 +280,7 @@ pub async fn avoid_leading_if_corrupt(consensus: Consensus, store: Arc<Store>, c
             .filter(|id| consensus.is_voter(*id));
         let voters: BTreeSet<MemberId> = voters.collect();
         let healthy: Vec<MemberId> = voters.difference(&corrupt).copied().collect();
-        // If most members are suspects, one of them has to lead anyway, because an alarm is disarmed through the log.
+        // Without a healthy majority, a member with an alarm may lead, because disarming an alarm requires a leader.
         let now = corrupt.contains(&consensus.id) && healthy.len() * 2 > voters.len();
         if now != barred {
             tracing::warn!(

@@ -1,6 +1,7 @@
 //! Forwards proposals to the leader, many in one message.
 //!
-//! Each member that leads or has led has its own queue, so that nothing waits behind a member that no longer responds.
+//! There is a separate queue for each current or former leader, so that nothing waits behind a member that no longer
+//! responds.
 
 use crate::batches;
 use crate::peers::Peers;
@@ -18,7 +19,7 @@ use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 use tonic::{Code, Status};
 
-/// The maximum number of queued proposals. Further ones are rejected, as by a leader that can't keep up.
+/// The maximum number of queued proposals. Further ones get the same error as from an overloaded leader.
 const QUEUE: usize = 16 * 1024;
 /// How long to wait for a replaced leader's response. It may still report the results of what it has written.
 const LAST_RESPONSES: Duration = Duration::from_millis(200);
@@ -33,7 +34,7 @@ pub struct Target {
 /// Why there is no response from the leader.
 #[derive(Debug, Clone)]
 pub enum ForwardError {
-    /// The other member isn't the leader, and nothing was written.
+    /// The member that received the command isn't the leader, and nothing was written.
     NotLeader,
     /// The leader rejected the command, and nothing was written.
     Rejected(Status),

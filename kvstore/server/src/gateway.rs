@@ -1,8 +1,8 @@
 //! etcd's JSON gateway: every method under `/v3/`, as grpc-gateway v2 serves it for etcd 3.6.
 //!
 //! Invariants:
-//! - A request becomes a call to the same service as a gRPC request. Users, learners, leaders and limits are checked
-//!   there and only there.
+//! - A request becomes a call to the same service as a gRPC request. Only that service checks permissions, limits, and
+//!   whether this member is a learner or has a leader.
 //! - The certificate of the connection doesn't identify a user here, as in etcd. Only the token in `Authorization`
 //!   does.
 
@@ -29,7 +29,7 @@ use tonic::client::Grpc;
 use tonic::metadata::{AsciiMetadataKey, AsciiMetadataValue, MetadataMap};
 use tonic::{Request, Status};
 
-/// The prefix of headers for metadata that is set by a client library.
+/// The prefix of HTTP headers that are passed on as gRPC metadata.
 const METADATA: &str = "grpc-metadata-";
 
 /// The gRPC method that a path of the gateway calls.
@@ -124,7 +124,7 @@ impl Call {
                 match requests.next().await {
                     Ok(message) => Some((message?, requests)),
                     Err(status) => {
-                        tracing::debug!(%status, "failed to read a request of a gateway stream");
+                        tracing::debug!(%status, "failed to read a streamed request to the JSON gateway");
                         None
                     }
                 }
@@ -158,7 +158,7 @@ fn metadata(headers: &HeaderMap) -> MetadataMap {
     for (name, value) in headers {
         let value = value.as_bytes();
         let (key, value) = match name.as_str() {
-            // etcd's tokens have no scheme, but some libraries always add one.
+            // etcd's tokens have no `Bearer` prefix, but some client libraries always add it.
             "authorization" => ("authorization", value.strip_prefix(b"Bearer ").unwrap_or(value)),
             name => match name.strip_prefix(METADATA) {
                 Some(key) => (key, value),

@@ -105,7 +105,7 @@ impl Router {
         self
     }
 
-    /// Logs clients' unary calls that take longer (etcd `--warning-unary-request-duration`).
+    /// Logs clients' unary calls that take longer than `slow` (etcd `--warning-unary-request-duration`).
     pub fn with_slow(mut self, slow: Duration) -> Self {
         self.slow = slow;
         self
@@ -326,8 +326,8 @@ async fn connection(
         .keep_alive_interval(limits.ping_interval)
         .keep_alive_timeout(limits.ping_timeout)
         .max_concurrent_streams(limits.streams)
-        // Allow many calls to be cancelled before they are accepted, as happens after a pause of this process. By
-        // default, 20 of them would close the connection with all its watches.
+        // Allow many calls to be cancelled before they are accepted, as happens after a pause of this process. With
+        // hyper's default, 20 such cancellations would close the connection and all its watches.
         .max_pending_accept_reset_streams(limits.streams as usize)
         .initial_stream_window_size(STREAM_WINDOW)
         .initial_connection_window_size(CONNECTION_WINDOW);

@@ -16,7 +16,7 @@ use sha2::{Digest as _, Sha256};
 const VERSION: u32 = 1;
 const IDENTITY: &[u8] = b"identity";
 
-/// The id of a member of a new cluster. Its name matters only if it has no peer URL.
+/// The id of a member of a new cluster. The member's name affects the id only if the member has no peer URL.
 pub fn member_id(cluster_token: &str, peer: &ClusterPeer) -> MemberId {
     let mut urls = peer.peer_urls.clone();
     urls.sort_unstable();
@@ -42,7 +42,7 @@ pub fn cluster_id(cluster_token: &str, initial: &[ClusterPeer]) -> ClusterId {
 /// The identity stored in the directory, if the directory was ever used.
 ///
 /// # Errors
-/// When it can't be read, or was written by an unknown release.
+/// When the identity can't be read, or was written by an unknown release.
 pub fn load_identity(engine: &dyn Engine) -> Result<Option<Identity>, StorageError> {
     let Some(bytes) = engine.view().get(Space::RaftState, IDENTITY)? else {
         return Ok(None);

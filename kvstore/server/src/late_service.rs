@@ -12,7 +12,7 @@ use tonic::body::Body;
 use tonic::server::NamedService;
 use tower::{Service, ServiceExt as _};
 
-/// Returns `Unavailable` until it is opened.
+/// A service wrapper that answers every call with `Unavailable` until `open` supplies the real service.
 #[derive(Clone)]
 pub struct LateService<S> {
     inside: Arc<OnceLock<S>>,
@@ -29,7 +29,7 @@ impl<S> Default for LateService<S> {
 impl<S> LateService<S> {
     /// Makes `service` available.
     pub fn open(&self, service: S) {
-        // Called only once. A second call would be a bug and would change nothing.
+        // Ignore the result: `set` only fails on a second call, and `open` is called only once.
         let _ = self.inside.set(service);
     }
 }

@@ -16,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 /// How many leases are revoked in one proposal (etcd: 1000 a second, 16 at a time).
 const REVOKE_BATCH: usize = 64;
 
-/// Tracks lease deadlines while this member is the leader, until `cancel`.
+/// Tracks lease deadlines while this member is the leader, until `cancel` is cancelled.
 pub async fn run_lease_clock(
     consensus: Consensus,
     store: Arc<Store>,
@@ -55,7 +55,7 @@ pub async fn run_lease_clock(
     }
 }
 
-/// Revokes expired leases while this member is the leader, until `cancel`.
+/// Revokes expired leases while this member is the leader, until `cancel` is cancelled.
 pub async fn expire_leases(consensus: Consensus, store: Arc<Store>, cancel: CancellationToken) {
     loop {
         let mut changed = std::pin::pin!(store.lessor.changed());
@@ -78,7 +78,7 @@ pub async fn expire_leases(consensus: Consensus, store: Arc<Store>, cancel: Canc
                 }
             }
             Err(until) => {
-                // Without any lease, sleep until the next change wakes this task.
+                // If there are no leases, sleep until a grant or a change of leadership wakes this task.
                 let until = until.unwrap_or_else(|| Instant::now() + Duration::from_secs(3600));
                 tokio::select! {
                     biased;

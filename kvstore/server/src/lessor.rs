@@ -163,8 +163,8 @@ impl Lessor {
         Ok(expired)
     }
 
-    /// Waits for the next grant, revocation or change of leadership. Create the future before checking, and await it
-    /// afterwards.
+    /// Waits for the next grant, revocation or change of leadership. To miss no change, create the future before
+    /// checking the leases, and await it afterwards.
     pub fn changed(&self) -> Notified<'_> {
         self.changed.notified()
     }

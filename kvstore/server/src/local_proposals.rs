@@ -1,4 +1,4 @@
-//! Proposals of this member's own clients while it leads. Many of them become one write to the log.
+//! Batches the proposals of this member's own clients while it is the leader, so that many share one log write.
 
 use crate::batches;
 use crate::raft::{CommandBytes, PeerNode, Raft, Runtime, TypeConfig};
@@ -45,7 +45,7 @@ impl LocalProposals {
             |proposal: &Proposal| proposal.command.len(),
             move |batch| {
                 let write = write(raft.clone(), batch);
-                // openraft derives its random seeds from the calling task.
+                // Set a task-local seed, from which openraft draws its random numbers.
                 Runtime::scope(random.u64(), write)
             },
         ));

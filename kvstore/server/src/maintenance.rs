@@ -54,7 +54,7 @@ impl MaintenanceState {
     fn load(&self, view: &dyn Read, engine: &dyn Engine) -> Result<(), StorageError> {
         let stored = match StoredBytes::read(view)? {
             Some(stored) => stored,
-            // Older stores have no counters, so estimate them by the size of the files.
+            // Stores of older releases have no size counters, so use the size of the files as an estimate.
             None if Meta::read(view)?.revision > Revision::FIRST => StoredBytes {
                 added: engine.size(),
                 removed: 0,
@@ -67,7 +67,7 @@ impl MaintenanceState {
         Ok(())
     }
 
-    /// Runs `install`, which replaces the whole state and returns the new one, and reloads the counters.
+    /// Runs `install`, which replaces the whole state and returns the new state. Then reloads the size counters.
     pub fn replace<'a>(
         &self,
         install: impl FnOnce() -> Result<(Arc<StateView>, &'a Arc<dyn Engine>), StorageError>,
@@ -84,7 +84,8 @@ impl MaintenanceState {
         *self.replacements.lock()
     }
 
-    /// Calls `write` to write a compaction step, unless the number of replacements has changed from `planned`.
+    /// Calls `write` to write a compaction step, unless a snapshot has replaced the state since the step was planned.
+    /// `planned` is the value that `replacements` returned at that time.
     pub fn write_step(
         &self,
         step: &CompactionStep,
@@ -110,8 +111,8 @@ impl MaintenanceState {
         }
     }
 
-    /// The revision of the previous compaction if the store was compacted at `revision` not long ago. etcd keeps the
-    /// hash that it computes during a compaction, and that one is based on the previous compaction.
+    /// If the store was recently compacted at `revision`, returns the revision of the compaction before that one. etcd
+    /// keeps the hash that it computes during a compaction, and bases that hash on the previous compaction's revision.
     pub fn compaction_before(&self, revision: Revision) -> Option<Revision> {
         let compactions = self.compactions.lock();
         let found = compactions.iter().find(|(at, _)| *at == revision);

@@ -69,16 +69,16 @@ const PEER_KEEPALIVE: Duration = Duration::from_secs(2);
 
 /// Builds the tokio runtime for a member that runs in its own process.
 ///
-/// It has half as many threads as there are CPUs. The log's sync and RocksDB have their own threads, and a second thread
-/// that only passes on work costs more than it gains.
+/// The runtime has half as many workers as there are CPUs. Log syncs and RocksDB use their own threads, and an extra
+/// worker that only hands tasks over costs more than it gains.
 ///
 /// # Errors
-/// When its threads can't be started.
+/// When the runtime's threads can't be started.
 pub fn runtime() -> std::io::Result<Runtime> {
     let processors = std::thread::available_parallelism().map_or(1, NonZero::get);
     let mut runtime = Builder::new_multi_thread();
-    // With the LIFO slot, a connection's task would run after every response, which defeats write coalescing.
-    // `cargo install --git` builds without `tokio_unstable`.
+    // With the LIFO slot, a connection's task would run after every response, which defeats write coalescing. The call
+    // is conditional because `cargo install --git` builds without `tokio_unstable`.
     #[cfg(tokio_unstable)]
     runtime.disable_lifo_slot();
     runtime
@@ -175,8 +175,8 @@ impl Member {
         self.ready.clone()
     }
 
-    /// Serves until `cancel`, then transfers leadership and shuts down. Boxed, so that its machine code is generated
-    /// in this crate and not in every program and test that runs a member.
+    /// Serves until `cancel` is cancelled, then transfers leadership and shuts down. The future is boxed, so that its
+    /// machine code is generated in this crate and not in every program and test that runs a member.
     ///
     /// # Errors
     /// When a listener can't be opened, or the member has to stop because its disk failed.
@@ -447,7 +447,7 @@ impl Member {
     }
 
     /// Initializes Raft with the initial cluster if this member bootstraps it. All initial members do this, in any
-    /// order. Returns whether this call did, which also starts the first election.
+    /// order. Returns whether this call initialized Raft, which also starts the first election.
     async fn initialize(&self, raft: &Raft, identity: &Identity) -> Result<bool, MemberError> {
         if identity.standing() != Standing::Founder {
             return Ok(false);
@@ -479,7 +479,8 @@ impl Member {
         changes: Changes,
         stop: CancellationToken,
     ) -> impl Future<Output = Result<(), MemberError>> + Send + 'static {
-        // Allow some overhead, as etcd does: a request within it gets etcd's own error, and a larger one gets gRPC's.
+        // As in etcd, gRPC accepts 512 KiB more than the request limit. An oversized request within that margin gets
+        // etcd's own error, and a larger one gets gRPC's.
         let limit = self.config.max_request_bytes + (512 << 10);
         let security = match (clients.security, &self.config.client_tls) {
             (ListenerSecurity::Plain, _) | (_, None) => Security::Plain,
@@ -490,7 +491,7 @@ impl Member {
         let access = AccessControl {
             origins: self.config.cors.clone(),
             hosts: self.config.host_whitelist.clone(),
-            // A listener that accepts both plain and TLS connections checks the host on both.
+            // A listener that accepts both plain and TLS connections checks the `Host` header for both kinds.
             tls: clients.security == ListenerSecurity::Tls,
         };
         let gateway = self
@@ -599,7 +600,7 @@ fn log_bug(injected_bug: InjectedBug) -> LogBug {
     }
 }
 
-/// Rejects a directory with a log but without an identity, because it isn't known which member voted in it.
+/// Rejects a directory with a log but without an identity, because the log's vote could belong to any member.
 fn check_no_orphan_log(log: &RaftLog) -> Result<(), MemberError> {
     if log.vote().is_some() || log.last().is_some() || log.purged().is_some() {
         return Err(MemberError::Config(
@@ -610,7 +611,7 @@ fn check_no_orphan_log(log: &RaftLog) -> Result<(), MemberError> {
 }
 
 /// Fails if entries were applied but the log has no vote, because a member votes before it applies anything. This
-/// detects a lost log of an earlier release, which didn't record where its log ends.
+/// detects a lost log in a data directory of an earlier release, which didn't record the newest log file.
 fn check_vote_present(
     engine: &dyn Engine,
     log: &RaftLog,
@@ -625,7 +626,7 @@ fn check_vote_present(
     Ok(())
 }
 
-/// Fails if the configured peer URLs belong to another member than the data directory does.
+/// Fails if the configured peer URLs belong to one member and the data directory belongs to another.
 fn check_own_data(
     config: &MemberConfig,
     engine: &dyn Engine,

@@ -23,12 +23,12 @@ pub enum MemberError {
     },
     #[error("Raft failed")]
     Raft(#[source] Box<dyn Error + Send + Sync>),
-    #[error("a task of the member failed")]
+    #[error("a background task of the member failed")]
     Task(#[from] JoinError),
-    /// The member has an empty data directory, and the running cluster has no place for it.
+    /// The member has an empty data directory, and no member of the running cluster has its peer URLs.
     #[error(
         "the cluster is running and doesn't admit {name:?} with {peer_urls:?}: none of its members has these peer \
-         URLs: add one first"
+         URLs: add one first with `etcdctl member add`"
     )]
     NotListed { name: String, peer_urls: Vec<String> },
     #[error("the member has been permanently removed from the cluster")]

@@ -11,9 +11,9 @@ use std::collections::BTreeMap;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MemberInfo {
     pub node: PeerNode,
-    /// Whether it counts in Raft's quorum.
+    /// Whether the member is a voter, and so counts towards Raft's quorum.
     pub votes: bool,
-    /// What it has published about itself; empty before its first start.
+    /// The name and client URLs that the member has published; empty before its first start.
     pub attributes: MemberAttributes,
 }
 
@@ -30,7 +30,7 @@ pub struct MemberList {
 }
 
 impl MemberList {
-    /// The members as applied in `view`.
+    /// Reads the member list from the applied state in `view`.
     pub fn read(view: &dyn Read) -> Result<Self, ReadError> {
         let stored = applied_state::read(view)?.membership.unwrap_or_default();
         let published = member_attributes(view)?.into_iter().collect();
@@ -64,7 +64,7 @@ impl MemberList {
     }
 
     /// The member other than `id` that has these sorted peer URLs. `None` if the list doesn't contain `id` yet, because
-    /// the URLs may then still belong to the member that it replaces.
+    /// the URLs may then still belong to the member that `id` replaces.
     pub fn other_at(&self, peer_urls: &[String], id: MemberId) -> Option<MemberId> {
         let (other, _) = self.find(peer_urls)?;
         (other != id && self.members.contains_key(&id)).then_some(other)

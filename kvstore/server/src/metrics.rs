@@ -2,8 +2,8 @@
 //!
 //! Invariants:
 //! - Each member has its own registry, because several members can live in one process.
-//! - Metrics on the path of a request are resolved in advance. Updating them takes a few atomic operations, without a
-//!   label lookup or a lock.
+//! - The labels of metrics that requests update are looked up in advance. Updating them takes a few atomic operations,
+//!   without a label lookup or a lock.
 //! - Values that can be read from the state are read only during a scrape (see [`Snapshot`]).
 
 mod build;
@@ -68,12 +68,12 @@ impl Default for Metrics {
 }
 
 impl Metrics {
-    /// Also measures the duration of gRPC calls (etcd `--metrics=extensive`).
+    /// Enables the histograms of the duration of gRPC calls (etcd `--metrics=extensive`).
     pub fn extend(&self) {
         self.rpc.measure_handling(&self.builder);
     }
 
-    /// All metrics in Prometheus' text format. `now` contains what is read from the state.
+    /// All metrics in Prometheus' text format. `now` holds the values that were read from the member's state.
     pub fn text(&self, now: &Snapshot) -> Result<String, prometheus::Error> {
         self.snapshot.set(now);
         let mut text = Vec::new();

@@ -35,7 +35,7 @@ pub enum Lane {
 
 struct Open {
     channel: Channel,
-    /// When the connection last responded or was created.
+    /// When the last response arrived on this connection, or when the connection was created.
     responded: Instant,
 }
 
@@ -114,7 +114,7 @@ impl Peers {
         }
     }
 
-    /// The shared connection to ask a member for the hash of its data.
+    /// The shared connection that is used to ask a member for the hash of its data.
     pub fn integrity(&self, id: MemberId, urls: &[String]) -> IntegrityClient<Channel> {
         IntegrityClient::new(self.channel(id, urls))
     }
@@ -189,8 +189,8 @@ impl Peers {
         }
     }
 
-    /// Replaces a connection that has received no response during `silence`. After an outage, TCP may wait minutes
-    /// before it retransmits. Calls that still use the old connection continue.
+    /// Replaces a connection that has received no response for the duration `silence`. After an outage, TCP may wait
+    /// minutes before it retransmits. Calls that still use the old connection continue.
     fn renew_if_silent(&self, id: MemberId, lane: Lane, silence: Duration) {
         if let Some(member) = self.known.lock().get_mut(&id)
             && member

@@ -2,9 +2,9 @@
 //!
 //! A member raises NOSPACE when it receives a request that doesn't fit, or when writes of other members, whose quota
 //! may be larger, have filled its store (etcd `server/etcdserver/apply`, `quotaApplierV3`). From then on, no member
-//! accepts requests that make the store grow. Unlike in etcd, the alarm clears itself when there is room again, because
-//! a client has compacted the history or the quota was raised. An alarm raised by hand without a member's id stays
-//! until it is disarmed.
+//! accepts requests that make the store grow. Unlike in etcd, the alarm is cleared automatically when the store is
+//! below its quota again, because a client has compacted the history or the quota was raised. An alarm raised by hand
+//! without a member's id stays until it is disarmed.
 
 use crate::consensus::Consensus;
 use crate::status;
@@ -21,11 +21,11 @@ use tonic::Status;
 
 /// How often an active alarm is checked.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
-/// The leader clears the alarms of other members after its own quota has had room for this long. Members normally do
-/// this themselves, but they may be down or gone.
+/// The leader clears the alarms of other members after its own store has been below the quota for this long. Members
+/// normally clear their own alarms, but they may be down or gone.
 const FOREIGN_ALARM_DELAY: Duration = Duration::from_secs(10);
-/// An alarm is cleared only when at least one part in this many of the quota is free, and the rejected request would
-/// fit. Otherwise, the next put would raise it again.
+/// An alarm is cleared only when at least `1 / FREE_PART` of the quota is free, and the rejected request would fit.
+/// Otherwise, the next put would raise the alarm again.
 const FREE_PART: u64 = 16;
 
 /// Clears the `raising` flag when dropped, even if the request that set it is cancelled.
@@ -67,7 +67,7 @@ impl Quota {
         self.limit
     }
 
-    /// Checks whether a request with this cost fits.
+    /// Checks whether a request that adds `cost` bytes fits within the quota.
     ///
     /// # Errors
     /// [`Rejection::NoSpace`], after raising the alarm.
@@ -85,7 +85,7 @@ impl Quota {
         Err(status::rejected(Rejection::NoSpace))
     }
 
-    /// Raises the alarm because a request of this cost doesn't fit, unless the store is known to be full.
+    /// Raises the NOSPACE alarm because a request of `cost` bytes doesn't fit. Does nothing if it is raised already.
     async fn raise(&self, cost: u64) -> Result<(), Status> {
         // One proposal is enough for all requests that are rejected in the meantime.
         if self.store.alarms.is_full() || self.raising.swap(true, Ordering::AcqRel) {
@@ -102,12 +102,13 @@ impl Quota {
         Ok(())
     }
 
-    /// Raises the alarm when other members' writes have filled the store, and clears alarms once there is room again,
-    /// until `cancel`.
+    /// Raises the alarm when other members' writes have filled the store, and clears alarms once the store is below its
+    /// quota again. Runs until `cancel` is cancelled.
     pub async fn watch(self, cancel: CancellationToken) {
         let mut changes = self.store.alarms.changes();
         let mut room_since: Option<Instant> = None;
-        // The size when the alarm was first seen. An alarm from before the start may be due to a smaller quota.
+        // The store's size when the alarm was first seen. It starts at the maximum, so that an alarm from before a
+        // restart can be cleared without the store shrinking: the quota may have been raised.
         let mut full = Some(u64::MAX);
         loop {
             let raised: Vec<AlarmMember> = changes
@@ -135,7 +136,7 @@ impl Quota {
                 () = cancel.cancelled() => return,
                 changed = changes.changed() => if changed.is_err() { return },
                 () = self.store.maintenance.over_quota() => if let Err(status) = self.raise(0).await {
-                    // The next write will raise it again.
+                    // The next write triggers another attempt to raise the alarm.
                     tracing::debug!(%status, "failed to raise an alarm");
                 },
                 () = tokio::time::sleep(CHECK_INTERVAL), if !raised.is_empty() => {}
@@ -143,7 +144,7 @@ impl Quota {
         }
     }
 
-    /// Whether enough has been removed since the store was `full` for the rejected request to fit.
+    /// Whether the store has shrunk below `full`, its size at the alarm, and has enough space for the rejected request.
     fn has_room(&self, full: u64) -> bool {
         let in_use = self.store.maintenance.in_use();
         let needed = self.needed.load(Ordering::Acquire).max(self.limit / FREE_PART);

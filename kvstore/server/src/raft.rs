@@ -1,5 +1,5 @@
-//! Adapts openraft to our own log records and messages. Its types are used only in this module, in [`crate::consensus`]
-//! and in [`crate::election_driver`].
+//! Adapts openraft to our own log records and messages. openraft's types are used only in this module, in
+//! [`crate::consensus`] and in [`crate::election_driver`].
 
 mod append_stream;
 mod convert;

@@ -1,4 +1,4 @@
-//! Linearizable reads in batches: reads that arrive while a confirmation is running share the next one.
+//! Linearizable reads in batches: reads that arrive while a read index request is in flight share the next request.
 
 use crate::consensus::Consensus;
 use crate::metrics::Metrics;
@@ -9,12 +9,12 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 use tonic::Status;
 
-/// The maximum number of reads that wait for a confirmation. Further ones are rejected.
+/// The maximum number of reads that wait for a read index. Further ones are rejected.
 const QUEUE: usize = 16 * 1024;
 
 type Waiter = oneshot::Sender<Result<(), Status>>;
 
-/// Lets readers wait until the state is new enough.
+/// Lets readers wait until this member's state is recent enough for a linearizable read.
 #[derive(Clone)]
 pub struct ReadBarrier {
     queue: mpsc::Sender<Waiter>,
@@ -42,10 +42,10 @@ impl ReadBarrier {
         Self { queue, injected_bug }
     }
 
-    /// Returns when the state of this member is at least as new as at the call.
+    /// Waits until this member has applied every write that was committed before the call.
     ///
     /// # Errors
-    /// `Unavailable` when no leader confirms it.
+    /// `Unavailable` when no leader provides a read index.
     pub async fn wait(&self) -> Result<(), Status> {
         if self.injected_bug.is(Bug::ReadWithoutBarrier) {
             return Ok(());

@@ -35,7 +35,7 @@ impl ReceivedState {
     }
 }
 
-/// The staging area after a promotion, when it holds the previous state.
+/// The staging area after a snapshot was installed from it. It then holds the previous state.
 pub struct UsedStage {
     engine: Arc<dyn Engine>,
     _stage: OwnedMutexGuard<()>,
@@ -52,7 +52,7 @@ impl UsedStage {
         };
         match style {
             SyncStyle::Simulated(_) => work(),
-            // A blocking task is used because the runtime waits for it at shutdown, and it holds the database open.
+            // This work keeps the database open, so run it as a blocking task, which the runtime waits for at shutdown.
             SyncStyle::Thread => {
                 tokio::task::spawn_blocking(work);
             }

@@ -3,8 +3,8 @@
 //!
 //! Invariants:
 //! - Cluster and member get random ids, so no message of a former member is mistaken for one of the new cluster.
-//! - The revision continues above all that the former cluster or an earlier recovery has used, and everything before it
-//!   counts as compacted. This relies on the clock, because those revisions are unknown.
+//! - The new revision is higher than any that the former cluster or an earlier recovery has used, and all earlier
+//!   revisions count as compacted. The highest used revision is unknown, so the new one is derived from the clock.
 //! - The whole log is applied, because an entry that only this member has may have been acknowledged.
 //! - After an interruption, the member doesn't start until the recovery has been repeated.
 
@@ -25,8 +25,8 @@ use proto::raftpb::{self, Identity, LogId, Standing};
 use std::sync::Arc;
 use support::{Bug, Env};
 
-/// The increase of a revision that is ahead of the clock. This is more than a cluster writes between a backup and its
-/// loss.
+/// How much a recovery adds to the revision if it already exceeds the current time in microseconds. This is more
+/// revisions than a cluster writes between its last backup and its loss.
 const BLIND_STEP: i64 = 1_000_000_000;
 /// How many bytes of the log are applied at once.
 const PAGE: usize = 4 << 20;
@@ -51,11 +51,11 @@ pub struct Recovered {
 /// Why a recovery failed.
 #[derive(Debug, thiserror::Error)]
 pub enum RecoveryError {
-    #[error("the data directory has no data of a cluster")]
+    #[error("the data directory contains no cluster data to recover")]
     Empty,
     #[error("the initial cluster doesn't name this member, {0:?}")]
     NotNamed(String),
-    #[error("the store rejected a write of the recovery: {0}")]
+    #[error("the store rejected a write that the recovery needs: {0}")]
     Rejected(Rejection),
     #[error(transparent)]
     Storage(#[from] StorageError),
@@ -64,7 +64,7 @@ pub enum RecoveryError {
 }
 
 /// Makes the stopped member of `config` the only member of a new cluster. The puts that `stamp` returns are stored
-/// before it serves its first request.
+/// before the member serves its first request.
 ///
 /// # Errors
 /// When the member is running or has never had data, or the disk fails.
@@ -161,8 +161,8 @@ pub fn recover(
     })
 }
 
-/// The revision at which a recovered store continues: the time in microseconds. No store writes a million revisions a second,
-/// so a cluster that has started at or below its clock stays below it.
+/// The revision at which a recovered store continues: the current time in microseconds. No store writes a million
+/// revisions a second, so a revision that starts at or below that time never overtakes it.
 fn next_revision(revision: Revision, now_microseconds: i64) -> Revision {
     if now_microseconds > revision.0 {
         Revision(now_microseconds)

@@ -1,4 +1,4 @@
-//! The reply to a command, and its encoding between the leader and the member that forwarded the command.
+//! The reply to a command, and how the leader encodes it for the member that forwarded the command.
 
 use crate::status;
 use kvstore_core::{Command, Rejection, Response};
@@ -85,6 +85,9 @@ macro_rules! expect_response {
 pub(crate) use expect_response;
 
 pub fn mismatch(response: &Response) -> Status {
-    tracing::error!(?response, "the reply doesn't match the kind of its command");
+    tracing::error!(
+        ?response,
+        "the type of a reply doesn't match the kind of its command"
+    );
     status::stopped()
 }

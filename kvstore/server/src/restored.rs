@@ -65,7 +65,7 @@ pub fn bootstrap_restored_cluster(
         return Err(BootstrapError::SameUrls);
     }
     let identity = raftpb::Identity {
-        // The incarnation doesn't matter for a restored member, so its id is reused.
+        // The incarnation (the data directory's id) doesn't matter for a restored member, so use the member id.
         incarnation: member_ids.member.0,
         standing: raftpb::Standing::Founder.into(),
         cluster: member_ids.cluster.0,

@@ -138,8 +138,9 @@ impl Shared {
         Ok(())
     }
 
-    /// Returns when this member has had no leader for longer than a failover takes. Never returns unless the client
-    /// `requires` a leader (etcd `server/etcdserver/api/v3rpc/interceptor.go`, `monitorLeader`).
+    /// Returns when this member has had no leader for longer than a failover takes. If `requires` is false, the client
+    /// doesn't require a leader and this never returns (etcd `server/etcdserver/api/v3rpc/interceptor.go`,
+    /// `monitorLeader`).
     async fn lost_leader(&self, requires: bool) {
         if !requires {
             return std::future::pending().await;

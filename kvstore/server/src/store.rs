@@ -97,7 +97,7 @@ impl Store {
     }
 
     /// Writes a compaction step, unless a snapshot has replaced the state since it was planned. `planned` is the number
-    /// of replacements at that time.
+    /// of times that the state had been replaced at that point.
     ///
     /// # Errors
     /// When the disk fails; the member must stop then.

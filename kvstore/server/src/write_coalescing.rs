@@ -1,7 +1,7 @@
 //! Coalesces the small writes of a connection into few system calls.
 //!
 //! `h2` writes each response with a system call of its own, and on a busy connection these calls cost more than the
-//! responses. Here, output is held while the connection's task runs, and sent when it pauses.
+//! responses. Here, output is held while the connection's task runs, and is sent when the task yields.
 
 use bytes::{Buf as _, BytesMut};
 use parking_lot::Mutex;
@@ -23,7 +23,7 @@ const USUAL: usize = 4 << 10;
 struct Coalescer<S> {
     stream: S,
     held: BytesMut,
-    /// Whether `during` will send the buffered output. If not, a flush has to send it.
+    /// Whether the `during` method is polling the connection and will send the buffer. If not, a flush has to send it.
     is_coalescing: bool,
 }
 

@@ -1,8 +1,8 @@
-//! What compaction of many revisions does to writers, and to the disk.
+//! Measures how the compaction of many revisions affects write latency and disk usage.
 //!
-//! `cargo bench -p kvstore-storage --bench compaction [-- REVISIONS]`: writes so many revisions of 10,000
-//! keys, then puts one after the other, alone and while all of them are compacted at a member's pace.
-// A bench takes real time.
+//! `cargo bench -p kvstore-storage --bench compaction [-- REVISIONS]`: writes that many revisions of 10,000 keys. It
+//! then measures sequential puts, first alone and then while all revisions are compacted at a member's pace.
+// A benchmark uses the real clock, not a simulated one.
 #![allow(clippy::disallowed_methods, clippy::unwrap_used)]
 
 use kvstore_core::{Command, Overlay, apply, compaction_step};
@@ -42,7 +42,7 @@ fn run(engine: &dyn Engine, commands: impl IntoIterator<Item = Command>) {
     engine.write(&batch).unwrap();
 }
 
-/// Puts one after the other, each synced, until `enough`; prints how long they took.
+/// Runs puts one after the other, syncing each, until `enough` returns `true`. Prints how long the puts took.
 fn measure(what: &str, engine: &dyn Engine, mut enough: impl FnMut(u64) -> bool) {
     let mut times = Vec::new();
     while !enough(times.len() as u64) {

@@ -26,7 +26,8 @@ pub trait Engine: Send + Sync + 'static {
     /// A consistent view of the current state, unaffected by later writes. Don't hold it across an await.
     fn view(&self) -> Box<dyn Read + '_>;
 
-    /// Like [`Engine::view`], but usable on any thread for any time. The engine stays open while a view is held.
+    /// Like [`Engine::view`], but the view can move to any thread and be held indefinitely. The engine stays open while
+    /// a view is held.
     fn shared_view(self: Arc<Self>) -> Box<dyn SharedRead>;
 
     /// The value that `key` would have after a crash.
@@ -44,14 +45,14 @@ pub trait Engine: Send + Sync + 'static {
     }
 
     /// Like [`Engine::write`], and at the same time deletes all keys of `space` from `from` up to but excluding `to`.
-    /// This takes a single record, however many keys there are.
+    /// The deletion is written as a single record, however many keys there are.
     ///
     /// # Errors
     /// When the disk fails; the engine is poisoned then.
     fn write_and_cut(&self, batch: &Batch, space: Space, from: &[u8], to: &[u8]) -> Result<(), StorageError>;
 
-    /// Clears the staging area: a second set of the state's spaces that receives a snapshot. It isn't read, and is
-    /// empty after a crash.
+    /// Clears the staging area: a second set of the state's spaces that receives a snapshot. Reads never see the
+    /// staging area, and it is empty after a crash.
     ///
     /// # Errors
     /// When the disk fails; the engine is poisoned then.
@@ -64,7 +65,7 @@ pub trait Engine: Send + Sync + 'static {
     fn stage(&self, batch: &Batch) -> Result<(), StorageError>;
 
     /// Replaces the state by the staging area in a single, durable step. The previous state becomes the staging area
-    /// and has to be cleared. Existing views still show it.
+    /// and has to be cleared. Existing views still show the previous state.
     ///
     /// # Errors
     /// When the disk fails; the engine is poisoned then.
@@ -98,7 +99,7 @@ pub trait Engine: Send + Sync + 'static {
         Ok(())
     }
 
-    /// The reason why the engine is poisoned, if it is. A failed read poisons it too, because data that can't be read
-    /// or has a wrong checksum may be missing anywhere.
+    /// The reason why the engine is poisoned, if it is. A failed read poisons it too, because after an unreadable block
+    /// or a wrong checksum, any other data may be missing too.
     fn failure(&self) -> Option<StorageError>;
 }

@@ -27,7 +27,9 @@ pub enum StorageError {
          restore a backup"
     )]
     LostLog { missing: String },
-    #[error("the state ends at entry {state}, but the log begins after entry {log}")]
+    #[error(
+        "Raft log entries are missing: the state ends at entry {state}, but the log begins after entry {log}"
+    )]
     Gap { state: u64, log: u64 },
     #[error("invalid snapshot: {0}")]
     Snapshot(String),

@@ -3,7 +3,8 @@
 //! Invariants:
 //! - The writes of an engine become durable in the order in which they were made. After a crash, a prefix of them is
 //!   left that contains at least everything before the last successful [`Engine::sync`].
-//! - What is missing then is applied again from the Raft log, which keeps every entry until its effects are durable.
+//! - The writes that a crash has lost are applied again from the Raft log, which keeps every entry until its effects
+//!   are durable.
 //! - A batch is stored completely or not at all.
 //! - After a failed write, sync or read, the engine is poisoned and accepts no more writes, because the contents of the
 //!   disk are unknown.

@@ -13,10 +13,10 @@ use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// A directory with numbered files. Writes become durable with [`LogFiles::sync`]; everything else is durable when the
-/// call returns.
+/// A directory with numbered files. Writes become durable with [`LogFiles::sync`]. All other operations are durable
+/// when they return.
 pub trait LogFiles: Send + Sync + 'static {
-    /// The size of a new file, unless a single frame is larger.
+    /// The usual size of a new file. A file is larger only if a single frame needs more space.
     fn file_size(&self) -> u64;
 
     /// The numbers and sizes of all files, sorted by number.
@@ -71,7 +71,7 @@ pub struct LogDir {
 }
 
 impl LogDir {
-    /// Opens or creates the directory for the log of the state in `store`.
+    /// Opens or creates the log directory `path`, which belongs to the data directory `store`.
     pub fn open(path: PathBuf, store: &Path) -> io::Result<Self> {
         let is_new = !path.exists();
         crate::store_directory(&path)?;

@@ -60,7 +60,8 @@ impl MemoryDisk {
     }
 
     /// Makes the first `writes` unsynced writes durable, as a real disk may do before a power failure. The Raft log
-    /// keeps all of its writes if `writes` covers everything, none if it is zero, and arbitrary sectors otherwise.
+    /// keeps all of its unsynced writes if `writes` covers all unsynced writes, none if `writes` is zero, and arbitrary
+    /// sectors otherwise.
     pub fn survive(&self, writes: usize) {
         let mut disk_state = self.lock();
         let everything = writes >= disk_state.pending.len() + disk_state.files.unsynced();
@@ -122,7 +123,7 @@ impl MemoryDisk {
         }
     }
 
-    /// Replaces the contents of the disk with `copy`. Engines of earlier boots stay closed.
+    /// Replaces the contents of the disk with `copy`. Engines that were opened earlier can no longer write.
     pub fn put_back(&self, copy: &DiskCopy) {
         let mut disk_state = self.lock();
         disk_state.wipe();
@@ -137,7 +138,7 @@ impl MemoryDisk {
         self.lock().faults = disk_state::Faults::default();
     }
 
-    /// The keys of a space in order, to choose one to damage.
+    /// The keys of `space` in order, so that a test can choose a record to damage.
     pub fn keys(&self, space: Space) -> Vec<Bytes> {
         self.lock().current[space.number()].keys().cloned().collect()
     }
@@ -194,7 +195,7 @@ impl MemoryDisk {
     }
 }
 
-/// The engine of one boot.
+/// An engine on a simulated disk. It is valid until the disk is opened again, which simulates a reboot.
 pub struct MemoryEngine {
     disk: MemoryDisk,
     boot: u64,

@@ -3,9 +3,9 @@
 //! Changes are collected in memory, written together and synced together. Adding entries never waits for the disk.
 //!
 //! Invariants:
-//! - After a crash, the log is as it was after one of its changes, and contains at least all changes before the last
-//!   successful [`RaftLog::sync`].
-//! - An entry is only removed from disk when the state that it led to is durable. So after a crash, the log continues
+//! - After a crash, the log reflects a prefix of the changes made to it. That prefix contains at least all changes
+//!   before the last successful [`RaftLog::sync`].
+//! - An entry is removed from disk only when the result of applying it is durable. So after a crash, the log continues
 //!   where the state ends.
 //! - A file is complete and durable before the next one begins.
 //! - The newest file with durable content is recorded with the state before a sync returns. A log that has lost some or
@@ -32,18 +32,19 @@ use proto::raftpb::{Entry, LogFrame, LogId, Vote};
 use std::io;
 use std::sync::Arc;
 
-/// A frame holds at most this many bytes of entries, unless there is only one. Reading an entry reads its whole frame.
+/// A frame holds at most this many bytes of entries, unless a single entry is larger. Reading an entry reads its whole
+/// frame.
 const MAX_FRAME: usize = 64 << 10;
 
-/// With more files than this, the state is written to disk so that the oldest can be removed.
+/// When the log has more files than this, the state is flushed to disk so that the oldest file can be removed.
 const MAX_FILES: usize = 8;
 
-/// A bug that a simulation injects to prove that it can detect it.
+/// A bug that a simulation injects to prove that its checks detect such a bug.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum LogBug {
     #[default]
     None,
-    /// Entries are removed although the state that they led to isn't durable.
+    /// Entries are removed before the result of applying them is durable.
     PurgesTooEarly,
     /// The oldest file is reused although its entries are still needed.
     ReusesTooEarly,
@@ -51,7 +52,7 @@ pub enum LogBug {
     IgnoresLoss,
 }
 
-/// Entries, the vote, and the positions up to which entries were removed and committed. Clones share one log.
+/// The Raft log: its entries, the vote, and the last purged and last committed log ids. Clones share one log.
 #[derive(Clone)]
 pub struct RaftLog {
     shared: Arc<Shared>,
@@ -72,14 +73,14 @@ struct Disk {
     unsynced: Option<u64>,
     /// A file that is no longer needed and will be reused as the next one.
     spare: Option<u64>,
-    /// The oldest file for whose removal a flush of the state has already been started.
+    /// The oldest log file, if a flush of the state has already been started so that this file can be removed.
     flushed_for: Option<u64>,
     /// The file that is recorded as the newest.
     recorded: Option<u64>,
 }
 
 impl RaftLog {
-    /// Opens the log that belongs to the state on `engine`. There must be only one at a time.
+    /// Opens the log that belongs to the state on `engine`. Only one log may be open for an engine at a time.
     ///
     /// # Errors
     /// When the disk fails, or the log is lost, is damaged or doesn't continue the state.
@@ -95,7 +96,7 @@ impl RaftLog {
         let files = engine.log_files();
         let is_v1 = format_v1::is_v1(&**engine)?;
         if is_v1 {
-            // Remove any files that an interrupted conversion has left.
+            // Remove any files that an interrupted conversion from storage format 1 has left.
             for (number, _) in files.list().map_err(failed("list the Raft log files"))? {
                 files.remove(number).map_err(failed("remove a Raft log file"))?;
             }
@@ -202,7 +203,7 @@ impl RaftLog {
         self.lock_index().vote
     }
 
-    /// The last entry known to be committed. After a restart, this may be an earlier one.
+    /// The last entry known to be committed. After a restart, this may be an earlier entry than before the restart.
     pub fn committed(&self) -> Option<LogId> {
         self.lock_index().committed
     }
@@ -221,7 +222,7 @@ impl RaftLog {
         Ok(())
     }
 
-    /// Removes all entries up to `id`. On disk, they stay until the state is durable, so they may return after a
+    /// Removes all entries up to `id`. On disk, they stay until the state is durable, so they may reappear after a
     /// restart.
     pub fn purge(&self, id: LogId) -> Result<(), StorageError> {
         let beyond = {
@@ -352,8 +353,8 @@ impl RaftLog {
     }
 
     /// Restarts the log after the last applied entry if the log doesn't contain that entry. After a crash, the state
-    /// can be ahead of the log, because it contains entries that others committed before they were durable here. The
-    /// log may then end with entries that a later leader has replaced.
+    /// can be ahead of the log, because this member applies entries that a quorum has committed even before they are
+    /// durable in its own log. The log may then end with entries that a later leader has replaced.
     fn align_with_state(&self) -> Result<(), StorageError> {
         let Some(state) = applied::applied(&*self.shared.engine.view())?.log_id else {
             return match self.purged() {
@@ -379,7 +380,7 @@ impl RaftLog {
         if !known {
             tracing::info!(
                 index = state.index,
-                "the Raft log is behind the applied state; restarting it after the last applied entry"
+                "the Raft log is behind the applied state; continuing the log after the last applied entry"
             );
             self.truncate_after(None)?;
             self.purge(state)?;

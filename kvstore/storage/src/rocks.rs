@@ -35,7 +35,8 @@ use std::os::unix::ffi::OsStringExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// The key of the byte that says which side holds the state; 0 if it is missing. It isn't part of a snapshot.
+/// The key of the record that says which of the two sets of column families holds the state. A missing record means the
+/// first set. The record isn't part of a snapshot.
 const SIDE_KEY: &[u8] = b"side";
 
 /// The key that holds the path of the Raft log, if the log is outside the data directory.
@@ -50,7 +51,7 @@ const SCAN_READAHEAD: usize = 1 << 20;
 /// The end of a range deletion. It sorts after nearly all keys.
 const LATE: &[u8] = &[0xff; 64];
 
-/// For how long a file of the last level may contain overwritten records that no view needs any more, in seconds.
+/// How many seconds RocksDB waits before it rewrites a last-level file to drop overwritten records that no view needs.
 /// Without a delay, RocksDB would write a small store's files twice: once with and once without these records.
 const REWRITE_DELAY: &str = "3600";
 
@@ -178,7 +179,8 @@ impl RocksEngine {
         }
     }
 
-    /// Reads which side holds the state, and clears the other, which may hold part of a snapshot after a crash.
+    /// Reads which of the two sets of column families holds the state. Clears the other set, which may hold part of a
+    /// snapshot after a crash.
     fn find_state(&self) -> Result<(), StorageError> {
         if let Some(record) = self.view().get(Space::RaftState, SIDE_KEY)? {
             let side = Side::parse(&record)
@@ -198,7 +200,7 @@ impl RocksEngine {
     /// Adds the deletion of everything in `family` to `writes`.
     fn delete_all(&self, family: &ColumnFamily, writes: &mut WriteBatch) {
         writes.delete_range_cf(family, &[][..], LATE);
-        // A range delete needs an end, so the few keys after it are deleted individually.
+        // A range delete needs an end, so the few keys that sort after that end are deleted individually.
         let mut rest = self.db.raw_iterator_cf(family);
         rest.seek(LATE);
         while let Some(key) = rest.key() {
@@ -413,8 +415,8 @@ fn read_log_location(db: &DB) -> Result<LogLocation, Box<dyn Error>> {
     })
 }
 
-/// Checks that a database that RocksDB considers corrupt only has a torn last write. Such a write was in progress
-/// during a power failure and was never acknowledged.
+/// For a database that RocksDB reports as corrupt, checks that the only damage is a torn last write. Such a write was
+/// in progress during a power failure and was never acknowledged.
 fn check_torn_end(path: &Path, reason: &rocksdb::Error) -> Result<(), StorageError> {
     let failed = failed_to_open(path);
     match wal::damage(path) {
@@ -501,7 +503,7 @@ struct RocksView<'a> {
 
 impl<'a> RocksView<'a> {
     fn new(engine: &'a RocksEngine) -> Self {
-        // Retry if the sides were swapped in between, because the snapshot and the side must match.
+        // Retry if the state moved to the other set of column families while the RocksDB snapshot was being taken.
         loop {
             let side = engine.state.get();
             let snapshot = engine.db.snapshot();
@@ -581,7 +583,7 @@ impl RocksCursor<'_> {
     fn moved(&mut self, step: impl FnOnce(&mut DBRawIterator<'_>)) -> Result<(), ReadError> {
         let iterator = self.iterator.as_mut().map_err(|error| error.clone())?;
         step(iterator);
-        // A valid iterator has had no error, so the status only needs checking otherwise.
+        // A valid iterator has had no error, so check the status only if the iterator is invalid.
         if iterator.valid() {
             return Ok(());
         }

@@ -1,8 +1,8 @@
 //! The whole replicated state as a stream of records: the content of a Raft snapshot.
 //!
-//! Neither side holds more than a chunk of it in memory. The receiver writes to the engine's staging area, which isn't
-//! read and is emptied after a crash. The staging area becomes the state in one step, once the stream is complete and
-//! its digest matches the sender's.
+//! Neither the sender nor the receiver holds more than one chunk in memory. The receiver writes to the engine's staging
+//! area, which isn't read and is emptied after a crash. The staging area becomes the state in one step, once the stream
+//! is complete and its digest matches the sender's.
 
 use crate::engine::Engine;
 use crate::error::StorageError;
@@ -14,7 +14,8 @@ use std::sync::Arc;
 /// The size at which a chunk is sent, well below the message limit between members.
 const CHUNK_BYTES: usize = 1 << 20;
 
-/// Rejects the state of a newer release. `format` is the sender's version; 0 if the sender is too old to say.
+/// Rejects the state of a newer release. `format` is the sender's version; 0 if the sender's release doesn't report
+/// one.
 ///
 /// # Errors
 /// When this release doesn't know the layout of the records.
@@ -127,7 +128,7 @@ impl StagedState {
     /// Compares the digest with the sender's.
     ///
     /// # Errors
-    /// When they differ.
+    /// When the digests differ.
     pub fn check(&self, sent: StateDigest) -> Result<(), StorageError> {
         if self.digest == sent {
             return Ok(());

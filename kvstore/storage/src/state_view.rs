@@ -1,8 +1,8 @@
 //! The replicated state as readers see it: one view, shared by all readers and renewed after each write.
 //!
-//! A view of the engine costs locks and lookups, so one is taken after each batch of writes instead of one for each
-//! reader. Two spaces are needed by every request, `Meta` and `Counts`. They are small and are kept in memory beside
-//! the view, in maps that share their structure from one view to the next.
+//! Taking a view of the engine costs locks and lookups, so a view is taken after each batch of writes instead of one
+//! for each reader. Two spaces are needed by every request, `Meta` and `Counts`. They are small and are kept in memory
+//! beside the view, in maps that share their structure from one view to the next.
 //!
 //! Invariants:
 //! - A view shows a single state, between two batches. This includes the spaces in memory.
@@ -22,7 +22,7 @@ type Map = RedBlackTreeMapSync<Bytes, Bytes>;
 /// The spaces that are kept in memory.
 const PINNED: [Space; 2] = [Space::Meta, Space::Counts];
 
-/// A view of one state. It can be held for any time, also across an await.
+/// A view of one state. It can be held indefinitely, even across an await.
 pub struct StateView {
     base: Box<dyn SharedRead>,
     pinned: [Map; PINNED.len()],
@@ -165,7 +165,7 @@ impl StateCache {
             former.push(Arc::downgrade(&before));
         }
         drop(former);
-        // Drop the old view outside the lock, because that takes other locks in the engine.
+        // Drop the old view outside the lock, because dropping it takes other locks in the engine.
         drop(before);
     }
 

@@ -42,7 +42,7 @@ pub struct Authorizer {
 
 impl Authorizer {
     /// # Errors
-    /// [`Rejection::UserEmpty`], [`Rejection::UserNotFound`], [`Rejection::PermissionDenied`] for all but root.
+    /// [`Rejection::UserEmpty`], [`Rejection::UserNotFound`], [`Rejection::PermissionDenied`] for anyone but root.
     pub fn admin(&self) -> Result<(), Rejection> {
         if self.identity.username.is_empty() {
             return Err(Rejection::UserEmpty);

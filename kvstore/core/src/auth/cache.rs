@@ -18,7 +18,7 @@ pub struct PermissionCache {
 }
 
 impl PermissionCache {
-    /// The authorizer for `identity`, if its permissions at `state` are cached.
+    /// The authorizer for `identity`, if the user's permissions are cached for the auth state `state`.
     pub fn cached(&self, state: AuthState, identity: &Identity) -> Option<Authorizer> {
         if self.revision != state.revision {
             return None;

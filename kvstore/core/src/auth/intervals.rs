@@ -3,7 +3,7 @@
 use crate::key_range::{End, KeyRange};
 use bytes::{BufMut as _, Bytes, BytesMut};
 
-/// Keys from `start` up to but excluding `end`; all following keys if there is no end.
+/// The keys from `start` up to but excluding `end`. Without an `end`, the interval has no upper limit.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Interval {
     start: Bytes,
@@ -44,8 +44,8 @@ impl Intervals {
         Self(merged)
     }
 
-    /// Whether the set contains every key of `range`. A range that ends before it starts is empty, but it is only
-    /// contained if the set contains its start.
+    /// Whether the set contains every key of `range`. A range that ends before it starts is empty. For such a range,
+    /// the result is whether the set contains the range's start key.
     pub fn covers(&self, range: &KeyRange) -> bool {
         let after = self.0.partition_point(|interval| interval.start <= range.start);
         let Some(interval) = after.checked_sub(1).and_then(|at| self.0.get(at)) else {

@@ -22,10 +22,10 @@ pub const ROOT: &str = "root";
 /// Applies `command` if it changes users, roles or auth settings. Returns `None` for all other commands.
 ///
 /// # Errors
-/// When the request is rejected as by etcd, or when the store can't be read.
+/// When the request is one that etcd rejects too, or when the store can't be read.
 pub fn run(state: &mut Overlay<'_>, command: &Command) -> Result<Option<Response>, Error> {
     if let Some(request) = &command.authenticate {
-        // The server has already verified the password. This check makes all members agree.
+        // The server has already verified the password. Check the user again so that all members agree on the result.
         credentials(state, &request.name).map_err(|error| match error {
             Error::Rejected(Rejection::NoPasswordUser) => Rejection::AuthFailed.into(),
             other => other,
@@ -274,14 +274,14 @@ fn without_password(user: &User) -> bool {
     user.options.is_some_and(|options| options.no_password)
 }
 
-/// Decodes the base64 of a hash created by a server.
+/// Decodes a base64-encoded password hash, which was created by the member that received the request.
 fn hash_of(hashed: &str) -> Result<Bytes, Rejection> {
     let hash = STANDARD.decode(hashed).map_err(|_| Rejection::NoPasswordUser)?;
     Ok(Bytes::from(hash))
 }
 
-/// Whether a permission covers a single key, a range up to a later key, or all following keys. An empty range is
-/// invalid.
+/// Whether a permission covers a single key, a range whose end is after its start, or a range without an end. An empty
+/// range is invalid.
 fn is_grantable(permission: &Permission) -> bool {
     let range = KeyRange::new(permission.key.clone(), permission.range_end.clone());
     !range.start.is_empty() && (matches!(range.end, End::Open) || !range.is_empty())

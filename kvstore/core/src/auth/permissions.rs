@@ -24,7 +24,7 @@ impl Permissions {
         };
         let mut granted: Vec<Permission> = Vec::new();
         for role in &user.roles {
-            // A granted role may have no record. That is usual for `root`.
+            // A user can have a role that isn't stored. This is usually the case for the `root` role.
             if let Some(role) = record::role(view, role)? {
                 granted.extend(role.key_permission);
             }

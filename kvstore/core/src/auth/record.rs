@@ -10,7 +10,7 @@ use proto::raftpb;
 /// A stored user. The password is a bcrypt hash.
 pub use proto::authpb::User;
 
-/// The version of all auth records.
+/// The format version of all auth records.
 const FORMAT: u32 = 1;
 
 const STATE: &[u8] = b"auth/state";
@@ -65,7 +65,7 @@ pub fn restore_auth(batch: &mut Batch, kept: &StoredAuth) {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct AuthState {
     pub enabled: bool,
-    /// The revision of users and roles; 1 before there are any.
+    /// The revision of users and roles; 1 until the first user or role is added.
     pub revision: u64,
 }
 

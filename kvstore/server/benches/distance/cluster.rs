@@ -1,4 +1,4 @@
-//! Members of any program that takes etcd's flags, behind delayed links and on slow disks.
+//! Runs a cluster of any program that accepts etcd's flags, with added network delay and slow disks.
 
 use super::link;
 use futures::future::join_all;
@@ -15,23 +15,23 @@ use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 use tonic::transport::Channel;
 
-/// A cluster has settled when it has kept its leader for this long. etcd and Trireme both treat a member that has just
-/// started differently.
+/// A cluster has settled when it has kept its leader for this long. The wait is needed because in both etcd and
+/// Trireme, a member behaves differently just after it has started.
 const SETTLING: Duration = Duration::from_secs(2);
 
-/// A cell of the table.
+/// The settings of one measurement, which is one cell in the table of results.
 #[derive(Debug, Clone, Copy)]
 pub struct Cell {
     pub members: usize,
     pub round_trip: Duration,
-    /// What each `fdatasync` takes. Data is kept in memory, so that the machine's disk adds nothing.
+    /// How long each `fdatasync` takes. Data is kept in memory, so that the machine's disk adds nothing.
     pub sync: Duration,
 }
 
 struct Member {
     client: String,
     peer: String,
-    /// The address at which the others reach `peer`.
+    /// The address of the delaying proxy through which the other members reach `peer`.
     delayed: String,
     channel: Channel,
     process: Option<Child>,
@@ -112,7 +112,7 @@ impl Cluster {
 
     pub fn kill(&mut self, member: usize) {
         if let Some(mut process) = self.members[member].process.take() {
-            // It may have ended by itself.
+            // Ignore the error: the process may have exited already.
             let _ = kill_process_group(Pid::from_child(&process), Signal::KILL);
             let _ = process.wait();
         }
@@ -131,7 +131,7 @@ impl Cluster {
             .is_ok()
     }
 
-    /// Waits until every member takes writes and the leader stays. Returns the leader and its term.
+    /// Waits until every member accepts writes and the leader is stable. Returns the leader and its term.
     pub async fn settled(&self) -> (usize, u64) {
         loop {
             let written = join_all(self.members().map(|member| self.put(member))).await;

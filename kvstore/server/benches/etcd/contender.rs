@@ -25,7 +25,7 @@ pub struct Usage {
     pub processor: f64,
     /// The bytes written to disk by all processes.
     pub written: f64,
-    /// How often a thread was replaced by another on a processor.
+    /// The number of context switches.
     pub switches: f64,
 }
 
@@ -63,7 +63,7 @@ fn usage_of(process: u32) -> Usage {
         sum_of(&status, "voluntary_ctxt_switches:") + sum_of(&status, "nonvoluntary_ctxt_switches:")
     });
     Usage {
-        // The 14th and 15th field count clock ticks, of which Linux has 100 a second.
+        // Fields 14 and 15 of `/proc/PID/stat` are user and system time, in ticks of 1/100 s.
         processor: (ticks(11) + ticks(12)) / 100.0,
         written: 0.0,
         switches: switches.sum(),
@@ -79,7 +79,7 @@ fn written_to(dir: &Path) -> f64 {
     let (major, minor) = (rustix::fs::major(device), rustix::fs::minor(device));
     let counters =
         std::fs::read_to_string(format!("/sys/dev/block/{major}:{minor}/stat")).unwrap_or_default();
-    // The 7th counter, in sectors of 512 bytes whatever the disk has.
+    // The 7th counter is the number of sectors written. The kernel always counts in sectors of 512 bytes here.
     let sectors = counters
         .split_whitespace()
         .nth(6)
@@ -95,7 +95,7 @@ fn sum_of(text: &str, name: &str) -> f64 {
     numbers.sum()
 }
 
-/// Separate CPUs for members and clients, if there are enough.
+/// Splits the CPUs into one set for the members and one for the clients; `None` if there are too few CPUs.
 fn processors() -> Option<(String, String)> {
     let all = std::thread::available_parallelism().map_or(1, usize::from);
     let half = all / 2;
@@ -145,7 +145,7 @@ pub struct Contender {
 impl Drop for Contender {
     fn drop(&mut self) {
         for child in self.children.iter_mut().flatten() {
-            // It may have ended by itself.
+            // Ignore the error: the process may have exited already.
             let _ = child.kill();
             let _ = child.wait();
         }
@@ -153,9 +153,9 @@ impl Drop for Contender {
 }
 
 impl Contender {
-    /// Starts members and waits until they take writes.
+    /// Starts members and waits until they accept writes.
     pub async fn start(kind: Kind, members: usize) -> Self {
-        // Beside the build output: a real disk, where `/tmp` may be memory.
+        // Use the build directory, which is on a real disk. `/tmp` may be in memory.
         let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
         let places: Vec<Place> = (1..=members)
             .map(|number| Place {

@@ -13,7 +13,7 @@ use tonic::transport::Channel;
 /// The result of a load.
 #[derive(Default)]
 pub struct Measured {
-    /// Operations a second.
+    /// Operations per second.
     pub rate: f64,
     /// The latencies of all requests, sorted.
     pub latencies: Vec<Duration>,
@@ -66,7 +66,7 @@ pub fn put_request(number: usize, value: usize) -> PutRequest {
     }
 }
 
-/// `total` requests by `clients` at once on `connections`, spread over the members.
+/// Sends `total` requests from `clients` concurrent clients, over `connections` connections spread over the members.
 pub async fn load<F, R>(
     addresses: &[String],
     (clients, connections): (usize, usize),

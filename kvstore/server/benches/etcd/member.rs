@@ -5,8 +5,7 @@ use kvstore_storage::RocksOptions;
 use support::{Env, telemetry};
 use tokio_util::sync::CancellationToken;
 
-/// The word that makes this program a member:
-/// `member NAME FOLDER CLIENT_ADDRESS NAME=PEER_ADDRESS…`.
+/// The subcommand that runs this program as a member: `member NAME FOLDER CLIENT_ADDRESS NAME=PEER_ADDRESS…`.
 pub const COMMAND: &str = "member";
 
 pub fn run() {

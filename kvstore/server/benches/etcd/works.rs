@@ -142,7 +142,7 @@ async fn fill(contender: &mut Contender, keys: usize, value: usize) {
                 success: puts.collect(),
                 ..TxnRequest::default()
             };
-            // If the queue on the other side is full, try again.
+            // Retry on errors, because the server rejects requests while its queue is full.
             while kv.txn(request.clone()).await.is_err() {
                 tokio::time::sleep(Duration::from_millis(20)).await;
             }
@@ -163,7 +163,7 @@ async fn puts(contender: &mut Contender, clients: (usize, usize), total: usize) 
     .await
 }
 
-/// Puts by one user through a role, with authentication on.
+/// Measures puts with authentication enabled, by a user who has write permission through a role.
 async fn puts_of_a_user(contender: &mut Contender, total: usize) -> Measured {
     let token = sign_in(contender).await;
     let measured = load(
@@ -244,8 +244,8 @@ fn put_as(token: &AsciiMetadataValue, put: PutRequest) -> tonic::Request<PutRequ
     request
 }
 
-/// Writes 10,000 keys with 5,000 versions for each percent of the scale, and compacts them while clients continue to
-/// write.
+/// Writes 5,000 versions for each percent of `scale`, spread over 10,000 keys, and compacts them while clients continue
+/// to write.
 async fn beside_compaction(contender: &mut Contender, scale: usize) -> Measured {
     for _ in 0..scale.div_ceil(2) {
         fill(contender, 10_000, 256).await;
@@ -254,7 +254,7 @@ async fn beside_compaction(contender: &mut Contender, scale: usize) -> Measured 
     let header = kv.range(everything(1)).await.unwrap().into_inner().header;
     let request = CompactionRequest {
         revision: header.unwrap().revision,
-        // Don't wait for the removal: etcd would drop a connection that only sends pings for so long.
+        // Don't wait for the physical removal. It takes so long that etcd would close the idle, pinging connection.
         physical: false,
     };
     kv.compact(request).await.unwrap();
@@ -302,7 +302,7 @@ async fn ranges(contender: &mut Contender, limit: i64, total: usize) -> Measured
     .await
 }
 
-/// Creates, status updates, lease-like renewals, reads and paged lists, with four watches open.
+/// Measures a mix of creates, status updates, lease-like renewals, reads and paged lists, with four watches open.
 async fn mixed(contender: &mut Contender, total: usize) -> Measured {
     let seen = Arc::new(AtomicU64::new(0));
     let watches = open_watches(&contender.addresses(), 4, 1, Watched::Prefix, &seen).await;
@@ -313,7 +313,7 @@ async fn mixed(contender: &mut Contender, total: usize) -> Measured {
         let created = Arc::clone(&created);
         async move {
             match number % 20 {
-                // A create: absent before.
+                // Create a key, on condition that it doesn't exist.
                 0..4 => {
                     let id = created.fetch_add(1, Ordering::Relaxed);
                     let key = format!("/registry/pods/created/{round:x}-{id:08}");
@@ -325,7 +325,7 @@ async fn mixed(contender: &mut Contender, total: usize) -> Measured {
                     let revision = mod_revision(&mut kv, key.clone()).await;
                     guarded_put(&mut kv, key, revision, bytes_of(number, 2_048)).await;
                 }
-                // A node's lease.
+                // Renew a node's Lease object.
                 12..17 => {
                     let key: Bytes = format!("/registry/leases/node-{}", number % 200).into();
                     let revision = mod_revision(&mut kv, key.clone()).await;
@@ -402,7 +402,7 @@ impl Watched {
     }
 }
 
-/// Opens watches; each event seen is counted. They end when the handles are dropped.
+/// Opens watches that count the events they receive. The watches end when the handles are dropped.
 async fn open_watches(
     addresses: &[String],
     streams: usize,

@@ -99,8 +99,8 @@ impl Jwt {
         })
     }
 
-    /// The claims of a token with a valid signature. The caller checks the time, because the library only knows the
-    /// system's clock.
+    /// The claims of a token with a valid signature. The caller checks the expiry, because the JWT library can only use
+    /// the system clock and not a simulated one.
     fn claims(&self, token: &str) -> Option<Claims> {
         let mut validation = Validation::new(self.key.algorithm);
         validation.required_spec_claims.clear();

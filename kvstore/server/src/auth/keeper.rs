@@ -15,8 +15,9 @@ const ROOT: &str = "root";
 
 /// The auth state of this member.
 pub struct AuthKeeper {
-    /// Set before readers can see state in which auth is enabled, and cleared afterwards. A reader that takes a view
-    /// first and then checks this flag never misses that auth is enabled in the view.
+    /// Set before readers can see a state with auth enabled, and cleared only after they can see one with auth
+    /// disabled. A reader that takes a view first and then checks this flag never misses that auth is enabled in the
+    /// view.
     enabled: AtomicBool,
     revision: AtomicU64,
     /// Authorizes commands. Only the state machine's task uses it.
@@ -48,12 +49,12 @@ impl AuthKeeper {
         self.revision.load(Ordering::Acquire)
     }
 
-    /// The gate that authorizes commands before they change the state.
+    /// Locks and returns the `Gate`, which checks each command's permissions before it is applied.
     pub fn gate(&self) -> MutexGuard<'_, Gate> {
         self.gate.lock()
     }
 
-    /// Creates and drops tokens as instructed by an applied command. The `index` of the entry is part of a token.
+    /// Creates and drops tokens as instructed by an applied command. The log `index` becomes part of a new token.
     pub fn update_tokens(&self, command: &Command, reply: &mut Reply, index: u64) {
         match reply {
             Ok(Response::Authenticate(response)) => {

@@ -19,7 +19,7 @@ const MAX_BYTES: usize = 72;
 pub struct Passwords {
     cost: u32,
     random: Random,
-    /// Whether to use a separate thread; not in a simulation.
+    /// Whether to hash on a separate thread. This is false in a simulation.
     threads: bool,
     /// Limits concurrent hashing to one password for each CPU.
     turns: Arc<Semaphore>,

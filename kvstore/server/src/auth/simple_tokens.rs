@@ -9,8 +9,8 @@ use tokio::time::Instant;
 
 const LETTERS: &[u8] = b"abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ";
 const LENGTH: usize = 16;
-/// The minimum time between two sweeps for expired tokens. Few tokens accumulate, because each needs a slow password
-/// check.
+/// The minimum time between two sweeps for expired tokens. Few tokens accumulate in that time, because creating one
+/// requires a slow password check.
 const SWEEP: Duration = Duration::from_secs(1);
 
 struct Token {

@@ -38,7 +38,7 @@ pub struct ClusterStatus {
 }
 
 impl Consensus {
-    /// The members as applied by this member.
+    /// The member list according to the log entries that this member has applied.
     pub fn member_list(&self) -> Result<MemberList, Status> {
         MemberList::read(&*self.store.view()).map_err(status::unreadable)
     }

@@ -22,7 +22,7 @@ pub(super) struct Forwarded<'a> {
     command: &'a Command,
     number: u64,
     bytes: Bytes,
-    /// Whether a response may have been lost.
+    /// Set when the leader's response to this command may have been lost.
     lost: &'a AtomicBool,
 }
 
@@ -45,7 +45,7 @@ impl<'a> Forwarded<'a> {
 }
 
 impl Consensus {
-    /// Proposes the command through the leader. `None` means that the other member isn't the leader and nothing was
+    /// Proposes the command through the leader. `None` means that the presumed leader isn't the leader and nothing was
     /// written.
     ///
     /// # Errors

@@ -81,8 +81,8 @@ impl Consensus {
 
     /// Waits until it is certain that this member was the only leader at the time `asked`.
     ///
-    /// openraft's own ReadIndex isn't used. It credits a response on the stream of appends to every request that ends at
-    /// the same entry, also to a later one that the follower hasn't seen.
+    /// openraft's own ReadIndex isn't used. It treats a follower's response to one append as confirming every request
+    /// that ends at the same log entry, including later requests that the follower hasn't seen.
     async fn confirm(&self, term: u64, asked: Instant) -> Result<(), LocalError> {
         let is_confirmed =
             || self.with_metrics(|metrics| self.contact.confirms(term, voters_of(metrics), asked));

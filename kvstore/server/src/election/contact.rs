@@ -64,8 +64,8 @@ impl Contact {
     pub fn new(id: MemberId, config: &MemberConfig, log: RaftLog, injected_bug: InjectedBug) -> Self {
         let now = Instant::now();
         let vote = log.vote().filter(|_| !injected_bug.is(Bug::VoteRightAfterAStart));
-        // After a restart, wait out any forgotten promise. A leader of an earlier release assumes one of a whole
-        // election timeout.
+        // Before a restart, this member may have promised a leader not to vote, so it abstains until that promise must
+        // have ended. A leader of an earlier release assumes that the promise lasts a whole election timeout.
         let abstention = vote.map_or(Duration::ZERO, |_| LONGEST_PROMISE.max(config.election_timeout));
         let term = vote.and_then(|vote| vote.leader).map_or(0, |leader| leader.term);
         Self {
@@ -97,7 +97,7 @@ impl Contact {
     }
 }
 
-/// Measurements, and the timeouts that follow from them.
+/// Methods that record latencies and derive timeouts from them.
 impl Contact {
     pub fn record_round_trip(&self, member: MemberId, took: Duration) {
         self.state.lock().pace.record_round_trip(member, took);
@@ -149,7 +149,7 @@ impl Contact {
     /// to vote.
     ///
     /// # Errors
-    /// When Raft must not see the message.
+    /// When this member is voting in a later term. The message must then not be passed to Raft.
     pub fn hear(&self, term: u64, committed: Option<LogId>) -> Result<Duration, Superseded> {
         let now = Instant::now();
         let mut state = self.state.lock();
@@ -215,7 +215,7 @@ impl Contact {
         self.state.lock().may_lead = may_lead;
     }
 
-    /// The earliest time for a campaign.
+    /// The earliest time at which this member may start an election.
     pub fn quiet_until(&self) -> Instant {
         let myself = self.myself();
         let state = self.state.lock();
@@ -229,7 +229,7 @@ impl Contact {
         may_lead && self.quiet_until() <= Instant::now() && self.pre_vote(self.myself())
     }
 
-    /// Permits this member to vote for itself. The highest term is used, because Raft hasn't chosen the real one yet.
+    /// Permits this member to vote for itself. The ballot has the maximum term, because Raft hasn't chosen one yet.
     pub fn own_ballot(&self) -> Option<Ballot<'_>> {
         self.ballot(u64::MAX, self.myself())
     }
@@ -247,7 +247,7 @@ impl Contact {
         self.responses.notify_waiters();
     }
 
-    /// Completes with the first response after this call.
+    /// Returns a future that completes when the next response from any follower arrives.
     pub fn next_response(&self) -> Notified<'_> {
         self.responses.notified()
     }
@@ -267,7 +267,8 @@ impl Contact {
         followers.is_some_and(|followers| followers.overdue(self.id, voters, now) <= allowed)
     }
 
-    /// Whether no other leader had been elected at the time `asked`, provided that Raft has led since then.
+    /// Whether this member was certainly the only leader at the time `asked`. The result is valid only if Raft has
+    /// considered this member the leader ever since.
     pub fn confirms(&self, term: u64, voters: Voters<'_>, asked: Instant) -> bool {
         let now = Instant::now();
         let mut state = self.state.lock();
@@ -298,7 +299,7 @@ impl Contact {
         match (before == Some(term), gives_up) {
             (false, true) => tracing::warn!(
                 term,
-                "failed to reach a quorum; the others may elect a new leader"
+                "failed to reach a quorum; the other members may elect a new leader"
             ),
             (true, false) => tracing::info!(term, "reached a quorum again"),
             _ => {}

@@ -1,4 +1,4 @@
-//! What a leader knows about its followers: when they responded, and what they promised.
+//! What a leader knows about its followers: when they responded, and how long they promised not to vote.
 
 use super::quorum::Voters;
 use super::samples::Peak;
@@ -14,7 +14,7 @@ const SLOWEST: Duration = Duration::from_secs(3);
 #[derive(Debug)]
 pub struct Followers {
     pub term: u64,
-    /// When the first responses are due.
+    /// The time by which a follower that hasn't responded yet in this term is expected to respond.
     due: Instant,
     known: BTreeMap<MemberId, Follower>,
 }
@@ -51,7 +51,7 @@ impl Followers {
         if now - sent <= SLOWEST {
             follower.response_times.record(now - sent, now);
         }
-        // The promise began after `sent`. Only three quarters of it count, to allow for clock drift.
+        // The follower's promise not to vote began after `sent`. Rely on only 3/4 of its length, because clocks drift.
         follower.promised = follower.promised.max(sent + promise * 3 / 4);
     }
 
@@ -60,8 +60,8 @@ impl Followers {
         Some(now - self.known.get(&member)?.responded)
     }
 
-    /// How long the responses of a quorum have been overdue. A follower with a slow disk responds in bursts, so each is
-    /// allowed its recent response time.
+    /// How long the responses of a quorum have been overdue. A follower with a slow disk responds in bursts, so a
+    /// follower is overdue only after its own recent response time has passed.
     pub fn overdue(&self, leader: MemberId, voters: Voters<'_>, now: Instant) -> Duration {
         let due = voters.reached(|id| match self.known.get(&id) {
             _ if id == leader => now,
@@ -71,8 +71,9 @@ impl Followers {
         due.map_or(Duration::MAX, |due| now.saturating_duration_since(due))
     }
 
-    /// Whether no other leader had been elected at the time `asked`, provided that `leader` hadn't voted for one. A
-    /// follower counts if it has accepted a later request (ReadIndex), or is still bound by its promise (the lease).
+    /// Whether a quorum confirms that `leader` was the only leader at the time `asked`. This assumes that `leader`
+    /// hadn't voted for another member. A follower confirms it if it has accepted a request sent after `asked`
+    /// (ReadIndex), or is still bound by its promise not to vote (the read lease).
     pub fn confirms(&self, leader: MemberId, voters: Voters<'_>, asked: Instant, now: Instant) -> bool {
         // A leader that is being removed can't use its lease, because a sole remaining voter could elect itself.
         let stays = voters.0.iter().all(|set| set.contains(&leader));

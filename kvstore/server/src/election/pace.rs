@@ -8,9 +8,9 @@ use tokio::time::Instant;
 
 /// The allowance for scheduling delays, which occur even on a LAN.
 const SLACK: Duration = Duration::from_millis(250);
-/// The limit up to which late heartbeats raise the election timeout. It is etcd's default timeout.
+/// Late heartbeats raise the election timeout to at most this value, which is etcd's default election timeout.
 const WHEN_BUSY: Duration = Duration::from_secs(1);
-/// Measured round trips and syncs are capped at this, because longer ones are outages.
+/// Measured round trips and syncs are capped at this, because longer times indicate an outage.
 const LONGEST_SAMPLE: Duration = Duration::from_secs(3);
 
 #[derive(Debug)]
@@ -65,16 +65,16 @@ impl Pace {
             .unwrap_or_default()
     }
 
-    /// The election timeout: how long a leader may be silent. Heartbeats don't wait for responses or disks, so distance
-    /// only matters when TCP has to send one again.
+    /// The election timeout: how long a leader may be silent. Heartbeats don't wait for responses or disks, so the
+    /// round-trip time only matters when TCP has to retransmit a heartbeat.
     pub fn timeout(&self, now: Instant) -> Duration {
         let distant = self.slack() + self.round_trip();
         let busy = (self.gaps.get(now) * 2).min(WHEN_BUSY);
         self.floor.max(distant).max(busy)
     }
 
-    /// How long an election may take from the end of the pre-vote until the winner's first heartbeat arrives. That is a
-    /// round trip and a half, and two syncs, each of which may have to wait for another.
+    /// How long an election may take from the end of the pre-vote until the winner's first heartbeat arrives. That is
+    /// 1.5 round trips plus two disk syncs, each of which may have to wait for an earlier sync.
     pub fn round(&self) -> Duration {
         self.slack() + self.round_trip() * 2 + self.syncs.median() * 4
     }

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The last few measurements. Without any, all summaries are zero.
+/// The last few measurements. While there are none, all statistics over them are zero.
 #[derive(Debug, Default)]
 pub struct Recent(VecDeque<Duration>);
 

@@ -1,7 +1,8 @@
 //! Decides whether this member votes for a candidate, including itself.
 //!
-//! Promises and [`Voter::lacks_committed`] are needed for safety. Everything else only avoids split votes, which cost
-//! seconds between regions: members that lose their leader at the same moment agree on one candidate in the pre-vote.
+//! The promises not to vote, which followers give their leader, and [`Voter::lacks_committed`] are needed for safety.
+//! Everything else only avoids split votes, which cost seconds between regions: members that lose their leader at the
+//! same moment agree on one candidate in the pre-vote.
 
 use kvstore_core::MemberId;
 use proto::raftpb::LogId;
@@ -9,11 +10,11 @@ use std::cmp::Reverse;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The longest time for which a member promises not to vote. It abstains for as long after a restart, because it has
-/// forgotten its promises. This must never become shorter in a later release.
+/// The longest time for which a member promises not to vote. After a restart, a member doesn't vote for this long,
+/// because it has forgotten its promises. This value must never become shorter in a later release.
 pub const LONGEST_PROMISE: Duration = Duration::from_millis(750);
 
-/// The maximum number of times that the election time doubles while elections have no winner.
+/// The wait before the next election doubles after each election without a winner, at most this many times.
 const DOUBLINGS: u32 = 4;
 
 /// The term and index of a log's last entry, ordered as Raft compares logs.
@@ -50,7 +51,7 @@ pub struct Voter {
     /// The latest term in which this member has heard from a leader or has voted.
     term: u64,
     promised_until: Instant,
-    /// The terms of votes that Raft is deciding on.
+    /// The terms of the vote requests that have been passed to Raft and that it hasn't answered yet.
     ballots: Vec<u64>,
     /// Until this time, the last election may still produce a winner, so no new one starts.
     undecided_until: Instant,
@@ -77,7 +78,7 @@ impl Voter {
     }
 
     /// Whether a message from the leader of `term` must be rejected. Raft may be about to vote in a later term, so this
-    /// member can't promise that leader anything.
+    /// member can't promise that leader not to vote.
     pub fn is_voting_against(&self, term: u64) -> bool {
         self.ballots.iter().any(|ballot| *ballot > term)
     }
@@ -97,8 +98,8 @@ impl Voter {
         self.committed = self.committed.max(committed);
     }
 
-    /// Whether `candidate` lacks an entry that is known to be committed. Raft only compares it with this member's own
-    /// log, which isn't enough if this member's disk was restored from an older copy.
+    /// Whether `candidate` lacks an entry that is known to be committed. Raft only compares the candidate's log with
+    /// this member's own log, which isn't enough if this member's disk was restored from an older copy.
     pub fn lacks_committed(&self, candidate: Candidate) -> bool {
         candidate.log < self.committed
     }
@@ -112,8 +113,8 @@ impl Voter {
         }
     }
 
-    /// Whether this member, `myself`, would vote for `candidate`. If so, it rejects worse candidates for one `round`.
-    /// That time isn't extended, so that a candidate that can't win doesn't block one that can.
+    /// Whether this member, `myself`, would vote for `candidate`. If so, it rejects less preferred candidates for the
+    /// duration `round`. That time isn't extended, so that a candidate that can't win doesn't block one that can.
     pub fn pre_vote(
         &mut self,
         candidate: Candidate,
@@ -133,7 +134,7 @@ impl Voter {
         true
     }
 
-    /// Whether Raft may decide on a vote for `candidate` in `term`. Each `true` must be followed by
+    /// Whether a vote request of `candidate` in `term` may be passed to Raft. After a `true`, the caller must call
     /// [`Voter::close_ballot`].
     pub fn open_ballot(&mut self, term: u64, candidate: Candidate, now: Instant) -> bool {
         let may_vote = now >= self.promised_until && !self.lacks_committed(candidate);
@@ -155,8 +156,8 @@ impl Voter {
         self.await_winner(round, now);
     }
 
-    /// Postpones the next election, for twice as long after each one without a winner. Other members' disks may be
-    /// slower than the one that was measured here.
+    /// Postpones the next election. The delay doubles after each election without a winner, because other members'
+    /// disks may be slower than this member's, on which `round` is based.
     pub fn await_winner(&mut self, round: Duration, now: Instant) {
         self.undecided_until = now + round * (1 << self.elections.min(DOUBLINGS));
         self.elections = self.elections.saturating_add(1);

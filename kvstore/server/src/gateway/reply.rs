@@ -1,4 +1,4 @@
-//! Responses of the gateway: a single JSON value, or one on each line.
+//! Responses of the gateway: a single JSON value, or for a stream one JSON value per line.
 
 use super::json;
 use bytes::Bytes;

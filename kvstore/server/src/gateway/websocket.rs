@@ -26,7 +26,7 @@ const QUEUE: usize = 16;
 
 type Socket = WebSocketStream<TokioIo<Upgraded>>;
 
-/// The key of the handshake, if the client asks for a WebSocket.
+/// The `Sec-WebSocket-Key` header, if the client asks for a WebSocket.
 pub fn key(request: &Request<Body>) -> Option<String> {
     let upgrade = request.headers().get(UPGRADE)?.as_bytes();
     if !upgrade.eq_ignore_ascii_case(b"websocket") {
@@ -92,7 +92,7 @@ async fn exchange(
                 _ => continue,
             };
             if requests.send(Ok(Frame::data(piece))).await.is_err() {
-                // The method has stopped reading, but may still send.
+                // The gRPC method has stopped reading requests, but may still send responses.
                 std::future::pending::<()>().await;
             }
         }

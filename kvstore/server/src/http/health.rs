@@ -1,5 +1,5 @@
 //! Health checks (etcd `server/etcdserver/api/etcdhttp/health.go`): `/health` for the cluster as this member sees it,
-//! `/livez` for the process, `/readyz` for its clients.
+//! `/livez` for whether the process is alive, and `/readyz` for whether the member can serve clients.
 
 use super::plain;
 use crate::services::Shared;
@@ -18,7 +18,7 @@ const READY: &[&str] = &[
     "non_learner",
 ];
 
-/// `livez` or `readyz`, and the checks that a path selects.
+/// Returns the endpoint that `path` belongs to (`livez` or `readyz`), and the names of the checks that `path` selects.
 fn checks(path: &str) -> Option<(&'static str, &'static [&'static str])> {
     let (kind, checks) = if path.starts_with("/livez") {
         ("livez", LIVE)

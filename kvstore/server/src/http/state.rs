@@ -86,7 +86,7 @@ fn snapshot(shared: &Shared) -> Result<Snapshot, ReadError> {
         db_size: maintenance.file_bytes(&**engine),
         db_size_in_use: maintenance.in_use(),
         quota: shared.quota.limit(),
-        // This range can't be rejected, so the fallback only applies to read errors.
+        // This range request is always valid, so the count falls back to 0 only after a read error.
         keys: range(&*view, &every_key).map_or(0, |all| all.count),
         revision: meta.revision,
         compact_revision: meta.compacted,

@@ -4,11 +4,13 @@
 //! One thing must never happen: a cluster has acknowledged writes, some members lose their data, and they bootstrap an
 //! empty cluster in its place. A member with an empty data directory therefore bootstraps only if
 //! - enough others for a quorum are also empty, or saw this same directory (identified by its incarnation) empty when
-//!   they bootstrapped. In that case it hasn't taken part in anything since, because it would have stored that;
-//! - no member responds that belongs to a cluster and hasn't seen this directory empty. Whatever was restored, replaced
-//!   or lost before, the cluster belongs to such members, and its leader admits others (see [`super::admission`]); and
-//! - none of the members that don't respond may be alive. Only a machine that refuses connections proves that no member
-//!   runs there. A machine that accepts connections without responding is slow, and an unreachable one may be
+//!   they bootstrapped. In that case this member hasn't taken part in Raft since, because its directory would no longer
+//!   be empty;
+//! - every responding member that belongs to a cluster has seen this directory empty. Otherwise a cluster exists
+//!   already, whatever was restored, replaced or lost before, and only its leader may admit this member (see
+//!   [`super::admission`]); and
+//! - every member that doesn't respond is certainly not running. Only a machine that refuses connections proves that no
+//!   member runs there. A machine that accepts connections without responding is slow, and an unreachable one may be
 //!   partitioned.
 //!
 //! A member that isn't running may be about to start, or may return with the cluster's data, so the others wait for it.
@@ -24,7 +26,7 @@ pub struct BootstrapCandidate {
     pub incarnation: u64,
     /// The number of members in the initial cluster, including this one.
     pub size: usize,
-    /// Whether it has waited long enough for members that aren't running.
+    /// Whether this member has waited long enough for members that aren't running.
     pub wait_over: bool,
 }
 
@@ -45,7 +47,7 @@ pub enum Step {
     AskAdmission,
     /// Too few members have responded for a quorum.
     Wait,
-    /// A quorum has responded, but a member that hasn't may have the cluster's data.
+    /// A quorum has responded, but some member hasn't responded, and that member may have the cluster's data.
     WaitForSilent,
     /// A quorum has responded. The other members aren't running, but may be about to start.
     WaitForAll,
@@ -82,7 +84,7 @@ pub fn next_step(candidate: &BootstrapCandidate, others: &Others) -> Step {
     if ready.len() < candidate.size / 2 {
         return Step::Wait;
     }
-    // A member that was empty when this cluster was bootstrapped can't belong to another one.
+    // A member that was empty when this cluster was bootstrapped can't belong to another cluster, so don't wait for it.
     let founders = responses.iter().filter(has_seen_me);
     let seen: Vec<MemberId> = founders
         .flat_map(|response| response.founders.iter().map(|founder| MemberId(founder.member)))
@@ -91,7 +93,7 @@ pub fn next_step(candidate: &BootstrapCandidate, others: &Others) -> Step {
         return Step::WaitForSilent;
     }
     let all = ready.len() + 1 == candidate.size;
-    // If another member has bootstrapped, it has done the waiting already.
+    // If another member has bootstrapped the cluster, that member has already waited for those that aren't running.
     if all || candidate.wait_over || !seen.is_empty() {
         Step::Bootstrap(ready)
     } else {

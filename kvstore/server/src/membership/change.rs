@@ -33,7 +33,7 @@ impl Change {
         *id
     }
 
-    /// The request to the leader. `repeated` means that an earlier one may have arrived.
+    /// Builds the request to the leader. `repeated` means that an earlier request for this change may have arrived.
     pub fn request(&self, repeated: bool) -> ChangeRequest {
         let node = |peer_urls: &Vec<String>, learner| PeerNode {
             peer_urls: peer_urls.clone(),
@@ -57,7 +57,7 @@ impl Change {
         }
     }
 
-    /// The change that another member requests; `None` if this release doesn't know it.
+    /// Decodes the change that another member requests; `None` if this release doesn't know that kind of change.
     pub fn requested(request: ChangeRequest) -> Option<Self> {
         Some(match request.change? {
             change_request::Change::Add(member) => {

@@ -22,10 +22,10 @@ use tracing::instrument;
 
 /// A member that has responded within this time is active.
 const ACTIVE: Duration = Duration::from_secs(1);
-/// A member may become a voter when it lags by at most this many entries. Until it has them, commits may have to wait
-/// for it.
+/// A member may become a voter when it lags by at most this many entries. Until the new voter has those entries,
+/// commits may have to wait for it.
 const MAX_LAG: u64 = 500;
-/// How long a promotion waits for the learner to catch up. After that, the reconciler completes it.
+/// How long a promotion waits for the learner to catch up. After that, the reconciler completes the promotion.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 const RETRY: Duration = Duration::from_millis(10);
 
@@ -87,7 +87,7 @@ impl Changes {
     /// Sends a change to the leader, and waits until this member has applied it.
     ///
     /// # Errors
-    /// `Unavailable` if no leader makes it in time.
+    /// `Unavailable` if no leader makes the change in time.
     pub async fn request(&self, change: &Change) -> Changed<()> {
         let mut repeated = false;
         let changed = self
@@ -386,7 +386,7 @@ impl Changes {
             .consensus
             .change_members(ChangeMembers::AddVoterIds([id].into()))
             .await?;
-        tracing::info!(%id, "learner promoted to voter");
+        tracing::info!(%id, "promoted a learner to voter");
         Ok(index)
     }
 
@@ -403,8 +403,8 @@ impl Changes {
         }
     }
 
-    /// A leader that is to be removed first transfers its leadership. If this succeeds, the next leader handles the
-    /// request. Otherwise, Raft replaces it after its removal.
+    /// Transfers leadership before this member, the leader, is removed. If the transfer succeeds, the next leader
+    /// handles the request. Otherwise, Raft elects a new leader after the removal.
     async fn transfer_leadership(&self) -> Result<(), Status> {
         let Some(next) = self.consensus.next_leader() else {
             return Ok(());
@@ -443,7 +443,7 @@ impl Changes {
     }
 }
 
-/// Whether to look up the leader again, because it is gone or the request may not have reached it.
+/// Whether to look up the leader and retry, because the leader has changed or the request may not have reached it.
 fn is_retryable(status: &Status) -> bool {
     status.code() == Code::FailedPrecondition || status::is_transport_error(status)
 }

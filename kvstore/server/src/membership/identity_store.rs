@@ -25,7 +25,7 @@ pub struct IdentityStore {
 }
 
 impl IdentityStore {
-    /// Loads the identity from the data directory. An empty directory gets a random incarnation, which identifies it.
+    /// Loads the identity from the data directory. An empty directory gets a random id, called its incarnation.
     pub fn open(engine: Arc<dyn Engine>, random: &Random) -> Result<Self, StorageError> {
         let identity = match load_identity(&*engine)? {
             Some(identity) => identity,
@@ -65,7 +65,7 @@ impl IdentityStore {
         Ok(())
     }
 
-    /// Stores a new standing, such as `Removed`, durably.
+    /// Durably stores this member's new status in the cluster, such as `Removed`.
     pub fn settle(&self, standing: Standing) -> Result<(), StorageError> {
         self.become_member(Identity {
             standing: standing.into(),
@@ -75,7 +75,7 @@ impl IdentityStore {
 
     /// Starts serving membership changes, once the member has joined its cluster.
     pub fn open_changes(&self, changes: Changes) {
-        // This is called only once. A second call would be a bug and would change nothing.
+        // Ignore the result: `set` only fails on a second call, and this method is called only once.
         let _ = self.changes.set(changes);
     }
 

@@ -27,7 +27,7 @@ const ADMIT_TIMEOUT: Duration = Duration::from_secs(10);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a bootstrap waits for members that aren't running. This is longer than a restart takes.
 const BOOTSTRAP_WAIT: Duration = Duration::from_secs(5);
-/// How often the others are asked.
+/// The interval at which a joining member repeats its requests to the other members.
 const RETRY: Duration = Duration::from_millis(50);
 /// How often a waiting member logs what it is waiting for.
 const REPORT_INTERVAL: Duration = Duration::from_secs(5);
@@ -182,8 +182,8 @@ impl WaitReporter {
                     tracing::error!(
                         member = member.name,
                         url,
-                        "the member presents a certificate from another CA: it belongs to another cluster, or one of the two has \
-                         the wrong keys"
+                        "a peer presents a certificate from another CA: either the peer belongs to another \
+                         cluster, or the peer or this member has the wrong keys"
                     );
                 }
             }
@@ -192,7 +192,7 @@ impl WaitReporter {
         tracing::warn!(
             responses = others.responses.len(),
             ?silent,
-            "not a member yet: {what}"
+            "this server is not a member yet: {what}"
         );
     }
 }
@@ -311,7 +311,7 @@ enum Mismatch {
 /// lost its data can return with its original flags, even if the other members have changed since.
 fn matches_cluster(local: &LocalMember, members: &[Member]) -> Result<(), Mismatch> {
     let comes_back = members.iter().any(|member| {
-        // An initial member has always had a name, and one that was admitted later has an incarnation.
+        // A member has run before if it has a name (initial members) or an incarnation (members admitted later).
         let was_here = !member.name.is_empty() || member.incarnation != 0;
         was_here && same_urls(&member.peer_urls, &local.peer_urls)
     });
@@ -360,7 +360,7 @@ fn admitted_as(
     )))
 }
 
-/// Asks the other initial members for their identities, and finds out which of the silent ones may be alive.
+/// Asks the other initial members for their identities, and finds out which of those that don't respond may be alive.
 async fn ask_others(local: &LocalMember, peers: &Peers) -> Others {
     let asked = local.others().map(|member| async move {
         for url in &member.peer_urls {
@@ -390,7 +390,7 @@ async fn ask_others(local: &LocalMember, peers: &Peers) -> Others {
     others
 }
 
-/// Requests admission from the known leader, and then from all other members. `None` if none of them decides.
+/// Requests admission from the known leader, and then from all other members. `None` if no member gives a decision.
 async fn ask_admission(
     local: &LocalMember,
     incarnation: u64,

@@ -5,9 +5,9 @@
 //! the log entry that removed it, and may even have a leader, if a forced new cluster has left a majority behind. Any
 //! member may respond, because its response is based on committed state.
 //!
-//! A member also stops if a later recovery ([`crate::recover`]) responds at the address of another member. Otherwise a
-//! majority of the former members would go on accepting writes. A recovered copy at any other address isn't noticed, so
-//! trying out a backup doesn't stop the original.
+//! A member also stops if the address of another member now belongs to a cluster that was recovered from this one
+//! ([`crate::recover`]). Otherwise a majority of the former members would go on accepting writes. A recovered copy at
+//! any other address isn't noticed, so trying out a backup doesn't stop the original.
 
 use super::identity_store::IdentityStore;
 use crate::consensus::Consensus;
@@ -24,10 +24,10 @@ use std::time::Duration;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-/// How often a member looks for new members, and for its removal in its own state.
+/// How often a member checks its own state for new members to probe, and for its own removal.
 const TICK: Duration = Duration::from_millis(250);
 const INTERVAL: Duration = Duration::from_secs(1);
-/// The data and request connections are checked once in this many probes.
+/// The connections for log data and for client requests are checked only once in this many probes.
 const PROBES_PER_CHECK: u32 = 10;
 /// A probe gets this much more time than other requests, because it has to measure unexpectedly slow links.
 const UNEXPECTED: Duration = Duration::from_secs(2);
@@ -40,7 +40,7 @@ enum End {
     Removed,
 }
 
-/// Probes the other members until `cancel`.
+/// Probes the other members until `cancel` is cancelled.
 ///
 /// # Errors
 /// [`MemberError::Removed`] if this member no longer belongs to the cluster. This is recorded durably, so the member won't
@@ -115,8 +115,8 @@ async fn probe(consensus: &Consensus, id: MemberId) -> End {
     End::Left(id)
 }
 
-/// Whether the response comes from a cluster that was recovered later than ours. A read error counts as no, because it
-/// stops the member anyway.
+/// Whether the response comes from a cluster that was recovered later than ours. Returns `false` after a read error,
+/// which stops this member anyway.
 fn is_successor(consensus: &Consensus, description: &DescribeResponse) -> bool {
     ClusterId(description.cluster) != consensus.cluster_id
         && recovered_at(&*consensus.store().view()).is_ok_and(|own| description.recovered_at > own)

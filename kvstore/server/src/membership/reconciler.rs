@@ -10,8 +10,8 @@ const TICK: Duration = Duration::from_millis(50);
 /// How often the leader records which members don't respond, if the health interval is enabled.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Reconciles the membership until `cancel`. Every member updates the addresses of the others, and the leader completes
-/// changes.
+/// Reconciles the membership until `cancel` is cancelled. Every member updates its addresses of the others, and the
+/// leader completes unfinished membership changes.
 pub async fn reconcile(changes: Changes, cancel: CancellationToken) {
     let mut metrics = changes.consensus().raft().server_metrics();
     loop {

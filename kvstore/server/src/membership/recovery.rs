@@ -1,7 +1,7 @@
 //! Recovery after most members were lost for good: a survivor becomes the only member, with all its data (etcd
 //! `--force-new-cluster`).
 //!
-//! It keeps its whole log, because an entry that only this member has may have been acknowledged.
+//! The survivor keeps its whole log, because an entry that only this member has may have been acknowledged.
 
 use crate::applied_state;
 use crate::member_error::MemberError;
@@ -50,7 +50,7 @@ pub fn force_new_cluster(engine: &dyn Engine, log: &RaftLog, member: MemberId) -
     Ok(())
 }
 
-/// The last membership in the log, or else the applied one.
+/// The last membership in the log, or the membership in the applied state if the log contains none.
 ///
 /// # Errors
 /// When the disk fails or a record is damaged.

@@ -10,7 +10,7 @@ use prometheus::{
 /// The reason why creating and registering a metric can't fail.
 const LITERAL: &str = "names and labels are literals, each registered once";
 
-/// The upper bounds of a histogram: `count` of them, starting with `start`, each twice the previous one.
+/// The buckets of a histogram: `count` upper bounds that begin at `start`, each twice the previous one.
 #[derive(Clone, Copy)]
 pub struct Buckets {
     start: f64,

@@ -20,7 +20,7 @@ pub struct PeerMetrics {
     received: Snapshots,
 }
 
-/// Metrics of snapshots in one direction.
+/// Metrics of the snapshots that are sent to one member, or of those that are received from it.
 struct Snapshots {
     succeeded: IntCounter,
     failed: IntCounter,
@@ -81,7 +81,7 @@ impl Drop for Transfer<'_> {
     }
 }
 
-/// Metrics of snapshots in one direction, by member.
+/// Metrics of either sent or received snapshots, labelled by member.
 struct SnapshotsMetrics {
     succeeded: IntCounterVec,
     failed: IntCounterVec,

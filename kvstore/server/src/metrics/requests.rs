@@ -63,7 +63,7 @@ fn kind(command: &Command) -> usize {
         .unwrap_or(present.len())
 }
 
-/// Durations by kind and result. A kind appears after its first request.
+/// Request durations by request type and result. A type's series is exported only after its first request.
 pub struct RequestMetrics {
     seconds: HistogramVec,
     /// The histograms, indexed by [`KINDS`] and then by success.

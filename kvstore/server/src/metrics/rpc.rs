@@ -68,7 +68,7 @@ impl Method {
 pub struct RpcMetrics {
     methods: BTreeMap<String, Arc<Method>>,
     requests: IntCounterVec,
-    /// Unary calls and streams by the version of the client's library.
+    /// The numbers of unary calls and of streams, for each version of the client library.
     versions: Slots<String, [IntCounter; 2], VERSIONS>,
 }
 
@@ -166,7 +166,7 @@ impl RpcMetrics {
     }
 }
 
-/// Service, method and kind of everything that a member serves to clients.
+/// The service name, method name and gRPC type (such as unary) of every method that a member serves to clients.
 fn methods() -> impl Iterator<Item = (String, String, &'static str)> {
     let etcd = descriptors::etcd().services().flat_map(|service| {
         let methods: Vec<_> = service
@@ -208,7 +208,7 @@ impl Started {
         self.begun.elapsed()
     }
 
-    /// Logs a unary call that has taken longer than `slow`, unless that is zero.
+    /// Logs a unary call that has taken longer than `slow`. A `slow` of zero disables this.
     pub fn warn_if_slower(&self, slow: Duration) {
         if slow.is_zero() || !self.is_unary() {
             return;
@@ -282,7 +282,7 @@ struct Messages {
     /// How many bytes of the current message header have been seen.
     head: u8,
     length: u32,
-    /// Bytes until the next header.
+    /// The number of bytes left before the next message header.
     skip: usize,
 }
 

@@ -20,7 +20,7 @@ impl<K, V, const N: usize> Default for Slots<K, V, N> {
 }
 
 impl<K, V, const N: usize> Slots<K, V, N> {
-    /// The metrics of `key`, created by `make` on first use. `make(None)` creates those of the common slot.
+    /// The metrics of `key`, created by `make` on first use. `make(None)` creates the metrics of the shared slot.
     pub fn get<Q>(&self, key: &Q, make: impl Fn(Option<&Q>) -> V) -> &V
     where
         K: Borrow<Q>,

@@ -29,7 +29,7 @@ pub struct Snapshot {
     pub watchers: u64,
     pub watch_streams: u64,
     pub slow_watchers: u64,
-    /// Messages with events in the queues of the streams.
+    /// The number of event messages that wait in the queues of watch streams.
     pub pending_messages: u64,
     pub auth_revision: u64,
     /// Open file descriptors of the process, and their limit.
@@ -42,7 +42,7 @@ pub struct Snapshot {
     pub peers: Vec<(MemberId, bool)>,
 }
 
-/// The gauges that are set from a snapshot.
+/// The gauges that are set from a `Snapshot` of the member's state at each scrape.
 pub struct Gauges {
     server_id: IntGaugeVec,
     server_version: IntGaugeVec,

@@ -9,8 +9,8 @@ use proto::mvccpb::event::EventType;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// Commands and read confirmations that take longer count as slow (etcd `--warning-apply-duration`, and the retry
-/// interval of read indexes).
+/// Applying a command or getting a read index counts as slow if it takes longer than this (etcd
+/// `--warning-apply-duration`, and the retry interval of read indexes).
 const SLOW_APPLY: Duration = Duration::from_millis(100);
 const SLOW_READ_INDEX: Duration = Duration::from_millis(500);
 
@@ -79,7 +79,7 @@ pub struct StateMetrics {
     pub hash_at_revision: Histogram,
     /// Duration of snapshots for members that need the whole state.
     pub backend_snapshot: Histogram,
-    /// Duration of `Defragment`, which doesn't block anyone.
+    /// Duration of `Defragment`, which doesn't block reads or writes.
     pub defrag: Histogram,
     pub snapshot_applying: IntGauge,
     pub health_success: IntCounter,

@@ -21,7 +21,7 @@ pub struct Link {
 /// Why a call has no response.
 #[derive(Debug, thiserror::Error)]
 pub enum CallError {
-    #[error("no response within {0:?}")]
+    #[error("the peer sent no response within {0:?}")]
     Timeout(Duration),
     #[error(transparent)]
     Failed(#[from] Status),

@@ -30,8 +30,8 @@ use tonic::{Status, Streaming};
 const IN_FLIGHT: usize = 64;
 const BYTES_IN_FLIGHT: usize = 8 << 20;
 
-/// How often to yield before a commit is announced to a follower. In about as many steps, other tasks apply the write
-/// and send its response to the client.
+/// How many times this task yields before it sends a new commit index to a follower. That is about how many turns other
+/// tasks need to apply the write and respond to the client.
 const AFTER_CLIENTS: usize = 4;
 
 type Item = Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>;
@@ -58,12 +58,12 @@ struct AppendStream<'s, S> {
     route: &'s Route,
     timeouts: &'s mut TransferTimeout,
     input: Option<S>,
-    /// The stream is opened for the first append, not earlier.
+    /// The gRPC stream; `None` until the first append is sent.
     open: Option<Open>,
     sent: VecDeque<Sent>,
 }
 
-/// The responses to the appends in `input`, which are sent when the responses are polled.
+/// Returns the stream of responses to the appends in `input`. The appends are sent only while that stream is polled.
 pub fn open<'s, S>(route: &'s Route, timeouts: &'s mut TransferTimeout, input: S) -> BoxStream<'s, Item>
 where
     S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,

@@ -109,7 +109,7 @@ pub fn membership_in(membership: raftpb::Membership) -> Membership<MemberId, Pee
     let nodes: BTreeMap<MemberId, PeerNode> = membership.members.into_iter().map(node_in).collect();
     // Only a corrupt peer can send an invalid membership, and that must not stop this member.
     Membership::new(configs, nodes).unwrap_or_else(|error| {
-        tracing::error!(%error, "invalid membership in the log");
+        tracing::error!(%error, "found an invalid membership in the Raft log");
         Membership::default()
     })
 }

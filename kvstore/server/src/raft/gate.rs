@@ -11,16 +11,17 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use tonic::Status;
 
-/// Admits Raft messages once the member knows its identity, if they are addressed to it and their sender wasn't
-/// removed.
+/// Admits Raft messages once the member knows its identity, if they are addressed to this member and their sender
+/// wasn't removed from the cluster.
 #[derive(Default)]
 pub struct RaftGate {
     inside: OnceLock<Inside>,
-    /// The last sender that was admitted. It isn't checked again, so that a leader can complete its own removal.
+    /// The last sender that was admitted. It isn't checked for removal again, so that a leader can finish removing
+    /// itself.
     admitted: AtomicU64,
 }
 
-/// The Raft node and its state, which admitted messages reach.
+/// The Raft node and the related state, to which messages are passed once they have been checked.
 pub struct Inside {
     pub raft: Raft,
     pub contact: Arc<Contact>,
@@ -30,7 +31,7 @@ pub struct Inside {
 
 impl RaftGate {
     pub fn open(&self, inside: Inside) {
-        // Called only once. A second call would be a bug and would change nothing.
+        // Ignore the result: `set` only fails on a second call, and this method is called only once.
         let _ = self.inside.set(inside);
     }
 

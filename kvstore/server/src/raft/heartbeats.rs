@@ -1,8 +1,8 @@
 //! Heartbeats to one follower.
 //!
-//! openraft sends the next heartbeat only after the response to the last, which takes a round trip and up to two syncs. So
-//! a heartbeat is repeated at the usual interval until there is a response. Followers then hear from their leader equally
-//! often at any distance, and notice its death equally soon.
+//! openraft sends the next heartbeat only after the response to the last, which takes a round trip and up to two syncs.
+//! So a heartbeat is repeated at the usual interval until there is a response. Followers then hear from their leader
+//! equally often at any distance, and notice a failed leader equally soon.
 
 use super::network::Route;
 use super::types::TypeConfig;
@@ -15,7 +15,7 @@ use tokio::time::Instant;
 
 /// Heartbeats are no longer repeated for a member that has been silent for this long.
 const GONE: Duration = Duration::from_secs(3);
-/// A response still counts if it arrives this long after the usual timeout.
+/// A response is still accepted if it arrives up to this long after the usual timeout.
 const LATE: Duration = Duration::from_secs(4);
 
 pub struct Heartbeats {
@@ -61,7 +61,7 @@ impl Heartbeats {
         let (sender, mut outcomes) = mpsc::channel(1);
         let end = Instant::now() + timeout;
         loop {
-            // Each attempt runs in its own task, because its response renews the lease even if another one came first.
+            // Each attempt runs in its own task, because a late response still renews the leader's read lease.
             let (beat, sender) = (beat(route, link.clone(), request, timeout + LATE), sender.clone());
             tokio::spawn(async move { drop(sender.try_send(beat.await)) });
             let silence = contact.silence_of(request.vote.leader_id.term, route.target);

@@ -43,7 +43,7 @@ impl LogStore {
         }
     }
 
-    /// Enables the bugs that a simulation injects.
+    /// Enables a deliberate bug, with which a simulation test proves that it can detect such a bug.
     pub fn with_injected_bug(mut self, injected_bug: InjectedBug) -> Self {
         self.injected_bug = injected_bug;
         self

@@ -77,7 +77,7 @@ impl RaftNetworkFactory<TypeConfig> for RaftNetwork {
 pub(super) struct Route {
     pub network: RaftNetwork,
     pub target: MemberId,
-    /// The parent of what is logged about this member. Appends don't enter it, so it costs them nothing.
+    /// The parent span for log events about the target member. Appends don't enter the span, so it adds no overhead.
     pub span: Span,
 }
 

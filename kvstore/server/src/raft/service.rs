@@ -54,7 +54,7 @@ impl RaftService {
         }
     }
 
-    /// Runs `future` with a seed for openraft, which takes its randomness from the calling task.
+    /// Runs `future` with a task-local random seed, from which openraft draws its random numbers.
     async fn seeded<F: Future>(&self, future: F) -> F::Output {
         Runtime::scope(self.random.u64(), future).await
     }
@@ -181,11 +181,11 @@ impl raft_server::Raft for RaftService {
                 .map(move |message| append_in(&metrics, message));
             Ok::<_, Status>(raft.stream_append(requests).map_err(fatal).boxed())
         };
-        // openraft takes its randomness from the calling task.
+        // Set a task-local seed, from which openraft draws its random numbers.
         let responses = Runtime::scope(self.random.u64(), responses)
             .try_flatten_stream()
             .map_ok(stream_append_out)
-            // End the stream at shutdown, which it would otherwise delay.
+            // End the stream at shutdown, because an open stream would delay the shutdown.
             .take_until(stop.cancelled_owned())
             .boxed();
         Ok(Response::new(responses))
@@ -221,7 +221,7 @@ impl raft_server::Raft for RaftService {
         }))
     }
 
-    /// Responds to a pre-vote. Terms aren't compared: a candidate with an old term learns that from the real vote.
+    /// Responds to a pre-vote. Terms aren't compared: a candidate learns from the real vote that its term is old.
     async fn pre_vote(
         &self,
         request: Request<raftpb::VoteRequest>,

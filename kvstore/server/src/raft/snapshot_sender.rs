@@ -27,7 +27,7 @@ const INSTALLATION: Duration = Duration::from_secs(5);
 /// chunks.
 ///
 /// # Errors
-/// When the receiver rejects it, or there is no progress.
+/// When the receiver rejects the snapshot, or there is no progress.
 pub async fn send_snapshot(
     link: &Link,
     timeouts: &mut TransferTimeout,
@@ -56,8 +56,8 @@ pub async fn send_snapshot(
 
 /// The messages of a snapshot of the current state, which is at least as new as openraft requires.
 ///
-/// The view exists until all messages are sent. This doesn't affect writers, but what they overwrite stays on disk
-/// until then.
+/// A view of the state is held until all messages are sent. This doesn't block writers, but the data that they
+/// overwrite stays on disk until then.
 fn snapshot_chunks(store: Arc<Store>, first: SnapshotChunk) -> ReceiverStream<SnapshotChunk> {
     if let SyncStyle::Simulated(_) = store.engine().sync_style() {
         // A simulation has one thread and little data, so read all chunks at once.
@@ -76,7 +76,7 @@ fn snapshot_chunks(store: Arc<Store>, first: SnapshotChunk) -> ReceiverStream<Sn
     }
     let (sender, receiver) = mpsc::channel(QUEUE);
     let span = tracing::Span::current();
-    // A blocking task is used because the runtime waits for it at shutdown, and it holds the database open.
+    // This work keeps the database open, so run it as a blocking task, which the runtime waits for at shutdown.
     tokio::task::spawn_blocking(move || {
         let _entered = span.enter();
         report(read(&store, first, |chunk| sender.blocking_send(chunk).is_ok()));

@@ -19,7 +19,7 @@ use std::sync::Arc;
 /// The maximum number of entries in a batch: enough to share the cost of a write, few enough to respond soon.
 const MAX_BATCH: usize = 512;
 
-/// Batches of this size or larger are applied on a blocking thread.
+/// Batches of at least this many bytes are applied on a blocking thread.
 const SHORT: usize = 1 << 20;
 
 /// Applies committed entries to a [`Store`].
@@ -95,7 +95,7 @@ struct Batch {
 
 /// The data of a snapshot.
 pub enum SnapshotData {
-    /// The state of this member, read only while it is sent.
+    /// This member's own state. It isn't copied in advance, but is read while the snapshot is being sent.
     Here(Arc<Store>),
     /// A state that came from the leader.
     Received(ReceivedState),

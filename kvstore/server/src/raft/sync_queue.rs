@@ -11,7 +11,8 @@ use std::thread::JoinHandle;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
-/// The maximum number of changes that wait for a sync. It isn't reached, because openraft's own queue is smaller.
+/// The maximum number of changes that wait for a sync. The limit is never reached, because openraft's own queue is
+/// smaller.
 const QUEUE: usize = 4096;
 
 /// A waiter that is notified when its change to the log is durable.
@@ -20,7 +21,7 @@ enum Waiting {
     Task(oneshot::Sender<io::Result<()>>),
 }
 
-/// Writes and syncs the log, on a separate thread if this blocks.
+/// Writes and syncs the log, on a separate thread if the disk is real and not simulated.
 #[derive(Clone)]
 pub struct SyncQueue {
     shared: Arc<Shared>,
@@ -33,7 +34,7 @@ struct Shared {
 }
 
 impl Drop for Shared {
-    /// Waits for the thread, for at most one sync, so that the log isn't opened again while it is still being written.
+    /// Joins the sync thread, so that the log isn't reopened while it is being written. This takes at most one sync.
     fn drop(&mut self) {
         drop(self.sender.take());
         if let Some(thread) = self.thread.take()
@@ -46,8 +47,8 @@ impl Drop for Shared {
 }
 
 impl SyncQueue {
-    /// Starts the task that syncs the log. It runs until all handles are dropped. `metrics` records how
-    /// long each write and each sync took. `contact` is told the time for both together.
+    /// Starts the task that syncs the log. It runs until all handles are dropped. `metrics` records how long each write
+    /// and each sync took. Their combined duration is reported to `contact`, which derives election timeouts from it.
     pub fn start(
         log: RaftLog,
         style: impl Fn() -> SyncStyle + Send + 'static,

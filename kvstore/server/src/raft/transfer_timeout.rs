@@ -1,7 +1,8 @@
 //! How long a transfer to a follower may go without progress.
 //!
-//! Data that was sent may wait in buffers before a slow link, so the timeout grows with its size. It also doubles each
-//! time that it expires. So a transfer eventually gets enough time on any link, instead of restarting forever.
+//! Data that was sent may wait in buffers in front of a slow link, so the timeout grows with the amount of data. It
+//! also doubles each time that it expires. So a transfer eventually gets enough time on any link, instead of restarting
+//! forever.
 
 use crate::election::Contact;
 use std::sync::Arc;

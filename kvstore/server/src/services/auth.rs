@@ -143,7 +143,7 @@ impl auth_server::Auth for AuthService {
                 tracing::info!(user = name, "failed to authenticate a user: wrong password");
                 return Err(status::rejected(Rejection::AuthFailed));
             }
-            // The password isn't replicated. The log only has to agree that the user may have a token.
+            // The password isn't replicated. The members only have to agree that the user may have a token.
             let command = Command {
                 authenticate: Some(InternalAuthenticateRequest {
                     name: name.clone(),

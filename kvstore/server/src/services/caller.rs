@@ -62,7 +62,8 @@ impl Caller {
         Ok(response.map_err(plain)?.into_inner())
     }
 
-    /// Runs the operations `done` if `key` was created at `revision` (0: if it doesn't exist), and `otherwise` if not.
+    /// Runs a transaction that executes `done` if the create revision of `key` is `revision`, and else `otherwise`. A
+    /// missing key has create revision 0.
     pub async fn if_created_at(
         &self,
         key: Bytes,
@@ -154,7 +155,7 @@ fn plain(status: Status) -> Status {
 /// A stream of watches.
 pub struct Events {
     responses: Streaming<WatchResponse>,
-    /// Kept open, because dropping it would end the stream.
+    /// The sender of the stream's requests. It is kept because dropping it would end the stream.
     _requests: mpsc::Sender<WatchRequest>,
 }
 

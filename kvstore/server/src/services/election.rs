@@ -150,7 +150,7 @@ impl election_server::Election for ElectionService {
 
 type Leaders = mpsc::Sender<Result<LeaderResponse, Status>>;
 
-/// Sends each leader, and each of its values, until the observer is gone.
+/// Sends each new leader of the election, and each value that it proclaims, until the observer disconnects.
 async fn observe(caller: &Caller, prefix: &Bytes, leaders: &Leaders) -> Result<(), Status> {
     loop {
         let found = caller.range(first_created(prefix)).await?;
@@ -178,7 +178,8 @@ async fn send(leaders: &Leaders, header: ResponseHeader, kv: KeyValue) -> bool {
     leaders.send(Ok(leader)).await.is_ok()
 }
 
-/// Waits for the first put under `prefix` from revision `since` on. `None` means that the caller must check again.
+/// Waits for the first put under `prefix` from revision `since` on. Returns `None` if `since` was compacted, so that
+/// the caller must read the keys again.
 async fn first_put(
     caller: &Caller,
     prefix: &Bytes,
@@ -197,7 +198,7 @@ async fn first_put(
             .into_iter()
             .filter(|event| event.r#type() == EventType::Put);
         if let Some(kv) = puts.next().and_then(|event| event.kv) {
-            // Use the key's own revision, because the response may contain later ones too.
+            // Use the key's own revision, because the response may contain later revisions too.
             let header = ResponseHeader {
                 revision: kv.mod_revision,
                 ..response.header.unwrap_or_default()

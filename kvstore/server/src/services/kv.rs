@@ -96,7 +96,7 @@ pub(super) async fn handle_range<A: Send + 'static>(
     found.map_err(status::failed)
 }
 
-/// Whether a read-only transaction may return stale data. This requires that each of its ranges may.
+/// Whether a read-only transaction may return stale data. This is the case if all of its ranges are serializable.
 fn is_serializable(ops: &[RequestOp]) -> bool {
     ops.iter().all(|op| match &op.request {
         Some(request_op::Request::RequestRange(range)) => range.serializable,

@@ -48,7 +48,7 @@ pub async fn range(shared: &Shared, request: Request<RangeRequest>) -> Result<Re
 /// A range response in three parts, whose encodings are concatenated.
 struct Found {
     head: RangeResponse,
-    /// The keys and values as they are stored, unless `head` contains them.
+    /// The encoded key-value pairs as they are stored. Empty if `head` already contains the pairs.
     kvs: Vec<Bytes>,
     tail: RangeResponse,
 }

@@ -16,7 +16,7 @@ pub type RangeStream = ReceiverStream<Result<RangeStreamResponse, Status>>;
 
 /// The maximum number of chunks queued for the client.
 const QUEUE: usize = 2;
-/// The number of keys in the first chunk. Later chunks come close to the request limit.
+/// The number of keys in the first chunk. Later chunks are sized to come close to the maximum request size.
 const FIRST_CHUNK: i64 = 10;
 
 /// Rejects a request that can't be served in chunks (etcd `server/etcdserver/api/v3rpc/key.go`,

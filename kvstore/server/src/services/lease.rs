@@ -39,9 +39,10 @@ impl LeaseService {
 /// Renews a lease on this member. Returns 0 if there is no such lease, and `FAILED_PRECONDITION` if this member isn't
 /// the leader.
 ///
-/// A quorum must first confirm that this member leads: one that was replaced without noticing would promise time that
-/// the new leader's clock doesn't grant (etcd `server/etcdserver/v3_server.go`, `ensureLeadership`). The confirmation
-/// comes before the renewal, so that the clock of a leader elected in the meantime starts after the client's call.
+/// A quorum must first confirm that this member leads: a leader that was replaced without noticing would confirm a
+/// renewal that the new leader doesn't know about (etcd `server/etcdserver/v3_server.go`, `ensureLeadership`). The
+/// confirmation comes before the renewal, so that any leader elected in the meantime restarts the lease's time to live
+/// after the client's call.
 pub(super) async fn renew_here(shared: &Shared, id: LeaseId) -> Result<i64, Status> {
     if shared.consensus.injected_bug.is(support::Bug::RenewalNotCounted) {
         return remaining_here(shared, id).map(|lease| lease.granted);

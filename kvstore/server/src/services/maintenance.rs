@@ -16,8 +16,8 @@ use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
-/// A sync that takes this long is reported as an error of the member. It may still apply entries from memory, but it
-/// doesn't count for a quorum.
+/// A sync that takes this long is reported as an error of the member. Such a member may still apply entries from
+/// memory, but it doesn't count towards a quorum.
 const STALLED: Duration = Duration::from_secs(5);
 
 /// etcd's Maintenance service.
@@ -104,7 +104,7 @@ impl maintenance_server::Maintenance for MaintenanceService {
         }))
     }
 
-    /// The engine reclaims space automatically. This call only starts that now, and doesn't wait for it.
+    /// The engine reclaims space automatically. This call only starts a run at once, and doesn't wait for it to end.
     async fn defragment(
         &self,
         request: Request<DefragmentRequest>,

@@ -77,7 +77,7 @@ impl Snapshots {
     }
 
     /// Produces the snapshot on a blocking thread, because reading and hashing the state takes long. The runtime waits
-    /// for the thread at shutdown, which matters because it holds the database open.
+    /// for the thread at shutdown, which matters because the thread holds the database open.
     fn start_blocking(&self, dir: PathBuf, sender: mpsc::Sender<Message>, permit: OwnedSemaphorePermit) {
         let (store, stop) = (Arc::clone(&self.store), self.stop.clone());
         tokio::task::spawn_blocking(move || {

@@ -1,9 +1,9 @@
 //! A queue of candidates for a lock or election. Each has a key that its lease keeps alive, and the oldest key wins
 //! (etcd `client/v3/concurrency/{key,mutex,election,session}.go`).
 //!
-//! There are three differences to etcd, all on the safe side: a candidate whose key disappears while it waits is told
-//! at once; a lease that was created for it is kept alive while it waits; and a candidate whose client disconnects
-//! leaves at once.
+//! This differs from etcd in three ways, all on the safe side. A waiting candidate gets an error as soon as its key
+//! disappears. A lease that was created for a candidate is kept alive while the candidate waits. A candidate whose
+//! client disconnects leaves the queue at once.
 
 use super::caller::{Caller, first_created, last_created_before};
 use crate::status;
@@ -19,14 +19,15 @@ use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
-/// The time to live of the lease that is created for a candidate without one, in seconds (etcd `defaultSessionTTL`).
+/// The time to live of the lease that is created for a candidate without a lease, in seconds (etcd
+/// `defaultSessionTTL`).
 const SESSION_TTL: i64 = 60;
 const SESSION_RENEWAL: Duration = Duration::from_secs(20);
 
 /// The request of a candidate.
 pub struct Entry {
     pub name: Bytes,
-    /// The candidate's lease. Without one, a new one is granted.
+    /// The candidate's lease. If this is `LeaseId::NONE`, a new lease is granted.
     pub lease: LeaseId,
     pub value: Bytes,
 }
@@ -205,7 +206,7 @@ pub async fn resign(
 /// even if the client disconnects and the call is dropped.
 ///
 /// # Errors
-/// The result of `lost` if the candidate's key was deleted meanwhile.
+/// The status that `lost` returns, if the candidate's key was deleted meanwhile.
 pub async fn hold(
     caller: Caller,
     position: QueuePosition,

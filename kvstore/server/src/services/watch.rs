@@ -1,5 +1,5 @@
-//! Watch: each client stream is served by its own task. Responses are encoded once for all watchers that want the same,
-//! so the method is served separately from the generated service.
+//! Watch: each client stream is served by its own task. Responses are encoded once for all watchers that receive the
+//! same events, so the method is served separately from the generated tonic service.
 
 use super::watch_stream::{StreamOptions, serve};
 use super::{Shared, requires_leader};
@@ -18,7 +18,8 @@ use tonic::server::Grpc;
 use tonic::{Request, Response, Status, Streaming};
 use tower::service_fn;
 
-/// The maximum number of responses queued for the client's connection. After that, the hub's queue fills up.
+/// The maximum number of responses queued for the client's connection. When this queue is full, further events wait in
+/// the watch hub's queue for this stream.
 const QUEUE: usize = 16;
 
 /// The only method of etcd's Watch service.

@@ -23,12 +23,13 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tonic::{Status, Streaming};
 
-/// The size limit of a catch-up message (etcd: 1000 revisions).
+/// The limits of one message to a watcher that is catching up (etcd: 1000 revisions).
 const PAGE: PageLimits = PageLimits {
     revisions: 1000,
     bytes: 1 << 20,
 };
-/// The watch id in progress notifications for all watchers of a stream, and in responses to rejected watches.
+/// The watch id of a progress notification that applies to all watchers of a stream. Responses to rejected watches have
+/// this id too.
 const ALL: i64 = -1;
 /// The maximum number of queued messages that are delivered before the stream handles anything else.
 const AT_ONCE: usize = 64;
@@ -54,7 +55,7 @@ pub struct StreamOptions {
 /// The client is gone.
 struct Gone;
 
-/// Serves the stream until its client ends it, or `cancel`.
+/// Serves the stream until its client ends it or `cancel` is cancelled.
 pub async fn serve(
     options: StreamOptions,
     mut requests: Streaming<WatchRequest>,
@@ -81,7 +82,7 @@ pub async fn serve(
     store.hub.unsubscribe(id);
 }
 
-/// The options of a watcher that the stream handles, rather than the hub.
+/// Those options of a watcher that are applied by the stream's task and not by the watch hub.
 #[derive(Default)]
 struct WatcherOptions {
     fragment: bool,
@@ -99,9 +100,9 @@ struct WatchStream {
     delivered: u64,
     /// The watchers that have received events in this progress interval, and so need no progress notification.
     busy: BTreeSet<i64>,
-    /// Whether a watcher may be behind.
+    /// Whether some watcher of this stream may have missed events and need to catch up.
     behind: bool,
-    /// Whether a watcher is behind but has to wait for its older events in the queue.
+    /// Whether some watcher needs to catch up, but can't until its older events have left the queue.
     behind_queue: bool,
 }
 
@@ -135,7 +136,8 @@ impl WatchStream {
                             self.deliver(message).await?;
                             self.delivered += 1;
                             passed += 1;
-                            // Deliver a limited number of messages, so that the other branches get their turn.
+                            // Deliver a limited number of messages, so that the other `select!` branches get their
+                            // turn.
                             if passed == AT_ONCE {
                                 break;
                             }
@@ -207,7 +209,7 @@ impl WatchStream {
             }
             Some(RequestUnion::ProgressRequest(_)) => {
                 self.options.store.hub.progress(self.subscription.id, None);
-                // The notification covers only the current watchers, so it must be sent before another one is created.
+                // The notification is valid only for the current watchers, so send it before a new watcher is created.
                 self.drain().await
             }
             None => Ok(()),
@@ -231,7 +233,8 @@ impl WatchStream {
     async fn create(&mut self, create: WatchCreateRequest) -> Result<(), Gone> {
         let revision = self.options.store.hub.revision();
         let filters: Vec<FilterType> = create.filters().collect();
-        // As in etcd, an empty key means the first possible key. Together with an empty end, it means only that key.
+        // As in etcd, an empty key means the smallest possible key. If `range_end` is empty too, only that key is
+        // watched.
         let key = if create.key.is_empty() {
             Bytes::from_static(&[0])
         } else {
@@ -376,7 +379,7 @@ impl WatchStream {
         Ok(())
     }
 
-    /// Sends one page of events to a watcher that is behind. Returns whether others may be behind too.
+    /// Sends one page of events to a watcher that is behind. Returns whether any watcher may still be behind.
     async fn catch_up(&mut self) -> Result<bool, Gone> {
         let hub = &self.options.store.hub;
         let found = hub.catch_up(self.subscription.id, self.last_caught_up, self.delivered);
@@ -400,8 +403,8 @@ impl WatchStream {
             }
             Ok(Page::Compacted(compact_revision)) => {
                 self.options.store.hub.unwatch(self.subscription.id, watch_id);
-                // As in etcd, the id stays in use until the client cancels it, and the response has revision 0 and no
-                // reason.
+                // As in etcd, the watch id stays in use until the client cancels it, and the response has revision 0
+                // and no reason.
                 let response = WatchResponse {
                     watch_id,
                     canceled: true,

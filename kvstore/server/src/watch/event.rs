@@ -31,7 +31,7 @@ impl Published {
     }
 }
 
-/// The key range and filters of a watch. Watchers with equal ones share their encoded events.
+/// The key range and filters of a watch. Watchers with the same range and filters share their encoded events.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Interest {
     pub range: KeyRange,
@@ -75,7 +75,7 @@ pub struct EncodedEvents {
 }
 
 impl EncodedEvents {
-    /// Encodes `events`. Their previous values are included only with `previous`.
+    /// Encodes `events`. Their previous values are included only if `previous` is set.
     pub fn new<'a>(events: impl IntoIterator<Item = &'a Event>, previous: bool) -> Self {
         let (mut bytes, mut ends) = (BytesMut::new(), Vec::new());
         for event in events {
@@ -135,7 +135,7 @@ impl EncodedEvents {
 pub enum Message {
     Events {
         watch_id: i64,
-        /// Everything up to this revision has been processed.
+        /// With this message, the watcher has all of its events up to this revision.
         revision: Revision,
         events: EncodedEvents,
     },

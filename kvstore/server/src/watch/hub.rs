@@ -2,7 +2,7 @@
 //!
 //! A watcher is *synced* while it has received every event up to the published revision. New events are pushed to its
 //! stream's queue as they are published. When that queue is full, the watcher falls *behind*: its stream catches up
-//! from the ring or from disk, at the speed of its client, and the others aren't affected.
+//! from a ring buffer of recent events or from disk, at the speed of its client. Other streams aren't affected.
 //!
 //! Invariants:
 //! - Publishing, registering and catching up happen under one lock, so no event is lost or seen twice between them.
@@ -41,7 +41,7 @@ enum SyncState {
 struct Watcher {
     interest: Interest,
     sync_state: SyncState,
-    /// The first requested revision. Only relevant if it is in the future.
+    /// The first revision that the watcher asked for. It only matters if the store hasn't reached it yet.
     first: Revision,
     /// The start revision in the client's request. 0 means from now on.
     start_revision: Revision,
@@ -50,11 +50,11 @@ struct Watcher {
 /// The id of a stream and the id of a watcher in it.
 type WatcherKey = (u64, i64);
 
-/// The synced watchers with the same properties, each with its first requested revision.
+/// The synced watchers with the same key range and filters, each with its first requested revision.
 type Group = BTreeMap<WatcherKey, Revision>;
 
-/// The synced watchers in groups, so that an event is matched and encoded once for all watchers with the same
-/// properties.
+/// The synced watchers in groups, so that an event is matched and encoded once for all watchers with the same key range
+/// and filters.
 #[derive(Default)]
 struct Synced {
     groups: BTreeMap<u64, (Interest, Group)>,
@@ -140,7 +140,7 @@ impl State {
         page
     }
 
-    /// Sends the events of a batch to the synced watchers, in one message for each.
+    /// Sends the events of a batch to the synced watchers, in one message per watcher.
     fn publish(&mut self, batch: Vec<Published>) {
         let Some(last) = batch.last().map(|published| published.revision) else {
             return;
@@ -252,7 +252,7 @@ impl WatchHub {
         }
     }
 
-    /// Enables the bugs that a simulation injects.
+    /// Enables a deliberate bug, with which a simulation test proves that it can detect such a bug.
     pub fn with_injected_bug(mut self, injected_bug: InjectedBug) -> Self {
         self.injected_bug = injected_bug;
         self
@@ -446,7 +446,8 @@ impl WatchHub {
         })
     }
 
-    /// Records that a watcher has received all events before `next`. It becomes synced if no later ones were published.
+    /// Records that a watcher has received all events before `next`. It becomes synced if no later events were
+    /// published.
     pub fn caught_up(&self, stream: u64, watch_id: i64, next: Revision) {
         let mut state = self.state.lock();
         let synced = next > state.revision;
@@ -468,8 +469,8 @@ impl WatchHub {
         }
     }
 
-    /// Queues a progress notification for one watcher, or for all of the stream with `None`. As in etcd, nothing
-    /// happens unless they exist, are all synced and have reached their start revisions
+    /// Queues a progress notification for one watcher, or for all watchers of the stream if `watch_id` is `None`. As in
+    /// etcd, it is queued only if those watchers exist, are all synced and have reached their start revisions
     /// (`server/storage/mvcc/watchable_store.go`, `progressIfSync`).
     pub fn progress(&self, stream: u64, watch_id: Option<i64>) {
         let mut state = self.state.lock();

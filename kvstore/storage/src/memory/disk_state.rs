@@ -53,7 +53,7 @@ pub struct DiskState {
     pub files: Files,
     /// Bytes of keys and values in `current`.
     pub bytes: u64,
-    /// The number of boots. Engines of earlier boots may not write.
+    /// The number of simulated boots. An engine that was opened in an earlier boot may not write.
     pub boot: u64,
     pub faults: Faults,
 }
@@ -68,7 +68,7 @@ impl DiskState {
         self.bytes = self.current.iter().map(bytes_of).sum();
     }
 
-    /// Deletes all data. Engines of earlier boots stay closed.
+    /// Deletes all data. Engines that were opened earlier can no longer write.
     pub fn wipe(&mut self) {
         self.durable = Spaces::default();
         self.files = Files::default();
@@ -76,7 +76,7 @@ impl DiskState {
         self.boot += 1;
     }
 
-    /// Makes the first `writes` of the pending ones durable.
+    /// Makes the first `writes` pending writes durable.
     pub fn persist(&mut self, writes: usize) {
         let kept = writes.min(self.pending.len());
         for write in self.pending.drain(..kept) {

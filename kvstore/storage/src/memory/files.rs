@@ -48,7 +48,7 @@ pub struct Files {
 }
 
 impl Files {
-    /// Deletes the files. The record of the newest one stays with the state.
+    /// Deletes the files. The number of the newest file is kept, because it is stored with the state.
     pub fn lose(&mut self) {
         self.files.clear();
     }
@@ -61,8 +61,8 @@ impl Files {
         self.files.values().map(|file| file.content.len() as u64).sum()
     }
 
-    /// Simulates a power failure. Keeps all unsynced sectors if `everything` is set, and otherwise about half, seeded
-    /// by `choice`.
+    /// Simulates a power failure. Keeps all unsynced sectors if `everything` is set, and otherwise a pseudo-random
+    /// half, which the seed `choice` selects.
     pub fn survive(&mut self, everything: bool, choice: usize) {
         for (number, file) in &mut self.files {
             let number = *number as usize;
@@ -84,7 +84,7 @@ fn scatter(number: usize) -> bool {
     (mixed ^ (mixed >> 29)) & (1 << 20) != 0
 }
 
-/// The log's files, as the engine of one boot accesses them.
+/// Gives an engine access to the Raft log's files on the simulated disk, until the next simulated boot.
 pub struct MemoryFiles {
     pub disk: MemoryDisk,
     pub boot: u64,

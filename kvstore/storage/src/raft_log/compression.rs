@@ -1,4 +1,4 @@
-//! Compression of entries. Most of what Kubernetes stores is text, which takes a third of its size.
+//! Compression of entries. Most of what Kubernetes stores is text, which compresses to a third of its size.
 
 use bytes::Bytes;
 use lz4_flex::block;

@@ -1,8 +1,8 @@
 //! The Raft log of storage format 1, which kept each entry as a record in the engine.
 //!
 //! A record consists of a version byte, the CRC-32C (four bytes, little endian) of the rest, and a `raftpb.Entry`. Keys
-//! are indexes, big endian. [`convert`] moves such a log into files. Until that is complete, the records are the log,
-//! so an interrupted conversion starts again.
+//! are indexes, big endian. [`convert`] moves such a log into files. Until the conversion is complete, the records
+//! remain the valid log, so an interrupted conversion starts again.
 
 use super::RaftLog;
 use crate::engine::Engine;
@@ -95,7 +95,7 @@ pub fn decode_entry(index: u64, record: Bytes) -> Result<Entry, StorageError> {
     if record.len() < HEADER {
         return Err(corrupt(format!("the record has only {} bytes", record.len())));
     }
-    // Newer releases use higher versions. Anything else is damage.
+    // A higher version byte comes from a newer release, but no release writes version 0, so 0 means damage.
     if record[0] == 0 {
         return Err(corrupt("invalid record version 0".to_owned()));
     }

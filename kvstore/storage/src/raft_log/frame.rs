@@ -8,8 +8,8 @@
 //! | 16..20 | how much of the file was durable when this frame was written |
 //! | 20..24 | CRC-32C of the header up to here and the message |
 //!
-//! All numbers are little endian. A file may contain frames of an earlier use or from before a crash. The number of the
-//! file and the chain of checksums distinguish them.
+//! All numbers are little endian. A file may contain frames of an earlier use or from before a crash. The file number
+//! and the chain of checksums distinguish these stale frames from valid ones.
 
 use bytes::{BufMut as _, Bytes, BytesMut};
 use prost::Message as _;
@@ -44,7 +44,7 @@ pub struct Frame {
     pub length: usize,
 }
 
-/// The length of a frame with a message of this length.
+/// The total length of a frame whose message has `message` bytes.
 pub const fn framed(message: usize) -> usize {
     (HEADER + message).next_multiple_of(ALIGNMENT)
 }

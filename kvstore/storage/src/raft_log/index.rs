@@ -38,14 +38,14 @@ impl Part {
 pub struct LogFile {
     pub number: u64,
     pub size: u64,
-    /// The highest index of any entry that was written to it.
+    /// The highest index of any entry that was written to this file.
     pub highest: u64,
 }
 
 /// Encoded frames for one file.
 pub struct Chunk {
     pub file: u64,
-    /// The size, if the file has to be created first.
+    /// The size of the file to create before these frames are written; `None` if the file exists.
     pub creates: Option<u64>,
     pub offset: u64,
     pub bytes: BytesMut,
@@ -64,7 +64,7 @@ pub struct Index {
     files: VecDeque<LogFile>,
     /// The index of the last entry on disk, whether it was purged or not.
     tail: u64,
-    /// The purge position that is recorded in the files.
+    /// The id of the last purged entry, as recorded in the log files.
     recorded_purge: Option<LogId>,
     end: u64,
     checksum: u32,
@@ -293,8 +293,8 @@ impl Index {
         self.files.front().copied().filter(|_| self.files.len() > 1)
     }
 
-    /// Forgets old files that only contain entries up to `purged`, and returns their numbers. With `one` (an injected
-    /// bug), the oldest file is forgotten whatever it contains.
+    /// Forgets old files that only contain entries up to `purged`, and returns their numbers. If `one` is set (an
+    /// injected bug), the oldest file is forgotten whatever it contains.
     pub fn remove_files(&mut self, purged: u64, one: bool) -> Vec<u64> {
         let mut removed = Vec::new();
         while let Some(oldest) = self.oldest_of_several()

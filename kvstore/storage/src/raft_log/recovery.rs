@@ -20,7 +20,7 @@ struct Scanned {
 /// the number of a file that is known to have had durable content.
 ///
 /// # Errors
-/// When the disk fails, or anything is missing that was durable once.
+/// When the disk fails, or data that was once durable is missing.
 pub fn recover(files: &dyn LogFiles, expected: Option<u64>) -> Result<Index, StorageError> {
     let mut index = Index::new(files.file_size());
     let mut before: Option<Scanned> = None;
@@ -69,7 +69,7 @@ pub fn recover(files: &dyn LogFiles, expected: Option<u64>) -> Result<Index, Sto
         if frame::is_damaged(&newest.bytes, newest.number, newest.end) {
             return Err(damaged(&newest));
         }
-        // After a killed process, the last writes may only be in the page cache.
+        // If the previous process was killed, its last writes may only be in the page cache.
         files.sync(newest.number).map_err(failed("sync the Raft log"))?;
     }
     index.complete(checksum);

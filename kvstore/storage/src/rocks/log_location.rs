@@ -1,8 +1,8 @@
 //! Chooses the directory of the Raft log: inside the data directory, or one that the user names, for example on a
 //! faster disk.
 //!
-//! Without its log, a store would lose acknowledged writes. So it records the log's directory, and refuses to open with
-//! another one that is empty.
+//! Without its log, a store would lose acknowledged writes. So it records the log's directory, and refuses to open if
+//! it is given a different, empty log directory.
 
 use crate::error::StorageError;
 use crate::log_files::files_in;

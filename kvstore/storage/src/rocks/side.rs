@@ -3,7 +3,7 @@
 use kvstore_core::Space;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// One of the two sets of column families for the state's spaces. Other spaces have only one.
+/// One of the two sets of column families for the state's spaces. Other spaces have a single column family.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Side(bool);
 

@@ -1,4 +1,4 @@
-//! RocksDB makes writers wait while too many files haven't been merged yet.
+//! Tests for write stalls, in which RocksDB blocks writers because too many files are waiting for compaction.
 
 use super::{RocksEngine, RocksOptions};
 use crate::engine::Engine;

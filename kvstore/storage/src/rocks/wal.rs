@@ -21,7 +21,7 @@ pub struct Damage {
     pub file: PathBuf,
     /// Where the damaged record begins.
     pub offset: u64,
-    /// Whether a valid record begins after it.
+    /// Whether a valid record begins after the damaged record.
     pub followed: bool,
 }
 
@@ -58,7 +58,7 @@ pub fn damage(dir: &Path) -> io::Result<Option<Damage>> {
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Scan {
     damaged: Option<u64>,
-    /// A valid record begins after the damage (or anywhere if an earlier log is damaged).
+    /// Whether a valid record begins after the damage. If an earlier log is damaged, any valid record counts.
     follows: bool,
 }
 
@@ -98,7 +98,7 @@ fn scan(reader: &mut impl io::Read, damaged_before: bool) -> io::Result<Scan> {
     }
 }
 
-/// Masks a checksum as RocksDB does, so that a log that is stored as data in a log isn't mistaken for records.
+/// Masks a checksum as RocksDB does, so that log records embedded in a value aren't mistaken for real records.
 const fn mask(crc: u32) -> u32 {
     crc.rotate_right(15).wrapping_add(0xa282_ead8)
 }

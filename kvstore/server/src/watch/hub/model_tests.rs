@@ -134,7 +134,7 @@ impl World {
         self.random.below(0..end)
     }
 
-    /// The next revision: some puts and deletes.
+    /// Creates the next revision, with a few puts and deletes.
     fn write(&mut self) -> Published {
         let revision = self.revision() + 1;
         let events = (0..=self.below(3)).map(|number| {
@@ -151,7 +151,7 @@ impl World {
         });
         let mut published = Published::new(Revision(revision), events.collect());
         if self.below(4) == 0 {
-            // Large, so that the ring forgets the oldest and messages are cut.
+            // Claim a large size, so that the ring buffer drops old events and messages reach their size limit.
             published.bytes = 700 << 10;
         }
         self.history.push(published.clone());
@@ -219,7 +219,7 @@ impl World {
                 self.clients[at].catch_up(&self.hub, &self.history, &random);
             }
             _ if self.below(10) == 0 => {
-                // A snapshot: revisions that were never published.
+                // Simulate the installation of a snapshot, which adds revisions that the hub never published.
                 for _ in 0..self.below(20) {
                     self.write();
                 }
