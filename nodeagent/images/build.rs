@@ -1,5 +1,5 @@
-//! Compiles the program in the images `hello` and `pause`: static, small, embedded into the binary. It isn't a crate
-//! of the workspace, because it is built for a different target.
+//! Compiles the small static program that the `hello` and `pause` images contain, for embedding into the main binary.
+//! The program isn't a crate of the workspace, because it is built for a different target.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -10,7 +10,7 @@ fn main() {
     let variable = |name: &str| std::env::var_os(name).unwrap_or_else(|| panic!("cargo sets {name}"));
     let out = PathBuf::from(variable("OUT_DIR")).join("hello");
     let mut compiler = Command::new(variable("RUSTC"));
-    // Set when cargo builds for another architecture.
+    // Cargo sets `RUSTC_LINKER` when it builds for another architecture.
     if let Some(linker) = std::env::var_os("RUSTC_LINKER") {
         compiler
             .arg("-C")

@@ -5,10 +5,10 @@ use std::net::{TcpListener, TcpStream};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-/// Set when the server is about to end: clients must connect to another one.
+/// Set when the server is about to exit, so that it tells clients to close their connections.
 static CLOSING: AtomicBool = AtomicBool::new(false);
 static REQUESTS: AtomicU64 = AtomicU64::new(0);
-/// An idle or stuck client holds its thread no longer than this.
+/// The read timeout, which bounds how long an idle or stuck client occupies a thread.
 const READ_TIMEOUT: Duration = Duration::from_secs(75);
 /// Longest header line that is read.
 const LINE_LIMIT: u64 = 16 << 10;

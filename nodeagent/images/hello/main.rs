@@ -1,12 +1,12 @@
 //! The program of the hello and pause images: one static file, standard library only.
 //!
-//! - `hello` serves HTTP on `$PORT` (80): every path greets with the pod's name, `/healthz` says ok.
+//! - `hello` serves HTTP on `$PORT` (default 80). `/healthz` returns `ok`, and other paths greet with the pod's name.
 //! - `hello pause` holds a pod's namespaces and reaps its orphans.
 //! - `hello wait` does nothing until it is stopped.
-//! - everything else is a small tool for looking around in a pod (see `tools.rs`), also as `sh`.
+//! - Any other command runs a small tool for inspecting a pod (see `tools.rs`). The program also works as `sh`.
 //!
-//! It stops cleanly: after SIGTERM it keeps serving until requests stop coming, because nodes remove the endpoint
-//! with a short delay. Then it exits with code 0.
+//! The server stops gracefully: after SIGTERM it keeps serving until requests stop coming, because nodes remove the
+//! pod's endpoint with a short delay. Then it exits with code 0.
 
 mod http;
 mod resolver;

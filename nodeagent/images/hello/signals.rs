@@ -1,5 +1,5 @@
-//! Waiting for signals. A container's first process has no default actions: a SIGTERM that it doesn't
-//! handle is ignored, and its orphans stay until it reaps them.
+//! Waits for signals. A container's first process (PID 1) has no default signal actions, so the kernel ignores a
+//! SIGTERM that the process doesn't handle. That process must also reap orphaned processes.
 
 const SIGINT: i32 = 2;
 const SIGTERM: i32 = 15;

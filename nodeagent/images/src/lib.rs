@@ -1,7 +1,7 @@
-//! The images that every node has, packed from a program embedded in the binary: nothing is pulled for them.
+//! Builds the images that every node has. They contain a program that is embedded in the binary, so they need no pull.
 //!
-//! An image is an OCI layout in a tar archive, the same bytes every time: one gzip layer without times or
-//! owners, a configuration, a manifest, an index whose annotations carry the name.
+//! Each image is a reproducible tar archive in the OCI layout. It holds one gzip layer without timestamps or owners, a
+//! configuration, a manifest, and an index whose annotations carry the image's name.
 
 use anyhow::Context as _;
 use flate2::Compression;
@@ -16,7 +16,7 @@ const HELLO_PROGRAM: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/hello"));
 pub const PROGRAM_PATH: &str = "hello";
 /// The image of every pod's sandbox.
 pub const PAUSE: &str = "localhost/trireme/pause:1";
-/// Two versions with different responses, so that a rolling update can be observed.
+/// Two versions of the hello image. Their responses differ, so that a rolling update can be observed.
 const HELLO: [(&str, &str); 2] = [
     ("docker.io/trireme/hello:1", "1"),
     ("docker.io/trireme/hello:2", "2"),
@@ -94,7 +94,11 @@ fn archive(images: &[Image<'_>]) -> anyhow::Result<Vec<u8>> {
         .to_string()
         .into_bytes();
         let mut entry = descriptor("application/vnd.oci.image.manifest.v1+json", &manifest);
-        let tag = image.name.rsplit_once(':').context("an image name has a tag")?.1;
+        let tag = image
+            .name
+            .rsplit_once(':')
+            .context("a built-in image's name has no tag")?
+            .1;
         entry["annotations"] = json!({
             "io.containerd.image.name": image.name,
             "org.opencontainers.image.ref.name": tag,

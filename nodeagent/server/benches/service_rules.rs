@@ -1,6 +1,6 @@
-//! How long 5,000 Services with 5 endpoints each take from objects to rules in the kernel, and how long one change.
+//! Measures the time to write the kernel rules for 5,000 Services with 5 endpoints each, and to apply one change.
 //!
-//! `cargo bench -p nodeagent-server`, as root: it makes a network namespace of its own for the rules.
+//! Run `cargo bench -p nodeagent-server` as root. The benchmark creates its own network namespace for the rules.
 
 // The benchmark measures real processes on the real clock.
 #![allow(clippy::disallowed_methods)]
@@ -19,7 +19,7 @@ use std::time::{Duration, Instant};
 
 const SERVICES: usize = 5000;
 const ENDPOINTS: usize = 5;
-/// One pod in `NODES` is on this node.
+/// The number of nodes that the pods are spread over. One of them is this node.
 const NODES: usize = 250;
 const LOADS: usize = 7;
 const CHANGES: usize = 50;
@@ -55,7 +55,7 @@ fn service(index: usize) -> Arc<Service> {
     Arc::new(serde_json::from_value(service).expect("a service"))
 }
 
-/// `round` moves the first endpoint elsewhere.
+/// Builds the EndpointSlice of Service number `index`. The address of its first endpoint changes with `round`.
 fn slice(index: usize, round: usize) -> Arc<EndpointSlice> {
     let endpoints: Vec<Value> = (0..ENDPOINTS)
         .map(|endpoint| {

@@ -52,7 +52,8 @@ pub struct NodeAgent {
     runtime: Arc<dyn Runtime>,
     host: Arc<dyn NodeHost>,
     service_rules: Option<Arc<dyn RulesetSink>>,
-    /// Set on a real machine, where the agent also maintains the host network and serves cluster DNS.
+    /// The nftables client. It is set only on a real machine, where the agent also maintains the host network and
+    /// serves cluster DNS.
     machine_network: Option<Nft>,
     images: watch::Receiver<Preload>,
     registries: watch::Receiver<Registries>,
@@ -118,7 +119,8 @@ impl NodeAgent {
 
     async fn live(self, cancel: CancellationToken) -> anyhow::Result<()> {
         let (started, running) = watch::channel(None);
-        // All tasks keep running while pods are terminated for a node shutdown.
+        // On cancellation, terminate the pods if the machine is shutting down. The agent's tasks keep running
+        // meanwhile.
         let leave = async {
             cancel.cancelled().await;
             let running: Option<Running> = running.borrow().clone();
@@ -151,7 +153,7 @@ impl NodeAgent {
         host.prepare()
             .await
             .context("failed to prepare the machine for pods")?;
-        // Every status contains the runtime's name, so wait for the runtime before reporting anything.
+        // Every node status contains the runtime's name, so wait for the runtime before reporting anything.
         let health = loop {
             match runtime.health().await {
                 Ok(health) => break health,
@@ -232,8 +234,8 @@ impl NodeAgent {
                 Ok(())
             });
         }
-        // Start these before the node is registered: running pods need Services and DNS even while no API server
-        // responds.
+        // Start the watches for Services and DNS before the node is registered, because running pods need both even
+        // while no API server responds.
         let slices: Informer<EndpointSlice> = Informer::all(Api::all(client.clone()), &env);
         if let Some(sink) = service_rules.clone() {
             let proxy = service_proxy::proxy_services(shared(), slices.store().clone(), sink);
@@ -251,7 +253,7 @@ impl NodeAgent {
                 cluster_dns::serve(Arc::clone(&context), slices.clone(), cancel.clone())
             }));
         }
-        // This task also keeps the EndpointSlice informer alive for the others.
+        // The task that watches the API servers also keeps the EndpointSlice informer alive for the other tasks.
         let input = (shared(), servers, Arc::new(slices));
         tasks.spawn(supervised("server list", input, |(context, servers, slices)| {
             watch_api_servers(context, servers, slices)
@@ -275,7 +277,7 @@ impl NodeAgent {
         let mirrors = pods.store().clone();
         let manifests = Arc::new(Writer::default());
         let statics = manifests.store().clone();
-        // Install the NetworkPolicy gate before any pod can start.
+        // Set up NetworkPolicy enforcement before any pod can start, so that containers wait for their rules.
         if let Some(sink) = service_rules {
             let own = OwnPods {
                 bound: pods.store().clone(),

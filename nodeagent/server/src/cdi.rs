@@ -1,4 +1,4 @@
-//! Adds devices to containers by the Container Device Interface.
+//! Adds devices to containers through the Container Device Interface.
 
 use crate::context::Context;
 use nodeagent_core::{CdiSpec, ContainerConfig, add_devices, supports_cdi};

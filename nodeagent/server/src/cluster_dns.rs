@@ -1,5 +1,5 @@
-//! Runs the cluster's DNS server in the agent: its addresses, and the ConfigMap with the name servers for all other
-//! names.
+//! Runs the cluster's DNS server in the agent. This module assigns the server's addresses to the node, and watches the
+//! ConfigMap that lists the upstream name servers for names outside the cluster.
 
 use crate::context::Context;
 use crate::dns_server::{DnsServer, DnsServerConfig, Forwarder};

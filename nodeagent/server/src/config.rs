@@ -21,9 +21,9 @@ pub struct NodeAgentConfig {
     pub node_ip: IpAddr,
     /// `host:port` of each API server.
     pub api_servers: Vec<String>,
-    /// The cluster's CA certificates. `None` means plain HTTP in both directions, for simulations.
+    /// The cluster's CA certificates. With `None`, the agent's client and server use plain HTTP, as in simulations.
     pub ca_pem: Option<String>,
-    /// Authenticates the node before it has its own certificate.
+    /// The bootstrap token, which authenticates the node until the node has its own certificate.
     pub bootstrap_token: Option<String>,
     /// A bearer token that authenticates the node in simulations without certificates.
     pub token: Option<String>,
@@ -35,7 +35,7 @@ pub struct NodeAgentConfig {
     pub run_dir: PathBuf,
     /// The directory in which CSI drivers register and mount their volumes. They expect the kubelet's path.
     pub kubelet_dir: PathBuf,
-    /// The directory for pod logs, which go into `pods` and `containers`. Log collectors expect `/var/log`.
+    /// The parent of the log directories `pods` and `containers`. Log collectors expect it to be `/var/log`.
     pub logs_dir: PathBuf,
     /// `host:port` of the HTTPS endpoints.
     pub listen: String,
@@ -45,7 +45,8 @@ pub struct NodeAgentConfig {
     pub allowed_groups: Vec<String>,
     /// The name servers that are written to the `resolv.conf` of pods.
     pub cluster_dns: Vec<String>,
-    /// Addresses at which the agent serves DNS itself, unless a Service with that address has endpoints.
+    /// The addresses at which the agent serves DNS itself. A Service with endpoints at such an address takes
+    /// precedence.
     pub own_dns: Vec<String>,
     pub cluster_domain: String,
     /// The directory with the manifests of static pods.
@@ -54,34 +55,34 @@ pub struct NodeAgentConfig {
     pub shutdown_grace: Duration,
     /// The part of `shutdown_grace` that is reserved for critical pods, which stop last.
     pub shutdown_grace_of_critical: Duration,
-    /// The cluster's pod CIDR. The service proxy masquerades traffic that leaves it.
+    /// The cluster's pod CIDR. The service proxy masquerades traffic that leaves this CIDR.
     pub cluster_cidr: String,
     /// The cluster's Service CIDR. Packets to unallocated addresses in it never leave the node.
     pub service_cidr: String,
     /// The IPv6 pod CIDR of a dual-stack cluster.
     pub cluster_cidr_v6: Option<Ipv6Net>,
     pub service_cidr_v6: Option<Ipv6Net>,
-    /// Whether packets of pods travel between machines through WireGuard.
+    /// Whether pod traffic between machines is encrypted with WireGuard.
     pub encrypts_pods: bool,
     pub max_pods: u32,
     /// Labels of the node object, in addition to the well-known ones.
     pub labels: BTreeMap<String, String>,
     pub taints: Vec<Taint>,
-    /// A cloud controller manager initialises the node and writes its addresses.
+    /// Whether a cloud controller manager initialises the node and writes its addresses.
     pub has_cloud_provider: bool,
     /// The machine's ID in its cloud.
     pub provider_id: Option<String>,
-    /// The resources that are reserved for the system and for Trireme together, and aren't allocatable.
+    /// The total resources that are reserved for the operating system and for Trireme. Pods can't allocate them.
     pub reserved: NodeResources,
     pub eviction: Thresholds,
     /// How often the eviction thresholds are checked.
     pub eviction_interval: Duration,
-    /// How often the node's Lease is renewed. The Lease lasts four times as long (upstream's
-    /// `nodeLeaseDurationSeconds` is 40 s), which is about the time to detect a lost node. With 5,000 nodes, 3 s
-    /// means 1,667 small writes a second, and upstream's 10 s means 500.
+    /// How often the node's Lease is renewed. The Lease lasts four times as long (upstream's `nodeLeaseDurationSeconds`
+    /// is 40 s), so a lost node is detected after about four intervals. With 5,000 nodes, an interval of 3 s causes
+    /// 1,667 small writes a second, and upstream's 10 s causes 500.
     pub lease_renewal: Duration,
-    /// How often the node's status is computed (`nodeStatusUpdateFrequency`); it is written when it changed or after
-    /// 5 minutes.
+    /// How often the node's status is computed (`nodeStatusUpdateFrequency`). The status is written when it has
+    /// changed, and at least every 5 minutes.
     pub status_interval: Duration,
     /// Interval between checks of the containers' state.
     pub observe_interval: Duration,
@@ -99,11 +100,11 @@ pub struct NodeAgentConfig {
     pub network_plugin: Option<NetworkPlugin>,
 }
 
-/// A container runtime that the machine runs itself.
+/// A container runtime that is installed on the machine, and that the agent doesn't start or stop.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ExternalRuntime {
     pub socket: PathBuf,
-    /// The CNI configuration directory. It and `image_dir` are replaced by what the runtime reports.
+    /// The CNI configuration directory. If the runtime reports its directories, they override this and `image_dir`.
     pub cni_conf_dir: PathBuf,
     pub image_dir: Option<PathBuf>,
 }

@@ -34,7 +34,7 @@ const POLL: Duration = Duration::from_millis(20);
 /// Delay before a restart: long enough to avoid a busy loop, and short compared with the start of a pod.
 const RESTART_DELAY: Duration = Duration::from_millis(200);
 
-/// From https://github.com/containernetworking/plugins; containerd itself needs `loopback`.
+/// The standard CNI plugins from `github.com/containernetworking/plugins`. containerd itself needs `loopback`.
 const STANDARD_PLUGINS: [&str; 5] = ["loopback", "bridge", "host-local", "portmap", "bandwidth"];
 
 pub(crate) struct Containerd {
@@ -61,7 +61,7 @@ impl Containerd {
             copy_standard_plugins(&config.containerd.cni_bin_dir, &plugin.bin_dir)?;
         }
         fs::write(&config_file, configuration::text(config, may_lower_scores))?;
-        // Earlier releases wrote an unbounded log to this file, which is in memory.
+        // Remove the log file of earlier releases, which grew without limit on an in-memory file system.
         let _ = fs::remove_file(config.run_dir.join("containerd.log"));
         Ok(Self {
             program: config.containerd.program.clone(),
@@ -123,7 +123,8 @@ impl Containerd {
         let mut child = command
             .arg("--config")
             .arg(&self.config_file)
-            // Otherwise systemd would take containerd's readiness and stop notifications for the agent's.
+            // Unset this variable, or systemd would mistake containerd's readiness and stop notifications for the
+            // agent's.
             .env_remove("NOTIFY_SOCKET")
             .stdin(Stdio::null())
             .stdout(Stdio::null())
@@ -195,12 +196,13 @@ impl Containerd {
     }
 }
 
-/// Copies containerd's log to the agent's until it ends. Returns the last line.
+/// Copies containerd's log to the agent's log until the stream ends. Returns the last line.
 async fn forward(log: ChildStderr) -> String {
     let (mut lines, mut last) = (BufReader::new(log).split(b'\n'), String::new());
     while let Ok(Some(line)) = lines.next_segment().await {
         last = String::from_utf8_lossy(&line).into_owned();
-        // Lower the levels: shims ignore the configured one, and containerd warns about every container that exits.
+        // Log each line at a lower level than its own, because shims ignore the configured log level, and containerd
+        // warns about every container that exits.
         if last.split(' ').nth(1) == Some("level=info") {
             tracing::debug!("containerd: {last}");
         } else {
@@ -210,8 +212,8 @@ async fn forward(log: ChildStderr) -> String {
     last
 }
 
-/// Copies the standard CNI plugins next to a third-party plugin, which expects them there. Links won't do, because
-/// installers overwrite files with these names.
+/// Copies the standard CNI plugins next to a third-party plugin, which expects them there. Symbolic links would be
+/// unsafe, because installers overwrite files with these names.
 fn copy_standard_plugins(from: &Path, to: &Path) -> io::Result<()> {
     fs::create_dir_all(to)?;
     for plugin in STANDARD_PLUGINS {

@@ -28,9 +28,9 @@ use support::Env;
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 
-/// The maximum number of concurrent pulls. More would only compete for the registry and the disk.
+/// The maximum number of concurrent image pulls. More would only compete for the registry and the disk.
 pub(crate) const PARALLEL_PULLS: usize = 4;
-/// Longer event messages are truncated, because they may quote a pod's spec or output, and thousands are cached.
+/// The size at which event messages are truncated. They may quote a pod's spec or output, and thousands are cached.
 const MAX_EVENT_BYTES: usize = 4096;
 /// The pods' cgroup limit leaves at least this much memory to the system, because eviction may come too late.
 const MIN_RESERVED_MEMORY_BYTES: i64 = 100 << 20;

@@ -1,4 +1,4 @@
-//! Has DRA drivers prepare a pod's ResourceClaims before it starts, and unprepare them after it has terminated.
+//! Calls DRA drivers to prepare a pod's ResourceClaims before the pod starts, and to unprepare them after it ends.
 //!
 //! A claim is recorded before its driver is called, so that nothing stays prepared if the agent dies.
 
@@ -21,7 +21,8 @@ use std::sync::Arc;
 
 const FILE: &str = "device-claims.json";
 
-/// Why a ResourceClaim can't be prepared or unprepared. The variants for a driver's failure start with the gRPC method.
+/// Why a ResourceClaim can't be prepared or unprepared. In the variants for a driver's failure, the first field is the
+/// name of the gRPC method.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum DraError {
     #[error("fetch ResourceClaim {0}: {1}")]
@@ -80,7 +81,7 @@ impl DeviceClaims {
         driver.ok_or_else(|| DraError::NoDriver(name.to_owned()))
     }
 
-    /// Reads or changes the table. Changes are written to disk first.
+    /// Runs `change` on the table of prepared claims. A change takes effect only after it has been written to disk.
     async fn with_table<T>(&self, change: impl FnOnce(&mut ClaimTable) -> T) -> Result<T, DraError> {
         let mut table = self.table.lock().await;
         let mut next = match table.as_ref() {
@@ -97,7 +98,7 @@ impl DeviceClaims {
         Ok(result)
     }
 
-    /// Has the drivers prepare all claims of a pod. Claims that are already prepared are skipped.
+    /// Calls the drivers to prepare all claims of a pod. Claims that are already prepared are skipped.
     pub async fn prepare(&self, model: &PodModel) -> Result<(), DraError> {
         let claims = pod_claims(&model.pod)?;
         let api: Api<ResourceClaim> = Api::namespaced(self.client.clone(), &model.namespace);

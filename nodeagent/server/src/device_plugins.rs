@@ -1,13 +1,14 @@
 //! Classic device plugins: each offers the devices of one resource, such as `example.com/gpu`, to containers.
 //!
-//! - A plugin registers on the agent's socket, or by its own in `plugins_registry`, and sends a list of its devices
-//!   whenever one changes. A new agent has a new socket, which makes plugins register again.
+//! - A plugin registers by calling the agent's socket, or by creating its own socket in `plugins_registry`. It then
+//!   sends its device list whenever a device changes. A restarted agent recreates its socket, which makes plugins
+//!   register again.
 //! - Devices of a plugin that is gone count as unhealthy. After five minutes, they are removed from the node's
 //!   capacity.
 //! - Allocations are checkpointed before containers are created, so they survive a restart of the agent.
 //!
-//! Follows kubelet `pkg/kubelet/cm/devicemanager` (1.36). Unlike there, a pod waits for a plugin that may come back,
-//! instead of failing: after a reboot, pods often start before the plugins of their devices.
+//! Follows kubelet `pkg/kubelet/cm/devicemanager` (1.36). Unlike the kubelet, the agent makes a pod wait for an absent
+//! plugin instead of failing the pod. After a reboot, pods often start before the plugins of their devices.
 
 mod offers;
 mod plugin;
@@ -78,7 +79,7 @@ pub(crate) struct DevicePlugins {
     /// One lock per resource, held while its devices are allocated.
     locks: NamedLocks,
     registrations: mpsc::Sender<Registered>,
-    /// The queue of new registrations. [`Self::watch`] holds the lock.
+    /// The queue of newly registered plugins. [`Self::watch`] keeps this mutex locked for as long as it runs.
     registered: tokio::sync::Mutex<mpsc::Receiver<Registered>>,
 }
 
@@ -153,7 +154,7 @@ impl DevicePlugins {
         self.write().await.map_err(AllocationError::Checkpoint)
     }
 
-    /// Adds a container's devices to its configuration. Returns the CDI IDs that remain to be applied.
+    /// Adds a container's devices to its configuration. Returns the CDI device IDs, which the caller must apply.
     pub fn add_to(&self, pod: &str, config: &mut ContainerConfig) -> Vec<String> {
         self.state.lock().table.add_to(pod, config)
     }

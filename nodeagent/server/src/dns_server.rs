@@ -40,7 +40,8 @@ pub struct DnsServerConfig {
 }
 
 impl DnsServerConfig {
-    /// Serves `cluster_dns` on port 53 and forwards to `nameservers`, except to its own addresses.
+    /// Configures a server that listens on port 53 of the `cluster_dns` addresses and forwards to `nameservers`. Name
+    /// servers that are among the listen addresses are left out.
     pub fn new(cluster_dns: &[String], domain: &str, nameservers: &[String]) -> Self {
         let parse =
             |texts: &[String]| -> Vec<IpAddr> { texts.iter().filter_map(|text| text.parse().ok()).collect() };
@@ -131,7 +132,7 @@ impl DnsServer {
             self.shared.slices.subscribe(),
         );
         tracing::info!(listen = ?self.listen, "serving cluster DNS");
-        // The loops run in the caller's task, so that it notices a panic in any of them.
+        // Run the server loops in the caller's task, so that a panic in any loop reaches the caller.
         cancel.run_until_cancelled(join(records, join_all(servers))).await;
         Ok(())
     }

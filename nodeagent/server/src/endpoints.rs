@@ -53,7 +53,7 @@ pub(crate) async fn serve(
     let listen = context.config.listen.clone();
     let listener = loop {
         match context.env.net.listen(&listen).await {
-            // Wait for the address to appear. Meanwhile, the node's status reports that it is missing.
+            // Wait until the machine has the listen address. Meanwhile, the node's status reports the missing address.
             Err(error) if error.kind() == ErrorKind::AddrNotAvailable => sleep(ADDRESS_RETRY).await,
             result => break result.with_context(|| format!("failed to listen on {listen}"))?,
         }
@@ -106,7 +106,7 @@ pub(crate) async fn serve(
                 tasks.spawn(panics::contained("connection", served));
             }
             Some(Err(error)) => tracing::warn!(%error, "failed to accept a connection"),
-            None => anyhow::bail!("the listener on {listen} ended"),
+            None => anyhow::bail!("the listener on {listen} ended unexpectedly"),
         }
     }
 }

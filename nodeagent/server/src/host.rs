@@ -51,9 +51,9 @@ pub struct HostFacts {
     /// The CPU architecture under Go's name, such as `amd64` or `arm64`.
     pub architecture: String,
     pub has_cgroup_v2: bool,
-    /// The kernel and the runtime can confine containers by AppArmor profiles.
+    /// Whether the kernel and the runtime can confine containers with AppArmor profiles.
     pub has_app_armor: bool,
-    /// Paths that only some machines have and that are hidden from containers.
+    /// Machine-specific paths to mask in containers, in addition to the default masked paths.
     pub masked_paths: Vec<String>,
 }
 
@@ -192,7 +192,7 @@ pub trait NodeHost: Send + Sync + 'static {
     /// Creates a symbolic link to `target`, and the parent directories of both paths.
     async fn link(&self, target: &Path, link: &Path) -> io::Result<()>;
     async fn create_directory(&self, path: &Path) -> io::Result<()>;
-    /// Atomically replaces the directory's contents with `files`. `version` names the new set of files.
+    /// Atomically replaces the directory's contents with `files`. `version` identifies the new set of files.
     async fn swap_files(
         &self,
         directory: &Path,
@@ -202,8 +202,8 @@ pub trait NodeHost: Send + Sync + 'static {
     ) -> io::Result<()>;
     /// Mounts an NFS share, unless `path` is already a mount point.
     async fn mount_nfs(&self, share: &NfsShare, path: &Path) -> io::Result<()>;
-    /// Mounts a tmpfs at `path`, unless files were already written there without one. Returns whether `path` is a
-    /// tmpfs.
+    /// Mounts a tmpfs at `path`. A plain directory that already holds a volume's files is left as it is. Returns
+    /// whether `path` is a tmpfs.
     async fn mount_memory(&self, path: &Path) -> io::Result<bool>;
     /// Creates an `emptyDir` volume. An existing one is left unchanged.
     async fn empty_directory(&self, path: &Path, options: EmptyDirOptions) -> io::Result<()>;
@@ -234,7 +234,7 @@ pub trait NodeHost: Send + Sync + 'static {
     /// Sets the CPU shares of the QoS classes' cgroups.
     async fn set_cpu_shares(&self, cgroup_root: &str, shares: ClassShares) -> io::Result<()>;
 
-    /// Limits all pods together. An amount of 0 is no limit.
+    /// Limits the combined resources of all pods to `room`. An amount of 0 means no limit.
     async fn limit_pods(&self, cgroup_root: &str, room: NodeResources) -> io::Result<()>;
     /// The UIDs of the pods that have a cgroup.
     async fn pod_cgroups(&self, cgroup_root: &str) -> BTreeSet<String>;

@@ -30,7 +30,7 @@ struct State {
     access: ImageAccess,
     /// The records as they are on disk. `None` if the last write may have failed.
     saved: Option<ImageAccess>,
-    /// The pulls in progress. A pull's weak reference is dead once it has finished or was cancelled.
+    /// The pulls in progress. A pull's weak reference can't be upgraded once the pull has finished or was cancelled.
     running: BTreeMap<PullId, Weak<()>>,
 }
 
@@ -49,7 +49,7 @@ impl ImageRecords {
         Ok(self.state().await?.access.allows(named(image), credentials))
     }
 
-    /// Pulls with the node's credentials or with none, so the image is open to all pods.
+    /// Pulls an image with the node's credentials or anonymously. All pods may use such an image.
     pub async fn pull_for_all(&self, reference: &str, auth: Option<RegistryAuth>) -> Result<ImageInfo> {
         let id = self.runtime.pull_image(reference, auth).await?;
         let image = self.pulled(&id, reference).await?;
@@ -70,7 +70,7 @@ impl ImageRecords {
         };
         let result = match self.runtime.pull_image(reference, Some(credentials.auth)).await {
             Ok(id) => Ok(self.pulled(&id, reference).await?),
-            // The pull may have succeeded, so keep its record for `tidy` to resolve.
+            // The pull may have succeeded anyway, so leave it recorded as pending. `tidy` determines its outcome later.
             Err(error @ (RuntimeError::Unavailable(_) | RuntimeError::TimedOut)) => return Err(error),
             Err(error) => Err(error),
         };
@@ -119,7 +119,9 @@ impl ImageRecords {
         if !state.is_loaded {
             state.access = match self.host.read_file(&self.path).await {
                 Ok(text) => serde_json::from_slice(&text).unwrap_or_else(|_| {
-                    tracing::error!("failed to parse {FILE}; images from registries are pulled again");
+                    tracing::error!(
+                        "failed to parse {FILE}; images from registries are pulled again to check access"
+                    );
                     ImageAccess::unknown()
                 }),
                 Err(error) if error.kind() == ErrorKind::NotFound => ImageAccess::default(),

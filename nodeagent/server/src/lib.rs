@@ -1,12 +1,12 @@
 //! The node agent: runs the pods that are bound to its node and reports their status.
 //!
 //! Invariants:
-//! - A pod is planned by `nodeagent_core::plan` alone; this crate observes, executes and reports.
-//! - Pods outlive the agent and the container runtime; both find them again by their labels.
-//! - The container runtime is behind [`Runtime`], the machine behind [`NodeHost`], the network behind
-//!   `support::Env`: the whole agent runs in a simulation with [`FakeRuntime`] and [`FakeHost`].
+//! - Only `nodeagent_core::plan` decides what to do for a pod. This crate observes pods, executes plans and reports.
+//! - Pods keep running when the agent or the container runtime restarts. The agent finds them again by their labels.
+//! - The agent reaches the container runtime through [`Runtime`], the machine through [`NodeHost`], and the network
+//!   through `support::Env`. So the whole agent can run in a simulation with [`FakeRuntime`] and [`FakeHost`].
 //!
-//! What it does not do: schedule, evict for taints, or touch another node.
+//! The agent doesn't schedule pods, evict pods for taints, or change other nodes.
 
 mod agent;
 mod cdi;

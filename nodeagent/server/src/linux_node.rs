@@ -14,7 +14,8 @@ use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
-/// The kubelet's value, which makes the kernel OOM-kill any pod before the agent or its containerd.
+/// The `oom_score_adj` that the kubelet also uses. It makes the kernel OOM-kill any pod before the agent or its
+/// containerd.
 const OOM_SCORE_ADJUSTMENT: &str = "-999";
 
 /// Runs a node in this process's network namespace until cancelled. The future is boxed like that of
@@ -59,7 +60,7 @@ async fn live(config: NodeAgentConfig, env: Env, cancel: CancellationToken) -> a
         Importer::Ctr(config.runtime_socket()),
         Arc::clone(&ready),
     );
-    // containerd has its own token, so that it is stopped only after the agent has finished.
+    // containerd has its own cancellation token, so that it is stopped only after the agent has finished.
     let supervised = CancellationToken::new();
     let stop = supervised.clone();
     let mut supervisor = tokio::spawn(async move {
@@ -70,7 +71,7 @@ async fn live(config: NodeAgentConfig, env: Env, cancel: CancellationToken) -> a
     let result = tokio::select! {
         biased;
         ended = &mut supervisor => {
-            return ended.context("containerd's supervisor ended")?.context("failed to run containerd");
+            return ended.context("the task that supervises containerd failed")?.context("failed to run containerd");
         }
         result = agent.run(cancel) => result,
     };
@@ -78,7 +79,7 @@ async fn live(config: NodeAgentConfig, env: Env, cancel: CancellationToken) -> a
     supervised.cancel();
     supervisor
         .await
-        .context("containerd's supervisor ended")?
+        .context("the task that supervises containerd failed")?
         .context("failed to stop containerd")?;
     result
 }
@@ -96,7 +97,7 @@ async fn on_external_runtime(
     };
     let Some(importer) = Importer::for_runtime(&name, config.runtime_socket()) else {
         tracing::info!(
-            "{name} gets all images from registries: the agent can import only into containerd and CRI-O"
+            "{name} must pull all images: the agent can import images only into containerd and CRI-O"
         );
         return agent(config, env, runtime, settings).run(cancel).await;
     };
@@ -121,7 +122,7 @@ fn agent(
         .with_registries(settings)
 }
 
-/// Imports images once the runtime is `ready`, for as long as the handle lives.
+/// Spawns a task that imports images once the runtime is `ready`. Dropping the returned handle aborts the task.
 fn preload(
     config: &NodeAgentConfig,
     runtime: &CriRuntime,

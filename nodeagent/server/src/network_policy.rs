@@ -1,7 +1,7 @@
-//! Keeps the rules of NetworkPolicies in the kernel, and lets containers start once their pod's rules are there.
+//! Enforces NetworkPolicies with nftables rules, and delays each container until its pod's rules are in the kernel.
 //!
 //! Invariants:
-//! - One task writes the rules. It replies to a request only from state that it read after the request arrived.
+//! - One task writes the rules. It lets a container start only based on state read after the container asked to start.
 //! - The rules are replaced only when policies, pods and sandboxes are all known. Until then, the old rules hold.
 //! - Rules that another program has changed are written again at once.
 //! - The pods of other nodes are watched only while there is a policy.
@@ -47,8 +47,8 @@ pub(crate) struct OwnPods {
     pub statics: Store<Pod>,
 }
 
-/// Installs the gate that holds containers back, and returns a future that enforces policies until dropped. Its rules
-/// stay in the kernel afterwards.
+/// Makes containers wait for their pod's NetworkPolicy rules before they start. Returns a future that enforces the
+/// policies until it is dropped. The rules stay in the kernel afterwards.
 pub(crate) fn enforce(
     context: Arc<Context>,
     sink: Arc<dyn RulesetSink>,
@@ -162,7 +162,7 @@ impl Writer {
         } else {
             self.sandboxes = Sandboxes::default();
         }
-        // While the runtime is down, changes of policies still reach the known pods.
+        // If the runtime is down, use the last known sandboxes, so that policy changes still apply to them.
         let written = if listed.is_ok() || self.sandboxes.were_listed() {
             self.write(input).await
         } else {
@@ -203,7 +203,7 @@ impl Writer {
         if self.table_state == TableState::Lost {
             self.sink.apply(&self.written).await?;
             if !has_policies && let Err(error) = self.sink.apply(&bridge_rules_removal()).await {
-                tracing::debug!(%error, "failed to remove the bridge's rules");
+                tracing::debug!(%error, "failed to remove the pod bridge's NetworkPolicy rules");
             }
             self.table_state = TableState::Present(Instant::now());
         }
@@ -213,8 +213,8 @@ impl Writer {
         Ok(())
     }
 
-    /// Admits static pods while no API server responds, because they may include the API server. Returns the requests
-    /// that must wait.
+    /// Lets static pods start while no API server responds, because the API server may itself be a static pod. Returns
+    /// the requests that must keep waiting.
     async fn admit_static_pods(&mut self, requests: Vec<Request>) -> Vec<Request> {
         let mut waiting = Vec::new();
         for request in requests {

@@ -26,8 +26,8 @@ impl Rules {
         context.node_event(EventKind::Warning, "NetworkRulesRefused", message);
     }
 
-    /// Returns the table's state after another program may have changed it. A certain change is logged and reported
-    /// as an event.
+    /// Returns the state of the nftables table after another program may have changed it. If the change is confirmed,
+    /// this also logs it and emits an event.
     pub fn after(self, context: &Context, interference: Interference) -> TableState {
         if interference == Interference::Possible {
             return TableState::Doubtful;
@@ -48,7 +48,7 @@ impl Rules {
     }
 }
 
-/// Sends one event for each version of an object that gets no rules.
+/// Emits one event for each version of a Service or NetworkPolicy for which no rules can be generated.
 #[derive(Default)]
 pub(crate) struct RejectionEvents(BTreeSet<(String, Option<String>)>);
 

@@ -14,7 +14,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How often the writers check that `nft` works and their tables still exist.
+/// How often the tasks that write rules check that `nft` works and their tables still exist.
 pub(crate) const RECHECK: Duration = Duration::from_secs(10);
 
 /// Applies nftables transactions atomically.
@@ -28,8 +28,7 @@ pub trait RulesetSink: Send + Sync + 'static {
         self.apply(&change.text).await
     }
 
-    /// Waits until another program has changed these rules, or may have, since the last call. This method is cancel
-    /// safe.
+    /// Waits until another program may have changed the watched rules since the last call. This method is cancel safe.
     async fn interference(&self, _watched: Watched) -> Interference {
         std::future::pending().await
     }
@@ -58,7 +57,7 @@ pub trait RulesetSink: Send + Sync + 'static {
     }
 }
 
-/// What a writer knows about its table in the kernel. The variants are ordered from least to most certain.
+/// What a task that writes rules knows about its nftables table. The variants are ordered from least to most certain.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum TableState {
     /// The table must be rewritten in full.

@@ -1,4 +1,4 @@
-//! The node object: certificates, registration, status, lease, routes to the other nodes.
+//! Manages the Node object and what belongs to it: certificates, registration, status, lease and routes to other nodes.
 
 mod certificates;
 mod host_ports;

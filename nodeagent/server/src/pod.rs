@@ -1,4 +1,4 @@
-//! Pods of this node: one worker task each, fed by the API server, the runtime and probes.
+//! Runs this node's pods. Each pod has a worker task that reacts to the API server, the runtime and probe results.
 
 mod credentials;
 mod handlers;

@@ -20,8 +20,8 @@ use support::Env;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-/// How often to check that the table exists. Subscribing to notifications instead would slow down the large
-/// transactions of an agent on this machine.
+/// How often to check that the nftables table that rejects unknown Services still exists. Subscribing to notifications
+/// instead would slow down the large transactions of an agent on this machine.
 const FENCE_INTERVAL: Duration = Duration::from_secs(1);
 /// The pause after a failure, which is usually a missing permission.
 const AFTER_FAILURE: Duration = Duration::from_secs(10);
@@ -34,7 +34,7 @@ pub struct PodRoutesConfig {
     /// The cluster's pod CIDRs, one for each family.
     pub pod_ranges: Vec<IpNet>,
     pub service_cidr: Ipv4Net,
-    /// Whether packets of pods travel between machines through WireGuard.
+    /// Whether pod traffic between machines is encrypted with WireGuard.
     pub encrypts_pods: bool,
 }
 
@@ -85,7 +85,7 @@ async fn sync_routes(client: &Client, env: &Env, config: &PodRoutesConfig) {
             }
             Err(error) if failure == Some(error.to_string()) => sleep(AFTER_FAILURE).await,
             Err(error) => {
-                tracing::warn!(%error, "failed to set the routes to pods: the API server can't reach them");
+                tracing::warn!(%error, "failed to set the routes to pods: the API server can't reach pods");
                 failure = Some(error.to_string());
             }
         }
@@ -112,8 +112,8 @@ async fn reconcile_fence(nft: &Nft, services: Ipv4Net) {
     }
 }
 
-/// Returns rules that reject packets still addressed to a Service after address translation, because they have no
-/// destination.
+/// Returns rules that reject packets that still have a Service address after DNAT, because no endpoint will receive
+/// them.
 fn fence(services: Ipv4Net) -> String {
     let reject = format!("ip daddr {services} fib daddr type != local reject");
     format!(

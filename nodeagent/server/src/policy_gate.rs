@@ -1,7 +1,7 @@
 //! Delays the start of each container until its pod's NetworkPolicy rules are in the kernel.
 //!
-//! Policies and pods arrive through separate watches, so a pod can overtake a policy that was created before it. The
-//! gate therefore lists the policies of the pod's namespace, and waits until the watch has caught up.
+//! Policies and pods arrive through separate watches, so the agent can see a pod before a policy that was created
+//! earlier. It therefore lists the policies of the pod's namespace, and waits until the watch has delivered them.
 
 use crate::runtime::RuntimeError;
 use k8s_openapi::api::core::v1::Pod;
@@ -18,9 +18,9 @@ use support::Env;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 
-/// The capacity of the writer's request queue. When it is full, further containers wait.
+/// The capacity of the request queue of the task that writes the rules. When it is full, further containers wait.
 pub(crate) const BACKLOG: usize = 256;
-/// How long static and restarting pods, which can run without an API server, wait for one.
+/// How long static pods and restarting pods wait for an API server. They can start without one.
 const API_TIMEOUT: Duration = Duration::from_secs(2);
 /// The policy watch is restarted if it doesn't catch up within this time.
 const WATCH_TIMEOUT: Duration = Duration::from_secs(1);
@@ -31,7 +31,7 @@ pub(crate) struct Gate {
     requests: mpsc::Sender<Request>,
 }
 
-/// Asks the writer whether a container may start in a sandbox.
+/// A request to the task that writes the rules, asking whether a container may start in a sandbox.
 pub(crate) struct Request {
     pub sandbox: ObservedSandbox,
     /// Whether this is the sandbox's first container.
@@ -40,7 +40,7 @@ pub(crate) struct Request {
     pub reply: oneshot::Sender<Result<(), RulesError>>,
 }
 
-/// Why the writer can't put a pod's rules in place. One failure is sent to all containers that wait.
+/// Why a pod's NetworkPolicy rules couldn't be written. The same error is sent to all waiting containers.
 #[derive(Debug, Clone, thiserror::Error)]
 pub(crate) enum RulesError {
     #[error(transparent)]
@@ -68,7 +68,8 @@ pub(crate) enum NotIsolated {
 }
 
 impl Gate {
-    /// Creates a gate at which each container waits for a reply from the returned receiver.
+    /// Creates a `Gate` and the receiver of its requests. Each container starts only after its request has been
+    /// answered.
     pub fn new(client: Client, env: &Env) -> (Self, mpsc::Receiver<Request>) {
         let (requests, receiver) = mpsc::channel(BACKLOG);
         let policies = Informer::all(Api::all(client.clone()), env);
@@ -86,7 +87,7 @@ impl Gate {
         self.policies.store()
     }
 
-    /// Waits until the writer admits a container to the pod's current sandbox.
+    /// Waits until the pod's rules are written, so that a container may start in the pod's current sandbox.
     pub async fn pass(&self, model: &PodModel, observed: &PodObservation) -> Result<(), NotIsolated> {
         let sandbox = observed.ready_sandbox().ok_or(NotIsolated::Pending)?.clone();
         let is_first = !observed
@@ -121,7 +122,7 @@ impl Gate {
             .map_err(NotIsolated::Rules)
     }
 
-    /// Returns when the cache has every change that was made to the namespace's policies before this call.
+    /// Waits until the informer cache has every change that was made to the namespace's policies before this call.
     async fn catch_up(&self, namespace: &str) -> kube::Result<()> {
         let api: Api<NetworkPolicy> = Api::namespaced(self.client.clone(), namespace);
         let store = self.policies.store();

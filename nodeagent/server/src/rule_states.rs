@@ -48,7 +48,8 @@ impl RuleStates {
             })
     }
 
-    /// Waits for the first attempt of each writer, so that a restart of the agent doesn't make its node not ready.
+    /// Waits until each group of rules has had its first write attempt. Reporting the node's status earlier would mark
+    /// the node as not ready at each restart of the agent.
     pub async fn attempted(&self) {
         let mut states = self.states.subscribe();
         let attempted = states.wait_for(|states| states.values().all(|state| *state != RuleState::Pending));

@@ -1,4 +1,4 @@
-//! The container runtime behind a trait with the CRI's verbs.
+//! Abstracts the container runtime with a trait whose methods mirror the CRI's calls.
 //!
 //! Two implementations: [`CriRuntime`] speaks to containerd or another runtime, [`FakeRuntime`] keeps everything in
 //! memory and behaves deterministically for a given seed, for simulations and tests.

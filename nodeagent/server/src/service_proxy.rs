@@ -1,8 +1,8 @@
 //! The service proxy: watches Services and EndpointSlices, and keeps the kernel's rules in sync with them.
 //!
 //! Invariants:
-//! - The first write replaces the whole table; later ones are single transactions of what changed.
-//! - A transaction that fails changed nothing: the next attempt writes the whole table again.
+//! - The first write replaces the whole nftables table. Each later write is one transaction with only the changes.
+//! - A failed transaction changes nothing. The next attempt writes the whole table again.
 //! - A single change is applied at once; those that follow it closely are batched.
 //! - A table that another program has changed is written again at once.
 //! - When the proxy stops, its rules stay, so traffic continues while an agent restarts.
@@ -172,12 +172,12 @@ impl Table {
             && let Some(change) = self.rules.change()
         {
             changes_udp_endpoints = change.changes_udp_endpoints;
-            // The endpoints of a UDP frontend can change without a change of the rules.
+            // The transaction may be empty, because a UDP Service's endpoints can change without affecting the rules.
             if !change.text.is_empty()
                 && let Err(error) = sink.change(change).await
             {
                 tracing::warn!(%error,
-                    "failed to change the rules for Services; writing all of them"
+                    "failed to update the rules for Services incrementally; rewriting the whole table"
                 );
                 self.table_state = TableState::Lost;
             }

@@ -1,4 +1,4 @@
-//! Ways to start work whose panic doesn't end the agent. See [`support::panics`].
+//! Helpers that start tasks in such a way that a panic doesn't end the agent. See [`support::panics`].
 
 use std::io;
 use support::panics;
@@ -7,12 +7,12 @@ use tracing::Instrument as _;
 /// Runs the tasks that hyper and tonic start for a connection.
 pub(crate) const EXECUTOR: panics::Executor = panics::Executor("connection");
 
-/// Runs a background loop, and starts it again after each panic. Its log lines name the `unit`.
+/// Runs a background loop, and starts it again after each panic. `unit` is the name of the loop in log lines.
 pub(crate) fn supervise<F: Future>(
     unit: &'static str,
     start: impl FnMut() -> F,
 ) -> impl Future<Output = F::Output> {
-    // A span of the highest level is enabled under every log filter.
+    // Use an error-level span, so that the name is logged at every log level.
     panics::supervise(unit, start).instrument(tracing::error_span!(parent: None, "task", unit))
 }
 
@@ -26,14 +26,14 @@ pub(crate) async fn supervised<I: Clone, F: Future<Output = ()>>(
     Ok(())
 }
 
-/// Runs file work off the async threads, because trees may be large and disks slow.
+/// Runs file I/O on the blocking thread pool, because directory trees may be large and disks may be slow.
 pub(crate) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {
     blocking_as("file operation", work).await
 }
 
-/// Like [`blocking`], for other kinds of work. A panic is counted under `unit`.
+/// Like [`blocking`], for other kinds of work. `unit` is the label under which a panic is counted.
 pub(crate) async fn blocking_as<T: Send + 'static>(
     unit: &'static str,
     work: impl FnOnce() -> io::Result<T> + Send + 'static,

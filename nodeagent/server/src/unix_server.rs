@@ -1,4 +1,4 @@
-//! gRPC services for other programs of the machine, on sockets like those of a kubelet.
+//! Serves gRPC to other programs on the machine, on the same unix socket paths as a kubelet.
 
 use crate::context::Context;
 use crate::tasks::EXECUTOR;
@@ -16,7 +16,7 @@ use tonic::body::Body;
 use tonic::codegen::Service;
 use tower::ServiceExt as _;
 
-/// The size limit for one request's headers. Those of gRPC have a few hundred bytes.
+/// The size limit for one request's headers. gRPC headers normally take a few hundred bytes.
 const MAX_HEADER_BYTES: u32 = 8 << 10;
 const RETRY: Duration = Duration::from_secs(1);
 

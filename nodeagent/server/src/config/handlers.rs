@@ -13,21 +13,19 @@ const MAX_NAME: usize = 63;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RuntimeHandler {
     pub name: String,
-    /// A runtime with runc's command line, or a shim of containerd. A name is looked up in `PATH`.
+    /// An OCI runtime that accepts runc's command line, or a containerd shim. A bare name is looked up in `PATH`.
     program: PathBuf,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum HandlerError {
-    #[error(
-        "the name must have up to 63 lowercase letters, digits and `-`, as the handler of a RuntimeClass"
-    )]
+    #[error("the name must be a valid RuntimeClass handler: up to 63 lowercase letters, digits and `-`")]
     Name,
     #[error("the program must be a name or an absolute path")]
     Program,
     #[error("the program {} isn't installed", .0.display())]
     Missing(PathBuf),
-    #[error("gVisor runs pods only through its own shim; name containerd-shim-runsc-v1 as the program")]
+    #[error("gVisor runs pods only through its own shim; specify containerd-shim-runsc-v1 as the program")]
     NeedsShim,
 }
 

@@ -21,9 +21,9 @@ pub(super) async fn restore(runtime: &CriRuntime, importer: &Importer) -> io::Re
     Ok(!is_complete)
 }
 
-/// Removes the built-in images if a power loss has damaged their unpacked files, which containerd doesn't sync.
-/// Sandboxes and containers are removed too: they keep those files in use, and none of them can be running. `dir` is
-/// an unused mount point.
+/// Removes the built-in images if a power loss has damaged their unpacked files, which containerd doesn't sync to disk.
+/// Sandboxes and containers are removed too, because they keep those files in use. Does nothing if a sandbox is
+/// running. `dir` is an unused mount point at which the pause image is inspected.
 pub(super) async fn discard_damaged(runtime: &CriRuntime, dir: &Path) -> io::Result<()> {
     if runtime.image(PAUSE).await.map_err(io::Error::other)?.is_none() {
         return Ok(());
@@ -49,7 +49,8 @@ pub(super) async fn discard_damaged(runtime: &CriRuntime, dir: &Path) -> io::Res
     for name in builtin_names() {
         runtime.remove_image(name).await.map_err(io::Error::other)?;
     }
-    // An interrupted `ctr` leaves its lease for a day. That keeps the damaged files, and the next import would reuse them.
+    // Delete all containerd leases. An interrupted `ctr` leaves a lease that protects the damaged files from garbage
+    // collection for a day, and the next import would reuse those files.
     let leases = ctr(runtime.socket(), &["leases", "list", "--quiet"], &[]).await?;
     for lease in leases.lines() {
         ctr(runtime.socket(), &["leases", "delete", "--sync", lease], &[]).await?;
@@ -57,8 +58,8 @@ pub(super) async fn discard_damaged(runtime: &CriRuntime, dir: &Path) -> io::Res
     Ok(())
 }
 
-/// Whether a 64-bit ELF file has both its header and its section table, which is at the end. The program can't be
-/// compared with our own, because another release may have imported it.
+/// Whether a 64-bit ELF file is complete: it has its header, and its section table at the end. Comparing the file with
+/// the embedded program wouldn't work, because the image may come from another release.
 fn is_whole(program: &[u8]) -> bool {
     let number = |at: usize, bytes: usize| {
         let digits = program.get(at..at + bytes)?.iter().rev();

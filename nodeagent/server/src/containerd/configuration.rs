@@ -86,7 +86,7 @@ fn handler(config: &NodeAgentConfig, handler: &RuntimeHandler) -> String {
         }
         return text;
     }
-    // Each runtime has its own format for the state of containers.
+    // Give each handler its own state directory, because OCI runtimes store container state in different formats.
     let root = match name.as_str() {
         DEFAULT => config.run_dir.join(DEFAULT),
         name => config.run_dir.join("handlers").join(name),
@@ -110,7 +110,7 @@ pub(super) fn hosts_dir(config: &NodeAgentConfig) -> PathBuf {
     config.run_dir.join("certs.d")
 }
 
-/// Writes a `hosts.toml` for each registry and removes all others. containerd reads them at each pull.
+/// Writes a `hosts.toml` for each registry and removes those of other registries. containerd reads them at each pull.
 pub(super) fn write_hosts(dir: &Path, registries: &Registries) -> io::Result<()> {
     let files = registries.hosts_files();
     fs::create_dir_all(dir)?;

@@ -16,7 +16,7 @@ const GZIP: [u8; 2] = [0x1f, 0x8b];
 const RETRY: Duration = Duration::from_secs(2);
 /// How often to check that the built-in images still exist.
 const RECHECK: Duration = Duration::from_secs(5);
-/// The same interval for the machine's own runtime. CRI-O logs every lookup.
+/// How often to check the built-in images in an external runtime. This is longer, because CRI-O logs every lookup.
 const RECHECK_SHARED: Duration = Duration::from_secs(60);
 
 /// The progress of importing preloaded images.
@@ -29,8 +29,8 @@ pub(crate) enum Preload {
 }
 
 /// Imports the built-in images if they are missing, then every archive in the `images` directory, ordered by name. An
-/// archive that fails is logged and skipped. Afterwards, restores the built-in images whenever they disappear, until
-/// dropped.
+/// archive that fails is logged and skipped. Afterwards, the future keeps running, and imports the built-in images
+/// again whenever they disappear.
 pub(crate) async fn preload(
     config: &NodeAgentConfig,
     runtime: &CriRuntime,
@@ -47,7 +47,7 @@ pub(crate) async fn preload(
             Err(error) => tracing::warn!(%error, "failed to import the built-in images"),
         }
         if !is_private {
-            // The runtime has a pause image of its own, and the machine may lack the importer.
+            // Don't retry: an external runtime has its own pause image, and the import tool may not be installed.
             break false;
         }
         sleep(RETRY).await;

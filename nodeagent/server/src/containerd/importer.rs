@@ -10,9 +10,9 @@ const CRI_O: &str = "cri-o";
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Importer {
-    /// `ctr`, for the containerd at this socket.
+    /// Imports with `ctr` into the containerd at this socket.
     Ctr(PathBuf),
-    /// `podman`, which shares its image store with CRI-O.
+    /// Imports with `podman`, which shares its image store with CRI-O.
     Podman,
 }
 
@@ -44,13 +44,14 @@ impl Importer {
         Ok(())
     }
 
-    /// Imports `file`, or else `input`.
+    /// Imports the archive at the path `file`. If `file` is `None`, imports the archive in the bytes of `input`.
     async fn import(&self, file: Option<&str>, input: &[u8]) -> io::Result<Vec<String>> {
         match self {
             Self::Ctr(socket) => {
                 let version = ctr(socket, &["--version"], &[]).await?;
                 let mut words = vec!["images", "import"];
-                // From version 2 on, containerd imports the archive itself and doesn't report the names of the images.
+                // Without `--local`, version 2 of `ctr` leaves the import to the daemon and doesn't print the image
+                // names.
                 if !is_before_2(&version) {
                     words.push("--local");
                 }
@@ -68,7 +69,7 @@ impl Importer {
     }
 }
 
-/// `ctr github.com/containerd/containerd 1.6.20~ds1 …`
+/// Whether `ctr` is older than version 2. `version` looks like `ctr github.com/containerd/containerd 1.6.20~ds1 …`.
 fn is_before_2(version: &str) -> bool {
     let mut words = version.split_whitespace().skip(2);
     words

@@ -16,7 +16,8 @@ use std::path::Path;
 use std::time::Duration;
 use tonic::transport::Channel;
 
-/// The timeout of one request (kubelet: `csiTimeout`). If formatting a large disk takes longer, a retry finds it done.
+/// The timeout of one request (kubelet: `csiTimeout`). An operation that takes longer, such as formatting a large disk,
+/// continues in the driver, and a retry succeeds once it is done.
 const TIMEOUT: Duration = Duration::from_secs(120);
 
 #[derive(Clone)]
@@ -130,7 +131,8 @@ impl Driver {
         Ok(())
     }
 
-    /// Succeeds if the driver no longer has the volume, because an earlier response may have been lost in a crash.
+    /// Calls `NodeUnpublishVolume`. An unknown volume counts as success, because an earlier call may have unpublished
+    /// it just before a crash.
     pub async fn unpublish(&self, handle: &str, target: &Path) -> Result<(), DriverError> {
         let message = NodeUnpublishVolumeRequest {
             volume_id: handle.to_owned(),

@@ -188,7 +188,8 @@ impl State {
         true
     }
 
-    /// Drops the allocations of unknown pods, and expired resources. Returns whether the checkpoint has changed.
+    /// Drops the allocations of pods for which `is_here` is false, and the resources whose plugin has been gone for too
+    /// long. Returns whether the checkpoint has changed.
     pub fn tidy(&mut self, is_here: impl Fn(&str) -> bool) -> bool {
         let mut is_new = self.table.retain(is_here);
         // Expired resources stay in `offers`, so that the node reports a capacity of 0 for them.

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use tokio::net::UdpSocket;
 use tokio::sync::Semaphore;
 
-/// The maximum number of concurrent queries. Only forwarded ones take time. Further queries are dropped, and clients
-/// retry them.
+/// The maximum number of concurrent queries. Only forwarded queries stay pending for long. Queries beyond the limit are
+/// dropped, and clients retry them.
 const MAX_QUERIES: usize = 512;
 /// The size of the receive buffer, which is larger than any query.
 const BUFFER: usize = 4096;
@@ -20,7 +20,7 @@ pub(super) async fn serve(socket: UdpSocket, shared: Arc<Shared>) {
         let (length, client) = match socket.recv_from(&mut buffer).await {
             Ok(received) => received,
             Err(error) => {
-                // A client that has already gone causes an error in the next read.
+                // A response to a client that has closed its socket can make the next receive fail.
                 tracing::debug!(%error, "failed to receive a DNS query");
                 tokio::task::yield_now().await;
                 continue;

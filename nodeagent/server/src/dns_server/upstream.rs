@@ -12,11 +12,11 @@ use support::Env;
 use tokio::net::UdpSocket;
 use tokio::time::{Instant, timeout};
 
-/// How long one resolver may take. Clients give up after 5 s, and there may be a second one to ask.
+/// The timeout for one resolver. It leaves time to ask a second resolver before clients give up after 5 s.
 const TIMEOUT: Duration = Duration::from_secs(2);
 /// How long an unresponsive resolver is skipped.
 const PAUSE: Duration = Duration::from_secs(5);
-/// A query for the root's name servers without recursion, to which a resolver responds at once.
+/// The health check for a resolver: a non-recursive query for the root zone's NS records, which is answered at once.
 const HEALTH_QUERY: [u8; 17] = [0, 0, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0, 2, 0, 1];
 const HEALTH_TIMEOUT: Duration = Duration::from_millis(500);
 /// The largest datagram that resolvers send.
@@ -108,7 +108,8 @@ impl Upstream {
                 Err(_) => io::ErrorKind::TimedOut.into(),
             };
             tracing::debug!(%server, error = %failure, "failed to query an upstream resolver");
-            // Check the resolver's health first, so that one pod's slow domain doesn't disable it for all pods.
+            // Skip the resolver in future only if it also fails a health check. Otherwise one pod's queries for a slow
+            // domain could disable the resolver for all pods.
             if let Ok(Ok(_)) = timeout(HEALTH_TIMEOUT, self.over_udp(server, &HEALTH_QUERY)).await {
                 continue;
             }

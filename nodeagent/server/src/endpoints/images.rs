@@ -31,7 +31,7 @@ pub(super) async fn import(endpoints: &Endpoints, body: Incoming) -> Response {
         let text = format!("images can be loaded only into containerd and CRI-O, not {name}; use a registry");
         return response::text(StatusCode::NOT_IMPLEMENTED, text);
     };
-    // Each upload has its own number, so that concurrent ones don't collide.
+    // Number each upload, so that concurrent uploads use different temporary files.
     let upload = UPLOADS.fetch_add(1, Ordering::Relaxed);
     let archive = match receive(&config.images_dir(), upload, body).await {
         Ok(archive) => archive,
@@ -53,7 +53,8 @@ pub(super) async fn import(endpoints: &Endpoints, body: Incoming) -> Response {
     }
 }
 
-/// Syncs the imported images to disk, and opens them to all pods, even if one was pulled with credentials before.
+/// Syncs the imported images to disk, and lets all pods use them. This includes an image that was private because it
+/// had been pulled with credentials.
 async fn publish(context: &Context, names: &[String]) -> anyhow::Result<()> {
     sync_images(&context.config).await?;
     for name in names {

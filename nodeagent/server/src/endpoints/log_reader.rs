@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 /// The maximum number of bytes per read. The runtime splits lines into entries of 16 KiB.
 const MAX_READ: usize = 128 << 10;
-/// The number of rotated files to search, which is one more than are kept.
+/// How many rotated log files to search for the file being read. This is one more than rotation keeps.
 const OLDER: usize = 5;
 
 pub(super) struct LogReader {
@@ -39,7 +39,7 @@ impl LogReader {
             let Some(data) = self.read_from(start).await else {
                 return;
             };
-            // The first entry may begin before this chunk, so it is left to the next read.
+            // Skip the chunk's first log entry, which may be incomplete. The next iteration reads that entry.
             let first_end = data.iter().position(|byte| *byte == b'\n').map(|at| at + 1);
             let skipped = first_end
                 .filter(|end| start > 0 && *end < data.len())
@@ -96,7 +96,8 @@ impl LogReader {
         Vec::new()
     }
 
-    /// Reads the next lines from the log that was rotated `age` times. `None` if that isn't the current file any more.
+    /// Reads the next lines from the log file that was rotated `age` times. Returns `None` if that file is missing, or
+    /// isn't the file that this reader is reading.
     async fn lines_of(&mut self, age: usize) -> Option<Vec<u8>> {
         let path = rotated(&self.path, age);
         let part = self.host.read_part(&path, self.offset, MAX_READ).await.ok()?;

@@ -69,12 +69,12 @@ pub(super) async fn handle(
         path,
         sender,
     };
-    // The task ends when the client disconnects or the log is complete. The response outlives this call.
+    // Stream the log in a separate task, which ends when the client disconnects or the log is complete.
     support::panics::spawn("stream", log.send(options, query.flag(&["follow"])));
     response::stream(receiver)
 }
 
-/// Returns the ID of the container in `lastState`. While a container waits for a restart, this is its newest attempt.
+/// Returns the container ID from `lastState`. While a container waits for a restart, that ID is its most recent run.
 fn last_ended<'a>(status: &'a PodStatus, container: &str) -> Option<&'a str> {
     let found = statuses(status).find(|s| s.name == container)?;
     let ended = found.last_state.as_ref()?.terminated.as_ref()?;

@@ -1,7 +1,7 @@
-//! `/portForward`: connections to a pod's own ports, as SPDY streams, tunnelled through a WebSocket or raw.
+//! Serves `/portForward`, which connects SPDY streams to a pod's ports. SPDY runs directly or inside a WebSocket.
 //!
-//! Follows kubelet `pkg/kubelet/cri/streaming/portforward/httpstream.go`: each connection is a pair of
-//! streams of one request ID, `error` and `data`.
+//! Follows kubelet `pkg/kubelet/cri/streaming/portforward/httpstream.go`: each connection is a pair of streams with the
+//! same request ID, named `error` and `data`.
 
 use super::Endpoints;
 use super::response::{self, Response};

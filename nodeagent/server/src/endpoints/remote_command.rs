@@ -1,8 +1,8 @@
-//! `/exec` and `/attach`.
+//! Serves `/exec` and `/attach`.
 //!
 //! Clients use WebSocket, with one of several subprotocols ([`Subprotocol`]), or SPDY (`v4.channel.k8s.io`). The
-//! connection to the runtime always uses SPDY: containerd 1.6 doesn't support version 5, and version 4 over WebSocket
-//! can't signal the end of stdin, which closing a SPDY stream can. A SPDY client's bytes are passed through
+//! connection to the runtime always uses SPDY, where closing a stream signals the end of stdin. WebSocket can signal
+//! that only in subprotocol version 5, which containerd 1.6 doesn't support. A SPDY client's bytes are passed through
 //! unchanged.
 
 use super::Endpoints;
@@ -31,7 +31,7 @@ const STDOUT: u8 = 1;
 const STDERR: u8 = 2;
 const ERROR: u8 = 3;
 const RESIZE: u8 = 4;
-/// In version 5, a message on this channel closes the channel that its second byte names.
+/// The channel for close signals in subprotocol version 5. The message's second byte is the channel to close.
 const CLOSE: u8 = 255;
 /// The number of messages that are buffered for a slow client.
 const BACKLOG: usize = 16;

@@ -1,7 +1,7 @@
 //! The WebSocket subprotocols of exec and attach.
 //!
-//! Each message belongs to a channel. `v4` and `v5` send a `Status` on the error channel at the end; the first
-//! versions send text there, and only when the command failed. Follows apimachinery's `pkg/util/remotecommand` and
+//! Each message belongs to a channel. `v4` and `v5` send a `Status` on the error channel at the end; earlier versions
+//! send plain text there, and only when the command failed. Follows apimachinery's `pkg/util/remotecommand` and
 //! `pkg/util/httpstream/wsstream` (Kubernetes 1.36).
 
 use base64::Engine as _;

@@ -23,7 +23,7 @@ pub(super) type WebSocket = WebSocketStream<TokioIo<Upgraded>>;
 const TUNNEL_BUFFER: usize = 64 << 10;
 /// The largest WebSocket message. Some clients send a whole file in one.
 const MAX_MESSAGE_BYTES: usize = 32 << 20;
-/// Bounds the pongs that wait for a client that sends pings and doesn't read.
+/// The limit for unsent data. Without it, pongs would pile up for a client that sends pings but never reads.
 const MAX_UNSENT_BYTES: usize = 1 << 20;
 
 /// The protocol to which the client wants to switch.
@@ -65,7 +65,8 @@ pub(super) fn requested(request: &Request<Incoming>) -> UpgradeRequest {
     }
 }
 
-/// Returns the first of the client's protocols that we support. A client that names none gets the unnamed protocol.
+/// Returns the first of the client's protocols that we support. If the client offers none, returns the protocol with
+/// the empty name, provided that `ours` has it.
 pub(super) fn choose<'a>(ours: &[&'a str], theirs: &[String]) -> Option<&'a str> {
     if theirs.is_empty() {
         return ours.iter().find(|own| own.is_empty()).copied();
@@ -185,7 +186,7 @@ async fn pump(socket: WebSocket, io: tokio::io::DuplexStream) -> io::Result<()> 
             sink.send(Message::Binary(data)).await.map_err(io::Error::other)?;
         }
     };
-    // Either end closing ends the tunnel.
+    // The tunnel ends as soon as either side closes.
     tokio::select! {
         biased;
         result = inbound => result,

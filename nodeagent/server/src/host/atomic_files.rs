@@ -55,7 +55,7 @@ pub(crate) fn replace_durably(path: &Path, data: &[u8]) -> io::Result<()> {
         .map_or(Ok(()), |parent| fs::File::open(parent)?.sync_all())
 }
 
-/// Whether files were already written here.
+/// Whether a version of the files has already been written to `directory`.
 pub(super) fn is_in_use(directory: &Path) -> bool {
     fs::symlink_metadata(directory.join(DATA)).is_ok()
 }
@@ -132,7 +132,7 @@ fn link_names(directory: &Path, files: &BTreeMap<String, FileEntry>) -> io::Resu
         let entry = entry?;
         let name = entry.file_name();
         let Some(text) = name.to_str() else { continue };
-        // Only symbolic links were created by us, so leave other entries alone.
+        // This module creates only symbolic links under visible names, so leave other entries alone.
         let is_ours = entry.file_type()?.is_symlink() && !text.starts_with("..");
         if is_ours && !wanted.contains(text) {
             fs::remove_file(directory.join(text))?;

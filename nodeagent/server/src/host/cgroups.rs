@@ -15,7 +15,8 @@ use std::path::{Path, PathBuf};
 
 const ROOT: &str = "/sys/fs/cgroup";
 
-/// Manages cgroups through a driver. Groups are always named as in [`PodCgroups`], and translated for the driver.
+/// Manages cgroups with the cgroupfs or systemd driver. Callers name cgroups as [`PodCgroups`] does, and this type
+/// translates the names for the driver.
 #[derive(Clone, Copy)]
 pub(crate) struct Cgroups(pub CgroupDriver);
 
@@ -41,7 +42,7 @@ impl Cgroups {
         self.set(&cgroups.pod, &limits)
     }
 
-    /// Creates the groups of burstable and best-effort pods and sets their shares.
+    /// Creates the cgroups of the Burstable and BestEffort QoS classes, and sets their CPU shares.
     pub fn set_cpu_shares(self, cgroup_root: &str, shares: ClassShares) -> io::Result<()> {
         self.set(
             &class_group(cgroup_root, QosClass::Burstable),
@@ -53,9 +54,9 @@ impl Cgroups {
         )
     }
 
-    /// Limits all pods together to `room`, and disables swap for them (upstream's `NoSwap`).
+    /// Limits the combined resources of all pods to `room`, and disables swap for pods (upstream's `NoSwap`).
     pub fn limit_pods(self, cgroup_root: &str, room: NodeResources) -> io::Result<()> {
-        // The root cgroup needs the weight too, because it competes with the machine's services.
+        // Set the CPU weight on `cgroup_root` too, because that cgroup competes with the machine's services.
         let weight = weighing(cpu_shares(room.cpu_milli));
         self.set(cgroup_root, &weight)?;
         let limits = Limits {
@@ -79,7 +80,7 @@ impl Cgroups {
         results.into_iter().collect()
     }
 
-    /// The UIDs of the pods that have a group.
+    /// The UIDs of the pods that have a cgroup.
     pub fn pods(self, cgroup_root: &str) -> BTreeSet<String> {
         let groups = QosClass::ALL.map(|class| self.dir("memory", &class_group(cgroup_root, class)));
         let entries = groups.iter().filter_map(|group| fs::read_dir(group).ok());
@@ -207,7 +208,7 @@ fn remove_tree(path: &Path) -> io::Result<()> {
         }
     }
     match fs::remove_dir(path) {
-        // systemd removes the groups of a stopped slice too.
+        // systemd may have removed the cgroup already, because it cleans up after a stopped slice.
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         result => result,
     }

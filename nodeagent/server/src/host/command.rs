@@ -53,7 +53,8 @@ pub(crate) async fn run(command: &mut Command, input: &[u8]) -> io::Result<Outco
     let stdin = child.stdin.take();
     let write = async {
         if let Some(mut stdin) = stdin {
-            // The program may end early. Its own error message is more useful.
+            // Ignore a write error: it means that the program has exited early, and the program's own error is more
+            // useful.
             let _ = stdin.write_all(input).await;
         }
     };

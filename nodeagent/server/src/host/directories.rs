@@ -1,7 +1,8 @@
-//! Closes the agent's directories to the machine's other users at every start, whichever version created them.
+//! Restricts the permissions of the agent's directories, so that the machine's other users can't read them. This runs
+//! at every start, so it also covers directories that older versions created.
 //!
-//! Volumes inside have the modes that containers need. The runtime mounts them as root, so a container's user never
-//! passes through the directories above.
+//! The volumes in these directories keep the modes that containers need. The runtime mounts volumes as root, so a
+//! container's user needs no access to their parent directories.
 
 use crate::NodeAgentConfig;
 use std::fs::{self, Permissions};
@@ -10,8 +11,8 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use support::private_directory;
 
-/// Where containerd keeps the shared memory and streams of pods. The directories above stay open, because root in a
-/// user namespace reaches its root file system through them.
+/// The directories in which containerd keeps the shared memory and I/O streams of pods. Their parent directories stay
+/// accessible, because a container in a user namespace must traverse them to reach its root file system.
 const RUNTIME_STATE: [&str; 2] = [
     "io.containerd.grpc.v1.cri",
     "io.containerd.sandbox.controller.v1.shim",
@@ -35,7 +36,7 @@ pub(crate) fn protect_directories(config: &NodeAgentConfig) -> io::Result<()> {
 }
 
 /// Creates a directory and restricts its mode to at most 0750, as the kubelet does. Log collectors that don't run as
-/// root read through the group.
+/// root get read access through the directory's group.
 fn group_directory(path: &Path) -> io::Result<()> {
     fs::create_dir_all(path)?;
     let mode = path.metadata()?.permissions().mode();

@@ -118,7 +118,7 @@ async fn serve_probe(mut stream: tokio::io::DuplexStream) -> io::Result<()> {
 
 #[async_trait]
 impl RouteTable for FakeHost {
-    /// All simulated nodes share one link.
+    /// Returns a fixed uplink, because all simulated nodes are on the same network link.
     async fn uplink(&self, _address: Ipv4Addr) -> io::Result<Uplink> {
         Ok(Uplink {
             subnets: vec![Ipv4Net::default()],

@@ -33,7 +33,7 @@ pub struct LinuxHost {
     cgroups: Cgroups,
     network: PodNetworkFiles,
     env: Env,
-    /// Held until a file is replaced, even if the caller is cancelled.
+    /// Serializes file replacements. The lock is held until the replacement ends, even if the caller is cancelled.
     replacing: Arc<tokio::sync::Mutex<()>>,
 }
 
@@ -121,8 +121,8 @@ impl NodeHost for LinuxHost {
     }
 
     async fn has_address(&self, address: IpAddr) -> bool {
-        // With `ip_nonlocal_bind`, any address can be bound, but only a local one can be connected from. No packet is
-        // sent.
+        // Binding isn't enough, because `ip_nonlocal_bind` allows any address. Connecting succeeds only from a local
+        // address, and sends no packet.
         let used = UdpSocket::bind((address, 0)).and_then(|socket| socket.connect(socket.local_addr()?));
         !used.is_err_and(|error| {
             use io::ErrorKind::{AddrNotAvailable, InvalidInput, NetworkUnreachable};
@@ -208,7 +208,7 @@ impl NodeHost for LinuxHost {
         if fs::metadata(path).is_ok_and(|m| m.len() <= max_bytes) {
             return Ok(false);
         }
-        // Rename the oldest file first, overwriting the one that drops out. Missing files don't matter.
+        // Rename the oldest file first, which overwrites the file that exceeds `keep`. Missing files don't matter.
         for n in (1..keep.saturating_sub(1)).rev() {
             let _ = fs::rename(rotated(path, n), rotated(path, n + 1));
         }
@@ -275,7 +275,7 @@ impl NodeHost for LinuxHost {
     }
 
     async fn volume_exists(&self, path: &Path, in_memory: bool) -> bool {
-        // The volume may be on an NFS server that doesn't respond.
+        // Check on a blocking thread, because the volume may be on an NFS server that doesn't respond.
         let path = path.to_owned();
         let found = blocking(move || Ok(path.exists() && (!in_memory || mounts::is_mount_point(&path)?)));
         found.await.unwrap_or(false)
@@ -450,7 +450,8 @@ fn cpu_nanoseconds() -> u64 {
         * TICK
 }
 
-/// The CPUs' counters of thermal events, which reveal what other processes compute.
+/// Returns the paths of the CPUs' thermal event counters. They are masked in containers, because they are a side
+/// channel that reveals the activity of other processes.
 fn thermal_counters(cpus: &Path) -> Vec<String> {
     let entries = fs::read_dir(cpus).into_iter().flatten().flatten();
     let paths = entries.map(|cpu| cpu.path().join("thermal_throttle"));

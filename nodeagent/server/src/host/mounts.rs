@@ -81,8 +81,8 @@ fn mount_points(path: &Path) -> io::Result<Vec<PathBuf>> {
     Ok(points_in(&table, path))
 }
 
-/// Finds the mount points at and below `path` in mountinfo. The table may not be UTF-8, because pods control the
-/// names behind their sub-paths.
+/// Finds the mount points at and below `path` in mountinfo. `table` may be invalid UTF-8, because it contains the names
+/// of `subPath` files, which pods choose.
 fn points_in(table: &[u8], path: &Path) -> Vec<PathBuf> {
     let table = String::from_utf8_lossy(table);
     let points = table.lines().filter_map(|line| line.split(' ').nth(4));

@@ -1,4 +1,4 @@
-//! The machine's part of the pod network, in the network namespace that this process runs in.
+//! Configures the host side of the pod network, in the network namespace of this process.
 
 pub(crate) mod addresses;
 mod cni;
@@ -32,17 +32,17 @@ pub trait RouteTable: Send + Sync {
     async fn uplink(&self, address: Ipv4Addr) -> io::Result<Uplink>;
     /// Compares the kernel's state with the plan, and changes what differs.
     async fn set(&self, origin: &RouteOrigin, routes: &PodRoutes) -> io::Result<RoutesSet>;
-    /// Returns when something may have changed devices, addresses or routes since it last returned. Cancel safe.
+    /// Waits until devices, addresses or routes may have changed since the previous call. This method is cancel safe.
     async fn changed(&self);
 }
 
 #[derive(Debug, Default)]
 pub struct RoutesSet {
-    /// The nodes whose routes the kernel rejected, with its message.
+    /// The nodes whose routes the kernel rejected, each with the kernel's error message.
     pub rejected: BTreeMap<String, String>,
     /// The machine's WireGuard key.
     pub key: Option<PublicKey>,
-    /// Whether this call generated the key. The agent and an API server share the device, so the other may have
-    /// replaced it since.
+    /// Whether `RouteTable::set` generated `key` in this call. An agent and an API server on one machine share the
+    /// WireGuard device, so the other process may have replaced the key since.
     pub is_new_key: bool,
 }

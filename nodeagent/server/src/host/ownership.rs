@@ -23,7 +23,7 @@ pub(super) fn apply(path: &Path, ownership: Ownership) -> io::Result<()> {
     if ownership.only_if_root_differs && fits {
         return Ok(());
     }
-    // Change the root last, because `OnRootMismatch` takes it as proof that everything below is done.
+    // Change the volume's root directory last, because `OnRootMismatch` skips the whole volume if its root is correct.
     if root.is_dir() {
         tree::walk(path, |directory, name| {
             apply_to_file(&pin(directory, name)?, group)

@@ -93,7 +93,7 @@ pub(super) fn usage(root: &Path) -> DiskUsage {
     }
 }
 
-/// Returns the entries that may be directories, and visits the others.
+/// Calls `visit` for each entry that is known not to be a directory, and returns the names of the remaining entries.
 fn visit_files(
     directory: &File,
     visit: &mut impl FnMut(&File, &CStr) -> io::Result<()>,

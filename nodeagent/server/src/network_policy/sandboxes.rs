@@ -34,7 +34,8 @@ impl Sandboxes {
         self.were_listed
     }
 
-    /// Returns the sandboxes that have addresses. Ready and newer ones come first, so that they own a reused address.
+    /// Returns the sandboxes that have addresses. Ready and newer sandboxes come first, so that they take precedence if
+    /// two sandboxes have the same address.
     pub fn pods(&self) -> Vec<LocalPod> {
         let mut all = Vec::from_iter(
             self.by_id
@@ -78,7 +79,8 @@ impl Sandboxes {
         if let Some(error) = &sandbox.port_error {
             return Err(error.clone());
         }
-        // Delete the conntrack entries of the address's previous owner, which would pass as established.
+        // Delete the conntrack entries of the address's previous owner, whose connections would otherwise bypass the
+        // policies as established ones.
         for address in &sandbox.local.addresses {
             if let Err(error) = sink.end_flows_of(*address).await {
                 tracing::warn!(%error, %address, "failed to delete the conntrack entries of a reused pod address");

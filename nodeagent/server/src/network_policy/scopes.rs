@@ -1,4 +1,4 @@
-//! Remembers on disk which pods the policies select, for static pods that start while no API server responds.
+//! Saves to disk which pods the NetworkPolicies select. Static pods need this to start while no API server responds.
 
 use crate::context::Context;
 use k8s_openapi::api::core::v1::Pod;
@@ -11,7 +11,7 @@ const FILE: &str = "policy-scopes.json";
 
 #[derive(Default)]
 pub(super) struct Scopes {
-    /// The scopes of all policies. `None` while the file can't be read.
+    /// The set of pods that each policy selects. `None` while the saved file can't be read.
     known: Option<Vec<PolicyScope>>,
     is_saved: bool,
 }

@@ -39,12 +39,12 @@ impl Watches {
         }
     }
 
-    /// Waits for the static pods to be loaded. Before that, running ones would be treated as unknown pods.
+    /// Waits for the static pods to be loaded. Before that, running static pods would be treated as unknown pods.
     pub async fn manifests_read(&self) {
         let _unreadable = tokio::time::timeout(MANIFEST_TIMEOUT, self.own.statics.synced()).await;
     }
 
-    /// The current objects, or `None` while some are not listed yet. Marks all changes so far as seen.
+    /// Returns the watched objects, or `None` until all watches have synced. Marks all changes so far as seen.
     pub fn snapshot(&mut self, context: &Context) -> Option<PolicyInput> {
         while self.policy_changes.try_recv().is_some() {}
         let policies = self.policies.is_synced().then(|| self.policies.list())?;

@@ -13,10 +13,10 @@ use tokio_util::task::AbortOnDropHandle;
 
 /// The netlink multicast group `NFNLGRP_NFTABLES`.
 const GROUP: u32 = 7;
-/// We unsubscribe during our own transactions above this size, because the kernel allocates a page for each element
-/// while anybody is subscribed.
+/// The size above which the agent unsubscribes from notifications during its own transaction. While anybody is
+/// subscribed, the kernel allocates a page for each set element in the transaction.
 const LARGE_BYTES: usize = 32 << 10;
-/// The number of our recent `nft` processes to remember. The notifications of older ones have long been read.
+/// The number of our recent `nft` processes to remember. Notifications from older processes have already been read.
 const OWN_PROCESSES: usize = 256;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -48,11 +48,11 @@ struct State {
     pauses: usize,
 }
 
-/// A guard that pauses the subscription. It resumes when the last guard is dropped.
+/// A guard that pauses the subscription. The subscription resumes when the last guard is dropped.
 pub(super) struct Pause<'a>(&'a Shared);
 
 impl Observer {
-    /// Waits until another program has changed the `watched` rules, or may have. This method is cancel safe.
+    /// Waits until another program may have changed the `watched` rules. This method is cancel safe.
     pub async fn next(&self, watched: Watched) -> Interference {
         self.reader.get_or_init(|| self.start());
         loop {
@@ -108,7 +108,7 @@ impl Shared {
                     let foreign: Vec<Watched> = foreign.map(|(watched, _)| watched).collect();
                     self.note(&mut state, foreign, Interference::Certain);
                 }
-                // Another program may have loaded a large set, for example.
+                // Notifications were dropped, for example because another program loaded a large set.
                 Ok(Received::Overflow) => {
                     self.note(&mut self.state.lock(), Watched::ALL, Interference::Possible)
                 }
@@ -135,7 +135,7 @@ impl State {
         if let Some(subscription) = &self.subscription
             && let Err(error) = subscription.listen(self.pauses == 0)
         {
-            tracing::warn!(%error, "failed to change the subscription to nftables");
+            tracing::warn!(%error, "failed to change the subscription to nftables notifications");
         }
     }
 }

@@ -66,7 +66,7 @@ impl Netlink {
 fn exchange(socket: &OwnedFd, batch: &[u8]) -> Result<(), Errno> {
     send(socket, batch, SendFlags::empty())?;
     loop {
-        // The beginning of a longer response contains everything relevant.
+        // A small buffer is enough: longer responses are truncated, but only their beginning is needed.
         let mut response = [0; 256];
         let (length, _) = recv(socket, &mut response, RecvFlags::DONTWAIT)?;
         match netlink_outcome(&response[..length]) {

@@ -1,5 +1,5 @@
-//! Writes rules to the kernel's nftables in this process's network namespace. Changes of only elements go through
-//! netlink, and all others through `nft`.
+//! Writes rules to the kernel's nftables in this process's network namespace. Changes that affect only set and map
+//! elements are sent over netlink. All other changes run `nft`.
 
 use super::RulesetSink;
 use super::interference::{Interference, Observer};
@@ -15,7 +15,7 @@ use tokio::io::AsyncWriteExt as _;
 use tokio::process::Command;
 use tokio::time::timeout;
 
-/// Each line of an error is truncated to this length, because `nft` quotes the statement, which can have megabytes.
+/// Each line of an error is truncated to this length, because `nft` quotes the statement, which can be megabytes long.
 const MAX_ERROR_LINE: usize = 200;
 
 /// The real [`RulesetSink`], which runs `nft`. The kernel applies each transaction atomically.
@@ -100,7 +100,7 @@ impl RulesetSink for Nft {
     async fn end_flows_of(&self, address: IpAddr) -> io::Result<()> {
         let end = |side: &'static str| async move {
             let outcome = tools::run(&format!("conntrack -D {side} {address}"), "").await?;
-            // conntrack also fails if there is nothing to delete.
+            // `conntrack` exits with an error if there was nothing to delete, which counts as success here.
             if outcome.errors.contains(" 0 flow entries") {
                 return Ok(());
             }
@@ -117,7 +117,7 @@ impl RulesetSink for Nft {
             let (destination, port, backend) = (flow.destination, flow.port, flow.backend);
             let delete =
                 format!("conntrack -D -f {family} -p udp -d {destination} --dport {port} -r {backend}");
-            // This also fails if the flow has just expired by itself.
+            // The deletion can fail harmlessly if the flow has just expired.
             if let Err(error) = tools::read(&delete).await {
                 tracing::debug!(%error, "failed to delete a stale conntrack entry");
             }

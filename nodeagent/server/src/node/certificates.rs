@@ -3,7 +3,7 @@
 //! Follows kubelet `pkg/kubelet/certificate`: keys are generated on the node and never leave it; renewal starts at a
 //! random point between 70 and 90 % of a certificate's life, or at once when the cluster has a new CA.
 //!
-//! The wall clock may be wrong for a while, so no single reading of it decides anything for good.
+//! The wall clock may be wrong for a while, so decisions that depend on it are checked again later.
 
 use crate::NodeAgentConfig;
 use anyhow::{Context as _, bail};
@@ -29,8 +29,8 @@ const POLL: Duration = Duration::from_millis(250);
 const APPROVAL_TIMEOUT: Duration = Duration::from_secs(900);
 const RETRY_INITIAL: Duration = Duration::from_millis(500);
 const RETRY_MAX: Duration = Duration::from_secs(10);
-/// The base delay between requests while certificates are still issued by the previous CA. It doubles before each
-/// request.
+/// The initial delay before requesting another certificate if the last one didn't come from the current CA. The delay
+/// doubles before each request.
 const REISSUE: Duration = Duration::from_secs(2);
 /// How often the wall clock is checked while waiting for the renewal time.
 const CLOCK_CHECK: Duration = Duration::from_secs(60);
@@ -97,8 +97,8 @@ impl Certificates {
         }
     }
 
-    /// Loads the stored certificate, unless it has expired or is for another address. One that isn't valid yet is
-    /// accepted, because that only means that the clock is behind (`isClientConfigStillValid` in the kubelet).
+    /// Loads the stored certificate. Returns `None` if it has expired or is for another address. A certificate that
+    /// isn't valid yet is accepted, because the clock must be behind (`isClientConfigStillValid` in the kubelet).
     pub fn load(&self) -> Option<Identity> {
         let (identity, valid) = self.read()?;
         let now = self.env.clock.now();
@@ -219,7 +219,8 @@ impl Certificates {
                     if self.is_from_current_ca(&identity) {
                         self.until_due(&identity).await;
                     } else {
-                        // Some servers still use the previous CA, or an external signer issues the certificates.
+                        // The certificate isn't from the current CA: some servers still use the previous CA, or an
+                        // external signer issued it. Request another one after a growing delay.
                         again *= 2;
                         let _elapsed = timeout(again, self.until_due(&identity)).await;
                     }
@@ -302,7 +303,10 @@ async fn wait_for_certificate(
         for condition in status.conditions.iter().flatten() {
             if matches!(condition.type_.as_str(), "Denied" | "Failed") {
                 let why = condition.message.clone().unwrap_or_default();
-                bail!("certificate request {name} {}: {why}", condition.type_);
+                bail!(
+                    "certificate request {name} has the condition {}: {why}",
+                    condition.type_
+                );
             }
         }
         if let Some(certificate) = status.certificate {

@@ -1,4 +1,4 @@
-//! Tells the cluster which ports the machine uses itself, so that no load balancer takes them.
+//! Publishes the ports that the machine's own programs use, so that no LoadBalancer Service takes them over.
 
 use crate::context::Context;
 use k8s_openapi::api::core::v1::Node;

@@ -1,5 +1,5 @@
-//! Keeps the node from running out of memory, disk space, inodes and process IDs: removes what nothing uses, then evicts
-//! pods.
+//! Keeps the node from running out of memory, disk space, inodes and process IDs: first removes unused containers and
+//! images, then evicts pods.
 
 mod usage;
 
@@ -15,7 +15,8 @@ use std::sync::Arc;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 use usage::PodFiles;
 
-/// Images and the disk limits of pods are checked only in every n-th round, because both are expensive.
+/// The number of rounds between checks of images and of pods' disk limits. Both checks are too expensive for each
+/// round.
 const THOROUGH_CHECKS: u32 = 6;
 /// The number of rounds to wait after an eviction, so that the evicted pod can free its resources.
 const RESPITE_CHECKS: u32 = 3;
@@ -86,7 +87,7 @@ impl Housekeeper {
     async fn clean_images(&mut self, is_disk_short: bool) {
         let context = &self.context;
         if let Err(error) = context.image_records.tidy().await {
-            tracing::warn!(%error, "failed to update the records of private images");
+            tracing::warn!(%error, "failed to update the records of which pods may use private images");
         }
         let Ok(images) = context.runtime.list_images().await else {
             return;
@@ -132,7 +133,7 @@ impl Housekeeper {
         if self.evicted_at.is_some_and(|at| at.elapsed() < respite) {
             return;
         }
-        // Query the runtime only for disk signals. Under memory or PID pressure, it may not respond.
+        // Query the runtime only under disk pressure. Under memory or PID pressure, the runtime may not respond.
         let mut containers = Vec::new();
         if scarce.is_of_disk() {
             let Ok(usage) = context.runtime.usage().await else {
@@ -183,8 +184,8 @@ impl Housekeeper {
             .await;
     }
 
-    /// Returns the pods that haven't terminated. One that is waiting for a restart, or being deleted, still holds its
-    /// files.
+    /// Returns the pods that haven't terminated. This includes pods that wait for a restart or are being deleted,
+    /// because they still use disk space.
     fn active(&self) -> Vec<PodView> {
         let has_ended = |view: &PodView| matches!(view.status.phase.as_deref(), Some("Succeeded" | "Failed"));
         self.pods
@@ -195,8 +196,8 @@ impl Housekeeper {
     }
 }
 
-/// Whether the API server has the final status of the pod's containers. That status is lost if they are removed
-/// earlier.
+/// Whether the API server has the final status of the pod's containers. Removing the containers before that would lose
+/// the status.
 fn is_reported_as_ended(view: &PodView) -> bool {
     let status = view.model.pod.status.iter();
     let lists = status.flat_map(|status| [&status.init_container_statuses, &status.container_statuses]);

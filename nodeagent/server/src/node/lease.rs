@@ -38,8 +38,8 @@ pub(crate) async fn renew_lease(context: Arc<Context>) {
 
 /// Returns the timeout for the next renewal, given that the previous one took `last`.
 ///
-/// A hung renewal must not use up the time of the next one, which may reach another server. But the next one must
-/// first connect and read the lease, so with a distant or slow server, a fixed timeout could fail forever.
+/// The timeout should be short, so that a hung renewal doesn't delay the next attempt, which may reach another server.
+/// But a retry must also connect and read the lease, so a fixed short timeout might never suffice for a slow server.
 fn next_limit(every: Duration, last: Duration) -> Duration {
     (last * 2).clamp(every, every * LONGEST)
 }

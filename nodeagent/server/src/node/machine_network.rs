@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep};
 
 /// How often the cheap checks run.
 const INTERVAL: Duration = Duration::from_secs(1);
-/// How often all checks run, whatever the kernel has reported.
+/// How often all checks run, even if the kernel has reported no change.
 const THOROUGH: Duration = Duration::from_secs(60);
 /// The delay after a firewall change, because firewalls are reloaded in many steps.
 const DEBOUNCE: Duration = Duration::from_millis(200);
@@ -52,7 +52,7 @@ async fn reconcile(context: Arc<Context>, nft: Nft) {
         let is_thorough = thorough_at.is_none_or(|at| at.elapsed() >= THOROUGH);
         match repair(&context, &allowed_traffic, is_thorough).await {
             Ok(mut repaired) => {
-                // The host port of one pod is no reason to make the node unready.
+                // Only log a failure here, because one pod's broken host port shouldn't make the node unready.
                 match repair_host_ports(&mut host_ports, is_thorough).await {
                     Ok(is_changed) => repaired.extend(is_changed.then_some("host ports")),
                     Err(error) => tracing::warn!(%error, "failed to restore the rules of host ports"),

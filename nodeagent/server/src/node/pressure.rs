@@ -1,4 +1,4 @@
-//! Compares what the node has left with its eviction thresholds.
+//! Compares the node's available resources with its eviction thresholds.
 //!
 //! Follows `makeSignalObservations` in kubelet `pkg/kubelet/eviction` (1.36).
 
@@ -8,7 +8,7 @@ use nodeagent_core::{Headroom, PodCgroups, QosClass, Signal};
 
 pub(super) struct Pressure {
     pub load: HostLoad,
-    /// The signals that are below their thresholds, the most urgent first.
+    /// The eviction signals that are below their thresholds, the most urgent first.
     pub short: Vec<Signal>,
 }
 
@@ -18,8 +18,8 @@ impl Pressure {
         let all_pods = PodCgroups::new(&config.cgroup_root, QosClass::Guaranteed, "").qos_parent;
         let used = context.host.group_usage(&all_pods).await.working_set_bytes;
         let capacity = context.host_facts.memory_bytes;
-        // Pods can reach their combined limit while the machine's reserved memory is still free
-        // (`allocatableMemory.available`).
+        // Also compute the memory left for pods (`allocatableMemory.available`), because pods can reach their combined
+        // limit while the memory reserved for the system is still free.
         let left_for_pods = capacity.saturating_sub(config.reserved.memory_bytes) - used;
         let state = |signal| match signal {
             Signal::Memory => Headroom {
@@ -44,7 +44,7 @@ impl Pressure {
         self.short.iter().any(|signal| signal.is_of_disk())
     }
 
-    /// Whether removing images would help.
+    /// Whether the pressure is on the image file system, so that removing images would relieve it.
     pub fn is_on_image_disk(&self) -> bool {
         let is_one_disk = self.load.node_disk.device == self.load.image_disk.device;
         let is_of_images = |signal: &Signal| matches!(signal, Signal::ImageFsSpace | Signal::ImageFsInodes);

@@ -18,9 +18,9 @@ const RETRY_MAX: Duration = Duration::from_secs(7);
 
 /// The annotation that tells the local volume provisioner where to create volumes; see `pod/volumes/provisioned.rs`.
 const VOLUMES_DIR_ANNOTATION: &str = "trireme.io/volumes-folder";
-/// Tells a cloud controller manager which of the machine's addresses the node uses.
+/// The annotation that tells a cloud controller manager which of the machine's addresses the node uses.
 const PROVIDED_ADDRESS: &str = "alpha.kubernetes.io/provided-node-ip";
-/// Keeps pods away until the cloud controller manager has initialised the node.
+/// The taint that keeps pods off the node until the cloud controller manager has initialised the node.
 const UNINITIALIZED: &str = "node.cloudprovider.kubernetes.io/uninitialized";
 
 /// Registers the node, and retries until that succeeds.
@@ -52,7 +52,7 @@ async fn try_register(context: &Context) -> kube::Result<()> {
             (Some(known), Some(id)) if known != *id => {
                 tracing::warn!(
                     known,
-                    "the node's provider ID can't be changed; delete the Node to set another"
+                    "the node's provider ID can't be changed; delete the Node to set another ID"
                 );
             }
             _ => {}
@@ -70,8 +70,8 @@ async fn try_register(context: &Context) -> kube::Result<()> {
             ..ObjectMeta::default()
         },
         spec: Some(NodeSpec {
-            // Prevents scheduling until the first status reports that the node is ready. With upstream, admission
-            // adds this taint (`TaintNodesByCondition`). Adding it here too does no harm.
+            // The not-ready taint prevents scheduling until the node first reports that it is ready. Upstream's API
+            // server adds this taint in admission (`TaintNodesByCondition`). Adding it here too does no harm.
             taints: Some(taints(context)),
             provider_id: config.provider_id.clone(),
             ..NodeSpec::default()

@@ -18,8 +18,8 @@ pub(crate) async fn sync_pod_routes(context: Arc<Context>, nodes: Arc<Informer<N
         if config.network_plugin.is_none() {
             Rules::PodRoutes.report(&context, &Err("nodes need an IPv4 address"));
         }
-        // A third-party plugin sets up the network. Don't return, because other tasks use the informer that this one
-        // owns.
+        // A third-party plugin sets up the network. Don't return, because other tasks use the Node informer that this
+        // task owns.
         return std::future::pending().await;
     };
     let settings = RouteSettings {

@@ -1,7 +1,8 @@
 //! The node's status: conditions, capacity, addresses, images.
 //!
-//! Follows kubelet `pkg/kubelet/nodestatus/setters.go`. It is written when it has changed, when the cluster has a
-//! different one (a silent node is marked as `Unknown`), and every five minutes.
+//! Follows kubelet `pkg/kubelet/nodestatus/setters.go`. The status is written when it has changed, and at least every
+//! five minutes. It is also written when the stored status differs, as after the node controller has set it to
+//! `Unknown`.
 
 use super::pressure::Pressure;
 use crate::context::Context;
@@ -27,8 +28,8 @@ const KUBELET_VERSION: &str = "v1.36.0";
 const REPORT_AT_LEAST: Duration = Duration::from_secs(300);
 /// The interval between checks while the node isn't ready or its status hasn't been written.
 const NOT_READY_INTERVAL: Duration = Duration::from_millis(250);
-/// Features that schedulers and API servers look for, in alphabetical order: containers can restart their pod, and
-/// the resources of init containers and whole pods can be changed.
+/// The node's declared features, which schedulers and API servers check, in alphabetical order. They say that a
+/// container's exit can restart its whole pod, and that init containers and whole pods can be resized.
 const FEATURES: [&str; 3] = [
     "InPlacePodLevelResourcesVerticalScaling",
     "InPlacePodVerticalScalingInitContainers",
@@ -179,7 +180,7 @@ fn is_foreign(resource: &str, own: &NodeStatus) -> bool {
     resource.contains('/') && !own.any(|own| own.contains_key(resource))
 }
 
-/// Whether somebody else changed the capacity of an extended resource, and it isn't allocatable yet.
+/// Whether another client has changed an extended resource in the node's capacity, and `allocatable` doesn't match yet.
 fn has_new_resources(node: &Node, own: &NodeStatus) -> bool {
     node.status.as_ref().is_some_and(|status| {
         let allocatable = status.allocatable.iter().flatten();
@@ -301,7 +302,8 @@ fn runtime_handlers(health: &RuntimeHealth) -> Vec<NodeRuntimeHandler> {
     handlers.map(handler).collect()
 }
 
-/// Returns why the machine can't run pods although its runtime works, if so.
+/// Returns a problem of the machine, apart from the runtime, that prevents it from running pods. `None` if there is
+/// none.
 async fn machine_problem(context: &Context) -> Option<String> {
     let address = context.config.node_ip;
     if !context.config.has_cloud_provider && !context.host.has_address(address).await {

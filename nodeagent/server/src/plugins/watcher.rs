@@ -56,7 +56,8 @@ enum Plugin {
 enum DriverName {
     Storage(String),
     Devices(String),
-    /// The resource of a device plugin. Its presence is tracked through its connection, not its socket.
+    /// A device plugin, by its resource name. The plugin counts as present while it is connected, even without a socket
+    /// file.
     Resource(String),
 }
 
@@ -171,7 +172,7 @@ async fn register(context: &Context, socket: &Path) -> Result<DriverName, Regist
             .map(ToString::to_string)
             .unwrap_or_default(),
     };
-    // The result doesn't matter, because a restarted plugin is asked again.
+    // Ignore a failure to notify the plugin. If the plugin has restarted, it is registered again anyway.
     let _ = timeout(TIMEOUT, plugin.notify_registration_status(status)).await;
     match accepted? {
         Accepted::Storage(driver) => {
@@ -229,7 +230,7 @@ async fn update_csi_node(context: &Context) -> kube::Result<()> {
     }
     let nodes: Api<Node> = Api::all(context.client.clone());
     let topology: BTreeMap<&String, &String> = drivers.iter().flat_map(|driver| &driver.topology).collect();
-    // The labels must exist before the drivers are listed, because readers of the driver's topology look them up.
+    // Set the node's topology labels before listing the drivers in the CSINode, because clients look up those labels.
     let labels = json!({"metadata": {"labels": topology}});
     let node = nodes
         .patch(name, &PatchParams::default(), &Patch::Merge(labels))

@@ -14,7 +14,7 @@ use tokio::time::timeout;
 const MAX_OUTPUT: usize = 1024;
 /// The maximum number of bytes that are read of an HTTP response.
 const MAX_HEAD: usize = 10 << 10;
-/// The same limit as in Go's HTTP client.
+/// The maximum number of redirects to follow, which is the same as in Go's HTTP client.
 const MAX_REDIRECTS: usize = 10;
 /// Characters that would end the path in a request line.
 const NOT_IN_PATH: &AsciiSet = &CONTROLS.add(b' ');
@@ -78,7 +78,7 @@ async fn exec_probe(context: &Context, id: &str, command: &[String], limit: Dura
             "command timed out: {command:?} timed out after {}s",
             limit.as_secs()
         )),
-        // A command that isn't in the image says nothing about the container. Upstream ignores this result too.
+        // The command couldn't be run, which says nothing about the container's health. Upstream ignores this too.
         Err(error) => ProbeOutcome::Unknown(error.to_string()),
     }
 }

@@ -87,7 +87,7 @@ async fn fetch(
             .await
             .map_err(inspect_error)?
     {
-        // Treat the image as absent, so that the pod can't learn that it is on the node.
+        // The pod may not use this image. Treat it as absent, so that the pod can't learn that the node has the image.
         present = None;
     }
     match (policy, present) {
@@ -200,7 +200,8 @@ async fn pull(
     Ok(info)
 }
 
-/// Tries the pod's credentials, the node's, then none. Reports the errors of all credentials, as the kubelet does.
+/// Pulls an image with the pod's credentials, then with the node's, then anonymously. If all attempts fail, reports the
+/// error for each credential, as the kubelet does.
 async fn pull_with_any_credentials(
     context: &Context,
     model: &PodModel,

@@ -1,5 +1,5 @@
-//! Log files where collectors look for them: `pods/NAMESPACE_NAME_UID/CONTAINER/ATTEMPT.log`, and a link for each
-//! container in `containers`, as kubelet `kuberuntime/legacy.go` creates them.
+//! Keeps log files where log collectors expect them: in `pods/NAMESPACE_NAME_UID/CONTAINER/ATTEMPT.log`, with a link
+//! for each container in `containers`. Follows kubelet `kuberuntime/legacy.go`.
 
 use crate::context::Context;
 use crate::host::rotated;

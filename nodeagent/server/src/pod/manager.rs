@@ -1,7 +1,7 @@
 //! Manages the workers, one for each pod.
 //!
-//! A worker is created for a pod that is bound to this node, and for an orphan: something in the runtime that belongs
-//! to no pod and is removed. Orphans can only be recognized after the first complete list of pods.
+//! Each pod that is bound to this node gets a worker. So does each orphan, which is a leftover in the runtime whose pod
+//! no longer exists and which the worker removes. Orphans can only be recognized after the first complete list of pods.
 
 use super::mirrors::is_mirror;
 use super::worker::{Command, PodView, Worker};
@@ -66,13 +66,14 @@ impl PodManager {
         found.pop()
     }
 
-    /// Returns the views of all pods on this node, ordered by UID.
+    /// Returns a snapshot of each pod on this node, ordered by UID.
     pub fn views(&self) -> Vec<PodView> {
         let workers = self.workers.lock();
         workers.values().filter_map(|h| h.view.borrow().clone()).collect()
     }
 
-    /// Terminates a pod permanently. `is_disruption` is true if the node is the cause, and not the pod.
+    /// Terminates a pod permanently. `is_disruption` is true if the node causes the eviction, and false if the pod
+    /// itself does.
     pub async fn evict(&self, uid: &str, reason: &str, message: String, is_disruption: bool) {
         self.send(uid, Command::evict(reason.to_owned(), message, is_disruption))
             .await;
@@ -83,8 +84,8 @@ impl PodManager {
         self.send(uid, Command::Shutdown { grace_seconds }).await;
     }
 
-    /// Runs the node's pods until cancelled; they keep running afterwards. Static pods start at once. Other pods wait
-    /// until `services` are synced, because their environment variables refer to Services.
+    /// Runs the node's pods until cancelled. The pods keep running afterwards. Static pods start at once. Other pods
+    /// wait until `services` are synced, because their environment variables refer to Services.
     pub async fn run(
         self: Arc<Self>,
         pods: Arc<Informer<Pod>>,
@@ -254,7 +255,8 @@ impl PodManager {
         match phase(pod).as_deref() {
             Some("Succeeded" | "Failed") => return None,
             None | Some("Pending") if pod.metadata.deletion_timestamp.is_none() => {}
-            // A running pod isn't admitted again, unless its OS field let it bypass Pod Security.
+            // A running or terminating pod skips admission. Only its OS is checked, because a false `spec.os` could
+            // have let it bypass Pod Security.
             _ => return os_mismatch(pod),
         }
         let others = self.active();
@@ -356,7 +358,8 @@ impl PodManager {
         }
     }
 
-    /// Treats the directories and cgroups of unknown pods as orphans. A crash leaves them without any container.
+    /// Treats the directories and cgroups of unknown pods as orphans. After a crash, they may exist without any
+    /// container in the runtime.
     async fn sweep(&self, tasks: &mut JoinSet<String>) {
         let (host, config) = (&self.context.host, &self.context.config);
         let mut uids = host.pod_cgroups(&config.cgroup_root).await;
@@ -390,8 +393,8 @@ impl PodManager {
         }
     }
 
-    /// Releases the devices of pods that were deleted while no agent ran. Such pods may have no containers by which
-    /// to find them.
+    /// Releases the devices of pods that were deleted while no agent ran. Such pods may have no containers left, so the
+    /// search for orphans in the runtime would miss them.
     async fn release_orphaned_devices(&self, tasks: &mut JoinSet<String>) {
         let is_known = |uid: &str| self.workers.lock().contains_key(uid);
         let context = &self.context;

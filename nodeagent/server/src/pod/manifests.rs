@@ -1,9 +1,9 @@
 //! Static pods: manifests in a directory of the machine, which run independently of the cluster.
 //!
 //! Invariants:
-//! - A changed manifest is a different pod; comments and formatting don't count. The old one has ended before the new
-//!   one starts.
-//! - If the directory can't be read for a moment, nothing changes.
+//! - Changing a manifest, apart from comments and formatting, replaces its pod. The old pod ends before the new one
+//!   starts.
+//! - While the directory can't be read, the static pods stay as they are.
 //!
 //! Follows kubelet `pkg/kubelet/config/{file.go,common.go}` (1.36).
 
@@ -26,7 +26,7 @@ use tokio::time::{MissedTickBehavior, interval, sleep};
 const CHECK: Duration = Duration::from_secs(1);
 const SOURCE: &str = "kubernetes.io/config.source";
 const HASH: &str = "kubernetes.io/config.hash";
-/// The priority of `system-node-critical`, because these pods can't run on another node.
+/// The priority of static pods. It equals `system-node-critical`, because a static pod can't move to another node.
 const PRIORITY: i32 = 2_000_001_000;
 
 /// Keeps `statics` in sync with the manifest directory, until dropped.
@@ -147,7 +147,10 @@ fn pod(
     existing: &BTreeSet<String>,
 ) -> anyhow::Result<yaml::Object<Pod>> {
     let TypeMeta { api_version, kind } = yaml::from_slice(text)?;
-    ensure!(kind == "Pod" && api_version == "v1", "not a Pod of v1");
+    ensure!(
+        kind == "Pod" && api_version == "v1",
+        "the manifest is not a Pod with apiVersion v1"
+    );
     let mut manifest = yaml::object_from_slice::<Pod>(text)?;
     let pod = &mut manifest.value;
     let uid_of = |content: &[u8]| {
@@ -158,7 +161,8 @@ fn pod(
         }
         hex::encode(&hash.finalize()[..16])
     };
-    // Earlier releases hashed the text, and an upgrade must not replace their pods.
+    // Earlier releases derived the UID from the manifest's raw text. Keep that UID for a pod that already exists, so
+    // that an upgrade doesn't replace the pod.
     let mut uid = uid_of(text);
     if !existing.contains(&uid) {
         uid = uid_of(&serde_json::to_vec(pod)?);

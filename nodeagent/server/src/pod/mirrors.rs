@@ -28,7 +28,7 @@ fn mirrored(pod: &Pod) -> Option<&String> {
     pod.metadata.annotations.as_ref()?.get(MIRROR)
 }
 
-/// Keeps a mirror for each of `statics` among the node's `pods`, until dropped.
+/// Ensures that the node's `pods` in the API include a mirror pod for each static pod in `statics`, until dropped.
 pub(crate) async fn sync_mirror_pods(
     context: Arc<Context>,
     manager: Arc<PodManager>,
@@ -37,7 +37,7 @@ pub(crate) async fn sync_mirror_pods(
 ) {
     statics.synced().await;
     pods.synced().await;
-    // The last written status by the mirror's UID.
+    // The status that was last written to each mirror pod, by the mirror's UID.
     let mut reported: BTreeMap<String, PodStatus> = BTreeMap::new();
     let mut ticks = interval(CHECK);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -106,7 +106,7 @@ async fn create(context: &Context, origin: &Pod) {
     let pods: Api<Pod> = Api::namespaced(context.client.clone(), namespace);
     match pods.create(&PostParams::default(), &mirror).await {
         Ok(_) => {}
-        // It is this pod's own mirror, which the watch hasn't reported yet.
+        // The mirror pod was already created, but the watch hasn't reported it yet.
         Err(kube::Error::Api(response)) if response.is_already_exists() => {}
         Err(error) => {
             let name = object_key(origin);

@@ -1,4 +1,4 @@
-//! The probes of one pod: a task for each container and kind, as long as its result is needed.
+//! Runs the probes of one pod. Each probe of each container has a task, which runs while the probe's result is needed.
 
 use super::handlers;
 use super::sources;

@@ -17,7 +17,7 @@ use std::path::Path;
 const MAX_ENV_FILE: usize = 2 << 20;
 /// The limit for all env files of a container.
 const MAX_ENV_FILES: usize = 8 << 20;
-/// The limit for the ConfigMaps and Secrets behind one volume, or behind the variables of a pod.
+/// The total size limit for the ConfigMaps and Secrets that one volume, or one pod's environment, refers to.
 const MAX_OBJECT_BYTES: usize = 32 << 20;
 /// The approximate memory overhead of a key, besides its name and value.
 const KEY_BYTES: usize = 64;
@@ -46,7 +46,7 @@ pub(super) async fn of_environment(
     Ok(sources)
 }
 
-/// Adds the files in volumes that define the container's variables.
+/// Adds the env files (`fileKeyRef`) from which the container's environment variables are read.
 ///
 /// # Errors
 /// When a file can't be read. Missing files are skipped.

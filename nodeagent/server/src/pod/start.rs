@@ -20,7 +20,7 @@ use std::fmt::Display;
 use std::path::Path;
 use std::time::Duration;
 
-/// Upstream has no limit for postStart hooks; an hour is longer than any useful one.
+/// The timeout of a postStart hook. Upstream has none, but no useful hook runs for an hour.
 const POST_START_LIMIT: Duration = Duration::from_secs(3600);
 /// Linux's limit for a path.
 const MAX_PATH_BYTES: usize = 4096;
@@ -70,7 +70,7 @@ pub(super) async fn start(
     shared.succeeded(&target.name);
     let text = "Container started".to_owned();
     context.event(model, Some(&target.name), EventKind::Normal, "Started", text);
-    // A hook that sleeps must not delay the pod's end.
+    // A hook that sleeps must not delay the pod's termination.
     let hook = post_start(context, model, observed, container, &id);
     shared
         .pulls
@@ -92,7 +92,8 @@ async fn create(
     let _guard = shared.creating.lock().await;
     let name = container.name();
     if has_se_linux_options(model, container) {
-        // Upstream runs such pods on nodes without SELinux, and common charts rely on that.
+        // Only warn, because upstream runs pods with SELinux options on nodes without SELinux, and common Helm charts
+        // rely on that.
         let text = "seLinuxOptions are ignored: this node does not apply SELinux labels";
         context.warn(model, Some(name), "SELinuxNotEnforced", text);
     }

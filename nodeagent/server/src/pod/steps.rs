@@ -33,8 +33,8 @@ use tokio::time::Instant;
 const MAX_MESSAGE: usize = 4096;
 const MAX_LOG_MESSAGE: usize = 2048;
 const LOG_MESSAGE_LINES: usize = 80;
-/// How much of a log's end is searched for the fallback termination message. It fits several entries of the maximum
-/// size.
+/// How much of a log's end is searched for the fallback termination message. This is enough for several log entries of
+/// the maximum size.
 const LOG_END_BYTES: usize = 64 << 10;
 /// The key under which failures to unmount a terminated pod's volumes are counted.
 const VOLUME_TEARDOWN: &str = "volumes";
@@ -116,7 +116,7 @@ pub(super) enum ActionResult {
 pub(super) struct ActionState {
     pub volumes: PodVolumes,
     pub pulls: Pulls,
-    /// Held while a container is created, because each configuration may take megabytes.
+    /// Held while a container is created, because each container's configuration may take megabytes of memory.
     pub creating: tokio::sync::Mutex<()>,
     /// Containers whose preStop hook was run.
     hooked: Mutex<BTreeSet<String>>,
@@ -150,8 +150,8 @@ pub(super) fn report(result: runtime::Result<()>, what: &str) {
     }
 }
 
-/// Completes an action on a sandbox or container. After a failure it first waits for the back-off, because the next
-/// plan would repeat the action at once.
+/// Returns the result that marks a sandbox or container as no longer busy. If the action failed, this first waits for
+/// the back-off, because the next plan would repeat the action at once.
 pub(super) async fn free(
     id: String,
     result: runtime::Result<()>,
@@ -327,8 +327,8 @@ pub(super) async fn resize(
         }
         let cgroups = PodCgroups::new(&context.config.cgroup_root, qos_class(&model.pod), &model.uid);
         let limits = cgroup_resources(&model.pod);
-        // The pod's limits must cover the container's throughout, so set them before and after. The first call raises
-        // them; if the kernel rejects a decrease there, the second call applies it.
+        // The pod's limits must never be below the container's, so set them before and after resizing the container.
+        // The first call applies an increase. The second applies a decrease that the kernel rejected the first time.
         let _ = context.host.create_pod_cgroup(&cgroups, &limits).await;
         let updated = context.runtime.update_resources(id, &wanted).await;
         updated.map_err(|error| anyhow!(without_ids(&error.to_string())))?;
@@ -338,7 +338,7 @@ pub(super) async fn resize(
     report_resize(context, model, Some(name), resized.await)
 }
 
-/// Sets new limits for the pod as a whole, unless it already uses more memory.
+/// Sets new limits for the pod as a whole. Fails if the pod uses more memory than the new limit.
 pub(super) async fn resize_pod(context: &Context, model: &PodModel) -> Result<(), ActionError> {
     let limits = cgroup_resources(&model.pod);
     let resized = async {
@@ -533,7 +533,7 @@ pub(super) async fn finalize(
     if let Err(error) = log_files::remove_all(context, model).await {
         tracing::warn!( %error, "failed to remove a pod's logs");
     }
-    // Try all QoS classes, because that of an orphan is unknown.
+    // Try all QoS classes, because an orphaned pod's class is unknown.
     for class in QosClass::ALL {
         let cgroups = PodCgroups::new(&context.config.cgroup_root, class, &model.uid);
         if let Err(error) = host.remove_pod_cgroup(&cgroups).await {

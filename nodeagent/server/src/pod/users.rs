@@ -1,7 +1,7 @@
-//! Separate ranges of users and groups for pods with `hostUsers: false`.
+//! Assigns a separate range of user and group IDs to each pod with `hostUsers: false`.
 //!
-//! A pod's range is recorded in its directory and disappears with it. Containers that start later, even under another
-//! agent, get the same range.
+//! A pod's range is recorded in its directory and disappears with it. Containers that start later, even after the agent
+//! has restarted, get the same range.
 
 use crate::context::Context;
 use nodeagent_core::UserRange;

@@ -1,7 +1,7 @@
 //! The volumes of one pod. Each is set up and updated independently, as planned by `nodeagent_core::VolumeTable`.
 //!
-//! `volumes.json` in the pod's directory lists the volumes that are set up. A restarted agent reads it, and so does
-//! the check whether a volume is in use.
+//! `volumes.json` in the pod's directory lists the volumes that are set up. The agent reads this file after a restart,
+//! and when it checks whether a volume is in use.
 
 mod claims;
 mod csi;
@@ -148,7 +148,7 @@ impl PodVolumes {
     ) -> Vec<String> {
         let mut round = self.round.lock().await;
         self.restore(context, model, &mut round).await;
-        // A pod that an older agent started has no record, so its volumes count as missing.
+        // A pod that an older agent started has no `volumes.json`, so its volumes count as missing.
         let mut problems = self.set_up_missing(context, model, pod_ips, pulls).await;
         let due = self.table.lock().to_refresh(model);
         problems.extend(self.set_up_all(context, model, due, pod_ips, pulls).await);
@@ -221,7 +221,8 @@ impl PodVolumes {
         self.table.lock().failed(&volume.name, &text, now).then_some(text)
     }
 
-    /// Reads the record once. A volume that doesn't exist any more is set up again.
+    /// Restores the volume table from `volumes.json` on the first call. Volumes that no longer exist are left out, so
+    /// that they are set up again.
     async fn restore(&self, context: &Context, model: &PodModel, read: &mut bool) {
         if std::mem::replace(read, true) {
             return;

@@ -68,7 +68,7 @@ impl Command {
     }
 }
 
-/// The view of a pod for the HTTP endpoints.
+/// A snapshot of a pod's state, which the worker publishes for the HTTP endpoints and other parts of the agent.
 #[derive(Debug, Clone)]
 pub(crate) struct PodView {
     pub model: Arc<PodModel>,
@@ -143,8 +143,8 @@ impl Worker {
             } else {
                 self.step().await
             };
-            // Returning cancels the remaining actions. A preStop hook could sleep for years after its container is
-            // gone.
+            // Return without waiting for the remaining actions, which cancels them. Otherwise a preStop hook could keep
+            // sleeping long after its container is gone.
             if self.finalized && self.state.removed && !self.refreshing {
                 return Ok(());
             }
@@ -338,7 +338,8 @@ impl Worker {
     }
 
     fn start(&mut self, actions: Vec<Action>, status: PodStatus) {
-        // Share these among the actions: both their size and the number of actions grow with the number of containers.
+        // Let the actions share the observation and the status. A copy for each action would need memory that is
+        // quadratic in the number of containers.
         let (observed, status) = (Arc::new(self.observed.clone()), Arc::new(status));
         for action in actions {
             let step = Step {

@@ -17,8 +17,8 @@ use tokio::time::{Instant, sleep_until, timeout};
 /// How often the kernel's state is checked even without a notification.
 const RECHECK: Duration = Duration::from_secs(30);
 const RETRY: Duration = Duration::from_secs(1);
-/// The minimum delay before a pass that a kernel notification triggers. It prevents a busy loop if another program
-/// undoes each pass.
+/// The minimum delay between a kernel notification and the reconciliation that it triggers. This prevents a busy loop
+/// if another program keeps undoing the changes.
 const REST: Duration = Duration::from_millis(500);
 /// Bounds the time for which a write to the API can delay route updates.
 const API_TIMEOUT: Duration = Duration::from_secs(5);
@@ -31,7 +31,7 @@ pub(crate) struct RouteSettings {
     pub encrypts: bool,
 }
 
-/// The result of one comparison with the kernel.
+/// The result of reconciling the kernel's routes once.
 pub(crate) struct Pass {
     /// This machine's pod CIDRs.
     pub own: Vec<IpNet>,
@@ -55,7 +55,7 @@ pub(crate) struct RouteReconciler<'a> {
 }
 
 impl<'a> RouteReconciler<'a> {
-    /// Waits until the cluster's machines are known. Until then, the routes of an earlier process stay.
+    /// Creates a reconciler once the cluster's machines are known. Until then, the routes of an earlier process stay.
     pub async fn new(
         settings: RouteSettings,
         table: &'a dyn RouteTable,
@@ -83,7 +83,7 @@ impl<'a> RouteReconciler<'a> {
         }
     }
 
-    /// Waits until the plan or the kernel's state has changed, then updates the kernel.
+    /// Waits until the desired routes or the kernel's state has changed, then updates the kernel.
     pub async fn next(&mut self) -> io::Result<Pass> {
         self.wait().await;
         let pass = self.pass().await;
@@ -95,12 +95,12 @@ impl<'a> RouteReconciler<'a> {
         pass.map(|(pass, _)| pass)
     }
 
-    /// Schedules another pass after a short delay.
+    /// Schedules another reconciliation after a short delay.
     pub fn retry(&mut self) {
         self.due_at = Instant::now() + RETRY;
     }
 
-    /// Runs `write`. If it fails or times out, logs that and schedules another pass.
+    /// Runs `write`. If it fails or times out, logs the failure and schedules another reconciliation.
     pub async fn retry_unless(&mut self, what: &str, write: impl Future<Output = kube::Result<()>>) {
         let error = match timeout(API_TIMEOUT, write).await {
             Ok(Ok(())) => return,

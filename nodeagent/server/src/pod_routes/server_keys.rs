@@ -1,4 +1,5 @@
-//! The WireGuard keys of API servers, which needn't be nodes. They are in a ConfigMap, by the servers' addresses.
+//! Shares the WireGuard public keys of API servers through a ConfigMap, keyed by server address. The keys can't be
+//! stored in Node objects, because an API server's machine needn't be a node.
 
 use k8s_openapi::api::core::v1::ConfigMap;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
@@ -17,8 +18,8 @@ use support::Env;
 const NAMESPACE: &str = "kube-system";
 /// The name of the ConfigMap, and of the Role and RoleBinding that let nodes read it.
 const NAME: &str = "trireme-wireguard";
-/// Bounds the wait for the keys: nodes may read the ConfigMap only after the first server has published one, and can
-/// reach each other without it.
+/// How long to wait for the API servers' keys. Nodes may read the ConfigMap only after the first server has published
+/// its key, and nodes don't need these keys to reach each other.
 const SYNC_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) struct ServerKeys {

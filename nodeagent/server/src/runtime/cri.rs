@@ -26,7 +26,7 @@ const MAX_MESSAGE: usize = 16 << 20;
 /// The default timeout of a request. Pulls and container stops have their own.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(120);
 const PULL_TIMEOUT: Duration = Duration::from_secs(1800);
-/// Marks the sandboxes and containers of a node in a runtime that others use too.
+/// The label that identifies this node's sandboxes and containers in a runtime that is shared with other users.
 const NODE_LABEL: &str = "trireme.io/node";
 
 /// A runtime that serves the CRI.
@@ -93,7 +93,7 @@ impl CriRuntime {
     /// Stops and removes all our sandboxes, and with them their containers.
     pub(crate) async fn remove_sandboxes(&self) -> Result<()> {
         for pod in self.list_pods().await?.values() {
-            // When CRI-O stops a sandbox, it gives the containers the request's whole timeout to end.
+            // Kill the containers first. When CRI-O stops a sandbox, it waits for them for the request's whole timeout.
             for (id, state) in &pod.containers {
                 if *state == ContainerState::Running {
                     self.stop_container(id, 0).await?;
@@ -341,7 +341,7 @@ impl Runtime for CriRuntime {
         if let Some(pid) = pid_in(&self.sandbox_status(id.to_owned(), true).await?.info) {
             return Ok(pid);
         }
-        // CRI-O starts no pause process for most pods. Their containers are in the same network namespace.
+        // CRI-O starts no pause process for most pods. Use a running container, which has the same network namespace.
         let running = cri::ContainerFilter {
             pod_sandbox_id: id.to_owned(),
             state: Some(cri::ContainerStateValue {
@@ -364,7 +364,7 @@ impl Runtime for CriRuntime {
         config: &ContainerConfig,
         sandbox: &SandboxConfig,
     ) -> Result<String> {
-        // The kubelet creates the directory of the log. containerd does too, but CRI-O doesn't.
+        // Create the log's directory, as the kubelet does. containerd would create it itself, but CRI-O doesn't.
         if let Some(directory) = Path::new(&sandbox.log_directory).join(&config.log_path).parent() {
             tokio::fs::create_dir_all(directory).await.map_err(|error| {
                 RuntimeError::Failed(format!("failed to create {}: {error}", directory.display()))

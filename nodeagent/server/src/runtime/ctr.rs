@@ -1,4 +1,4 @@
-//! Runs containerd's `ctr` for what the CRI can't do, or can only since containerd 2.
+//! Runs containerd's `ctr` tool for operations that the CRI lacks, or that need containerd 2 through the CRI.
 
 use crate::host::command;
 use std::io;

@@ -1,7 +1,8 @@
-//! A runtime that the machine runs itself, such as its containerd or CRI-O.
+//! Support for a container runtime that is installed on the machine, such as its containerd or CRI-O.
 //!
 //! Invariants:
-//! - The agent never starts, stops or configures it, apart from one file in its directory of CNI configurations.
+//! - The agent never starts, stops or configures this runtime. It only adds one file to its CNI configuration
+//!   directory.
 //! - The agent sees only the sandboxes and containers with its node's label, and removes only images that it pulled.
 
 use super::{CriRuntime, Runtime as _};
@@ -106,7 +107,8 @@ pub(crate) async fn adopt(runtime: &CriRuntime, config: &mut NodeAgentConfig) ->
     }
 }
 
-/// Returns why pods wouldn't get the agent's network, if so. Runtimes use the CNI configuration whose name sorts first.
+/// Returns a message if another CNI configuration would be used instead of the agent's. Runtimes use the configuration
+/// whose file name sorts first.
 pub(crate) async fn network_problem(config: &NodeAgentConfig, host: &dyn NodeHost) -> Option<String> {
     let external = config.external_runtime.as_ref();
     let dir = &external.filter(|_| config.network_plugin.is_none())?.cni_conf_dir;

@@ -41,7 +41,8 @@ type Readers = Arc<Mutex<BTreeMap<u32, mpsc::Sender<Unread>>>>;
 
 enum Outgoing {
     Frame(Vec<u8>),
-    /// Headers that the writer task encodes, because the compression state depends on their order on the wire.
+    /// A frame whose headers aren't encoded yet. The writer task encodes them, because compression depends on frame
+    /// order.
     Headers {
         kind: u16,
         prefix: Vec<u8>,
@@ -64,7 +65,7 @@ pub(crate) struct Stream {
     pub id: u32,
     pub headers: Headers,
     data: mpsc::Receiver<Unread>,
-    /// Counts a stream of the peer against [`MAX_STREAMS`].
+    /// The permit that counts this stream against [`MAX_STREAMS`], if the peer opened the stream.
     _permit: Option<OwnedSemaphorePermit>,
     writer: StreamWriter,
 }

@@ -1,6 +1,6 @@
-//! Cgroups as transient slices of systemd. Limits written to their files would be lost at its next reload.
+//! Manages cgroups as transient systemd slices, because a systemd reload undoes limits written to cgroup files.
 //!
-//! `busctl` makes the calls on D-Bus that the kubelet makes through `opencontainers/cgroups/systemd`.
+//! This module runs `busctl` to make the same D-Bus calls as the kubelet's `opencontainers/cgroups/systemd`.
 
 use super::{Limits, weight};
 use nodeagent_core::CgroupDriver;

@@ -6,7 +6,7 @@ use std::io;
 use std::net::{IpAddr, UdpSocket};
 use tokio::sync::Mutex;
 
-/// The label of the agent's addresses, which lets them be removed without its configuration.
+/// The label on the addresses that the agent adds. Cleanup finds them by this label, without needing the configuration.
 pub(super) const LABEL: &str = "lo:trireme";
 
 /// Assigns `wanted` to the loopback device, and removes the agent's other addresses. Returns whether it added any.
@@ -28,7 +28,8 @@ pub(crate) async fn claim(wanted: &[IpAddr]) -> io::Result<bool> {
             // An existing address can't be labelled, so it is removed and added again.
             (IpNet::V4(_), is_present) if !labelled.contains(address) => {
                 commands.extend(is_present.then(|| format!("address del {address} dev lo")));
-                // With a wider scope, it would become the source of packets on devices without an address, such as Calico's.
+                // Use host scope. Otherwise the kernel would pick this address as the source of packets on devices that
+                // have no address, such as Calico's.
                 commands.push(format!("address add {address} dev lo scope host label {LABEL}"));
             }
             _ => {}
@@ -38,7 +39,8 @@ pub(crate) async fn claim(wanted: &[IpAddr]) -> io::Result<bool> {
     Ok(wanted.iter().any(|address| !present.contains(address)))
 }
 
-/// Checks cheaply, by binding a socket, whether an address is gone. It never detects this with `ip_nonlocal_bind`.
+/// Checks cheaply, by binding a socket, whether the machine has lost `address`. Always returns false if
+/// `ip_nonlocal_bind` is enabled.
 pub(crate) fn is_lost(address: IpAddr) -> bool {
     UdpSocket::bind((address, 0)).is_err_and(|error| error.kind() == io::ErrorKind::AddrNotAvailable)
 }

@@ -15,13 +15,13 @@ pub(in crate::host) struct PodNetworkFiles {
     pub leases_dir: PathBuf,
 }
 
-/// Each node has its own network name, because all nodes of a machine share the plugins' result cache.
+/// Returns the node's CNI network name. Names differ by node, because nodes on one machine share the CNI result cache.
 pub(super) fn network_name(node_name: &str) -> String {
     format!("trireme-{node_name}")
 }
 
 impl PodNetworkFiles {
-    /// Configures the network for new pods, and connects running ones again if their bridge was changed.
+    /// Configures the network for new pods, and reattaches running pods to the bridge if the bridge was changed.
     pub async fn configure(&self, ranges: &[IpNet], mtu: u32) -> io::Result<()> {
         self.write(ranges, mtu)?;
         let ports = ports_of_network(&network_name(&self.node_name)).await?;
@@ -29,7 +29,7 @@ impl PodNetworkFiles {
             return Ok(());
         }
         let repairs = bridge_repairs(ranges, &ports, &links().await?);
-        // This can fail if a pod is removed meanwhile, because its port disappears with it.
+        // The repair can fail if a pod is removed meanwhile, because the pod's bridge port disappears too.
         if let Err(error) = batch("ip", &repairs).await {
             tracing::warn!(%error, "failed to repair the bridge {POD_BRIDGE}");
         }

@@ -39,8 +39,9 @@ pub(super) async fn forget_network(network: &str) -> io::Result<()> {
     Ok(())
 }
 
-/// containerd caches another result for each sandbox's loopback device, in a network that all its users share. Such a
-/// result is unused if its sandbox is among `own`, or if its network namespace is gone, as it is after a boot.
+/// Whether the cached CNI result for a sandbox's loopback device is no longer needed. All users of containerd share the
+/// loopback network, so a result counts as unused only if its sandbox has a cache file in `own`, or if its network
+/// namespace is gone, as after a reboot.
 fn is_unused_loopback(entry: &[u8], own: &[PathBuf]) -> bool {
     let entry: serde_json::Value = serde_json::from_slice(entry).unwrap_or_default();
     let is_own = |id: &str| {

@@ -4,8 +4,8 @@ use super::tools::{read, run};
 use nodeagent_core::{AllowedTraffic, BaseChain, Family, accepts_nothing_new, firewall_changes};
 use std::io;
 
-/// Pod CIDRs are added to firewalld's trusted zone, as is usual with k3s and Docker. The change lasts until its next
-/// reload.
+/// The command that edits firewalld's trusted zone. Pod CIDRs are added to that zone, as is usual with k3s and Docker.
+/// The change lasts until firewalld is reloaded.
 const FIREWALLD: &str = "firewall-cmd --zone=trusted";
 
 /// Opens the nftables-based firewalls for pod traffic. Returns the names of those that were changed.
@@ -19,12 +19,12 @@ pub(crate) async fn open_nftables(allowed_traffic: &AllowedTraffic) -> io::Resul
             changed.push("iptables");
         }
     }
-    // firewalld also responds on the system bus from other network namespaces, so only its table shows that it is
-    // active in this one.
+    // Detect firewalld by its nftables chains. Asking over D-Bus could reach a firewalld that manages another network
+    // namespace.
     if chains.iter().any(BaseChain::is_of_firewalld) {
         for pods in &allowed_traffic.pods {
-            // The query fails if the CIDR is in no zone, or while firewalld starts. If the administrator has chosen a
-            // zone, it stays.
+            // The query fails if the CIDR is in no zone, or while firewalld starts. A CIDR that the administrator has
+            // put in a zone is left there.
             let zone = run(&format!("firewall-cmd --get-zone-of-source={pods}"), "").await?;
             if !zone.success {
                 read(&format!("{FIREWALLD} --add-source={pods}")).await?;
@@ -51,8 +51,8 @@ pub(crate) async fn open_nftables(allowed_traffic: &AllowedTraffic) -> io::Resul
     Ok(changed)
 }
 
-/// Opens the firewall of iptables' legacy backend, whose changes the kernel doesn't report. Returns whether it
-/// changed anything.
+/// Allows pod traffic in the legacy iptables backend, for which the kernel sends no change notifications. Returns
+/// whether any rule was changed.
 pub(crate) async fn open_legacy(allowed_traffic: &AllowedTraffic) -> io::Result<bool> {
     let mut changed = false;
     for (family, name) in [(Family::V4, "ip"), (Family::V6, "ip6")] {
@@ -87,7 +87,7 @@ async fn open_iptables(family: Family, backend: &str, allowed_traffic: &AllowedT
         Family::V4 => "iptables",
         Family::V6 => "ip6tables",
     };
-    // Where only one backend is installed, it may have the plain name.
+    // If only one iptables backend is installed, its program may have no `-legacy` or `-nft` suffix.
     for program in [format!("{plain}{backend}"), plain.to_owned()] {
         let listing = match read(&format!("{program} --wait 5 --list-rules")).await {
             Ok(listing) => listing,

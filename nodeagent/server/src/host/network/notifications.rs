@@ -41,7 +41,7 @@ impl Subscription {
     /// Subscribes to netlink multicast `groups`, which are numbered from 1 to 32.
     pub fn new(protocol: Option<Protocol>, groups: &[u32]) -> io::Result<Self> {
         let (socket, port) = netlink_socket(protocol, SocketFlags::NONBLOCK)?;
-        // Forcing the size fails in a user namespace, so fall back to the machine's limit.
+        // Forcing the buffer size fails in a user namespace. In that case, request a size within the system's limit.
         sockopt::set_socket_recv_buffer_size_force(&socket, QUEUE_BYTES)
             .or_else(|_| sockopt::set_socket_recv_buffer_size(&socket, QUEUE_BYTES))?;
         let subscription = Self {

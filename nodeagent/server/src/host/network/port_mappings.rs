@@ -7,15 +7,15 @@ use std::io;
 use std::path::PathBuf;
 use tokio::process::Command;
 
-/// Where distributions and the plugins' own archive install the plugins.
+/// The directories into which Linux distributions and the upstream release archive install the CNI plugins.
 const PLUGIN_DIRECTORIES: [&str; 3] = ["/opt/cni/bin", "/usr/lib/cni", "/usr/libexec/cni"];
 
 pub(crate) struct HostPortRules {
     network: String,
     /// Searched before [`PLUGIN_DIRECTORIES`].
     plugin_directory: PathBuf,
-    /// The sandboxes whose rules were restored, with their cache files. If the runtime was removing one at that time,
-    /// it has missed the new rules.
+    /// The sandboxes whose rules were restored, with their cache files. They are tracked because a sandbox that the
+    /// runtime was removing during the restore leaves its restored rules behind.
     restored: Vec<(PathBuf, PortMappings)>,
 }
 
@@ -28,7 +28,7 @@ impl HostPortRules {
         }
     }
 
-    /// Writes the missing rules of this node's sandboxes. Returns whether there were any.
+    /// Writes the missing host port rules of this node's sandboxes. Returns whether any rules were missing.
     ///
     /// # Errors
     /// When the plugin fails for a sandbox. The other sandboxes are still repaired.
@@ -46,7 +46,8 @@ impl HostPortRules {
         let ipv6 = nat_rules("ip6tables").await;
         let listings = [ipv4, ipv6.unwrap_or_default()];
         let links = links().await?;
-        // The cache also has sandboxes from before the last boot.
+        // Keep the sandboxes that lack their rules and still have a bridge port. The cache also lists sandboxes from
+        // before the last boot.
         sandboxes.retain(|(_, mappings, port)| {
             links.get(port.name()).is_some() && !listings.iter().any(|listing| mappings.is_in(listing))
         });

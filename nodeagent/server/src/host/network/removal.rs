@@ -16,7 +16,8 @@ use std::net::Ipv4Addr;
 pub async fn remove_network(node_name: Option<&str>) -> io::Result<()> {
     if let Some(network) = node_name.map(cni::network_name) {
         remove_host_ports(&network).await?;
-        // Delete the ports explicitly, because the kernel removes a namespace's devices only after a delay.
+        // Delete the pods' bridge ports explicitly, because the kernel removes a namespace's devices only after a
+        // delay.
         for port in cni_cache::ports_of_network(&network).await? {
             run(&format!("ip link del {port}"), "").await?;
         }
@@ -36,7 +37,7 @@ pub async fn remove_network(node_name: Option<&str>) -> io::Result<()> {
     routes::set_routes(&origin, &PodRoutes::default()).await?;
     addresses::claim(&[]).await?;
     let links = links().await?;
-    // Keep a bridge that still has ports, because other container engines use the same name.
+    // Keep a bridge that still has ports, because other container engines use the same bridge name.
     let unused = [OVERLAY, TUNNEL, POD_BRIDGE].into_iter();
     let unused = unused.filter(|name| links.get(name).is_some() && !links.has_ports(name));
     batch(

@@ -41,7 +41,7 @@ impl KernelRoutes {
         };
         // The command fails harmlessly if the change was already made.
         if let Err(error) = batch("ip", &Vec::from_iter(cluster.iter().map(command))).await {
-            tracing::debug!(%error, "failed to {verb} the route for unknown pods");
+            tracing::debug!(%error, "failed to {verb} the route that rejects unknown pod addresses");
         }
     }
 
@@ -58,7 +58,7 @@ impl KernelRoutes {
 #[async_trait]
 impl RouteTable for KernelRoutes {
     async fn uplink(&self, address: Ipv4Addr) -> io::Result<Uplink> {
-        // Discard pending notifications, because the listing below reflects them.
+        // Discard pending notifications, because the kernel's current state is read below.
         if let Some(notifications) = self.notifications() {
             while notifications.try_receive().is_ok() {}
         }
@@ -74,7 +74,8 @@ impl RouteTable for KernelRoutes {
                 wireguard::configure(peers, &mut set).await
             };
             if let Err(error) = tunnel.await {
-                // Without the tunnel, remove the earlier routes, which would carry pod traffic unencrypted.
+                // If there is no WireGuard device, remove the earlier routes, which would carry pod traffic
+                // unencrypted.
                 if links().await?.get(TUNNEL).is_none() {
                     set_routes(origin, &PodRoutes::default()).await?;
                 }
@@ -160,7 +161,7 @@ pub(super) async fn set_routes(
         let Some((command, node)) = changes.get(line.saturating_sub(1)) else {
             continue;
         };
-        // Without the rule, pods would reach the other machines in plain text.
+        // A missing policy routing rule is an error, because pod traffic to other machines would then be unencrypted.
         let is_rule_missing = command.starts_with("rule add") && !text.contains("exists");
         if is_rule_missing || text.contains("not permitted") {
             return Err(io::Error::other(format!("ip {command}: {text}")));

@@ -8,8 +8,8 @@ use std::path::Path;
 const FORWARDING: &str = "/proc/sys/net/ipv4/ip_forward";
 const FORWARDING_V6: &str = "/proc/sys/net/ipv6/conf/all/forwarding";
 
-/// Makes the machine forward packets, and applies the rules of Services to packets between two pods of one bridge.
-/// Otherwise, replies aren't translated back. Returns the settings that had another value.
+/// Enables IP forwarding, and passes bridged packets through netfilter. Without the latter, a Service's reply between
+/// two pods on one bridge would skip the reverse NAT. Returns the settings that had to be changed.
 pub(crate) fn enable_forwarding(families: &[Family]) -> io::Result<Vec<&'static str>> {
     let mut changed = Vec::new();
     for family in families {
@@ -51,13 +51,13 @@ pub(crate) async fn load_bridge_module() {
     }
 }
 
-/// With a tunnel, a reply can arrive on another device than the request took. So strict reverse path filtering becomes
-/// loose on the tunnels and on the machine's own device.
+/// Changes strict reverse path filtering to loose on the tunnel devices and the uplink. With a tunnel, a reply can
+/// arrive on a different device than the one that sent the request.
 pub(super) fn allow_asymmetric_routes(uplink: Option<&str>) {
     let file = |device: &str| format!("/proc/sys/net/ipv4/conf/{device}/rp_filter");
     let mode = |device: &str| fs::read(file(device)).ok()?.first().copied();
     for device in [OVERLAY, TUNNEL].into_iter().chain(uplink) {
-        // The kernel uses the larger of the device's value and that of `all`.
+        // The effective `rp_filter` mode is the maximum of the device's setting and the `all` setting. 1 means strict.
         if mode(device).is_some_and(|own| Some(own).max(mode("all")) == Some(b'1'))
             && let Err(error) = fs::write(file(device), "2")
         {

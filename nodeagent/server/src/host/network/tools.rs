@@ -7,8 +7,8 @@ use std::time::Duration;
 use tokio::process::Command;
 use tokio::time::timeout;
 
-/// A tool that runs longer than this is considered hung, and is killed. The largest rulesets within the limits need
-/// a fraction of it.
+/// A tool that runs longer than this is considered hung, and is killed. Even the largest supported rulesets load in a
+/// fraction of this time.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Runs a command whose words are separated by spaces. A program that isn't installed gives `NotFound`.
@@ -18,7 +18,7 @@ pub(crate) async fn run(command: &str, input: &str) -> io::Result<Outcome> {
     run_command(Command::new(program).args(words), input).await
 }
 
-/// Like [`run`], for a command that has been prepared.
+/// Like [`run`], but takes a `Command` that the caller has built.
 pub(super) async fn run_command(command: &mut Command, input: &str) -> io::Result<Outcome> {
     let ended = timeout(TIMEOUT, command::run(command, input.as_bytes())).await;
     let program = command.as_std().get_program().display();

@@ -19,7 +19,7 @@ pub(super) async fn create() -> io::Result<()> {
         return Ok(());
     };
     if !exists().await? {
-        // `wireguard-go` daemonizes and would keep pipes open, so it gets none.
+        // Don't capture the output of `wireguard-go`, because it daemonizes and would keep the pipes open.
         let mut command = tokio::process::Command::new("wireguard-go");
         let null = std::process::Stdio::null;
         let _not_installed = command

@@ -16,7 +16,7 @@ pub(super) struct PodFiles {
     layers: BTreeMap<String, DiskUsage>,
 }
 
-/// How much of the signal's resource the pod uses.
+/// Measures how much the pod uses of the resource that the eviction signal refers to.
 pub(super) async fn measure(
     context: &Context,
     view: &PodView,
@@ -27,7 +27,7 @@ pub(super) async fn measure(
     if !signal.is_of_disk() {
         let class = qos_class(&view.model.pod);
         let group = PodCgroups::new(&context.config.cgroup_root, class, &view.model.uid).pod;
-        // Unlike the containers' cgroups, the pod's also counts the tmpfs files that exited containers have left.
+        // Use the pod's cgroup. Unlike the containers' cgroups, it also counts tmpfs files that exited containers left.
         let usage = context.host.group_usage(&group).await;
         return match signal {
             Signal::Pids => usage.processes,

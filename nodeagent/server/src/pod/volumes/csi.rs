@@ -22,8 +22,8 @@ const RECORD: &str = "vol_data.json";
 const MOUNT: &str = "mount";
 const TOKENS: &str = "csi.storage.k8s.io/serviceAccount.tokens";
 const STAGED: &str = "plugins/kubernetes.io/csi";
-/// Attaching a disk takes several seconds. The first attempt waits this long, and later ones follow with the usual
-/// delays.
+/// How long the first mount attempt waits for the volume to be attached, which takes several seconds. After that, the
+/// mount is retried with the usual back-off.
 const ATTACH_TIMEOUT: Duration = Duration::from_secs(10);
 const ATTACH_POLL: Duration = Duration::from_millis(250);
 
@@ -238,8 +238,8 @@ fn find(context: &Context, driver: &str) -> Result<Driver, MountError> {
         .ok_or_else(|| MountError::NoDriver(driver.to_owned()))
 }
 
-/// Returns the spec of the driver's CSIDriver object. Without one, volumes need attaching, and the driver gets no
-/// information about pods.
+/// Returns the spec of the driver's CSIDriver object. If there is no such object, the defaults apply: volumes must be
+/// attached, and the driver gets no information about pods.
 async fn driver_spec(context: &Context, volume: &CsiVolume) -> Result<CSIDriverSpec, MountError> {
     let all: Api<CSIDriver> = Api::all(context.client.clone());
     let found = all.get_opt(&volume.driver).await?;

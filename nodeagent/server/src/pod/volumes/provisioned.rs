@@ -1,8 +1,8 @@
 //! The directories of locally provisioned volumes, which are created at the first mount and removed when the volume
 //! is deleted.
 //!
-//! The provisioner only creates the PersistentVolume, whose path is its own name directly below the node's volumes
-//! directory. It requests the removal with `DELETE /volumes/NAME`.
+//! The provisioner only creates the PersistentVolume, whose path is a subdirectory of the node's volumes directory,
+//! named after the volume. The provisioner asks the agent to remove that subdirectory with `DELETE /volumes/NAME`.
 
 use super::recorded;
 use crate::context::Context;

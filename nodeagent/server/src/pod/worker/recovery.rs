@@ -1,5 +1,5 @@
-//! Starts a pod's worker again after a panic. Like a new agent, it continues from what the runtime and the disk have.
-//! The pod's containers keep running.
+//! Starts a pod's worker again after a panic. Like a restarted agent, the new worker rebuilds its state from the
+//! runtime and the disk. The pod's containers keep running.
 
 use super::{Command, UNIT, Worker};
 use std::sync::Arc;
@@ -39,7 +39,7 @@ impl Worker {
         }
     }
 
-    /// Creates a fresh worker that keeps only the state from earlier commands, because they aren't sent again.
+    /// Creates a replacement worker. It keeps only the state that came from commands, because those aren't sent again.
     async fn successor(mut self) -> Self {
         self.tasks.shutdown().await;
         let pod = Arc::clone(&self.model.pod);
