@@ -4,7 +4,7 @@
 //! - Every write of an existing object carries the resourceVersion or uid that the plan saw. So an outdated
 //!   plan fails with a conflict and is recomputed, instead of doing harm.
 //! - Actions are executed in order, and the first failure ends the plan. [`Action::Batch`] is the exception:
-//!   its members are independent, run concurrently in growing batches, and the first failing batch ends it.
+//!   its members are independent and run concurrently in growing batches. A failed batch ends the plan.
 //! - No plan exceeds the limits of [`Actions`].
 
 mod bounded;
@@ -24,7 +24,8 @@ use std::time::Duration;
 pub struct Plan {
     pub actions: Actions,
     pub requeue_after: Option<Duration>,
-    /// The owner of the pods, claims and Jobs that the plan creates or deletes. It gets an event for each.
+    /// The owner of the pods, claims and Jobs that the plan creates or deletes. An event is recorded on this owner for
+    /// each such write.
     pub owner: Option<ObjectReference>,
 }
 
@@ -57,7 +58,7 @@ impl Plan {
     }
 }
 
-/// Converts the time until a deadline. Returns `None` if the deadline has been reached.
+/// Converts the signed time until a deadline to a `Duration`. Returns `None` if the deadline has been reached.
 pub fn time_left(left: jiff::SignedDuration) -> Option<Duration> {
     Duration::try_from(left).ok().filter(|left| !left.is_zero())
 }
@@ -158,7 +159,7 @@ pub struct Event {
 #[derive(Clone, Debug, PartialEq)]
 pub enum Action {
     /// Reads the object from the server, not from the cache. The plan continues only if the object still has
-    /// this uid and isn't being deleted. It precedes adoptions, like upstream's `RecheckDeletionTimestamp`.
+    /// this uid and isn't being deleted. This check precedes adoptions, like upstream's `RecheckDeletionTimestamp`.
     Verify(Target),
     Create(Body),
     /// Replaces the object at the resourceVersion that it carries.
@@ -166,7 +167,7 @@ pub enum Action {
     UpdateStatus(Body),
     /// Replaces the object through a subresource other than `status` (`finalize`, `approval`).
     UpdateSubresource(Body, &'static str),
-    /// A merge patch. It contains the uid, and the resourceVersion if a lost update would matter.
+    /// A merge patch. It contains the object's uid, and also its resourceVersion if concurrent changes must conflict.
     Patch {
         target: Target,
         patch: Value,

@@ -14,8 +14,9 @@ pub struct Claimed<C> {
     pub actions: Vec<Action>,
 }
 
-/// Divides `candidates` into children, orphans to adopt (which count as children only when the adoption is visible)
-/// and children to release. `matches` compares labels. An owner that is being deleted neither adopts nor releases.
+/// Divides `candidates` into children to keep, orphans to adopt and children to release. An orphan counts as a child
+/// only once the cache shows its adoption. `matches` compares labels. An owner that is being deleted neither adopts nor
+/// releases.
 pub fn claim<O: Object, C: Object>(
     owner: &O,
     reference: &OwnerReference,

@@ -19,8 +19,8 @@ pub struct Config {
     pub root_ca_pem: Option<String>,
     /// `--cluster-signing-*`: the CA for CSRs. `None` disables the signing controller.
     pub signing: Option<SigningConfig>,
-    /// The names and addresses in the API servers' certificates. CSRs for them from nodes on other machines
-    /// aren't approved automatically.
+    /// The names and addresses in the API servers' certificates. A node's CSR for one of them is approved automatically
+    /// only if the node runs on an API server's machine.
     pub api_server_names: Vec<String>,
     pub node: NodeConfig,
     /// `--terminated-pod-gc-threshold`: how many terminated pods may exist before the oldest are deleted.

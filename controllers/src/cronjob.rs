@@ -50,7 +50,8 @@ impl Controller for CronJobController {
             for reference in active {
                 let known = jobs.iter().any(|job| job.metadata.uid == reference.uid);
                 if !known && let Some(name) = &reference.name {
-                    // The cache may be behind, and the next Job may only start if the previous one is gone.
+                    // The cache may be stale, so ask the API server before concluding that an active Job no longer
+                    // exists.
                     let api = Api::<Job>::namespaced(context.client.clone(), &key.namespace);
                     let live = api.get_opt(name).await?;
                     jobs.extend(

@@ -50,7 +50,7 @@ impl Controller for DaemonSetController {
         watches.children(&self.revisions, &self.sets, |_, _| false);
         let sets = self.sets.clone();
         watches.on(&self.nodes, move |change| {
-            // Heartbeats don't change where pods may run.
+            // Compare only the node fields that affect pod placement, so that heartbeats cause no reconciliation.
             let shape = |node: &Option<Arc<Node>>| {
                 let node = node.as_ref()?;
                 Some((node.metadata.labels.clone(), node.spec.clone()))

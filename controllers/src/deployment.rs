@@ -83,7 +83,7 @@ impl Controller for DeploymentController {
     }
 }
 
-/// An injected bug: makes the rollout ignore `maxUnavailable`.
+/// A deliberate bug that tests can enable: it makes the rollout ignore `maxUnavailable`.
 fn take_all(deployment: &mut Deployment) {
     let strategy = deployment.spec.as_mut().and_then(|spec| spec.strategy.as_mut());
     if let Some(update) = strategy.and_then(|strategy| strategy.rolling_update.as_mut()) {

@@ -72,8 +72,8 @@ pub async fn discover(client: &Client) -> Result<Resources, kube::Error> {
     Ok(resources)
 }
 
-/// Lists the metadata of a resource's objects from the API server, in `namespace` or, if that is empty, in
-/// all. The list is empty if the resource no longer exists or can't be listed.
+/// Lists the metadata of a resource's objects from the API server, in `namespace`, or in all namespaces if `namespace`
+/// is empty. The list is empty if the resource no longer exists or can't be listed.
 ///
 /// # Errors
 /// Fails if the request fails for another reason.
@@ -173,7 +173,7 @@ fn add(found: Discovered, resources: &mut Resources) {
     }
 }
 
-/// Group versions of a legacy `APIVersions` or `APIGroupList`, preferred ones first within a group.
+/// Returns the group versions in a legacy `APIVersions` or `APIGroupList`, with each group's preferred version first.
 fn preferred(response: &Value) -> Vec<String> {
     let text = |value: &Value| value.as_str().map(str::to_owned);
     if let Some(versions) = response["versions"].as_array() {

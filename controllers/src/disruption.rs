@@ -18,7 +18,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// An approved eviction whose pod isn't terminating after this long is assumed to have failed.
+/// If a pod isn't terminating this long after its eviction was approved, the eviction is assumed to have failed.
 /// Source: `DeletionTimeout`.
 const DELETION_TIMEOUT: SignedDuration = SignedDuration::from_mins(2);
 

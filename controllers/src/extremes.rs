@@ -1,4 +1,4 @@
-//! Plans for workloads with extreme sizes, numbers and times.
+//! Tests that the workload controllers cope with extreme sizes, numbers and timestamps.
 
 use crate::action::{Action, Plan};
 use crate::object::Object;
@@ -7,7 +7,7 @@ use crate::{daemonset, deployment, disruption, job, replicaset, statefulset, tai
 use serde_json::{Value, json};
 use std::sync::Arc;
 
-/// The objects that a plan reads. Each kind ignores the fields of the others.
+/// Builds a test input: a workload with this `spec` and its children. Each workload kind reads only its own fields.
 fn scene(spec: Value) -> Value {
     let template = json!({"metadata": {"labels": {"app": "web"}}, "spec": {"containers": [{"name": "c"}]}});
     let base = json!({"selector": {"matchLabels": {"app": "web"}}, "template": template});
@@ -22,7 +22,7 @@ fn child(name: &str) -> Value {
         "ownerReferences": [owned_by("apps/v1", "Owner", "web")]})
 }
 
-/// `None` if a number doesn't fit the type of its field.
+/// Runs the controller of `kind` on the test input. Returns `None` if a number doesn't fit the type of its field.
 fn plan(kind: &str, scene: &Value) -> Option<Plan> {
     fn one<K: Object>(value: &Value) -> Option<Arc<K>> {
         K::deserialize(value).ok().map(Arc::new)
@@ -183,7 +183,7 @@ fn an_unlimited_surge_starts_all_replicas() {
     }
 }
 
-/// A scene in the middle of a roll-out, with every number and time that plans compute with.
+/// Builds a test input in the middle of a rollout. It sets every number and timestamp that the controllers use.
 fn busy(desired: &str) -> Value {
     let update = json!({"rollingUpdate": {"maxSurge": "25%", "maxUnavailable": 1, "partition": 1}});
     let spec = json!({"replicas": 4, "minReadySeconds": 1, "revisionHistoryLimit": 1, "maxUnavailable": 1,
@@ -222,7 +222,7 @@ pod(&format!("web-{index}"), Some(owned_by("apps/v1", "Owner", owner)), over) })
     scene
 }
 
-/// Each number, percentage and time below `value` as a JSON pointer, with each extreme of its type.
+/// Pairs the JSON pointer of each number, percentage and timestamp in `value` with each extreme value of its type.
 fn extremes(value: &Value, at: &str) -> Vec<(String, Value)> {
     let numbers = [i64::MIN, i32::MIN.into(), -1, 0, i32::MAX.into(), i64::MAX];
     let values: Vec<Value> = match value {

@@ -47,7 +47,7 @@ impl GarbageCollector {
     }
 
     /// Determines the state of each owner. Owners that aren't in the graph are read from the API server,
-    /// because a watch may lag, and nothing may be deleted on a guess.
+    /// because a lagging watch must not cause the deletion of an object whose owner exists.
     async fn owners(
         &self,
         owner_refs: &[OwnerReference],
@@ -83,7 +83,7 @@ impl GarbageCollector {
             });
         };
         if found.namespaced && namespace.is_empty() {
-            // A cluster-scoped object can't have an owner in a namespace. The owner can't be checked, so the object stays.
+            // A cluster-scoped object names a namespaced owner, which can't be looked up. So keep the object.
             return Ok(OwnerState::Present);
         }
         let requests = found
@@ -163,8 +163,8 @@ impl Controller for GarbageCollector {
                 dependents,
                 owners,
             };
-            // Only plans that need all dependents wait, so that one resource that can't be listed doesn't
-            // stop all collection.
+            // Wait for all informers to sync only if the decision depends on the full set of dependents. Otherwise one
+            // unlistable resource would stop all garbage collection.
             if !is_complete && plan::needs_all_dependents(&observed) {
                 return Err(SyncError::NotSynced);
             }

@@ -63,7 +63,7 @@ pub fn history(
         }
         return History { all, update, action };
     }
-    // The owner's revisions have other templates, so a hash that one of them has is a collision.
+    // No existing revision has this template. So if one has the same hash, that is a collision: compute another hash.
     let mut collisions = collisions.unwrap_or(0);
     let mut hash = template_hash(template, Some(collisions));
     while all.iter().any(|revision| hash_of(revision) == hash) {

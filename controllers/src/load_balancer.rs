@@ -1,10 +1,10 @@
 //! Gives Services of type LoadBalancer the addresses of nodes, for clusters without an external load balancer.
 //!
-//! The service proxies of the agents serve the Service's ports at these addresses, so that clients reach it as in a
-//! cloud.
+//! Each node's service proxy serves the Service's ports at the node's address, so clients reach the Service as they
+//! would through a cloud load balancer.
 //!
 //! Invariants:
-//! - A port that a node itself, a pod or another Service uses isn't taken away.
+//! - A Service never takes over a port that is in use by the node's own programs, a pod or another Service.
 //! - Addresses that other controllers assigned are left alone, so MetalLB works without configuration.
 //!
 //! Follows the rules for nodes and classes of `cloud-provider/controllers/service/controller.go` (1.36).

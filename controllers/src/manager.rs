@@ -49,9 +49,9 @@ impl ControllerManager {
         })
     }
 
-    /// Maintains the caches, takes part in the election, and runs the controllers while it leads. After
-    /// `cancel`, it releases the lease and returns. The future is boxed so that it is compiled once, not in
-    /// every crate that runs it.
+    /// Maintains the caches, takes part in leader election, and runs the controllers while this process is the leader.
+    /// After `cancel`, releases the lease and returns. The future is boxed so that it is compiled once, not in every
+    /// crate that runs it.
     pub fn run(self, cancel: CancellationToken) -> BoxFuture<'static, ()> {
         Box::pin(self.run_until_cancelled(cancel))
     }

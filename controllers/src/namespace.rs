@@ -88,8 +88,9 @@ impl Controller for NamespaceController {
             {
                 return Ok(Plan::nothing());
             }
-            // Read the namespace live: deletions address it only by name, and the cached one may have been replaced by
-            // a new namespace with that name. Source: `Delete` of `namespaced_resources_deleter.go` (1.36).
+            // Read the namespace from the API server, because the cached one may have been replaced by a new namespace
+            // with the same name, whose contents must not be deleted. Source: `Delete` of
+            // `namespaced_resources_deleter.go` (1.36).
             let api = Api::<Namespace>::all(context.client.clone());
             match api.get_opt(&key.name).await? {
                 Some(namespace) if dying(&namespace) => {

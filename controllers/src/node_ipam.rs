@@ -14,7 +14,7 @@ use std::sync::Arc;
 /// The prefix length of a node's IPv6 range, as upstream (`--node-cidr-mask-size-ipv6`).
 const V6_PREFIX: u8 = 64;
 
-/// The cluster CIDR, divided into equal IPv4 subnets for nodes. With dual stack, each has a corresponding /64.
+/// The cluster CIDR, divided into equal IPv4 subnets for nodes. With dual stack, each node also gets an IPv6 /64.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ClusterRange {
     base: u32,
@@ -124,8 +124,9 @@ fn parse_v6(text: &str) -> Option<(u128, u8)> {
 /// a write may have succeeded although its response was lost.
 pub type PendingCidrs = BTreeMap<String, String>;
 
-/// Assigns a pod CIDR to every node that has none, in name order. A node gets its pending assignment again, or else the
-/// lowest free subnet. Upstream's `cidrset` also remembers its assignments (`range_allocator.go`, 1.36).
+/// Assigns a pod CIDR to every node that has none, in name order. A node that has an entry in `pending` gets that CIDR
+/// again. Other nodes get the lowest free subnet. Upstream's `cidrset` also remembers its assignments
+/// (`range_allocator.go`, 1.36).
 pub fn plan(nodes: &[Arc<Node>], range: ClusterRange, pending: &mut PendingCidrs) -> Plan {
     let mut used = BTreeSet::new();
     let has_range = |node: &Node| {
@@ -204,7 +205,7 @@ impl Controller for NodeIpamController {
     }
 
     fn watch(&self, watches: &mut Watches<'_>) {
-        // All nodes share one key. So there is only one plan at a time, and no two nodes get the same range.
+        // All nodes share one work queue key. So there is only one plan at a time, and no two nodes get the same range.
         watches.on(&self.nodes, |change| {
             let cidr = |node: &Arc<Node>| node.spec.as_ref().and_then(|spec| spec.pod_cidr.clone());
             let changed = change.old.as_ref().map(cidr) != change.new.as_ref().map(cidr);

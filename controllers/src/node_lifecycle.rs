@@ -31,7 +31,7 @@ pub struct NodeLifecycleController {
     pods: Cache<Pod>,
     config: NodeConfig,
     started: Instant,
-    /// Standbys track heartbeats too, so that a new leader knows how long a node has been silent.
+    /// Each node's last heartbeat. Non-leaders track this too, so a new leader knows how long a node has been silent.
     heartbeats: Arc<Mutex<Heartbeats>>,
     state: Mutex<State>,
 }
@@ -39,7 +39,7 @@ pub struct NodeLifecycleController {
 /// The state that is carried over from one plan to the next.
 #[derive(Default)]
 struct State {
-    /// The last eviction of each zone.
+    /// For each zone, the node that was last tainted for eviction, and when.
     evicted: BTreeMap<String, Eviction>,
     was_fully_disrupted: bool,
     /// The nodes for which a `RegisteredNode` event has been recorded.
@@ -83,7 +83,7 @@ impl State {
 impl NodeLifecycleController {
     pub fn new(informers: &Informers, config: NodeConfig) -> Self {
         let grace = Duration::try_from(config.monitor_grace_period).unwrap_or_default();
-        // Half the grace period equals two missed lease renewals by default.
+        // The longest normal pause between heartbeats. With the default settings, it spans two lease renewals.
         let gap = grace / 2;
         Self {
             nodes: informers.of(),
@@ -162,12 +162,12 @@ impl Controller for NodeLifecycleController {
         for eviction in decision.evicting.values() {
             tracing::warn!(
                 node = eviction.node,
-                "giving up on a node that isn't ready; tainting it to evict its pods"
+                "a node isn't ready or is unreachable; tainting the node to evict its pods"
             );
         }
         state.evicted.extend(decision.evicting);
         let mut plan = decision.plan;
-        // Record these events first, because they aren't generated again if a later action fails.
+        // Put the node registration events first. They are generated only once, and a failed action ends the plan.
         let registration_events = state.registration_events(&nodes);
         plan.actions.prepend(registration_events);
         plan

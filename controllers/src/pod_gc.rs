@@ -75,7 +75,7 @@ fn force(pod: &Arc<Pod>, disruption: Option<&str>, now: Timestamp) -> Vec<Action
         && pod.metadata.is_terminating()
         && pod.metadata.deletion_grace_period_seconds == Some(0)
     {
-        // The pod only waits for finalizers. Deleting it again would waste one of the plan's limited writes.
+        // The pod was already force-deleted and only waits for finalizers, so don't spend another write on it.
         return actions;
     }
     actions.push(Action::Delete(Deletion {

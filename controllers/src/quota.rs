@@ -1,7 +1,8 @@
 //! ResourceQuota: keeps each quota's `status.hard` and `status.used` up to date.
 //!
 //! Admission adds to `status.used` before it accepts an object. This controller recounts usage from its caches, which
-//! may not show a newly admitted object yet. So it waits until the quota hasn't changed for a moment.
+//! may not show a newly admitted object yet. So the controller recounts only after the quota has been unchanged for a
+//! short time.
 
 mod plan;
 #[cfg(test)]
@@ -36,7 +37,7 @@ pub struct QuotaController {
     recounts: Arc<Mutex<BTreeMap<Key, PendingRecount>>>,
 }
 
-/// When a quota that awaits a recount first changed, and when it last did.
+/// The times of the first and the latest change to a quota since its usage was last recounted.
 struct PendingRecount {
     since: Instant,
     changed: Instant,
@@ -55,8 +56,8 @@ impl QuotaController {
         }
     }
 
-    /// Requeues a namespace's quotas when an object is deleted or its usage changes. Admission has already
-    /// counted a new object.
+    /// Requeues a namespace's quotas when an object is deleted or its usage changes. Creations are ignored, because
+    /// quota admission has already counted them.
     fn watch_usage<K: Object, U: PartialEq + 'static>(
         &self,
         watches: &mut Watches<'_>,

@@ -86,7 +86,7 @@ pub(crate) fn controllers(
             }
             Err(error) => tracing::error!(
                 error = &error as &dyn std::error::Error,
-                "invalid pod CIDR; node IPAM is off"
+                "the cluster's pod CIDR is invalid; nodes won't be assigned pod CIDRs"
             ),
         }
     }

@@ -20,7 +20,7 @@ use kuberules::selector;
 use plan::{Replicas, Status, decide};
 use std::sync::Arc;
 
-/// What the plan of one ReplicaSet reads.
+/// The cached objects that are needed to reconcile one ReplicaSet.
 pub struct Observed {
     pub set: Arc<ReplicaSet>,
     /// All pods of the namespace.
@@ -45,7 +45,7 @@ pub fn plan(observed: &Observed) -> Plan {
         selector::selects(&spec.selector, meta.labels.as_ref())
     });
     if !claimed.actions.is_empty() {
-        // Adopt or release first. The resulting pod changes trigger the next plan, with the right counts.
+        // Adopt or release pods before scaling. The resulting pod changes trigger the next plan, with the right counts.
         return claimed.actions.into();
     }
     let empty = PodTemplateSpec::default();

@@ -25,7 +25,7 @@ use std::time::Duration;
 const OF_POD: &str = "pod:";
 const OF_CLAIM: &str = "claim:";
 /// The delay before rechecking a claim that has the finalizer but no allocation. The scheduler adds the
-/// finalizer just before it allocates, so a claim that is unchanged by then was abandoned.
+/// finalizer just before it allocates, so a claim that is unchanged after this delay was abandoned.
 const SETTLED: Duration = Duration::from_secs(2);
 
 pub struct ResourceClaimController {
@@ -97,7 +97,8 @@ impl ResourceClaimController {
         Ok(pod.is_some_and(|pod| pod.metadata.uid() == user.uid && !plan::is_done(&pod)))
     }
 
-    /// Returns false for a claim to which the scheduler has just added the finalizer.
+    /// Whether the claim can be processed now. A claim that has the finalizer but no allocation must be seen twice at
+    /// the same resourceVersion, because the scheduler may be about to allocate it.
     fn is_settled(&self, key: &Key, claim: &ResourceClaim) -> bool {
         let mut marks = self.marked.lock();
         if !plan::is_only_marked(claim) {

@@ -3,8 +3,8 @@
 //! Invariants:
 //! - A controller's key is processed by one worker at a time, and only once the caches show everything that
 //!   its last plan wrote. So a plan never repeats a creation because a cache was stale.
-//! - Caches and queues also run in a standby. Plans are made and executed only by the leader, and every write
-//!   is fenced.
+//! - Caches and queues also run in processes that aren't the leader. Plans are made and executed only by the leader,
+//!   and every write is fenced.
 //! - A new leader makes its first plan from caches that show everything that previous leaders wrote: each
 //!   kind is listed again after the lease was acquired.
 //! - A conflict isn't an error. It means that the plan was outdated, and the key is requeued.
@@ -40,7 +40,7 @@ use jiff::Timestamp;
 use kubeclient::RequestError;
 use support::tls::TlsError;
 
-/// The input of a plan in addition to the caches.
+/// What a controller gets for each reconciliation, in addition to its caches.
 pub struct Context {
     pub now: Timestamp,
     /// Why the last attempt to execute a plan for this key failed, if it did.
@@ -49,8 +49,8 @@ pub struct Context {
 }
 
 impl Context {
-    /// After a failed plan, rotates `objects` by a pseudo-random offset, so that objects whose writes are
-    /// always rejected can't use up the write limit of every plan.
+    /// After a failed plan, rotates `objects` by a pseudo-random offset, so that the same rejected writes don't fill
+    /// every plan and starve the other objects.
     pub fn rotated_after_failure<T>(&self, mut objects: Vec<T>) -> Vec<T> {
         if self.failure.is_some() && !objects.is_empty() {
             let first = fnv1a(&self.now.as_nanosecond().to_le_bytes()) as usize % objects.len();
@@ -60,7 +60,7 @@ impl Context {
     }
 }
 
-/// An error before a plan could be made.
+/// An error that prevented a controller from computing its plan.
 #[derive(Debug, thiserror::Error)]
 pub enum SyncError {
     #[error("failed to read from the API server")]
@@ -91,7 +91,7 @@ pub trait Controller: Send + Sync + 'static {
     /// Maps changes of objects to keys of this controller.
     fn watch(&self, watches: &mut Watches<'_>);
 
-    /// Reads the caches and plans. Most controllers implement only this.
+    /// Computes the plan for a key from the caches. Most controllers implement this method and not `sync`.
     fn plan(&self, _key: &Key, _context: &Context) -> Plan {
         Plan::nothing()
     }
@@ -101,7 +101,7 @@ pub trait Controller: Send + Sync + 'static {
         futures::future::ready(Ok(self.plan(key, context))).boxed()
     }
 
-    /// The message to log for each object that this controller deletes. Operators need it after events have expired.
+    /// The message to log for each object that this controller deletes. Unlike events, logs don't expire in an hour.
     fn deletion_log_message(&self) -> Option<&'static str> {
         None
     }

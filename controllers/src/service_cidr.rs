@@ -1,7 +1,7 @@
-//! ServiceCIDR: marks a range as ready, and keeps it while Services have addresses from it. Source:
+//! ServiceCIDR: marks an IP range as ready, and blocks its deletion while Services have addresses from it. Source:
 //! `pkg/controller/servicecidrs/servicecidrs_controller.go` (1.36).
 //!
-//! Upstream has an IPAddress object for each address in use. Here, the Services themselves show this.
+//! Upstream has an IPAddress object for each address in use. Here, the addresses are read from the Services.
 
 use crate::action::{Action, Plan, time_left};
 use crate::object::{Key, MetaView};
@@ -72,7 +72,7 @@ fn ready(observed: &Observed, holds: bool, reason: &str, message: &str) -> Plan 
     vec![Action::update_status(&updated)].into()
 }
 
-/// Whether a Service has an address that is only in this range.
+/// Whether any Service has an address that is in this ServiceCIDR and in no other.
 fn is_needed(observed: &Observed) -> bool {
     let own = prefixes(&observed.range);
     let others: Vec<Prefix> = observed

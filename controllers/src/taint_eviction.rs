@@ -32,9 +32,9 @@ pub struct Observed {
     pub pod: Arc<Pod>,
     /// The `NoExecute` taints of the pod's node.
     pub taints: Vec<Taint>,
-    /// Since when the pod has been seen on a tainted node. Used for taints without a timestamp.
+    /// When the pod was first seen on a tainted node. This time is used for taints that have no `timeAdded`.
     pub tainted_since: Timestamp,
-    /// The pod's short default tolerations that are extended to upstream's 300 s, because it can't be replaced.
+    /// The short default tolerations to treat as lasting upstream's 300 s, because no other node can take the pod.
     pub extended: Vec<Toleration>,
     pub now: Timestamp,
 }
@@ -140,7 +140,7 @@ pub struct TaintEvictionController {
     replica_sets: Cache<ReplicaSet>,
     claims: Cache<PersistentVolumeClaim>,
     volumes: Cache<PersistentVolume>,
-    /// The cached resource usage of all nodes. It is expensive to compute, so the pods of a lost node share it.
+    /// The cached resource usage of all nodes. Computing it is expensive, so it is reused for all pods of a lost node.
     loads: Mutex<Option<(Instant, Arc<Loads>)>>,
     /// When each pod was first seen on a tainted node, by pod uid.
     tainted_since: Mutex<BTreeMap<String, Timestamp>>,
@@ -159,7 +159,7 @@ impl TaintEvictionController {
         }
     }
 
-    /// Computes [`Observed::extended`]: the pod's short default tolerations, unless it can be replaced.
+    /// Returns the pod's short default tolerations, or an empty list if another node can run the pod's replacement.
     fn extended(&self, pod: &Pod) -> Vec<Toleration> {
         let key = |name: &str| Key::new(pod.metadata.namespace(), name);
         let owner = pod.metadata.controller();

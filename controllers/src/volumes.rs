@@ -44,7 +44,7 @@ const DEFAULT_CLASS: &str = "storageclass.kubernetes.io/is-default-class";
 
 type Amounts = BTreeMap<String, Quantity>;
 
-/// The object that a change created, possibly in place of an earlier one with the same name.
+/// Returns the new object if the change is a creation, or replaces an object of the same name.
 fn created_object<K: Object>(change: &Change<K>) -> Option<&Arc<K>> {
     change.new.as_ref().filter(|_| is_other(change))
 }
@@ -124,7 +124,7 @@ fn reclaim_policy(volume: &PersistentVolume) -> &str {
         .unwrap_or("Retain")
 }
 
-/// The names of the PVCs that a pod uses, each with whether it is for a generic ephemeral volume.
+/// The names of the PVCs that a pod uses. The flag is true for the PVC of a generic ephemeral volume.
 fn claims_of(pod: &Pod) -> impl Iterator<Item = (String, bool)> {
     let volumes = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
     volumes.filter_map(move |volume| {

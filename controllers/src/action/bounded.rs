@@ -1,11 +1,11 @@
 //! The list of a plan's actions, which can't grow beyond fixed limits.
 //!
 //! Invariants:
-//! - The list holds a prefix of the writes that were pushed. That is as safe as a crash between two writes.
+//! - The list keeps the first writes that were pushed. Dropping the rest is as safe as a crash between two writes.
 //! - If the list was truncated, the runner plans again. So a plan must not repeat writes that have taken effect.
 //! - Iterators are read only up to the first write that doesn't fit. Actions that copy a template, or whose
 //!   number comes from a spec, must be produced lazily.
-//! - Events don't count towards the limit on writes, because the next plan may have the same events.
+//! - Events don't count towards the limit on writes. Each plan may repeat them, so they could crowd out the writes.
 
 use super::Action;
 use serde_json::Value;
@@ -15,11 +15,11 @@ use std::ops::Deref;
 const MAX_WRITES: usize = 500;
 /// A plan accepts no more writes once its bodies use this much memory. Several hundred ordinary pods fit.
 const MAX_BYTES: usize = 8 << 20;
-/// This many writes (a status and one other) fit regardless of size, so that large objects make progress too.
+/// A plan always accepts this many writes (a status update and one more), so that huge objects make progress too.
 const MIN_WRITES: usize = 2;
 /// The maximum number of events in one plan. Further events are dropped.
 const MAX_EVENTS: usize = 1000;
-/// The smallest allocation of a map. It makes a tree of small objects thirty times as large as its JSON.
+/// The fewest bytes that a JSON map allocates. Many small maps can take thirty times the size of their JSON text.
 const MAP_BYTES: usize = 640;
 
 /// Actions in the order of their execution.
@@ -33,12 +33,12 @@ pub struct Actions {
 }
 
 impl Actions {
-    /// Appends as much of `action` as fits.
+    /// Appends `action` if the limits allow it. A batch is cut down to the members that fit.
     pub fn push(&mut self, action: Action) {
         self.extend([action]);
     }
 
-    /// Appends an [`Action::Batch`] of the members that fit, unless there are none.
+    /// Appends an [`Action::Batch`] of the members that fit within the limits. An empty batch isn't appended.
     pub fn batch(&mut self, members: impl IntoIterator<Item = Action>) {
         let batch = self.group(members).map(Action::Batch);
         self.list.extend(batch);
@@ -67,7 +67,7 @@ impl Actions {
         self.truncated
     }
 
-    /// The number of small writes that still fit.
+    /// How many more writes the list accepts, provided that they stay within its memory limit.
     pub fn room(&self) -> usize {
         let most = if self.bytes < MAX_BYTES {
             MAX_WRITES

@@ -13,7 +13,7 @@ pub struct History {
     recommended: Vec<(Timestamp, i32)>,
     /// Scale events: when the target was scaled, and by how many replicas (negative when scaled down).
     changes: Vec<(Timestamp, i32)>,
-    /// The replica counts before and after the last scale write. It becomes a scale event once it is observed.
+    /// The old and new replica counts of the last write to `scale`. The change is recorded once the target shows it.
     pub written: Option<(i32, i32)>,
 }
 

@@ -108,7 +108,7 @@ impl Bounds<'_> {
         (stable, text)
     }
 
-    /// The lower of `fastest` and `maxReplicas`, and the condition that names this limit.
+    /// Returns the lower of `maxReplicas` and the scale-up limit `fastest`, with the condition text for that limit.
     fn upper_limit(&self, fastest: i32) -> (i32, ConditionText) {
         if self.max > fastest {
             (fastest, TOO_FAST_UP)
@@ -117,8 +117,8 @@ impl Bounds<'_> {
         }
     }
 
-    /// The limits for an HPA without `behavior`: one step scales up to at most twice the replicas, or four if
-    /// that is more.
+    /// Applies the limits for an HPA without `behavior`. One step may at most double the replica count, but scaling up
+    /// to four replicas is always allowed.
     fn by_default(&self, wanted: i32) -> (i32, ConditionText) {
         let fastest = self.current.saturating_mul(2).max(4);
         let (most, why) = self.upper_limit(fastest);
@@ -161,7 +161,7 @@ impl Bounds<'_> {
         (wanted, WITHIN)
     }
 
-    /// The furthest replica count that the scaling policies allow now, upwards or downwards.
+    /// The highest (if `grows`) or lowest replica count that the scaling policies allow now.
     fn policy_limit(&self, rules: Option<&HPAScalingRules>, history: &History, grows: bool) -> i32 {
         let select = rules.and_then(|rules| rules.select_policy.as_deref());
         if select == Some("Disabled") {

@@ -238,7 +238,7 @@ async fn read_object_metric(
             .context("no metrics returned from custom metrics API")?;
         anyhow::Ok(quantity::milli(&item.value))
     };
-    // Upstream's message has the cause in its middle.
+    // Upstream puts the cause in the middle of this message, so `context` can't be used here.
     let value = read.await.map_err(|error| {
         let (kind, object) = (&object.kind, &object.name);
         anyhow!("unable to get metric {name}: {error:#} on {kind} {namespace}/{object}")

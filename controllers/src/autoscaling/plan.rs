@@ -49,7 +49,7 @@ pub struct Observed {
     pub pods: Result<Vec<Arc<Pod>>, SelectorError>,
     /// One reading for each metric in the spec.
     pub readings: Vec<anyhow::Result<Reading>>,
-    /// Why the last plan failed, if it did.
+    /// The error from executing the previous plan for this object, if that failed.
     pub failed: Option<String>,
     pub now: Timestamp,
 }
@@ -419,7 +419,7 @@ fn milli(text: Option<&Text>) -> i64 {
 fn amount(value: i64, bytes: bool) -> Text {
     let mut amount = Quantity::from_milli(value);
     if bytes && let Ok(one) = "1Ki".parse::<Quantity>() {
-        // A sum keeps the format of its first operand, so this selects binary suffixes.
+        // A sum has the format of its first operand, so adding and subtracting `1Ki` switches to binary suffixes.
         amount = one + amount - one;
     }
     Text(amount.to_string())

@@ -10,12 +10,12 @@ use k8s_openapi::api::core::v1::Pod;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// The CPU initialization period. For this long after a pod starts, its CPU usage only counts if it is ready.
+/// The CPU initialization period. For this long after a pod starts, its CPU usage counts only if the pod is ready.
 const CPU_INITIALIZATION_PERIOD: SignedDuration = SignedDuration::from_mins(5);
-/// The initial readiness delay. A pod that turned unready later than this after its start must have been ready once.
+/// A pod that became unready within this time after its start is treated as never having been ready.
 const INITIAL_READINESS_DELAY: SignedDuration = SignedDuration::from_secs(30);
 
-/// Why the pods and their metrics yield no replica count. The messages are upstream's.
+/// Why no replica count can be computed from the pods and their metrics. The messages are upstream's.
 #[derive(Debug, thiserror::Error)]
 pub enum ReplicaError {
     #[error("no pods returned by selector while calculating replica count")]
@@ -62,7 +62,7 @@ pub struct Replicas<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Proposal {
     pub replicas: i32,
-    /// The metric's value in milli-units: the average per pod, unless the target is a total value.
+    /// The metric's value in milli-units. It is the total for a `Value` target, and otherwise the average per pod.
     pub value: i64,
     /// The usage as a percentage of the pods' requests.
     pub utilization: Option<i32>,
@@ -165,7 +165,7 @@ impl Replicas<'_> {
                 up(ratio * many(groups.ready))
             }));
         }
-        // Pods without metrics never cause scaling: they are assumed to have values that counteract the change.
+        // Be conservative about pods without metrics: assume high usage when scaling down, and none when scaling up.
         let mut assume = |pod: &String, value: i64| {
             let window = SignedDuration::ZERO;
             let sample = super::metrics::Sample {

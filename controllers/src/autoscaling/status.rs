@@ -1,4 +1,4 @@
-//! Collects the status of an autoscaler while the plan is made.
+//! Builds the status of a HorizontalPodAutoscaler during a reconciliation.
 
 use crate::action::Action;
 use jiff::Timestamp;

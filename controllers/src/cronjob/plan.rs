@@ -134,7 +134,7 @@ fn start(
     if let Some(wait) = wait(&schedule, observed.now) {
         plan.schedule_requeue(wait);
     }
-    // Use the updated status, so that a run whose Job exists but wasn't recorded yet isn't due again.
+    // Use the updated status. It includes Jobs that the stored status lacks, so their runs aren't started again.
     let mut current = cron.clone();
     current.status = Some(status.clone());
     let due = match due(&current, &schedule, observed.now) {
@@ -164,7 +164,7 @@ fn start(
     }
     let name = format!("{}-{}", cron.metadata.name(), time.as_second().div_euclid(60));
     if observed.jobs.iter().any(|job| job.metadata.name() == name) {
-        // Someone else's Job has this name. If it were ours, its annotation would have marked this run as started.
+        // A Job of another owner has this name. If this CronJob owned it, the run would already count as started.
         return actions;
     }
     let running = status.active.clone().unwrap_or_default();
@@ -253,7 +253,7 @@ fn history(spec: &CronJobSpec, mine: &[&Arc<Job>]) -> Vec<Action> {
             let status = job.status.as_ref();
             status.and_then(|status| status.start_time.as_ref().map(|time| time.0))
         };
-        // Jobs that never started come last.
+        // Sort by start time, with the Jobs that never started last.
         ended.sort_by_key(|job| {
             (
                 started(job).unwrap_or(Timestamp::MAX),

@@ -1,7 +1,7 @@
 //! Decides which CSRs are approved automatically. Source: `pkg/controller/certificates/approver/sarapprove.go` (1.36).
 //!
 //! There are two differences from upstream:
-//! - A node's request for a serving certificate is approved if the names are its own.
+//! - A node's request for a serving certificate is approved if all requested names belong to that node.
 //! - A node on an API server's machine can get a certificate for that server's address. So a client
 //!   certificate for such a node is approved only if the node itself requests it.
 
@@ -15,10 +15,10 @@ use k8s_openapi::api::authorization::v1::{ResourceAttributes, SubjectAccessRevie
 use k8s_openapi::api::certificates::v1::CertificateSigningRequest;
 use std::time::Duration;
 
-/// A pending CSR is checked again once its age has doubled. These constants bound the delay.
+/// The shortest delay before a pending CSR is rechecked. The delay equals the CSR's age, up to `MAX_RECHECK`.
 const MIN_RECHECK: Duration = Duration::from_secs(1);
 const MAX_RECHECK: Duration = Duration::from_secs(60);
-/// A new node sends its CSR before it is registered and labelled, so no warning is recorded for a younger CSR.
+/// CSRs younger than this get no warning event, because a new node sends its CSR before it is registered and labelled.
 const JOIN_GRACE: Duration = Duration::from_secs(15);
 
 #[derive(Debug, PartialEq, Eq)]
@@ -91,7 +91,8 @@ pub fn review(request: &CertificateSigningRequest, permission: Permission) -> Su
     }
 }
 
-/// `granted` is the first permission of a [`Verdict::Review`] that the requester has.
+/// Approves the CSR or leaves it pending, according to `verdict`. For a [`Verdict::Review`], `granted` is the first of
+/// the listed permissions that the requester has.
 pub fn plan(
     request: &CertificateSigningRequest,
     verdict: &Verdict,

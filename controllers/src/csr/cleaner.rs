@@ -1,4 +1,4 @@
-//! Deletes CSRs an hour after they were issued, denied or failed, and pending ones after a day. Source:
+//! Deletes issued, denied and failed CSRs after an hour, and pending CSRs after a day. Source:
 //! `pkg/controller/certificates/cleaner/cleaner.go` (1.36).
 
 use super::status::is_issued;

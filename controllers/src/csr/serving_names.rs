@@ -1,8 +1,8 @@
 //! The names and addresses for which a node gets a serving certificate approved automatically.
 //!
 //! Clients trust one CA for nodes and API servers, and a node chooses its own name and addresses. So a name
-//! must be in the node's object, and must not belong to a Service, an API server or another node. Only a
-//! label that nodes can't set shows that a node shares its machine with an API server.
+//! must be in the node's object, and must not belong to a Service, an API server or another node. A node counts as
+//! sharing its machine with an API server only if it has a label that nodes can't set themselves.
 
 use crate::node_state;
 use crate::object::MetaView as _;
@@ -13,10 +13,10 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use support::tls::AltName;
 
-/// The label of a node on the machine of an API server. Unlike the role `control-plane`, it has no other effect.
+/// Marks a node that shares its machine with an API server. Unlike the `control-plane` label, it has no other effect.
 pub const API_SERVER_LABEL: &str = "node-restriction.kubernetes.io/api-server";
 const CONTROL_PLANE_LABEL: &str = "node-role.kubernetes.io/control-plane";
-/// Every API server has these names.
+/// The names and addresses that are in every API server's certificate.
 const OF_API_SERVERS: [&str; 4] = ["kubernetes", "localhost", "127.0.0.1", "::1"];
 
 /// The objects that own names or addresses in the cluster. Requested names are checked against them.
@@ -49,7 +49,7 @@ pub enum Objection {
     NodeOfServer,
 }
 
-/// A name or an address, in the form in which clients compare them.
+/// A DNS name or IP address, normalized in the way that TLS clients compare it.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Host {
     Name(String),
@@ -84,7 +84,8 @@ impl Owners {
         if is_of_api_server && !may_share {
             return Err(Objection::OfApiServer(host));
         }
-        // A worker can report any address, so it can't block another node's own name or an API server's address.
+        // A worker node can report any address in its status. So when the host is the requesting node's name or an API
+        // server's address, only conflicts with nodes on API server machines count.
         let only_servers_count = is_own_name || is_of_api_server;
         let others = self
             .nodes
@@ -155,8 +156,8 @@ pub fn addresses(node: &Node) -> impl Iterator<Item = &str> {
     addresses.map(|address| address.address.as_str())
 }
 
-/// Whether `other` was unreachable before `node` was created. A new machine often gets the address of a lost
-/// one, for example after a restore.
+/// Whether `other` was unreachable before `node` was created. A new machine often reuses the IP address of a failed
+/// machine, for example after the cluster was restored from a backup.
 fn was_lost_before(other: &Node, node: &Node) -> bool {
     let mut conditions = node_state::conditions(other).iter();
     let lost = conditions.find(|condition| condition.type_ == "Ready" && condition.status == "Unknown");
@@ -169,8 +170,8 @@ fn claims(node: &Node, host: &Host) -> bool {
 }
 
 impl Host {
-    /// Parses a requested subject alternative name. Returns `None` for wildcards and anything else but a
-    /// plain host name or address.
+    /// Parses a requested subject alternative name. Returns `None` if it isn't a plain host name or IP address, for
+    /// example if it has a wildcard.
     fn requested(name: &AltName) -> Option<Self> {
         let is_plain = |label: &str| {
             !label.is_empty()

@@ -69,7 +69,7 @@ pub fn plan(observed: &Observed) -> Plan {
         return plan;
     }
     if let Some(action) = history.action.clone() {
-        // Pods refer to the revision, so it must exist first.
+        // Write the ControllerRevision first, because new pods refer to it.
         plan.push(action);
         return plan;
     }

@@ -43,7 +43,7 @@ pub fn step<'a>(observed: &Observed, spec: &DaemonSetSpec, here: &[OnNode<'a>], 
     let mut unavailable = 0;
     let mut surging = 0;
     let mut candidates: Vec<(&OnNode<'a>, &'a Arc<Pod>)> = Vec::new();
-    // A node without a pod counts as unavailable only if it should have one.
+    // A node without a daemon pod counts as unavailable only if the DaemonSet should run there.
     let counts = |on_node: &&OnNode<'a>| {
         on_node.placement.stays && (on_node.placement.starts || !on_node.pods.is_empty())
     };
@@ -55,7 +55,8 @@ pub fn step<'a>(observed: &Observed, spec: &DaemonSetSpec, here: &[OnNode<'a>], 
         match (old, new) {
             (None, new) => unavailable += usize::from(!new.is_some_and(|pod| is_up(pod))),
             (Some(old), Some(new)) => {
-                // The node is surging. Delete the old pod once the new one is available, or if the old one isn't.
+                // The node has an old and a new pod. Delete the old pod if the new pod is available or the old pod
+                // isn't.
                 if is_up(new) || !is_up(old) {
                     step.delete.push(old);
                 } else {

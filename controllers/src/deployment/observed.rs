@@ -15,7 +15,7 @@ pub struct Observed {
     pub sets: Vec<Arc<ReplicaSet>>,
     /// All pods of the namespace.
     pub pods: Vec<Arc<Pod>>,
-    /// Why the last plan failed, if it did.
+    /// The error from executing the previous plan for this object, if that failed.
     pub failed: Option<String>,
     pub now: Timestamp,
 }

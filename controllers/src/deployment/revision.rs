@@ -31,7 +31,7 @@ const NOT_COPIED: [&str; 6] = [
 /// The maximum length of the `revision-history` annotation, as in upstream.
 const HISTORY_LENGTH: usize = 2000;
 
-/// The revision number of an object, or zero.
+/// The number in an object's revision annotation, or zero if there is none.
 pub fn number(meta: &ObjectMeta) -> i64 {
     meta.annotation(REVISION)
         .and_then(|text| text.parse().ok())
@@ -123,8 +123,8 @@ fn collisions(deployment: &Deployment) -> Option<i32> {
     deployment.status.as_ref()?.collision_count
 }
 
-/// Creates the ReplicaSet of the current template with `replicas`. If another object has its name, increases the
-/// collision count in the Deployment's status, which results in another name next time.
+/// Creates the ReplicaSet of the current template with `replicas`. If the name is already taken, increments
+/// `status.collisionCount` of the Deployment instead, so that the next attempt uses another name.
 pub fn create(
     observed: &Observed,
     spec: &DeploymentSpec,

@@ -86,8 +86,8 @@ pub fn shrunk_sizes(
         .collect()
 }
 
-/// The number of available pods that aren't about to be deleted. A ReplicaSet that was scaled down still counts the
-/// pods that it is about to delete. Upstream considers them available, and can remove one pod too many.
+/// The number of available pods that aren't about to be deleted. The status of a ReplicaSet that was just scaled down
+/// still includes its surplus pods. Upstream counts those as available, and so can remove one pod too many.
 pub fn staying(set: &ReplicaSet) -> i32 {
     available(set).min(spec_replicas(set))
 }

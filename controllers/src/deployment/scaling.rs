@@ -56,8 +56,8 @@ fn write(deployment: &Deployment, desired: &Desired, set: &ReplicaSet, replicas:
     actions
 }
 
-/// Handles a change of the Deployment's `replicas`. A single active ReplicaSet gets all replicas, as does the
-/// new one after a rollout. During a rollout, all active ones are scaled proportionally.
+/// Handles a change of the Deployment's `replicas`. If only one ReplicaSet is active, or the rollout is complete, one
+/// ReplicaSet gets all replicas. During a rollout, all active ones are scaled proportionally.
 pub fn scale(deployment: &Deployment, desired: &Desired, revisions: &Revisions) -> Vec<Action> {
     if let Some(only) = active_or_latest(revisions) {
         if spec_replicas(only) == desired.replicas {
@@ -89,7 +89,8 @@ pub fn scale(deployment: &Deployment, desired: &Desired, revisions: &Revisions) 
         .collect()
 }
 
-/// The only active ReplicaSet. If none is active, the current or else the newest one. `None` if there are several.
+/// Returns the only active ReplicaSet, or `None` if several are active. If none is active, returns the ReplicaSet of
+/// the current template, or else the newest one.
 fn active_or_latest(revisions: &Revisions) -> Option<&Arc<ReplicaSet>> {
     let active: Vec<_> = revisions.all().filter(|set| spec_replicas(set) > 0).collect();
     match active.as_slice() {
@@ -105,7 +106,8 @@ fn is_saturated(desired: &Desired, set: &ReplicaSet) -> bool {
         && available(set) == desired.replicas
 }
 
-/// Scales all active ReplicaSets proportionally. Returns them largest first; the largest gets the remainder.
+/// Scales all active ReplicaSets proportionally. Returns each with its new replica count, largest first. Replicas that
+/// are left over after rounding go to the largest ReplicaSet.
 fn shares(deployment: &Deployment, desired: &Desired, revisions: &Revisions) -> Vec<(Arc<ReplicaSet>, i32)> {
     let mut active: Vec<Arc<ReplicaSet>> = revisions
         .all()

@@ -105,7 +105,7 @@ fn progressing(
         .and_then(|condition| condition.reason.as_deref())
         .unwrap_or_default();
     if desired.paused {
-        // A rollout that exceeded its deadline stays in that state.
+        // Pausing doesn't overwrite the condition of a rollout that has exceeded its progress deadline.
         if reason != "DeploymentPaused" && reason != TIMED_OUT {
             let message = "Deployment is paused";
             conditions.set("Progressing", "Unknown", "DeploymentPaused", message.into());
@@ -135,7 +135,7 @@ fn progressing(
         let message = format!("{subject} has successfully progressed.");
         conditions.set("Progressing", "True", NEW_AVAILABLE, message);
     } else if made_progress(&before, status) || rollout_begins {
-        // This restarts the progress deadline.
+        // The rollout has made progress. Updating the condition restarts the progress deadline.
         let message = format!("{subject} is progressing.");
         conditions.touch("Progressing", "True", "ReplicaSetUpdated", message);
     } else if timed_out(desired, current.as_ref(), observed.now) {
@@ -185,7 +185,7 @@ fn until_deadline(desired: &Desired, status: &DeploymentStatus, now: Timestamp) 
     Some(Duration::try_from(left).unwrap_or_default() + Duration::from_secs(1))
 }
 
-/// A failure of the current ReplicaSet takes precedence over those of old ones.
+/// The reason and message of a ReplicaSet's `ReplicaFailure` condition. The current ReplicaSet takes precedence.
 fn replica_failure(revisions: &Revisions) -> Option<(String, String)> {
     revisions.new.iter().chain(&revisions.old).find_map(|set| {
         let conditions = set.status.as_ref()?.conditions.as_ref()?;
@@ -223,7 +223,7 @@ impl Conditions {
         }
     }
 
-    /// Writes the condition with a new update time. The transition time only changes with the status.
+    /// Writes the condition with a new update time. `lastTransitionTime` changes only if `status` does.
     fn touch(&mut self, kind: &str, status: &str, reason: &str, message: String) {
         let transition = self
             .find(kind)

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 
 pub const HEADLESS: &str = "service.kubernetes.io/headless";
 /// The limit on port entries for one Service. Pods that map a named port to different numbers need separate
-/// port lists. Once the lists reach this total, pods that need a new list are left out.
+/// port lists. Once all lists together have this many entries, pods that need another list get no endpoint.
 pub const MAX_LISTED_PORTS: usize = 100_000;
 
 /// A port of an Endpoints object or an EndpointSlice. The field order defines the sort order.
@@ -30,7 +30,7 @@ pub fn selects(service: &Service, pod: &Pod) -> bool {
         .is_some_and(|wanted| !wanted.is_empty() && selector::includes(pod.metadata.labels.as_ref(), wanted))
 }
 
-/// Whether the Service's endpoints come from its selector. Users maintain those of other Services.
+/// Whether the Service's endpoints come from its selector. Without a selector, users maintain the endpoints.
 pub fn has_selector(spec: &ServiceSpec) -> bool {
     spec.type_.as_deref() != Some("ExternalName")
         && spec.selector.as_ref().is_some_and(|wanted| !wanted.is_empty())
@@ -129,7 +129,7 @@ pub fn hostname(service: &Service, pod: &Pod) -> Option<String> {
     (spec.subdomain.as_deref() == Some(service.metadata.name())).then_some(host)
 }
 
-/// The Service's labels for its Endpoints and EndpointSlices, with the label that marks a headless Service.
+/// The labels that Endpoints and EndpointSlices inherit from the Service, plus the headless label if it applies.
 pub fn inherited_labels(service: &Service) -> BTreeMap<String, String> {
     let mut labels = service.metadata.labels.clone().unwrap_or_default();
     labels.remove(HEADLESS);

@@ -1,11 +1,11 @@
-//! Distributes endpoints over slices with few changes. Source: `staging/src/k8s.io/endpointslice/reconciler.go`
-//! (1.36).
+//! Distributes endpoints over EndpointSlices, changing as few slices as possible. Source:
+//! `staging/src/k8s.io/endpointslice/reconciler.go` (1.36).
 //!
 //! Invariants:
 //! - A slice has at most [`MAX_ENDPOINTS`] endpoints, all with the same address type and ports.
 //! - An endpoint that still exists stays in its slice. A slice that doesn't change isn't written.
-//! - An empty slice is filled before a new one is created, so that clients never see a slice without ports beside one
-//!   with ports.
+//! - An empty placeholder slice is reused before a new slice is created. So clients never see the placeholder, which
+//!   has no ports, next to a slice that has ports.
 
 use super::pods::Port;
 use crate::action::{Action, Actions};
@@ -79,7 +79,8 @@ fn one_group(
             .filter_map(|endpoint| missing.remove(&identity(endpoint)));
         kept.push((slice, stay.collect()));
     }
-    // New endpoints are added to slices that change anyway, then to the fullest slice with room, then to new slices.
+    // Put new endpoints first into slices that are updated anyway, then into the fullest slices that are still below
+    // the size limit, and then into new slices.
     let mut order: Vec<usize> = (0..kept.len()).collect();
     order.sort_by_key(|&at| {
         let (slice, stay) = &kept[at];

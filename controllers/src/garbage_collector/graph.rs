@@ -12,7 +12,7 @@ pub const ORPHAN: &str = "orphan";
 #[derive(Default)]
 pub struct Graph {
     items: BTreeMap<String, Item>,
-    /// Uids of the objects that name this uid as an owner, whether the owner is known or not.
+    /// The uids of each owner's dependents, by the owner's uid. The owner itself need not be in the graph.
     dependents: BTreeMap<String, BTreeSet<String>>,
 }
 
@@ -37,8 +37,8 @@ impl Graph {
         Some((item, dependents.cloned().collect()))
     }
 
-    /// Applies a new state of an object. Returns the uids that must be checked. Source: `graph_builder.go`
-    /// `processGraphChanges` (1.36).
+    /// Adds or updates an object. Returns the uids of the objects that the collector must recheck. Source:
+    /// `graph_builder.go` `processGraphChanges` (1.36).
     pub fn apply(&mut self, resource: &ResourceType, meta: Arc<ObjectMeta>) -> Vec<String> {
         let uid = meta.uid().to_owned();
         let before = self.items.get(&uid).map(|item| Arc::clone(&item.meta));
@@ -82,7 +82,7 @@ impl Graph {
         affected
     }
 
-    /// Removes an object. Its dependents may have to be deleted, and owners may have been waiting for it.
+    /// Removes an object. Returns the uids to recheck: its dependents, and its owners that are in foreground deletion.
     pub fn remove(&mut self, uid: &str) -> Vec<String> {
         let Some(item) = self.items.remove(uid) else {
             return Vec::new();

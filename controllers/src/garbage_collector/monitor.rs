@@ -74,7 +74,7 @@ impl Monitor {
         self.state.lock().resources.by_kind(group, kind).cloned()
     }
 
-    /// Every resource whose objects may be dependents.
+    /// Returns all resources that the garbage collector tracks.
     pub fn collected(&self) -> Vec<Discovered> {
         let state = self.state.lock();
         let all = state.resources.all.iter();
@@ -207,7 +207,7 @@ fn is_collected(found: &Discovered) -> bool {
     deletable && found.resource.plural != "events"
 }
 
-/// Copies only the metadata that the graph needs, so that it doesn't hold every label and annotation in the cluster.
+/// Copies only the metadata that the graph needs, to avoid storing every label and annotation in the cluster.
 pub fn relevant(meta: &ObjectMeta) -> ObjectMeta {
     ObjectMeta {
         name: meta.name.clone(),

@@ -2,8 +2,8 @@
 //! `pkg/controller/garbagecollector/garbagecollector.go` `attemptToDeleteItem`, `attemptToOrphan` (1.36).
 //!
 //! Invariants:
-//! - An object is deleted only if each of its owners is gone or waits for its dependents, and only in the
-//!   version that was seen, so that a new owner makes the deletion fail.
+//! - An object is deleted only if each of its owners is gone or in foreground deletion. The request has a
+//!   resourceVersion precondition, so it fails if the object has gained an owner.
 //! - An owner deleted with `orphan` disappears only when no dependent refers to it any more.
 
 use super::graph::{FOREGROUND, ORPHAN};
@@ -41,7 +41,7 @@ pub fn orphans_dependents(item: &Item) -> bool {
     item.meta.is_terminating() && item.meta.has_finalizer(ORPHAN)
 }
 
-/// Whether the plan could be wrong if a dependent is unknown. A deletion in the background doesn't look at dependents.
+/// Whether the decision for this object requires knowing all its dependents. Background deletion doesn't require that.
 pub fn needs_all_dependents(observed: &Observed) -> bool {
     let meta = &observed.item.meta;
     let waits = meta.is_terminating() && (meta.has_finalizer(ORPHAN) || meta.has_finalizer(FOREGROUND));
@@ -79,7 +79,7 @@ pub fn plan(observed: &Observed) -> Plan {
         return Plan::nothing();
     }
     if !kept.is_empty() {
-        // There is another owner, so only the references to deleted owners are removed.
+        // At least one owner still exists, so keep the object and remove only its references to deleted owners.
         return vec![patch(item, json!({"ownerReferences": kept}))].into();
     }
     let is_awaited = owners

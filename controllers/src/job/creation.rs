@@ -22,7 +22,7 @@ const INDEX_IGNORED: &str = "batch.kubernetes.io/job-index-ignored-failure-count
 const BACKOFF: SignedDuration = SignedDuration::from_secs(10);
 const BACKOFF_MAX: SignedDuration = SignedDuration::from_mins(10);
 
-/// The number of failures of the pod's index before this pod.
+/// How many earlier pods with the same completion index have failed, according to this pod's annotation.
 pub fn failures_of(pod: &Pod) -> i32 {
     number(pod, INDEX_FAILURES)
 }
@@ -109,7 +109,7 @@ fn surplus(spec: &JobSpec, active: &[Arc<Pod>], count: usize) -> Vec<Arc<Pod>> {
     if spec.completion_mode.as_deref() == Some("Indexed") {
         let mut taken = BTreeSet::new();
         let completions = spec.completions.unwrap_or(0);
-        // Iterate from the best pod to the worst, so that each index keeps its best pod.
+        // Iterate in reverse deletion order, so that each index keeps the pod that would be deleted last.
         for at in (0..ranked.len()).rev() {
             let index = index_of(&ranked[at]).filter(|&index| index < completions);
             if !index.is_some_and(|index| taken.insert(index)) {
@@ -136,7 +136,7 @@ fn backoff(spec: &JobSpec, tally: &Tally, now: Timestamp) -> Option<Duration> {
     wait(i32::try_from(failures.len()).unwrap_or(i32::MAX), *last, now)
 }
 
-/// How long an index waits after the failure of its last pod.
+/// The remaining backoff before the last failed pod of this completion index may be replaced.
 fn index_backoff(tally: &Tally, index: i32, now: Timestamp) -> Option<Duration> {
     let last = tally.last_failed(index)?;
     wait(all_failures_of(last).saturating_add(1), ended_at(last)?, now)

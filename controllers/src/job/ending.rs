@@ -11,8 +11,8 @@ use k8s_openapi::api::batch::v1::{Job, JobCondition, JobSpec, JobStatus};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use std::time::Duration;
 
-/// A decided outcome. It is first written as `FailureTarget` or `SuccessCriteriaMet`, and as `Failed` or `Complete`
-/// when nothing is running any more.
+/// Whether a Job has succeeded or failed. The outcome is first written as the condition `FailureTarget` or
+/// `SuccessCriteriaMet`, and then as `Failed` or `Complete` once no pod is running.
 pub struct Outcome {
     pub success: bool,
     pub reason: String,
@@ -119,7 +119,7 @@ fn success(spec: &JobSpec, tally: &Tally) -> Option<Outcome> {
     enough.then(|| Outcome::new(true, "CompletionsReached", message))
 }
 
-/// Sets the interim condition, and the final one once all pods have ended and are counted.
+/// Sets `FailureTarget` or `SuccessCriteriaMet`. Once all pods have ended and are counted, sets `Failed` or `Complete`.
 pub fn write(ending: Outcome, status: &mut JobStatus, tally: &Tally, now: Timestamp) {
     let (early, last) = if ending.success {
         ("SuccessCriteriaMet", "Complete")

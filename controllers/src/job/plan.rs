@@ -2,8 +2,8 @@
 //! `trackJobStatusAndRemoveFinalizers` (1.36).
 //!
 //! Invariants:
-//! - An outcome is counted exactly once: its uid is written to the status before the pod's finalizer is removed, and
-//!   it is added to the count only after that.
+//! - A finished pod is counted exactly once. First its uid is written to the Job's status, then its finalizer is
+//!   removed, and only then is the counter incremented.
 //! - `Complete` and `Failed` are written only when no pod is running any more and nothing is left to count.
 
 use super::ending::{self, Outcome};
@@ -53,7 +53,7 @@ pub fn plan(observed: &Observed) -> Plan {
     }
     let before = job.status.clone().unwrap_or_default();
     if ending::is_finished(&before) {
-        // The Job has finished, so pods that weren't counted in time only need their finalizers removed.
+        // The Job has finished and its counts are final, so only remove the finalizers from its remaining pods.
         return orphans(claimed.owned.into_iter());
     }
     let mut status = before.clone();
@@ -114,8 +114,8 @@ fn release(pod: &Arc<Pod>) -> Action {
 
 /// Deletes running pods without counting them. Their finalizers are removed first.
 pub fn stop(plan: &mut Plan, pods: &[Arc<Pod>]) {
-    // Both writes for a pod must fit into one plan, because the next plan may choose other pods. The
-    // deletions trigger that plan.
+    // A pod's finalizer removal and deletion must fit into the same plan, because the next plan may choose other pods.
+    // The deletions trigger the next plan, which handles the remaining pods.
     let pods = &pods[..pods.len().min((plan.actions.room() / 2).max(1))];
     let held = pods.iter().filter(|pod| pod.metadata.has_finalizer(TRACKING));
     plan.actions.batch(held.map(release));

@@ -29,9 +29,9 @@ pub struct Tally {
     pub completed: Indexes,
     /// Indexes that have failed permanently; `None` without `backoffLimitPerIndex`.
     pub failed_indexes: Option<Indexes>,
-    /// Pods whose outcome the new status records, so that their finalizer can be removed.
+    /// Finished pods that are recorded in the Job's new status, so their tracking finalizer can be removed.
     pub to_release: Vec<Arc<Pod>>,
-    /// Failed pods that keep their finalizer until a replacement has inherited their index's failure count.
+    /// Failed pods that keep their finalizer until their failure count has been copied to a replacement pod.
     pub to_inherit: Vec<Arc<Pod>>,
     /// Whether all finished pods have been counted.
     pub settled: bool,

@@ -171,7 +171,7 @@ fn choose(observed: &Observed, current: &[IpAddr]) -> (Vec<IpAddr>, Vec<String>)
             None => free.extend(address(node)),
         }
     }
-    // Existing addresses come first, because clients know them.
+    // Prefer the addresses that the Service already has, because clients may be using them.
     free.sort_by_key(|address| !current.contains(address));
     free.truncate(MAX_ADDRESSES);
     free.sort();
@@ -179,11 +179,11 @@ fn choose(observed: &Observed, current: &[IpAddr]) -> (Vec<IpAddr>, Vec<String>)
     (free, conflicts)
 }
 
-/// Finds a port in `ports` that another Service holds, either as a NodePort or as an earlier LoadBalancer.
+/// Finds a port in `ports` that another Service holds, as a NodePort or as a LoadBalancer with precedence.
 fn holder<'a>(observed: &'a Observed, ports: &BTreeSet<Port>) -> Option<(Port, &'a Service)> {
     let own = &observed.service.metadata;
     let rank = |service: &Service| {
-        // A Service that already has addresses takes precedence; then the older one does.
+        // A Service that already has addresses takes precedence. Among equals, the older Service wins.
         let waits = addresses(service).is_empty();
         let meta = &service.metadata;
         (

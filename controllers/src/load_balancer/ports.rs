@@ -58,7 +58,7 @@ impl<'a> Taken<'a> {
         Self { by_pods, service }
     }
 
-    /// The lowest of the `wanted` ports that is in use on this node, and its owner.
+    /// Returns the lowest `wanted` port that is in use on this node, with a description of what uses it.
     pub fn first(&self, node: &Node, wanted: &BTreeSet<Port>) -> Option<(Port, String)> {
         let listed = node.metadata.annotation(HOST_PORTS).unwrap_or_default();
         let of_machine = listed.split(',').filter_map(|text| {
@@ -75,7 +75,7 @@ impl<'a> Taken<'a> {
             .find_map(|port| Some((port.clone(), self.by(node, port)?)))
     }
 
-    /// The owner of a port that is in use on this node, or `None` if the Service can share it.
+    /// Describes what uses a port on this node: a pod or the machine. Returns `None` if the Service can share the port.
     fn by(&self, node: &Node, port: &Port) -> Option<String> {
         let pods = self.by_pods.get(node.metadata.name());
         if let Some(pod) = pods.and_then(|ports| ports.get(port)) {

@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 const FINALIZER: &str = "kubernetes";
-/// The requeue delay after deletions. If they had no grace period, the next pass usually finds nothing.
+/// The requeue delay after deleting objects. Objects without a grace period are usually gone by then.
 const AGAIN_SOON: Duration = Duration::from_millis(100);
 /// The requeue delay while waiting for pods to terminate or for other finalizers to be removed.
 const AGAIN_LATER: Duration = Duration::from_secs(1);

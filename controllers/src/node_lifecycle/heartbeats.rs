@@ -3,18 +3,20 @@
 //! Invariants:
 //! - Times come from this process's monotonic clock, so that a jump of the wall clock makes no node look dead.
 //! - Only a new heartbeat counts. Seeing the same lease again, as a new leader does, changes nothing.
-//! - Silence only counts while this process could have received heartbeats. After a gap without any from any node, the
-//!   first heartbeat gives all nodes a new grace period. Upstream applies this rule at the end of a full disruption
-//!   (`handleDisruption`, 1.36). Here it also covers a paused process and interrupted watches.
-//! - Leases have their own watch. While it delivers no node lease, a status update of one node counts for all.
-//! - Leaders renew leases too. While no lease at all changes, the store may be unwritable, so no node counts as silent.
+//! - Missing heartbeats count against a node only while this process could have received them. If no node sent a
+//!   heartbeat for a while, the next heartbeat gives all nodes a new grace period. Upstream applies this rule at the
+//!   end of a full disruption (`handleDisruption`, 1.36). Here it also covers a paused process and interrupted watches.
+//! - The Lease watch can stall on its own. While it delivers no node's lease, a status update from any node counts as a
+//!   heartbeat of every node.
+//! - Leader election also renews leases. So if no lease at all changes, the cluster's store may be rejecting writes,
+//!   and no node is considered unreachable.
 
 use jiff::Timestamp;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// If no lease changes for this long, the store is assumed to be stalled. Leaders renew theirs at least twice
-/// in this time.
+/// If no lease changes for this long, the store is assumed to be stalled. Leader election leases are renewed at least
+/// twice in this time.
 const STALL_THRESHOLD: Duration = Duration::from_secs(6);
 
 /// A lease renewal or status update from a node's agent, with the agent's timestamp.
@@ -38,7 +40,7 @@ pub struct Heartbeats {
     nodes: BTreeMap<String, NodeRecord>,
     /// When the last heartbeat from any node arrived.
     last: Duration,
-    /// When any node last renewed its lease, and when any last wrote its status.
+    /// The time of the most recent lease renewal by any node. `status` is the same for node status updates.
     lease: Option<Duration>,
     status: Duration,
     /// When a lease that isn't a node's was last renewed.
@@ -58,7 +60,8 @@ impl Heartbeats {
         }
     }
 
-    /// Records a heartbeat, unless it repeats the node's last one. `at` is the time since the process started.
+    /// Records a heartbeat. A duplicate of the node's last heartbeat is ignored. `at` is the time since the process
+    /// started.
     pub fn observe(&mut self, node: &str, heartbeat: Heartbeat, at: Duration) {
         let record = self.nodes.entry(node.to_owned()).or_default();
         let slot = match heartbeat {
@@ -73,7 +76,8 @@ impl Heartbeats {
             Heartbeat::Lease(_) => self.lease = Some(at),
             Heartbeat::Status(_) => self.status = at,
         }
-        // A node with a long lease renews it rarely, so such a pause doesn't mean that this process missed heartbeats.
+        // After a long pause in all heartbeats, this process may have missed some, so restart all grace periods. A node
+        // with a long lease renews it rarely, so allow a pause of half its lease duration.
         if at.saturating_sub(self.last) > self.gap.max(record.lease_duration / 2) {
             self.reset_grace_periods(at);
         }
@@ -109,8 +113,8 @@ impl Heartbeats {
         self.nodes.remove(node);
     }
 
-    /// Returns the time of each node's last heartbeat. If this process hasn't been checking continuously (it
-    /// was a standby, or the API server was down) and no heartbeats arrive, all nodes get a new grace period.
+    /// Returns the time of each node's last heartbeat. All nodes get a new grace period if no heartbeats have arrived
+    /// recently and the checks were interrupted, as when this process wasn't the leader or the API server was down.
     pub fn check(&mut self, at: Duration) -> BTreeMap<String, Duration> {
         let away = self
             .checked

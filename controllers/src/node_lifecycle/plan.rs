@@ -41,7 +41,7 @@ pub struct Observed {
     pub last_seen: BTreeMap<String, Duration>,
     /// The duration of each node's lease. A node's grace period is at least this long.
     pub leased: BTreeMap<String, Duration>,
-    /// The last eviction of each zone.
+    /// For each zone, the node that was last tainted for eviction, and when.
     pub evicted: BTreeMap<String, Eviction>,
     /// Whether all zones were down at the last plan.
     pub was_fully_disrupted: bool,
@@ -88,7 +88,7 @@ pub fn plan(observed: &Observed) -> Decision {
                 steps.push(Action::record(node.as_ref(), false, "NodeNotReady", message));
             }
             actions.push(Action::Batch(steps));
-            // The next plan sets the taints, once the cache shows the new conditions.
+            // Skip the node's taints for now. The next plan sets them, once the cache shows the node's new conditions.
             continue;
         }
         let zone = zone_of(node);
@@ -144,8 +144,8 @@ fn is_silent(observed: &Observed, node: &Node) -> bool {
     silence(observed, node) > grace(observed, node)
 }
 
-/// Whether half of a node's grace period has passed without a heartbeat. Nodes that are partitioned together
-/// time out one by one, so the zone's state counts these as lost before the first one is tainted.
+/// Whether half of a node's grace period has passed without a heartbeat. Nodes that are partitioned together time out
+/// one by one. Counting overdue nodes as lost reveals a zone outage before the first node is tainted.
 fn is_overdue(observed: &Observed, node: &Node) -> bool {
     silence(observed, node) > grace(observed, node) / 2
 }
@@ -193,8 +193,9 @@ fn silenced(observed: &Observed, node: &Arc<Node>) -> Option<Action> {
         .then(|| Action::patch_status_seen(node.as_ref(), json!({"status": {"conditions": conditions}})))
 }
 
-/// Returns an eviction if the zone's rate limit allows tainting this node now. The zone's most recently
-/// tainted node is exempt from the limit: either its taint wasn't written, or it returned and was lost again.
+/// Returns an eviction if the zone's rate limit allows tainting this node now. The node that was tainted last in the
+/// zone is exempt from the limit, because writing its taint may have failed, or the node may have recovered and failed
+/// again.
 fn eviction(observed: &Observed, node: &Node, zone: &str, state: ZoneState) -> Option<Eviction> {
     let rate = match state {
         ZoneState::Normal | ZoneState::FullDisruption => observed.config.eviction_rate,

@@ -1,4 +1,4 @@
-//! Computes each zone's disruption state. If all nodes seem lost, a network failure is the more likely cause.
+//! Computes each zone's disruption state. If all nodes seem down, the cause is probably a network failure.
 //! Source: `ComputeZoneState`, `handleDisruption` (1.36).
 
 use super::plan::is_ready;
@@ -33,8 +33,8 @@ pub fn zone_of(node: &Node) -> String {
 
 /// Computes the state of each zone. A node counts as lost if it isn't ready or is `overdue`.
 ///
-/// Unlike upstream, nodes that accept no pods are ignored unless there are no others. Control plane nodes
-/// stay ready when all workers are partitioned from them, which would otherwise hide a full disruption.
+/// Unlike upstream, only nodes that accept ordinary pods are counted, if there are any. Control plane nodes stay ready
+/// when all workers are partitioned from them, which would otherwise hide a full disruption.
 pub fn zones(
     nodes: &[Arc<Node>],
     config: &NodeConfig,

@@ -92,7 +92,7 @@ fn amounts(text: &Text) -> Option<Quantity> {
     text.0.parse().ok()
 }
 
-/// Whether [`Observed`] lists the objects of this resource, so that they needn't be counted otherwise.
+/// Whether [`Observed`] holds the full objects of this resource, so that its `count` function isn't needed for them.
 fn is_listed(resource: &str) -> bool {
     matches!(
         resource,

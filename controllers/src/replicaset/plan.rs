@@ -3,8 +3,8 @@
 //!
 //! Invariants:
 //! - Only pods that the owner controls (by uid) are counted or deleted.
-//! - The status is written before pods are created or deleted. It describes what was observed, and a failing creation
-//!   can't prevent it.
+//! - The status is written before pods are created or deleted. So the status describes what was observed, and is
+//!   written even if creating a pod fails.
 
 use super::ranking;
 use crate::action::{Action, Plan};
@@ -25,7 +25,7 @@ pub struct Replicas<'a> {
     pub template: &'a PodTemplateSpec,
 }
 
-/// The status fields that both kinds share.
+/// The status fields that ReplicaSets and ReplicationControllers share.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Status {
     pub replicas: i32,
@@ -38,7 +38,7 @@ pub struct Status {
     pub failure: Option<(String, String)>,
 }
 
-/// The decisions of the plan. The caller writes the status in the format of its kind.
+/// The pod writes and the new status. The caller writes the status to its ReplicaSet or ReplicationController.
 pub struct Decision {
     pub status: Status,
     pub pods: Plan,

@@ -28,8 +28,8 @@ pub fn victims<'a>(
     ranked
 }
 
-/// Pods with lower ranks are deleted first. Ages are compared by their logarithm, so that pods of nearly the same age
-/// are equal and the uid decides, which distributes deletions.
+/// Returns the pod's sort key; lower keys are deleted first. Ages are compared on a logarithmic scale, so pods of
+/// similar age tie. The uid breaks the tie, which makes the choice among them effectively random.
 fn rank(pod: &Pod, on_node: &BTreeMap<&str, usize>, now: Timestamp) -> impl Ord + use<> {
     let node = pod_state::node(pod);
     let phase = match pod_state::phase(pod) {

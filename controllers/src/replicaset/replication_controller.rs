@@ -13,7 +13,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::sync::Arc;
 
-/// What the plan of one ReplicationController reads.
+/// The cached objects that are needed to reconcile one ReplicationController.
 pub struct Observed {
     pub controller: Arc<ReplicationController>,
     /// All pods of the namespace.

@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The annotation of a generated claim that holds its name in the pod's `spec.resourceClaims`.
+/// An annotation on a generated claim. It names the entry in the pod's `spec.resourceClaims` that the claim is for.
 const POD_CLAIM_NAME: &str = "resource.kubernetes.io/pod-claim-name";
 /// The finalizer that protects an allocated claim.
 const FINALIZER: &str = "resource.kubernetes.io/delete-protection";
@@ -120,7 +120,7 @@ fn reserve(pod: &Pod, claims: &Claims, plan: &mut Plan) {
 fn from_template(pod: &Pod, wanted: &PodResourceClaim, template: &ResourceClaimTemplate) -> ResourceClaim {
     let meta = template.spec.metadata.clone().unwrap_or_default();
     let owner = OwnerReference {
-        // The claim must not block the pod's deletion, because it is kept until the pod has ended.
+        // The claim must not block the pod's deletion, because the claim is kept until the pod has ended.
         block_owner_deletion: None,
         ..controller_reference::<Pod>(&pod.metadata)
     };
@@ -153,10 +153,11 @@ fn base_name(pod: &str, claim: &str) -> String {
     format!("{}-{}", part(pod), part(claim))
 }
 
-/// Removes finished pods from a claim's `reservedFor`, and deallocates the claim when none is left. Deletes
-/// it if it was generated for a pod that has ended.
+/// Removes finished pods from a claim's `reservedFor`, and deallocates the claim when no pod is left. Deletes the claim
+/// if it was generated for a pod that has ended.
 ///
-/// `gone` holds the uids of pods that no longer use it. `owner` is the pod it was generated for, if that exists.
+/// `gone` holds the uids of pods that no longer use the claim. `owner` is the pod for which the claim was generated, if
+/// that pod exists.
 pub(super) fn for_claim(
     claim: &ResourceClaim,
     gone: &BTreeSet<String>,
@@ -236,7 +237,7 @@ fn statuses(pod: &Pod) -> &[PodResourceClaimStatus] {
     statuses.unwrap_or_default()
 }
 
-/// The index of each name in [`statuses`].
+/// Maps each claim name to its index in the pod's `status.resourceClaimStatuses`.
 fn positions(pod: &Pod) -> BTreeMap<&str, usize> {
     statuses(pod)
         .iter()

@@ -1,4 +1,4 @@
-//! The informer cache of one kind, and waiting until it shows a write.
+//! The informer cache of one kind. Callers can wait until the cache reflects a write.
 
 use crate::object::{Key, MetaView, Object};
 use futures::future::BoxFuture;
@@ -76,7 +76,7 @@ impl<K: Object> Cache<K> {
         self.0.seen.send_if_modified(|seen| {
             let grew = newest > *seen;
             *seen = newest.max(*seen);
-            // Also wake waiters on a deletion, which carries no newer resourceVersion.
+            // Also wake the waiting tasks when an object is deleted, because that change has no newer resourceVersion.
             grew || change.new.is_none()
         });
     }

@@ -21,18 +21,19 @@ use support::InjectedBug;
 use tokio::time::Instant;
 
 const FIELD_MANAGER: &str = "kube-controller-manager";
-/// The largest batch of the slow start, and so the number of concurrent requests of a plan.
+/// The maximum size of a slow-start batch. It limits how many requests one plan sends concurrently.
 const BATCH_MAX: usize = 64;
-/// Once a write was rejected, a sweep that has run this long starts no further batch. Each rejection may take
-/// as long as a webhook's timeout.
+/// The time limit for an `Action::Sweep` in which a write was rejected; no batch starts after it. Each rejection may
+/// take as long as a webhook's timeout.
 const SWEEP_TIME_LIMIT: Duration = Duration::from_secs(2);
-/// Event messages are truncated to this length. They may quote whole fields, and the recorder keeps thousands.
+/// Event messages are truncated to this length. Messages may quote whole fields, and the event recorder keeps thousands
+/// of them in memory.
 const MAX_MESSAGE_CHARS: usize = 4096;
 
 #[derive(Debug, thiserror::Error)]
 pub enum ExecuteError {
-    /// The plan was based on an outdated view.
-    #[error("the plan is outdated: {0}")]
+    /// The plan was computed from stale cached objects.
+    #[error("the planned write was based on an outdated object: {0}")]
     Stale(String),
     /// The namespace is being deleted, so there is nothing to do in it any more.
     #[error("the namespace is being deleted")]
@@ -56,7 +57,7 @@ impl ExecuteError {
 
 pub(super) type Written = Vec<(ResourceType, Key, Expectation)>;
 
-/// How the writes of a plan are fenced and reported.
+/// The leadership check, event target and log message that apply to all writes of one plan.
 #[derive(Clone, Copy)]
 pub(super) struct WriteContext<'a> {
     pub fence: &'a Fence,
@@ -121,8 +122,8 @@ impl Executor {
                     let request = request.map_err(kube::core::request::Error::BuildRequest)?;
                     match fence.write(self.client.request_text(request)).await? {
                         Ok(_) => {}
-                        // A 404 means that nothing was deleted here, so it is reported as a failure, not as
-                        // an outdated plan.
+                        // For other actions, a 404 means that the plan was outdated. Here it means that the deletion
+                        // didn't happen, so report a failure.
                         Err(kube::Error::Api(status)) if status.code == 404 => {
                             return Err(ExecuteError::Rejected(status));
                         }
@@ -333,7 +334,7 @@ impl Executor {
     ) {
         let failure = match done {
             Ok(_) => None,
-            // These errors get no event: the key is requeued, or the object no longer matters.
+            // Record no event for these errors: either the plan will be recomputed, or the object no longer matters.
             Err(
                 ExecuteError::Stale(_) | ExecuteError::NamespaceTerminating | ExecuteError::LeadershipLost(_),
             ) => return,

@@ -46,7 +46,7 @@ impl Informers {
         self.selected("")
     }
 
-    /// The cache of the objects that a field selector selects. Plans don't wait until it shows their writes.
+    /// The cache of the objects that a field selector selects. The runner doesn't wait for writes to reach this cache.
     pub fn selected<K: Object>(&self, fields: &str) -> Cache<K> {
         let mut caches = self.caches.lock();
         let entry = caches
@@ -76,7 +76,7 @@ impl Informers {
         caches.values().cloned().collect()
     }
 
-    /// Starts to pass changes to the handlers. Dropping the returned handles ends this.
+    /// Spawns the tasks that pass changes to the handlers. Dropping the returned handles stops the tasks.
     pub(crate) fn start(&self) -> Vec<AbortOnDropHandle<()>> {
         self.entries()
             .into_iter()
@@ -90,7 +90,7 @@ impl Informers {
         self.entries().iter().find_map(|entry| entry.any.degraded())
     }
 
-    /// Whether a cached object of any kind with this key could only be partly deserialized.
+    /// Whether any cache holds an object with this key that could be only partly deserialized.
     pub(super) fn is_unreadable(&self, key: &Key) -> bool {
         let key = key.to_string();
         let caches = self.caches.lock();
@@ -128,7 +128,9 @@ impl Informers {
             .await
             .is_err()
         {
-            tracing::warn!("timed out waiting for the caches to show a write; continuing anyway");
+            tracing::warn!(
+                "timed out waiting for the informer caches to show a controller's write; continuing anyway"
+            );
         }
     }
 }

@@ -40,8 +40,8 @@ impl<'a> Watches<'a> {
         });
     }
 
-    /// Enqueues a changed child's previous and current owner among `owners`. For an orphan, enqueues the owners
-    /// in its namespace for which `adopts` is true.
+    /// When a child object changes, enqueues its previous and its current owner. If the child has no owner, enqueues
+    /// those `owners` in its namespace for which `adopts` is true.
     pub fn children<C: Object, O: Object>(
         &mut self,
         cache: &Cache<C>,

@@ -18,14 +18,14 @@ use support::{Env, panics};
 use tokio::time::Instant;
 use tracing::Instrument as _;
 
-/// The retry backoff of a key. It starts at upstream's delay, but has a low cap so that recovery is quick.
+/// The delay before a failed key is first retried, as upstream. `RETRY_MAX` is low, for quick recovery.
 const RETRY_INITIAL: Duration = Duration::from_millis(5);
 const RETRY_MAX: Duration = Duration::from_secs(30);
-/// The cap on requeue delays. A plan may ask for thousands of years; it then runs after a day and asks again.
+/// The cap on requeue delays. A key that requests a longer delay is reconciled after a day, and then requests the rest.
 const DELAY_MAX: Duration = Duration::from_secs(24 * 3600);
 
-/// A key's failures are logged as warnings once they have lasted this long. Shorter ones are normal, such as a rejected
-/// pod whose ServiceAccount is just being created.
+/// A key's failures are logged as warnings once they have lasted this long. Brief failures are normal. For example, a
+/// pod is rejected until its ServiceAccount has been created.
 const WARN_AFTER: Duration = Duration::from_secs(5);
 
 /// Why a key must be tried again.
@@ -75,7 +75,7 @@ impl Runner {
         }
     }
 
-    /// Reports a stalled work queue. Time as a standby doesn't count, because a standby processes no keys.
+    /// Reports a stalled work queue. Only the time spent as leader counts, because only the leader processes keys.
     pub(crate) fn degraded(&self, led_for: Duration) -> Option<Degraded> {
         Degraded::for_stalled_loop(self.controller.name(), self.queue.stalled_for().min(led_for))
     }
@@ -90,7 +90,7 @@ impl Runner {
                     continue;
                 }
                 let began = Instant::now();
-                // The span has the highest level, so that warnings keep their context under any filter.
+                // Create the span at the error level, so that no log filter hides its fields from warnings.
                 let span =
                     tracing::error_span!("sync", controller = self.controller.name(), key = %work.key());
                 self.work(work, &fence).instrument(span).await;
@@ -119,7 +119,10 @@ impl Runner {
                 };
             }
             Ok(Err(AttemptError::Executing(ExecuteError::Stale(reason)))) => {
-                tracing::debug!(reason, "the plan was outdated; requeuing");
+                tracing::debug!(
+                    reason,
+                    "an object changed during reconciliation; requeuing the key"
+                );
             }
             Ok(Err(error)) => self.record_failure(key, &error),
             Err(error) => tracing::error!(%error, "failed to reconcile an object; retrying"),
@@ -178,7 +181,8 @@ impl Runner {
                 Err(ExecuteError::NamespaceTerminating) => return Ok(None),
                 Err(error) => {
                     if let (Action::Sweep(_), Some(period)) = (action, requeue_after) {
-                        // Keep the sweep's interval, so that the backoff caused by one object doesn't delay the others.
+                        // Also requeue at the usual interval, so that the retry backoff for one failing object doesn't
+                        // delay the other objects.
                         self.queue.add_after(key.clone(), period);
                     }
                     return Err(error.into());

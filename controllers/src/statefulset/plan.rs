@@ -3,7 +3,7 @@
 //!
 //! Invariants:
 //! - A pod of an ordinal is created only when no object of that name exists, so two never run at once.
-//! - With `OrderedReady` at most one pod changes at a time, and only while all before it are healthy.
+//! - With `OrderedReady`, at most one pod changes at a time, and only while all pods with lower ordinals are healthy.
 
 use super::identity::{Claims, claim, claims_by_ordinal, ordinal_of, pod, pod_name};
 use super::retention::{self, Retention};
@@ -192,7 +192,7 @@ fn steps(view: &View<'_>, history: &History) -> Actions {
     actions
 }
 
-/// Adds the actions for one ordinal. Returns whether the following ones must wait.
+/// Adds the actions for one ordinal. Returns whether higher ordinals must wait for this one.
 fn replica(view: &View<'_>, history: &History, ordinal: i32, actions: &mut Actions) -> bool {
     let set = view.observed.set.as_ref();
     let Some(present) = view.by_ordinal.get(&ordinal) else {
@@ -227,7 +227,7 @@ fn replica(view: &View<'_>, history: &History, ordinal: i32, actions: &mut Actio
     !view.is_healthy(present)
 }
 
-/// Ordinals below the partition keep the revision of the last completed rollout.
+/// Returns the revision for a new pod. Ordinals below the partition get the revision of the last completed rollout.
 fn revision_for<'h>(view: &View<'_>, history: &'h History, ordinal: i32) -> &'h ControllerRevision {
     let below = ordinal - view.ordinals.start() < partition(view.spec);
     let current = history
@@ -273,7 +273,7 @@ fn own_claims(view: &View<'_>, ordinal: i32, pod: &Pod) -> Vec<Action> {
         .collect()
 }
 
-/// Replaces one outdated pod, beginning with the highest ordinal, while all pods above it are healthy.
+/// Deletes the outdated pod with the highest ordinal, provided that all pods with higher ordinals are healthy.
 fn roll(view: &View<'_>) -> Vec<Action> {
     let strategy = view
         .spec

@@ -1,8 +1,8 @@
 //! Distinguishes the short default `not-ready` and `unreachable` tolerations from those that a user wrote.
 //!
 //! Admission adds them to the pods of ReplicaSets, and earlier releases added them to all pods. Nothing marks
-//! them as defaults. For a ReplicaSet's pod, the template shows which tolerations the user wrote. For other
-//! pods, only the exact pair that admission appended counts as default.
+//! them as defaults. For a ReplicaSet's pod, the template shows which tolerations the user wrote. Other pods'
+//! tolerations count as defaults only if they are exactly the two that admission appends.
 
 use k8s_openapi::api::apps::v1::ReplicaSet;
 use k8s_openapi::api::core::v1::{Pod, Taint, Toleration};
@@ -11,13 +11,14 @@ use kuberules::toleration::tolerates;
 /// Upstream's default for `--default-not-ready-toleration-seconds` and `--default-unreachable-toleration-seconds`.
 pub const UPSTREAM_SECONDS: i64 = 300;
 
-/// The keys and times of the API server's `DefaultTolerations`, in the order in which it appends them.
+/// The taint keys and `tolerationSeconds` of the API server's `DefaultTolerations`, in the order in which it appends
+/// them.
 const SHORT: [(&str, i64); 2] = [
     ("node.kubernetes.io/not-ready", 30),
     ("node.kubernetes.io/unreachable", 4),
 ];
 
-/// The pod's short default tolerations. `owner` is its ReplicaSet.
+/// Returns the `not-ready` and `unreachable` tolerations that admission added to the pod. `owner` is its ReplicaSet.
 pub fn short(pod: &Pod, owner: Option<&ReplicaSet>) -> Vec<Toleration> {
     let own = pod.spec.as_ref().and_then(|spec| spec.tolerations.as_deref());
     let own = own.unwrap_or_default();

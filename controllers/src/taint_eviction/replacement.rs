@@ -2,7 +2,7 @@
 //!
 //! This is an estimate of the scheduler's decision. It considers taints, node affinity, volumes, requests,
 //! host ports and the pod's own anti-affinity. It evaluates each pod alone, and ignores spread constraints
-//! and ResourceClaims. If in doubt it says no, and the pod merely stays as long as it would upstream.
+//! and ResourceClaims. In case of doubt the answer is no, which only delays the eviction to upstream's 300 s.
 
 use crate::object::MetaView;
 use crate::{daemonset, node_lifecycle, pod_state};
@@ -95,8 +95,8 @@ fn reaches(node: &Node, volume: &PersistentVolume) -> bool {
     })
 }
 
-/// The topology domains that the pod's anti-affinity excludes. The pod itself counts too, because it exists
-/// until its node returns.
+/// The topology domains that the pod's anti-affinity excludes. The evicted pod's own domain is included, because that
+/// pod stays terminating until its node returns.
 fn taken_domains(pod: &Pod, spec: &PodSpec, cluster: &ReplacementContext<'_>) -> BTreeSet<(String, String)> {
     let terms = || {
         let rules = spec.affinity.as_ref()?.pod_anti_affinity.as_ref()?;

@@ -111,7 +111,7 @@ impl Controller for AttachmentController {
     }
 }
 
-/// Writes the attached volumes to the status of each node, because kubelets mount nothing before that.
+/// Writes the attached volumes to the status of each node, because kubelets mount only the volumes listed there.
 pub struct AttachedVolumes {
     nodes: Cache<Node>,
     attachments: Cache<VolumeAttachment>,

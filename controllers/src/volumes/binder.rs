@@ -133,7 +133,7 @@ impl Controller for VolumeBinder {
         });
         let (claims, volumes) = (self.claims.clone(), self.volumes.clone());
         watches.on(&self.claims, move |change| {
-            // A deleted claim releases the volumes that were reserved for it, even if it never named them.
+            // When a PVC is deleted, requeue all PVs whose `claimRef` points to it, even if it has no `volumeName`.
             let Some(claim) = deleted_object(change) else {
                 return Vec::new();
             };

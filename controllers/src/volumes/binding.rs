@@ -53,7 +53,7 @@ fn bound_status(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> Val
     if before.access_modes != spec.access_modes {
         status["accessModes"] = json!(spec.access_modes);
     }
-    // Copy the capacity only at binding. Later, a volume may have been expanded before its file system.
+    // Copy the PV's capacity only when binding. During a later expansion, the PV grows before its file system does.
     if claim_phase(claim) != "Bound" {
         status["phase"] = json!("Bound");
         let size = |amounts: &Option<Amounts>| bytes(storage(amounts.as_ref()));

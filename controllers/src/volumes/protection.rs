@@ -72,7 +72,7 @@ impl Controller for ClaimProtection {
     fn watch(&self, watches: &mut Watches<'_>) {
         watches.objects_where(&self.claims, |claim| needs_sync(claim, OF_CLAIMS));
         watches.on(&self.pods, |change| {
-            // The pod that ended or was deleted may have been the last user.
+            // A pod that ended or was deleted may have been the last one that used its PVCs.
             let replaced = change.old.as_ref().map(|pod| pod.metadata.uid())
                 != change.new.as_ref().map(|pod| pod.metadata.uid());
             let ended = change

@@ -15,7 +15,7 @@ pub struct Observed {
     pub claim: Option<Arc<PersistentVolumeClaim>>,
     /// Whether the node that holds the volume's directory still exists.
     pub has_node: bool,
-    /// Why the last plan failed, if it did.
+    /// The error from executing the previous plan for this object, if that failed.
     pub failed: Option<String>,
 }
 
@@ -35,7 +35,7 @@ pub fn plan(observed: &Observed) -> Plan {
     };
     match named_volume(claim) {
         "" if modes_differ(volume, claim) => mismatch(volume, claim).into(),
-        // The claim's own plan completes the binding.
+        // The claim has no `volumeName` yet. Reconciling the claim will complete the binding.
         "" => Plan::nothing(),
         name if name == volume.metadata.name() => {
             let phase = volume_phase_to(volume, "Bound", None);
@@ -68,7 +68,7 @@ fn released(observed: &Observed) -> Vec<Action> {
     let volume = observed.volume.as_ref();
     let phase = volume_phase(volume);
     if !matches!(phase, "Released" | "Failed") {
-        // Reclaim in the next plan, once the cache shows the new phase.
+        // Only set the phase now. The reclaim policy is applied once the cache shows the phase `Released`.
         return volume_phase_to(volume, "Released", None).into_iter().collect();
     }
     let mut actions = Vec::new();

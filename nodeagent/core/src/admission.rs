@@ -1,7 +1,7 @@
 //! Pod admission on the node: checks that a bound pod fits, and that the node can isolate it as requested.
 //!
-//! The scheduler decides according to its own view, so two schedulers, or one with outdated data, may bind too many
-//! pods. Follows kubelet `pkg/kubelet/lifecycle/predicate.go`.
+//! The check is needed because two schedulers, or one with a stale cache, may bind too many pods to a node. Follows
+//! kubelet `pkg/kubelet/lifecycle/predicate.go`.
 
 use crate::container::{needs_app_armor, saturating_sum};
 use k8s_openapi::api::core::v1::Pod;
@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 const OS: &str = "linux";
 
-/// Converts a quantity to the resource's unit.
+/// Converts a quantity to an integer in the unit that a resource is counted in, such as millicores or bytes.
 type Unit = fn(&quantity::Quantity) -> i64;
 const MILLI: Unit = quantity::Quantity::milli_value;
 const WHOLE: Unit = quantity::Quantity::value;
@@ -174,7 +174,7 @@ fn unsupported(pod: &Pod, has_app_armor: bool) -> Option<(String, String)> {
     })
 }
 
-/// Returns the pod's total request of a resource, in the resource's unit.
+/// Returns the pod's total request of a resource, converted to an integer by `unit`.
 fn requests(pod: &Pod, resource: &str, unit: Unit) -> i64 {
     resources::requests(pod, Options::default())
         .get(resource)

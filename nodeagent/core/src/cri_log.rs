@@ -113,8 +113,8 @@ impl LogSelector {
     }
 }
 
-/// Returns the offset at which the last `lines` lines of `data` begin. Partial entries belong to the line that they
-/// start.
+/// Returns the offset at which the last `lines` lines of `data` begin. A line that is split into partial (`P`) entries
+/// counts as one line.
 ///
 /// Returns `None` if `data` has too few lines. `lines` then holds the number still to be found in earlier data.
 pub fn tail_offset(data: &[u8], lines: &mut usize) -> Option<usize> {

@@ -96,7 +96,7 @@ impl CsiVolume {
         })
     }
 
-    /// Builds the volume's record. `attachment` is the name of its VolumeAttachment, or empty.
+    /// Builds the contents of the volume's `vol_data.json`. `attachment` is the name of its VolumeAttachment, or empty.
     pub fn record(&self, attachment: String) -> CsiRecord {
         CsiRecord {
             driver: self.driver.clone(),

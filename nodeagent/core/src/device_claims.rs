@@ -35,7 +35,7 @@ pub struct PodClaim {
     pub name: String,
     /// The name of the ResourceClaim object.
     pub claim: String,
-    /// Whether it was created for this pod only.
+    /// Whether the ResourceClaim was generated for this pod only.
     pub is_own: bool,
 }
 
@@ -118,9 +118,9 @@ const VERSION: u32 = 1;
 pub struct PreparedClaim {
     pub namespace: String,
     pub name: String,
-    /// The UIDs of the pods that use it.
+    /// The UIDs of the pods that use the claim.
     pub pods: BTreeSet<String>,
-    /// The response of each driver. `None` until there is one.
+    /// The devices that each driver has prepared, by driver name. `None` until the driver has responded.
     pub drivers: BTreeMap<String, Option<Vec<PreparedDevice>>>,
 }
 
@@ -195,8 +195,8 @@ impl ClaimTable {
         claims.flat_map(|claim| &claim.pods).map(String::as_str).collect()
     }
 
-    /// Removes a terminated pod from its claims. Returns the UIDs of the claims that no other pod uses. Those keep
-    /// the pod until [`ClaimTable::remove`] is called.
+    /// Removes a terminated pod from its claims. Returns the UIDs of the claims that no other pod uses. These claims
+    /// still list the pod until [`ClaimTable::remove`] is called.
     pub fn leave(&mut self, pod: &str) -> Vec<String> {
         let mut unused = Vec::new();
         for (uid, claim) in &mut self.claims {

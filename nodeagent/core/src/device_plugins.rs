@@ -75,7 +75,7 @@ pub fn is_extended_resource(name: &str) -> bool {
     };
     let is_foreign = domain != "kubernetes.io" && !domain.ends_with(".kubernetes.io");
     is_foreign
-        // Quotas put `requests.` in front of the name, which must still fit.
+        // ResourceQuotas prefix the name with `requests.`, and the prefixed domain must be valid too.
         && domain.len() <= 253 - "requests.".len()
         && !domain.starts_with("requests.")
         && domain.split('.').all(is_label)
@@ -105,7 +105,7 @@ pub struct AllocatedDevices {
     pub edits: DeviceEdits,
 }
 
-/// What devices add to the configuration of a container.
+/// The changes to a container's configuration that its allocated devices require.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct DeviceEdits {
@@ -128,7 +128,7 @@ pub struct DeviceChoice {
 }
 
 impl DeviceChoice {
-    /// Takes free devices, first those that the plugin prefers.
+    /// Completes the choice with free devices, starting with those that the plugin prefers.
     pub fn finish(self, preferred: &[String]) -> BTreeSet<String> {
         let wanted = preferred.iter().filter(|id| self.free.contains(*id));
         let all = wanted.chain(&self.free);
@@ -168,7 +168,7 @@ impl DeviceTable {
         self.resources.insert(resource.to_owned())
     }
 
-    /// Forgets a resource whose plugin is gone for good.
+    /// Removes a resource whose plugin is permanently gone. Returns false if the resource wasn't recorded.
     pub fn forget(&mut self, resource: &str) -> bool {
         self.resources.remove(resource)
     }
@@ -243,8 +243,8 @@ impl DeviceTable {
         }))
     }
 
-    /// Returns the devices of earlier init containers, except those already reused by a container that is still
-    /// running when this one starts.
+    /// Returns the devices that the requesting container can reuse from earlier init containers. Devices that another
+    /// container will still be using are excluded.
     fn reusable(&self, model: &PodModel, need: &DeviceRequest) -> BTreeSet<String> {
         let mut reusable = BTreeSet::new();
         let before = model

@@ -1,7 +1,8 @@
 //! Lets the traffic of pods through a firewall of the machine, such as that of Docker or ufw.
 //!
-//! A rule in a table of our own can't overrule another table's drop, so these rules go into the firewall's own chains.
-//! They come after the administrator's rules and only overrule the default. A chain that accepts by default gets none.
+//! An accept rule in our own table can't override a drop in another table, so our rules go into the firewall's chains.
+//! They follow the administrator's rules, so they override only the chain's default policy. No rules are added to a
+//! chain that accepts by default.
 
 use crate::Family;
 use crate::proxy::MASQUERADE_MARK;
@@ -82,8 +83,8 @@ pub fn firewall_changes(listing: &str, family: Family, allowed_traffic: &Allowed
 }
 
 /// Input for `iptables-restore --noflush` that removes the host ports of a CNI network, or `None` if it has none.
-/// `listing` is the output of `iptables -t nat -S`. The plugin's shared chains are removed with the last network that
-/// uses them.
+/// `listing` is the output of `iptables -t nat -S`. The `portmap` plugin's shared chains are removed too if no other
+/// network uses them.
 pub fn host_ports_removal(listing: &str, network: &str) -> Option<String> {
     const SHARED: &str = "CNI-HOSTPORT-";
     let name = format!("name: \\\"{network}\\\"");
@@ -119,7 +120,7 @@ fn ends_all(listing: &str, rule: &str, depth: usize) -> bool {
     };
     match target.split(' ').next().unwrap_or_default() {
         "DROP" | "REJECT" => true,
-        // ufw's logging chain reports the remaining packets as blocked.
+        // Treat ufw's logging chain like a drop, because it logs every packet that reaches it as blocked.
         chain if chain.contains("-after-logging-") && chain.starts_with("ufw") => {
             rules(listing, chain).any(|rule| rule.contains("BLOCK"))
         }
@@ -173,7 +174,8 @@ impl BaseChain {
     }
 }
 
-/// Whether a chain certainly has no rule that accepts new connections. `listing` is the output of `nft list chain`.
+/// Returns true only if it is certain that no rule of the chain accepts new connections. `listing` is the output of
+/// `nft list chain`.
 pub fn accepts_nothing_new(listing: &str) -> bool {
     let passes = |line: &&str| {
         let mut words = line.split_whitespace();

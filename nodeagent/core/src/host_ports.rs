@@ -1,13 +1,13 @@
 //! Finds the ports on which the machine itself listens, from the kernel's socket tables such as `/proc/net/tcp`.
 //!
-//! Load balancers at the node's address leave them alone, so that a Service can't take over the SSH port.
+//! LoadBalancer Services don't get these ports on the node's address, so that a Service can't take over the SSH port.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv6Addr};
 
 /// The start of the kernel's default range of ephemeral ports (`ip_local_port_range`).
 const FIRST_EPHEMERAL_PORT: u16 = 32_768;
-/// Keeps the node's annotation below 100 KB.
+/// The maximum number of ports that are reported. It keeps the node annotation that lists them below 100 KB.
 const MAX_RESERVED: usize = 10_000;
 /// The states of a listening socket in `/proc/net`: `TCP_LISTEN` for TCP, and `TCP_CLOSE` for unconnected UDP.
 const TCP_LISTENS: &str = "0A";
@@ -22,10 +22,10 @@ pub enum SocketTable {
 
 pub type HostPort = (SocketTable, u16);
 
-/// The ports that load balancers must leave alone: `tcp/22,udp/8472`.
+/// Formats the host ports that LoadBalancer Services must not use, such as `tcp/22,udp/8472`.
 ///
 /// A listening TCP socket always belongs to a server. A UDP socket at an ephemeral port may belong to a client, so it
-/// counts only if it was also open `before`.
+/// is included only if it is also in `before`, the previous scan.
 pub fn reserved_ports(open: &BTreeSet<HostPort>, before: &BTreeSet<HostPort>) -> String {
     let names = open.iter().filter_map(|socket| match socket {
         (SocketTable::Tcp, port) => Some(format!("tcp/{port}")),
@@ -36,7 +36,7 @@ pub fn reserved_ports(open: &BTreeSet<HostPort>, before: &BTreeSet<HostPort>) ->
     Vec::from_iter(names.take(MAX_RESERVED)).join(",")
 }
 
-/// The ports that `table` has open at `node`'s address or at any address.
+/// Returns the listening ports in the socket table `table` that are bound to `node` or to the wildcard address.
 pub fn host_ports(kind: SocketTable, table: &str, node: IpAddr) -> BTreeSet<HostPort> {
     let listens = match kind {
         SocketTable::Tcp => TCP_LISTENS,

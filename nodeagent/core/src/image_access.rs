@@ -1,16 +1,16 @@
-//! Which pods may use an image on the node without asking its registry.
+//! Decides which pods may use an image that is already on the node without authenticating to its registry.
 //!
 //! Follows kubelet `pkg/kubelet/images/pullmanager` (1.36) with its default policy, `NeverVerifyPreloadedImages`.
 //!
 //! Invariants:
 //! - An image that was pulled with credentials is private, under all its names. Other images are open to all pods.
-//! - Such a pull is recorded before it starts, so its image isn't open meanwhile or after a crash.
+//! - A pull with credentials is recorded before it starts, so the image is private during the pull and after a crash.
 //! - Unlike upstream, no pull makes an open image private. A pod could otherwise deny other pods a preloaded image.
 
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The maximum number of credentials that are remembered for one image. Pods with older ones must pull again.
+/// The maximum number of credentials that are remembered for one image. Pods with forgotten ones must pull it again.
 const MAX_CREDENTIALS: usize = 100;
 
 /// An image in the runtime's store.
@@ -24,22 +24,22 @@ pub struct NamedImage<'a> {
 /// Identifies credentials for a registry.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CredentialId {
-    /// Matching by UID lets a Secret keep its access when its password is rotated.
+    /// The UID of the pull Secret. Matching by UID lets the Secret keep its access when its password is rotated.
     pub secret_uid: Option<String>,
-    /// Matching by hash gives access to the same credentials in another Secret.
+    /// A hash of the credentials. Matching by hash grants access to another Secret that holds the same credentials.
     pub hash: String,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct PullId(u64);
 
-/// The persisted record of which images on the node are private, and to whom.
+/// The persisted record of which images on the node are private, and which credentials give access to them.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ImageAccess {
     /// The credentials that a registry accepted, by image ID.
     private: BTreeMap<String, Vec<CredentialId>>,
     pulls: BTreeMap<PullId, Pull>,
-    /// The IDs of the images that the agent has pulled into a shared runtime.
+    /// The IDs of the images that the agent itself has pulled, if it shares the runtime with other programs.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     own: BTreeSet<String>,
 }
@@ -49,7 +49,7 @@ pub struct ImageAccess {
 struct Pull {
     /// The repository that is pulled from. `None` matches any repository.
     repository: Option<String>,
-    /// The IDs of images that are known to be open.
+    /// The IDs of the images that are known to be usable by all pods. This pull doesn't make them private.
     open: BTreeSet<String>,
 }
 
@@ -58,7 +58,7 @@ impl Pull {
         let mut names = image.tags.iter().chain(image.digests);
         let fits = match &self.repository {
             Some(pulled) => names.any(|name| repository(name) == *pulled),
-            // Images from archives have no digests.
+            // Match any image that came from a registry. Only images that were loaded from archives have no digests.
             None => !image.digests.is_empty(),
         };
         fits && !self.open.contains(image.id)
@@ -66,7 +66,7 @@ impl Pull {
 }
 
 impl ImageAccess {
-    /// The fallback for unreadable records: it treats every image from a registry as private.
+    /// Returns the state to use if the stored record is unreadable. It treats every image from a registry as private.
     pub fn unknown() -> Self {
         Self {
             pulls: BTreeMap::from([(PullId(0), Pull::default())]),

@@ -9,7 +9,8 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Images are removed once disk usage reaches `HIGH_PERCENT`, until it falls to `LOW_PERCENT`.
 const HIGH_PERCENT: i64 = 85;
 const LOW_PERCENT: i64 = 80;
-/// Younger images aren't removed, because they may belong to a pod that is about to start.
+/// Images that were first seen less than this long ago are kept, because they may belong to a pod that is about to
+/// start.
 const MIN_AGE: SignedDuration = SignedDuration::from_mins(2);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -40,7 +41,7 @@ impl ImageHistory {
         for image in images {
             let seen = self.seen.entry(image.id.clone()).or_insert(ImageRecord {
                 first: now,
-                // The time of its last use is unknown.
+                // The image's last use is unknown, so it sorts as the least recently used.
                 used: Timestamp::UNIX_EPOCH,
             });
             if used.contains(&image.id) {

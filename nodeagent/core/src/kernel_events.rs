@@ -27,8 +27,8 @@ struct Message<'a> {
     body: &'a [u8],
 }
 
-/// Parses a datagram of the group `NFNLGRP_NFTABLES`. Yields the changed rules, each with the netlink port that
-/// changed them.
+/// Parses a datagram of the group `NFNLGRP_NFTABLES`. For each change, yields the affected group of rules and the
+/// netlink port ID of the socket that made the change.
 pub fn changed_tables(datagram: &[u8]) -> impl Iterator<Item = (Watched, u32)> {
     const DELETED_TABLE: u8 = 2;
     const DELETED_RULE: u8 = 8;
@@ -47,7 +47,7 @@ pub fn changed_tables(datagram: &[u8]) -> impl Iterator<Item = (Watched, u32)> {
             _ if command == DELETED_TABLE => Watched::Firewall,
             // Host ports depend on rules in the base chains, which `iptables -F` deletes.
             "nat" if command == DELETED_RULE && is_in_base_chain(&message) => Watched::Firewall,
-            // Other NAT rules and set elements, such as banned addresses, change all the time.
+            // Ignore other NAT rules, and set elements such as an IP ban list, because they change all the time.
             _ if table == "nat" || matches!(command, NEW_ELEMENT | DELETED_ELEMENT) => return None,
             _ => Watched::Firewall,
         };
@@ -82,7 +82,8 @@ pub fn may_affect_routes(datagram: &[u8]) -> bool {
         // Ignore /32 addresses: they add no subnet, and a virtual IP is renewed all the time.
         NEW_ADDRESS => body.get(1) != Some(&32),
         DELETED_ADDRESS => true,
-        // The kernel's own routes include that to the node's pods. Those for IPv6 come and go with each pod.
+        // Routes that the kernel created matter too, because one of them leads to this node's pods. The kernel's IPv6
+        // routes are ignored, because they are added and removed with each pod.
         DELETED_ROUTE => matches!(
             body,
             [_, _, _, _, _, ROUTE_PROTOCOL, ..] | [IPV4, _, _, _, MAIN_TABLE, KERNEL_PROTOCOL, ..]

@@ -19,7 +19,7 @@ pub struct RegistryAuth {
     pub username: String,
     pub password: String,
     pub identity_token: String,
-    /// If this URL isn't empty, containerd sends the credentials to no other host.
+    /// The registry's URL. If it is set, containerd sends the credentials only to this host.
     pub server: String,
 }
 

@@ -1,7 +1,7 @@
 //! The pure core of the node agent.
 //!
-//! Everything here is a plain function over data: no async, no I/O, no clock, no random numbers. The shell
-//! (`nodeagent-server`) observes the container runtime, calls [`plan`], executes the actions and writes the status.
+//! Everything here is a plain function over data: no async, no I/O, no clock, no random numbers. The crate
+//! `nodeagent-server` observes the container runtime, calls [`plan`], executes the actions and writes the status.
 //!
 //! Invariants:
 //! - [`plan`] is a function of (desired pod, observation, state, now). An agent that restarts with an empty state

@@ -22,7 +22,7 @@ pub enum StopCause {
     LivenessFailed,
     StartupFailed,
     SpecChanged,
-    /// A change of its resources requires a restart.
+    /// A change of the container's resources requires a restart.
     Resized,
     SandboxLost,
     /// Another container's exit triggered a `RestartAllContainers` rule.
@@ -88,8 +88,8 @@ pub enum Action {
     },
     /// Unmounts the volumes of a terminated pod and deletes those that it owns. Its logs are kept.
     ReleaseVolumes,
-    /// Removes the pod's volumes, directories and cgroups, then confirms its deletion to the API server. It is
-    /// planned once nothing of the pod is left in the runtime.
+    /// Removes the pod's volumes, directories and cgroups, then confirms its deletion to the API server. This action is
+    /// planned once the runtime has no container or sandbox of the pod.
     Finalize,
 }
 

@@ -1,4 +1,4 @@
-//! Limits on what a pod's spec may expand to. A few bytes of it can refer to megabytes, any number of times.
+//! Limits on the data that is generated from a pod's spec. A small spec can refer to a large object many times.
 
 /// The longest grace period: 100 years. Runtimes in Go count nanoseconds, which overflow after 292 years.
 pub const MAX_GRACE_SECONDS: i64 = 100 * 365 * 24 * 3600;

@@ -156,7 +156,7 @@ pub fn hostname(model: &PodModel, node_name: &str, cluster_domain: &str) -> (Str
     (name, domain)
 }
 
-/// The contents of the pod's `/etc/hosts`. With the host network, it has the node's entries.
+/// The contents of the pod's `/etc/hosts`. A host-network pod gets the entries of the node's hosts file.
 pub fn hosts_file(
     model: &PodModel,
     pod_ips: &[String],

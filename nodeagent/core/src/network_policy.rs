@@ -54,7 +54,7 @@ pub struct PolicyInput {
 #[derive(Debug, Clone)]
 pub struct LocalPod {
     pub namespace: String,
-    /// `None` if the pod is unknown. Then every policy of its namespace isolates it, and none allows it anything.
+    /// The Pod object, if it is known. An unknown pod is isolated by every policy of its namespace, with no exceptions.
     pub pod: Option<Arc<Pod>>,
     pub addresses: Vec<IpAddr>,
     pub port: Option<BridgePort>,
@@ -62,7 +62,7 @@ pub struct LocalPod {
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct PolicyPlan {
-    /// The transaction for `nft`. It doesn't depend on the kernel's current rules.
+    /// The script for `nft`. It can be applied regardless of which rules the kernel currently has.
     pub text: String,
     /// The rejected policies by `namespace/name`. They isolate their pods and allow nothing.
     pub rejected: BTreeMap<String, PolicyError>,
@@ -114,8 +114,8 @@ fn replacement(family: &str, chains: &str) -> String {
     )
 }
 
-/// Generates rules that look up a packet's `field` in a verdict map. During a commit, the old map can be empty while
-/// its rule still runs; a second rule drops the packets that the map misses then.
+/// Generates rules that look up a packet's `field` in a verdict map. While nftables commits a change, the old rule can
+/// still run with an empty map. A second rule drops the packets that would escape their policy in that moment.
 fn dispatch(field: &str, verdicts: &BTreeMap<String, String>) -> String {
     if verdicts.is_empty() {
         return String::new();

@@ -22,7 +22,7 @@ pub struct ObservedSandbox {
     pub ips: Vec<String>,
 }
 
-/// One attempt of one container.
+/// One instance (CRI attempt) of a container. Each restart creates a new attempt.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ObservedContainer {
     pub id: String,
@@ -74,7 +74,7 @@ impl PodObservation {
         self.attempts(name).max_by_key(|c| (c.attempt, c.created_at))
     }
 
-    /// The newest attempt inside one sandbox.
+    /// The newest attempt of a container in the given sandbox.
     pub fn latest_in(&self, name: &str, sandbox_id: &str) -> Option<&ObservedContainer> {
         self.attempts(name)
             .filter(|c| c.sandbox_id == sandbox_id)

@@ -18,7 +18,7 @@ const RESTART_ALL: &str = "RestartAllContainers";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ContainerKind {
-    /// Runs to completion before the next one starts.
+    /// An init container, which runs to completion before the next container starts.
     Init,
     /// An init container with `restartPolicy: Always`: it is started in order and keeps running beside the others.
     Sidecar,
@@ -207,7 +207,7 @@ impl PodModel {
         self.pod.metadata.deletion_timestamp.is_some()
     }
 
-    /// Returns the termination grace period: that of the deletion if there is one, otherwise that of the spec.
+    /// Returns `deletionGracePeriodSeconds` if it is set, and otherwise the spec's `terminationGracePeriodSeconds`.
     pub fn grace_period_seconds(&self) -> i64 {
         let of_spec = || self.pod.spec.as_ref()?.termination_grace_period_seconds;
         let seconds = self.pod.metadata.deletion_grace_period_seconds.or_else(of_spec);
@@ -251,8 +251,8 @@ pub fn is_read_only(volume: &Volume) -> bool {
     has_files(volume) || volume.image.is_some() || claim.and_then(|c| c.read_only) == Some(true)
 }
 
-/// Gives a container the pod-level limits for resources that it doesn't limit itself, so that programs in it can read
-/// them. Source: `GetLimits` in `pkg/kubelet/util/util.go` of Kubernetes 1.36.
+/// Copies each pod-level limit to a container that has no limit of its own for that resource, so that programs in the
+/// container can read the limit. Source: `GetLimits` in `pkg/kubelet/util/util.go` of Kubernetes 1.36.
 fn inherit_limits(container: &mut Container, pod: Option<&BTreeMap<String, Quantity>>) {
     for name in ["cpu", "memory"] {
         if let Some(limit) = pod.and_then(|limits| limits.get(name)) {

@@ -96,8 +96,8 @@ impl PodRoutes {
         four.into_iter().chain(six).collect()
     }
 
-    /// Returns the MTU for pods. It ignores the overlay, whose smaller MTU pods discover through ICMP, so that direct
-    /// traffic can use the link's full MTU.
+    /// Returns the MTU for pod interfaces. The VXLAN overhead isn't subtracted, so that directly routed traffic can use
+    /// the link's full MTU. Pods learn the overlay's smaller MTU through path MTU discovery.
     pub fn pod_mtu(&self, origin: &RouteOrigin) -> u32 {
         let carrier = match self.peers {
             Some(_) => Carrier::WireGuard,
@@ -115,7 +115,8 @@ impl RouteOrigin {
             Carrier::Overlay => 50,
             Carrier::WireGuard => 60,
         };
-        // The kernel disables IPv6 on a device with an MTU below 1280. The outer packets are fragmented instead.
+        // With IPv6, keep the MTU at 1280 or more, even if the encapsulated packets must then be fragmented. The kernel
+        // disables IPv6 on a device with a smaller MTU.
         let has_v6 = self.cluster.iter().any(|range| range.addr().is_ipv6());
         let least = if has_v6 { 1280 } else { 576 };
         self.uplink.mtu.saturating_sub(headers).max(least)
@@ -152,7 +153,7 @@ pub fn plan(nodes: &[Arc<Node>], origin: &RouteOrigin) -> PodRoutes {
             continue;
         };
         if is_here(address) {
-            // An agent runs on this machine beside an API server that isn't a node.
+            // The routes are for an API server that shares this machine with the node, so the node's pods are local.
             if origin.node_name.is_none() {
                 (plan.own, plan.own_v6) = (Some(range), range_v6);
             } else {

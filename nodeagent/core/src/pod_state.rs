@@ -11,7 +11,7 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{ContainerStatus, ResourceRequirements, ResourceStatus};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The key for the pod itself in collections that are keyed by container ID.
+/// The key that stands for the whole pod in collections that are otherwise keyed by container ID.
 pub const WHOLE_POD: &str = "pod";
 /// The status reason of a pod that was terminated by a node shutdown.
 pub const SHUT_DOWN: &str = "Terminated";
@@ -32,7 +32,7 @@ pub struct TrackedContainer {
     pub last_attempt: Option<u32>,
     pub waiting: Option<Waiting>,
     pub crash: CrashBackoff,
-    /// The runtime ID that the probe results below belong to.
+    /// The runtime ID of the container instance that the stored probe results belong to.
     pub probed_id: String,
     pub startup: Option<bool>,
     pub ready: Option<bool>,
@@ -46,7 +46,8 @@ pub struct TrackedContainer {
 pub struct TerminationCause {
     pub reason: String,
     pub message: String,
-    /// Whether the node, and not the pod, is the cause. Jobs may count disruptions differently from failures.
+    /// Whether the termination is caused by the node and isn't the pod's fault. Jobs may count disruptions differently
+    /// from failures.
     pub is_disruption: bool,
     /// Overrides the pod's termination grace period.
     pub grace_seconds: Option<i64>,
@@ -59,7 +60,7 @@ pub struct PodState {
     pub starting: BTreeSet<String>,
     /// Runtime IDs of the containers that are being stopped, each with the time at which it will be killed.
     pub stopping: BTreeMap<String, Timestamp>,
-    /// Runtime IDs of the sidecars whose preStop hook was started, each with whether the hook has finished.
+    /// Runtime IDs of the sidecars whose preStop hook was started, mapped to true once the hook has finished.
     pub hooks: BTreeMap<String, bool>,
     /// Runtime IDs of the sandboxes and containers that are being removed or stopped. It also holds `"sandbox"` while
     /// a sandbox is being created.
@@ -195,7 +196,7 @@ impl PodState {
             let own = || model.own_resources().cloned();
             self.pod_resources.get_or_insert_with(own);
         } else {
-            // The next sandbox recreates the pod's cgroup, or the next container updates it.
+            // No container runs. The pod's cgroup gets the current resources when a sandbox or container next starts.
             self.pod_resources = None;
         }
         for running in observed.containers.iter().filter(|c| c.is_running()) {

@@ -1,8 +1,8 @@
 //! The settings, targets and thresholds of probes.
 //!
-//! Follows kubelet `pkg/kubelet/prober/worker.go`: a result counts after `successThreshold` or `failureThreshold`
-//! equal outcomes in a row; readiness starts as failed, liveness as passed, startup as unknown, and the other two
-//! wait for startup.
+//! Follows kubelet `pkg/kubelet/prober/worker.go`: a result takes effect after `successThreshold` or `failureThreshold`
+//! equal outcomes in a row. The initial result is failure for readiness, success for liveness, and unknown for startup.
+//! Readiness and liveness probes run only after the startup probe has passed.
 
 use crate::container::expand;
 use crate::limits::{Budget, TooLarge};
@@ -14,8 +14,8 @@ use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Limits the variables in a probe's command, which stays in memory while its container runs. This is Linux's limit
-/// for one argument.
+/// The size limit for variables that are expanded in a probe's command, because the command stays in memory while the
+/// container runs. The value is Linux's limit for one argument.
 const MAX_VARIABLE_BYTES: usize = 128 << 10;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -48,7 +48,7 @@ impl ProbeKind {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ProbeOutcome {
     Success,
-    /// Counts as success, but is reported.
+    /// The probe counts as successful, but its message is reported as a warning.
     Warning(String),
     /// The probe failed, with the reason.
     Failure(String),

@@ -1,7 +1,7 @@
 //! `registries.yaml`: mirrors, CAs, client certificates, credentials of the node, and proxies.
 //!
 //! `mirrors` and `configs` have the form that k3s documents. Mirrors and TLS settings become containerd's `hosts.toml`
-//! files. Credentials go with each pull instead, so that they are in no second file.
+//! files. Credentials are sent with each image pull instead, so that they aren't copied to another file.
 
 #[cfg(test)]
 mod tests;
@@ -88,7 +88,7 @@ struct Proxy {
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Registries {
     mirrors: BTreeMap<String, Mirrors>,
-    /// TLS settings by the host that is connected to. `auth` has the same keys.
+    /// TLS settings by registry or mirror host. The credentials in `auth` are keyed by host too.
     tls: BTreeMap<String, Tls>,
     auth: BTreeMap<String, RegistryAuth>,
     proxy: Proxy,
@@ -110,8 +110,8 @@ struct Endpoint {
 }
 
 impl Registries {
-    /// Validates the file and merges it with `flags`, the mirrors of `--registry-mirror`. These replace the file's
-    /// mirrors of the same registry.
+    /// Validates the file and merges it with `flags`, the mirrors of `--registry-mirror`. A flag replaces the file's
+    /// mirrors for the same registry.
     ///
     /// # Errors
     /// When a host, URL or path is malformed.
@@ -158,8 +158,8 @@ impl Registries {
         hosts.filter_map(|e| self.auth.get(&e.host).cloned()).collect()
     }
 
-    /// Returns the proxy environment variables for containerd. If there are any, they replace all that it would
-    /// inherit from the agent.
+    /// Returns the proxy environment variables for containerd. If any are set, they replace all proxy variables that
+    /// containerd would inherit from the agent.
     pub fn proxy_variables(&self) -> Vec<(&'static str, String)> {
         if self.proxy == Proxy::default() {
             return Vec::new();
@@ -195,7 +195,7 @@ impl Registries {
             let _ = writeln!(text, "server = {}", toml_string(&last.url));
         }
         text += &self.host_settings(&last);
-        // containerd 1.6 ignores a file without this table.
+        // containerd 1.6 ignores a `hosts.toml` that has no `[host]` table.
         text += "\n[host]\n";
         for endpoint in &endpoints {
             let (url, settings) = (toml_string(&endpoint.url), self.host_settings(endpoint));

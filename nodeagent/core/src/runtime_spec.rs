@@ -49,7 +49,7 @@ pub struct UserRange {
 }
 
 impl UserRange {
-    /// The number of IDs that images may use.
+    /// The number of UIDs and GIDs in each pod's range.
     pub const LENGTH: u32 = 1 << 16;
     /// The exclusive upper bound of range indexes. The last range is unusable, because it contains the invalid ID
     /// `u32::MAX`.
@@ -88,7 +88,7 @@ pub struct SandboxConfig {
     pub namespace: String,
     pub uid: String,
     pub attempt: u32,
-    /// Empty for host-network pods, for which the runtime rejects a hostname.
+    /// The pod's hostname. It is empty for host-network pods, because the runtime rejects a hostname for them.
     pub hostname: String,
     pub log_directory: String,
     pub dns_servers: Vec<String>,
@@ -123,7 +123,7 @@ pub struct Mount {
     pub host_path: String,
     pub container_path: String,
     pub read_only: bool,
-    /// Everything mounted below is read-only too.
+    /// Whether submounts of this mount are read-only too.
     pub recursive_read_only: bool,
     pub propagation: MountPropagation,
 }
@@ -162,9 +162,9 @@ pub struct SecurityContext {
     pub no_new_privileges: bool,
     pub capabilities: CapabilitySet,
     pub seccomp: SecurityProfile,
-    /// `None` leaves the choice to the runtime.
+    /// The AppArmor profile. `None` leaves the choice to the runtime.
     pub app_armor: Option<SecurityProfile>,
-    /// Empty lists mean that nothing is masked (`procMount: Unmasked`).
+    /// The paths to hide from the container. The list is empty for `procMount: Unmasked`.
     pub masked_paths: Vec<String>,
     pub readonly_paths: Vec<String>,
 }
@@ -178,7 +178,7 @@ pub struct LinuxResources {
     pub cpu_period_us: i64,
     pub memory_limit_bytes: i64,
     pub oom_score_adj: i64,
-    /// Whether an OOM kill takes all processes of the container (`memory.oom.group`), instead of one.
+    /// Whether the OOM killer kills all processes of the container (`memory.oom.group`) instead of only one.
     pub oom_kills_all: bool,
 }
 
@@ -195,7 +195,7 @@ pub struct ContainerConfig {
     pub working_dir: String,
     pub environment: Vec<(String, String)>,
     pub mounts: Vec<Mount>,
-    /// Host devices of privileged containers are added by the runtime itself.
+    /// The device nodes to add. For a privileged container, the runtime itself adds all host devices.
     pub devices: Vec<Device>,
     /// Devices that the runtime adds by their CDI specifications, such as `example.com/gpu=0`.
     pub cdi_devices: Vec<String>,

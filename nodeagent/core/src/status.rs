@@ -35,7 +35,7 @@ pub(crate) fn pod_status(
 ) -> PodStatus {
     let api = model.pod.status.clone().unwrap_or_default();
     if state.removed || (model.api_phase_is_terminal() && observed.containers.is_empty()) {
-        // There is nothing to observe any more, so the last reported status stays valid.
+        // The pod was removed, or has finished and has no containers left. So keep its last reported status.
         return PodStatus {
             observed_generation: model.pod.metadata.generation,
             ..api
@@ -62,7 +62,7 @@ pub(crate) fn pod_status(
     } else if state.cause.as_ref().is_some_and(|c| c.reason != SHUT_DOWN) {
         "Failed"
     } else {
-        // A pod that a node shutdown stopped without terminating it will restart after the next boot.
+        // A pod that was only stopped for a node shutdown hasn't ended, because it restarts after the next boot.
         let ended =
             terminating && !still && (state.shutdown_grace_seconds.is_none() || state.cause.is_some());
         phase::phase(model, &init, &regular, ended)
@@ -127,8 +127,8 @@ pub(crate) fn pod_status(
     }
 }
 
-/// Returns `Some` while a container or the pod's cgroup doesn't have the resources of its spec yet. The inner value
-/// is the last error, if any.
+/// Returns `Some` while a resize hasn't been applied to a container or to the pod's cgroup yet. The inner value is the
+/// last error, if any.
 fn resizing(model: &PodModel, observed: &PodObservation, state: &PodState) -> Option<Option<String>> {
     let running = observed.containers.iter().filter(|c| c.is_running());
     let mut behind = running.filter(|c| {
@@ -157,7 +157,7 @@ fn pod_ips(
     match observed.latest_sandbox() {
         Some(_) if model.host_network() => inputs.host_ips.clone(),
         Some(sandbox) if !sandbox.ips.is_empty() => sandbox.ips.clone(),
-        // The runtime forgets the address of a stopped sandbox.
+        // The runtime reports no IP addresses for a stopped sandbox, so keep those in the pod's status.
         _ => reported(),
     }
 }

@@ -35,7 +35,7 @@ pub struct FileEntry {
 }
 
 impl FileEntry {
-    /// Returns the size that the file counts against limits, including the directories in its `path`.
+    /// Returns the bytes to charge against the size limit for this file and the directories in its `path`.
     pub fn size(&self, path: &str) -> usize {
         self.data.len() + path.split('/').count() * INODE_BYTES
     }
@@ -48,11 +48,11 @@ pub struct TokenProjection {
     pub audience: Option<String>,
     pub expiration_seconds: i64,
     pub mode: u32,
-    /// The UID that all containers run as, if they have the same one.
+    /// The owner of the token file: the UID that all containers run as, if they have the same one.
     pub owner: Option<u32>,
 }
 
-/// A share for the kernel's NFS client.
+/// The source and options for mounting an NFS export.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NfsShare {
     /// `server:path`, with an IPv6 address in brackets.
@@ -349,7 +349,7 @@ fn project(
         }
         return Ok(());
     };
-    // Charge for all keys, because even those that aren't projected take time to process.
+    // Count all keys towards the size limit, because even those that aren't projected take time to process.
     files.budget.spend(data.keys().map(|key| key.len()).sum())?;
     for item in items {
         check_path(&item.path)?;

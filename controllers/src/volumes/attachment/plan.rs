@@ -2,7 +2,7 @@
 //!
 //! Invariants:
 //! - A `ReadWriteOnce` volume is attached to one node at a time.
-//! - A volume isn't detached while its node has it mounted, unless the node is out of service or has long been down.
+//! - A volume that is still mounted is detached only if its node is out of service or has been down for a long time.
 
 use crate::action::{Action, Plan};
 use crate::node_state::{self, is_out_of_service};
@@ -48,7 +48,7 @@ pub fn unique_name(volume: &PersistentVolume) -> Option<String> {
     ))
 }
 
-/// Whether an update of a node can change what is detached from it.
+/// Whether an update of a node can affect which volumes may be detached from that node.
 pub fn node_matters(old: &Node, new: &Node) -> bool {
     let seen = |node: &Node| {
         let in_use = node
@@ -83,7 +83,7 @@ pub fn plan(observed: &Observed<'_>) -> Plan {
             continue;
         }
         if is_taken && !is_contended {
-            // The volume can be attached here when the other node has released it.
+            // The volume is still attached to another node. Wait until it has been detached there.
             continue;
         }
         if is_taken {

@@ -1,5 +1,5 @@
-//! Marks a PV once a pod has run with its directory. From then on, the agent doesn't create the directory: if
-//! it is missing, data was lost, and an empty directory would hide that.
+//! Marks a PV once a pod has run with its directory. From then on, the node agent doesn't recreate a missing directory,
+//! because an empty directory would hide the data loss.
 
 use super::is_directory;
 use crate::action::{Action, Plan};
@@ -41,7 +41,7 @@ pub fn mounted_claims(pod: &Pod) -> Vec<String> {
         .collect()
 }
 
-/// Marks the volume as used if one of `pods`, the pods of the claim's namespace, has mounted it.
+/// Marks the volume as used if any of `pods` has mounted it. `pods` are the pods of the claim's namespace.
 pub fn plan(claim: &PersistentVolumeClaim, volume: &PersistentVolume, pods: &[Arc<Pod>]) -> Plan {
     // A finished pod that is older than the claim used an earlier claim with the same name.
     let uses = |pod: &Arc<Pod>| {

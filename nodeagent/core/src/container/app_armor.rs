@@ -4,7 +4,7 @@ use super::ConfigError;
 use crate::runtime_spec::SecurityProfile;
 use k8s_openapi::api::core::v1::{AppArmorProfile, Container, Pod};
 
-/// Static pods, and old manifests, name profiles in annotations `PREFIX + CONTAINER`.
+/// The prefix of the annotations in which static pods and old manifests set a profile. The container's name follows.
 const PREFIX: &str = "container.apparmor.security.beta.kubernetes.io/";
 const LOCALHOST: &str = "localhost/";
 

@@ -28,11 +28,11 @@ pub struct NodeInfo {
     pub has_cgroup_v2: bool,
     /// The DNS domain of the cluster, such as `cluster.local`.
     pub cluster_domain: String,
-    /// Paths that only some machines have and that are hidden from containers.
+    /// Machine-specific paths to mask in containers, in addition to the default masked paths.
     pub masked_paths: Vec<String>,
 }
 
-/// Host paths for the mounts of one container, which the caller has already prepared.
+/// The host paths that the caller has prepared for one container's mounts.
 #[derive(Debug, Clone, Default)]
 pub struct VolumePaths {
     /// Host paths by volume name.
@@ -41,7 +41,7 @@ pub struct VolumePaths {
     pub sub_paths: BTreeMap<usize, String>,
     pub hosts_file: Option<String>,
     pub termination_log: Option<String>,
-    /// The runtime's reference to the image. The next two fields hold the image's default user.
+    /// The runtime's reference to the image. `image_uid` and `image_user` hold the image's default user.
     pub image_ref: String,
     pub image_uid: Option<i64>,
     pub image_user: String,

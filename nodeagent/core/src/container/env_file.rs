@@ -13,7 +13,7 @@ pub struct EnvFileError {
 /// Returns the value of a variable, which may span several lines. `None` if it is missing or empty.
 ///
 /// # Errors
-/// When a line up to and including the variable is malformed.
+/// Fails if the variable's line, or any line before it, is malformed.
 pub(super) fn value_of(file: &str, name: &str) -> Result<Option<String>, EnvFileError> {
     let mut lines = file.lines().enumerate();
     while let Some((index, line)) = lines.next() {

@@ -10,20 +10,19 @@ use super::wire::{RecordTtl, number, question_end, records};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// The maximum number of cached responses, similar to CoreDNS's. When it is reached, the one that expires first is
-/// evicted.
+/// The maximum number of cached responses, similar to CoreDNS's. A full cache evicts the response that expires first.
 const MAX_ENTRIES: usize = 10_000;
 /// The longest time that a response is cached. This is the default of CoreDNS in clusters.
 const MAX_SECONDS: u32 = 30;
 
-/// Larger query and response pairs are rare and aren't cached, which bounds the cache to tens of megabytes.
+/// The maximum combined size of a cached query and its response. It bounds the cache to tens of megabytes.
 const MAX_EXCHANGE_BYTES: usize = 2048;
 const TRUNCATED: u8 = 0x02;
 const CODE: u8 = 0x0f;
 const NO_ERROR: u8 = 0;
 const NXDOMAIN: u8 = 3;
 
-/// A cache for one transport. Times come from any monotonic clock.
+/// A cache of DNS responses for one transport, UDP or TCP. Callers pass the time from a monotonic clock.
 #[derive(Debug, Default)]
 pub struct DnsCache {
     responses: BTreeMap<Vec<u8>, Entry>,
@@ -54,7 +53,7 @@ impl DnsCache {
                 .get_mut(record.ttl_at..record.ttl_at + 4)?
                 .copy_from_slice(&left);
         }
-        // The response has the client's ID and spelling of the name, because some clients check both.
+        // Copy the query's ID and the letter case of its name into the response, because some clients check both.
         let end = question_end(query)?;
         response.get_mut(..2)?.copy_from_slice(query.get(..2)?);
         response.get_mut(12..end)?.copy_from_slice(query.get(12..end)?);

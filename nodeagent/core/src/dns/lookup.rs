@@ -133,7 +133,7 @@ impl DnsZone {
         Lookup::Locations(locations)
     }
 
-    /// PTR queries are rare, so scanning the Services is cheaper than maintaining an index of all addresses.
+    /// Answers a PTR query by scanning all Services. Such queries are too rare to justify an index by address.
     fn find_pointer(&self, address: IpAddr) -> Lookup {
         let domain = self.domain.join(".");
         for (namespace, services) in &self.services {

@@ -45,7 +45,7 @@ pub(super) struct EndpointRecord {
     pub(super) address: IpAddr,
     /// The endpoint's DNS label below the Service's name: its hostname, or its address with dashes.
     pub(super) label: String,
-    /// The sorted ports. All endpoints of a slice share them, because a slice may have thousands of both.
+    /// The sorted ports. A slice's endpoints share one list, because there may be thousands of ports and endpoints.
     pub(super) ports: Arc<[PortRecord]>,
 }
 

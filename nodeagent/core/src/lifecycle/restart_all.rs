@@ -1,7 +1,7 @@
 //! Restarts a whole pod when a container with the rule action `RestartAllContainers` ends.
 //!
-//! The sandbox and the volumes stay. All containers are removed, the one that caused the restart last, so that an
-//! agent that is restarted in the meantime still sees it and continues. Follows `computePodActions` and
+//! The sandbox and the volumes stay. All containers are removed. The container that triggered the restart is removed
+//! last, so that an agent that restarts midway still finds it and continues. Follows `computePodActions` and
 //! `getContainersToReset` in `pkg/kubelet/kuberuntime` of Kubernetes 1.36: there is no back-off, however often this
 //! happens.
 

@@ -82,7 +82,7 @@ struct Step<'a> {
 }
 
 impl Step<'_> {
-    /// Stops running containers that failed a probe, whose spec changed or whose sandbox is an old one.
+    /// Stops each running container that has failed a probe, has a changed spec, or belongs to an old sandbox.
     fn stop_unhealthy_or_outdated(&mut self) {
         for container in self.observed.containers.iter().filter(|c| c.is_running()) {
             let Some(spec) = self.model.container(&container.name) else {
@@ -186,7 +186,8 @@ impl Step<'_> {
             self.wake.at(waiting.retry_at, self.now);
             return;
         }
-        // A container that was created but never started counts too, because the runtime reserves its name and attempt.
+        // Use the next attempt number even if the last container never started, because the runtime has reserved that
+        // combination of name and attempt.
         let last = self.observed.latest(name).map(|c| c.attempt);
         let last = last.or_else(|| self.state.last_attempt(self.model, name));
         let attempt = last.map_or(0, |last| last + 1);
@@ -302,7 +303,7 @@ impl Step<'_> {
     }
 }
 
-/// Plans to stop a container, unless a stop with the same or an earlier deadline is already in flight.
+/// Plans to stop a container. Does nothing if it is already being stopped with the same or an earlier deadline.
 pub(super) fn stop(
     model: &PodModel,
     state: &mut PodState,

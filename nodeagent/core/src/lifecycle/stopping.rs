@@ -21,7 +21,7 @@ pub(super) fn plan(
         stop_some(model, &running, state, now, actions);
         return false;
     }
-    // A container that is being started will soon be running or have failed.
+    // Wait for any container or sandbox that is being started, because it may have to be stopped too.
     if !state.starting.is_empty() || state.busy.contains("sandbox") {
         return false;
     }
@@ -75,7 +75,7 @@ fn stop_some(
     let mut mains = running.iter().filter(|c| !is_sidecar(c)).peekable();
     if mains.peek().is_some() {
         for container in mains {
-            // A repeated deletion with a shorter grace period moves the deadline forward.
+            // If the pod is deleted again with a shorter grace period, the container is killed sooner.
             stop_within(state, container, StopCause::PodStops, grace, now, actions);
         }
         return;

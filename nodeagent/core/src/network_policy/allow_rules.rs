@@ -86,7 +86,7 @@ impl AllowRules<'_> {
         rules.collect()
     }
 
-    /// Returns the alternative port matches: at most two per protocol, however many ports there are.
+    /// Returns the port match expressions, of which a packet must satisfy one. There are at most two per protocol.
     fn port_conditions(
         &self,
         ports: &[NetworkPolicyPort],

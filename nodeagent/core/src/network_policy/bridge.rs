@@ -69,8 +69,8 @@ impl BridgePort {
     }
 }
 
-/// A transaction that removes the table. It is separate from the plan, because a cluster without policies also runs on
-/// kernels that have no nftables for bridges.
+/// Returns an `nft` transaction that removes the bridge table. It is applied separately because it fails on kernels
+/// that lack nftables for bridges. A cluster without policies must still work on such kernels.
 pub fn bridge_rules_removal() -> String {
     removal("bridge")
 }

@@ -1,4 +1,4 @@
-//! Limits on what policies expand to on one node, for each address family.
+//! Limits the size of the nftables rules that NetworkPolicies generate on one node, for each address family.
 //!
 //! An entry is one range of addresses or ports. Rules and sets count as several entries, in proportion to the time
 //! that `nft` needs for them.
@@ -7,10 +7,11 @@ use super::PolicyError;
 
 pub(super) const JUMP: usize = 2;
 pub(super) const RULE: usize = 20;
-/// A set is expensive, because the kernel's load time is quadratic in the number of sets.
+/// The cost of one nftables set, in entries. It is high because load time is quadratic in the number of sets.
 pub(super) const SET: usize = 200;
 
-/// The limits of one namespace. One policy may use half, so that it can't block the others.
+/// The maximum number of entries and of selector comparisons for one namespace. A single policy may use half of each,
+/// so that it can't starve the namespace's other policies.
 const ENTRIES: usize = 200_000;
 const COMPARISONS: usize = 10_000_000;
 /// Entries that each namespace gets, whatever other namespaces use.
@@ -51,7 +52,8 @@ impl Budget {
         };
     }
 
-    /// Expands one policy. A rejected policy uses no entries, but the comparisons that it made still count.
+    /// Runs `expand` to generate one policy's rules, and charges its cost. If the policy is rejected, only its selector
+    /// comparisons are charged.
     pub fn spend<T>(
         &mut self,
         expand: impl FnOnce(&mut Meter) -> Result<T, PolicyError>,

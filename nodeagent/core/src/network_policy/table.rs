@@ -12,12 +12,12 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::net::IpAddr;
 
-/// A transaction that changes nothing, and fails if the policies' table is gone.
+/// Returns an `nft` transaction that checks whether the policy table exists: it changes nothing, or fails.
 pub fn policy_rules_probe() -> String {
     format!("add chain ip {TABLE} egress\n")
 }
 
-/// A transaction that lifts the isolation of these addresses until the next plan, and leaves all other rules alone.
+/// Returns an `nft` transaction that exempts `addresses` from all policies until the rules are next rewritten.
 pub fn exemption_rules(addresses: &[IpAddr]) -> String {
     let mut text = String::new();
     for address in addresses {
@@ -76,7 +76,7 @@ pub(super) fn write(plan: &mut PolicyPlan, input: &PolicyInput, selection: &Sele
     let mut to_pods = dispatch(&format!("{ip} daddr"), &ingress);
     if let Some(bridge) = input.bridge {
         let _ = writeln!(from_pods, "iifname \"{bridge}\" drop");
-        // The bridge's table keeps broadcasts and multicasts from isolated pods.
+        // Don't drop broadcasts and multicasts here: the bridge table stops them from reaching isolated pods.
         let _ = writeln!(
             to_pods,
             "oifname \"{bridge}\" fib daddr type != {{ broadcast, multicast }} drop"
@@ -94,7 +94,7 @@ pub(super) fn write(plan: &mut PolicyPlan, input: &PolicyInput, selection: &Sele
     plan.text.push_str(&replacement(ip, &all));
 }
 
-/// Writes the chains of all policies that fit. Returns the jumps to them for each pod and direction.
+/// Writes the chain of each policy that is within the size limits. Returns the jump rules by pod and direction.
 fn policy_chains(
     plan: &mut PolicyPlan,
     chains: &mut Chains,
@@ -142,7 +142,8 @@ fn policy_chains(
     jumps
 }
 
-/// Each direction has its own hook, so a packet between two pods of this node must be accepted by both.
+/// Generates the base chains. Egress and ingress each have their own, so a packet between two pods of this node must be
+/// accepted by both chains.
 fn hooks(input: &PolicyInput, family: Family) -> String {
     let ip = family.header();
     let mut always = "ct state established,related accept\n".to_owned();

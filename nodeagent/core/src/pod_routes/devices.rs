@@ -20,7 +20,8 @@ pub fn device_changes(origin: &RouteOrigin, plan: &PodRoutes, links: &Links) -> 
         commands.push(format!("link del {OVERLAY}"));
         overlay = None;
     }
-    // The node's own packets use these source addresses, so that replies return through the same tunnel.
+    // Give the tunnel device the first address of each of the node's pod CIDRs. The node uses them as source addresses,
+    // so that replies return through the tunnel.
     let addresses = plan.own_ranges().into_iter().map(|range| range.network().into());
     let addresses: Vec<IpNet> = addresses.collect();
     if plan.uses_overlay() {
@@ -44,8 +45,8 @@ pub fn device_changes(origin: &RouteOrigin, plan: &PodRoutes, links: &Links) -> 
     commands
 }
 
-/// Commands that connect running pods to their bridge again. `ports` are the devices that the CNI plugin created for
-/// them. Without pods, the bridge is left to the plugin.
+/// Returns the `ip` commands that reconnect running pods to their bridge. `ports` are the pods' veth devices. If there
+/// are no pods, setting up the bridge is left to the CNI plugin.
 pub fn bridge_repairs(ranges: &[IpNet], ports: &[String], links: &Links) -> Vec<String> {
     let ports: Vec<&Link> = ports.iter().filter_map(|name| links.get(name)).collect();
     if ports.is_empty() {
@@ -62,7 +63,7 @@ pub fn bridge_repairs(ranges: &[IpNet], ports: &[String], links: &Links) -> Vec<
     };
     let gateways: Vec<IpNet> = ranges.iter().filter_map(gateway).collect();
     commands.extend(configure(POD_BRIDGE, bridge, None, &gateways));
-    // The kernel adds this route with the address, but not again after somebody has deleted it.
+    // Restore the route to each pod subnet. The kernel creates it only when the bridge's address is added.
     commands.extend(gateways.iter().map(|gateway| {
         let options = match gateway {
             IpNet::V4(gateway) => format!("scope link src {}", gateway.addr()),
@@ -143,8 +144,8 @@ pub fn neighbour_changes(plan: &PodRoutes, gateways: &str, machines: &str) -> Ne
     }
 }
 
-/// Derives a node's link-local gateway address in the overlay. It isn't assigned to any device, because packets are
-/// sent to the MAC address.
+/// Derives a node's link-local gateway address in the overlay. No device needs to have this address, because it only
+/// serves to look up the node's MAC address.
 pub(super) fn gateway_v6(address: Ipv4Addr) -> Ipv6Addr {
     Ipv6Addr::from_bits((0xfe80 << 112) | u128::from(address.to_bits()))
 }

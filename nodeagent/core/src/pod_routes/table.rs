@@ -15,7 +15,7 @@ pub const ROUTE_PROTOCOL: u8 = 177;
 /// table's rule.
 pub const TUNNEL_TABLE: u8 = 177;
 
-/// Commands for `ip`, each with the node that it is for.
+/// Commands for `ip`. Each is paired with the name of the node whose route it changes, if any.
 pub type RouteChanges = Vec<(String, Option<String>)>;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

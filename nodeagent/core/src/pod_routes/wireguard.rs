@@ -1,8 +1,8 @@
 //! Sends everything from and to pods through WireGuard.
 //!
 //! - A node without a usable key isn't reached at all. There is no fallback to plain text.
-//! - A peer may use its pods' addresses and its own. The latter lets pods reach its ports through the tunnel, and lets an
-//!   API server without pods reach pods.
+//! - A peer's allowed IPs are its pod CIDRs and its machine's address. The machine's address lets pods reach that
+//!   machine's ports through the tunnel, and lets an API server that isn't a node reach pods.
 
 use super::{Carrier, PodRoutes};
 use base64::Engine as _;
@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 /// The annotation in which a node publishes its key.
 pub const KEY_ANNOTATION: &str = "trireme.io/wireguard-public-key";
-/// Cilium's port. The usual one, 51820, often belongs to a VPN of the machine.
+/// The UDP port for WireGuard, the same as Cilium's. The usual port, 51820, is often taken by a VPN on the machine.
 pub const WIREGUARD_PORT: u16 = 51871;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -10,7 +10,7 @@ const RESET_AFTER: SignedDuration = SignedDuration::from_mins(10);
 
 /// The restart delay of a container: none after its first exit, then 10 s, doubling up to 300 s.
 ///
-/// After a restart of the agent, the level is recovered from the attempt number, which the runtime stores.
+/// After a restart of the agent, the delay is derived from the attempt number, which the runtime stores.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct CrashBackoff {
     counted: Option<String>,
@@ -49,14 +49,15 @@ impl CrashBackoff {
     pub fn delay(&self) -> SignedDuration {
         match self.level.checked_sub(1) {
             None => SignedDuration::ZERO,
-            // Five doublings already exceed the maximum delay.
+            // Cap the exponent, because doubling the delay five times already exceeds the maximum.
             Some(doublings) => {
                 SignedDuration::from_secs((INITIAL_SECONDS << doublings.min(5)).min(MAX_SECONDS))
             }
         }
     }
 
-    /// Returns when the exited container may restart, or `now` if the clock has been set back to well before its exit.
+    /// Returns the time at which the exited container may restart. Returns `now` if the exit time is well in the
+    /// future, which means that the clock has been set back.
     pub fn until(&self, container: &ObservedContainer, now: Timestamp) -> Timestamp {
         let from = container.finished_at.unwrap_or(container.created_at);
         if from.duration_since(now).as_secs() > MAX_SECONDS {

@@ -1,8 +1,8 @@
 //! UDP flows that the kernel still sends to endpoints that are gone.
 //!
 //! A client that keeps its source port keeps its connection tracking entry, and with it the endpoint that was chosen
-//! once. Follows `pkg/proxy/conntrack/cleanup.go` of Kubernetes 1.36, but flows also end when no endpoint is left, or
-//! the Service is gone, so that clients get an error instead of silence.
+//! once. Follows `pkg/proxy/conntrack/cleanup.go` of Kubernetes 1.36, but entries are also deleted when the Service has
+//! no endpoints or is gone, so that clients get an error instead of silence.
 
 use super::ruleset::Ruleset;
 use crate::family::Family;
@@ -21,8 +21,8 @@ pub struct StaleFlow {
 /// The destination to which clients send. Without an address, it is a port on all addresses of the node.
 type Frontend = (Option<IpAddr>, u16);
 
-/// The endpoints behind each UDP frontend, whatever policies and hints apply to new flows: existing flows continue as
-/// long as their endpoint does.
+/// All serving endpoints of each UDP Service address. Traffic policies and topology hints are ignored here, because an
+/// existing flow stays valid as long as its endpoint is serving.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct UdpEndpoints(BTreeMap<Frontend, BTreeSet<(IpAddr, u16)>>);
 
@@ -51,7 +51,7 @@ impl UdpEndpoints {
             return false;
         };
         if endpoints.is_empty() {
-            // A flow without address translation goes to a server on the node itself, and stays.
+            // Keep a flow that has no DNAT, because it goes to a server on the node itself.
             return frontend != backend;
         }
         !endpoints.contains(&backend)

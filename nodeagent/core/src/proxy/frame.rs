@@ -10,7 +10,7 @@ use super::structure::MASQUERADE_MARK;
 /// The one table of each family that the proxy owns; nothing else is touched.
 pub const TABLE: &str = "trireme-proxy";
 
-/// Statements that replace the table by one without Services.
+/// Returns the `nft` statements that recreate the table with only its fixed hooks, maps and sets.
 pub(super) fn frame(settings: &ProxySettings) -> String {
     let (ip, address) = (settings.family.header(), settings.family.address_type());
     let loopback = settings.family.loopback();

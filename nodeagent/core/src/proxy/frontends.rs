@@ -21,7 +21,7 @@ const OTHER_PROXY: &str = "service.kubernetes.io/service-proxy-name";
 const DEFAULT_AFFINITY_SECONDS: i32 = 10_800;
 const MAX_AFFINITY_SECONDS: i32 = 86_400;
 
-/// The rules of one Service on this node. `slices` are those of the Service in the family of the rules.
+/// The rules of one Service on this node. `slices` are the Service's EndpointSlices of the ruleset's address family.
 pub(super) fn part<'a>(
     settings: &ProxySettings,
     service: &Service,
@@ -212,8 +212,8 @@ fn add_endpoints(part: &mut Part, dispatch: &str, frontend: &str, structure: Str
     }
 }
 
-/// The connection mark of an endpoint, which doesn't depend on other endpoints. From 1 to 0x3fff: 0 is "no mark", and
-/// other software often uses higher bits.
+/// Hashes an endpoint to a mark, so that the mark doesn't depend on other endpoints. Marks range from 1 to 0x3fff,
+/// because 0 means "no mark" and other software often uses the higher bits.
 fn mark(backend: Backend, attempt: u32) -> u32 {
     let mut bytes = match backend.address {
         IpAddr::V4(address) => address.octets().to_vec(),
@@ -244,7 +244,7 @@ fn limit_sources(
         return;
     };
     let destination = without_protocol(frontend, protocol);
-    // An invalid range allows nobody.
+    // Skip invalid source ranges, so that they allow no client.
     let ranges = ranges
         .iter()
         .filter_map(|range| range.trim().parse::<IpNet>().ok());

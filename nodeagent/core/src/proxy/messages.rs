@@ -28,13 +28,13 @@ const VERDICT_GOTO: i32 = -4;
 
 /// The sequence number of a batch's last change. Its acknowledgement means that the whole batch succeeded.
 const LAST: u32 = u32::MAX;
-/// Longer batches are left to `nft`: they are rare, and don't fit into a socket's usual buffer.
+/// The maximum size of a netlink batch. Larger ones don't fit into the usual socket buffer, so `nft` applies them.
 const MAX_BYTES: usize = 60_000;
 
 pub(super) struct Messages {
     family: Family,
     bytes: Vec<u8>,
-    /// The position of the last message.
+    /// The byte offset of the last message in the batch.
     last: usize,
 }
 
@@ -168,7 +168,7 @@ fn attribute<T>(bytes: &mut Vec<u8>, kind: u16, value: impl FnOnce(&mut Vec<u8>)
     bytes.extend([0; 2]);
     bytes.extend(kind.to_ne_bytes());
     let result = value(bytes);
-    // A batch whose attribute length overflows exceeds `MAX_BYTES` and is never sent.
+    // Saturating is safe: if the length overflows, the batch exceeds `MAX_BYTES` and is never sent.
     let length = u16::try_from(bytes.len() - start).unwrap_or(u16::MAX);
     bytes[start..start + 2].copy_from_slice(&length.to_ne_bytes());
     fill(bytes, start);

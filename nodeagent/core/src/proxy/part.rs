@@ -1,4 +1,4 @@
-//! The part of the ruleset for one Service: elements of maps and sets, and the structures that they need.
+//! The part of the ruleset for one Service: elements of maps and sets, and the shared chains that they refer to.
 
 use super::structure::Structure;
 use std::borrow::Cow;
@@ -6,10 +6,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) const SERVICES: &str = "services";
 pub(super) const NODE_PORTS: &str = "nodeports";
-/// The dispatch maps for clients inside the cluster, for Services that route them differently from external ones.
+/// The verdict maps for in-cluster clients. They hold the Services that route internal and external clients
+/// differently.
 pub(super) const INSIDE_SERVICES: &str = "inside_services";
 pub(super) const INSIDE_NODE_PORTS: &str = "inside_nodeports";
-/// The set of frontends that have `loadBalancerSourceRanges`.
+/// The set of frontends (Service address, protocol and port) that have `loadBalancerSourceRanges`.
 pub(super) const LIMITED: &str = "limited";
 /// The sets of allowed source ranges. There is one for each protocol, because in a set with ranges, nft 1.0.6 encodes
 /// the protocol in a way that Linux 7 rejects.
@@ -24,8 +25,9 @@ pub(super) const REJECTED_PORTS: &str = "rejected_ports";
 pub(super) const DROPPED: &str = "dropped";
 pub(super) const DROPPED_PORTS: &str = "dropped_ports";
 
-/// Expands one key and value into the kernel's elements. All source ranges of a frontend form one value, so that the
-/// ranges of two Services with the same frontend are never mixed. The kernel would reject them if they overlapped.
+/// Expands one key and value into the kernel's elements. A frontend's source ranges are stored as one value and split
+/// only here. So if two Services share a frontend, their ranges are never mixed, which could cause overlaps that the
+/// kernel rejects.
 pub(super) fn kernel_elements<'a>(
     map: &str,
     key: &'a str,
@@ -40,7 +42,7 @@ pub(super) fn kernel_elements<'a>(
 #[derive(Debug, Default)]
 pub(super) struct Part {
     pub(super) structures: BTreeSet<Structure>,
-    /// Map or set → key → value; the value of a set's element is empty.
+    /// The elements' values, by the name of the map or set and then by key. Elements of sets have an empty value.
     pub(super) elements: BTreeMap<String, BTreeMap<String, String>>,
 }
 

@@ -21,7 +21,7 @@ use std::sync::Arc;
 pub(super) const SERVICE_NAME: &str = "kubernetes.io/service-name";
 /// The maximum number of elements in one statement. It keeps lines and nft's parser stack short.
 const BATCH: usize = 200;
-/// Unused chains stay, because they may be needed again. Beyond this number they are removed.
+/// The maximum number of unused chains that are kept for reuse. If there are more, all unused chains are removed.
 const MAX_UNUSED_CHAINS: usize = 256;
 
 /// The `namespace/name` of a Service.
@@ -42,8 +42,8 @@ struct TrackedService {
     merged: Inputs,
 }
 
-/// The values that Services require for an element, usually just one. Pods can be behind several Services, and
-/// external addresses can clash. The last Service by name wins.
+/// The Services that need one map element, each with the value that it needs. There can be several, because Services
+/// can share pods or external addresses. The Service whose name sorts last wins.
 type Claims = Vec<(ServiceKey, String)>;
 
 /// The changed elements by map or set, each with its previous value.
@@ -54,15 +54,15 @@ type Touched = BTreeMap<String, BTreeMap<String, Option<String>>>;
 pub struct Ruleset {
     settings: ProxySettings,
     services: BTreeMap<ServiceKey, TrackedService>,
-    /// Services whose objects changed since the last merge.
+    /// Services whose object or EndpointSlices have changed since the elements were last generated.
     changed: BTreeSet<ServiceKey>,
-    /// The node's zone at the time of the last merge.
+    /// The node's zone when the elements were last generated.
     merged_zone: Option<String>,
-    /// The structures in the kernel, each with the number of Services that use it.
+    /// The shared chains in the kernel, each with the number of Services that use it.
     structures: BTreeMap<Structure, usize>,
     sizes: ServiceSizes,
     rejected: BTreeMap<ServiceKey, ServiceLimitError>,
-    /// The UDP frontends whose endpoints changed in the last merge, which may have removed them altogether.
+    /// The UDP frontends whose endpoints changed in the last update, including frontends that no longer exist.
     left: UdpEndpoints,
     elements: BTreeMap<String, BTreeMap<String, Claims>>,
 }
@@ -124,7 +124,7 @@ impl Ruleset {
         out
     }
 
-    /// The transaction for what changed since the last one; `None` when nothing has to change.
+    /// Returns a transaction with the changes since the previous transaction, or `None` if there are none.
     pub fn change(&mut self) -> Option<RulesetChange> {
         let known = self.structures.clone();
         let (touched, changes_udp_endpoints) = self.merge();
@@ -171,7 +171,7 @@ impl Ruleset {
         })
     }
 
-    /// A transaction that changes nothing, and fails if the table is gone.
+    /// Returns an `nft` transaction that checks whether the table exists: it changes nothing, or fails.
     pub fn probe(&self) -> String {
         format!("add chain {} {TABLE} dispatch\n", self.settings.family.header())
     }
@@ -217,7 +217,7 @@ impl Ruleset {
         (slice.address_type == self.settings.family.name()).then(|| format!("{namespace}/{name}"))
     }
 
-    /// Forgets the unused structures if there are too many.
+    /// Removes and returns all unused shared chains if there are more than `MAX_UNUSED_CHAINS`.
     fn take_unused(&mut self) -> Vec<Structure> {
         let unused = self.structures.iter().filter(|(_, users)| **users == 0);
         let unused: Vec<Structure> = unused.map(|(structure, _)| *structure).collect();
@@ -228,8 +228,8 @@ impl Ruleset {
         unused
     }
 
-    /// Rechecks the size limits. A change of one Service can move another across a limit, which then counts as
-    /// changed too.
+    /// Rechecks the size limits. A change to one Service can push another Service over or under a shared limit. That
+    /// Service is then marked as changed too.
     fn apply_limits(&mut self) {
         for key in &self.changed {
             if let Some(TrackedService { now, .. }) = self.services.get(key) {
@@ -300,7 +300,7 @@ impl Ruleset {
         (touched, changes_udp_endpoints)
     }
 
-    /// Applies `change` to the claims on one element, and records its previous value in `touched`.
+    /// Applies `change` to the list of Services that need one element. Records the element's old value in `touched`.
     fn touch(&mut self, touched: &mut Touched, map: &str, key: &str, change: impl FnOnce(&mut Claims)) {
         if !touched.contains_key(map) {
             touched.insert(map.to_owned(), BTreeMap::new());
@@ -352,7 +352,7 @@ impl Inputs {
     }
 }
 
-/// The value of the element. Empty in a set.
+/// Returns the value that an element gets in the kernel. Elements of sets have an empty value.
 fn value(claims: &Claims) -> &str {
     claims.last().map_or("", |(_, value)| value)
 }

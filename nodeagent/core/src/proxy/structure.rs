@@ -34,8 +34,8 @@ pub(super) enum Balancing {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Structure {
     pub(super) by: Match,
-    /// The protocol in nftables syntax. Having it here keeps it out of the map keys, which nft spends most of its
-    /// time parsing.
+    /// The protocol in nftables syntax. With a chain per protocol, map keys needn't contain it. That matters because
+    /// nft spends most of its time parsing keys.
     pub(super) protocol: &'static str,
     pub(super) endpoints: usize,
     pub(super) choice: Balancing,
@@ -128,7 +128,7 @@ impl Structure {
             rule(format!("{to} {destination} . {index} map @{map}"));
             return out;
         };
-        // All timeouts share a map, because the kernel allocates memory for its full size.
+        // Use one client map for all affinity timeouts, because the kernel allocates memory for each map's capacity.
         let clients = format!(
             "{}_clients_{}",
             self.protocol,

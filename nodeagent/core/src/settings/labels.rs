@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 const MAX_NAME: usize = 63;
 const MAX_PREFIX: usize = 253;
 const EFFECTS: [&str; 3] = ["NoSchedule", "PreferNoSchedule", "NoExecute"];
-/// Domains in which the API server lets a node set only the labels below.
+/// Restricted label domains. In these, a node may set only the labels that `OWN_DOMAINS` and `OWN_LABELS` allow.
 const RESTRICTED: [&str; 2] = ["kubernetes.io", "k8s.io"];
 const OWN_DOMAINS: [&str; 2] = ["kubelet.kubernetes.io", "node.kubernetes.io"];
 const OWN_LABELS: [&str; 10] = [

@@ -59,7 +59,8 @@ impl NodeResources {
         })
     }
 
-    /// Returns the first resource of which nothing would be allocatable. A capacity of 0 means unknown, and is skipped.
+    /// Returns the first resource that the reservations and thresholds use up completely. A capacity of 0 means
+    /// unknown, and is skipped.
     pub fn exhausted_by(self, reserved: Self, eviction: &Thresholds) -> Option<&'static str> {
         let left = self.allocatable(reserved, eviction);
         let amounts = [

@@ -5,8 +5,8 @@
 use super::{Problem, SettingError, each, pair, quantity};
 use std::collections::BTreeMap;
 
-/// The default thresholds. Upstream's 10 % for `nodefs` and 15 % for `imagefs` would make large, well-filled disks
-/// unusable. Upstream has no threshold for PIDs.
+/// The default thresholds. Upstream's 10 % for `nodefs` and 15 % for `imagefs` would evict pods from large disks that
+/// still have a lot of free space. Upstream has no threshold for PIDs.
 const DEFAULTS: [&str; 6] = [
     "memory.available<100Mi",
     "nodefs.available<5%",
@@ -88,7 +88,8 @@ impl Default for Thresholds {
 }
 
 impl Thresholds {
-    /// Reads entries like `memory.available<500Mi` and `nodefs.available<10%`. Other signals have no threshold.
+    /// Reads entries like `memory.available<500Mi` and `nodefs.available<10%`. Signals that aren't listed get no
+    /// threshold.
     ///
     /// # Errors
     /// When an entry has an unknown signal, or neither a positive quantity nor a percentage.

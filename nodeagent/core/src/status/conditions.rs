@@ -56,13 +56,14 @@ const ALWAYS: [&str; 4] = [
 /// The two resize conditions, which are present only while they are true.
 const RESIZING: &str = "PodResizeInProgress";
 const PENDING: &str = "PodResizePending";
-/// The condition of pods that can be restarted as a whole.
+/// The condition that shows whether all containers are restarting. Only pods with a `RestartAllContainers` rule have
+/// it.
 const RESTARTING_ALL: &str = "AllContainersRestarting";
 
 /// This condition is set by whichever component disrupts the pod, not only by the agent.
 const DISRUPTED: &str = "DisruptionTarget";
 
-/// Whether the condition belongs to the agent. If the agent no longer reports it, it is removed.
+/// Whether the agent owns this condition type. Such a condition is removed when the agent stops reporting it.
 pub fn is_own_condition(type_: &str) -> bool {
     ALWAYS.contains(&type_) || [RESIZING, PENDING, RESTARTING_ALL].contains(&type_)
 }

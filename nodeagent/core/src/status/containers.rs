@@ -74,8 +74,8 @@ impl Builder<'_> {
                 terminated: last,
                 ..ContainerState::default()
             }),
-            // The actual resources, which may differ from the desired ones. Clients read this field without checking
-            // whether it exists.
+            // Report the actual resources, which may differ from the spec. Always set this field, because clients read
+            // it without checking whether it exists.
             resources: self
                 .state
                 .resources
@@ -91,7 +91,8 @@ impl Builder<'_> {
         }
     }
 
-    /// The resources that the node reserves for the container: those of its spec, unless there is no room.
+    /// Returns the resources that the node reserves for the container. These are the resources in its spec, or its
+    /// current resources while a resize is pending because the node lacks capacity.
     fn allocated<'a>(
         &'a self,
         container: &'a PodContainer,
@@ -138,7 +139,7 @@ impl Builder<'_> {
         }
     }
 
-    /// The status of a container that was removed because the pod restarts, until it is created again.
+    /// Returns the status of a container that was removed for a restart of the whole pod and isn't recreated yet.
     fn removed_for_restart(&self, container: &PodContainer) -> Option<ContainerStatus> {
         if !self.model.can_restart_all() || self.state.is_terminating(self.model) {
             return None;

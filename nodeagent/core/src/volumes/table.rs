@@ -10,7 +10,7 @@ use k8s_openapi::api::core::v1::Volume;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// Delay between attempts to set up a volume. It doubles each time, up to the maximum.
+/// The delay before the first retry of a volume's setup. It doubles with each failure, up to `RETRY_MAX`.
 const RETRY_FIRST: SignedDuration = SignedDuration::from_secs(1);
 const RETRY_MAX: SignedDuration = SignedDuration::from_secs(30);
 
