@@ -1,4 +1,4 @@
-//! The command line: each part of the program declares its own commands.
+//! The top-level command line, which combines the subcommands that the other crates and modules declare.
 
 use crate::{dashboard, debug, manual};
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};

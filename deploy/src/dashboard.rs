@@ -1,7 +1,8 @@
 //! `trireme dashboard`: the web console in the user's browser, signed in as the user of the kubeconfig.
 //!
 //! The token is in the URL fragment, which browsers don't send to servers. Other users of this machine can read a
-//! process's arguments, so the browser is started with a one-time URL of this process, which redirects to the console.
+//! process's arguments, so the browser is given a one-time URL instead. This process serves that URL and redirects it
+//! to the console.
 
 use anyhow::{Context as _, bail};
 use clap::Args;
@@ -62,7 +63,8 @@ pub async fn open(options: &Dashboard) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Selects the cluster that the flags name, else kubectl's current context, else this machine's cluster.
+/// Selects the cluster that the flags name. Falls back to kubectl's current context, and then to this machine's
+/// cluster.
 fn access(target: &Target) -> anyhow::Result<kubeconfig::Access> {
     if target.kubeconfig.is_none()
         && target.profile.is_none()
@@ -132,7 +134,7 @@ async fn show(url: &str) -> anyhow::Result<()> {
     tokio::select! {
         done = serve(&listener, &secret, url) => done.map_err(Into::into),
         failed = failed => failed,
-        () = tokio::time::sleep(BROWSER) => bail!("the browser didn't request the page"),
+        () = tokio::time::sleep(BROWSER) => bail!("the browser didn't request the page in time"),
     }
 }
 

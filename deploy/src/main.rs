@@ -1,7 +1,7 @@
-//! The `trireme` binary: all roles of a cluster, and commands for clusters.
+//! The `trireme` binary, which contains every component of a cluster and the commands that manage clusters.
 //!
-//! Roles run in the foreground and are configured by flags. The commands for local clusters start roles in the background,
-//! each node in its own network namespace.
+//! Components run in the foreground and are configured by flags. The commands for local clusters start them in the
+//! background, with each node in its own network namespace.
 
 mod cli;
 mod dashboard;

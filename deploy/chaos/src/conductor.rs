@@ -1,4 +1,4 @@
-//! Injects the faults of a plan, and ends each one at its time.
+//! Injects the faults of a plan, and ends each one at its scheduled time.
 
 use crate::fault::Effect;
 use crate::journal::{Incident, Journal};
@@ -13,8 +13,8 @@ use tokio::time::sleep;
 
 /// The interval at which leaders and health are polled.
 const POLL: Duration = Duration::from_millis(100);
-/// How long a fault waits for its target's leader to be known. A recovered cluster has leaders, so the wait is short.
-/// An overlapping fault doesn't wait.
+/// How long to wait for an election before injecting a fault that targets a leader. A recovered cluster has leaders, so
+/// the wait is short. A fault that overlaps another one is injected without waiting.
 const LEADER_PATIENCE: Duration = Duration::from_secs(10);
 /// A fault counts as isolated if no other fault was active for this long before it.
 const QUIET: Duration = Duration::from_secs(2);
@@ -30,7 +30,7 @@ pub trait Machines {
         after: &BTreeSet<Effect>,
     ) -> impl Future<Output = Result<(), Self::Error>>;
 
-    /// Ends every effect, also those of a [`Machines::change`] that failed or was dropped.
+    /// Ends every active effect, including any that a failed or cancelled [`Machines::change`] call left behind.
     fn heal(&self) -> impl Future<Output = Result<(), Self::Error>>;
 
     /// Returns the most recently observed leaders.
@@ -161,7 +161,7 @@ impl<M: Machines> Conductor<'_, M> {
         Ok(Ending::Finished)
     }
 
-    /// Resolves the step's targets. Machines that are down already aren't taken down again.
+    /// Resolves the step's targets to machines. A machine that is already down isn't taken down again.
     async fn aim(&self, step: &Step, patience: Duration) -> Result<(Hit, Leaders), String> {
         let deadline = self.journal.now() + patience;
         let (mut hit, leaders) = loop {

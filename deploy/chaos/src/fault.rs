@@ -21,7 +21,8 @@ pub enum Fault {
     Partition,
     /// Drops the packets that the target machines send to other machines.
     OneWay,
-    /// Cuts the target machines off from all other store members but one, which still reaches every machine.
+    /// Disconnects the target machines from the other store members, except for one member that still reaches every
+    /// machine.
     Bridge,
     /// Adds this latency in each direction between the target machines and everything else, including clients.
     Delay(Duration),
@@ -41,7 +42,7 @@ pub enum Effect {
     Stop(usize),
     /// All processes of the machine are suspended.
     Pause(usize),
-    /// Like [`Effect::Kill`], and the store's data is removed.
+    /// Like [`Effect::Kill`], but the machine's store data is also deleted.
     Wipe(usize),
     FullDisk(usize),
     /// The machine's disk is limited to this many write operations per second.

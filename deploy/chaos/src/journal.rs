@@ -21,7 +21,7 @@ pub struct Incident {
     pub target: String,
     /// The names of the affected machines, by group.
     pub victims: Vec<Vec<String>>,
-    /// The duties that the affected machines were leading when the fault began.
+    /// The components (store, scheduler, controllers) whose leader was on an affected machine when the fault began.
     pub duties: Vec<Duty>,
     pub effects: BTreeSet<Effect>,
     /// Whether the fault began in isolation: no other fault was active or had just ended.
@@ -37,7 +37,7 @@ pub struct Record {
     pub incidents: Vec<Incident>,
     /// The number of each skipped step, with the reason.
     pub skipped: Vec<(usize, String)>,
-    /// The leaders after each change.
+    /// The time of each leader change, with all leaders after that change.
     pub leaders: Vec<(Duration, Leaders)>,
     pub series: Vec<Series>,
     /// What was still unhealthy when the recovery timeout expired.
@@ -86,13 +86,14 @@ impl Journal {
         })
     }
 
-    /// Records an attempt that began at `from` and has just ended.
+    /// Records one write, probe or check that began at `from` and has just ended.
     pub fn note(&self, series: SeriesId, from: Duration, error: Option<String>) {
         let period = Period { from, to: self.now() };
         self.with(|record| record.series[series.0].samples.push(Sample { period, error }));
     }
 
-    /// Returns one line with the successful and total attempts of each series that ended after `since`.
+    /// Returns one line with each series' numbers of successful and total attempts. Only attempts that ended after
+    /// `since` are counted.
     pub fn summary(&self, since: Duration) -> String {
         let part = |series: &Series| {
             let recent = series

@@ -1,4 +1,5 @@
-//! The machines of a cluster and their roles. Other modules identify a machine by its index in the layout.
+//! The machines of a cluster, and the components that each one runs. Other modules identify a machine by its index in
+//! the layout.
 
 use crate::kind::Kind;
 use serde::Serialize;
@@ -36,7 +37,7 @@ pub enum Duty {
     Controllers,
 }
 
-/// The index of the leading machine for each duty. A duty is absent if its leader is unknown.
+/// Maps each leader-elected component to the index of its leader's machine. Unknown leaders have no entry.
 pub type Leaders = BTreeMap<Duty, usize>;
 
 impl Layout {
@@ -90,7 +91,7 @@ impl fmt::Display for Duty {
 
 #[cfg(test)]
 impl Layout {
-    /// Creates a layout of servers that each run a store member, and three nodes, spread over three regions.
+    /// Creates a layout with three nodes and `servers` servers in three regions. Each server runs a store member.
     pub(crate) fn stacked(servers: usize) -> Self {
         Self::default()
             .with("server", servers, [true, true, false])

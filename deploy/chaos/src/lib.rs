@@ -5,8 +5,8 @@
 //! [`Record`].
 //!
 //! Invariants:
-//! - A plan names roles, not machines. A seed gives the same plan for all clusters that support the same faults and
-//!   targets.
+//! - A plan names targets such as "the store's leader", not specific machines. A seed gives the same plan for all
+//!   clusters that support the same faults and targets.
 //! - A plan is checked against the layout before its first fault.
 //! - [`conduct`] always heals the machines before it returns.
 //! - A run doesn't pass if any of its checks was skipped.

@@ -28,7 +28,7 @@ pub struct Step {
     pub fault: Fault,
     /// The groups of targets. Only a partition has more than one group.
     pub groups: Vec<Vec<Target>>,
-    /// The round-robin position that selects a machine when a target has several candidates.
+    /// If several machines match a target, this counter selects one of them round-robin.
     pub turn: usize,
     pub lasts: Duration,
 }
@@ -36,9 +36,9 @@ pub struct Step {
 /// When a fault begins.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Start {
-    /// This long after all earlier faults have ended, and not before the cluster has recovered from them.
+    /// The fault begins this long after all earlier faults have ended, but only once the cluster has recovered.
     Rest(Duration),
-    /// This long after the previous fault began, whether or not that has ended.
+    /// The fault begins this long after the previous fault began, even if the previous one is still active.
     Overlap(Duration),
 }
 
@@ -50,13 +50,13 @@ pub enum PlanError {
     Step { number: usize, reason: String },
     #[error("`{kind}` isn't possible here: {reason}")]
     Impossible { kind: Kind, reason: String },
-    #[error("rest: {0}")]
+    #[error("invalid value for rest: {0}")]
     Rest(String),
     #[error("the scenario has no faults")]
     Empty,
     #[error("the run would take longer than 24 hours")]
     TooLong,
-    #[error("the run is too short for a fault; it needs at least {}", shown(*.0))]
+    #[error("the run is too short for a fault; the run needs at least {}", shown(*.0))]
     TooShort(Duration),
 }
 
@@ -81,7 +81,7 @@ impl Step {
         for targets in &self.groups {
             let mut group = Vec::new();
             for target in targets {
-                // A machine belongs to the first group that names it.
+                // If several groups name the same machine, only the first group gets it.
                 let machines = target.resolve(layout, leaders, turn)?;
                 group.extend(machines.into_iter().filter(|machine| taken.insert(*machine)));
                 turn += 1;
@@ -92,7 +92,7 @@ impl Step {
         Ok(Hit { groups, effects })
     }
 
-    /// Checks that the step is possible in this cluster, assuming arbitrary leaders.
+    /// Checks that the step is possible in this cluster. The real leaders aren't known yet, so arbitrary ones are used.
     fn check(&self, layout: &Layout) -> Result<(), String> {
         let kind = self.fault.kind();
         if let Some(reason) = layout.impossible.get(&kind) {

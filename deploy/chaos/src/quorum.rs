@@ -1,5 +1,6 @@
-//! Determines when a cluster must accept writes: while a majority of the store members and an API server are up and
-//! reach each other in both directions, and clients reach that server. Slow machines and links count as working.
+//! Determines when a cluster must accept writes. It must do so while a majority of the store members and one API server
+//! are up and can all reach each other, and clients can reach that API server. Slow machines and links count as
+//! working.
 
 use crate::fault::{Effect, End, Link};
 use crate::journal::Incident;

@@ -22,7 +22,7 @@ pub struct Rules {
     /// The longest allowed outage of each probe and check.
     #[serde(serialize_with = "as_seconds")]
     pub max_outage: Duration,
-    /// The longest allowed time without an acknowledged write while a majority is connected.
+    /// The longest allowed time without an acknowledged write while the store has a quorum.
     #[serde(serialize_with = "as_seconds")]
     pub max_stall: Duration,
     /// The longest allowed time from the end of a fault until the whole cluster is healthy.
@@ -63,7 +63,7 @@ pub struct LostWrite {
 pub enum Verdict {
     Passed,
     Failed,
-    /// No promise was broken, but some faults or checks were skipped.
+    /// No guarantee was violated, but some faults or checks were skipped.
     Incomplete,
 }
 
@@ -92,7 +92,7 @@ struct FaultFigures {
     machines: Vec<String>,
     #[serde(flatten)]
     period: Period,
-    /// The longest time without an acknowledged write, with or without a majority.
+    /// The longest time without an acknowledged write, whether or not the store had a quorum.
     #[serde(serialize_with = "as_seconds")]
     write_gap: Duration,
     /// The longest outage of a probe or check that is attributed to this fault. `None` if the run has no probes or
@@ -101,7 +101,7 @@ struct FaultFigures {
     outage: Option<Duration>,
     #[serde(serialize_with = "as_optional_seconds")]
     recovery: Option<Duration>,
-    /// Whether a broken promise is attributed to this fault.
+    /// Whether the violation of a guarantee is attributed to this fault.
     blamed: bool,
 }
 
@@ -183,7 +183,7 @@ fn observer(series: &Series, end: Duration) -> Observer {
 }
 
 fn fault_figures(record: &Record, promises: &[Promise]) -> Vec<FaultFigures> {
-    // The first write series contains the attempts of all writers.
+    // Use the first series of writes, because it combines the attempts of all writers.
     let writes = record
         .series
         .iter()

@@ -7,7 +7,7 @@ use std::time::Duration;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Source {
-    /// Writes through the API. They must succeed while a majority is connected.
+    /// Writes through the API. They must succeed while the store has a quorum.
     Writes,
     /// Probes and checks of the user's application. They must always succeed.
     Application,
@@ -31,7 +31,7 @@ pub struct Series {
 /// Writes are attempted several times a second, so a gap of this length is an outage even if no attempt failed.
 const SILENCE: Duration = Duration::from_secs(1);
 
-/// When an outage is attributed to a fault, its first attempt counts as in flight for at least this long.
+/// The minimum length of the window, from the start of an outage, in which an active fault counts as its cause.
 pub(crate) const UNDER_WAY: Duration = Duration::from_secs(1);
 
 impl Series {
@@ -47,7 +47,7 @@ impl Series {
         }
     }
 
-    /// The periods between two successes.
+    /// Returns the periods between consecutive successful attempts.
     pub(crate) fn gaps(&self, end: Duration) -> Vec<Period> {
         let successes = self.successes().map(|sample| sample.period.to);
         gaps(
@@ -80,8 +80,8 @@ impl Series {
         outages
     }
 
-    /// Returns the period in which the cause of an outage must have appeared. It covers the whole first failed attempt,
-    /// which may have been in flight when the fault began; a check can take a long time.
+    /// Returns the period in which to look for the fault that caused `outage`. The period covers the whole first failed
+    /// attempt, because a slow attempt may have started before the fault did.
     pub(crate) fn onset(&self, outage: Period) -> Period {
         let is_first = |sample: &&Sample| sample.error.is_some() && sample.period.from == outage.from;
         let failed_at = self.samples.iter().find(is_first).map(|sample| sample.period.to);

@@ -20,7 +20,7 @@ pub enum Target {
     Server,
     /// One machine that only runs pods.
     Node,
-    /// All machines of the named region. Without a name, the step's turn selects the region.
+    /// All machines of the named region. Without a name, regions are selected round-robin.
     Region(Option<String>),
     Machine(String),
 }

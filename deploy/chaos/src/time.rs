@@ -27,7 +27,7 @@ impl Period {
     }
 }
 
-/// Why a text isn't a duration within a run.
+/// The error for text that isn't a duration, or is outside the range that a run allows.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum DurationError {
     #[error("`{0}` isn't a duration such as 500ms, 20s or 1m30s")]

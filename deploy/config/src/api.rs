@@ -16,10 +16,11 @@ use tokio::time::Instant;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// The API server's own timeout for a request.
 const SERVER_TIMEOUT: Duration = Duration::from_secs(60);
-/// How often a command repeats a request that the server has failed, and the pause before each attempt.
+/// How many times a command retries a request after a server error.
 const RETRIES: usize = 5;
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
-/// The limits of the pause between two polls. It grows with the wait, so that polling doesn't slow a busy machine.
+/// The shortest and longest pause between two polls. The pause grows as the wait goes on, so that polling doesn't slow
+/// a busy machine.
 const MIN_POLL: Duration = Duration::from_millis(50);
 const MAX_POLL: Duration = Duration::from_secs(2);
 
@@ -88,8 +89,9 @@ pub fn is_true(condition: NodeCondition) -> Result<(), String> {
     Err(condition.message.or(condition.reason).unwrap_or(condition.status))
 }
 
-/// Whether the condition's last heartbeat lies between `since` and `now`. The agent must use this machine's clock. A
-/// heartbeat in the future was sent before the clock was set back, so it doesn't count.
+/// Whether the condition's last heartbeat lies between `since` and `now`. The result is only meaningful for an agent on
+/// this machine, which shares its clock. A heartbeat in the future was sent before the clock was set back, so it
+/// doesn't count.
 pub fn is_reported(condition: &NodeCondition, since: Timestamp, now: Timestamp) -> bool {
     let time = condition.last_heartbeat_time.as_ref();
     time.is_some_and(|time| (since.as_second()..=now.as_second()).contains(&time.0.as_second()))
@@ -189,8 +191,8 @@ pub async fn bounded<T>(request: impl Future<Output = kube::Result<T>>) -> anyho
     within(REQUEST_TIMEOUT, request).await
 }
 
-/// Sends an idempotent request whose failure would end the command. It waits as long as the API server does, because
-/// a busy machine is slow. It retries after 429 and 5xx, which a server returns while the store changes its leader.
+/// Sends an idempotent request whose failure would end the command. Uses the API server's own long timeout, because a
+/// busy machine is slow. Retries after status 429 and 5xx, which a server returns while the store changes its leader.
 pub async fn patiently<T, F>(request: impl Fn() -> F) -> anyhow::Result<T>
 where
     F: Future<Output = kube::Result<T>>,

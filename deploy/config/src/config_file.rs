@@ -45,7 +45,9 @@ pub fn flags(command: &Command, text: &str, given: impl Fn(&str) -> bool) -> any
             .find(|argument| argument.get_long() == Some(key) && key != CONFIG)
             .with_context(|| {
                 let name = command.get_name();
-                format!("unknown key `{key}`; its keys are the flags that `trireme {name} --help` lists")
+                format!(
+                    "unknown key `{key}`; the file's keys are the flags that `trireme {name} --help` lists"
+                )
             })?;
         if !given(key) {
             flags.extend(value::flags(argument, key, node)?);

@@ -1,4 +1,4 @@
-//! Converts flags and the key directory to the components' configurations.
+//! Builds each component's configuration from the command-line flags and the files in the PKI directory.
 
 use crate::flags::{
     Agent, ApiClient, ApiServer, ClusterNetwork, Cni, ConfigFile, Controllers, ExternalStore, NodeMonitoring,
@@ -45,7 +45,7 @@ impl ClusterNetwork {
     /// network.
     fn check(&self) -> anyhow::Result<()> {
         if self.service_cidr.v6.is_some() != self.pod_cidr.v6.is_some() {
-            bail!("--service-cidr and --pod-cidr need an IPv6 range each, or neither");
+            bail!("--service-cidr and --pod-cidr need an IPv6 range each, or neither may have one");
         }
         if self.pod_cidr.v6.is_some() && !self.cni.is_built_in() {
             bail!("IPv6 ranges need the built-in pod network; omit --cni");
@@ -173,7 +173,7 @@ impl Server {
         })
     }
 
-    /// The scheduler and the controllers use the API server in the same process.
+    /// Returns the client flags that connect the scheduler and the controllers to the API server in this process.
     pub fn api_client(&self) -> ApiClient {
         ApiClient {
             file: ConfigFile::default(),
@@ -215,7 +215,7 @@ impl Server {
         })
     }
 
-    /// Returns the holders of this machine's certificates.
+    /// Returns the components for which this machine needs certificates.
     pub fn holders(&self) -> &'static [Holder] {
         if self.store_only { &OF_STORES } else { &OF_SERVERS }
     }
@@ -254,7 +254,7 @@ impl Server {
             .is_ok_and(|address| address != self.address)
         {
             bail!(
-                "--member says that the address of {} is {address}, --address says {}",
+                "--member says that the address of {} is {address}, but --address says {}",
                 self.name,
                 self.address
             );
@@ -273,7 +273,7 @@ impl ExternalStore {
         self.urls.iter().map(host).collect()
     }
 
-    /// Whether the store uses certificates from the cluster's own store CA, as members that run on servers do.
+    /// Whether this external store uses certificates from the cluster's own store CA, and not from a third party's.
     pub fn is_ours(&self) -> bool {
         !self.is_plain() && self.store_ca.is_none()
     }
@@ -501,7 +501,7 @@ fn client(pki: &Pki, servers: &[String], holder: Holder) -> anyhow::Result<Clien
     })
 }
 
-/// Returns the host name as this process's name in leader elections. The election makes it unique.
+/// Returns the host name as this process's name in leader elections. The election code adds a unique suffix.
 fn candidate() -> String {
     let name = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
     name.trim().to_owned()

@@ -1,4 +1,5 @@
-//! Command-line flags of the roles: server, store member, API server, scheduler, controllers, agent and balancer.
+//! Command-line flags of the components ("roles"): server, store member, API server, scheduler, controllers, agent and
+//! balancer.
 
 pub mod location;
 mod protection;
@@ -56,7 +57,7 @@ pub enum ServerRole {
     LookAfter(ServerAction),
 }
 
-// The derived implementation would require the flags even with a subcommand.
+// Implemented by hand, because clap's derive would require the server's flags even when a subcommand is given.
 impl FromArgMatches for ServerRole {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
         match matches.subcommand() {
@@ -483,7 +484,7 @@ pub struct Balancer {
 /// Parses a positive duration, such as `12s` or `1m30s`.
 pub fn duration(text: &str) -> anyhow::Result<Duration> {
     let duration = duration::parse_setting(text)?;
-    anyhow::ensure!(duration.is_positive(), "must be longer than zero");
+    anyhow::ensure!(duration.is_positive(), "the duration must be longer than zero");
     Ok(duration.unsigned_abs())
 }
 

@@ -81,8 +81,8 @@ fn read_any(path: &Path, context: Option<&str>) -> anyhow::Result<Access> {
     access(config, path.parent().unwrap_or(Path::new("."))).with_context(|| format!("in {}", path.display()))
 }
 
-/// Whether the file exists and has a current context. Also true for a malformed file, so that the caller reads it and
-/// reports the error.
+/// Whether the kubeconfig exists and has a current context. Also true for a malformed file, so that the caller reads it
+/// and reports the error.
 pub fn has_context(path: &Path) -> bool {
     let Ok(bytes) = std::fs::read(path) else {
         return false;
@@ -99,11 +99,11 @@ fn access(config: Kubeconfig, directory: &Path) -> anyhow::Result<Access> {
     let (cluster, user) = config.into_current()?;
     let url = &cluster.server;
     if url.is_empty() {
-        bail!("the cluster has no server");
+        bail!("the cluster has no server URL in the kubeconfig");
     }
     let server = url
         .strip_prefix("https://")
-        .with_context(|| format!("{url} isn't https"))?
+        .with_context(|| format!("the server URL {url} isn't https"))?
         .trim_end_matches('/');
     let has_port = server
         .rsplit_once(':')
@@ -220,7 +220,7 @@ fn put(config: &mut Mapping, list: &str, key: &str, name: &str, value: Mapping) 
         *entries = Value::Array(Vec::new());
     }
     let Value::Array(entries) = entries else {
-        bail!("`{list}` is not a list")
+        bail!("the kubeconfig's `{list}` is not a list")
     };
     match entries.iter_mut().find(|entry| entry["name"] == *name) {
         Some(old) => match &mut old[key] {

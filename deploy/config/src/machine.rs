@@ -27,7 +27,7 @@ pub struct Directories {
     pub agent_run: PathBuf,
 }
 
-/// Makes a path absolute, because units don't run in the working directory of the command that saves the flag.
+/// Makes a path absolute. The path is saved for a systemd unit, which runs in a different working directory.
 pub(crate) fn absolute(path: &str) -> std::io::Result<PathBuf> {
     std::path::absolute(path)
 }
@@ -48,7 +48,7 @@ impl Part {
         }
     }
 
-    /// Returns the name of the part's systemd unit.
+    /// Returns the name of the systemd unit that runs this part (the server or the agent).
     pub fn unit(self) -> String {
         format!("trireme-{}.service", self.role())
     }
@@ -71,20 +71,20 @@ impl Directories {
         }
     }
 
-    /// Returns the parts that are configured on this machine, in start order.
+    /// Returns which of the server and the agent are configured on this machine, in start order.
     pub fn parts(&self) -> Vec<Part> {
         let mut parts = vec![Part::Server, Part::Agent];
         parts.retain(|part| self.config(*part).exists());
         parts
     }
 
-    /// Writes the configuration file of a part.
+    /// Writes the server's or the agent's configuration file.
     pub fn write(&self, part: Part, options: &impl Serialize) -> anyhow::Result<()> {
         write_config(&self.pki, part, options)
     }
 }
 
-/// Returns the path of a part's configuration file in the PKI directory.
+/// Returns the path of the server's or the agent's configuration file in the PKI directory.
 pub fn config(pki: &Path, part: Part) -> PathBuf {
     pki.join(format!("{}.yaml", part.role()))
 }
@@ -94,13 +94,13 @@ pub fn admin_conf(pki: &Path) -> PathBuf {
     pki.join("admin.conf")
 }
 
-/// Returns the path of the marker file that exists while this server's member leaves a store that is moving to
-/// dedicated machines.
+/// Returns the path of a marker file. The file exists while this server's store member is being removed because the
+/// store is migrating to dedicated machines.
 pub fn moving(pki: &Path) -> PathBuf {
     pki.join("store-moves")
 }
 
-/// Writes the configuration file of a part to the PKI directory.
+/// Writes the server's or the agent's configuration file to the PKI directory.
 pub fn write_config(pki: &Path, part: Part, options: &impl Serialize) -> anyhow::Result<()> {
     let text = format!(
         "# Configuration of `trireme {0}`: its flags, as `trireme {0} --help` lists them.\n{1}",

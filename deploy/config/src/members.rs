@@ -93,7 +93,7 @@ impl Members {
         let is_at_its_address = ip::is_local(server.address);
         let saved = known.iter().find(|member| member.is_of(server));
         let mut id = saved.and_then(|member| member.id);
-        // Only query the address if it is still ours, because another server may have taken it over.
+        // Query the configured address only if this machine still has it. Otherwise another server may answer there.
         if is_at_its_address
             && let Ok(status) = self.status(&format!("{}:{CLIENT_PORT}", server.address)).await
         {
@@ -184,7 +184,7 @@ impl Members {
                 Err(error) => {
                     tracing::debug!(
                         error = format!("{error:#}"),
-                        "the store doesn't accept the change yet"
+                        "the store doesn't accept the membership change yet"
                     );
                     sleep(PAUSE).await;
                 }
@@ -213,10 +213,12 @@ impl Members {
     }
 }
 
-/// Identifies this machine's member. Its address may have changed, and a replacement may have taken its name.
+/// Identifies this machine's store member. Neither its address nor its name is reliable: the address may have changed,
+/// and a replacement machine may have taken the name.
 pub struct OwnMember {
     pub id: Option<u64>,
-    /// Identifies a member whose id is unknown: it has never run, or an earlier release saved the list.
+    /// Used to find the member if its id is unknown, because it has never run or an earlier release saved the member
+    /// list without ids.
     peer_urls: Vec<String>,
     /// Whether the machine still has the address in its configuration.
     pub is_at_its_address: bool,
@@ -233,7 +235,7 @@ impl OwnMember {
 /// A member in the saved list.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KnownMember {
-    /// `None` in lists that earlier releases saved.
+    /// The member id, or `None` if an earlier release saved the member list.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub id: Option<u64>,
     pub name: String,

@@ -3,8 +3,8 @@
 //! - There are two CAs: one for the Kubernetes API and its clients, and one for the store. An API client therefore
 //!   can't connect to the store.
 //! - File names follow kubeadm where it has an equivalent. Private files are created with mode 0600.
-//! - [`Pki::ensure`] renews certificates after two thirds of their validity, or if they lack a name. The CAs, the
-//!   service account key and the encryption key are created once.
+//! - [`Pki::ensure`] renews certificates after two thirds of their validity, or if they lack a required subject
+//!   alternative name. The CAs, the service account key and the encryption key are created once.
 //! - All servers have the same [`SHARED`] files. Each server issues all other certificates for itself, with its own
 //!   names.
 
@@ -46,7 +46,8 @@ pub const EXTERNAL: [&str; 3] = [
 /// The CA certificate, cross-signed by the previous CA, so that clients that only know the previous CA still trust the
 /// API server.
 pub const VOUCHED: &str = "ca-vouched.crt";
-/// Files that dedicated store members share. They get the store CA's key because they already hold all data.
+/// Files that dedicated store members share. Giving them the store CA's key adds no risk, because they already hold all
+/// of the cluster's data.
 pub const SHARED_BY_STORES: [&str; 2] = ["store-ca.crt", "store-ca.key"];
 
 /// The directory with a cluster's keys.
@@ -88,7 +89,7 @@ impl Names {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Holder {
     ApiServer,
-    /// The API server as a client of kubelets.
+    /// The API server, when it connects to kubelets.
     KubeletClient,
     Admin,
     ControllerManager,
@@ -427,11 +428,11 @@ impl Pki {
         if cert.exists() {
             return Ok(());
         }
-        // A new CA would invalidate the existing certificates.
+        // Don't replace a missing CA if certificates that it signed exist, because a new CA would invalidate them.
         let mut signed = OF_SERVERS.iter().filter(|holder| holder.ca() == file);
         if let Some(holder) = signed.find(|holder| self.path(&format!("{}.crt", holder.file())).exists()) {
             bail!(
-                "{} is missing, but {}.crt, which it has signed, is there: restore it, or use an empty directory for \
+                "{} is missing, but {}.crt, which that CA has signed, is there: restore the CA, or use an empty directory for \
                  a new cluster",
                 cert.display(),
                 holder.file()
@@ -495,7 +496,7 @@ impl Pki {
             return Ok(());
         }
         let file = self.path("sa.key");
-        // A new key would invalidate all service account tokens.
+        // Never replace an existing signing key, because that would invalidate all service account tokens.
         if !file.exists() {
             let key = rcgen::KeyPair::generate()?;
             files::write(&file, key.serialize_pem().as_bytes(), files::SECRET)?;

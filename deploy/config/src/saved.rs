@@ -103,7 +103,7 @@ fn role_of(role: &str, text: &str) -> anyhow::Result<Command> {
     let program = Cli::command();
     let command = program
         .find_subcommand(role)
-        .context("the role has no subcommand")?;
+        .context("internal error: no subcommand has the name of this role")?;
     let flags = config_file::flags(command, text, |_| false)?;
     let words = ["trireme", role].map(str::to_owned).into_iter().chain(flags);
     Ok(Cli::try_parse_from(words)?.command)

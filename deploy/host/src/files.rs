@@ -126,8 +126,8 @@ pub fn create_secret(path: &Path) -> anyhow::Result<File> {
     attempt().with_context(|| format!("failed to write {}", path.display()))
 }
 
-/// Creates a directory that only the owner may read, with its parents. An existing one is made private too, unless it
-/// is another user's, read-only, or shared like `/tmp`.
+/// Creates a directory that only the owner may read, with its parents. An existing directory is made private too. Its
+/// mode is left alone if it belongs to another user, is read-only, or is shared like `/tmp`.
 pub fn private_directory(path: &Path) -> anyhow::Result<()> {
     let attempt = || {
         let is_new = |directory: &&Path| !directory.as_os_str().is_empty() && !directory.exists();

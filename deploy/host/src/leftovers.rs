@@ -115,8 +115,8 @@ fn unescape(mut rest: &[u8]) -> PathBuf {
     PathBuf::from(std::ffi::OsStr::from_bytes(&bytes))
 }
 
-/// Removes a top-level cgroup and its children after their processes have exited. Cgroups that the kernel doesn't
-/// release are left; empty ones are harmless.
+/// Removes a top-level cgroup and its children after their processes have exited. A cgroup that the kernel refuses to
+/// remove is left in place, which is harmless if it is empty.
 pub fn remove_cgroups(name: &str) {
     groups(name).iter().for_each(|group| remove_group(group));
 }

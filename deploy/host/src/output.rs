@@ -8,7 +8,8 @@ const READER_GONE: i32 = 141;
 
 /// Makes the command exit quietly when its standard output is closed, as in `trireme image list | head`.
 ///
-/// Rust programs ignore SIGPIPE, so `println!` panics instead. Restoring the signal needs unsafe code.
+/// Rust programs ignore SIGPIPE, so `println!` panics on a closed pipe. This function handles that panic, because
+/// restoring the default signal action would need unsafe code.
 pub fn end_with_reader() {
     let usual = panic::take_hook();
     panic::set_hook(Box::new(move |info| {
@@ -24,7 +25,7 @@ pub fn end_with_reader() {
 pub fn explain(error: &anyhow::Error) -> String {
     let mut texts: Vec<String> = Vec::new();
     for cause in error.chain() {
-        // Stop at a server's status message, because the client's error adds nothing to it.
+        // If the cause is a gRPC or Kubernetes status, use only its message and skip the remaining causes.
         let response = cause
             .downcast_ref::<tonic::Status>()
             .map(|status| status.message().to_owned());

@@ -1,7 +1,7 @@
 //! Starts, finds and stops the background processes of a cluster.
 //!
-//! - A process is identified by its pid *and* its start time, so that a reused pid isn't mistaken for it. Signals are sent
-//!   through a pidfd that is checked after it was opened.
+//! - A process is identified by its pid *and* its start time, so that a reused pid isn't mistaken for it. Signals are
+//!   sent through a pidfd, and the start time is checked after the pidfd is opened.
 //! - Processes are never selected by name. The remaining processes of a node (runtime, shims, containers) are found by
 //!   their network namespace and their parents.
 //! - Each process has one log file, which is rotated when it is large.

@@ -8,11 +8,11 @@ pub fn single_threaded() -> anyhow::Result<Runtime> {
     Builder::new_current_thread()
         .enable_all()
         .build()
-        .context("failed to start the runtime")
+        .context("failed to start the async runtime")
 }
 
 /// Builds a multi-threaded runtime, for commands that may bootstrap and run a store.
 pub fn multi_threaded() -> anyhow::Result<Runtime> {
     let runtime = Builder::new_multi_thread().enable_all().build();
-    runtime.context("failed to start the runtime")
+    runtime.context("failed to start the async runtime")
 }

@@ -63,7 +63,8 @@ pub async fn until<T>(
     }
 }
 
-/// Pauses between attempts. If a step takes long, it prints the reason, and again whenever the reason changes.
+/// Paces a retry loop. Once the loop has run for a while, prints why it is still waiting, and prints again whenever
+/// that reason changes.
 pub struct Waiting {
     start: Instant,
     patience: Duration,

@@ -30,7 +30,8 @@ pub fn change(
 ) -> anyhow::Result<()> {
     let text = read(path)?;
     let edited = edit(&text, is_typed, change);
-    let edited = edited.with_context(|| format!("failed to change {}; it stays as it is", path.display()))?;
+    let edited =
+        edited.with_context(|| format!("failed to change {}; the file stays as it is", path.display()))?;
     if edited == text {
         return Ok(());
     }

@@ -44,7 +44,7 @@ const DURATION: Duration = Duration::from_secs(10 * 60);
 const START_PATIENCE: Duration = Duration::from_secs(15);
 /// After a run that ended early, the writes are checked only if the cluster responds within this time.
 const LAST_PATIENCE: Duration = Duration::from_secs(15);
-/// The interval between progress lines, which show each observer's successful attempts.
+/// The interval between progress lines, which show how many writes, probes and checks have succeeded.
 const PROGRESS: Duration = Duration::from_secs(10);
 const REPORTS: [(&str, Render); 3] = [
     ("report.html", Report::html),
@@ -56,13 +56,13 @@ type Render = fn(&Report) -> String;
 
 /// Runs `trireme chaos run`, prints any error, and returns the exit code.
 pub fn run(Command::Run(options): Command) -> ExitCode {
-    // Observers run on worker threads, because injecting a fault blocks.
+    // Run the writers, probes and checks on worker threads, because injecting a fault blocks the main thread.
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
         .enable_all()
         .build();
     let verdict = runtime
-        .context("failed to start the runtime")
+        .context("failed to start the async runtime")
         .and_then(|runtime| {
             let verdict = runtime.block_on(test(&options));
             // Don't wait long: a probe may be blocked in a DNS lookup.
@@ -175,8 +175,8 @@ fn plan(options: &Run, layout: &Layout) -> anyhow::Result<(Plan, String)> {
     }
     let mut kinds = options.faults.clone();
     if kinds.is_empty() {
-        // Not drawn by default: these kinds stop the whole control plane, lose data, or depend on the number of
-        // machines.
+        // By default, leave out the kinds of faults that stop the whole control plane, lose data, or depend on the
+        // number of machines.
         let usual = Kind::ALL
             .into_iter()
             .filter(|kind| !matches!(kind, Kind::KillAll | Kind::Wipe | Kind::Roll));
@@ -255,7 +255,7 @@ async fn show_progress(journal: Journal) {
     }
 }
 
-/// The observers of the user's application.
+/// The probes and checks that monitor the user's application.
 struct Application {
     probes: Vec<Arc<Probe>>,
     checks: Vec<Check>,
@@ -308,7 +308,7 @@ impl Interrupts {
         // Under `nohup`, keep ignoring SIGHUP, so that the run continues without its terminal.
         kinds.extend((!ignores_hangup()).then(SignalKind::hangup));
         let signals: std::io::Result<Vec<Signal>> = kinds.into_iter().map(signal).collect();
-        signals.map(Self).context("failed to catch signals")
+        signals.map(Self).context("failed to install the signal handlers")
     }
 
     async fn next(&mut self) {

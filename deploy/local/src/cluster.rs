@@ -37,7 +37,7 @@ use trireme_host::steps::Steps;
 use trireme_host::{command, files, leftovers, sudo};
 use trireme_machines::access::Access;
 
-/// The name of the process that runs the whole control plane in a cluster without a topology.
+/// The name of the process that runs the whole control plane in a cluster created without `--topology`.
 pub const CONTROL_PLANE: &str = "control-plane";
 /// The startup timeout. It allows for a first start on a slow, busy machine.
 const START_PATIENCE: Duration = Duration::from_secs(90);
@@ -66,7 +66,7 @@ impl Cluster {
         Self {
             processes: Processes::new(&profile.run_directory(), &profile.logs()),
             profile,
-            // This fails only without `/proc`, and then nothing here works anyway.
+            // `current_exe` fails only if `/proc` isn't mounted, and local clusters can't work without `/proc` anyway.
             program: std::env::current_exe().unwrap_or_else(|_| "trireme".into()),
             source: None,
             network_plugin: None,
@@ -195,7 +195,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Starts a machine's process with its usual command, unless it is already running.
+    /// Starts the named machine's process again, for example after a fault killed it. Does nothing if it is running.
     pub fn start_again(&self, name: &str) -> anyhow::Result<()> {
         match (self.profile.machine(name), self.profile.topology) {
             (None, _) => self.start_control_plane(),
@@ -231,7 +231,7 @@ impl Cluster {
     }
 
     /// Installs the CNI plugin, if one was given, and waits until all nodes are ready. A node without a pod network
-    /// only has to join.
+    /// can't become ready, so it only has to register.
     async fn wait_for_nodes(&self, steps: &Steps, client: &kube::Client) -> anyhow::Result<()> {
         if let Some(manifest) = &self.network_plugin {
             steps
@@ -286,12 +286,18 @@ impl Cluster {
             Ok(state.unwrap_or_else(|error| Err(explain(&error))))
         })
         .await
-        .with_context(|| format!("node {}{}", node.name, self.processes.last_words(&node.name)))
+        .with_context(|| {
+            format!(
+                "failed to wait for node {}{}",
+                node.name,
+                self.processes.last_words(&node.name)
+            )
+        })
     }
 
     fn must_run(&self, name: &str) -> anyhow::Result<()> {
         if self.processes.find(name).is_none() {
-            bail!("{name} has ended{}", self.processes.last_words(name));
+            bail!("the process {name} has ended{}", self.processes.last_words(name));
         }
         Ok(())
     }

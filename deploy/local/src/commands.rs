@@ -46,8 +46,8 @@ fn list_images(profile: &str) -> anyhow::Result<()> {
     let cluster = Cluster::open(profile)?;
     cluster.ensure_started()?;
     for node in cluster.profile.with_runtime() {
-        for name in
-            image::list(&cluster.runtime_socket(node)).with_context(|| format!("node {}", node.name))?
+        for name in image::list(&cluster.runtime_socket(node))
+            .with_context(|| format!("failed to list the images on node {}", node.name))?
         {
             println!("{:<20} {name}", node.name);
         }

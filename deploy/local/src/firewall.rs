@@ -16,7 +16,7 @@ pub fn close(tag: &str) -> anyhow::Result<()> {
     change(&present(&listing(), tag))
 }
 
-/// Returns the output of `iptables -S`. If that fails, the host is assumed to have no such firewall.
+/// Returns the output of `iptables -S`. If the command fails, the host is assumed to have no iptables firewall.
 fn listing() -> String {
     run("iptables", &["-w", "-S"]).unwrap_or_default()
 }

@@ -48,7 +48,7 @@ struct Report<'a> {
     /// The injected faults that are currently active.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     faults: Vec<String>,
-    /// What the cluster reports while it is running.
+    /// The state of the store, API servers and nodes. `None` unless the cluster is running.
     #[serde(skip_serializing_if = "Option::is_none")]
     cluster: Option<Overview>,
 }

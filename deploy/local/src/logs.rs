@@ -21,7 +21,10 @@ pub async fn show(options: &Logs) -> anyhow::Result<()> {
     let mut names: Vec<String> = cluster.components().into_iter().map(|(name, _)| name).collect();
     if let Some(wanted) = &options.component {
         if !names.contains(wanted) {
-            bail!("no component `{wanted}`; components: {}", names.join(", "));
+            bail!(
+                "the cluster has no component `{wanted}`; components: {}",
+                names.join(", ")
+            );
         }
         names = vec![wanted.clone()];
     }

@@ -99,8 +99,9 @@ pub fn has_network_plugin(profile: &Profile, node: &Machine) -> bool {
     std::fs::read_dir(directory).is_ok_and(|mut files| files.next().is_some())
 }
 
-/// Runs `unshare`. If that fails, retries it pinned to each CPU in turn. A mount namespace can only be bind-mounted in
-/// an older one. Linux 6.18 decides which is older by their ids, but each CPU allocates ids separately.
+/// Runs `unshare`, and after a failure retries it pinned to each CPU in turn. The kernel only lets a mount namespace be
+/// bind-mounted inside an older namespace. Linux 6.18 compares namespace ids to decide which is older, but each CPU
+/// allocates ids separately, so the new namespace can look older on some CPUs.
 fn unshare(args: &[&str]) -> anyhow::Result<()> {
     let mut done = run("unshare", args).map(drop);
     for processor in 0..std::thread::available_parallelism()?.get() {
@@ -171,13 +172,13 @@ impl Files {
     }
 }
 
-/// Where the node's own copy of `path` is on the host.
+/// Returns the location on the host of the node's private copy of `path`.
 fn own(directory: &Path, path: &str) -> PathBuf {
     directory.join("root").join(path.trim_start_matches('/'))
 }
 
-/// Returns the resolv.conf(5) for a node. If the host's names a local stub resolver, uses systemd's upstream servers
-/// instead.
+/// Returns the resolv.conf(5) for a node. If the host's resolv.conf points to a local stub resolver, uses the upstream
+/// servers of systemd-resolved instead.
 fn name_servers() -> String {
     let read = |path| std::fs::read_to_string(path).unwrap_or_default();
     let own = read(RESOLV_CONF);

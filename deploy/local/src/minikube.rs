@@ -104,10 +104,10 @@ pub fn accept_leading_profile() -> anyhow::Result<()> {
     let Some((name, rest)) = leading_profile(&arguments) else {
         return Ok(());
     };
-    let program = std::env::current_exe().context("failed to find this program")?;
+    let program = std::env::current_exe().context("failed to find the path of the running executable")?;
     let mut again = std::process::Command::new(program);
     again.args(rest).env("TRIREME_PROFILE", name);
-    Err(anyhow::anyhow!(again.exec()).context("failed to start this program again"))
+    Err(anyhow::anyhow!(again.exec()).context("failed to re-execute trireme with the selected profile"))
 }
 
 /// Splits off a leading `-p NAME`. Returns the name and the remaining arguments.

@@ -10,7 +10,8 @@
 //! - Creating and removing are idempotent: what exists is kept, and what is missing is added.
 //! - The host reaches every address of the subnet; nodes reach the outside through the host, which
 //!   masquerades them in a table of its own.
-//! - To disconnect a node by hand, set its `nN` in the `lan` namespace down. Setting `eth0` down would remove its routes.
+//! - To disconnect a node by hand, bring down its port `nN` in the `lan` namespace. Bringing down the node's `eth0`
+//!   would remove its routes.
 
 use crate::profile::{Machine, Profile, Role};
 use crate::{firewall, machine};
@@ -19,20 +20,20 @@ use std::fmt::Write as _;
 use std::path::Path;
 use trireme_host::command::{run, run_with_input};
 
-/// The host's port at the switch.
+/// The name of the bridge port that connects the host to the cluster's network.
 pub const HOST_PORT: &str = "host";
 
 /// A network interface.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Device {
-    /// `None` on the host.
+    /// The interface's network namespace, or `None` for the host's namespace.
     namespace: Option<String>,
     pub name: String,
 }
 
 impl Device {
-    /// Returns the interface through which a machine sends its traffic. A name that isn't a machine's gives the bridge,
-    /// which processes in the switch's namespace use.
+    /// Returns the interface through which a machine sends its traffic. If no machine has this name, returns the
+    /// bridge, which processes in the switch's namespace send through.
     pub fn of_machine(profile: &Profile, name: &str) -> Self {
         match profile.machine(name) {
             Some(machine) => Self {
@@ -70,7 +71,9 @@ impl Device {
             .chain(["-json", "link", "show", "dev", &self.name]);
         let shown: serde_json::Value = serde_json::from_str(&run("ip", &args.collect::<Vec<_>>())?)?;
         let address = shown[0]["address"].as_str();
-        Ok(address.context("the interface has no address")?.to_owned())
+        Ok(address
+            .context("the network interface has no MAC address")?
+            .to_owned())
     }
 }
 
@@ -100,7 +103,7 @@ pub fn remove(profile: &Profile) -> anyhow::Result<()> {
     firewall::close(&table)
 }
 
-/// Whether the cluster's network exists, which it does unless the cluster is stopped.
+/// Whether the cluster's network exists. Stopping the cluster removes the network.
 pub fn exists(profile: &Profile) -> bool {
     namespace_exists(&profile.lan_namespace())
 }

@@ -3,7 +3,7 @@
 //! Invariants:
 //! - State that must survive a reboot is under `/var/lib/trireme/<profile>`. State that must not is under
 //!   `/run/trireme/<profile>`.
-//! - Two profiles never share a slot, and so never a subnet. Slots are assigned under a machine-wide lock.
+//! - Each profile has its own slot, a number that selects its subnet. Slots are assigned under a machine-wide lock.
 //! - Only one command at a time changes a profile, and holds the [`Guard`] while it does.
 //! - `profile.json` has a format version. A file with a newer version is rejected, and never rewritten.
 
@@ -27,10 +27,10 @@ const RUN_ROOT: &str = "/run/trireme";
 const BESIDE_SWITCH: u32 = 1;
 /// The format version of profiles with a topology, whose servers and store members have their own machines.
 const FOUNDED: u32 = 2;
-/// The format version of profiles with regions or store disks. Earlier releases must reject them, because they would
-/// start the store members without their data.
+/// The format version of profiles with regions or store disks. It makes earlier releases reject such a profile, because
+/// those releases would start the store members without their data.
 const FORMAT: u32 = 3;
-/// The number of slots. Each slot is a /24 subnet of 10.200.0.0/16.
+/// The maximum number of local clusters. Each takes one slot, which is a /24 subnet of 10.200.0.0/16.
 const SLOTS: u8 = 255;
 /// Nodes have the addresses .11 to .250 of the subnet, or only up to .240 if the store has dedicated machines. The API
 /// endpoint has .1, and the host has .254.
@@ -176,7 +176,7 @@ impl Profile {
         let Version { version } = serde_json::from_str(text)?;
         ensure!(
             (BESIDE_SWITCH..=FORMAT).contains(&version),
-            "format {version} is not known to this release (it knows {BESIDE_SWITCH} to {FORMAT}); \
+            "the profile's format {version} is not known to this release (it knows {BESIDE_SWITCH} to {FORMAT}); \
              use the release that wrote it"
         );
         Ok(serde_json::from_str(text)?)
@@ -191,10 +191,11 @@ impl Profile {
         files::private_directory(Path::new(STATE_ROOT))?;
         let _slots = lock_file(&Path::new(STATE_ROOT).join("slots.lock"), "assigning a subnet")?;
         let taken: Vec<u8> = list()?.iter().map(|profile| profile.slot).collect();
-        // Take the lowest free slot. The first cluster gets 0, and so the addresses that the documentation shows.
+        // Take the lowest free subnet number, so that the first cluster gets the addresses that the documentation
+        // shows.
         let slot = (0..SLOTS)
             .find(|slot| !taken.contains(slot))
-            .context("all 255 subnets are taken")?;
+            .context("all 255 subnets are taken by other local clusters")?;
         let profile = Self {
             version: topology.map_or(BESIDE_SWITCH, |_| FOUNDED),
             name: name.to_owned(),
@@ -288,7 +289,7 @@ impl Profile {
         let found = self.machine(name).filter(|machine| machine.role == Role::Node);
         found.with_context(|| {
             let known: Vec<&str> = self.nodes.iter().map(|node| node.name.as_str()).collect();
-            format!("no node `{name}`; nodes: {}", known.join(", "))
+            format!("the cluster has no node `{name}`; nodes: {}", known.join(", "))
         })
     }
 
@@ -394,8 +395,8 @@ impl Profile {
         flags.map(|flag| (*flag).to_owned()).collect()
     }
 
-    /// Returns the `--cni` flag unless the pod network is the default one. A single-process control plane doesn't need
-    /// it.
+    /// Returns the `--cni` flag, or nothing for the default pod network. A single-process control plane doesn't need
+    /// this flag.
     pub fn cni_flags(&self) -> Vec<String> {
         if self.cni.is_default() {
             return Vec::new();
@@ -537,7 +538,7 @@ fn check_name(name: &str) -> anyhow::Result<()> {
         || name.starts_with('-')
         || name.ends_with('-')
     {
-        bail!("profile `{name}`: 1 to 40 of a-z, 0-9 and `-`, neither first nor last a `-`");
+        bail!("invalid profile `{name}`: use 1 to 40 of a-z, 0-9 and `-`, and don't start or end with `-`");
     }
     Ok(())
 }

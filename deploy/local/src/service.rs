@@ -71,7 +71,8 @@ pub async fn show(options: &cli::Service) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Connects to the local cluster. If the default one doesn't exist, connects to the cluster that kubectl uses.
+/// Connects to the local cluster. If the default local cluster doesn't exist, connects to the cluster that kubectl
+/// uses.
 fn connect(name: &str) -> anyhow::Result<kube::Client> {
     if let Some(visitor) = UserAccess::of(name)? {
         return Ok(visitor.access()?.client);
@@ -86,8 +87,8 @@ fn connect(name: &str) -> anyhow::Result<kube::Client> {
     Cluster::open(name)?.client()
 }
 
-/// Returns the first node that accepts connections to the port. A node learns of an endpoint a little later than the
-/// API server, and with `externalTrafficPolicy: Local` only nodes that run a pod accept them.
+/// Returns the first node that accepts connections to the port. Not every node does: nodes learn of a new endpoint with
+/// a delay, and with `externalTrafficPolicy: Local` only nodes that run one of the Service's pods accept connections.
 async fn answering(nodes: &[Ipv4Addr], port: u16) -> Result<Ipv4Addr, String> {
     for node in nodes {
         if let Ok(Ok(_)) = timeout(CONNECT, TcpStream::connect((*node, port))).await {

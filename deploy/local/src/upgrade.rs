@@ -31,14 +31,14 @@ pub async fn upgrade(options: &Upgrade) -> anyhow::Result<()> {
     sudo::require_root()?;
     let program = match &options.binary {
         Some(program) => std::path::absolute(program)?,
-        None => std::env::current_exe().context("failed to find this program")?,
+        None => std::env::current_exe().context("failed to find the path of the running executable")?,
     };
     let release = Release::at(program)?;
     let target = &options.target;
     let is_set_up = |part| config(&target.pki, part).exists();
     match target.cluster() {
-        // A node has no admin kubeconfig, so `cluster()` takes it for a host of local clusters. Check its configuration
-        // files too.
+        // On a worker node, `cluster()` returns `Local`, because there is no admin kubeconfig. So also check whether
+        // this machine has a server or agent configuration.
         Which::Local(name)
             if target.profile.is_some() || ![Part::Server, Part::Agent].map(is_set_up).contains(&true) =>
         {
@@ -80,7 +80,7 @@ async fn local(name: &str, program: PathBuf, force: bool) -> anyhow::Result<()> 
 }
 
 /// Restarts a process of a local cluster from the new binary, and rolls back to its previous binary if that fails. If
-/// the binary has changed, the first process of each role is watched for crashes for a while.
+/// the binary has changed, the first restarted process of each kind is watched for crashes for a while.
 async fn replace(
     cluster: &Cluster,
     steps: &Steps,
@@ -114,7 +114,7 @@ async fn replace(
     let step = format!("returning {name} to the previous program");
     match steps.step(&step, restart(&before, name, false, &ready)).await {
         Ok(()) => bail!(
-            "{}; it runs the previous release again, like the machines after it",
+            "{}; that machine runs the previous release again, and the remaining machines weren't upgraded",
             explain(&error)
         ),
         Err(back) => bail!("{}; {}", explain(&error), explain(&back)),
@@ -136,7 +136,8 @@ async fn restart(
     cluster.restart(name).await?;
     let find = || {
         let process = cluster.processes.find(name)?;
-        // With a topology, this process is `init` or `join`, which restarts its children. Watch the child instead.
+        // In a cluster created with `--topology`, the process is `trireme init` or `join`, which restarts its crashed
+        // children. So watch the server or agent child process instead.
         let part = match cluster.profile.topology.and(cluster.profile.machine(name)) {
             None => return Some(process),
             Some(machine) if machine.role == Role::Node => Part::Agent,
@@ -201,8 +202,8 @@ async fn wait(access: &Access, server: &str) -> anyhow::Result<()> {
     .await
 }
 
-/// Waits until the store and the API can stay available without the machine at this address, if the cluster has the
-/// redundancy for that.
+/// Waits until the store and the API would stay available without the machine at this address. A cluster that is too
+/// small to tolerate any failure isn't waited for.
 async fn spare(access: &Access, address: &str) -> anyhow::Result<()> {
     api::wait_for(TURN, || async {
         Ok(Overview::of_control_plane(access).await.0.can_spare(address))

@@ -1,8 +1,8 @@
 //! The address of this machine, and what happens when it changes.
 //!
-//! - A worker whose address was auto-detected switches to a new address by itself. That is recorded in a separate file,
-//!   so that earlier releases can still read the configuration. An address that the user has set or edited is never
-//!   changed.
+//! - A worker whose address was auto-detected switches to a new address by itself. A separate file records that the
+//!   address was auto-detected, so that earlier releases can still read the configuration. An address that the user has
+//!   set or edited is never changed.
 //! - A server's address changes only through `init` or `join` with `--address`.
 
 use crate::restart::Restart;
@@ -46,13 +46,14 @@ pub fn is_detected(pki: &Path, address: IpAddr) -> bool {
     noted.lines().any(|line| line.parse() == Ok(address))
 }
 
-/// Whether the machine has lost the agent's auto-detected address. The agent must then wait for [`follow`] before it
-/// starts.
+/// Whether the agent's auto-detected address is no longer assigned to this machine. The agent must then wait for
+/// [`follow`] before it starts.
 pub fn is_lost(agent: &Agent) -> bool {
     followed_in(agent).is_some() && !is_local(agent.address)
 }
 
-/// Waits until the machine loses the agent's address, then saves the new address in the configuration and returns.
+/// Waits until the agent's address is no longer assigned to this machine, then saves the new address in the
+/// configuration and returns.
 pub async fn follow(agent: &Agent) -> Restart {
     let Some(pki) = followed_in(agent) else {
         return std::future::pending().await;
@@ -137,7 +138,7 @@ pub fn certify(server: &Server, former: Option<IpAddr>) -> anyhow::Result<()> {
             .filter(|name| *name != former.to_string() && !names.own.contains(name))
             .collect();
         names.own.extend(kept);
-        // Delete the old certificates, because reissued ones would inherit their names.
+        // Delete the old certificates, because reissued ones would inherit their subject alternative names.
         for holder in [Holder::ApiServer, Holder::StoreMember] {
             files::remove(&pki.identity_files(holder).cert)?;
         }

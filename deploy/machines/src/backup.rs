@@ -59,7 +59,7 @@ pub struct Record {
     pub file: String,
 }
 
-/// Saves a backup of the cluster, which `open` connects to.
+/// Saves a backup of the cluster. `open` is the function that connects to the cluster.
 ///
 /// # Errors
 /// Fails if the store has no quorum, keys are missing, or the file can't be written. An existing file is then left
@@ -130,12 +130,12 @@ pub async fn write(
             newest(access).await?
         }
         (None, Staleness::Refused) => bail!(
-            "no member of the store is in touch with a quorum, so the latest writes may be missing. Try another server, \
-             or use --allow-stale to save what there is"
+            "no member of the store can reach a quorum, so the latest writes may be missing. Try another server, \
+             or use --allow-stale to save the possibly outdated data"
         ),
     };
     let fetched = fetch(access, keys, &endpoint, (&snapshot, &unsealed)).await;
-    fetched.with_context(|| format!("store member {endpoint}"))?;
+    fetched.with_context(|| format!("failed to fetch a snapshot from store member {endpoint}"))?;
 
     let fresh = files::with_suffix(file, "new.part");
     let packing = || -> anyhow::Result<u64> {

@@ -83,8 +83,9 @@ async fn create_token(options: &CreateToken, local: LocalClient) -> anyhow::Resu
         println!("{}", if plain { token.bootstrap() } else { token.text() });
         return Ok(());
     }
-    let server = files::read(&own)
-        .context("create tokens for servers on a server that `trireme init` or `join` set up")?;
+    let server = files::read(&own).context(
+        "a token for servers can only be created on a server that was set up by `trireme init` or `join`",
+    )?;
     let source = Source {
         pki: &target.pki,
         server,

@@ -23,7 +23,7 @@ pub struct Bundle {
     pub files: BTreeMap<String, String>,
     /// The configuration file of the server that created the bundle.
     pub server: String,
-    /// The files that this configuration refers to.
+    /// The files that the server's configuration refers to, such as an audit policy.
     #[serde(default)]
     pub named: NamedFiles,
 }
@@ -39,7 +39,8 @@ impl Bundle {
     /// # Errors
     /// Fails if the bundle is corrupt or has another release's format, or the key is wrong.
     pub fn open(sealed: &[u8], key: &str, token_id: &str) -> anyhow::Result<Self> {
-        let text = open(sealed, key, token_id)?.context("the last part of the token is wrong")?;
+        let text = open(sealed, key, token_id)?
+            .context("failed to decrypt the shared keys: the last part of the token is wrong")?;
         serde_json::from_slice(&text).context("the servers' shared keys are damaged")
     }
 }
@@ -64,7 +65,9 @@ pub fn seal(text: &[u8], key: &str, about: &str, random: &Random) -> anyhow::Res
 /// Fails if the input is truncated, or has another release's format.
 pub fn open(sealed: &[u8], key: &str, about: &str) -> anyhow::Result<Option<Vec<u8>>> {
     let Some((&[VERSION], rest)) = sealed.split_at_checked(1) else {
-        bail!("the servers' shared keys were sealed by another release: join with that one, then upgrade");
+        bail!(
+            "the servers' shared keys were encrypted by another release: join with that release, then upgrade"
+        );
     };
     let (nonce, text) = rest
         .split_at_checked(NONCE)

@@ -239,8 +239,8 @@ impl Target {
         match (&self.kubeconfig, &self.profile) {
             (Some(file), _) => Cluster::Any(file.clone()),
             (None, Some(profile)) => Cluster::Local(profile.clone()),
-            // If the file can't be checked, use it anyway, so that the user gets a permission error instead of one
-            // about local clusters.
+            // If we can't tell whether `admin.conf` exists, assume that it does. The user then gets a permission error,
+            // and not a misleading error about a missing local cluster.
             (None, None) if own.try_exists().unwrap_or(true) => Cluster::Any(own),
             (None, None) => Cluster::Local(DEFAULT_PROFILE.to_owned()),
         }

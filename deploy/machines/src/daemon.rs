@@ -1,5 +1,5 @@
-//! Runs a role in the foreground until a signal stops it. For servers and agents, it also runs the machine's background
-//! tasks.
+//! Runs a component, such as a server, an agent or a scheduler, in the foreground until a signal stops it. For servers
+//! and agents, it also runs the machine's background tasks.
 
 mod readiness;
 
@@ -26,7 +26,7 @@ use trireme_roles::{balancer, server_label, traces};
 const AFTER_REMOVAL: &str = "It was removed, or the cluster was recovered without it. To join again, first run \
                              `trireme leave --force --keep-volumes`";
 
-/// Runs the role until it exits.
+/// Runs the component that `command` selects, until it exits.
 pub fn run(command: Command) -> anyhow::Result<ExitCode> {
     let ended = match command {
         Command::Server(ServerRole::LookAfter(action)) => {
@@ -72,7 +72,7 @@ fn is_removed(error: &anyhow::Error) -> bool {
     matches!(error.downcast_ref(), Some(MemberError::Removed))
 }
 
-/// Runs a role until it ends, or until SIGTERM or SIGINT.
+/// Runs a component until it ends, or until SIGTERM or SIGINT.
 fn until_stopped<F>(
     traces: anyhow::Result<Option<TraceExport>>,
     role: impl FnOnce(CancellationToken) -> F,
@@ -84,7 +84,7 @@ where
     support::panics::install_hook();
     let runtime = runtime::multi_threaded()?;
     let _inside = runtime.enter();
-    // This must be dropped before the runtime, which sends the last spans to the collector.
+    // This guard must be dropped before the runtime, because sending the last spans to the collector needs the runtime.
     let _traces = traces?
         .map(|traces| traces.start(&Env::production()))
         .transpose()?;
@@ -95,7 +95,7 @@ where
 /// Runs a complete control plane.
 ///
 /// # Errors
-/// Returns the error of the first role that fails.
+/// Returns the error of the first component that fails.
 pub async fn server(options: Server, cancel: CancellationToken) -> anyhow::Result<()> {
     unfinished::reject_if_restoring(&options.keys.pki)?;
     readiness::refresh_unit(machine::Part::Server, &options.file);
@@ -108,8 +108,8 @@ pub async fn server(options: Server, cancel: CancellationToken) -> anyhow::Resul
         let member = Member::new(configuration::member(&options)?, Env::production());
         store = member.as_ref().ok().and_then(Member::cluster).map(|id| id.0);
         if member.is_err() && !machine::moving(&options.keys.pki).exists() {
-            // Start nothing else: the API server would use the members at the saved addresses, which may now belong to
-            // another cluster.
+            // The store member failed to open, so start no other component. The API server would connect to the saved
+            // member addresses, which may now belong to another cluster.
             return member.map(drop).context("store");
         }
         let server = options.clone();
@@ -123,8 +123,8 @@ pub async fn server(options: Server, cancel: CancellationToken) -> anyhow::Resul
         supervisor.start("API server", |stop| {
             components::apiserver(api, store, metrics.clone(), schedule::metrics, stop)
         });
-        // The other components wait for this, because the API server rejects their requests until its bootstrap objects
-        // exist.
+        // The scheduler and the controllers wait for this token, because the API server rejects their requests until
+        // its bootstrap objects exist.
         let ready = CancellationToken::new();
         let (server, signal) = (options.clone(), ready.clone());
         tokio::spawn(supervise("readiness check", move || {
@@ -171,7 +171,8 @@ async fn once(
     }
 }
 
-/// Fails if the server may only join an existing store, but has no data and knows no other member.
+/// Fails if the server's member can't start: it has no data, knows no other member, and isn't allowed to create a new
+/// store.
 fn check_place(options: &Server, known: &[members::KnownMember]) -> anyhow::Result<()> {
     let own = options.peer_url();
     let alone = known.iter().all(|member| member.peer_urls.contains(&own));
@@ -199,7 +200,7 @@ async fn own_member(
     if !is_removed(&error) || !maintenance::moved(&server)? {
         return Err(error);
     }
-    tracing::info!("the store has moved: this server continues without a member");
+    tracing::info!("the store has moved to dedicated machines: this server continues without a member");
     cancel.cancelled().await;
     Ok(())
 }

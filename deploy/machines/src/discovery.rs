@@ -130,8 +130,8 @@ impl UnverifiedServer {
         Ok(SocketAddr::new(own, trireme_config::configuration::API_PORT).to_string())
     }
 
-    /// Returns the server's own IP address from its certificate, where it follows the `kubernetes` Service IP and
-    /// loopback.
+    /// Returns the server's own IP address from its certificate. The certificate lists that address after the
+    /// `kubernetes` Service IP and the loopback address.
     fn own_address(&self) -> Option<IpAddr> {
         let (_, certificate) = x509_parser::parse_x509_certificate(&self.chain[0]).ok()?;
         let names = &certificate.subject_alternative_name().ok()??.value.general_names;

@@ -26,9 +26,10 @@ struct Running {
 }
 
 impl Children {
-    /// Starts the parts, and restarts each one that exits until [`Children::stop`] is called.
+    /// Starts the server and agent processes in `parts`. Until [`Children::stop`] is called, any that exits is
+    /// restarted.
     pub fn start(directories: &Directories, parts: &[Part]) -> anyhow::Result<Self> {
-        let program = std::env::current_exe().context("failed to find this program")?;
+        let program = std::env::current_exe().context("failed to find the path of the running executable")?;
         let supervise = |part: &Part| {
             let running = Running {
                 stop: CancellationToken::new(),
@@ -51,7 +52,7 @@ impl Children {
         Ok(Self(parts.iter().map(supervise).collect()))
     }
 
-    /// Stops the parts in the reverse order of their start.
+    /// Stops the child processes in the reverse order of their start.
     pub async fn stop(self) {
         for part in self.0.iter().rev() {
             part.stop.cancel();
@@ -59,7 +60,7 @@ impl Children {
         }
     }
 
-    /// Waits until all parts have exited and won't be restarted.
+    /// Waits until all child processes have exited and won't be restarted.
     pub async fn ended(&self) {
         for part in &self.0 {
             part.ended.cancelled().await;
@@ -114,7 +115,8 @@ pub fn follow_parent() -> anyhow::Result<()> {
     let Some(parent) = std::env::var(PARENT).ok().and_then(|pid| pid.parse::<i32>().ok()) else {
         return Ok(());
     };
-    set_parent_process_death_signal(Some(Signal::TERM)).context("failed to follow the parent process")?;
+    set_parent_process_death_signal(Some(Signal::TERM))
+        .context("failed to request SIGTERM for when the parent process exits")?;
     anyhow::ensure!(
         getppid()
             .map(Pid::as_raw_nonzero)

@@ -26,15 +26,15 @@ const OF_COMMAND: [&str; 9] = [
     "store-key",
     "token",
 ];
-/// Flags that only `join` handles itself. The roles have unrelated flags with the same names.
+/// Flags of `join` that aren't saved as settings. The server and the agent have unrelated flags with the same names.
 const OF_JOIN: [&str; 2] = ["server", "store"];
-/// Flags that are saved under a different key: the flag, the part that has the key, and the key.
+/// Flags that are saved under a different key: the flag, whose file has the key (server or agent), and the key.
 const RENAMED: [(&str, Part, &str); 3] = [
     ("server-data", Part::Server, "data"),
     ("agent-data", Part::Agent, "data"),
     ("agent-run", Part::Agent, "run"),
 ];
-/// This flag's values are added to the saved ones, because certificates and clients still use those.
+/// New values of this flag are appended to the saved values, because certificates and clients still use the old ones.
 const ADDED: &str = "endpoint";
 
 /// The settings that the user gave on the command line or with `--config`, by flag name.
@@ -91,7 +91,7 @@ impl GivenFlags {
         self.0.insert(key.to_owned(), value);
     }
 
-    /// Prints a warning for each flag that applies to none of the machine's parts.
+    /// Prints a warning for each flag that applies to neither a server nor an agent on this machine.
     pub fn warn_of_unused(&self, parts: &[Part]) {
         for flag in self.unused(parts) {
             let lacking = if parts.contains(&Part::Agent) {
@@ -111,7 +111,7 @@ impl GivenFlags {
             .collect()
     }
 
-    /// Applies the flags to the text of a part's configuration, preserving comments and other keys.
+    /// Applies the flags to the text of `server.yaml` or `agent.yaml`, preserving comments and other keys.
     ///
     /// # Errors
     /// Fails if the text is invalid, or flags would change immutable settings. The error lists all such flags.
@@ -127,7 +127,8 @@ impl GivenFlags {
                     let new = new.iter().filter(|value| !old.contains(value));
                     old.iter().chain(new).cloned().collect()
                 }
-                // A dedicated store member's saved name has a prefix, which isn't a change.
+                // A dedicated store member's name is saved with a prefix. Don't treat the same name without the prefix
+                // as a change.
                 ("name", Value::String(name), Some(Value::String(old)))
                     if old.strip_prefix(trireme_config::members::DEDICATED) == Some(name) =>
                 {
@@ -223,7 +224,7 @@ fn is_switch(role: &Command, key: &str) -> bool {
     })
 }
 
-/// Returns the key for `flag` in a part's configuration, if the part has one.
+/// Returns the key for `flag` in the server's or the agent's configuration file, or `None` if there is no such key.
 fn key<'a>(part: Part, role: &Command, flag: &'a str) -> Option<&'a str> {
     match RENAMED.iter().find(|(renamed, ..)| *renamed == flag) {
         Some((_, owner, key)) => (*owner == part).then_some(key),
@@ -231,7 +232,7 @@ fn key<'a>(part: Part, role: &Command, flag: &'a str) -> Option<&'a str> {
     }
 }
 
-/// Returns all settings of a part, including the defaults.
+/// Returns all settings of the server or the agent, including the defaults.
 fn settings(part: Part, text: &str) -> anyhow::Result<Map<String, Value>> {
     let value = match part {
         Part::Server => serde_json::to_value(server_of(text)?),

@@ -63,7 +63,7 @@ pub async fn load(access: &Access, archive: &[u8]) -> anyhow::Result<Vec<String>
             println!("this server sends the archive to these nodes when they are back: {missed}")
         }
         (missed, None) => bail!(
-            "these nodes lack the archive: {missed}; run the command on a server, which keeps it for them"
+            "these nodes lack the archive: {missed}; run the command on a server, which keeps the archive and sends it to them later"
         ),
     }
     Ok(names.unwrap_or_default())
@@ -71,7 +71,7 @@ pub async fn load(access: &Access, archive: &[u8]) -> anyhow::Result<Vec<String>
 
 /// Returns a client for the node's agent.
 pub fn agent_of(access: &Access, node: &Node) -> anyhow::Result<kube::Client> {
-    let address = api::internal_address(node).context("it has no address")?;
+    let address = api::internal_address(node).context("the node has no internal IP address")?;
     access.client_of(&format!("{address}:10250"))
 }
 
@@ -80,7 +80,7 @@ pub async fn send(agent: &kube::Client, archive: &[u8]) -> anyhow::Result<Vec<St
     let request = http::Request::post("/images/import").body(archive.to_vec())?;
     match timeout(PATIENCE, agent.request_text(request)).await {
         Ok(response) => Ok(serde_json::from_str(&response?)?),
-        Err(_) => bail!("it takes longer than {} minutes", PATIENCE.as_secs() / 60),
+        Err(_) => bail!("the upload takes longer than {} minutes", PATIENCE.as_secs() / 60),
     }
 }
 

@@ -53,7 +53,7 @@ fn renew(directory: &Path) -> anyhow::Result<()> {
     let file = directory.join("server.yaml");
     let server = server_of(&files::read(&file)?).with_context(|| {
         format!(
-            "in {}; nodes renew their certificates by themselves",
+            "invalid server configuration in {}; nodes renew their certificates by themselves",
             file.display()
         )
     })?;

@@ -1,6 +1,6 @@
 //! Reports the elected leaders of the scheduler and the controllers, and whether they are healthy.
 //!
-//! The API server checks the leases for expiry, so the clock of the administrator's machine doesn't matter.
+//! The API server decides whether a lease has expired, so the clock of the administrator's machine doesn't matter.
 
 use anyhow::{Context as _, ensure};
 use k8s_openapi::api::coordination::v1::Lease;

@@ -4,8 +4,8 @@
 //!    A rejection changes nothing.
 //! 2. A marker file is written. From here on, the command doesn't depend on the cluster, and `init` and `join` refuse
 //!    to run.
-//! 3. The machine's parts and pods are stopped. Only then is the Node deleted, because a running agent would register
-//!    it again.
+//! 3. The machine's server, agent and pods are stopped. Only then is the Node deleted, because a running agent would
+//!    register it again.
 //! 4. All files are removed ([`traces`]), the configuration and the marker last.
 
 mod traces;
@@ -59,7 +59,7 @@ pub async fn leave(options: &Leave) -> anyhow::Result<()> {
         }
         ensure!(
             options.force,
-            "{} has keys, but no configuration. If `init` or `join` was interrupted, run it again, or remove what it left \
+            "{} has keys, but no configuration. If `init` or `join` was interrupted, run it again, or remove its leftover files \
              with --force",
             pki.display()
         );
@@ -126,7 +126,9 @@ impl Leaving {
                     println!("warning: going on without a configuration: {}", explain(&error));
                     Ok(None)
                 }
-                read => read.context("correct the file, or leave with --force"),
+                read => read.context(
+                    "failed to read this machine's configuration; correct the file, or leave with --force",
+                ),
             }
         }
         let (given, may_lack) = (&options.directories, options.force || is_continued);
@@ -145,7 +147,8 @@ impl Leaving {
     async fn copies(&self, options: &Leave) -> Copies {
         let has_store = self.directories.server_data.join("CURRENT").exists();
         let Some(server) = &self.server else {
-            // On a worker, a store in that directory is only ours if `init` or `join --server` was attempted.
+            // On a worker, a store in the server data directory belongs to this cluster only if `init` or `join
+            // --server` was attempted here. Such an attempt leaves the store CA's key behind.
             let was_server = self.directories.pki.join("store-ca.key").exists();
             return Copies::unasked(has_store && was_server);
         };
@@ -243,7 +246,8 @@ impl Leaving {
                 // A node isn't authorized to delete itself.
                 None => false,
             };
-            // A machine that never got a certificate has no Node. A Node with its name belongs to another machine.
+            // A machine that never got a certificate has no Node object, so a Node with the same name is another
+            // machine's.
             let is_admitted = !matches!(crate::setup::as_node(&self.env, agent), Ok(None));
             if !is_removed && is_admitted {
                 println!(
@@ -288,7 +292,8 @@ impl Leaving {
         if self.agent.is_some() || directories.config(Part::Agent).exists() {
             traces::remove_node_files(directories, keep_volumes)?;
         }
-        // Delete the store before its keys, because the keys show that the cluster has an external store.
+        // Delete the store before the keys. After an interruption, the keys are what shows that the store must be
+        // deleted.
         if directories.config(Part::Server).exists() || directories.pki.join("store-ca.key").exists() {
             traces::empty(&directories.server_data, &[])?;
         }

@@ -41,7 +41,7 @@ struct NamedFile {
     content: Option<String>,
 }
 
-/// A setting whose file is neither among the [`NamedFiles`] nor on this machine.
+/// A server setting that names a file which wasn't copied into [`NamedFiles`] and doesn't exist on this machine.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Missing {
     pub setting: String,
@@ -129,7 +129,7 @@ impl NamedFiles {
 }
 
 /// Returns the settings of `server` that name a file. The external store's TLS files are excluded, because they are
-/// among the shared keys.
+/// copied together with the keys that all servers share.
 fn settings(server: &Server) -> anyhow::Result<Vec<(String, PathBuf)>> {
     let values = serde_json::to_value(Server {
         external: ExternalStore::default(),
@@ -138,7 +138,7 @@ fn settings(server: &Server) -> anyhow::Result<Vec<(String, PathBuf)>> {
     let program = Cli::command();
     let command = program
         .find_subcommand("server")
-        .context("the role has no subcommand")?;
+        .context("internal error: no subcommand has the name of this role")?;
     let flags = command.get_arguments();
     let flags = flags.filter(|flag| flag.get_value_names().is_some_and(|names| names == ["FILE"]));
     let mut settings = Vec::new();

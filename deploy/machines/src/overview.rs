@@ -126,7 +126,8 @@ impl Overview {
         overview
     }
 
-    /// Queries only the store and the API servers. Also returns a working client, or the reason why there is none.
+    /// Queries only the store and the API servers. Also returns a client for a working API server, or the reason why
+    /// there is none.
     pub async fn of_control_plane(access: &Access) -> (Self, Result<kube::Client, &'static str>) {
         let mut overview = Self::default();
         let (health, listed) = tokio::join!(store::health(access), access.api_servers());

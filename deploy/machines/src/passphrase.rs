@@ -54,7 +54,7 @@ fn ask(question: &str) -> anyhow::Result<String> {
         stty.arg(state).stdin(Stdio::inherit()).status()
     };
     if hidden {
-        echo("-echo").context("failed to hide the passphrase")?;
+        echo("-echo").context("failed to turn off terminal echo for the passphrase")?;
     }
     let mut line = String::new();
     let read = stdin.lock().read_line(&mut line);

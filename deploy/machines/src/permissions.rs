@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use trireme_config::api::{is_status, patiently};
 use trireme_config::flags::{ClusterNetwork, Cni};
 
-/// The group as which node join tokens authenticate.
+/// The group that a client belongs to when it authenticates with a node join token.
 pub const JOINERS: &str = "system:bootstrappers:kubeadm:default-node-token";
 const NODES: &str = "system:nodes";
 /// The ClusterRoleBindings to create, each as its name, ClusterRole and group.
@@ -102,7 +102,7 @@ pub async fn settings(client: &kube::Client) -> anyhow::Result<Settings> {
         Err(error) if is_status(&error, 401) => {
             bail!("the token has expired or was revoked; `trireme token create` creates another one")
         }
-        // A missing ConfigMap also shows as 403, because its Role is created together with it.
+        // A missing ConfigMap can also cause a 403, because the Role that allows reading it is then missing too.
         Err(error) if is_status(&error, 404) || is_status(&error, 403) => {
             return Ok(Settings {
                 network: ClusterNetwork::default(),

@@ -18,7 +18,7 @@ use trireme_host::process::{self, Identity};
 /// Time for the server and the agent to shut down gracefully.
 pub const STOP: Duration = Duration::from_secs(40);
 const LAST_BYTES: u64 = 16 << 10;
-/// The commands that may run the parts of a machine in the foreground.
+/// The commands that may run a machine's server and agent as child processes.
 const SUPERVISING: [&str; 3] = ["init", "join", "restore"];
 
 /// A process of this program.

@@ -8,10 +8,11 @@ use trireme_config::flags::Server;
 use trireme_config::members::{self, KnownMember};
 use trireme_config::store::Notes;
 
-/// The key that an API server writes to claim a store. Records are only written to a store that has it.
+/// The key that an API server writes to claim a store. Machine records are written only once this key exists.
 const TAKEN: &str = "/registry/trireme/store";
 const RETRY: Duration = Duration::from_millis(500);
-/// Interval between checks of the record, which changes when the store migrates and is deleted by a restore.
+/// Interval between checks of this machine's record. The record must be rewritten after the store migrates to dedicated
+/// machines, and after a restore deletes it.
 const LOOK: Duration = Duration::from_secs(5);
 
 /// Keeps this machine's record up to date, until dropped.
@@ -25,7 +26,7 @@ pub async fn keep(env: &Env, server: &Server) {
                 notes = None;
                 tracing::debug!(
                     error = format!("{error:#}"),
-                    "failed to update this machine's record"
+                    "failed to update this machine's record in the store"
                 );
                 RETRY
             }
@@ -85,8 +86,8 @@ pub async fn remove(notes: &Notes, address: &str) -> anyhow::Result<()> {
     notes.remove(&format!("{MACHINES}{address}"), false).await
 }
 
-/// Removes this machine's record after it has stopped. Does nothing for a machine with a store member, which leaves by
-/// removing that member.
+/// Removes this machine's record after it has stopped. Does nothing if the machine has a store member, because such a
+/// machine leaves the cluster by removing its member.
 pub async fn withdraw(env: &Env, server: &Server) {
     if server.external.urls.is_empty() {
         return;

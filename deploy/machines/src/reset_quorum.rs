@@ -39,7 +39,7 @@ pub async fn reset_quorum(directories: &Directories) -> anyhow::Result<()> {
         processes::of_part(pki, Part::Server).is_none(),
         "this server is running; stop it first"
     );
-    let recovered = recover_store(&server).context("failed to reset the store to this member")?;
+    let recovered = recover_store(&server).context("failed to make this member the store's only member")?;
     members::remember(pki, &[])?;
     if recovered.was_corrupt {
         eprintln!(

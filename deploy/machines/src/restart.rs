@@ -1,11 +1,11 @@
-//! Restarts a role in the same process, after its keys or its address have changed.
+//! Restarts the server or the agent in the same process, after its keys or its address have changed.
 
 use std::ffi::OsString;
 use std::fmt;
 use std::os::unix::process::CommandExt as _;
 use std::process::Command;
 
-/// The error with which a role exits when it must restart to use new keys or a new address.
+/// The error with which the server or the agent exits when it must restart to use new keys or a new address.
 #[derive(Debug)]
 pub struct Restart;
 
@@ -25,5 +25,5 @@ pub fn restart() -> anyhow::Error {
     let name = arguments.next().unwrap_or_else(|| OsString::from("trireme"));
     // Use `/proc/self/exe`, because an upgrade may have replaced the file at the program's path.
     let failed = Command::new("/proc/self/exe").arg0(name).args(arguments).exec();
-    anyhow::Error::new(failed).context("failed to run this program again")
+    anyhow::Error::new(failed).context("failed to re-execute trireme for a restart")
 }

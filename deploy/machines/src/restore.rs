@@ -3,7 +3,7 @@
 //! - The backup is first restored into staging directories. Until that has succeeded, nothing on the machine is stopped
 //!   or changed.
 //! - The machine's previous keys and store are set aside, never deleted. The node's pods, images and volumes are kept.
-//! - The store is a new cluster, at a revision above all earlier ones ([`recover_store`]).
+//! - The restored store gets a new cluster id, and a revision that is higher than any earlier one ([`recover_store`]).
 //! - After an interruption, the server refuses to start until the command is run again.
 
 mod exchange;
@@ -89,7 +89,7 @@ pub async fn restore(options: &Restore) -> anyhow::Result<()> {
 fn refuse_used(directories: &Directories) -> anyhow::Result<()> {
     ensure!(
         directories.parts().is_empty(),
-        "this machine belongs to a cluster. --replace restores the backup in its place; `trireme init` starts it as it is"
+        "this machine belongs to a cluster. --replace replaces that cluster with the backup; `trireme init` starts the machine unchanged"
     );
     ensure!(
         !exchange::has_store(&directories.server_data),
@@ -136,7 +136,8 @@ fn stage(
 }
 
 /// Returns `host:port` of the former cluster's store members on other machines, if this machine replaces one of its
-/// servers. Returns none for a copy at another address, which doesn't affect the original.
+/// servers. Returns an empty list if the backup is restored as a copy at another address, because that doesn't affect
+/// the original cluster.
 fn others(server: &Server, former: &PreviousConfig, contents: &Contents) -> anyhow::Result<Vec<String>> {
     let own = server.peer_url();
     let is_own = |member: &KnownMember| member.peer_urls.contains(&own);
@@ -153,7 +154,8 @@ fn others(server: &Server, former: &PreviousConfig, contents: &Contents) -> anyh
     Ok(others)
 }
 
-/// Fails if the former cluster still has a quorum, unless this restore will stop it and `may_replace` allows that.
+/// Fails if the former cluster still has a quorum. The exception is a cluster that this restore will stop, if
+/// `may_replace` is set.
 async fn refuse_living(
     env: &Env,
     exchange: &Exchange,
@@ -164,7 +166,7 @@ async fn refuse_living(
     let (saved, present) = (Pki::new(&exchange.keys()), Pki::new(&server.keys.pki));
     let (with_saved, with_present) = tokio::join!(
         quorum::find(env, &saved, others),
-        // Also try the machine's current keys, if it has any, because they may have been rotated since the backup.
+        // Also try to connect with the machine's current keys, because the keys may have been rotated since the backup.
         quorum::find(env, &present, others)
     );
     let (current, notices) = match (with_saved?, with_present.unwrap_or_default()) {
@@ -178,7 +180,7 @@ async fn refuse_living(
     let endpoint = current.endpoint;
     ensure!(
         notices,
-        "the former cluster still works (its store answers at {endpoint}), and would go on beside the restored one: stop \
+        "the former cluster still works (its store answers at {endpoint}), and would keep running beside the restored one: stop \
          its other servers and store members first"
     );
     ensure!(

@@ -177,7 +177,7 @@ async fn remove(name: &str, directories: &Directories) -> anyhow::Result<()> {
         store.remove(member.id).await?;
         println!("{name} has left the store");
     } else if let Some(api) = machines.iter().find_map(|machine| machine.api.as_ref()) {
-        // Check that it is down: unlike a store member, an API server doesn't notice that it was removed.
+        // Check that the API server is down: unlike a store member, an API server doesn't notice that it was removed.
         ensure!(
             !matches!(timeout(CONNECTING, env.net.connect(api)).await, Ok(Ok(_))),
             "{name} is still running; run `trireme leave` on it"
@@ -193,7 +193,7 @@ async fn remove(name: &str, directories: &Directories) -> anyhow::Result<()> {
         let client = client_of(&env, &directories.admin())?;
         api::forget_node(&client, name)
             .await
-            .context("failed to remove its node")?;
+            .context("failed to remove the server's Node object")?;
         println!("node {name} is removed");
     }
     println!(

@@ -1,4 +1,4 @@
-//! The last part of `init` and `join`: starts the machine's parts and waits until they are ready.
+//! The last part of `init` and `join`: starts the machine's server and agent, and waits until they are ready.
 
 use crate::cli::Machine;
 use crate::foreground::Children;
@@ -26,7 +26,7 @@ use trireme_host::output::explain;
 use trireme_host::steps::Steps;
 
 /// The message for a node that has no certificate yet.
-pub const NOT_ADMITTED: &str = "the cluster hasn't admitted it: its token may have expired, or a server has its name; see `kubectl get csr`";
+pub const NOT_ADMITTED: &str = "the cluster hasn't admitted this node: its token may have expired, or a server has its name; see `kubectl get csr`";
 
 /// Annotation that marks a server's node to be tainted once a worker is ready.
 pub const PENDING: &str = "trireme.io/taint-when-workers-join";
@@ -35,9 +35,10 @@ const PATIENCE: Duration = Duration::from_secs(180);
 /// The label for control plane nodes, as in kubeadm.
 pub const CONTROL_PLANE: &str = "node-role.kubernetes.io/control-plane";
 
-/// Starts the machine's parts and waits for `ready`. `what` names the machine in the error after a signal.
+/// Starts the machine's server and agent, and waits for `ready`. If a signal interrupts the wait, the error calls the
+/// machine `what`.
 ///
-/// With systemd, this returns once the parts are ready, and leaves them running even after a failure. In the
+/// With systemd, this returns once the processes are ready, and leaves them running even after a failure. In the
 /// foreground, it supervises them until a signal arrives.
 pub async fn run(
     machine: &Machine,
@@ -60,7 +61,8 @@ pub async fn run(
     result
 }
 
-/// Starts all parts as systemd units. Without systemd or with `--foreground`, starts and returns child processes.
+/// Starts the server and the agent as systemd units. Without systemd or with `--foreground`, starts them as child
+/// processes and returns those.
 fn start(machine: &Machine) -> anyhow::Result<Option<Children>> {
     let (directories, parts) = (&machine.directories, machine.directories.parts());
     if !machine.foreground {
@@ -131,17 +133,20 @@ pub async fn wait_for_member(env: &Env, steps: &Steps, server: &Server) -> anyho
     let saved = known.iter().find(|member| member.is_of(server));
     let has_moved = saved.is_some_and(|member| !member.peer_urls.contains(&peer_url));
     let attempt = async || {
-        // After an address change, use the other members too: they can't reach this one yet, so it has no quorum.
+        // After an address change, ask the other members too. They can't reach this machine's member at its new address
+        // yet, so that member has no quorum.
         let store = if has_moved { &all } else { &itself };
         let members = store.list().await?;
         let own = store.own(server, &known).await;
-        let own = own.among(&members).context("it isn't a member yet")?;
+        let own = own
+            .among(&members)
+            .context("this machine isn't a member of the store yet")?;
         if !own.peer_ur_ls.contains(&peer_url) {
             store.update(own.id, &peer_url).await?;
         }
         let is_voter =
             !own.name.is_empty() && !own.is_learner && own.client_ur_ls.contains(&server.client_url());
-        anyhow::ensure!(is_voter, "it isn't a member yet");
+        anyhow::ensure!(is_voter, "this machine isn't a voting member of the store yet");
         if has_moved {
             itself.list().await?;
         }
@@ -197,8 +202,8 @@ pub async fn node_reports(env: &Env, agent: &Agent, since: Timestamp) -> anyhow:
                 if !api::is_reported(&condition, since, env.clock.now()) {
                     return Err("its agent hasn't reported since it was started".to_owned());
                 }
-                // With an external CNI plugin, any report is enough: the node only becomes ready once the user has
-                // installed the plugin.
+                // With an external CNI plugin, accept any status report, ready or not: the node only becomes ready once
+                // the user has installed the plugin.
                 if agent.network.cni.is_built_in() {
                     api::is_true(condition)
                 } else {
@@ -227,8 +232,8 @@ pub fn as_node(env: &Env, agent: &Agent) -> anyhow::Result<Option<kube::Client>>
     api::client(env, &api_servers(agent), &files::read(&agent.ca)?, credentials).map(Some)
 }
 
-/// Adds the control plane label, which agents aren't allowed to set. Does nothing if the node has it, so that later
-/// changes are kept.
+/// Adds the control plane label, which agents aren't allowed to set. Does nothing if the node already has the label, so
+/// that an administrator's later changes to the node are kept.
 pub async fn mark_server(client: &kube::Client, node: &str) -> anyhow::Result<()> {
     let nodes: Api<Node> = Api::all(client.clone());
     if api::patiently(|| nodes.get(node))

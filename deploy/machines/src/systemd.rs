@@ -19,9 +19,9 @@ pub fn is_running() -> bool {
     Path::new("/run/systemd/system").is_dir()
 }
 
-/// Writes, enables and starts the units of these parts. Doesn't wait for them to start.
+/// Writes, enables and starts the systemd unit for each of `parts` (server, agent). Doesn't wait for them to start.
 pub fn start(directories: &Directories, parts: &[Part]) -> anyhow::Result<()> {
-    let program = std::env::current_exe().context("failed to find this program")?;
+    let program = std::env::current_exe().context("failed to find the path of the running executable")?;
     for part in parts {
         let text = unit(*part, &program, &directories.config(*part));
         trireme_host::files::write(&file(*part), text.as_bytes(), trireme_host::files::PUBLIC)?;
@@ -34,19 +34,19 @@ pub fn start(directories: &Directories, parts: &[Part]) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Stops the part's unit. It stays enabled, so it starts again at boot.
+/// Stops the server's or the agent's unit. The unit stays enabled, so it starts again at boot.
 pub fn stop(part: Part) -> anyhow::Result<()> {
     command::run("systemctl", &["stop", &part.unit()]).map(drop)
 }
 
-/// Restarts the part, even after systemd has given up on it. Doesn't wait for it.
+/// Restarts the unit of `part`, even if it has hit systemd's start limit. Doesn't wait for the unit to start.
 pub fn restart(part: Part) -> anyhow::Result<()> {
     // This fails for a unit that isn't loaded, which has nothing to reset.
     let _not_loaded = command::run("systemctl", &["reset-failed", &part.unit()]);
     command::run("systemctl", &["restart", "--no-block", &part.unit()]).map(drop)
 }
 
-/// Returns the binary in the unit's `ExecStart`, if systemd runs the part with this PKI directory.
+/// Returns the binary in the unit's `ExecStart`, if systemd runs `part` with this PKI directory.
 pub fn program(pki: &Path, part: Part) -> Option<PathBuf> {
     let unit = std::fs::read_to_string(file(part))
         .ok()
@@ -62,8 +62,8 @@ pub fn is_installed(pki: &Path, part: Part) -> bool {
     is_running() && std::fs::read_to_string(file(part)).is_ok_and(names_config)
 }
 
-/// Updates a running part's unit to this release's version, unless it was edited manually. Returns whether it was
-/// updated.
+/// Updates the unit file of the running server or agent to this release's version. A manually edited file is left
+/// alone. Returns whether the file was updated.
 pub fn refresh(pki: &Path, part: Part) -> anyhow::Result<bool> {
     let Some(program) = program(pki, part) else {
         return Ok(false);
@@ -75,12 +75,13 @@ pub fn refresh(pki: &Path, part: Part) -> anyhow::Result<bool> {
     }
     trireme_host::files::write(&file(part), wanted.as_bytes(), trireme_host::files::PUBLIC)?;
     command::run("systemctl", &["daemon-reload"])?;
-    // Set the score now, because `OOMScoreAdjust` only applies from the next start. This may fail inside a container.
+    // Set this process's OOM score adjustment directly, because `OOMScoreAdjust` only applies from the next start. This
+    // may fail inside a container.
     let _not_allowed = std::fs::write("/proc/self/oom_score_adj", oom_score(part).to_string());
     Ok(true)
 }
 
-/// Returns the main pid of the part's unit, if systemd runs the part with this PKI directory.
+/// Returns the main pid of the part's unit, if systemd runs `part` with this PKI directory.
 pub fn main_pid(pki: &Path, part: Part) -> Option<i32> {
     program(pki, part)?;
     let shown = command::run(
@@ -101,7 +102,7 @@ pub fn is_starting(pki: &Path, part: Part) -> bool {
     program(pki, part).is_some() && state().is_ok_and(|state| state.trim() == "activating")
 }
 
-/// Returns the last lines of the part's journal.
+/// Returns the last lines of the server's or the agent's journal.
 pub fn last_words(part: Part) -> Option<String> {
     let (unit, lines) = (part.unit(), LAST_LINES.to_string());
     let flags = [
@@ -116,14 +117,14 @@ pub fn last_words(part: Part) -> Option<String> {
     command::run("journalctl", &flags).ok()
 }
 
-/// Stops the part and removes its unit. Succeeds if there is no unit.
+/// Stops the server or the agent, and removes its unit. Succeeds if there is no unit.
 pub fn remove(part: Part) -> anyhow::Result<()> {
     let file = file(part);
     if !file.exists() {
         return Ok(());
     }
     command::run("systemctl", &["disable", "--now", &part.unit()])?;
-    // Otherwise a unit that has failed stays in systemd's list.
+    // Without `reset-failed`, systemd keeps listing a failed unit after its file is removed.
     let _not_loaded = command::run("systemctl", &["reset-failed", &part.unit()]);
     std::fs::remove_file(&file).with_context(|| format!("failed to remove {}", file.display()))?;
     command::run("systemctl", &["daemon-reload"]).map(drop)
@@ -133,7 +134,7 @@ fn file(part: Part) -> PathBuf {
     Path::new(UNITS).join(part.unit())
 }
 
-/// Renders a part's unit file.
+/// Renders the server's or the agent's unit file.
 pub fn unit(part: Part, program: &Path, config: &Path) -> String {
     let (role, score) = (part.role(), oom_score(part));
     let (what, special) = particulars(part);
@@ -167,13 +168,13 @@ pub fn unit(part: Part, program: &Path, config: &Path) -> String {
     format!("{HEAD}{}\n{body}", digest(&body))
 }
 
-/// Settings that both units share. The program itself notifies systemd when it has started, and extends the stop
-/// timeout.
+/// Settings that the server's and the agent's units share. The program itself notifies systemd when it has started, and
+/// extends the stop timeout.
 const COMMON: &str = "Restart=always\nRestartSec=2\nTimeoutStartSec=infinity\nTimeoutStopSec=60\n\
                       LimitNOFILE=1048576\nLimitNPROC=infinity\nTasksMax=infinity\n";
 const INSTALL: &str = "\n[Install]\nWantedBy=multi-user.target\n";
 
-/// Returns a part's description, and the settings that only its unit has.
+/// Returns the description of the server's or the agent's unit, and the settings that only this unit has.
 fn particulars(part: Part) -> (&'static str, String) {
     match part {
         Part::Server => ("Trireme server", format!("RestartPreventExitStatus={REMOVED}\n")),

@@ -1,7 +1,8 @@
 //! Creates, lists and revokes tokens in the cluster.
 //!
-//! A token is stored as a bootstrap token Secret, as in kubeadm. A token for a server or store member has a second Secret
-//! with the encrypted files that these share. Only this token may read it, and it is deleted with the first one.
+//! A token is stored as a bootstrap token Secret, as in kubeadm. A token for a server or store member has a second
+//! Secret with the encrypted key files that such machines share. Only that token may read the second Secret, and both
+//! Secrets are deleted together.
 
 use crate::bundle::Bundle;
 use crate::named_files::NamedFiles;
@@ -23,10 +24,10 @@ use trireme_host::files;
 
 /// Upstream's name prefix for bootstrap token Secrets.
 const SECRETS: &str = "bootstrap-token-";
-/// Name prefix of the Secret that holds a token's encrypted bundle.
+/// Name prefix of the Secret that holds the encrypted key files for a joining server or store member.
 const SHARED_SECRETS: &str = "trireme-join-";
 const BUNDLE: &str = "bundle";
-/// The groups as which server tokens and store member tokens authenticate.
+/// The groups that clients belong to when they authenticate with a server token or a store member token.
 const SERVERS: &str = "system:bootstrappers:trireme:servers";
 const STORES: &str = "system:bootstrappers:trireme:stores";
 
@@ -171,7 +172,10 @@ pub async fn fetch(client: &kube::Client, token: &Token, right: TokenRole) -> an
         .iter()
         .find(|name| !bundle.files.contains_key(**name))
     {
-        tracing::debug!(missing, "the bundle belongs to another kind of token");
+        tracing::debug!(
+            missing,
+            "the shared keys lack a file, so they belong to another kind of token"
+        );
         bail!("this token is for members of the store; create one with `trireme token create --{word}`");
     }
     Ok(bundle)

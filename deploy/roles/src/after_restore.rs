@@ -10,7 +10,7 @@ use trireme_config::store::Notes;
 /// Key prefix of the API servers' endpoint leases.
 const API_SERVERS: &str = "/registry/masterleases";
 const NODES: &str = "/registry/nodes/";
-/// Conditions that a node reports.
+/// The Node conditions that the node's agent reports itself.
 const REPORTED: [&str; 4] = ["Ready", "MemoryPressure", "DiskPressure", "PIDPressure"];
 /// The taint for nodes whose `Ready` condition is `Unknown`.
 const UNREACHABLE: &str = "node.kubernetes.io/unreachable";
@@ -27,8 +27,8 @@ pub async fn forget(store: &Notes, now: Timestamp) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Marks a node as the node lifecycle controller does after missed heartbeats, except that its pods still count as
-/// running.
+/// Marks a node as the node lifecycle controller does after missed heartbeats, but leaves the status of its pods
+/// unchanged.
 fn unreachable(mut node: Value, now: Timestamp) -> Value {
     let now = now.strftime("%Y-%m-%dT%H:%M:%SZ").to_string();
     let conditions = node["status"]["conditions"].as_array_mut();

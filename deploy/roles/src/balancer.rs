@@ -4,8 +4,8 @@
 //! - A new connection goes to a ready server. The client's bytes are buffered until the server's first byte arrives. A
 //!   server that refuses, closes or times out before that hasn't seen a request, so the balancer tries another server,
 //!   or retries for a while.
-//! - Connections to a server that stops responding are closed, so that clients reconnect. So are those to a server that
-//!   stays unready while another one is ready.
+//! - Connections are closed, so that clients reconnect, if their server stops responding, or stays unready while
+//!   another server is ready.
 //! - Timeouts grow with each server's measured response time.
 //! - With a kubeconfig, the balancer watches the cluster's list of API servers, and can save it for its next start.
 //!
@@ -55,7 +55,7 @@ pub async fn run(options: flags::Balancer, cancel: CancellationToken) -> anyhow:
     let kept = options.keep.as_deref().map(kept).transpose()?.unwrap_or_default();
     let named = access.iter().map(|access| access.server.clone());
     for server in named.chain(kept) {
-        // Connections to the balancer's own address would loop.
+        // Skip the balancer's own address, because the balancer would otherwise connect to itself in a loop.
         if !servers.contains(&server) && server != options.listen {
             servers.push(server);
         }
@@ -143,7 +143,7 @@ async fn follow(
     let slices: Informer<EndpointSlice> = Informer::all(Api::namespaced(client, "default"), env);
     let learned = |servers: &[String]| {
         if let Err(error) = probing.begin(backends.replace(servers)) {
-            tracing::warn!(%error, "failed to check new servers");
+            tracing::warn!(%error, "failed to start health probes for the new API servers");
         }
         if let Some(file) = &options.keep
             && let Err(error) = files::write(file, servers.join("\n").as_bytes(), files::PUBLIC)

@@ -29,7 +29,8 @@ pub async fn apiserver(
         .with_tolerations(options.tolerations.defaults())
         .with_metrics(more_metrics(&options, metrics, backup_metrics))
         .with_encryption_keys(&Pki::new(&options.keys.pki).encryption_keys()?);
-    // Sync endpoints only from our own store: an external etcd may advertise addresses that are unreachable from here.
+    // Discover further store endpoints only from Trireme's own store: an external etcd may advertise addresses that are
+    // unreachable from here.
     if !options.plain_store && options.store_ca.is_none() {
         server = server.with_member_sync();
     }

@@ -52,8 +52,8 @@ pub fn recover_store(server: &Server) -> anyhow::Result<Recovered> {
     if !server.data.join("CURRENT").exists() {
         bail!("{} holds no store", server.data.display());
     }
-    // API servers without their own member may continue with the recovered store. Those that ran next to a former
-    // member must not.
+    // If the store runs on dedicated machines, record the former cluster id too, so that the existing API servers may
+    // keep using the recovered store. API servers that ran their own member of the former store must not use it.
     let stamp = |ids: Succession| {
         vec![store_record(
             ids.cluster.0,
@@ -79,13 +79,13 @@ async fn run_once(
         biased;
         () = ready.cancelled() => {}
         ended = &mut running => {
-            ended.context("the store member")??;
-            bail!("the store member ended");
+            ended.context("the store member's task failed")??;
+            bail!("the store member ended before it was ready");
         }
         () = tokio::time::sleep(BOOTSTRAP_TIMEOUT) => bail!("the store isn't ready after {} s", BOOTSTRAP_TIMEOUT.as_secs()),
     }
     let done = work.await;
     cancel.cancel();
-    running.await.context("the store member")??;
+    running.await.context("the store member's task failed")??;
     done
 }

@@ -1,5 +1,5 @@
-//! Labels the node of an agent that runs on an API server's machine, so that it can get a certificate for their shared
-//! address.
+//! Labels the node of an agent that runs on an API server's machine, so that the agent can get a certificate for the IP
+//! address that it shares with the API server.
 //!
 //! A node can't set this label itself. The agent proves that it runs on a server by using the administrator's key from
 //! the server's directory.
@@ -16,8 +16,8 @@ use trireme_config::configuration::api_servers;
 use trireme_config::flags::Agent;
 use trireme_config::pki::Pki;
 
-/// The label with which a server's node registers. Any node may set it, so it grants nothing. It only keeps a new
-/// server from being taken for a worker before it has its other labels.
+/// The label with which a server's node registers. Any node may set it, so it grants nothing. Its only purpose is that
+/// a new server isn't mistaken for a worker before it gets the control plane label.
 pub const SERVER_LABEL: &str = "trireme.io/server";
 
 const FIRST_RETRY: Duration = Duration::from_millis(250);

@@ -1,15 +1,15 @@
-//! Runs several roles in one process: starts them in order and stops them in reverse order. If one exits, all are
-//! stopped.
+//! Runs several components ("roles") in one process: starts them in order and stops them in reverse order. If one
+//! exits, all are stopped.
 
 use anyhow::anyhow;
 use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-/// How long a role may take to stop before the next one is stopped.
+/// How long to wait for one component to stop before stopping the next one anyway.
 const STAGE_PATIENCE: Duration = Duration::from_secs(4);
 
-/// Roles that run as tasks of this process.
+/// Supervises the components that run as tasks of this process.
 #[derive(Default)]
 pub struct Supervisor {
     tasks: JoinSet<(&'static str, anyhow::Result<()>)>,
@@ -23,7 +23,7 @@ struct Started {
 }
 
 impl Supervisor {
-    /// Starts a role. Roles that are started later may depend on it, and are stopped before it.
+    /// Starts a component. Components that are started later may depend on this one, so they are stopped before it.
     pub fn start<F>(&mut self, name: &'static str, role: impl FnOnce(CancellationToken) -> F)
     where
         F: Future<Output = anyhow::Result<()>> + Send + 'static,
@@ -43,10 +43,10 @@ impl Supervisor {
         self.started.push(started);
     }
 
-    /// Runs until `cancel` fires or a role exits, and then stops all roles.
+    /// Runs until `cancel` fires or a component exits, and then stops all components.
     ///
     /// # Errors
-    /// Returns the error of the role that exited. A role that exits without being stopped counts as failed.
+    /// Returns the error of the component that exited. Any exit that wasn't requested counts as a failure.
     pub async fn run(mut self, cancel: CancellationToken) -> anyhow::Result<()> {
         let outcome = tokio::select! {
             biased;
@@ -59,7 +59,7 @@ impl Supervisor {
                 .await
                 .is_err()
             {
-                tracing::warn!(role = role.name, "the role didn't stop in time");
+                tracing::warn!(role = role.name, "the component didn't stop in time");
             }
         }
         outcome
@@ -73,7 +73,7 @@ fn reason(
         Some(Ok((name, Ok(())))) => anyhow!("{name} ended unexpectedly"),
         Some(Ok((name, Err(error)))) => error.context(name),
         Some(Err(panic)) => anyhow!(panic),
-        None => anyhow!("no role was started"),
+        None => anyhow!("the supervisor has no component to run"),
     }
 }
 

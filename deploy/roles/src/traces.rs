@@ -26,7 +26,7 @@ fn collector() -> String {
     "localhost:4317".to_owned()
 }
 
-/// Returns the trace export settings, or `None` if tracing is off. `service` is the role's name in traces.
+/// Returns the trace export settings, or `None` if tracing is off. `service` is the component's name in traces.
 ///
 /// # Errors
 /// Fails if the file or an environment variable is invalid.

@@ -26,8 +26,8 @@ use trireme_config::flags::{Server, VirtualIp};
 const LEASE: &str = "trireme-virtual-ip";
 /// How often the address is renewed in the kernel.
 const REFRESH: Duration = Duration::from_millis(500);
-/// For this long, a new holder announces the address with every refresh, because packets get lost and the former holder
-/// may still respond. After that, it announces once per this interval.
+/// The interval between gratuitous ARP announcements. During the first interval, a new holder announces the address at
+/// every refresh, because packets get lost and the former holder may still answer ARP requests.
 const ANNOUNCE: Duration = Duration::from_secs(5);
 /// How long a server that failed to hold the address waits before it competes again.
 const ABSTAIN: Duration = Duration::from_secs(2);

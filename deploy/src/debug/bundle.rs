@@ -1,8 +1,8 @@
 //! `trireme debug bundle`: an archive for a bug report.
 //!
 //! - Everything is filtered through the [`Mask`] before it is written to the archive.
-//! - A part that can't be read is replaced by the error, because the command is needed most when the cluster doesn't
-//!   respond.
+//! - If an item can't be read, the archive contains the error instead, because the command is needed most when the
+//!   cluster doesn't respond.
 
 use super::Bundle;
 use super::mask::Mask;
@@ -168,7 +168,7 @@ impl Archive {
         let path = format!("{}/{name}", self.directory);
         self.tar
             .append_data(&mut header, path, text.as_bytes())
-            .with_context(|| format!("failed to add {name}"))
+            .with_context(|| format!("failed to add {name} to the archive"))
     }
 
     fn finish(self) -> anyhow::Result<()> {

@@ -13,9 +13,9 @@ use std::collections::BTreeMap;
 
 /// Values shorter than this aren't masked, because they would match unrelated text.
 const SHORTEST: usize = 6;
-/// Long values are searched for in pieces, which keeps the automaton small.
+/// Long Secret values are split into pieces of at most this size, which keeps the Aho-Corasick automaton small.
 const PIECE: usize = 64;
-/// Keys of Secrets whose values are public, by the Secret's type.
+/// For each type of Secret, the data keys whose values are public and so aren't masked.
 const PUBLIC: &[(&str, &[&str])] = &[
     ("kubernetes.io/service-account-token", &["ca.crt", "namespace"]),
     ("kubernetes.io/tls", &["tls.crt", "ca.crt"]),
@@ -80,7 +80,7 @@ impl Mask {
         let values = AhoCorasick::builder()
             .match_kind(MatchKind::LeftmostLongest)
             .build(values)
-            .context("failed to prepare the search for the content of Secrets")?;
+            .context("failed to build the matcher that masks the values of Secrets")?;
         Ok(Self {
             values,
             names,

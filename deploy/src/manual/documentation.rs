@@ -7,7 +7,7 @@ use trireme_config::config_file;
 
 /// The subcommand whose arguments aren't checked, because it passes them on unparsed.
 const UNCHECKED: &str = "kvstore";
-/// The first line that marks a YAML block as a configuration file, and the role that reads that file.
+/// Each entry is a first line that marks a YAML block as a configuration file, and the subcommand that reads the file.
 const CONFIGURATIONS: [(&str, &str); 2] = [
     ("# /etc/trireme/server.yaml", "server"),
     ("# /etc/trireme/agent.yaml", "agent"),

@@ -84,7 +84,8 @@ impl Plan {
     }
 }
 
-/// Assigns consecutive turns to steps with the same targets, so that three faults on `node` hit three different nodes.
+/// Gives steps with the same targets consecutive round-robin positions, so that three faults that target `node` hit
+/// three different nodes.
 fn in_turns(steps: impl Iterator<Item = Step>) -> Vec<Step> {
     let mut turns = std::collections::BTreeMap::new();
     let with_turn = |step: Step| {
@@ -151,7 +152,7 @@ impl Entry {
                 _ => refuse("`percent` must be between 1 and 99; `cut` drops everything"),
             },
             Kind::SlowDisk => match self.iops.unwrap_or(IOPS) {
-                // Linux rejects a limit of 1.
+                // The minimum is 2, because Linux rejects a limit of 1 IOPS.
                 iops @ 2..=1_000_000 => Ok(Fault::SlowDisk(iops)),
                 _ => refuse("`iops` must be between 2 and 1000000"),
             },

@@ -18,7 +18,7 @@ const NODE_EVERY: usize = 3;
 const DELAY_MS: Range<u64> = 50..201;
 const LOSS_PERCENT: Range<u64> = 2..16;
 const IOPS: Range<u64> = 10..41;
-/// The pause before a fault that must not overlap others, even if the plan allows overlaps.
+/// The pause before a fault that must run alone. Such a fault runs alone even in a plan that allows overlaps.
 const ALONE: Duration = Duration::from_secs(2);
 
 /// The parameters from which a random plan is generated.
@@ -34,13 +34,15 @@ pub struct Draw {
 pub struct Tempo {
     /// How long a fault lasts.
     pub lasts: Range<Duration>,
-    /// The time from the end of a fault to the start of the next one, or from start to start if faults may overlap.
+    /// The time from the end of a fault to the start of the next one. If faults may overlap, it is measured from the
+    /// start of the earlier fault instead.
     pub between: Range<Duration>,
     pub overlap: bool,
 }
 
 impl Tempo {
-    /// Injects one fault at a time. Some faults end before a node's pods are replaced, and some after.
+    /// Injects one fault at a time. The durations vary, so that only some faults last long enough for a failed node's
+    /// pods to be replaced.
     pub const ONE_BY_ONE: Self = Self {
         lasts: Duration::from_secs(10)..Duration::from_secs(35),
         between: Duration::from_secs(5)..Duration::from_secs(10),
@@ -52,7 +54,7 @@ impl Kind {
     /// Checks that a seeded plan for this cluster can contain this kind of fault.
     ///
     /// # Errors
-    /// When it can't; the error says why.
+    /// Fails with the reason if this kind of fault isn't possible in the cluster.
     pub fn check(self, layout: &Layout) -> Result<(), PlanError> {
         let reason = match (layout.impossible.get(&self), self) {
             (Some(reason), _) => reason,
@@ -73,7 +75,7 @@ impl Plan {
     /// Generates the plan for a seed. With the same seed, a longer run begins with the faults of a shorter one.
     ///
     /// # Errors
-    /// When a kind isn't possible in this cluster, or not even one fault fits into the time.
+    /// Fails if a kind of fault isn't possible in this cluster, or the run is too short for even one fault.
     pub fn of_seed(draw: &Draw, layout: &Layout) -> Result<Self, PlanError> {
         draw.kinds.iter().try_for_each(|kind| kind.check(layout))?;
         let (mut dealer, mut pace, mut steps) = (Dealer::new(draw, layout), Pace::default(), Vec::new());
@@ -128,8 +130,8 @@ struct Dealer<'a> {
     kinds_for_nodes: Deck<Kind>,
     targets: Deck<Target>,
     targets_with_disks: Deck<Target>,
-    /// The round-robin position of each target. Faults that take down all pods of a machine have a separate counter, so
-    /// that they soon reach every node.
+    /// The round-robin position of each target. Faults that take down all pods of a machine use a separate counter, so
+    /// that every node gets such a fault early in the run.
     turns: BTreeMap<(String, bool), usize>,
 }
 
@@ -168,7 +170,8 @@ impl<'a> Dealer<'a> {
         }
     }
 
-    /// Draws the next steps; `dealt` is the number of steps so far. Returns `None` when no kind is left.
+    /// Picks the plan's next steps at random. `dealt` is the number of steps so far. Returns `None` if there is no kind
+    /// of fault left to pick.
     fn next(&mut self, dealt: usize) -> Option<Vec<Step>> {
         if dealt % NODE_EVERY == 1
             && let Some(kind) = self.kinds_for_nodes.deal(&self.random)

@@ -13,7 +13,7 @@ use std::time::Duration;
 pub struct Promise {
     pub name: String,
     pub outcome: Outcome,
-    /// The measurement that was evaluated, or why the promise wasn't checked.
+    /// The measurement that was evaluated, or the reason why this guarantee wasn't checked.
     pub detail: String,
     pub violations: Vec<Violation>,
 }
@@ -88,8 +88,8 @@ impl Violation {
     }
 }
 
-/// Returns the faults that were active during `onset`, or else the one that ended last before it. The string introduces
-/// them in a message.
+/// Returns the faults that were active during `onset`, with the words "caused by" for use in a message. If none was
+/// active, returns the fault that ended last, with the word "after".
 pub fn causes(onset: Period, incidents: &[Incident]) -> (&'static str, Vec<&Incident>) {
     let begun = || incidents.iter().filter(|incident| incident.at <= onset.to);
     let is_active = |incident: &&Incident| incident.until.is_none_or(|until| onset.from < until);

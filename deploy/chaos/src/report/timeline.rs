@@ -11,7 +11,7 @@ const LEFT: f64 = 130.0;
 const PLOT: f64 = 1080.0;
 const LANE: f64 = 22.0;
 const CHART: f64 = 76.0;
-/// Attempts are merged into this many columns, so that the page stays small.
+/// The plot aggregates the latency samples into this many columns, so that the HTML page stays small.
 const COLUMNS: usize = 540;
 /// The approximate width of a character.
 const CHARACTER: f64 = 7.0;
@@ -45,7 +45,7 @@ pub fn svg(report: &Report) -> String {
 struct Canvas {
     /// The length of the time axis.
     seconds: f64,
-    /// The y coordinate of the next lane.
+    /// The y coordinate of the plot's next horizontal row.
     top: f64,
     shapes: Vec<String>,
 }
@@ -70,7 +70,7 @@ impl Canvas {
         }
     }
 
-    /// Draws the faults. Overlapping faults get separate lanes.
+    /// Draws the faults. Overlapping faults are drawn in separate rows.
     fn faults(&mut self, report: &Report) {
         self.text("", (0.0, self.top + 14.0), "faults");
         let mut lanes: Vec<Duration> = Vec::new();
@@ -147,7 +147,7 @@ impl Canvas {
         }
         for outage in &observer.outages {
             let (x, width) = self.extent(*outage);
-            // Skip short outages: the failure ticks already show them.
+            // Draw no bar for a short outage, because the tick marks for failed attempts already show it.
             if width >= 2.0 && outage.length() >= Duration::from_secs(1) {
                 let title = format!("outage of {} from {}", shown(outage.length()), clock(outage.from));
                 self.rectangle("outage", (x, top), (width, CHART), &title);

@@ -1,4 +1,5 @@
-//! Converts a value of a configuration file to flags. The type of the flag decides what `no` or `1e3` means.
+//! Converts a value of a configuration file to flags. The flag's type determines whether an ambiguous YAML scalar such
+//! as `no` or `1e3` is read as a string, a boolean or a number.
 
 use anyhow::anyhow;
 use clap::{Arg, ArgAction, Command};
@@ -29,8 +30,8 @@ pub(super) fn flags(flag: &Arg, key: &str, node: &Node) -> anyhow::Result<Vec<St
     flags.collect()
 }
 
-/// Converts a scalar to a flag value. Text that the flag accepts means the same as on the command line, so `010` is
-/// ten. Other text is read as YAML 1.1.
+/// Converts a scalar to a flag value. If the flag's parser accepts the text, it is used as on the command line, so
+/// `010` is ten and not octal. Otherwise the text is interpreted as a YAML 1.1 boolean or number.
 fn argument(flag: &Arg, scalar: &Scalar) -> Result<String, String> {
     if let Some(value) = scalar.as_bool()
         && flag.get_value_parser().type_id() == TypeId::of::<bool>()

@@ -70,11 +70,11 @@ pub struct Reviewers {
 /// Parses a cache TTL. Zero is allowed and turns the cache off.
 fn duration(text: &str) -> anyhow::Result<Duration> {
     let duration = duration::parse_setting(text)?;
-    ensure!(!duration.is_negative(), "must not be negative");
+    ensure!(!duration.is_negative(), "the duration must not be negative");
     Ok(duration.unsigned_abs())
 }
 
-/// Checks a duration but keeps its text, which is written to configuration files.
+/// Validates a duration and returns its original text, so that configuration files keep the user's spelling.
 fn checked(text: &str) -> anyhow::Result<String> {
     duration(text).map(|_| text.to_owned())
 }

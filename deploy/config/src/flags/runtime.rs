@@ -173,7 +173,7 @@ impl AgentRuntime {
             let handler: RuntimeHandler = text.parse().with_context(flag)?;
             ensure!(
                 names.insert(handler.name.clone()),
-                "{}: the name is taken",
+                "{}: the name is taken by another handler",
                 flag()
             );
             handler.check().with_context(flag)?;

@@ -55,8 +55,8 @@ fn behind_links(path: &Path) -> io::Result<PathBuf> {
     Err(rustix::io::Errno::LOOP.into())
 }
 
-/// Creates the missing parent directories of a new file. Returns the owner for the file, or `None` to keep this
-/// process's user.
+/// Creates the missing parent directories of a new file. Returns the user who should own the file, or `None` if this
+/// process's user should.
 fn make_directories(file: &Path) -> io::Result<Option<Owner>> {
     let missing: Vec<&Path> = file
         .ancestors()

@@ -1,4 +1,4 @@
-//! Writes a changed YAML map so that the lines of unchanged keys and list items stay, with their comments.
+//! Writes a changed YAML map, keeping the original lines and comments of all unchanged keys and list items.
 //!
 //! The edit is purely line-based. The caller parses the result, and discards it unless it has the intended meaning.
 

@@ -33,7 +33,7 @@ impl Check {
     }
 
     /// # Errors
-    /// When no run succeeds in time; the error is that of the last run.
+    /// Fails with the command's last error if the command doesn't succeed within `patience`.
     pub async fn await_success(&self, patience: Duration) -> anyhow::Result<()> {
         let deadline = Instant::now() + patience;
         while let Err(failure) = self.attempt().await {
@@ -69,7 +69,8 @@ impl Check {
                 .map_err(|error| format!("failed to start sh: {error}"))?,
         );
         let (errors, mut said) = (group.0.stderr.take(), Vec::new());
-        // Don't wait for the end of the pipe: the command's background processes may keep it open.
+        // Wait for the command to exit, not for EOF on its stderr pipe: the command's background processes may keep it
+        // open.
         let ended = tokio::select! {
             biased;
             never = keep_end(errors, &mut said) => never,
@@ -108,7 +109,7 @@ async fn keep_end<T>(pipe: Option<ChildStderr>, end: &mut Vec<u8>) -> T {
     std::future::pending().await
 }
 
-/// A shell that leads a process group. If it still runs when this is dropped, the group is killed.
+/// A shell that leads a process group. Dropping this value kills the group if the shell is still running.
 struct Group(Child);
 
 impl Drop for Group {

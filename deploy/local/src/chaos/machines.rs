@@ -94,7 +94,7 @@ impl<'a> Machines<'a> {
         let members = Arc::new(
             self.access
                 .members()?
-                .context("the cluster has an external store")?,
+                .context("can't watch the store's leader, because the cluster has an external store")?,
         );
         let names: Vec<String> = self
             .layout
@@ -139,7 +139,8 @@ impl<'a> Machines<'a> {
     fn links(&self, effects: &BTreeSet<Effect>) -> Links {
         let ends = |end: End| match end {
             End::Machine(machine) => vec![self.name(machine)],
-            // With a topology, `CONTROL_PLANE` is the load balancer, which counts as a client.
+            // In a cluster created with `--topology`, `CONTROL_PLANE` names the load balancer, which counts as a
+            // client.
             End::Clients if self.cluster.profile.topology.is_some() => vec![HOST, CONTROL_PLANE],
             End::Clients => vec![HOST],
         };
@@ -233,7 +234,7 @@ impl<'a> Machines<'a> {
             self.cluster
                 .processes
                 .find(name)
-                .with_context(|| format!("{name} doesn't run"))?;
+                .with_context(|| format!("{name} isn't running"))?;
             if machine.api {
                 let client = self
                     .access
@@ -274,8 +275,8 @@ impl chaos_engine::Machines for Machines<'_> {
         before
             .difference(after)
             .try_for_each(|effect| self.end(*effect))?;
-        // Reapply all disk limits, the lowest last. So the lower of two limits applies, and one stays in force when the
-        // other ends.
+        // Reapply all active disk limits, the lowest one last. If two slow-disk faults overlap, the lower limit then
+        // wins, and the remaining limit is restored when one fault ends.
         let is_slow_disk = |effect: &&Effect| matches!(effect, Effect::SlowDisk(..));
         let due = after
             .iter()
@@ -312,13 +313,14 @@ struct Sightings(Arc<Mutex<Vec<Sighting>>>);
 struct Sighting {
     duty: Duty,
     witness: usize,
-    /// The Raft term, or the lease's resource version. The report with the highest value wins.
+    /// The Raft term, or the lease's resource version. If machines disagree about the leader, the highest value wins.
     recency: u64,
     leader: Option<usize>,
 }
 
 impl Sightings {
-    /// Replaces the previous report of the machine `witness`. If `said` is `None`, the report is only removed.
+    /// Records which leader the machine `witness` reports, replacing its previous report. If `said` is `None`, the
+    /// previous report is removed.
     fn note(&self, duty: Duty, witness: usize, said: Option<(u64, Option<usize>)>) {
         let mut all = self.0.lock();
         all.retain(|sighting| (sighting.duty, sighting.witness) != (duty, witness));
@@ -366,8 +368,8 @@ async fn watch_leases(client: kube::Client, (index, names): (usize, Vec<String>)
             let lease = timeout(ANSWER, leases.get(name)).await.ok().and_then(Result::ok);
             let said = lease.and_then(|lease| {
                 let holder = lease.spec?.holder_identity.filter(|holder| !holder.is_empty());
-                // A holder identity is a host name with a suffix. A single-process control plane has the host's name,
-                // so it matches any holder.
+                // A holder identity is a host name with a suffix. A single-process control plane runs under the host's
+                // name, not a machine's, and is the only candidate. So it matches any holder.
                 let leader = holder.and_then(|holder| {
                     let host = holder.rsplit_once('_').map_or(&*holder, |(host, _)| host);
                     names

@@ -26,7 +26,7 @@ use trireme_config::api;
 use trireme_host::output::explain;
 
 const INTERVAL: Duration = Duration::from_millis(200);
-/// The lower and upper bound of the request timeout, which is otherwise `--max-outage`.
+/// The request timeout is `--max-outage`, clamped to this minimum and maximum.
 const PATIENCE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(3));
 
 pub struct Probe {
@@ -97,7 +97,10 @@ impl Probe {
         let exchange = async move {
             let mut response = sender.send_request(request).await?;
             let status = response.status();
-            ensure!(status.is_success() || status.is_redirection(), "status {status}");
+            ensure!(
+                status.is_success() || status.is_redirection(),
+                "the response has status {status}"
+            );
             while response.frame().await.transpose()?.is_some() {}
             Ok(())
         };
@@ -132,7 +135,7 @@ async fn on_nodes(
         .find(|found| found.is_tcp && found.of_service == port)
     else {
         bail!(
-            "Service `{name}` has no node port for TCP port {port}; it needs that port, and type NodePort or LoadBalancer"
+            "Service `{name}` has no node port for TCP port {port}; the Service must have that port, and type NodePort or LoadBalancer"
         );
     };
     let profile = &cluster.profile;

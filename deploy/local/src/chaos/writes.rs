@@ -35,7 +35,8 @@ type Key = (String, String);
 pub struct Writes {
     access: Arc<Access>,
     namespace: String,
-    /// One address for each writer: the cluster's API endpoint, then each server if there are several.
+    /// The address that each writer uses. The first is the cluster's API endpoint. If there are several servers, their
+    /// addresses follow.
     addresses: Vec<String>,
     /// The acknowledged writes, each with the time of its response.
     acknowledged: Arc<Mutex<BTreeMap<Key, Duration>>>,
@@ -66,7 +67,7 @@ impl Writes {
         let servers = servers.map(|server| format!("{}:{API_PORT}", profile.address_of(server)));
         Ok(Self {
             namespace: created
-                .context("failed to create a namespace for the writes")?
+                .context("failed to create a namespace for the test writes")?
                 .name_any(),
             addresses: [profile.api_address()].into_iter().chain(servers).collect(),
             access: Arc::new(access),
@@ -100,7 +101,8 @@ impl Writes {
                     .take()
                     .map_or_else(|| self.maps(&self.addresses[writer]), Ok)?;
                 api::bounded(put(&maps, &key)).await?;
-                // After a failure, the writer connects again, as the next `kubectl` would.
+                // Reuse the connection only after a success. After a failure, reconnect, as a new `kubectl` process
+                // would.
                 connection = Some(maps);
                 anyhow::Ok(())
             };

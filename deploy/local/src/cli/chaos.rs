@@ -64,7 +64,7 @@ impl Run {
     }
 }
 
-/// Parses a limit of at least one second. The pauses between attempts alone could exceed a shorter one.
+/// Parses a time limit of at least one second. A shorter limit could be exceeded just by the pauses between attempts.
 fn limit(text: &str) -> Result<Duration, String> {
     let limit =
         Some(parse_duration(text).map_err(|error| error.to_string())?).filter(|limit| limit.as_secs() > 0);

@@ -19,7 +19,7 @@ pub struct Limits {
 }
 
 impl Limits {
-    /// Warns about each limit that was given, because none has an effect.
+    /// Prints a warning for each of minikube's resource limit flags that was given, because Trireme ignores them.
     pub fn tell(&self) {
         let given = [
             ("--cpus", &self.cpus),

@@ -61,7 +61,8 @@ impl Cluster {
                 .step(&format!("bootstrapping the cluster on {}", first.name), founding)
                 .await?;
             if self.source.is_some() {
-                // Show what the restore skipped, its warnings, and where scheduled backups will be written.
+                // Print the notices from the restore's log: skipped settings, warnings, and where scheduled backups
+                // will go.
                 let said = std::fs::read_to_string(self.processes.log(&first.name)).unwrap_or_default();
                 let remarks = ["  NOT RESTORED", "  WARNING", "  scheduled backups"];
                 let is_remark = |line: &&str| remarks.iter().any(|remark| line.starts_with(remark));
@@ -85,7 +86,7 @@ impl Cluster {
             new.filter(|machine| machine.role == role && Some(*machine) != founder)
                 .collect()
         };
-        // Move the store first, so that servers that join later don't get a store member.
+        // First migrate the store to its dedicated machines, so that servers that join later don't get a store member.
         if let Some((&one, others)) = joining(Role::Store).split_first() {
             let moving = async {
                 // Join one store machine first. The server's own member then leaves, and the other machines join the
@@ -116,7 +117,8 @@ impl Cluster {
         }
         self.join(&joining(Role::Node))?;
         self.wait_for_nodes(steps, &client).await?;
-        // Wait for the taints, or the user's first pods could be scheduled to servers.
+        // Wait until the servers have the control-plane taint. Otherwise the user's first pods could be scheduled to
+        // them.
         if !new.is_empty() && self.profile.nodes.iter().any(|node| self.has_network(node)) {
             let tainting = self.wait_for_taints(&client, &new);
             steps
@@ -126,8 +128,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// Waits until the control-plane taint has been applied to each server. An administrator may have removed the taint
-    /// and the label since.
+    /// Waits until the control-plane taint has been applied to each server. This checks that the pending annotation is
+    /// gone, because an administrator may have removed the taint and the label since.
     async fn wait_for_taints(&self, client: &kube::Client, new: &[&Machine]) -> anyhow::Result<()> {
         let nodes: kube::Api<Node> = kube::Api::all(client.clone());
         for server in &self.profile.servers {
@@ -147,7 +149,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Starts new machines of one role, with a join token from `trireme token create`.
+    /// Starts new machines of one kind (server, store member or node), with a join token from `trireme token create`.
     fn join(&self, machines: &[&Machine]) -> anyhow::Result<()> {
         let Some(first) = machines.first() else {
             return Ok(());
@@ -290,7 +292,8 @@ impl Cluster {
                 self.must_run(&machine.name)?;
             }
             let members = self.access()?.members()?;
-            let members = members.context("the cluster has an external store")?;
+            let members = members
+                .context("can't list the store's members, because the cluster has an external store")?;
             if let Err(reason) = moved(&members, wanted).await {
                 return Ok(Err(reason));
             }

@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 use trireme_host::command::run;
 use trireme_host::files;
 
-/// Where the store's part of the disk is mounted, relative to the machine's directory.
+/// Where the disk's subdirectory for store data is bind-mounted, relative to the machine's directory.
 const DATA: &str = "root/var/lib/trireme-server";
 /// The smallest block size of ext4.
 const BLOCK_BYTES: u64 = 1024;
@@ -62,7 +62,7 @@ impl<'a> Disk<'a> {
                 "mount",
                 &["-o", "loop", &image.to_string_lossy(), &top.to_string_lossy()],
             )?;
-            // Remove any filler file, so that a reboot ends a full-disk fault as it ends all other faults.
+            // Remove the file that fills the disk, if any. A reboot then ends a full-disk fault, like all other faults.
             self.clear()?;
         }
         if !is_mount_point(&data) {
@@ -80,7 +80,7 @@ impl<'a> Disk<'a> {
     /// Allocates all free space on the disk.
     ///
     /// # Errors
-    /// When the disk isn't mounted, or fails for another reason than being full.
+    /// Fails if the disk isn't mounted, or on any I/O error other than running out of space.
     pub fn fill(&self) -> anyhow::Result<()> {
         self.ensure_mounted()?;
         let filler = File::options().create(true).append(true).open(self.filler())?;
@@ -124,7 +124,7 @@ impl<'a> Disk<'a> {
     /// Frees the space that [`Disk::fill`] allocated.
     pub fn clear(&self) -> anyhow::Result<()> {
         if self.is_full() {
-            fs::remove_file(self.filler()).context("failed to remove the filler")?;
+            fs::remove_file(self.filler()).context("failed to remove the file that fills the disk")?;
         }
         Ok(())
     }

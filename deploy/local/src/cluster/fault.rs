@@ -4,7 +4,7 @@
 //!   Frames are dropped and delayed at the switch and at the machines' interfaces, so pods are affected too.
 //! - The delay between regions isn't a fault. It stays when everything is healed.
 //! - All other faults are detected from the state of processes and disks, so healing needs no record of them.
-//! - The host counts as a machine: a machine that is cut off from all others can't be reached from the host either.
+//! - Network faults also apply to the host: a machine that is cut off from all others can't be reached from the host.
 //! - Nothing here prints, because healing must also work when the terminal is gone.
 
 pub mod command;
@@ -107,7 +107,7 @@ pub fn list(profile: &Profile) -> anyhow::Result<Vec<String>> {
             lines.extend(disk.is_full().then(|| format!("the disk of {machine} is full")));
             lines.extend(disk.is_slow().then(|| format!("the disk of {machine} is slow")));
         }
-        // `trireme pause` stops processes too; that isn't a fault.
+        // `trireme pause` also suspends processes, which must not be listed as a fault.
         let processes = inhabitants(profile, &machine);
         if !pause::is_paused(profile)
             && !processes.is_empty()
@@ -149,7 +149,7 @@ fn load(profile: &Profile) -> anyhow::Result<Links> {
     }
 }
 
-/// Deletes the records of network faults and delays, so that the next network starts without them.
+/// Deletes the records of network faults and delays, so that they don't apply when the network is created again.
 pub fn forget(profile: &Profile) -> anyhow::Result<()> {
     for file in [file(profile), forwarder::file(profile)] {
         match std::fs::remove_file(file) {
@@ -160,7 +160,8 @@ pub fn forget(profile: &Profile) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Applies the delays of regions and faults after the network was created or machines were added.
+/// Applies the packet delays between regions and those from faults. Call this after creating the network or adding
+/// machines.
 pub async fn restore_delays(cluster: &Cluster) -> anyhow::Result<()> {
     let profile = &cluster.profile;
     if profile.regions.is_none() && !forwarder::file(profile).exists() {

@@ -45,7 +45,7 @@ pub type Delays = Vec<(String, String, Duration)>;
 /// Makes the cluster's forwarder use these delays. Starts it if necessary.
 ///
 /// # Errors
-/// When it doesn't start, as on a kernel without TAP devices.
+/// Fails if the forwarder process doesn't start, for example on a kernel without TAP devices.
 pub async fn configure(cluster: &Cluster, delays: &Delays) -> anyhow::Result<()> {
     let (profile, lan) = (&cluster.profile, cluster.profile.lan_namespace());
     files::write(&file(profile), &serde_json::to_vec(delays)?, files::PUBLIC)?;
@@ -62,7 +62,7 @@ pub async fn configure(cluster: &Cluster, delays: &Delays) -> anyhow::Result<()>
         let processes = &cluster.processes;
         ensure!(
             processes.find(FORWARDER).is_some(),
-            "it has ended{}",
+            "the forwarder process has ended{}",
             processes.last_words(FORWARDER)
         );
         let exists = network::interface_exists(Some(&lan), PORT);
@@ -70,8 +70,8 @@ pub async fn configure(cluster: &Cluster, delays: &Delays) -> anyhow::Result<()>
     })
     .await
     .context("failed to start the process that delays packets")?;
-    // Give the port a high MAC address, because a bridge adopts the lowest one among its ports. Turn learning off, or
-    // the bridge would conclude that the senders are behind this port.
+    // Give the TAP port a high MAC address, because a bridge adopts the lowest address among its ports. Turn MAC
+    // learning off, or the bridge would conclude that the senders of delayed frames are behind this port.
     let commands = format!(
         "link set dev {PORT} address fe:ff:ff:ff:ff:ff txqueuelen 10000\n\
          link set dev {PORT} master br0\n\
@@ -91,14 +91,16 @@ pub fn file(profile: &Profile) -> PathBuf {
 /// # Errors
 /// When the device can't be opened or is removed, or the file can't be read.
 pub fn serve(namespace: &str, delays: &Path) -> anyhow::Result<Infallible> {
-    let namespace =
-        File::open(Path::new("/run/netns").join(namespace)).context("failed to open the namespace")?;
+    let namespace = File::open(Path::new("/run/netns").join(namespace))
+        .context("failed to open the network namespace")?;
     // Only this short-lived thread enters the namespace.
     let opening = std::thread::spawn(move || {
         move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network))?;
         tap::open(PORT)
     });
-    let opened = opening.join().map_err(|_| anyhow!("a thread panicked"))?;
+    let opened = opening
+        .join()
+        .map_err(|_| anyhow!("the thread that opens the TAP device panicked"))?;
     let device = opened.context("failed to create a TAP device with /dev/net/tun")?;
     let (sender, receiver) = mpsc::sync_channel(MOST_FRAMES);
     let output = device.try_clone()?;
@@ -112,13 +114,15 @@ type Held = (Instant, Vec<u8>);
 fn receive(mut device: File, mut table: Table, held: &SyncSender<Held>) -> anyhow::Result<Infallible> {
     let mut buffer = vec![0; 1 << 16];
     loop {
-        let length = device.read(&mut buffer).context("failed to read a frame")?;
+        let length = device
+            .read(&mut buffer)
+            .context("failed to read an Ethernet frame from the TAP device")?;
         let (now, frame) = (Instant::now(), &buffer[..length]);
         table.reload(now)?;
         if let Some(delay) = table.delay_of(frame)
             && held.send((now + delay, frame.to_vec())).is_err()
         {
-            bail!("the thread that releases frames has ended");
+            bail!("the thread that sends the delayed frames has ended");
         }
     }
 }
@@ -188,7 +192,8 @@ impl Table {
     /// all other ports.
     fn delay_of(&self, frame: &[u8]) -> Option<Duration> {
         let addresses = frame.get(..12).filter(|addresses| addresses[0] & 1 == 0)?;
-        // An unknown pair gets no delay. It can occur because the nftables rules are updated shortly after the file.
+        // A pair of MAC addresses that isn't in the delay file gets no delay. Such frames can arrive briefly, because
+        // the nftables rules are updated after the file.
         Some(self.delays.get(addresses).copied().unwrap_or_default())
     }
 }

@@ -19,7 +19,7 @@ impl Cluster {
         // Import first, so that an archive that a runtime rejects isn't kept.
         for machine in self.profile.with_runtime() {
             names = image::import(&self.runtime_socket(machine), archive)
-                .with_context(|| format!("node {}", machine.name))?;
+                .with_context(|| format!("failed to import the archive on node {}", machine.name))?;
         }
         files::private_directory(&self.kept())?;
         files::write(&self.kept().join(&file), archive, files::PUBLIC)?;

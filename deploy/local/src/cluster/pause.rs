@@ -46,7 +46,8 @@ pub fn is_paused(profile: &Profile) -> bool {
 pub fn resume(cluster: &Cluster) {
     if is_paused(&cluster.profile) {
         signal(cluster, Signal::CONT);
-        // A leftover marker is harmless: the next command sends SIGCONT to processes that are already running.
+        // Ignore the error. A leftover marker file is harmless: the next command sends SIGCONT to processes that are
+        // already running.
         let _left = std::fs::remove_file(marker(&cluster.profile));
     }
 }

@@ -78,7 +78,12 @@ impl Cluster {
             Ok(api::ready(client).await.map_err(|error| explain(&error)))
         })
         .await
-        .with_context(|| format!("control plane{}", self.processes.last_words(CONTROL_PLANE)))
+        .with_context(|| {
+            format!(
+                "failed to wait for the control plane{}",
+                self.processes.last_words(CONTROL_PLANE)
+            )
+        })
     }
 
     async fn start_agents(&self, client: &kube::Client) -> anyhow::Result<()> {
@@ -86,7 +91,8 @@ impl Cluster {
         let mut token = None;
         for node in &self.profile.nodes {
             let directory = self.profile.directory_of(node);
-            // A node that has joined already needs a token if its certificate expired while the cluster was stopped.
+            // Even a node that has joined before needs a token, if its certificate expired while the cluster was
+            // stopped.
             if self.processes.find(&node.name).is_none() {
                 let token = match &token {
                     Some(token) => token,

@@ -100,7 +100,7 @@ fn check(name: &str, values: &[String]) -> anyhow::Result<()> {
         .filter(|flag| !matches!(*flag, "profile" | "restore" | "key-file" | "help" | "version"))
         .collect();
     if !known.contains(&name) {
-        bail!("no flag `{name}`; flags: {}", known.join(", "));
+        bail!("`trireme up` has no flag `{name}`; flags: {}", known.join(", "));
     }
     let flags = values.iter().map(|value| format!("--{name}={value}"));
     let words = ["trireme", UP].map(str::to_owned).into_iter().chain(flags);

@@ -34,8 +34,8 @@ pub fn build(options: &Build) -> anyhow::Result<()> {
     load::load_archive(&options.target, &saved.stdout)
 }
 
-/// Rejects `docker-env`, which in minikube points the Docker client at an engine inside the cluster. There is none
-/// here, so a script that evaluates the output must fail instead of building an image that no pod can use.
+/// Always fails. In minikube, `docker-env` points the Docker client at an engine inside the cluster, but Trireme has no
+/// such engine. Failing keeps a script from building an image that no pod can use.
 pub fn docker_env() -> anyhow::Result<()> {
     let Some(engine) = running_engine() else {
         bail!(

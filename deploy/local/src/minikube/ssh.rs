@@ -19,7 +19,10 @@ pub fn enter(options: &Ssh) -> anyhow::Result<()> {
     let machine = match &options.machine {
         Some(name) => profile.machine(name).with_context(|| {
             let known: Vec<&str> = profile.machines().map(|machine| machine.name.as_str()).collect();
-            format!("no machine `{name}`; machines: {}", known.join(", "))
+            format!(
+                "the cluster has no machine `{name}`; machines: {}",
+                known.join(", ")
+            )
         })?,
         None => profile.with_runtime().next().context("the cluster has no node")?,
     };

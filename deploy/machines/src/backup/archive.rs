@@ -35,7 +35,7 @@ const SERVER: &str = "server.yaml";
 const AGENT: &str = "agent.yaml";
 const NAMED: &str = "files.json";
 const KEYS: &str = "keys/";
-/// The setting name under which the schedule's passphrase file is listed in `files.json`.
+/// The name under which a backup's `files.json` lists the passphrase file of the backup schedule.
 pub const SCHEDULE: &str = "backup-schedule";
 
 /// A backup's metadata.
@@ -157,7 +157,7 @@ impl Contents {
             }
         }
         ensure!(contents.about.format > 0, "the backup has no manifest");
-        ensure!(has_store, "it holds no store");
+        ensure!(has_store, "the backup holds no store snapshot");
         Ok(contents)
     }
 
@@ -175,16 +175,17 @@ impl Contents {
                 let About { format, release, .. } = &self.about;
                 ensure!(
                     *format <= FORMAT,
-                    "it has format {format}, but this release knows {FORMAT}; use release {release} or later"
+                    "the backup has format {format}, but this release supports only up to {FORMAT}; use release {release} or later"
                 );
             }
-            _ => bail!("it contains {name}, which this release doesn't know"),
+            _ => bail!("the backup contains {name}, which this release doesn't know"),
         }
         Ok(())
     }
 }
 
-/// Returns a machine's root directory, given that the directory which it calls `own` is visible here as `keys`.
+/// Returns the path at which this process sees a machine's root directory. `keys` and `own` are the same PKI directory,
+/// as this process sees it and as that machine sees it.
 fn root_of<'a>(keys: &'a Path, own: &Path) -> &'a Path {
     let below = own.strip_prefix("/").ok().filter(|below| keys.ends_with(below));
     let root = below.and_then(|below| keys.ancestors().nth(below.components().count()));

@@ -30,7 +30,7 @@ const PASSES: u32 = 3;
 const MOST_MEMORY_KIB: u32 = 1 << 20;
 const MOST_PASSES: u32 = 16;
 
-/// The state shared by all chunks.
+/// The cipher state that is used for all chunks of one backup.
 struct Seal {
     cipher: Aes256Gcm,
     header: [u8; HEADER],
@@ -47,7 +47,7 @@ impl Seal {
         let (memory, passes) = (number(0), number(4));
         ensure!(
             memory <= MOST_MEMORY_KIB && passes <= MOST_PASSES,
-            "the backup is damaged: it asks for {memory} KiB of memory"
+            "the backup is damaged: it asks for {memory} KiB of memory to derive the key"
         );
         let params = Params::new(memory, passes, 1, Some(32)).map_err(|error| anyhow::anyhow!("{error}"))?;
         let mut key = [0; 32];
@@ -127,7 +127,7 @@ impl<W: Write> Sealer<W> {
 
 impl<W: Write> Write for Sealer<W> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        // Write a full chunk only once more data arrives, because it may turn out to be the last chunk.
+        // Hold back a full chunk until more data arrives, because the last chunk must be marked as the last.
         if self.chunk.len() == CHUNK && !bytes.is_empty() {
             self.write_chunk(false)?;
         }
@@ -164,7 +164,7 @@ impl<R: Read> Opener<R> {
         );
         let version = header[MAGIC.len()];
         if version != VERSION {
-            bail!("the backup has format {version}, but this release knows {VERSION}");
+            bail!("the backup has format {version}, but this release supports only format {VERSION}");
         }
         let mut opener = Self {
             seal: Seal::new(passphrase, header)?,
@@ -178,7 +178,7 @@ impl<R: Read> Opener<R> {
         // A wrong passphrase can't be distinguished from a modified first chunk.
         ensure!(
             opener.open_chunk().is_ok(),
-            "wrong passphrase{}; less likely, the beginning of the backup was changed",
+            "wrong passphrase{}; or, less likely, the beginning of the backup was changed",
             invisible(passphrase)
         );
         Ok(opener)
@@ -209,7 +209,7 @@ impl<R: Read> Opener<R> {
     }
 }
 
-/// Returns a hint about invisible characters or encodings that an editor may have introduced into the passphrase.
+/// Returns a hint for the user if an editor may have added invisible characters to the passphrase or re-encoded it.
 fn invisible(passphrase: &[u8]) -> &'static str {
     match passphrase {
         [0xef, 0xbb, 0xbf, ..] | [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => " (it begins with a byte order mark)",

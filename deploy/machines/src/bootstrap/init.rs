@@ -108,7 +108,7 @@ pub fn plan(options: &Init) -> anyhow::Result<Server> {
     };
     let external = &options.external;
     if !external.urls.is_empty() && !external.is_plain() && external.store_ca.is_none() {
-        bail!("--store with https needs --store-ca, and usually --store-cert and --store-key");
+        bail!("--store with an https URL needs --store-ca, and usually --store-cert and --store-key");
     }
     Ok(Server {
         file: ConfigFile::default(),
@@ -135,7 +135,7 @@ pub fn plan(options: &Init) -> anyhow::Result<Server> {
     })
 }
 
-/// Creates everything that must exist before the parts are started.
+/// Creates the keys, the store and the configuration that must exist before the server and the agent start.
 async fn found(env: &Env, steps: &Steps, options: &Init, server: &Server) -> anyhow::Result<()> {
     let directories = &options.machine.directories;
     let pki = Pki::new(&directories.pki).with_validity(server.certificate_validity);
@@ -214,8 +214,8 @@ fn keep_files(external: &ExternalStore, pki: &std::path::Path) -> anyhow::Result
     })
 }
 
-/// Compares the copies made by [`keep_files`] with the files in the flags. Returns the path, new content and mode of
-/// each that differs.
+/// Compares the TLS files that the flags name with the copies made by [`keep_files`]. Returns the path, new content and
+/// mode of each copy that is outdated.
 fn changed_files(given: &ExternalStore, server: &Server) -> anyhow::Result<Vec<(PathBuf, String, u32)>> {
     let (kept, mut changed) = (&server.external, Vec::new());
     for (flag, given, kept, mode) in [
@@ -224,9 +224,9 @@ fn changed_files(given: &ExternalStore, server: &Server) -> anyhow::Result<Vec<(
         ("--store-key", &given.store_key, &kept.store_key, files::SECRET),
     ] {
         let Some(given) = given else { continue };
-        let kept = kept
-            .as_ref()
-            .with_context(|| format!("{flag}: this server was set up without it; edit server.yaml"))?;
+        let kept = kept.as_ref().with_context(|| {
+            format!("{flag}: this server was set up without this flag; edit server.yaml to add the setting")
+        })?;
         if !given.exists() {
             println!(
                 "warning: {flag}: {} doesn't exist, so its copy stays in use",

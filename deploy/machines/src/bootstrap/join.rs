@@ -2,7 +2,7 @@
 //!
 //! This never bootstraps a cluster. The machine's configuration is written last, and all earlier steps can be repeated
 //! after a crash. If the configuration exists, running the command again applies changed flags ([`reconfigure`]) and
-//! starts the machine's parts, which needs neither a token nor the network.
+//! starts the machine's server or agent. That needs neither a token nor the network.
 
 use super::init;
 use crate::bootstrap::reconfigure;
@@ -38,7 +38,7 @@ pub async fn join(options: &Join, cancel: CancellationToken) -> anyhow::Result<(
     unfinished::reject_if_leaving(&machine.directories.pki)?;
     ensure!(
         !machine.no_node || options.as_server || options.as_store,
-        "--no-node needs --server: a machine without either would have nothing to do"
+        "--no-node needs --server: a machine that is neither a node nor a server would have nothing to do"
     );
     let env = Env::production();
     let steps;
@@ -55,7 +55,7 @@ pub async fn join(options: &Join, cancel: CancellationToken) -> anyhow::Result<(
         ));
         tokio::select! {
             biased;
-            () = cancel.cancelled() => bail!("stopped by a signal"),
+            () = cancel.cancelled() => bail!("the join was stopped by a signal"),
             result = joining.prepare(&steps) => result?,
         }
     } else {
@@ -97,7 +97,8 @@ async fn repeat(env: &Env, options: &Join) -> anyhow::Result<()> {
     let is_new_address = worker
         .as_ref()
         .is_some_and(|agent| !api_servers(agent).contains(&first));
-    // A token from before a key rotation also has an unknown CA hash, so check the server's certificate instead.
+    // An unknown CA hash doesn't prove that the token is for another cluster: the token may predate a key rotation. So
+    // check the server's certificate against this machine's CA.
     if is_new_address || options.token.as_ref().is_some_and(|token| !is_ours(token)) {
         match UnverifiedServer::at(&first).await {
             Ok(stranger) => {
@@ -115,7 +116,7 @@ async fn repeat(env: &Env, options: &Join) -> anyhow::Result<()> {
         }
     }
     reconfigure::apply(env, machine, &given).await?;
-    // Save the token, because a node that never got a certificate may need a newer one than in its first attempt.
+    // Save the new token. A node that never got a certificate still needs a token, and its first one may have expired.
     match (&options.token, worker.and_then(|agent| agent.token_file)) {
         (Some(token), Some(file)) => files::write(&file, token.bootstrap().as_bytes(), files::SECRET),
         _ => Ok(()),
@@ -181,7 +182,7 @@ impl<'a> Joining<'a> {
     /// Checks the machine, then creates all files. The configuration is written last.
     async fn prepare(&self, steps: &Steps) -> anyhow::Result<()> {
         let contact = self.contact(steps).await;
-        // Run the checks even if the contact failed, because they may explain why.
+        // Run the preflight checks even if contacting the server failed, because they may explain the failure.
         let checked = doctor::require(&self.subject(contact.as_ref().ok())).await;
         let contact = match (contact, checked) {
             (Err(error), Err(found)) => bail!("{}\n{found}", explain(&error)),
@@ -333,7 +334,7 @@ impl<'a> Joining<'a> {
                 let text = bundle
                     .files
                     .get(name)
-                    .with_context(|| format!("{name} is missing"))?;
+                    .with_context(|| format!("{name} is missing from the shared keys"))?;
                 files::write(&directories.pki.join(name), text.as_bytes(), mode_of(name))?;
             }
             pki.issue(&OF_STORES, &server.names()?, Timestamp::now())?;
@@ -369,14 +370,16 @@ impl<'a> Joining<'a> {
             store_state: StoreState::Existing,
             store_only: false,
             place: self.machine.place.clone(),
-            // Inherit the timers unless flags set them, because all store members should use the same values.
+            // Copy the other server's Raft timers unless flags override them, because all store members should use the
+            // same values.
             timers: match self.machine.timers {
                 own if own.is_set() => own,
                 _ => first.timers,
             },
             ..first.clone()
         };
-        // The bundle contains copies of these files, so point to those in the PKI directory.
+        // The external store's TLS files came with the shared keys, so point the settings to their copies in the PKI
+        // directory.
         let here = |file: &mut Option<std::path::PathBuf>| {
             if let Some(name) = file.as_ref().and_then(|file| file.file_name()) {
                 *file = Some(directories.pki.join(name));
@@ -422,7 +425,7 @@ async fn get_ready(env: &Env, steps: &Steps, machine: &Machine, since: Timestamp
     if parts.contains(&Part::Server) {
         let server = directories.server()?;
         // The API server can be ready before the local member is, because it uses the other members. Wait until the
-        // local member votes, so that the cluster tolerates the loss of another one.
+        // local member is a voter, so that the store can tolerate the loss of another member.
         if server.external.urls.is_empty() {
             setup::wait_for_member(env, steps, &server).await?;
         }

@@ -18,7 +18,7 @@ use trireme_config::pki::Pki;
 use trireme_config::saved::{agent_of, server_of};
 use trireme_host::{files, ip, yaml_edit};
 
-/// A part's configuration before and after the flags are applied.
+/// The server's or the agent's configuration before and after the flags are applied.
 struct Changed<T> {
     before: T,
     after: T,

@@ -1,6 +1,7 @@
-//! Tells systemd when a role has started (`Type=notify`), and how long it takes to stop.
+//! Tells systemd when the server or the agent has started (`Type=notify`), and how long it takes to stop.
 //!
-//! A role counts as started once it is ready or after a short timeout, because booting must not wait for the cluster.
+//! The service is reported as started once it is ready, or after a short timeout, because booting must not wait for the
+//! cluster.
 
 use crate::setup::node_reports;
 use crate::systemd;
@@ -18,7 +19,7 @@ use trireme_host::output::explain;
 
 const PAUSE: Duration = Duration::from_millis(200);
 const WARN_AFTER: Duration = Duration::from_secs(30);
-/// After this time, a role counts as started even if it isn't ready.
+/// After this time, systemd is told that the service has started, even if it isn't ready.
 const LONGEST_START: Duration = Duration::from_secs(15);
 /// Time that an agent needs to stop, in addition to its pods' grace period.
 const STOP_MARGIN: Duration = Duration::from_secs(15);
@@ -54,7 +55,7 @@ pub async fn of_agent(agent: Agent, since: Timestamp) {
     notify();
 }
 
-/// Notifies systemd after a timeout, even if the role isn't ready.
+/// After a timeout, tells systemd that the service has started, even if it isn't ready.
 pub async fn at_last() {
     sleep(LONGEST_START).await;
     notify();
@@ -69,7 +70,7 @@ pub async fn extend_stop(grace: Duration, cancel: CancellationToken) {
     ));
 }
 
-/// Updates a part's unit file to this release's version, if systemd started the part.
+/// Updates the server's or the agent's unit file to this release's version, if systemd started this process.
 pub fn refresh_unit(part: Part, file: &ConfigFile) {
     let file = file
         .config
@@ -84,7 +85,7 @@ pub fn refresh_unit(part: Part, file: &ConfigFile) {
             "replaced the systemd unit with this release's version"
         ),
         Ok(false) => {}
-        Err(error) => tracing::warn!(error = explain(&error), "failed to update the unit"),
+        Err(error) => tracing::warn!(error = explain(&error), "failed to update the systemd unit"),
     }
 }
 

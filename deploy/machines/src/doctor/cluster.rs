@@ -22,7 +22,8 @@ const SERVERS: Check = Check("servers");
 const NODES: Check = Check("nodes");
 const ON_IT: &str = "run `trireme doctor` on that machine";
 
-/// Checks the cluster. Returns the findings, and `subject` extended with the machines that it must be able to reach.
+/// Checks the cluster. Returns the findings and `subject`, which describes this machine. The other machines that this
+/// one must be able to reach are added to `subject`.
 pub async fn examine(kubeconfig: &Path, mut subject: Subject) -> anyhow::Result<(Vec<Finding>, Subject)> {
     let access = Access::by_kubeconfig(kubeconfig)?;
     let overview = Overview::of(&access, &[]).await;
@@ -54,7 +55,7 @@ pub async fn own_node(agent: &Agent) -> Finding {
         };
         api::node_ready(&client, &agent.name)
             .await
-            .context("failed to get this node")
+            .context("failed to get this machine's Node object")
     };
     match asking.await {
         Ok(Ok(())) => NODES.ok(format!("{} is ready", agent.name)),

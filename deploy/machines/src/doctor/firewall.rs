@@ -120,7 +120,7 @@ fn ufw_allows(status: &str, port: Port) -> bool {
     let mut rules = status
         .lines()
         .filter(|line| line.contains("ALLOW IN") && !line.contains("(v6)"));
-    // `Anywhere` as the destination opens all ports to some source.
+    // A ufw rule whose destination is `Anywhere` opens all ports, at least for some source addresses.
     let opens = |rule: &str| {
         rule.split_whitespace()
             .next()

@@ -124,8 +124,8 @@ fn ranges(subject: &Subject, network: &ClusterNetwork, routes: Option<&[Route]>)
         let Some(to) = route.dst.parse().ok().or_else(host) else {
             continue;
         };
-        // Ignore the cluster's own routes on a machine that is set up, and a VPN's catch-all routes, which act like a
-        // default route.
+        // Two kinds of overlapping routes are harmless: the cluster's own routes on a machine that is already set up,
+        // and a VPN's catch-all routes, which act like a default route.
         let is_harmless = |range: &IpNet| subject.pki.is_some() && range.contains(&to) || to.prefix_len() < 8;
         if let Some((what, range)) = named
             .iter()

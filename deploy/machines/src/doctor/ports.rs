@@ -1,5 +1,5 @@
-//! Checks the ports of the server and the agent. If one is in use, that part would keep restarting until the command
-//! times out.
+//! Checks the ports of the server and the agent. If a port is in use, the process that needs it would keep restarting
+//! until the command times out.
 
 use super::Subject;
 use super::finding::{Check, Finding};
@@ -15,7 +15,7 @@ use trireme_config::members::{CLIENT_PORT, PEER_PORT};
 const PORTS: Check = Check("ports");
 const SERVICES: Check = Check("services");
 
-/// A listening component's name, the part that it belongs to, and its address.
+/// A component's name, the process that runs it (server or agent), and its listen address.
 type Listener = (&'static str, Part, SocketAddr);
 
 /// A port that other machines of the cluster connect to, with its protocol.

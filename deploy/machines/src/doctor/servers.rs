@@ -1,7 +1,7 @@
 //! Checks connectivity to the cluster's other machines: open ports, the path MTU, and clock skew against the servers.
 //!
-//! Requests are anonymous and skip certificate verification, which a wrong clock would break. Even a rejection has a
-//! `Date` header.
+//! Requests are anonymous and skip certificate verification, which a wrong clock would break. The server's time is read
+//! from the `Date` header, which even an error response has.
 
 use super::finding::{Check, Finding};
 use super::network::link_of;
@@ -22,7 +22,7 @@ const MTU: Check = Check("mtu");
 const PATIENCE: Duration = Duration::from_secs(3);
 /// Maximum number of concurrent connections. A cluster may have thousands of nodes.
 const AT_ONCE: usize = 200;
-/// Pads the request to fill a jumbo frame, so that it runs into the smallest MTU on the path.
+/// Bytes of padding that make the request fill a jumbo frame, so that an MTU problem on the path shows up.
 const PADDING: usize = 9000;
 const LONGEST_HEAD: u64 = 16 << 10;
 /// Certificates are backdated by this much, so a smaller clock skew doesn't invalidate them.
@@ -37,8 +37,8 @@ struct Contact {
 }
 
 struct Response {
-    /// The smallest clock skew that fits the response: positive if this machine is ahead of the server, negative if it
-    /// is behind.
+    /// The smallest clock skew that is consistent with the response's `Date` header: positive if this machine is ahead
+    /// of the server, negative if it is behind.
     ahead: Option<SignedDuration>,
     path_mtu: Option<u32>,
 }
@@ -105,7 +105,7 @@ async fn ask(server: &str, stream: TcpStream) -> anyhow::Result<Response> {
         }
         is_complete = line.is_empty();
     }
-    anyhow::ensure!(is_complete, "the response is incomplete");
+    anyhow::ensure!(is_complete, "the server's HTTP response is incomplete");
     Ok(Response {
         ahead: date.map(|date| ahead(sent, Timestamp::now(), date)),
         path_mtu: rustix::net::sockopt::ip_mtu(stream.get_ref().0).ok(),

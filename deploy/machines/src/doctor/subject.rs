@@ -35,7 +35,7 @@ pub struct Node {
 }
 
 impl Subject {
-    /// Describes a machine that is set up with these parts.
+    /// Describes a machine that is already set up with this server and agent configuration.
     pub fn of_machine(pki: &Path, server: Option<&Server>, agent: Option<&Agent>) -> Self {
         let mut subject = Self::planned(server, agent);
         subject.pki = Some(pki.to_owned());
@@ -56,7 +56,7 @@ impl Subject {
         subject
     }
 
-    /// Describes a machine that is about to be set up with these parts.
+    /// Describes a machine that is about to be set up with this server and agent configuration.
     pub fn planned(server: Option<&Server>, agent: Option<&Agent>) -> Self {
         let listen = server
             .iter()
@@ -86,7 +86,7 @@ impl Subject {
         Vec::from_iter(is_server.then_some((Ipv4Addr::UNSPECIFIED, API_PORT).into()))
     }
 
-    /// Adds the store members with these client addresses to the peers.
+    /// Adds the store members with these client addresses to the endpoints that this machine must be able to reach.
     pub fn add_members(&mut self, endpoints: &[String]) {
         for endpoint in endpoints {
             self.peers.push(("store member", endpoint.clone()));

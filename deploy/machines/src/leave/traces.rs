@@ -60,7 +60,7 @@ pub async fn end_pods(directories: &Directories, agent: Option<&Agent>) -> anyho
 /// Removes the node's mounts, data and logs.
 pub fn remove_node_files(directories: &Directories, keep_volumes: bool) -> anyhow::Result<()> {
     let kubelet = Path::new(KUBELET);
-    // Remove these first, because volumes from the data directory are mounted below them.
+    // Remove the kubelet directories first, because volumes from the data directory are mounted below them.
     OF_KUBELET
         .iter()
         .try_for_each(|name| remove(&kubelet.join(name)))?;
@@ -75,8 +75,8 @@ pub fn remove_node_files(directories: &Directories, keep_volumes: bool) -> anyho
         .try_for_each(|directory| empty(Path::new(directory), &[]))
 }
 
-/// Removes all entries of `directory` except those in `kept`. Also removes `directory` itself, unless it is a mount point or
-/// isn't empty.
+/// Removes all entries of `directory` except those in `kept`. If `directory` is then empty and isn't a mount point, it
+/// is removed too.
 pub fn empty(directory: &Path, kept: &[&str]) -> anyhow::Result<()> {
     let mut entries = entries(directory)?;
     entries.retain(|path| !kept.iter().any(|name| path.ends_with(name)));

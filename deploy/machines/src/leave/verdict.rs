@@ -1,4 +1,5 @@
-//! Decides whether a machine may leave. Only confirmed copies of the data count; unknown ones never do.
+//! Decides whether a machine may leave. The cluster's data counts as safe only if another machine is confirmed to have
+//! a copy.
 
 use crate::cli::Leave;
 use anyhow::{bail, ensure};
@@ -30,7 +31,7 @@ pub enum Copies {
     },
 }
 
-/// The status of this machine's member, according to a quorum of the store.
+/// Whether this machine is still a store member, according to a linearizable read of the member list.
 #[derive(Debug)]
 pub enum Membership {
     OneOfSeveral(u64),
@@ -50,7 +51,7 @@ pub struct Departure {
 }
 
 impl Copies {
-    /// Returns the worst case, for a machine that can't query the store.
+    /// For a machine that can't query the store, assumes the worst case: any store data here is the only copy.
     pub fn unasked(has_store: bool) -> Self {
         if !has_store {
             return Self::Nothing;

@@ -11,7 +11,7 @@ use trireme_config::pki::Pki;
 
 /// Interval between checks of the certificates. It is shorter if certificates are valid for a few minutes only.
 const LOOK: Duration = Duration::from_secs(60);
-/// A certificate that expires within this time has missed its renewal, and causes a warning.
+/// A warning is logged for a certificate that expires within this time, because it should have been renewed already.
 const WARNING: Duration = Duration::from_secs(30 * 24 * 3600);
 /// Interval between warnings.
 const REPEAT: Duration = Duration::from_secs(24 * 3600);

@@ -1,7 +1,8 @@
 //! Sends loaded images to nodes that join later, or were down.
 //!
-//! A server has archives if `trireme image load` was run on it, or if it is also a node. It asks each new node for its archives
-//! and sends the missing ones. Several servers may do this at the same time: an agent stores an archive only once.
+//! A server has image archives if `trireme image load` was run on it, or if it is also a node. The server asks each new
+//! node which archives the node has, and sends the missing ones. Several servers may do this at the same time: an agent
+//! stores an archive only once.
 
 use crate::access::Access;
 use crate::images::{agent_of, kept, send};

@@ -1,9 +1,9 @@
-//! Keeps the list of store members up to date: in a file for this machine, and published for joining machines.
+//! Keeps the list of store members up to date, both in a local file and in the ConfigMap that joining machines read.
 //!
-//! This module also migrates the store to dedicated machines. Once those have as many members as the servers do, the
-//! servers' members leave one at a time, and the API servers use the dedicated ones. This server's API server must know
-//! them before its own member leaves. The [`moving`] file records that the member was removed for the migration, and
-//! not because the server was removed from the cluster.
+//! This module also migrates the store to dedicated machines. Once there are as many dedicated members as members on
+//! servers, the members on servers leave one at a time. A server's member leaves only after that server's API server
+//! has learned the dedicated members' addresses. The [`moving`] file records that the member was removed for the
+//! migration, and not because the server was removed from the cluster.
 
 use crate::{overview, permissions};
 use proto::etcdserverpb::Member;
@@ -49,7 +49,9 @@ async fn once(env: &Env, server: &Server, client: Option<&kube::Client>) -> anyh
         && all_are_healthy(&store).await
         && api_server_uses(client, &known).await?
     {
-        tracing::info!("the store has members on separate machines: this server's member leaves");
+        tracing::info!(
+            "the store now has members on dedicated machines, so this server's member leaves the store"
+        );
         files::write(&moving(pki), b"", files::PUBLIC)?;
         store.remove(own).await?;
     }
@@ -61,7 +63,7 @@ fn clients(known: &[KnownMember]) -> Vec<String> {
     known.iter().filter_map(KnownMember::endpoint).collect()
 }
 
-/// Returns the id of this server's member if it is the next to leave.
+/// Returns the id of this server's member if it is the next to leave during a migration to dedicated store machines.
 fn leaves_next(server: &Server, members: &[Member]) -> Option<u64> {
     let (dedicated, of_servers): (Vec<&Member>, Vec<&Member>) = members
         .iter()

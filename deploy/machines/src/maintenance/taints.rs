@@ -1,8 +1,8 @@
-//! Taints servers once the cluster has a worker, so that they only take ordinary pods while there is no other node.
+//! Taints the servers once the cluster has a worker node. Until then, ordinary pods are scheduled to the servers.
 //!
-//! The node of a new server has the annotation [`PENDING`]. Once a node that isn't a server is ready, one write replaces
-//! the annotation with the taint that kubeadm gives its control planes. Running pods stay. This happens once, so an
-//! administrator can remove the taint for good.
+//! The node of a new server has the annotation [`PENDING`]. Once a node that isn't a server is ready, one write
+//! replaces the annotation with the taint that kubeadm gives its control planes. Running pods aren't evicted. Each
+//! server is tainted only once, so an administrator can remove the taint for good.
 
 use crate::setup::{CONTROL_PLANE, PENDING};
 use k8s_openapi::api::core::v1::{Node, Taint};
@@ -14,7 +14,7 @@ use trireme_config::api::bounded;
 use trireme_roles::server_label::SERVER_LABEL;
 
 const LOOK: Duration = Duration::from_secs(3);
-/// Polling interval while no server has the annotation.
+/// Polling interval while no server is waiting to be tainted.
 const IDLE: Duration = Duration::from_secs(10);
 /// Page size when looking for a ready node.
 const WORKERS: u32 = 20;
@@ -34,7 +34,7 @@ pub async fn apply(client: &kube::Client) {
     }
 }
 
-/// Taints the pending servers if a worker is ready. Returns the number of servers that are still pending.
+/// If a worker is ready, taints the servers that are waiting for the taint. Returns how many are still waiting.
 async fn once(client: &kube::Client) -> anyhow::Result<usize> {
     let nodes: Api<Node> = Api::all(client.clone());
     let servers = bounded(nodes.list(&ListParams::default().labels(CONTROL_PLANE))).await?;

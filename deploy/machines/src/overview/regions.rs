@@ -25,7 +25,7 @@ pub struct Region {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 pub struct Left {
     pub at_least: usize,
-    /// The count including components without a region, or `None` if the components couldn't be listed.
+    /// The count if components with an unknown region are included, or `None` if the components couldn't be listed.
     pub at_most: Option<usize>,
     pub needed: usize,
 }

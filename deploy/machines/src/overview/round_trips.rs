@@ -15,7 +15,7 @@ const METRIC: &str = "etcd_network_peer_round_trip_time_seconds";
 /// Time between two scrapes. The metric is cumulative, so only the difference between scrapes shows the current
 /// latency.
 const WINDOW: Duration = Duration::from_millis(400);
-/// How many windows to wait for a measurement of each pair. Members measure once a second.
+/// How many scrape intervals to wait until each pair of members has a new sample. Members take one every second.
 const WINDOWS: usize = 6;
 
 #[derive(Debug, Serialize)]

@@ -45,7 +45,7 @@ pub async fn answers(client: &kube::Client) -> Result<(), String> {
     )
 }
 
-/// Summarizes the failed checks in a `/readyz` response. Any other text is only joined into one line.
+/// Summarizes the failed checks in a `/readyz` response. Text in any other format is returned on a single line.
 pub(super) fn failed_checks(response: &str) -> String {
     let failed = response
         .lines()

@@ -8,7 +8,8 @@ use std::time::Duration;
 use trireme_config::flags::Location;
 use trireme_config::members::{self, KnownMember, Members};
 
-/// Timeout for a query through an API server, which may wait up to three times for each unresponsive member.
+/// Timeout for a query through an API server. The API server may itself run into up to three timeouts for each
+/// unresponsive member.
 const THROUGH_API: Duration = Duration::from_secs(15);
 
 #[derive(Debug, Default, Serialize)]
@@ -34,8 +35,8 @@ pub struct StoreMember {
     pub place: Location,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub message: Option<String>,
-    /// Whether the member wasn't queried. An API server skips members of an external store that aren't among its
-    /// endpoints.
+    /// Whether the member wasn't queried. With an external store, the API server queries only the members that are
+    /// among its configured endpoints.
     #[serde(skip)]
     pub was_skipped: bool,
 }
@@ -57,7 +58,7 @@ pub(super) async fn health(access: &Access) -> anyhow::Result<StoreHealth> {
         .context("the API server runs an earlier release")
 }
 
-/// Fills in missing member names from the saved list, which is needed if no member responds.
+/// Fills in missing member names from the saved member list. The names are missing if no member responds.
 fn with_names(mut health: StoreHealth, known: Vec<KnownMember>) -> StoreHealth {
     for known in known {
         let is_meant =

@@ -19,8 +19,8 @@ use trireme_host::files;
 
 const STAGE: &str = ".restore";
 const REPLACED: &str = "replaced-";
-/// Marker file of an incomplete store. `trireme kvstore snapshot restore` writes it, as earlier releases of this
-/// command did.
+/// Marker file of an incomplete store. `trireme kvstore snapshot restore` writes it, and so did `trireme restore` in
+/// earlier releases.
 const INCOMPLETE: &str = ".restoring";
 /// Files in the PKI directory, other than keys, that belong to the former cluster. Earlier releases left
 /// `store.snapshot` behind.
@@ -121,7 +121,8 @@ impl Exchange {
         let name = files::read(&self.marker())?;
         files::remove(&self.marker())?;
         for directory in [&self.directories.pki, &self.directories.server_data] {
-            // This succeeds only if nothing was set aside.
+            // Remove the directory for replaced files if it is empty. Otherwise this call fails, and the directory is
+            // kept.
             let _used = std::fs::remove_dir(directory.join(&name));
         }
         Ok(())
@@ -174,8 +175,8 @@ fn set_aside(aside: &Path, moved: &[PathBuf], copied: &[PathBuf]) -> anyhow::Res
     let partial = files::with_suffix(aside, "partial");
     let is_done = aside.exists();
     if is_done {
-        // Keep these too. They usually come from the earlier attempt, but the user may have moved the original files
-        // back.
+        // An earlier attempt has already set files aside. The files that are now in place usually come from that
+        // attempt, but keep them too, because the user may have moved the originals back.
         if !moved.is_empty() {
             let later = aside.join(format!("attempt-{}", entries(aside)?.len()));
             files::private_directory(&later)?;

@@ -52,7 +52,7 @@ impl PreviousConfig {
         read().context("this machine's configuration can't be read; correct or remove the file")
     }
 
-    /// Returns the machine options in `flags`, completed from the former configuration.
+    /// Returns the machine options in `flags`, taking omitted values from the configuration before the restore.
     pub fn machine(&self, flags: &Machine) -> Machine {
         let mut machine = flags.clone();
         if let Some(agent) = &self.agent {
@@ -185,7 +185,8 @@ fn defaults() -> anyhow::Result<Init> {
     }
 }
 
-/// Merges the `saved` server settings with the machine-specific ones of `new`. The server gets the store's only member.
+/// Merges the `saved` server settings with the machine-specific ones of `new`. The restored server runs the store's
+/// only member.
 fn on_this_machine(saved: Server, new: Server, remarks: &mut Vec<String>) -> Server {
     if !saved.external.urls.is_empty() {
         remarks.push(
@@ -246,8 +247,8 @@ fn agent(
     })
 }
 
-/// Removes each setting whose file is missing. Settings with the same first word are removed too, because they depend
-/// on each other.
+/// Removes each setting whose file is missing. Settings whose names start with the same word, such as `audit-`, are
+/// removed too, because they depend on each other.
 fn without(server: Server, missing: &[Missing], remarks: &mut Vec<String>) -> anyhow::Result<Server> {
     if missing.is_empty() {
         return Ok(server);

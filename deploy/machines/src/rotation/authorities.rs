@@ -120,7 +120,8 @@ pub struct Keys {
     accounts: Pair,
     /// The front-proxy CA, if the cluster has one. It signs the client certificate for calls to aggregated API servers.
     pub front_proxy: Option<Pair>,
-    /// `None` if an earlier release began the rotation; the encryption key then isn't rotated.
+    /// The keys that encrypt Secrets. `None` if an earlier release began the rotation, which then leaves them
+    /// unchanged.
     #[serde(default)]
     encryption: Option<Encryption>,
 }
@@ -188,8 +189,8 @@ impl Keys {
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Sealed {
     servers: Vec<u8>,
-    /// The same content as `servers`, encrypted with the new encryption key, which is the only one that servers keep in
-    /// the end.
+    /// The rotation's keys again, encrypted with the new encryption key. Servers need this copy after they have deleted
+    /// the old encryption key.
     #[serde(default)]
     servers_anew: Vec<u8>,
     /// The store CA pair for dedicated store members, encrypted once with the old and once with the new store CA key.
@@ -228,7 +229,7 @@ impl Sealed {
                 }
             }
         }
-        anyhow::bail!("{ENCRYPTION_KEY} isn't the cluster's")
+        anyhow::bail!("failed to decrypt the rotation's keys: {ENCRYPTION_KEY} isn't the cluster's key")
     }
 
     /// Returns the contents of a machine's key files after `step`.
@@ -250,7 +251,7 @@ impl Sealed {
                     return Ok(files);
                 }
             }
-            anyhow::bail!("store-ca.key isn't the cluster's");
+            anyhow::bail!("failed to decrypt the rotation's keys: store-ca.key isn't the cluster's key");
         }
         let keys = self.keys(id, directory)?;
         add("ca.crt", "ca.key", keys.api.after(step));

@@ -1,7 +1,7 @@
 //! `trireme keys rotate`: takes a cluster through the steps of a rotation and reports what it waits for.
 //!
-//! The command itself updates the data in the store: the front-proxy CA, the CAs that aggregated API servers trust, and
-//! service account tokens in Secrets.
+//! Each machine replaces its own files. This command updates what is kept in the store: the front-proxy CA, the CAs
+//! that aggregated API servers trust, and service account tokens in Secrets.
 
 use super::authorities::{Keys, Sealed, Step};
 use super::board::{Board, Record};
@@ -37,13 +37,13 @@ use trireme_host::{files, sudo};
 /// How long to wait for a slow or unreachable machine. After that, the command fails; running it again resumes the
 /// rotation. Every request is retried, because servers restart during the rotation.
 const PATIENCE: Duration = Duration::from_secs(1800);
-/// An API server that isn't listed this long after its turn began counts as gone.
+/// A restarted API server that still isn't in the list of servers this long after its turn began is considered gone.
 const RETURN: Duration = Duration::from_secs(90);
 
 /// The ConfigMap that tells aggregated API servers which CAs to trust.
 const AUTHENTICATION: &str = "extension-apiserver-authentication";
 const ACCOUNT_TOKEN: &str = "kubernetes.io/service-account-token";
-/// How many agents restart per second, on average.
+/// The average number of agents that restart per second during a rotation.
 const AGENTS: usize = 50;
 
 /// Whether a rotation is in progress. No machine can join during one.
@@ -186,8 +186,8 @@ impl Rotation {
         for server in access(&self.pki)?.api_servers().await? {
             machines.insert(host(&server).to_owned(), true);
         }
-        // Include servers that are down and therefore not listed. If skipped, they would come back with keys that
-        // nobody trusts.
+        // Use the machine records to include servers that are down. If skipped, those servers would come back with keys
+        // that nobody trusts.
         for machine in records::all(self.board.store()).await? {
             if machine.api.is_some() && (!machine.member || machines.contains_key(&machine.address)) {
                 machines.insert(machine.address, true);
@@ -196,13 +196,15 @@ impl Rotation {
         Ok(machines)
     }
 
-    /// Succeeds once the machine has finished the current step and is ready again. Otherwise gives it the turn if that
-    /// is safe, and fails with the reason to keep waiting. `began` is when the wait for this machine started.
+    /// Succeeds once the machine has finished the current rotation step and is ready again. Otherwise tells the machine
+    /// to perform the step, if the cluster can tolerate its restart, and returns the reason to keep waiting as an
+    /// error. `began` is when the wait for this machine started.
     async fn advance(&self, address: &str, has_api: bool, began: Instant) -> anyhow::Result<()> {
         let mut record = self.record.lock().await;
         if !self.machines().await?.contains_key(address) {
-            // An API server of an earlier release has no record, and isn't listed while it restarts.
-            ensure!(began.elapsed() >= RETURN, "it isn't ready again");
+            // A server of an earlier release writes no machine record, so it is missing from the list while it
+            // restarts.
+            ensure!(began.elapsed() >= RETURN, "the server isn't ready again yet");
             return Ok(());
         }
         let done = self.board.done().await?;
@@ -211,7 +213,7 @@ impl Rotation {
             .filter(|done| done.id == record.id && done.step == record.step);
         ensure!(
             done.is_none_or(|done| done.encryption) || !has_api || !self.keys.replace_encryption(),
-            "it runs an earlier release: upgrade it"
+            "the server runs an earlier release: upgrade it"
         );
         let (overview, _) = Overview::of_control_plane(&access(&self.pki)?).await;
         if done.is_some() {
@@ -219,7 +221,7 @@ impl Rotation {
                 .servers
                 .iter()
                 .any(|server| host(&server.name) == address);
-            ensure!(is_listed || !has_api, "it isn't ready again");
+            ensure!(is_listed || !has_api, "the server isn't ready again yet");
             return overview.is_well(address).map_err(anyhow::Error::msg);
         }
         if record.turn.as_deref() != Some(address) {
@@ -227,10 +229,10 @@ impl Rotation {
             record.turn = Some(address.to_owned());
             self.board.write(&record).await?;
         }
-        anyhow::bail!("it hasn't restarted; if it is lost, `trireme server remove` removes it")
+        anyhow::bail!("the machine hasn't restarted; if it is lost, `trireme server remove` removes it")
     }
 
-    /// Revokes all join tokens, because the bundles of server tokens contain the old keys.
+    /// Revokes all join tokens, because a token for servers gives access to an encrypted copy of the old keys.
     async fn revoke_tokens(&self) -> anyhow::Result<()> {
         let client = access(&self.pki)?.client;
         for token in tokens::list(&client).await? {
@@ -261,7 +263,7 @@ impl Rotation {
         let name = late.first().and_then(|node| node.metadata.name.as_deref());
         ensure!(
             late.is_empty(),
-            "{} of {} nodes have not followed yet, such as {}; `kubectl delete node` removes one that is lost",
+            "{} of {} nodes haven't confirmed the current CAs yet, such as {}; `kubectl delete node` removes a lost node",
             late.len(),
             nodes.len(),
             name.unwrap_or_default()

@@ -9,8 +9,8 @@ use support::Env;
 use trireme_config::pki::Pki;
 use trireme_config::store::Notes;
 
-/// Reads the current front-proxy CA, if there is one. If it can't be decrypted, returns a new one, so that a rotation
-/// repairs it.
+/// Reads the current front-proxy CA, if there is one. If the stored CA can't be decrypted, returns a newly generated
+/// one, so that a rotation replaces the unreadable CA.
 pub async fn read(env: &Env, store: &Notes, pki: &Path) -> anyhow::Result<Option<Key>> {
     let Some(stored) = store.bytes(FrontProxyCa::KEY).await? else {
         return Ok(None);
@@ -40,6 +40,9 @@ pub async fn write(env: &Env, store: &Notes, pki: &Path, key: Key) -> anyhow::Re
         .await?
         .map_or(0, |stored| stored.revision);
     let replaced = store.replace_bytes(FrontProxyCa::KEY, revision, &value).await?;
-    ensure!(replaced, "the front proxy's CA was changed at the same time");
+    ensure!(
+        replaced,
+        "the front proxy's CA was changed at the same time by another writer"
+    );
     Ok(())
 }

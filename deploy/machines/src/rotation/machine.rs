@@ -74,7 +74,8 @@ async fn look(
         step: record.step,
         encryption: files.contains_key(ENCRYPTION_KEY),
     };
-    // If the files are in place, this process already uses them, because it restarts right after replacing them.
+    // If the new key files are in place, this process already uses them, because it restarts right after installing
+    // them.
     if are_in(pki, &files) {
         board.tell(&address, &done).await?;
         *confirmed = Some(done);
@@ -108,7 +109,7 @@ fn prepare(env: &Env, server: &Server, shared: &Files, step: Step) -> anyhow::Re
     if step == Step::Use {
         let holders = server.holders();
         for holder in holders {
-            // Copy the old certificates first, so that the reissued ones keep their names.
+            // Copy the old certificates first, so that the reissued ones keep their subject alternative names.
             let (from, to) = (
                 Pki::new(pki).identity_files(*holder),
                 Pki::new(&next).identity_files(*holder),

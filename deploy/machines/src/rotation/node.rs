@@ -2,7 +2,7 @@
 //!
 //! An agent that finds different CAs there writes them to its CA file and restarts, which also gives its pods new
 //! tokens. It then requests certificates from the current CA, and confirms that with an annotation on its Node. On a
-//! server, the server writes the CA file, and the agent only restarts.
+//! machine that also runs a server, the server process writes the CA file, and the agent only restarts.
 
 use crate::restart::Restart;
 use crate::setup::as_node;

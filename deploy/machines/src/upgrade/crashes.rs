@@ -5,8 +5,8 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use trireme_host::process::Identity;
 
-/// A part restarts 2 s after it exits. If no process is seen for this long, it exits too quickly to be seen, or nothing
-/// restarts it.
+/// The server or agent is restarted 2 s after it exits. So if no process is seen for this long, either the process
+/// exits too quickly to be seen, or nothing restarts it.
 const ABSENT: Duration = Duration::from_secs(15);
 /// Number of exits that count as a crash loop. A single exit may have a transient cause.
 const ENDS: u32 = 2;
@@ -25,10 +25,10 @@ pub async fn noticed(find: impl Fn() -> Option<Identity>) -> anyhow::Error {
             (ended, seen) = (ended + 1, Instant::now());
         }
         if ended == ENDS {
-            return anyhow::anyhow!("it has ended {ENDS} times");
+            return anyhow::anyhow!("the process has ended {ENDS} times");
         }
         if seen.elapsed() >= ABSENT {
-            return anyhow::anyhow!("it exits right after its start, or nothing restarts it");
+            return anyhow::anyhow!("the process exits right after its start, or nothing restarts it");
         }
         sleep(LOOK).await;
     }
@@ -39,9 +39,9 @@ pub async fn noticed(find: impl Fn() -> Option<Identity>) -> anyhow::Error {
 /// # Errors
 /// Fails if the process isn't running, or exits within [`STEADY`].
 pub async fn outlasts(process: Option<Identity>) -> anyhow::Result<()> {
-    let process = process.context("it isn't running")?;
+    let process = process.context("the process isn't running")?;
     sleep(STEADY).await;
-    ensure!(process.is_alive(), "it has ended");
+    ensure!(process.is_alive(), "the process has ended");
     Ok(())
 }
 

@@ -1,12 +1,12 @@
 //! `trireme upgrade` on a machine that was set up by `init` or `join`.
 //!
-//! The binary is replaced on disk and each part is stopped gracefully. Then systemd or the foreground command restarts
-//! it with the new binary.
+//! The binary is replaced on disk, and the server and the agent are each stopped gracefully. Then systemd or the
+//! foreground command restarts them with the new binary.
 //!
 //! - A machine waits for its turn ([`super::turns`]). A server also waits until the cluster can tolerate its loss. A
 //!   machine that is down doesn't wait, because the upgrade may be what repairs it.
-//! - If a part doesn't start, the whole machine rolls back to the previous binary, and the other machines abort their
-//!   upgrades.
+//! - If the server or the agent doesn't start, the whole machine rolls back to the previous binary, and the other
+//!   machines abort their upgrades.
 
 use super::TURN;
 use super::release::{Installed, Release};
@@ -33,7 +33,7 @@ const TELLING: Duration = Duration::from_secs(30);
 
 struct Machine {
     env: Env,
-    /// The machine's parts, with the server first. This is never empty.
+    /// The machine's server and agent, in this order. At least one of them is present.
     services: Vec<Service>,
     attempt: Attempt,
     steps: Steps,
@@ -42,7 +42,8 @@ struct Machine {
 /// Installs the release on this machine and restarts everything with it.
 ///
 /// # Errors
-/// Fails if the machine isn't set up, the release has failed on another machine, or a part doesn't become ready.
+/// Fails if the machine isn't set up, the release has failed on another machine, or the server or agent doesn't become
+/// ready.
 pub async fn upgrade(pki: &Path, release: &Release, force: bool) -> anyhow::Result<()> {
     let env = Env::production();
     let mut services = Vec::new();
@@ -83,7 +84,7 @@ pub async fn upgrade(pki: &Path, release: &Release, force: bool) -> anyhow::Resu
 }
 
 impl Machine {
-    /// Whether the machine's first part is running and listening. A crash-looping part doesn't count.
+    /// Whether the machine's server, or on a worker its agent, is running and listening, and isn't crash-looping.
     async fn is_up(&self) -> bool {
         self.services[0].running().is_some() && self.services[0].serves().await
     }
@@ -153,8 +154,8 @@ impl Machine {
         Ok(installed)
     }
 
-    /// Restores the previous binary and restarts the `restarted` parts. Returns a message that says what the machine
-    /// runs now.
+    /// Restores the previous binary and restarts the services in `restarted` with it. Returns a message that says what
+    /// the machine runs now.
     async fn roll_back(
         &self,
         installed: &[Installed],
@@ -163,7 +164,7 @@ impl Machine {
     ) -> anyhow::Result<String> {
         ensure!(
             installed.iter().any(|installed| installed.previous.is_some()),
-            "it ran the same program before, so there is none to return to"
+            "this machine ran the same program before, so there is none to return to"
         );
         installed.iter().try_for_each(Installed::undo)?;
         for service in restarted {
@@ -204,7 +205,7 @@ impl Machine {
         Ok(permission)
     }
 
-    /// Returns the upgrade records that this machine can access. It takes its turn in the first one.
+    /// Returns the shared upgrade records that this machine can access. The first one is used to wait for its turn.
     fn boards(&self) -> anyhow::Result<Vec<Board>> {
         Ok(match &self.services[0].config {
             Config::Agent(agent) => {
@@ -221,7 +222,8 @@ impl Machine {
         })
     }
 
-    /// Reports the outcome and ends the turn. It tries at least once, even if `patience` is zero.
+    /// Reports the upgrade's outcome, and lets the next machine proceed. Tries at least once, even if `patience` is
+    /// zero.
     async fn tell(&self, outcome: Outcome, patience: Duration) {
         // Success on a server without an agent proves nothing for nodes, so it isn't reported to them.
         let has_agent = self.services.iter().any(|service| service.part == Part::Agent);

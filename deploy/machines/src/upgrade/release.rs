@@ -30,7 +30,7 @@ impl Release {
             .with_context(|| format!("failed to run {}", path.display()))?;
         ensure!(
             version.starts_with("trireme "),
-            "{} is another program",
+            "{} is another program, not trireme",
             path.display()
         );
         let digest = digest(&path).with_context(|| format!("failed to read {}", path.display()))?;
@@ -48,7 +48,7 @@ impl Release {
             let is_there = self.is(path);
             let previous = working.filter(|working| !self.is(working));
             let previous = previous.or((!is_there && path.exists()).then_some(path));
-            // Copy the release first, because it may be the `.previous` file that is about to be overwritten.
+            // Copy the new binary first. Its source may be the `.previous` file, which is about to be overwritten.
             if !is_there {
                 copy(&self.path, &fresh)?;
             }
@@ -89,7 +89,12 @@ impl Installed {
         let Some(previous) = &self.previous else {
             return Ok(());
         };
-        duplicate(previous, &self.path).with_context(|| format!("failed to put {} back", previous.display()))
+        duplicate(previous, &self.path).with_context(|| {
+            format!(
+                "failed to restore the previous program from {}",
+                previous.display()
+            )
+        })
     }
 }
 

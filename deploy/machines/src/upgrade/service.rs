@@ -34,20 +34,21 @@ enum Starter {
     Unknown,
 }
 
-/// The state that a restarted part must reach.
+/// The state that a restarted server or agent must reach.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Goal {
     Ready,
-    /// The part is ready and keeps running. This is required for a release that hasn't run on any machine yet.
+    /// The process is ready and keeps running. This is required for a release that hasn't run on any machine yet.
     Steady,
-    /// The part listens and keeps running. It can't become ready without a working cluster.
+    /// The process listens and keeps running. Used with `--force` or on a machine that was down, because readiness
+    /// needs a working cluster.
     Started,
 }
 
 pub struct Service {
     pub part: Part,
     pub config: Config,
-    /// The path of the part's binary.
+    /// The path of the server's or the agent's binary.
     pub program: PathBuf,
     pki: PathBuf,
     starter: Starter,
@@ -55,7 +56,7 @@ pub struct Service {
 }
 
 impl Service {
-    /// Looks up a part and its supervisor. Returns `None` if the part isn't set up on this machine.
+    /// Looks up the server or the agent, and what supervises it. Returns `None` if `part` isn't set up on this machine.
     pub fn find(env: &Env, pki: &Path, part: Part) -> anyhow::Result<Option<Self>> {
         let file = config(pki, part);
         if !file.exists() {
@@ -86,12 +87,13 @@ impl Service {
         processes::of_part(&self.pki, self.part)
     }
 
-    /// Whether the part is running or has a known supervisor, so that something is expected to start the new binary.
+    /// Whether something is expected to start the new binary: true if this service is running or has a known
+    /// supervisor.
     pub fn is_restarted(&self) -> bool {
         !matches!(self.starter, Starter::Unknown) || self.running().is_some()
     }
 
-    /// Whether the part accepts connections. An API server, store member or agent does so even without a quorum.
+    /// Whether this service accepts connections. An API server, store member or agent does so even without a quorum.
     pub async fn serves(&self) -> bool {
         let member = match &self.config {
             Config::Server(server) if server.external.urls.is_empty() => Some(server.address),
@@ -104,10 +106,10 @@ impl Service {
         }
     }
 
-    /// Restarts the part, and waits until the new process has reached `goal`.
+    /// Restarts this service, and waits until the new process has reached `goal`.
     ///
     /// # Errors
-    /// Fails if the part keeps exiting, or doesn't reach the goal in time.
+    /// Fails if the process keeps exiting, or doesn't reach the goal in time.
     pub async fn restart(&self, goal: Goal) -> anyhow::Result<()> {
         let old = self.running().map(|running| running.identity);
         let since = self.env.clock.now();
@@ -144,7 +146,7 @@ impl Service {
         }
     }
 
-    /// Returns the last lines of the part's log, formatted for an error message.
+    /// Returns the last lines of this service's log, formatted for an error message.
     pub fn last_words(&self) -> String {
         let words = match &self.starter {
             Starter::Systemd => systemd::last_words(self.part),
@@ -176,7 +178,7 @@ impl Service {
             .with_context(|| format!("nothing listens on {address}"))
     }
 
-    /// Checks that the part is ready. A Node's condition only counts if it was reported after `since`.
+    /// Checks that this service is ready. A Node's condition only counts if it was reported after `since`.
     async fn is_ready(&self, since: Timestamp) -> anyhow::Result<()> {
         self.listens().await?;
         let server = match &self.config {
@@ -198,7 +200,7 @@ impl Service {
         let own = own.context("the store doesn't list this machine's member")?;
         ensure!(
             own.healthy,
-            "its member of the store: {}",
+            "this machine's member of the store isn't healthy: {}",
             own.message.unwrap_or_default()
         );
         Ok(())

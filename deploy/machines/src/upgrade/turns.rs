@@ -19,10 +19,11 @@ const KEY: &str = "/registry/trireme/upgrade";
 /// Name of the nodes' ConfigMap, and of its Role and RoleBinding.
 const NAME: &str = "trireme-upgrade";
 const RECORD: &str = "record";
-/// A turn expires if it isn't renewed for this long. That is enough to restart both parts and to roll back.
+/// A machine's exclusive turn to upgrade expires if it isn't renewed for this long. That is enough to restart the
+/// server and the agent, and to roll back.
 const TURN_SECONDS: i64 = 900;
-/// A failure extends the turn by this long. Earlier releases don't know about failures, but give up after waiting half
-/// an hour.
+/// After a failed upgrade, the machine keeps its turn for this long. That also stops machines with earlier releases,
+/// which ignore recorded failures but give up after waiting half an hour for their turn.
 const FAILURE_SECONDS: i64 = 3600;
 
 /// A machine, and the digest of the release that it installs.
@@ -38,7 +39,7 @@ struct Record {
     /// The machine that is being upgraded. Its turn expires at `until`, in seconds since the Unix epoch.
     holder: String,
     until: i64,
-    /// Whether the holder has finished its turn.
+    /// Whether the machine in `holder` has finished its upgrade attempt.
     over: bool,
     failed: Option<Attempt>,
     /// The digest of the last release that was installed successfully on a machine.
@@ -56,8 +57,8 @@ pub enum Permission {
 }
 
 impl Record {
-    /// Returns the record to write in order to take the turn. If no write is needed or allowed, the error holds the
-    /// decision.
+    /// Returns the record that the machine must write to take its turn. If no write is needed or allowed, returns `Err`
+    /// with the decision whether to proceed, wait or stop.
     fn take(&self, attempt: &Attempt, is_node: bool, now: i64) -> Result<Self, Permission> {
         // A failed release is blocked everywhere except on the machine where it failed, which may retry.
         let failed = self.failed.as_ref();
@@ -199,7 +200,7 @@ impl Board {
                 }
             }
         };
-        ensure!(written, "another machine took its turn first");
+        ensure!(written, "another machine took its turn to upgrade first");
         Ok(())
     }
 }

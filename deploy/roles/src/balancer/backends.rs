@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 const UNREADY_FOR: Duration = Duration::from_secs(15);
 /// How often a connection to an unready server checks whether another server is ready.
 const LOOK: Duration = Duration::from_secs(1);
-/// Upper limit for the response time that is used to extend timeouts.
+/// Timeouts grow with a server's measured response time, but that time is capped at this value.
 const SLOWEST: Duration = Duration::from_secs(1);
 
 /// The state of a server.
@@ -184,7 +184,11 @@ impl Backend {
             changed
         });
         if changed {
-            tracing::info!(server = self.address, ?health, "API server");
+            tracing::info!(
+                server = self.address,
+                ?health,
+                "the API server's health has changed"
+            );
         }
     }
 }

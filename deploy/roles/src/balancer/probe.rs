@@ -17,13 +17,13 @@ use trireme_host::output::explain;
 
 /// Delay between the end of one probe and the next.
 const INTERVAL: Duration = Duration::from_millis(500);
-/// Probe timeout. An API server needs up to two seconds to notice an unresponsive store, and clients drop a connection
-/// after four.
+/// Probe timeout. It exceeds the two seconds that an API server may need to notice an unresponsive store, and the four
+/// seconds after which clients drop a connection.
 const PATIENCE: Duration = Duration::from_secs(5);
 /// How long a running server may take for a TLS handshake.
 const HELLO: Duration = Duration::from_secs(2);
-/// After this long without a response, check whether the server is partitioned. Its machine then completes no TCP
-/// handshake, which even a busy machine would.
+/// After this long without a response, try a TCP handshake to tell a partitioned server from a busy one. A busy machine
+/// still completes the handshake, but a partitioned one doesn't.
 const SUSPICION: Duration = Duration::from_secs(1);
 
 /// Probes one server.

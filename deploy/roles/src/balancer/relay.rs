@@ -59,7 +59,7 @@ async fn relay_once(
                 return ended.map_err(Missed::Client);
             }
             Err(Missed::Server(error)) => {
-                tracing::debug!(server = address, %error, "trying another server");
+                tracing::debug!(server = address, %error, "the connection to this API server failed; trying another server");
                 backend.refused();
                 last = error;
             }

@@ -28,7 +28,7 @@ impl Address for Machine {
     }
 
     async fn hold(&self) -> io::Result<()> {
-        // The /32 prefix keeps the kernel from choosing it as the source address for outgoing connections.
+        // The /32 prefix keeps the kernel from choosing the virtual IP as the source address for outgoing connections.
         let words = format!(
             "address replace {}/32 dev {} valid_lft {LIFETIME_SECONDS} preferred_lft {LIFETIME_SECONDS}",
             self.address,
@@ -72,7 +72,7 @@ impl Machine {
                 "no Ethernet link of this machine is up in the subnet of {address}"
             ))
         })?;
-        // Reject the machine's own address, which it would otherwise lose on release.
+        // Reject the machine's own address. Releasing the virtual IP would otherwise remove that address.
         if subnets(&link).any(|(own, length)| own == address && length < 32) {
             return Err(io::Error::other(format!(
                 "{address} is this machine's own address"
@@ -90,7 +90,7 @@ pub fn check(address: Ipv4Addr) -> anyhow::Result<()> {
         let mut edges = nets.flat_map(|net| [net.network(), net.broadcast()]);
         ensure!(
             !edges.any(|edge| edge == address),
-            "it isn't the address of a host"
+            "a subnet's network or broadcast address isn't the address of a host"
         );
         let (mut sender, mut receiver) = open(&link)?;
         for _ in 0..PROBES {
@@ -98,7 +98,10 @@ pub fn check(address: Ipv4Addr) -> anyhow::Result<()> {
             let sent_at = Instant::now();
             while sent_at.elapsed() < PROBE_WAIT {
                 if let Some(owner) = receiver.next().ok().and_then(|frame| arp::owner(frame, address)) {
-                    bail!("the machine with the MAC address {} has it", MacAddr::from(owner));
+                    bail!(
+                        "the machine with the MAC address {} already has it: choose an unused IP address",
+                        MacAddr::from(owner)
+                    );
                 }
             }
         }

@@ -100,7 +100,7 @@ fn between(cluster: &Cluster, which: &cli::Links) -> anyhow::Result<Vec<Link>> {
     let mut machines = resolve(cluster, &which.machines)?.into_iter();
     let from = machines.next().context("a machine is required")?;
     let to = machines.next();
-    ensure!(to.as_ref() != Some(&from), "{from} is given twice");
+    ensure!(to.as_ref() != Some(&from), "the machine {from} is given twice");
     let there = Link {
         from: Some(from.clone()),
         to: to.clone(),
@@ -123,7 +123,12 @@ fn resolve(cluster: &Cluster, machines: &[String]) -> anyhow::Result<Vec<String>
         let found = cluster.profile.machine(name).map(|machine| machine.name.clone());
         found
             .or_else(|| known.contains(name).then(|| name.clone()))
-            .with_context(|| format!("no machine `{name}`; machines: {}", known.join(", ")))
+            .with_context(|| {
+                format!(
+                    "the cluster has no machine `{name}`; machines: {}",
+                    known.join(", ")
+                )
+            })
     };
     machines.iter().map(find).collect()
 }

@@ -7,11 +7,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::Duration;
 
-/// The name of the host as a link endpoint. Everything in the switch's namespace, including the load balancer, is the
-/// endpoint [`CONTROL_PLANE`].
+/// The name of the host as a link endpoint. All processes in the switch's namespace, including the load balancer, share
+/// the endpoint name [`CONTROL_PLANE`].
 pub const HOST: &str = "host";
 
-/// One direction between two machines; `None` stands for all machines.
+/// One direction of traffic between two machines. An endpoint that is `None` matches all machines.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Link {
     pub from: Option<String>,

@@ -1,4 +1,5 @@
-//! The switch's rules for nftables: which frames it drops, and which it hands to the forwarder.
+//! The nftables rules of the cluster's bridge (the "switch"). They drop frames, or redirect them to the forwarder
+//! process, which delays them.
 
 use super::links::{HOST, Link, Links};
 use crate::cluster::forwarder::{self, PORT as DELAYED};
@@ -13,7 +14,7 @@ use trireme_host::command::run_with_input;
 /// The name of our nftables tables in the `bridge` and `netdev` families.
 const TABLE: &str = "trireme_faults";
 
-/// The MAC address of each endpoint whose frames pass through the forwarder.
+/// The MAC address of each link endpoint whose frames are delayed by the forwarder process.
 type Addresses<'a> = BTreeMap<&'a str, String>;
 
 /// Replaces all rules in one transaction.
@@ -138,7 +139,9 @@ pub fn port(profile: &Profile, name: &str) -> anyhow::Result<String> {
     if name == HOST {
         return Ok(network::HOST_PORT.to_owned());
     }
-    let machine = profile.machine(name).with_context(|| format!("{name} is gone"))?;
+    let machine = profile
+        .machine(name)
+        .with_context(|| format!("the machine {name} no longer exists"))?;
     Ok(network::port(machine))
 }
 
