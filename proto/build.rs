@@ -4,7 +4,7 @@ use prost_types::FileDescriptorSet;
 use protox::prost::Message as _;
 use std::path::{Path, PathBuf};
 
-/// Messages with passwords or tokens. `src/secret.rs` determines what a log contains of them.
+/// Messages with passwords or tokens. `src/secret.rs` implements `Debug` for them without the secrets.
 const SECRET: [&str; 9] = [
     ".authpb.User",
     ".etcdserverpb.AuthUserAddRequest",
@@ -28,7 +28,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "etcd",
         &["etcdserverpb.proto", "v3electionpb.proto", "v3lockpb.proto"],
     )?;
-    // For the JSON gateway, which reads and writes messages by their descriptors.
+    // The descriptors are saved for the JSON gateway, which reads and writes messages by reflection.
     let out = PathBuf::from(std::env::var("OUT_DIR")?);
     std::fs::write(out.join("etcd.descriptors"), etcd.encode_to_vec())?;
     compile("cri", &["runtime.proto"])?;
@@ -43,7 +43,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
 
 fn compile(folder: &str, files: &[&str]) -> Result<FileDescriptorSet, Box<dyn std::error::Error>> {
     let descriptors = protox::compile(files, [folder])?;
-    // `Bytes` for keys and values, so that a value is shared on its way from the socket to the log, not copied.
+    // Keys and values use `Bytes`, so that they aren't copied on their way from the socket to the raft log.
     tonic_prost_build::configure()
         .bytes(".")
         .skip_debug(SECRET)

@@ -1,4 +1,5 @@
-//! Generates a view for each type in `kubeschema`'s table, with one module for each API group and version.
+//! Generates a view (a typed accessor for JSON) for each type in `kubeschema`'s table, with one module for each API
+//! group and version.
 
 use kubeschema::{Field, Presence, Scalar, Table, Type, TypeDef};
 use std::collections::BTreeMap;
@@ -40,7 +41,7 @@ fn view(table: &Table, def: &TypeDef) -> String {
     )
 }
 
-/// Returns the constant that names `field`, and the method that reads it.
+/// Generates the source code of the constant that names `field`, and of the method that reads the field.
 fn reader(table: &Table, field: &Field) -> String {
     let (json, method) = (&field.json, method_name(&field.json));
     let constant = method.trim_end_matches('_').to_uppercase();
@@ -62,7 +63,7 @@ fn reader(table: &Table, field: &Field) -> String {
     )
 }
 
-/// Returns the method of `Edit` that leads to `field`, if the field holds structs.
+/// Generates the `Edit` method that accesses `field`, if the field holds a struct or a list of structs.
 fn editor(table: &Table, field: &Field) -> Option<String> {
     let (json, method) = (&field.json, method_name(&field.json));
     let (ty, body) = match &field.ty {

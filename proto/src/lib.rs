@@ -1,5 +1,6 @@
-//! The wire contracts: etcd v3 (clients and API servers), raft between members, CRI v1 (container runtimes), CSI v1
-//! (storage drivers), DRA v1 (device drivers), device plugins v1beta1 and what monitoring asks about devices.
+//! Generated code for the gRPC protocols: etcd v3 (clients and API servers), raft between members, CRI v1 (container
+//! runtimes), CSI v1 (storage drivers), DRA v1 (device drivers), device plugins v1beta1 and the kubelet's PodResources
+//! API.
 //!
 //! `cargo xtask gen-proto` writes the `.proto` files under `etcd/` and `cri/`.
 
@@ -56,7 +57,7 @@ pub mod csi {
     tonic::include_proto!("csi.v1");
 }
 
-/// Dynamic Resource Allocation v1: the services of device drivers for a node.
+/// Dynamic Resource Allocation v1: the services that device drivers provide to the kubelet.
 pub mod dra {
     tonic::include_proto!("k8s.io.kubelet.pkg.apis.dra.v1");
 }
@@ -66,12 +67,12 @@ pub mod device_plugin {
     tonic::include_proto!("v1beta1");
 }
 
-/// Which containers have which devices, v1.
+/// The kubelet's PodResources API v1, which reports the devices that are assigned to each container.
 pub mod pod_resources {
     tonic::include_proto!("v1");
 }
 
-/// How plugins of a node introduce themselves.
+/// The kubelet's plugin registration API, through which drivers on a node register themselves.
 pub mod plugins {
     tonic::include_proto!("pluginregistration");
 }

@@ -115,9 +115,9 @@ pub(crate) struct Field {
 pub(crate) struct Fold {
     pub kind: FoldKind,
     pub range: Node,
-    /// The loop variable. If there is only one, it is the item of a list or the key of a map.
+    /// The loop variable. Without a `second` variable, it is bound to each item of a list or each key of a map.
     pub variable: String,
-    /// If there is a second variable, the first one is the index or key, and this one the value.
+    /// The optional second loop variable, which is bound to the value. `variable` is then the index or key.
     pub second: Option<String>,
     pub filter: Option<Node>,
     pub body: Node,
@@ -134,7 +134,7 @@ pub(crate) enum FoldKind {
     List,
     /// `transformMap`: keeps the keys, with `body` as the values.
     Map,
-    /// `transformMapEntry`: `body` is a map whose entries are added.
+    /// `transformMapEntry`: `body` returns a map, whose entries are added to the result.
     MapEntry,
 }
 

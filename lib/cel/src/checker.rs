@@ -133,7 +133,7 @@ impl Checker<'_> {
                 ty
             }
         };
-        // Resolve the type now to enforce the size limit, before an enclosing expression can double it.
+        // Resolve the type now to enforce the size limit, before an enclosing expression can double its size.
         self.substitutions.resolve(&ty, false);
         let ty = if self.substitutions.is_exhausted() {
             Type::Error
@@ -171,8 +171,8 @@ impl Checker<'_> {
         Type::object(name)
     }
 
-    /// Returns the type of a literal's element. An optional element (`?x`) must have an optional type, which is
-    /// unwrapped.
+    /// Returns the type of an element of a list, map or object literal. An optional element (`?x`) must have an
+    /// optional type, which is unwrapped.
     fn given(&mut self, at: u32, ty: Type, optional: bool) -> Type {
         if !optional {
             return ty;
@@ -350,7 +350,7 @@ impl Checker<'_> {
         )
     }
 
-    /// Checks the types of `condition ? a : b`. Some macros expand to this too.
+    /// Checks the types of `condition ? a : b`. Some macros also expand to a conditional.
     fn choice(&mut self, at: u32, given: &[Type; 3]) -> Type {
         let result = self.fresh();
         let wanted = [Type::Bool, result.clone(), result.clone()];

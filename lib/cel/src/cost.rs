@@ -1,8 +1,9 @@
 //! The cost of expressions: measured while they run, and estimated in advance from the declared sizes.
 //!
-//! One cost unit is about 50 ns in upstream's implementation. Both follow `interpreter/runtimecost.go` and
-//! `checker/cost.go` of `cel-go`, and `staging/src/k8s.io/apiserver/pkg/cel/library/cost.go` of Kubernetes 1.36.
-//! Whether a rule is accepted depends on the estimate, so the same rules must pass.
+//! One cost unit is about 50 ns in upstream's implementation. The measurement and the estimate follow
+//! `interpreter/runtimecost.go` and `checker/cost.go` of `cel-go`, and
+//! `staging/src/k8s.io/apiserver/pkg/cel/library/cost.go` of Kubernetes 1.36. The estimate decides whether a validation
+//! rule is accepted, so it must accept the same rules as upstream's.
 
 mod estimate;
 mod range;
@@ -25,7 +26,7 @@ pub(crate) const STRUCT: u64 = 40;
 const TRAVERSAL: f64 = 0.1;
 /// The cost of a regex per character of the pattern. It is multiplied by the cost of traversing the input.
 const PATTERN: f64 = 0.25;
-/// The cost of an authorization check. At most two fit within an expression's cost limit.
+/// The cost of an authorization check. At most two checks fit within an expression's cost limit.
 const AUTHORIZATION: u64 = 350_000;
 
 fn scaled(size: u64, factor: f64) -> u64 {

@@ -39,7 +39,7 @@ pub enum ListKind {
     Map(Vec<String>),
 }
 
-/// The maximum size of a request body, which bounds values that declare no size.
+/// The maximum size of a request body. It is the size limit for values whose schema sets none.
 pub const MAX_REQUEST_BYTES: u64 = 3 * 1024 * 1024;
 
 impl Decl {
@@ -74,7 +74,7 @@ impl Decl {
         }
     }
 
-    /// Declares an object. `fields` have their JSON names; those that can't be escaped are inaccessible to expressions.
+    /// Declares an object. `fields` uses the JSON names. Expressions can't access a field whose name can't be escaped.
     pub fn object(name: &str, fields: impl IntoIterator<Item = (String, Decl)>) -> Self {
         let fields = fields
             .into_iter()
@@ -118,7 +118,7 @@ impl Decl {
             DeclKind::Simple(_) => {}
             DeclKind::List(of, _) | DeclKind::Map(of) => of.objects(found),
             DeclKind::Object { name, fields } => {
-                // Keep the outermost declaration of a recursive type, because the inner ones have no fields.
+                // Keep the outermost declaration of a recursive type, because its nested declarations have no fields.
                 if !found.contains_key(name) {
                     found.insert(Arc::clone(name), Arc::clone(self));
                     fields.values().for_each(|field| field.objects(found));

@@ -1,7 +1,7 @@
 //! The CEL variable `device`, which DRA selectors in DeviceClasses and ResourceClaims use.
 //!
-//! Follows `staging/src/k8s.io/dynamic-resource-allocation/cel/compile.go` of Kubernetes 1.36: attributes and capacities
-//! are grouped by domain, and a name without a domain belongs to the driver's.
+//! Follows `staging/src/k8s.io/dynamic-resource-allocation/cel/compile.go` of Kubernetes 1.36: attributes and
+//! capacities are grouped by domain, and a name without a domain belongs to the driver's domain.
 
 use crate::decl::Decl;
 use crate::env::Env;
@@ -39,7 +39,7 @@ pub enum Attribute<'a> {
     Version(&'a str),
 }
 
-/// A device has a value that can't be parsed. Each message is complete without a source.
+/// The error for a device value that can't be parsed. Each message includes its cause, so there is no `source()`.
 #[derive(Debug, thiserror::Error)]
 pub enum DeviceError {
     #[error("attribute {0}: parse semantic version: {1}")]

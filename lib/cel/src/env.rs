@@ -28,8 +28,8 @@ impl Env {
         self
     }
 
-    /// Declares `variables.NAME`, whose value is another expression. Call [`crate::Run::compute`] in the same order as
-    /// these declarations.
+    /// Declares `variables.NAME`, whose value is another expression. The variables must later be passed to
+    /// [`crate::Run::compute`] in the order in which they were declared.
     pub fn computed(&mut self, name: &str, ty: Type) {
         self.computed.push((name.to_owned(), ty));
     }

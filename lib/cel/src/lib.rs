@@ -16,8 +16,8 @@
 //! [`Decl`] declares the types and sizes of values, for example from a CRD's schema, and [`Env::estimate`] uses them to
 //! bound an expression's cost. [`Device`] is the input of DRA device selectors.
 //!
-//! The root manifest explains why no published crate is used. The crate reads no clock and does no I/O; the time zone
-//! database is compiled in.
+//! The workspace's `Cargo.toml` explains why no existing CEL crate is used. This crate reads no clock and does no I/O;
+//! the time zone database is compiled in.
 
 mod ast;
 mod checker;

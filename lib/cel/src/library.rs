@@ -1,7 +1,7 @@
 //! The functions of the language and of Kubernetes' extensions.
 //!
-//! Each file declares its functions with their signatures, written as text, and implements them over [`Value`]s. An
-//! implementation sees only arguments that fit one of its signatures.
+//! Each file declares its functions with their signatures, written as text, and implements them over [`Value`]s. A
+//! function is only called with arguments that match one of its signatures.
 
 mod authorization;
 mod conversion;
@@ -92,7 +92,7 @@ pub(crate) fn overloads(name: &str) -> Option<&'static [Overload]> {
     all.get(name).map(Vec::as_slice)
 }
 
-/// The type with this name, as `type(x) == NAME` uses it.
+/// Returns the type that `name` denotes in an expression such as `type(x) == NAME`.
 pub(crate) fn type_named(name: &str) -> Option<Type> {
     Some(match name {
         "list" => Type::list(Type::Dyn),

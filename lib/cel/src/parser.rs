@@ -200,7 +200,7 @@ impl Parser {
     fn negate_literal(&mut self) {
         self.negated = Some(self.next);
         match &mut self.lexemes[self.next].token {
-            // The lexer has already turned the magnitude of `i64::MIN` into a negative number.
+            // The lexer has already stored 9223372036854775808 as `i64::MIN`, so that value stays unchanged.
             Token::Literal(Literal::Int(number)) => *number = number.checked_neg().unwrap_or(*number),
             Token::Literal(Literal::Double(number)) => *number = -*number,
             _ => {}
@@ -359,7 +359,7 @@ impl Parser {
     }
 }
 
-/// The error for a token after a dot that isn't a name.
+/// Returns the error for a dot that is followed by something other than a name.
 fn not_a_name(found: &Lexeme) -> Issue {
     let message = format!("no viable alternative at input '.{}'", found.text);
     Issue::syntax(found.at, message)

@@ -35,7 +35,7 @@ pub struct Run<'a> {
     variables: Vec<(&'a str, Value<'a>)>,
     computed: Vec<Computed<'a>>,
     locals: Vec<Value<'a>>,
-    /// The cost limit of all expressions together.
+    /// The limit on the total cost of all expressions in this run.
     budget: u64,
     spent: u64,
     /// The total cost at which the current expression is aborted.
@@ -48,7 +48,7 @@ pub struct Run<'a> {
 struct Computed<'a> {
     name: &'a str,
     program: &'a Program,
-    /// The cached result, evaluated on first use.
+    /// The variable's cached value. It is computed when the variable is first used.
     value: Option<Outcome<'a>>,
 }
 
@@ -63,7 +63,7 @@ impl<'a> Run<'a> {
         Self::with_budget(u64::MAX)
     }
 
-    /// Creates a run in which all expressions together may cost `budget`. Each one is also limited to
+    /// Creates an evaluation context with a total cost limit of `budget`. Each expression is also limited to
     /// [`PER_CALL_LIMIT`].
     pub fn with_budget(budget: u64) -> Self {
         Self {
@@ -87,8 +87,8 @@ impl<'a> Run<'a> {
         self
     }
 
-    /// Adds the next of the variables that were declared by [`crate::Env::computed`]. It is evaluated when an expression
-    /// first uses it, and not again.
+    /// Sets the expression of a composited variable. Calls must have the same order as those of
+    /// [`crate::Env::computed`]. The variable is evaluated at most once, when an expression first uses it.
     pub fn compute(&mut self, name: &'a str, program: &'a Program) -> &mut Self {
         self.computed.push(Computed {
             name,
@@ -109,7 +109,8 @@ impl<'a> Run<'a> {
     /// Fails on a runtime error, or if a cost limit is exceeded.
     pub fn evaluate(&mut self, program: &'a Program) -> Outcome<'a> {
         self.limit = self.budget.min(self.spent.saturating_add(PER_CALL_LIMIT));
-        // Composited variables outlive an expression, so the allowance is only reset if there are none.
+        // The memory and work limits are reset only if there are no composited variables, whose cached values outlive
+        // an expression.
         if self.computed.is_empty() {
             self.allowance = Allowance::FULL;
         }
@@ -210,7 +211,7 @@ impl<'a> Run<'a> {
             return value.clone();
         }
         let (name, program) = (found.name, found.program);
-        // The variable's expression indexes its locals from zero, so give it an empty scope.
+        // A composited variable's expression numbers its own local variables from zero, so it needs an empty scope.
         let locals = std::mem::take(&mut self.locals);
         let value = self.eval(&program.root).map_err(|error| {
             if error.is_cost() {
@@ -268,7 +269,7 @@ impl<'a> Run<'a> {
         let mut args = Vec::with_capacity(call.args.len() + 1);
         if let Some(target) = &call.target {
             args.push(self.eval(target)?);
-            // The alternative to an absent value is only evaluated if it is needed.
+            // `or` and `orValue` short-circuit: their argument isn't evaluated if the optional has a value.
             if let (Value::Optional(Some(value)), "or" | "orValue") = (&args[0], call.function.as_str()) {
                 self.charge(1)?;
                 let whole = call.function == "or";

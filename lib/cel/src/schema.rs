@@ -1,7 +1,7 @@
 //! Converts the structural schemas of CRDs to CEL declarations.
 //!
-//! Follows `staging/src/k8s.io/apiserver/pkg/cel/common/schemas.go` of Kubernetes 1.36. Where a schema sets no maximum
-//! size, it is derived from the maximum size of a request.
+//! Follows `staging/src/k8s.io/apiserver/pkg/cel/common/schemas.go` of Kubernetes 1.36. If a schema sets no maximum
+//! size for a value, the limit is derived from the maximum size of a request.
 
 use crate::decl::{Decl, DeclKind, ListKind, MAX_REQUEST_BYTES, escape};
 use crate::types::Type;
@@ -137,7 +137,7 @@ fn length_of(schema: &Value) -> Option<u64> {
     Some(bound(schema, "maxLength")?.saturating_mul(4))
 }
 
-/// Adds `apiVersion`, `kind` and the metadata fields that rules may access to a resource's schema.
+/// Extends a resource's schema with `apiVersion`, `kind` and the metadata fields that validation rules may read.
 fn with_metadata(schema: &Value) -> Value {
     let text = json!({"type": "string"});
     let mut full = schema.clone();

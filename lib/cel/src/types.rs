@@ -7,9 +7,11 @@ use std::cell::Cell;
 use std::fmt;
 use std::sync::Arc;
 
-/// The most type nodes that one unification or substitution may visit. Each `{x: x}` doubles the size of a type.
+/// The maximum number of type nodes that one unification or substitution may visit. Each `{x: x}` doubles the size of a
+/// type.
 const MAX_PARTS: u32 = 1024;
-/// The most list, map and optional types that the checker may visit, plus as many again per KiB of source.
+/// The base limit on how many list, map and optional types the checker may visit. Each KiB of source raises the limit
+/// by this number.
 const CONTAINERS: usize = 20_000;
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Default)]
@@ -33,7 +35,7 @@ pub enum Type {
     List(Arc<Type>),
     Map(Arc<(Type, Type)>),
     Optional(Arc<Type>),
-    /// An object with declared fields, by name.
+    /// An object type with declared fields, identified by its type name.
     Object(Arc<str>),
     /// One of Kubernetes' own types, which have functions and no fields.
     Opaque(&'static str),
@@ -77,7 +79,7 @@ impl Type {
         matches!(self, Self::Dyn | Self::Error)
     }
 
-    /// Whether all values have the same size, for cost estimates.
+    /// Whether all values of this type have the same size. Cost estimates use this.
     pub(crate) fn is_scalar(&self) -> bool {
         match self {
             Self::Bool | Self::Double | Self::Duration | Self::Int | Self::Timestamp | Self::Uint => true,
@@ -168,7 +170,7 @@ impl Substitutions {
         }
     }
 
-    /// Whether types have exceeded a size limit. All later results are invalid.
+    /// Whether type inference has exceeded a size limit. If so, all types inferred afterwards are invalid.
     pub(crate) fn is_exhausted(&self) -> bool {
         self.containers_left.get() == 0
     }
@@ -196,7 +198,8 @@ impl Substitutions {
         self.replaced.push((id, self.types[index].replace(ty)));
     }
 
-    /// Replaces type parameters with their inferred types. Unbound ones are kept, or become `dyn` if `last` is true.
+    /// Replaces type parameters with their inferred types. An unbound parameter becomes `dyn` if `last` is true, and is
+    /// kept otherwise.
     pub(crate) fn resolve(&self, ty: &Type, last: bool) -> Type {
         self.parts.set(0);
         self.substitute(ty, last)
@@ -217,7 +220,7 @@ impl Substitutions {
         }
     }
 
-    /// Unifies all pairs of types. If any pair fails, no inferred parameter is kept.
+    /// Unifies all pairs of types. If any pair fails, all bindings made by this call are rolled back.
     pub(crate) fn fit_all<'t>(&mut self, pairs: impl Iterator<Item = (&'t Type, &'t Type)>) -> bool {
         let before = self.replaced.len();
         for (a, b) in pairs {
@@ -293,7 +296,7 @@ enum Fit {
     Taken,
 }
 
-/// The more general one of two compatible types.
+/// Returns the more general of two compatible types.
 pub(crate) fn most_general<'t>(a: &'t Type, b: &'t Type) -> &'t Type {
     if is_less_specific(a, b) { a } else { b }
 }

@@ -259,7 +259,7 @@ impl<'a> Value<'a> {
         Self::Int(i64::try_from(length).unwrap_or(i64::MAX))
     }
 
-    /// The value as the key of a map. A double is equivalent to the integer with the same value.
+    /// Converts the value to a map key. A double is equivalent to the integer with the same value.
     pub(crate) fn key(&self) -> Result<Key<'a>, EvalError> {
         match self {
             Self::Bool(value) => Ok(Key::Bool(*value)),

@@ -6,7 +6,7 @@ use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Span, Timestamp, Zoned};
 
 const MINUTE: i64 = 60;
-/// A schedule without a match within this many years never matches, for example 31 February.
+/// How many years ahead the search looks. A schedule with no match in that time, such as 31 February, is never due.
 const YEARS: i16 = 5;
 
 impl Schedule {
@@ -25,8 +25,8 @@ impl Schedule {
         }
     }
 
-    /// The last time up to `until` at which the schedule is due, given that it was due at `due`. The effort doesn't
-    /// depend on the number of times in between.
+    /// Returns the last scheduled time up to `until`. `due` must be a known scheduled time. This doesn't step through
+    /// all the scheduled times in between.
     pub fn latest(&self, due: Timestamp, until: Timestamp) -> Timestamp {
         if let When::Every(every) = &self.when {
             let elapsed = until.duration_since(due).as_secs().max(0);
@@ -99,7 +99,7 @@ impl Fields {
 }
 
 /// Returns the start of `date`, even if a clock change skips midnight. If clocks were set back across midnight, that
-/// may be before `from`. The result is then the next minute, so that the search always advances.
+/// start may be before `from`. The result is then one minute after `from`, so that the search always advances.
 fn skip_to(date: Date, from: &Zoned) -> Option<Zoned> {
     let start = date
         .to_datetime(Time::midnight())

@@ -1,6 +1,6 @@
 //! The errors of parsing a schedule.
 
-/// Why a text isn't a schedule. Each message is upstream's, and is complete without a source.
+/// Why a text isn't a schedule. The messages are upstream's. Each includes its cause, so there is no `source()`.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ParseError {
     #[error("empty spec string")]

@@ -123,7 +123,7 @@ fn range(text: &str, bounds: &Bounds) -> Result<(u64, bool), ParseError> {
     let step = match parts.as_slice() {
         [_] => 1,
         [_, step] => {
-            // A step without an end applies up to the last value.
+            // `N/STEP` has no explicit end, so the range extends to the field's maximum.
             if span.len() == 1 {
                 end = bounds.max;
             }
@@ -150,7 +150,7 @@ fn range(text: &str, bounds: &Bounds) -> Result<(u64, bool), ParseError> {
 
 fn value(text: &str, bounds: &Bounds) -> Result<u64, ParseError> {
     let lower = text.to_lowercase();
-    // Names are numbered from the lowest value of their field.
+    // The names of months and weekdays are numbered from the minimum value of their field.
     match (bounds.min..).zip(bounds.names).find(|(_, name)| **name == lower) {
         Some((value, _)) => Ok(value),
         None => number(text),

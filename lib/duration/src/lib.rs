@@ -57,7 +57,7 @@ pub fn parse(text: &str) -> Result<i64, ParseError> {
                 return Err(ParseError::UnknownUnit { unit, text });
             }
         };
-        // Go scales the fraction in floating point, which decides the last nanosecond.
+        // The fraction is scaled in floating point, as in Go, so that it is rounded to the same nanosecond.
         let (numerator, places) = leading_number(fraction);
         let denominator = (0..places).fold(1.0, |power, _| power * 10.0);
         total += i128::from(count) * i128::from(unit);
@@ -69,8 +69,8 @@ pub fn parse(text: &str) -> Result<i64, ParseError> {
     }
 }
 
-/// Parses a duration in a flag or a configuration file. Besides Go's syntax, these accept forms such as `2 hours`,
-/// `1h 30m` and `PT90S`.
+/// Parses a duration in a flag or a configuration file. Besides Go's syntax, this function accepts forms such as
+/// `2 hours`, `1h 30m` and `PT90S`.
 ///
 /// # Errors
 /// When the text has none of these forms.
@@ -109,7 +109,7 @@ fn decimal(nanos: u64, unit: u64) -> String {
     text.trim_end_matches('0').trim_end_matches('.').to_owned()
 }
 
-/// Splits off the leading characters that match.
+/// Removes and returns the leading characters of `text` for which `matches` is true.
 fn take<'a>(text: &mut &'a str, matches: fn(char) -> bool) -> &'a str {
     let (head, tail) = text.split_at(text.find(|c| !matches(c)).unwrap_or(text.len()));
     *text = tail;
@@ -128,7 +128,7 @@ fn leading_number(digits: &str) -> (u64, usize) {
     (value, digits.len())
 }
 
-/// Quotes a text like Go's package `time`, which escapes control characters and everything beyond ASCII by bytes.
+/// Quotes `text` as Go's `time` package does: control characters and non-ASCII characters are escaped byte by byte.
 fn quote(text: &str) -> String {
     let escaped = text.bytes().map(|byte| match byte {
         b'"' | b'\\' => format!("\\{}", char::from(byte)),

@@ -1,15 +1,16 @@
-//! Lets the types of `k8s-openapi` read whatever an API server accepts.
+//! Adapts API responses so that `k8s-openapi` can deserialize every object that an API server accepts.
 //!
-//! Those types are stricter than the API, and one value that they reject fails a whole list. So the adapter sits below
-//! all typed calls. It checks each response against the schema in one pass, and rewrites only what doesn't fit.
+//! Those types are stricter than the API, and one value that they reject fails a whole list. So all typed API calls
+//! pass through this adapter. It checks each response against the schema in one pass, and rewrites only what doesn't
+//! fit.
 //!
 //! Invariants:
-//! - A valid value that the types can't hold is replaced by a stand-in. In requests, each stand-in becomes the original
-//!   again, also in a copy in another object. See `stand_ins.rs`.
+//! - A valid value that the types can't hold is replaced by a placeholder, called a stand-in. In requests, each
+//!   stand-in is converted back to the original value, even if it was copied into another object. See `stand_ins.rs`.
 //! - A wrong `apiVersion` or `kind` is corrected, as upstream does.
-//! - An object with any other value that doesn't fit is unreadable. It stays in lists and watches, without that value
-//!   and with a mark: see [`is_unreadable`]. A get of it fails, and so does writing it back.
-//! - Reports name the object and the field, never a value.
+//! - An object with any other value that doesn't fit is unreadable. Lists and watches return the object without that
+//!   value, and mark it: see [`is_unreadable`]. Getting or updating the object fails.
+//! - Errors and log messages name the object and the field, never a value.
 
 mod check;
 mod inbound;
@@ -30,7 +31,7 @@ use route::Route;
 use slot::Slot;
 use tower::BoxError;
 
-/// The annotation that marks an unreadable object. It isn't a valid key, so no user can set it.
+/// The annotation that marks an unreadable object. It isn't a valid annotation key, so no user can set it.
 const UNREADABLE: &str = "trireme: unreadable";
 
 /// Whether a part of the object was dropped because it couldn't be deserialized. The object exists, but callers must
@@ -84,7 +85,7 @@ pub(crate) async fn send(
     Ok(Response::from_parts(head, body.boxed_unsync()))
 }
 
-/// Adapts the complete lines of a watch in `data`. An incomplete last line is kept in `partial`.
+/// Adapts each complete line in `data`, a chunk of a watch response. An incomplete last line is kept in `partial`.
 fn events(route: &Route, partial: &mut BytesMut, data: &[u8]) -> Bytes {
     use std::io::BufRead as _;
     let mut complete = BytesMut::new();

@@ -9,7 +9,7 @@ use std::time::{Duration, SystemTime};
 use support::tls::{ClientTls, Identity, IdentityFiles, TlsError};
 use tokio::time::Instant;
 
-/// How often files are checked for changes.
+/// How often the client certificate's files are checked for changes.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// How a client authenticates.
@@ -117,7 +117,7 @@ impl ClientHandle {
     /// Uses `credentials` for all new requests. Requests in progress keep the old ones.
     ///
     /// # Errors
-    /// When they can't be parsed; the old ones stay.
+    /// When the new credentials can't be parsed. The old credentials then stay in use.
     pub fn replace(&self, credentials: &Credentials) -> Result<(), ClientError> {
         let mut active = self.active.write();
         let next = active.generation + 1;
@@ -125,7 +125,7 @@ impl ClientHandle {
         Ok(())
     }
 
-    /// The servers that the client knows.
+    /// Returns the client's list of API servers.
     pub fn servers(&self) -> &Servers {
         &self.servers
     }

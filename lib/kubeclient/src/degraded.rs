@@ -1,13 +1,14 @@
-//! The reasons why a leader that holds its lease can't work. The leader writes them into the Lease, where API servers
-//! read them.
+//! Reasons why an elected leader can't do its work although it holds the lease. The leader writes the reason into the
+//! Lease, from which API servers read it.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A loop counts as stuck after this time. It exceeds the request timeout, so that one slow webhook doesn't count.
+/// A control loop is considered stuck after this long without progress. This is longer than the request timeout, so one
+/// slow webhook call doesn't make a loop look stuck.
 const STUCK_AFTER: Duration = Duration::from_secs(90);
 
-/// A health check that runs before each write of the lease. It gets the time since the election.
+/// A health check that runs before each write of the lease. Its argument is the time since the leader was elected.
 pub(crate) type Check = Arc<dyn Fn(Duration) -> Option<Degraded> + Send + Sync>;
 
 /// The reason why a leader can't work. It names a resource or a loop, never an object.

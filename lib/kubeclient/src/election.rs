@@ -2,11 +2,14 @@
 //!
 //! Invariants:
 //! - No write of a leader is stored after another candidate has taken its lease, however long the write was in flight.
-//!   The store checks that in the write's transaction; see `term.rs`. So safety depends on no clock.
-//! - With a server that doesn't support fencing, the protection is upstream's: the leader measures from before it sent
-//!   a renewal, and stops writing 5 s before its lease ends. A candidate measures from when it saw that renewal.
-//! - A lease is taken over only from the exact version that was watched for its duration (`resourceVersion`).
-//! - A slow leader keeps working. It announces a duration that fits its measured writes; see `timing.rs`.
+//!   The store checks the lease's holder in the write's transaction (fencing; see `term.rs`), so safety doesn't depend
+//!   on clocks.
+//! - With a server that doesn't support fencing, only timing protects writes, as upstream. The leader counts the lease
+//!   duration from just before it sent a renewal, and stops writing 5 s before the lease ends. A candidate counts from
+//!   when it saw that renewal.
+//! - A candidate takes over a lease only at a `resourceVersion` that it has seen unchanged for the whole lease
+//!   duration.
+//! - A slow leader keeps working. It extends the lease duration to fit the latency of its writes; see `timing.rs`.
 //!
 //! Names and fields follow client-go's `tools/leaderelection`.
 
@@ -60,12 +63,12 @@ impl LeaderElectionConfig {
     }
 }
 
-/// The error that the lease has been lost, or may have been.
+/// The error that is returned when the leader has lost its lease, or may have lost it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("leadership lost")]
 pub struct LeadershipLost;
 
-/// A candidate in a leader election. It watches the lease from its creation on.
+/// A candidate in a leader election. It starts to watch the lease as soon as it is created.
 pub struct LeaderElection {
     requests: Arc<LeaseRequests>,
     config: LeaderElectionConfig,
@@ -148,8 +151,8 @@ impl LeaderElection {
         }
     }
 
-    /// Runs `work` whenever this candidate leads, until cancelled. `work` is dropped when the lease is lost; it
-    /// gets the leadership to fence its writes with. The lease is released at the end.
+    /// Runs `work` whenever this candidate leads, until cancelled. `work` receives the `Leadership`, with which it
+    /// fences its writes. Its future is dropped when the lease is lost. The lease is released at the end.
     pub async fn run<W, F>(&self, cancel: &CancellationToken, mut work: W)
     where
         W: FnMut(Leadership) -> F,
@@ -159,7 +162,7 @@ impl LeaderElection {
             tracing::info!(
                 lease = self.config.name,
                 identity = self.identity,
-                "became the leader"
+                "acquired the lease and became the leader"
             );
             tokio::select! {
                 biased;
@@ -215,7 +218,7 @@ impl LeaderElection {
                         let error = &error as &dyn std::error::Error;
                         tracing::warn!(lease = self.config.name, error, "failed to acquire the lease");
                     }
-                    // The wait starts again, because the leader can't renew its lease either while the API is down.
+                    // Restart the wait for the lease to expire: while the API is down, the leader can't renew it.
                     observed.since = Instant::now();
                     sleep(self.env.random.jitter(RETRY, 1.0)).await;
                 }
@@ -223,8 +226,8 @@ impl LeaderElection {
         }
     }
 
-    /// Whether the lease was renewed after all. It is read directly, because our watch may be stalled. If that read was
-    /// slow, a renewal may be delayed too, so this waits for the same time again.
+    /// Whether a lease that seems expired has in fact been renewed. The lease is read from the API server, because the
+    /// watch may be stalled. A slow read suggests slow renewals, so this then waits as long again as the read took.
     async fn is_renewed_late(
         &self,
         observed: &mut Observed,
@@ -324,7 +327,8 @@ impl Leadership {
         self.term.stop.cancel();
         let task = self.task.lock().await.take();
         if let Some(task) = task {
-            // The task has its own timeout. If it panicked, the lease simply expires.
+            // The renewal task, which releases the lease, has its own timeout. If it panicked, the lease simply
+            // expires.
             let _ = task.await;
         }
         self.term.lost.cancel();

@@ -16,14 +16,15 @@ use tokio::sync::{Semaphore, mpsc};
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
-/// Number of events that wait to be written. More are dropped, because an event must never delay its sender.
+/// The maximum number of events waiting to be written. Further events are dropped, because an event must never delay
+/// its sender.
 const BACKLOG: usize = 4096;
 /// Number of concurrent writes.
 const IN_FLIGHT: usize = 16;
-/// An identical event within this time of the last one increases its count (client-go: 10 minutes).
+/// If an event repeats within this time, the count of the existing Event is increased (client-go: 10 minutes).
 const AGGREGATION: Duration = Duration::from_secs(600);
-/// Number of remembered series. Beyond this, the one that was used least recently is forgotten and starts again
-/// (client-go: 4096).
+/// The maximum number of event series that are tracked. Beyond this, the least recently used series is forgotten, so
+/// its next event creates a new object (client-go: 4096).
 const MAX_SERIES: usize = 4096;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -93,7 +94,7 @@ impl EventRecorder {
             message: message.into(),
         };
         if self.sender.try_send(occurrence).is_err() {
-            tracing::debug!("dropped an event, because the queue is full");
+            tracing::debug!("dropped an event, because the queue of unwritten events is full");
         }
     }
 }
@@ -114,7 +115,7 @@ struct Writer {
     series: BTreeMap<SeriesKey, Series>,
     /// The series in order of their last use, for LRU eviction.
     oldest: BTreeMap<u64, SeriesKey>,
-    /// The number of occurrences so far. It orders `oldest`.
+    /// The number of events recorded so far. It provides the keys of `oldest`.
     uses: u64,
 }
 

@@ -20,7 +20,7 @@ use support::{Backoff, Env, panics};
 use tokio_util::task::AbortOnDropHandle;
 
 /// The backoff after a failed watch. The first retry is quick, because another server is usually available. The maximum
-/// is short, because stale data costs more than a failed connection.
+/// delay is short, because a stale cache is worse than a failed connection attempt.
 const RETRY_INITIAL: Duration = Duration::from_millis(50);
 const RETRY_MAX: Duration = Duration::from_secs(2);
 
@@ -81,7 +81,7 @@ where
         let store = writer.store().clone();
         let progress = Arc::new(Progress::new(resource));
         let (reported, random) = (Arc::clone(&progress), env.random.fork());
-        // After a panic, a new list replaces the contents of the store.
+        // After a panic, the task restarts and lists again, which replaces the contents of the cache.
         let task = tokio::spawn(async move {
             panics::supervise("informer", || {
                 let backoff = Backoff::new(RETRY_INITIAL, RETRY_MAX, random.clone());
@@ -106,7 +106,8 @@ where
     }
 
     /// Lists again and waits for the result. The cache then contains every write made before this call. A new leader
-    /// waits for this before it acts on its warm cache. Subscribers aren't notified of unchanged objects.
+    /// waits for this before it acts on the cache that it filled while on standby. Subscribers aren't notified of
+    /// unchanged objects.
     pub async fn refreshed(&self) {
         let mut mine = 0;
         self.progress.wanted.send_modify(|wanted| {
@@ -118,7 +119,7 @@ where
         let _ = done.wait_for(|done| *done >= mine).await;
     }
 
-    /// Returns why the cache is unreliable at the moment, if it is.
+    /// Returns the reason why the cache is currently unreliable, or `None` if it is healthy.
     pub fn degraded(&self) -> Option<Degraded> {
         if !self.store.is_synced() {
             return Some(Degraded::NotListed(self.progress.resource.clone()));
@@ -132,7 +133,7 @@ where
     }
 }
 
-/// Lists and watches until dropped. Starts again with a list when one is requested.
+/// Lists and watches until the future is dropped. Lists again whenever a refresh is requested.
 async fn list_and_watch<K, S>(
     start: impl Fn() -> S,
     writer: &Writer<K>,
@@ -144,8 +145,8 @@ async fn list_and_watch<K, S>(
 {
     let mut wanted = progress.wanted.subscribe();
     loop {
-        // The counter is read before the list starts, so that the list is newer than every refresh request that it
-        // satisfies.
+        // Read the number of requested refreshes before listing, so that this list only satisfies requests made before
+        // it began.
         let number = *wanted.borrow_and_update();
         let mut stream = std::pin::pin!(start());
         let mut listed = Vec::new();

@@ -2,13 +2,13 @@
 //! election and events.
 //!
 //! Invariants:
-//! - Every byte goes through `Env::net`, every delay through tokio time, every random choice through `Env::random`:
+//! - All network I/O uses `Env::net`, all delays use tokio time, and all randomness comes from `Env::random`. So
 //!   components built on this crate run unchanged inside a simulation.
 //! - A dead server never blocks a client: connections are checked by HTTP/2 pings and replaced.
-//! - A client prefers a near server that is ready, and returns to it after a failure.
+//! - A client prefers a ready server with low latency, and returns to that server once it recovers from a failure.
 //! - Servers and credentials of a client can be replaced while it runs.
-//! - No change of an object is lost between an [`Informer`] and its subscribers; intermediate states may be.
-//! - Whatever an API server accepts can be read, and no object keeps another from being read.
+//! - The subscribers of an [`Informer`] always get an object's latest state, but may miss intermediate states.
+//! - Every object that an API server accepts can be deserialized, and one malformed object doesn't fail a whole list.
 
 mod adapter;
 mod client;

@@ -2,8 +2,8 @@
 //!
 //! Invariants (as in client-go's `util/workqueue`):
 //! - A key is queued at most once, however often it is added.
-//! - A key is never processed twice at the same time. If it is added while it is being processed, it waits.
-//! - Work that is abandoned is queued again, so no key is forgotten.
+//! - A key is never processed twice at the same time. A key added during its processing waits until that ends.
+//! - If a worker drops a key without finishing it, the key is queued again.
 
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -13,7 +13,7 @@ use support::Random;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-/// The cap for delays, which may come from users' objects. It keeps the clock from overflowing.
+/// The maximum delay. Delays may come from users' objects, and a huge one would overflow an `Instant`.
 const MAX_DELAY: Duration = Duration::from_secs(365 * 86_400);
 
 /// A queue of keys. Cheap to clone; any number of workers may take from it.
@@ -29,7 +29,7 @@ struct Shared<T: Ord + Clone> {
 
 struct State<T> {
     ready: VecDeque<T>,
-    /// When the key at the front of `ready` got there.
+    /// The time at which the first key in `ready` reached the front.
     first_since: Instant,
     /// All keys that need work: those in `ready`, and those that wait until work on the same key ends.
     dirty: BTreeSet<T>,
@@ -74,7 +74,7 @@ impl<T: Ord + Clone> Queue<T> {
         self.0.notify.notify_one();
     }
 
-    /// Adds `key` after `delay`. If it is already scheduled earlier, that time is kept.
+    /// Adds `key` after `delay`. If the key is already scheduled for an earlier time, the earlier time is kept.
     pub fn add_after(&self, key: T, delay: Duration) {
         if delay.is_zero() {
             return self.add(key);
@@ -110,7 +110,7 @@ impl<T: Ord + Clone> Queue<T> {
         self.add_after(key, self.0.random.jitter(delay, 0.2));
     }
 
-    /// Failures of `key` since it was last forgotten.
+    /// Returns how often `key` has failed since the last call of `forget` for it.
     pub fn failures(&self, key: &T) -> u32 {
         self.state().failures.get(key).copied().unwrap_or(0)
     }
@@ -129,7 +129,7 @@ impl<T: Ord + Clone> Queue<T> {
         self.len() == 0
     }
 
-    /// How long keys have waited without a worker taking any.
+    /// Returns how long the first ready key has been waiting at the front of the queue, or zero if no key is ready.
     pub fn stalled_for(&self) -> Duration {
         let state = self.state();
         if state.ready.is_empty() {
@@ -169,8 +169,8 @@ impl<T: Ord + Clone> Queue<T> {
                     state.dirty.remove(&key);
                     state.processing.insert(key.clone());
                     if !state.ready.is_empty() || !state.due.is_empty() {
-                        // Another worker is woken, because one notification may stand for several keys, and this worker
-                        // may have been the one that waited for the next delayed key.
+                        // Wake another worker. More keys may be ready, because notifications are merged. Also, some
+                        // worker must take over waiting for the next delayed key.
                         self.0.notify.notify_one();
                     }
                     return Some(Processing {
@@ -240,8 +240,8 @@ impl<T: Ord + Clone> State<T> {
     }
 }
 
-/// A key that is being processed. If this is dropped without a result, for example by a leader that lost its lease,
-/// the key returns to the queue at once.
+/// A key that is being processed. If this guard is dropped before a result is reported, for example by a leader that
+/// lost its lease, the key returns to the queue at once.
 pub struct Processing<T: Ord + Clone> {
     key: T,
     queue: Queue<T>,

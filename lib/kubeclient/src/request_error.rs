@@ -5,8 +5,8 @@ use std::fmt;
 
 /// A failed API request.
 ///
-/// It prints the server's message where [`kube::Error`] prints the whole `Status` as debug output. It also doesn't
-/// repeat the text of its cause.
+/// It displays only the server's message, whereas [`kube::Error`] displays the whole `Status` as debug output. It also
+/// doesn't repeat the text of its cause.
 #[derive(Debug)]
 pub struct RequestError(pub kube::Error);
 
@@ -29,7 +29,7 @@ impl fmt::Display for RequestError {
 
 impl Error for RequestError {
     fn source(&self) -> Option<&(dyn Error + 'static)> {
-        // The message already includes the direct cause.
+        // Skip the direct cause, because `Display` already prints it.
         self.0.source()?.source()
     }
 }

@@ -1,4 +1,5 @@
-//! The list of API servers. Clients keep working after all the original servers have been replaced.
+//! The list of API servers. It is updated at run time, so clients keep working even if all the configured servers are
+//! replaced.
 
 use parking_lot::RwLock;
 use std::sync::Arc;
@@ -22,7 +23,7 @@ impl Servers {
         }))
     }
 
-    /// Replaces the discovered servers. An empty list is ignored: it must be wrong, since a server has sent it.
+    /// Replaces the discovered servers. An empty list is ignored, because at least the server that sent it exists.
     pub fn learn(&self, servers: Vec<String>) {
         if !servers.is_empty() {
             *self.0.learned.write() = servers;

@@ -3,12 +3,13 @@
 //!
 //! Invariants:
 //! - A request is retried only if no server can have seen it, or if it only reads.
-//! - A connection gets no further requests once it fails, misses a ping, or keeps a caller waiting until it gives up.
-//!   The next request goes to the next server ([`choice`]).
-//! - Watches have their own connection, so that a burst of events doesn't delay other responses. They are ended
-//!   if their server is not ready or is distant, and another one is ready ([`prober`]). Their callers resume them there.
-//! - A leader's write carries its fence. If a server doesn't support fencing, the write is sent only while the lease is
-//!   valid.
+//! - A connection gets no further requests once it fails, misses a ping, or is so slow that a caller gives up. The next
+//!   request goes to the next server ([`choice`]).
+//! - Watches have their own connection, so that a burst of events doesn't delay other responses. If their server is
+//!   unready or has high latency and another server is ready, the watches are ended ([`prober`]). Their callers then
+//!   resume them on the other server.
+//! - A leader's write carries the fencing header. If a server doesn't support fencing, the write is sent only while the
+//!   lease is valid.
 
 mod channel;
 mod choice;
@@ -52,15 +53,15 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(65);
 const SUSPECT_AFTER: Duration = Duration::from_millis(400);
 /// If connecting takes longer than this and a few round trips, the next server is tried at the same time.
 const HEAD_START: Duration = Duration::from_millis(500);
-/// While all servers reject requests, a channel switches servers at most this often.
+/// The minimum time between switches to another API server while all servers reject requests.
 const MIN_SWITCH_INTERVAL: Duration = Duration::from_secs(1);
-/// A path that every server serves without its store.
+/// A path that every API server can serve without accessing the store.
 const PING: &str = "/livez/ping";
 
 pub(crate) type ResponseBody = UnsyncBoxBody<Bytes, hyper::Error>;
 
-/// A request extension. After this time without a response, further requests go to another server, while this request
-/// continues.
+/// An `http` request extension. If the request gets no response within this time, later requests go to another server.
+/// The request itself isn't cancelled.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct LateAfter(pub Duration);
 
@@ -112,7 +113,7 @@ impl Drop for AbandonGuard<'_> {
 }
 
 struct ExchangeError {
-    /// Whether no byte of the request was sent, so that it can be repeated.
+    /// Whether the failure occurred before any of the request was sent, so that a retry is safe.
     unseen: bool,
     source: BoxError,
 }
@@ -278,8 +279,8 @@ impl Transport {
         }
     }
 
-    /// Whether the connection's server supports fencing. Every response shows that, so a new connection is pinged
-    /// first.
+    /// Whether the connection's server supports fencing. A header in every response shows this, so a connection that
+    /// has had no response yet is pinged first.
     async fn understands_fences(
         &self,
         channel: &Channel,
@@ -319,15 +320,15 @@ impl Transport {
         self.choice().order(&servers.current(), &servers.reserves())
     }
 
-    /// Stops using `connection` and moves its server to the end of the order.
+    /// Stops using `connection`, and marks its server as failed so that other servers are tried first.
     fn leave(&self, channel: &Channel, connection: &Connection) {
         if channel.drop_if(|current| current.is_same(connection)) {
             self.choice().suspect(connection.server());
         }
     }
 
-    /// Sends further requests to `server`, and ends the watches on other servers. A single failed request doesn't move
-    /// watches.
+    /// Sends further requests to `server`, and ends the watches on other servers. Watches stay on a server whose
+    /// failure no probe has confirmed yet.
     fn move_to(&self, server: &str) {
         self.0.calls.drop_if(|current| current.server() != server);
         let is_left = |other: &str| other != server && !self.choice().is_unconfirmed_suspect(other);
@@ -436,6 +437,6 @@ fn absolute(uri: &Uri, connection: &Connection) -> Uri {
         Scheme::HTTP
     });
     parts.authority = connection.server().parse::<Authority>().ok();
-    // This only fails for an invalid server name, for which the connection has failed already.
+    // Building the URI only fails for an invalid server name, and then connecting would already have failed.
     Uri::from_parts(parts).unwrap_or_else(|_| uri.clone())
 }

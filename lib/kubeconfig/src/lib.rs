@@ -58,11 +58,11 @@ pub enum Pem {
 pub enum Error {
     #[error(transparent)]
     Yaml(#[from] yaml::Error),
-    #[error("it has no current-context")]
+    #[error("the kubeconfig has no current-context")]
     NoCurrentContext,
-    #[error("it has no {kind} {name:?}")]
+    #[error("the kubeconfig is incomplete: it has no {kind} {name:?}")]
     NoEntry { kind: &'static str, name: String },
-    #[error("{key}-data isn't a PEM text in base64")]
+    #[error("the kubeconfig field {key}-data isn't base64-encoded PEM")]
     Base64 { key: &'static str },
 }
 
@@ -100,7 +100,7 @@ impl Kubeconfig {
         Ok(yaml::from_slice(bytes)?)
     }
 
-    /// The cluster and the user of the current context. If it names no user, there are no credentials.
+    /// Returns the cluster and the user of the current context. If the context names no user, the user is empty.
     ///
     /// # Errors
     /// When there is no current context, or an entry is missing.
@@ -157,7 +157,7 @@ impl User {
 }
 
 impl Pem {
-    /// Returns the embedded `data` of `key` if there is any, otherwise the path of `file`.
+    /// Returns the inline `data` if it isn't empty, otherwise the path of `file`. `key` names the setting in errors.
     fn choose(key: &'static str, data: &str, file: &str, directory: &Path) -> Result<Option<Self>, Error> {
         // The `base64` program wraps its output, and Go ignores the line breaks.
         let bytes = STANDARD.decode(data.replace(['\r', '\n'], "")).ok();

@@ -3,8 +3,9 @@
 //! Every rule is a pure function, without I/O, a clock or hash maps. Each module names its source in Kubernetes 1.36,
 //! and assumes that release's default feature gates.
 //!
-//! Most rules take the types of `k8s-openapi`. The API server holds JSON, so it implements
-//! [`resources::PodResources`] and builds a [`selector::Selector`] without decoding. It decodes only for quotas.
+//! Most rules take the types of `k8s-openapi`. The API server keeps objects as JSON, so it implements
+//! [`resources::PodResources`] and builds a [`selector::Selector`] directly on the JSON. It decodes objects into those
+//! types only for quotas.
 
 pub mod names;
 pub mod node_affinity;

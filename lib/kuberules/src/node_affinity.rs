@@ -10,7 +10,7 @@ const NAME_FIELD: &str = "metadata.name";
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct NodeTerms(Vec<NodeTerm>);
 
-/// A term of a node selector. All requirements must hold, but a term without any matches nothing.
+/// A term of a node selector. All requirements must hold, but an empty term matches no node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NodeTerm {
     labels: Selector,
@@ -32,7 +32,8 @@ impl NodeTerms {
         self.0.iter().map(NodeTerm::size).sum()
     }
 
-    /// Returns the only nodes that can match, if every term lists nodes by name. DaemonSet pods are pinned this way.
+    /// If every term selects nodes by name, returns those names; no other node can match. DaemonSet pods are pinned
+    /// this way.
     pub fn names(&self) -> Option<Vec<&str>> {
         let mut names = Vec::new();
         for term in &self.0 {

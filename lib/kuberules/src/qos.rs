@@ -24,8 +24,8 @@ impl QosClass {
 
 /// Computes the class from CPU and memory: from the pod-level resources if there are any, otherwise from all containers.
 ///
-/// A missing request counts as the limit, as it would after defaulting. Unlike in upstream's `ComputePodQOS`, an empty
-/// `spec.resources` doesn't hide the containers' resources.
+/// A missing request is taken to equal the limit, as it would after defaulting. Unlike in upstream's `ComputePodQOS`,
+/// an empty `spec.resources` doesn't hide the containers' resources.
 pub fn qos_class(pod: &impl PodResources) -> QosClass {
     let (mut any, mut guaranteed) = (false, true);
     let mut visit = |requests: Amounts, limits: Amounts| {

@@ -1,4 +1,4 @@
-//! What an object uses of a ResourceQuota, and which quotas it is in the scope of. Admission and the quota controller
+//! Computes an object's ResourceQuota usage, and which quotas' scopes it matches. Admission and the quota controller
 //! both write `status.used`, so they must agree. Source: `pkg/quota/v1/evaluator/core`.
 //!
 //! A resource is named with its group, as in `pods` or `deployments.apps`.
@@ -23,7 +23,7 @@ const PODS: &str = "pods";
 const SERVICES: &str = "services";
 const CLAIMS: &str = "persistentvolumeclaims";
 const DEVICE_CLAIMS: &str = "resourceclaims.resource.k8s.io";
-/// The resources whose objects can also be counted without the prefix `count/`.
+/// The resources whose object count a quota can also limit by the plain name, without the prefix `count/`.
 const LEGACY_COUNTS: [&str; 6] = [
     "configmaps",
     CLAIMS,
@@ -48,7 +48,7 @@ pub struct Usage {
 }
 
 impl Usage {
-    /// Returns the usage of an object that is only counted.
+    /// Returns the usage of an object that counts only towards an object count quota.
     pub fn of_object(resource: &str) -> Self {
         let mut amounts = Amounts::from([(format!("count/{resource}"), number(1))]);
         if LEGACY_COUNTS.contains(&resource) {
@@ -58,7 +58,8 @@ impl Usage {
         Self { amounts, scopes }
     }
 
-    /// Returns the usage of an object in JSON. Only the resources that use more than a count are decoded.
+    /// Returns the usage of an object in JSON. The JSON is decoded only for kinds, such as pods, that use more quota
+    /// than their object count.
     ///
     /// # Errors
     /// Fails if the object doesn't fit its type in `k8s-openapi`.
@@ -94,7 +95,8 @@ impl Usage {
         })
     }
 
-    /// Returns the usage of a pod. One that has finished, or whose [`expiry`] is before `now`, uses only `count/pods`.
+    /// Returns the usage of a pod. A pod that has finished, or whose [`expiry`] is before `now`, uses only
+    /// `count/pods`.
     pub fn of_pod(pod: &Pod, now: Option<Timestamp>) -> Self {
         let mut usage = Self::of_object(PODS);
         usage.scopes = Scopes::of_pod(pod);
@@ -110,7 +112,7 @@ impl Usage {
         };
         for (name, amount) in resources::requests(pod, options) {
             usage.set(format!("requests.{name}"), amount);
-            // Extended resources are tracked only with the prefix.
+            // Extended resources are tracked only under names with the prefix `requests.`.
             if is_compute(&name) || is_huge_page(&name) {
                 usage.set(name, amount);
             }
@@ -160,7 +162,8 @@ impl Usage {
         usage
     }
 
-    /// Counts devices by class. Among the alternatives of a request, the largest number for each class counts.
+    /// Returns the usage of a ResourceClaim: the number of devices in each class. If a request has alternatives, each
+    /// class is charged the largest count that any alternative asks for.
     pub fn of_device_claim(claim: &ResourceClaim) -> Self {
         let mut usage = Self::of_object(DEVICE_CLAIMS);
         let devices = claim.spec.devices.iter();
@@ -193,14 +196,14 @@ impl Usage {
     }
 }
 
-/// Returns when a deleted pod stops counting, so that a pod that is stuck doesn't block its successor.
+/// Returns when a terminating pod stops counting towards quotas, so that a stuck pod doesn't block its replacement.
 pub fn expiry(pod: &Pod) -> Option<Timestamp> {
     let deleted = pod.metadata.deletion_timestamp.as_ref()?.0;
     let grace = SignedDuration::from_secs(pod.metadata.deletion_grace_period_seconds?);
     deleted.checked_add(grace).ok()
 }
 
-/// Returns the resource whose objects the quota's entry `name` counts, if it does nothing else.
+/// If the quota entry `name` is an object count, such as `count/pods`, returns the resource that it counts.
 pub fn counted_resource(name: &str) -> Option<&str> {
     name.strip_prefix("count/")
         .or(LEGACY_COUNTS.contains(&name).then_some(name))

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 /// Quantities by resource name (`ResourceList`).
 pub type Amounts = BTreeMap<String, Quantity>;
 
-/// One of the two lists of `ResourceRequirements`.
+/// Selects either the `requests` or the `limits` of `ResourceRequirements`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Side {
     Requests,
@@ -40,7 +40,7 @@ pub trait PodResources {
     /// Returns the regular containers, and then the init containers in their order.
     fn containers(&self, side: Side) -> impl Iterator<Item = Container<'_>>;
 
-    /// Returns one side of `spec.resources`.
+    /// Returns the requests or the limits in `spec.resources`.
     fn pod_level(&self, side: Side) -> Amounts;
 
     fn overhead(&self) -> Amounts;
@@ -54,16 +54,17 @@ pub trait PodResources {
 /// What a total includes (`PodResourcesOptions`). By default, that is the spec with its overhead.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Options<'a> {
-    /// During a resize, a container counts with the largest of its desired, allocated and actual amounts. The desired
-    /// ones don't count if the resize is infeasible.
+    /// Whether to use the largest of a container's desired, allocated and actual amounts, which differ during a resize.
+    /// The desired amounts are ignored if the resize is infeasible.
     pub use_status: bool,
     /// Extends `use_status` to pod-level resources.
     pub use_pod_level_status: bool,
     pub skip_pod_level: bool,
     pub exclude_overhead: bool,
-    /// A missing request counts as the limit. This is for pods that no API server has defaulted, such as static pods.
+    /// Whether a missing request defaults to the limit. This is for pods that no API server has defaulted, such as
+    /// static pods.
     pub requests_from_limits: bool,
-    /// The amounts for containers that don't specify these resources.
+    /// The default amount of each listed resource, for containers that don't specify that resource.
     pub container_defaults: &'a [(&'a str, Quantity)],
 }
 
@@ -104,7 +105,7 @@ fn total(pod: &impl PodResources, side: Side, options: Options<'_>) -> Amounts {
     if !options.exclude_overhead {
         let mut overhead = pod.overhead();
         if side == Side::Limits {
-            // A resource without a limit stays unlimited.
+            // Overhead is added only to existing limits, so that a resource without a limit stays unlimited.
             overhead.retain(|name, _| total.get(name).is_some_and(|limit| !limit.is_zero()));
         }
         add(&mut total, overhead);
@@ -112,8 +113,8 @@ fn total(pod: &impl PodResources, side: Side, options: Options<'_>) -> Amounts {
     total
 }
 
-/// Returns the most that the containers need at one time. Regular containers and sidecars run together. An init
-/// container runs beside the sidecars that started before it.
+/// Returns the peak amount of each resource that the containers need at any one time. Regular containers and sidecars
+/// run together. An init container runs beside the sidecars that started before it.
 fn aggregate<'a>(containers: impl Iterator<Item = Container<'a>>) -> Amounts {
     let (mut running, mut sidecars, mut starting) = (Amounts::new(), Amounts::new(), Amounts::new());
     for mut container in containers {
@@ -121,7 +122,7 @@ fn aggregate<'a>(containers: impl Iterator<Item = Container<'a>>) -> Amounts {
             ContainerKind::Regular => add(&mut running, container.amounts),
             ContainerKind::Sidecar => add(&mut sidecars, container.amounts),
             ContainerKind::Init => {
-                // Resources that only the sidecars use can be skipped, because they count while the pod runs.
+                // Resources that only sidecars use are skipped here, because the running pod's total includes them.
                 for (name, amount) in &mut container.amounts {
                     *amount = *amount + sidecars.get(name).copied().unwrap_or_default();
                 }
@@ -170,7 +171,7 @@ impl<'a> Resize<'a> {
         }
     }
 
-    /// Only the resources that the pod-level spec names are changed.
+    /// Adjusts the pod-level amounts in `desired` for a resize. Resources that aren't in `desired` aren't added.
     fn apply_to_pod(&self, desired: &mut Amounts) {
         if let Some(status) = self.status
             && let Some(actual) = &status.resources
@@ -225,7 +226,7 @@ pub(crate) fn raise(total: &mut Amounts, least: impl IntoIterator<Item = (String
     }
 }
 
-/// Adds the resources that `amounts` lacks.
+/// Inserts the entry from `defaults` for each resource that `amounts` lacks.
 fn fill(amounts: &mut Amounts, defaults: impl IntoIterator<Item = (String, Quantity)>) {
     for (name, amount) in defaults {
         amounts.entry(name).or_insert(amount);

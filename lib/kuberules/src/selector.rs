@@ -56,7 +56,7 @@ impl Operator {
         }
     }
 
-    /// Whether a label's `value` meets the requirement. `is_listed` looks for a value in `values`.
+    /// Whether a label's `value` meets the requirement. `is_listed` tests whether `values` contains a string.
     #[inline]
     fn holds(self, value: Option<&str>, values: &[String], is_listed: impl Fn(&str) -> bool) -> bool {
         let order = || {

@@ -9,14 +9,14 @@ pub const POD_TEMPLATE_HASH: &str = "pod-template-hash";
 /// The fields that hold a label selector. An empty selector selects everything, so it differs from an absent one.
 const SELECTORS: [&str; 3] = ["labelSelector", "namespaceSelector", "selector"];
 
-/// Returns a form in which templates are equal if they mean the same. It has no hash label and no empty fields, except
-/// for selectors.
+/// Normalizes a template, so that equivalent templates compare as equal. The hash label and empty fields are removed,
+/// but empty selectors are kept.
 pub fn canonical(template: &PodTemplateSpec) -> Value {
     pruned(template, &SELECTORS)
 }
 
-/// Returns the bytes that a template's hash is computed from. Stored names contain the hash, so this form must never
-/// change. It omits empty selectors too, so different templates can have the same bytes.
+/// Returns the bytes that a template's hash is computed from. The names of stored objects contain the hash, so this
+/// encoding must never change. The encoding omits even empty selectors, so different templates can have the same bytes.
 pub fn hash_input(template: &PodTemplateSpec) -> Vec<u8> {
     pruned(template, &[]).to_string().into_bytes()
 }

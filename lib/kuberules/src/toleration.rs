@@ -18,7 +18,7 @@ pub fn tolerates_device(toleration: &DeviceToleration, taint: &DeviceTaint) -> b
         && accepts(&toleration.operator, &toleration.value, &taint.value)
 }
 
-/// An empty key or effect in a toleration covers all.
+/// Whether a toleration's key or effect matches the taint's. An empty one matches any value.
 fn covers(tolerated: &Option<String>, of_taint: &str) -> bool {
     text(tolerated).is_empty() || text(tolerated) == of_taint
 }

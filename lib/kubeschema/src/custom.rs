@@ -1,8 +1,8 @@
 //! Builds the schema tables of custom resources from the structural schemas of their CRDs.
 //!
 //! Follows apiextensions-apiserver `pkg/controller/openapi/builder` (1.36) for what apply and strict decoding need:
-//! properties, list types, map types, free-form parts and embedded resources. Validation and defaulting read the JSON
-//! schema itself and are not here.
+//! properties, list types, map types, free-form parts and embedded resources. Validation and defaulting don't use these
+//! tables; they read the JSON schema directly.
 
 use crate::schema::{
     AnyKind, Field, GroupVersionKind, ListKind, Name, Presence, Scalar, Table, Type, TypeDef,
@@ -10,11 +10,11 @@ use crate::schema::{
 use serde_json::{Map, Value};
 use std::borrow::Cow;
 
-/// Parts of a schema below this depth are treated as free-form.
+/// Parts of a schema that are nested deeper than this are treated as free-form.
 const MAX_DEPTH: usize = 64;
 
-/// Builds a table with one kind from `spec.versions[].schema.openAPIV3Schema`. Without a schema, everything but the
-/// metadata is free-form.
+/// Builds the schema table of one custom kind from `spec.versions[].schema.openAPIV3Schema`. Without a schema,
+/// everything but the metadata is free-form.
 pub fn table(kind: GroupVersionKind, schema: Option<&Value>) -> Table {
     let mut table = Table::default();
     let empty = Map::new();

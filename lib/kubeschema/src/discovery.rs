@@ -1,7 +1,8 @@
 //! The groups, versions and resources that are served by default, in upstream's order.
 //!
-//! Table lines: `G name`, `V version`, `R plural singular kind N|C verbs short-names categories`,
-//! `S name kind group/version|- verbs`; lists are comma-separated, `-` is an empty one.
+//! Each line of the embedded table is a group, version, resource or subresource: `G name`, `V version`,
+//! `R plural singular kind N|C verbs short-names categories`, `S name kind group/version|- verbs`; lists are
+//! comma-separated, `-` is an empty one.
 
 use std::sync::OnceLock;
 

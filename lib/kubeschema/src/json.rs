@@ -1,7 +1,7 @@
 //! Reads JSON that users wrote, or that the store holds.
 //!
 //! `serde_json::from_slice::<Value>` is unfit for this in two ways:
-//! - It stops at 127 levels, and earlier versions stored deeper objects.
+//! - It rejects more than 127 levels of nesting, but earlier Trireme releases stored deeper objects.
 //! - It parses the string under [`RESERVED_KEY`] as another document, with a fresh depth limit. So a value can change
 //!   after validation, or overflow the stack.
 
@@ -13,13 +13,13 @@ use serde_json::{Map, Value};
 pub const RESERVED_KEY: &str = "$serde_json::private::RawValue";
 /// The depth limit. It is enough for the deepest request body together with its `managedFields`.
 const MAX_DEPTH: usize = 160;
-/// At this depth a new `serde_json` parser takes over, before the first one reaches its limit.
+/// Values at this depth are parsed by a new `serde_json` parser, so that no parser reaches its recursion limit.
 const HANDOVER_DEPTH: usize = 100;
 
 /// Parses JSON into a `Value`.
 ///
 /// # Errors
-/// For text that isn't JSON or has more than 160 levels. The error quotes nothing of the text.
+/// For text that isn't JSON or has more than 160 levels. The error never quotes the input.
 pub fn parse(text: &[u8]) -> Result<Value, serde_json::Error> {
     Tree { depth: 0 }.parse(text)
 }

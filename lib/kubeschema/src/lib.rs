@@ -7,7 +7,7 @@
 //! * [`startup_objects`]: what an API server creates when it starts.
 //! * [`protobuf`]: Kubernetes protobuf to JSON values and back.
 //!
-//! Pure: no clock, no I/O; tables are parsed once, on first use, and borrow the embedded text.
+//! This crate reads no clock and does no I/O. Tables are parsed once, on first use, and borrow the embedded text.
 
 pub mod custom;
 mod discovery;

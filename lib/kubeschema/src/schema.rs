@@ -1,7 +1,7 @@
 //! The schema model: types, fields, and [`Schema`], the handle that walks them.
 //!
-//! A [`Table`] owns type definitions; types refer to each other by [`TypeId`], so recursive kinds (`JSONSchemaProps`)
-//! cost nothing. A [`Schema`] is a `Copy` pair of table and type.
+//! A [`Table`] owns type definitions; types refer to each other by [`TypeId`], so recursive types such as
+//! `JSONSchemaProps` need no special handling. A [`Schema`] is a `Copy` pair of table and type.
 //!
 //! Invariants: `TypeDef::fields` is sorted by JSON name and holds the JSON view (inlined messages are flattened);
 //! `TypeDef::wire` is sorted by number and holds the protobuf view.
@@ -135,15 +135,15 @@ pub enum Type {
     },
 }
 
-/// When a scalar appears in JSON, by the rules of upstream's Go encoding.
+/// Determines when a field is written to JSON, by the rules of upstream's Go encoding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Presence {
     /// The field is omitted when it is zero.
     NonZero,
     /// An absent field differs from a zero one, as with a pointer in Go.
     Optional,
-    /// The field is written even when it is zero. Such an object is a plain struct in Go and is never absent. Such a
-    /// list or map is written as `null` when it is absent.
+    /// The field is written even when it is zero. If it holds an object, that is a non-pointer struct in Go and is
+    /// never absent. If it holds a list or map, an absent one is written as `null`.
     Always,
 }
 
@@ -155,7 +155,7 @@ pub struct Strategy {
     pub retain_keys: bool,
 }
 
-/// One field of an object, in the JSON view.
+/// One field of an object, as it appears in JSON.
 #[derive(Clone, Debug)]
 pub struct Field {
     pub json: Name,
@@ -163,7 +163,7 @@ pub struct Field {
     pub presence: Presence,
     pub strategy: Strategy,
     pub merge_key: Option<Name>,
-    /// The default of a key field in a list of type `map`. An item without the field has this key.
+    /// The default of a key field in a list of type `map`. An item that omits the field is keyed by this value.
     pub default: Option<Value>,
 }
 
@@ -180,7 +180,7 @@ impl Field {
     }
 }
 
-/// One field of a message, in the protobuf view.
+/// One field of a message, as it appears in protobuf.
 #[derive(Clone, Debug)]
 pub struct Wire {
     pub number: u32,

@@ -1,7 +1,7 @@
 //! Converts between RFC 3339 and Unix time, for the two time types of the Kubernetes API.
 //!
-//! It uses civil times, because `jiff::Timestamp` ends 26 hours before the end of the year 9999. It checks the syntax
-//! itself, because jiff also accepts leap seconds and many forms of ISO 8601.
+//! This module uses jiff's `civil` types, because `jiff::Timestamp` ends 26 hours before the end of the year 9999. It
+//! checks the syntax itself, because jiff also accepts leap seconds and many forms of ISO 8601.
 
 use jiff::SignedDuration;
 use jiff::civil::DateTime;

@@ -1,10 +1,10 @@
-//! Views of lists and maps. An absent one reads as empty, like a nil slice or map in Go.
+//! Typed, read-only access to JSON lists and maps. An absent one reads as empty, like a nil slice or map in Go.
 
 use crate::Read;
 use serde_json::Value;
 use std::marker::PhantomData;
 
-/// The view of a list whose items are `T`.
+/// A read-only view of a JSON list whose items are read as `T`.
 #[derive(Clone, Copy, Debug)]
 pub struct List<'a, T>(Option<&'a Value>, PhantomData<T>);
 
@@ -12,12 +12,12 @@ pub struct List<'a, T>(Option<&'a Value>, PhantomData<T>);
 pub type Iter<'a, T> = std::iter::Map<std::slice::Iter<'a, Value>, fn(&'a Value) -> T>;
 
 impl<'a, T: Read<'a>> List<'a, T> {
-    /// Returns the tree, or `None` if the list is absent.
+    /// Returns the underlying JSON value, or `None` if the list is absent.
     pub fn raw(self) -> Option<&'a Value> {
         self.0
     }
 
-    /// Returns the trees of the items.
+    /// Returns the items as JSON values.
     pub fn as_slice(self) -> &'a [Value] {
         self.0.and_then(Value::as_array).map_or(&[], Vec::as_slice)
     }
@@ -68,12 +68,12 @@ impl<'a, T: Copy> Read<'a> for List<'a, T> {
     }
 }
 
-/// The view of a map from strings to `T`. Its keys are sorted.
+/// A read-only view of a JSON object as a map from strings to `T`. Its keys are sorted.
 #[derive(Clone, Copy, Debug)]
 pub struct Map<'a, T>(Option<&'a Value>, PhantomData<T>);
 
 impl<'a, T: Read<'a>> Map<'a, T> {
-    /// Returns the tree, or `None` if the map is absent.
+    /// Returns the underlying JSON value, or `None` if the map is absent.
     pub fn raw(self) -> Option<&'a Value> {
         self.0
     }
@@ -110,7 +110,7 @@ impl<'a, T: Copy> Read<'a> for Map<'a, T> {
     }
 }
 
-/// Reads an item or an entry. Go decodes `null` in these places to the zero value.
+/// Reads a list item or a map value. As in Go, `null` is read as the zero value.
 fn read<'a, T: Read<'a>>(value: &'a Value) -> T {
     T::read(Some(value))
 }

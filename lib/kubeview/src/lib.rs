@@ -14,7 +14,7 @@
 //!
 //! `null` reads as absent. A value of the wrong type reads as the zero value; the API server rejects it earlier.
 //!
-//! Each field also has a [`Field`] constant, which names it to functions that work on any field, and to [`Edit`].
+//! Each field also has a [`Field`] constant, which identifies the field in calls of generic functions and of [`Edit`].
 //!
 //! ```
 //! use kubeview::View;

@@ -1,4 +1,4 @@
-//! Methods of pods that aren't fields.
+//! Hand-written helper methods for pods, in addition to the generated field accessors.
 
 use crate::View;
 use crate::core_v1::{Container, PodSpec};

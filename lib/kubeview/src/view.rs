@@ -1,4 +1,4 @@
-//! What all views have in common.
+//! The traits that all views share. A view gives typed, read-only access to a JSON value.
 
 mod edit;
 
@@ -8,13 +8,13 @@ use serde_json::Value;
 use std::fmt;
 use std::marker::PhantomData;
 
-/// A type that can be read from a tree.
+/// A type that can be read from a JSON value.
 pub trait Read<'a>: Copy {
     /// Reads `value`, which is `None` for an absent field.
     fn read(value: Option<&'a Value>) -> Self;
 }
 
-/// The view of a struct.
+/// Typed, read-only access to the JSON of a Kubernetes API struct.
 pub trait View<'a>: Read<'a> {
     /// The same view with another lifetime.
     type With<'b>: View<'b>;
@@ -22,7 +22,7 @@ pub trait View<'a>: Read<'a> {
     /// The struct's name in the schema, such as `core.v1.Pod`.
     const TYPE_NAME: &'static str;
 
-    /// Returns the tree, or `None` if the struct is absent.
+    /// Returns the underlying JSON value, or `None` if the struct is absent.
     fn raw(self) -> Option<&'a Value>;
 
     fn new(value: &'a Value) -> Self {
@@ -39,12 +39,12 @@ pub trait View<'a>: Read<'a> {
         self.raw().is_some()
     }
 
-    /// Returns the view if the struct is present.
+    /// Returns `self` if the struct is present in the JSON, otherwise `None`.
     fn present(self) -> Option<Self> {
         self.is_set().then_some(self)
     }
 
-    /// Returns the tree of a field.
+    /// Returns the JSON value of a field.
     fn get(self, field: Field<Self>) -> Option<&'a Value> {
         child(self.raw(), field.name())
     }
@@ -54,12 +54,12 @@ pub trait View<'a>: Read<'a> {
         self.get(field).is_some()
     }
 
-    /// Reads a field that is chosen at run time. Unlike with the field's own method, the caller states its type.
+    /// Reads a field that is chosen at run time. The caller must choose the type `T` that fits the field.
     fn get_as<T: Read<'a>>(self, field: Field<Self>) -> T {
         T::read(self.get(field))
     }
 
-    /// Views the same tree as a struct that this one embeds, or that has the same fields.
+    /// Reinterprets the same JSON as the struct `V`, which this struct must embed or share its fields with.
     fn cast<V: View<'a>>(self) -> V {
         V::read(self.raw())
     }

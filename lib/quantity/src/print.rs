@@ -28,8 +28,8 @@ impl fmt::Display for Quantity {
         match SUFFIXES.get(thousands) {
             Some(suffix) if self.format != Format::DecimalExponent => write!(f, "{value}{suffix}"),
             _ if thousands == 3 => write!(f, "{value}"),
-            // Values beyond the suffix `E` also get an exponent. Kubernetes 1.36 drops the suffix there, but later
-            // releases print the exponent.
+            // Values beyond the suffix `E` also get an exponent. Kubernetes 1.36 prints no suffix for such values, but
+            // later releases print the exponent.
             _ => write!(f, "{value}e{}", 3 * thousands as i32 - 9),
         }
     }

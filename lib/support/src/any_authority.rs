@@ -4,10 +4,10 @@
 //! (`clientv3/client.go`, `Dial`). On unix sockets, gRPC clients send the socket's path. grpc-go ignores the authority,
 //! but `h2` resets the stream. This module changes the bytes of such clients before `h2` sees them.
 //!
-//! - The first header block decides: if its authority is valid, the rest of the connection is passed on unchecked.
+//! - If the authority in the first header block is valid, the rest of the connection is passed on unchecked.
 //! - Only the authority is changed. `h2` keeps the header table, and enforces all limits.
 //! - Anything that isn't understood is left unchanged, for `h2` to reject.
-//! - A connection holds at most one header block, of up to [`MAX_FRAME`] bytes.
+//! - A connection buffers at most one header block, of up to [`MAX_FRAME`] bytes.
 
 mod header_block;
 
@@ -117,7 +117,8 @@ struct Scan {
 }
 
 impl Scan {
-    /// Moves the complete elements of `bytes` to `seen`. Returns false when the rest needs no inspection.
+    /// Inspects newly received `bytes` and appends them to `seen`, but holds back an incomplete preface or header
+    /// block. Returns false when the rest of the stream needs no inspection.
     fn pass(&mut self, bytes: &[u8], seen: &mut BytesMut) -> bool {
         self.held.extend_from_slice(bytes);
         if !self.begun {

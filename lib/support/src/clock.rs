@@ -2,7 +2,7 @@
 
 use jiff::Timestamp;
 
-/// A source of wall-clock time. Never used to measure durations: that is `tokio::time::Instant`.
+/// A source of wall-clock time. Don't measure durations with it; use `tokio::time::Instant` for that.
 pub trait WallClock: Send + Sync + 'static {
     fn now(&self) -> Timestamp;
 }

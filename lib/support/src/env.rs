@@ -10,7 +10,7 @@ pub struct Env {
     pub net: Arc<dyn Network>,
     pub random: Random,
     pub clock: Arc<dyn WallClock>,
-    /// Always [`InjectedBug::NONE`], except in a simulation that has to find a bug.
+    /// A deliberate bug that a simulation test is expected to detect. Otherwise, this is [`InjectedBug::NONE`].
     pub injected_bug: InjectedBug,
 }
 

@@ -15,7 +15,7 @@ use tonic::transport::server::Connected;
 use tonic::transport::{Channel, Endpoint, Uri};
 use tower::Service;
 
-/// How long a connection may take, TLS handshake included, before it counts as failed.
+/// How long connecting may take, TLS handshake included, before it counts as failed.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// A peer that doesn't respond to a ping within the timeout is disconnected. Otherwise, a lost segment or a host that
 /// died without a FIN would block an HTTP/2 connection forever.
@@ -35,7 +35,7 @@ pub fn grpc_channel(env: &Env, address: &str, tls: Option<ClientTls>) -> Channel
         .connect_with_connector_lazy(connector(env, address, tls))
 }
 
-/// Like [`grpc_channel`], for large uploads. It sends no pings, because on a narrow link they would wait behind the data
+/// Like [`grpc_channel`], for large uploads. It sends no pings, because on a slow link they would wait behind the data
 /// until they time out. The caller has to detect a lack of progress.
 pub fn upload_channel(env: &Env, address: &str, tls: Option<ClientTls>) -> Channel {
     wide_endpoint(address).connect_with_connector_lazy(connector(env, address, tls))
@@ -166,7 +166,7 @@ impl AsyncWrite for Incoming {
 pub enum Security {
     Plain,
     Tls(ServerTls),
-    /// Both are accepted. The first byte of each connection decides.
+    /// Both TLS and plaintext connections are accepted. The first byte of a connection shows which it is.
     Either(ServerTls),
 }
 

@@ -1,7 +1,7 @@
-//! Known bugs that a simulation can inject into a component, to prove that it would find them.
+//! Known bugs that a simulation can inject into a component, to prove that the simulation detects them.
 //!
-//! A component calls [`InjectedBug::is`] at the place where the bug would be. Without the feature `simulation` that is the
-//! constant `false`, so a release contains neither the bugs nor their names.
+//! A component calls [`InjectedBug::is`] at the place where the bug would be. Without the feature `simulation`, the
+//! call returns a constant `false`, so a release contains neither the bugs nor their names.
 
 /// The bug that is injected into a component, if any.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -17,7 +17,7 @@ impl InjectedBug {
         bug: None,
     };
 
-    /// Injects the bug that has this name on a simulation's command line.
+    /// Selects the bug to inject by `name`, as given on a simulation's command line.
     ///
     /// # Panics
     /// When no bug has that name.

@@ -4,7 +4,7 @@
 //! - Components open sockets, read the wall clock and use randomness only through [`Env`]. In production, it is
 //!   [`Env::production`]; under turmoil, the simulated world provides its own.
 //! - Monotonic time is `tokio::time::Instant`, which the simulation pauses and advances.
-//! - This crate knows no component, and nothing about Kubernetes.
+//! - This crate depends on no component, and contains nothing specific to Kubernetes.
 
 mod any_authority;
 mod backoff;

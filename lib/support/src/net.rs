@@ -39,8 +39,8 @@ pub trait Listener: Send + Sync + 'static {
     fn local_addr(&self) -> io::Result<SocketAddr>;
 }
 
-/// Real sockets. An address that begins with `unix:` is a Unix domain socket. Its peer counts as a process of this
-/// machine, with the loopback address and port 0.
+/// Real sockets. An address that begins with `unix:` is a Unix domain socket. The peer of such a socket is reported as
+/// the loopback address with port 0.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct TokioNetwork;
 

@@ -1,11 +1,11 @@
-//! Keeps a panic within one unit of work: a request, a plan, a pod worker or a background loop.
+//! Keeps a panic within one unit of work: for example a request, a pod worker or a background loop.
 //!
 //! Invariants:
 //! - Inside [`contain`], [`contained`], [`spawn`] and [`supervise`], a panic unwinds to that call. It is logged and
 //!   counted.
-//! - Once [`install_hook`] has run, any other panic ends the process. The store has no such boundary on purpose: a
-//!   member that has broken an invariant must not write or vote again. This also keeps a process from looking healthy
-//!   after one of its tasks has died.
+//! - Once [`install_hook`] has run, any other panic ends the process. The key-value store deliberately catches no
+//!   panics: a member that has broken an invariant must not write or vote again. Exiting also keeps a process from
+//!   looking healthy after one of its tasks has died.
 //! - Values that a panic's message quotes are not logged, because they may be secrets.
 
 use parking_lot::Mutex;
@@ -39,7 +39,7 @@ pub struct Panicked {
 /// Runs `work` and catches its panic.
 ///
 /// # Errors
-/// When it panics. The caller must discard or rebuild any state that `work` may have changed in part.
+/// When `work` panics. The caller must discard or rebuild any state that `work` may have changed in part.
 pub fn contain<T>(unit: &'static str, work: impl FnOnce() -> T) -> Result<T, Panicked> {
     let outer = UNIT.replace(Some(unit));
     let result = panic::catch_unwind(AssertUnwindSafe(work));
@@ -113,7 +113,8 @@ pub fn metrics() -> String {
     text
 }
 
-/// Logs every panic, and ends the process if nothing contains it. Every long-running role calls this at its start.
+/// Logs every panic, and ends the process if the panic is outside `contain` and its variants. Every long-running
+/// component calls this at startup.
 pub fn install_hook() {
     panic::set_hook(Box::new(|info| {
         let location = info.location().map(ToString::to_string).unwrap_or_default();
@@ -122,7 +123,7 @@ pub fn install_hook() {
         if let Some(unit) = UNIT.get() {
             tracing::error!(%location, reason, %backtrace, "the {unit} panicked");
         } else {
-            tracing::error!(%location, reason, %backtrace, "a vital task panicked; ending the process");
+            tracing::error!(%location, reason, %backtrace, "a task that can't be restarted panicked; ending the process");
             std::process::abort();
         }
     }));

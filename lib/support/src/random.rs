@@ -30,7 +30,7 @@ impl Random {
         self.0.lock().next_u64()
     }
 
-    /// Returns a uniformly distributed number in `range`, or its start if it is empty.
+    /// Returns a uniformly distributed number in `range`, or `range.start` if the range is empty.
     pub fn below(&self, range: Range<u64>) -> u64 {
         if range.is_empty() {
             return range.start;
@@ -38,7 +38,7 @@ impl Random {
         self.0.lock().random_range(range)
     }
 
-    /// Returns `base` plus a random part of up to `fraction` of it.
+    /// Returns `base` plus a random duration of at most `base * fraction`.
     pub fn jitter(&self, base: Duration, fraction: f64) -> Duration {
         base + base.mul_f64(self.0.lock().random_range(0.0..1.0) * fraction)
     }

@@ -15,7 +15,7 @@ pub fn shutdown_signal() -> io::Result<CancellationToken> {
             _ = terminate.recv() => {}
             _ = interrupt.recv() => {}
         }
-        tracing::info!("received a signal to stop");
+        tracing::info!("received SIGTERM or SIGINT; shutting down");
         asked.cancel();
     });
     Ok(cancel)

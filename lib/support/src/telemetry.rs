@@ -13,15 +13,16 @@ use tracing_subscriber::fmt::time::FormatTime;
 use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 
-/// Filter directives that silence openraft's many messages about an unreachable member. The store logs that once
-/// itself. Append them to a filter.
+/// Filter directives that silence openraft's many messages about an unreachable member. The store logs an unreachable
+/// member itself, once. Append these directives to a log filter.
 pub const SILENCED: &str = "openraft::replication=error,openraft::core::heartbeat=error,\
                             openraft::engine::handler::replication_handler=error";
 
 /// The filter for level `info`. It limits openraft to warnings, because it logs dozens of lines for each election.
 pub const INFO: &str = "info,openraft=warn";
 
-/// Crates that log whole bodies, which may hold Secrets. No filter enables them. Their errors reach our own code.
+/// Crates that log whole bodies, which may hold Secrets. Their logs are dropped whatever the filter says. Their errors
+/// are still returned to our own code.
 const NEVER_LOGGED: [&str; 4] = ["kube_client", "kube_core", "kube_runtime", "tungstenite"];
 
 /// The format of log lines.
@@ -46,7 +47,7 @@ pub enum Output {
 #[derive(Debug, Clone)]
 pub struct Logging {
     pub format: Format,
-    /// A filter in the syntax of `TRIREME_LOG`. That variable takes precedence.
+    /// A filter in the syntax of `TRIREME_LOG`. If that environment variable is set, it takes precedence.
     pub filter: String,
     pub outputs: Vec<Output>,
 }

@@ -1,9 +1,8 @@
 //! TLS identities: a certificate authority, the certificates that it issues, and both ends of a connection.
 //!
-//! - Keys are ECDSA P-256. Private keys never reach a log, because the `Debug` output of the types that hold them omits
-//!   them.
+//! - Keys are ECDSA P-256. Private keys never reach a log, because they are omitted from all `Debug` output.
 //! - A client or server that is configured with files checks them before every handshake and reloads them after a
-//!   change. An invalid file changes nothing and is logged.
+//!   change. If a file is invalid, the error is logged and the old configuration stays in use.
 
 mod ca;
 mod check;
@@ -41,7 +40,7 @@ pub enum TlsError {
     Verifier(#[from] rustls::server::VerifierBuilderError),
     #[error("{0}")]
     Pem(String),
-    #[error("certificate time out of range")]
+    #[error("the certificate's validity period is out of range")]
     Time(#[from] jiff::Error),
     #[error("the CA has expired")]
     CaExpired,

@@ -38,8 +38,8 @@ impl Span {
         Self::start(tracer, name.to_owned(), SpanKind::Server, &caller)
     }
 
-    /// Starts the client span of a call to another component. It is empty outside other spans, so that background work
-    /// isn't traced.
+    /// Starts the client span of a call to another component. If there is no current span, nothing is recorded, so that
+    /// background work isn't traced.
     pub fn for_call(name: &'static str) -> Self {
         match TRACER.get() {
             Some(tracer) if Context::map_current(|current| current.has_active_span()) => {
@@ -130,7 +130,7 @@ impl<F: Future> Future for Inside<F> {
     }
 }
 
-/// Adds the current span to the headers of a request. Without a span, they stay unchanged.
+/// Adds the current span to the headers of a request. Does nothing if there is no current span.
 pub fn propagate(headers: &mut HeaderMap) {
     inject(&mut HeadersMut(headers));
 }

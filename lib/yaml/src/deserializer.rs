@@ -9,7 +9,7 @@ use std::marker::PhantomData;
 /// Which scalars a string field accepts.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Strings {
-    /// Any scalar, as it is written.
+    /// Any scalar is accepted, and its source text becomes the string.
     Coerced,
     /// Only scalars for which [`Scalar::as_str`] returns a string.
     Exact,
@@ -19,7 +19,8 @@ pub(crate) enum Strings {
 #[derive(Debug)]
 pub struct Object<T> {
     pub value: T,
-    /// The ignored parts, which deserve a warning: unknown fields, duplicate keys and further documents.
+    /// The ignored parts of the file, which the caller should warn about: unknown fields, duplicate keys and further
+    /// documents.
     pub ignored: Vec<Error>,
 }
 
@@ -201,7 +202,7 @@ impl<'de> SeqAccess<'de> for Items<'_> {
 
 struct Entries<'a> {
     map: Cursor<'a>,
-    /// The remaining entries. The current one stays here until its value is read.
+    /// The remaining entries. The current entry stays in the iterator until its value has been read.
     rest: std::slice::Iter<'a, (&'a str, &'a Node)>,
 }
 

@@ -12,10 +12,10 @@ pub fn from_slice<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Error> {
     Ok(deserialize(&Document::parse(bytes)?.root, Strings::Coerced)?.value)
 }
 
-/// Like [`from_slice`], for files of which no part may be ignored. `T` decides about unknown fields.
+/// Like [`from_slice`], but doesn't ignore any part of the file. Whether unknown fields are errors depends on `T`.
 ///
 /// # Errors
-/// Also when a key is repeated or a second document has content.
+/// As `from_slice`, and also when a key is repeated or a second document has content.
 pub fn from_slice_strict<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Error> {
     Ok(deserialize(&Document::parse(bytes)?.into_strict()?, Strings::Coerced)?.value)
 }

@@ -1,13 +1,13 @@
 //! YAML by the rules of Kubernetes and etcd. Every request body and every file in YAML goes through this crate.
 //!
 //! - Scalars have the types of YAML 1.1: `yes` is a boolean, `0644` is octal, `8e+09` is an integer.
-//! - `<<` merges maps. Of two values for a key, the later one wins, even if it comes from a merge.
+//! - `<<` merges maps. If a key has two values, the later one wins, even if it comes from a merge.
 //! - Only the first document is read. Byte order marks and UTF-16 are understood.
-//! - The depth of a document and the size of what its aliases repeat are limited.
+//! - The depth of a document and the size to which its aliases expand are limited.
 //! - An error about a type names the line and the key, but not the value, which may be a secret.
 //!
-//! One rule differs from upstream. Where a file needs a string, `no` and `0123` are read as they are written. YAML 1.2
-//! reads them that way, and existing files rely on it.
+//! One rule differs from upstream. In a file's string fields, `no` and `0123` keep their literal text. YAML 1.2 reads
+//! them that way, and existing files rely on it.
 //!
 //! Follows `sigs.k8s.io/yaml` and `go.yaml.in/yaml/v2` (Kubernetes 1.36).
 

@@ -42,7 +42,7 @@ pub(crate) fn load(text: &str) -> Result<Document, Failure> {
     })
 }
 
-/// Returns the line of an event if it has content, that is, if an empty document wouldn't produce it.
+/// Returns the line number of a parser event, or `None` for the events that even an empty document produces.
 fn line_of_content(event: Result<(Event<'_>, Span), ScanError>) -> Option<usize> {
     match event {
         Ok((Event::Scalar(text, ..), _)) if matches!(&*text, "" | "~") => None,
@@ -74,7 +74,7 @@ struct Open {
     size: Size,
     /// The child nodes so far. In a map, keys and values alternate.
     children: Vec<Node>,
-    /// The keys so far, if it is a map.
+    /// The keys parsed so far, or `None` if this is a list.
     keys: Option<BTreeSet<String>>,
 }
 
@@ -170,7 +170,8 @@ impl Loader {
         Ok(Map(entries.into()))
     }
 
-    /// Appends what `<<` refers to. In a list of maps, the first one wins.
+    /// Appends the entries that the merge key `<<` refers to. If `value` is a list of maps, earlier maps take
+    /// precedence.
     fn merge(&mut self, value: &Node, entries: &mut Vec<(Scalar, Node)>) -> Result<(), Error> {
         let sources = match &value.content {
             Content::List(sources) => sources,

@@ -48,7 +48,8 @@ impl Scalar {
         (self.kind == Kind::Number).then(|| number(&self.text))?
     }
 
-    /// The text, if it can stand for a string. That includes `no`, `0123` and `1_000`, but not `false` and `123`.
+    /// Returns the text if a string field accepts this scalar: `no`, `0123` and `1_000` qualify, but not `false` or
+    /// `123`.
     pub fn as_str(&self) -> Option<&str> {
         let text = self.text();
         let is_string = match self.kind {
@@ -157,7 +158,7 @@ impl Scalar {
         }
     }
 
-    /// The scalar as upstream's messages show a key. Only strings are quoted.
+    /// Formats the scalar as upstream's error messages print a map key. Only strings are quoted.
     pub(crate) fn to_quoted_key(&self) -> String {
         self.to_json()
             .map_or_else(|_| self.to_key(), |key| key.to_string())

@@ -1,6 +1,6 @@
-//! Parses a text, including the spellings that upstream accepts and the specification forbids.
+//! Parses YAML, including syntax that the specification forbids but upstream's parser accepts.
 //!
-//! The parser follows the specification. Where it stops at such a spelling, the text is corrected and parsed again. A
+//! The parser follows the specification. When it rejects such syntax, the text is corrected and parsed again. A
 //! correction changes neither values nor line numbers.
 
 use crate::loader::{Failure, load};
@@ -8,11 +8,11 @@ use crate::{Document, Error};
 use granit_parser::{ErrorKind, ScanError};
 use std::borrow::Cow;
 
-/// After this many corrections, the next one is reported as a syntax error.
+/// The maximum number of corrections of nonstandard syntax in one text. Any further case is a syntax error.
 const MAX_CORRECTIONS: usize = 256;
-/// Corrections also stop once this many bytes have been parsed again.
+/// Each correction parses the text again. No more corrections are made once this many bytes have been reparsed.
 const MAX_REPARSED_BYTES: usize = 1 << 20;
-/// The indentation that is added to a line inside quotes or brackets, where it has no meaning.
+/// The spaces that are added to an under-indented line inside quotes or brackets, where they don't change the value.
 const INDENTATION: &str = "                ";
 
 pub(crate) fn parse(text: &str) -> Result<Document, Error> {

@@ -6,8 +6,8 @@ use crate::library::compile_pattern;
 use crate::time;
 use crate::types::Type;
 
-/// The most regular expressions that are precompiled for one expression, at up to 1 MiB each. Others are compiled on
-/// use.
+/// The maximum number of regexes that are precompiled for one CEL expression. Each takes up to 1 MiB. Further regexes
+/// are compiled when they are evaluated.
 const KEPT_PATTERNS: usize = 16;
 
 /// Validates the literals below `node`. `in_format` is true inside a call of `format`, whose list may mix types.
@@ -37,8 +37,8 @@ pub(super) fn check(node: &mut Node, in_format: bool, patterns: &mut usize, issu
     }
 }
 
-/// Checks that all elements have the same type, as far as it is known. Elements flagged as optional are unwrapped
-/// first.
+/// Checks that all elements of a literal have the same type, where their types are known. Elements flagged as optional
+/// are unwrapped first.
 fn uniform<'n>(nodes: impl Iterator<Item = (&'n Node, bool)>, issues: &mut Vec<Issue>) {
     let mut first: Option<&Type> = None;
     for (node, optional) in nodes {

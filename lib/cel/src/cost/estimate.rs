@@ -162,7 +162,7 @@ impl<'e> Estimator<'e> {
         let body = self.estimate(&fold.body);
         self.scope.truncate(outside);
         let fixed = CostEstimate::fixed;
-        // The costs of the expanded macro: its initial value, the condition and step of each iteration, and its result.
+        // The macro expands to a loop. These are the costs of its initial value, of one iteration and of its result.
         let (start, round, result) = match fold.kind {
             FoldKind::All | FoldKind::Exists => {
                 let condition = if fold.kind == FoldKind::All { 2 } else { 3 };

@@ -38,7 +38,7 @@ impl CostEstimate {
         Self::new(super::scaled(self.min, factor), super::scaled(self.max, factor))
     }
 
-    /// Returns the smallest range that contains both.
+    /// Returns the smallest range that contains both `self` and `other`.
     pub(super) fn either(self, other: Self) -> Self {
         Self::new(self.min.min(other.min), self.max.max(other.max))
     }

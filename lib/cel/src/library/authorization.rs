@@ -126,7 +126,8 @@ pub(super) const FUNCTIONS: &[Function] = &[
     },
 ];
 
-/// Returns a copy of the check with one attribute set. If `needed` names the attribute, an empty value is an error.
+/// Returns a copy of the authorization check in which `change` has set one attribute. For a required attribute,
+/// `needed` is its name, and an empty value is an error. Otherwise, `needed` is empty.
 fn set<'a>(args: &[Value<'a>], needed: &str, change: fn(&mut Check<'a>, String)) -> Outcome<'a> {
     let Some(Value::Check(check)) = args.first() else {
         return Err(EvalError::no_such_overload());

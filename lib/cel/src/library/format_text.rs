@@ -4,7 +4,7 @@ use super::conversion::{double, plain, with_go_exponent};
 use crate::error::EvalError;
 use crate::value::Value;
 
-/// The maximum precision of a formatted number. `DIGITS` is the default.
+/// The maximum precision of a formatted number. `DIGITS` is the default precision.
 const MAX_DIGITS: usize = 1000;
 const DIGITS: usize = 6;
 

@@ -6,7 +6,7 @@ use crate::error::EvalError;
 use crate::value::{List, MapValue, Outcome, Value};
 use std::cmp::Ordering;
 
-/// The longest list that `lists.range` creates. A request couldn't hold more items.
+/// The longest list that `lists.range` creates. Even the largest API request can't hold more items than this.
 const MAX_ITEMS: i64 = 3 << 20;
 
 pub(super) const FUNCTIONS: &[Function] = &[

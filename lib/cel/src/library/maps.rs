@@ -18,7 +18,7 @@ pub(crate) fn insert<'a>(
     Ok(())
 }
 
-/// Adds all entries of a map.
+/// Inserts all entries of one map into another.
 pub(crate) fn insert_all<'a>(
     entries: &mut BTreeMap<Key<'a>, Value<'a>>,
     added: &MapValue<'a>,

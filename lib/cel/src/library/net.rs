@@ -202,7 +202,7 @@ fn masked(address: IpAddr, length: u8) -> IpAddr {
     }
 }
 
-/// Whether `cidr` contains the whole range with this address and prefix length.
+/// Whether `cidr` contains the whole subnet `address/inner_length`.
 fn contains<'a>(cidr: &Value<'a>, (address, inner_length): (IpAddr, u8)) -> Outcome<'a> {
     let Value::Cidr(network, length) = *cidr else {
         return Err(EvalError::no_such_overload());

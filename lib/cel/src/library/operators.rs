@@ -264,7 +264,7 @@ fn contains<'a>(args: &[Value<'a>]) -> Outcome<'a> {
     }
 }
 
-/// The value at an index or key, if there is one.
+/// Returns the element of the list or map `value` at the index or key `by`, if there is one.
 fn index<'a>(value: &Value<'a>, by: &Value<'a>) -> Result<Option<Outcome<'a>>, EvalError> {
     match value {
         Value::List(list) => {

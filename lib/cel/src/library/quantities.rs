@@ -89,7 +89,7 @@ fn made<'a>(quantity: Quantity) -> Value<'a> {
     Value::Quantity(Arc::new(quantity))
 }
 
-/// The quantity as an integer, if it is one and in range.
+/// Returns the quantity as an integer, if it is a whole number that fits in an `i64`.
 fn whole(quantity: &Quantity) -> Option<i64> {
     let value = quantity.value();
     (quantity.is_integer() && Quantity::from_int(value) == *quantity).then_some(value)

@@ -1,6 +1,6 @@
 //! Semantic version functions. Follows Kubernetes' `library/semverlib.go` (version 1).
 //!
-//! The comparisons are in `quantities.rs`, because both types share them.
+//! The comparisons are in `quantities.rs`, because versions and quantities share these functions.
 
 use super::Function;
 use crate::error::EvalError;

@@ -78,7 +78,7 @@ fn bind(at: u32, name: &str, value: Node, body: Node) -> Node {
     Node::new(at, Kind::Bind(Box::new(Bind { name, value, body })))
 }
 
-/// Expands `optMap` and `optFlatMap`. The former becomes `target.hasValue() ? optional.of(body) : optional.none()`.
+/// Expands `optMap` and `optFlatMap`. `optMap` becomes `target.hasValue() ? optional.of(body) : optional.none()`.
 fn opt_map(at: u32, name: &str, target: Node, mut args: Vec<Node>) -> Result<Node, Issue> {
     const TARGET: &str = "@optional";
     let body = args.remove(1);
@@ -94,7 +94,7 @@ fn opt_map(at: u32, name: &str, target: Node, mut args: Vec<Node>) -> Result<Nod
     Ok(bind(at, TARGET, target, Node::new(at, choice)))
 }
 
-/// Expands `sortBy`: maps the list to its keys, and sorts it by them.
+/// Expands `sortBy`: computes a sort key for each item, and sorts the list by those keys.
 fn sort_by(at: u32, target: Node, mut args: Vec<Node>) -> Result<Node, Issue> {
     const INPUT: &str = "@__sortBy_input__";
     let body = args.remove(1);

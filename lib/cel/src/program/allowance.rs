@@ -1,27 +1,28 @@
 //! Limits an expression's memory and time in cases that upstream's cost model doesn't cover.
 //!
 //! `x + x` and `[x, x]` cost the same however large `x` is, so a short expression can double a value dozens of times.
-//! Here, a value's weight is the memory that it would take without any sharing. If a limit is exceeded, the expression
-//! fails with the cost limit error.
+//! This module limits the weight of values: the memory that a value would take if none of its parts were shared. If a
+//! limit is exceeded, the expression fails with the cost limit error.
 
 use crate::error::EvalError;
 use crate::value::{Key, List, MapValue, Value};
 use serde_json::Value as Json;
 
-/// The maximum total weight of the values that one expression creates. A whole request has at most 3 MiB.
+/// The maximum total size in bytes of the values that one expression creates. By comparison, a request is at most 3
+/// MiB.
 const MAX_MADE: usize = 128 << 20;
-/// The maximum total weight of the arguments that an expression's calls read: about a second of work.
+/// The maximum total size in bytes of the arguments that an expression's calls read. Reading that takes about a second.
 const MAX_READ: usize = 2 << 30;
 /// The maximum nesting depth of a value, because values are compared and dropped recursively.
 const MAX_DEPTH: usize = 512;
-/// The weight of a value without its contents.
+/// The number of bytes charged for each value, in addition to its contents.
 const VALUE: usize = 32;
-/// The weight charged for compiling a regex, which takes as long as reading this many bytes.
+/// The charge for compiling a regex. Compiling takes about as long as reading this many bytes.
 const PATTERN: usize = 64 << 10;
 /// The length of the longest number that `format` can produce.
 const FORMATTED_NUMBER: usize = 1400;
 
-/// The remaining weight that an expression may allocate and read.
+/// How many more bytes an expression may allocate, and how many more it may read.
 #[derive(Debug)]
 pub(super) struct Allowance {
     made: usize,
@@ -34,7 +35,7 @@ impl Allowance {
         read: MAX_READ,
     };
 
-    /// Charges the weight of a newly created value.
+    /// Deducts the size of a newly created value from the allowance.
     pub fn make(&mut self, value: &Value<'_>) -> Result<(), EvalError> {
         take_weight(value, 0, &mut self.made)
     }
@@ -72,7 +73,7 @@ pub(super) fn is_lookup(function: &str, args: &[Value<'_>]) -> bool {
     }
 }
 
-/// Returns an upper bound for the extra passes that a function makes over its arguments.
+/// Returns an upper bound for how many times a function scans its arguments after the first pass.
 fn further_passes(function: &str, args: &[Value<'_>]) -> usize {
     match (function, args) {
         ("distinct", [Value::List(list)]) => list.len(),
@@ -84,7 +85,7 @@ fn further_passes(function: &str, args: &[Value<'_>]) -> usize {
     }
 }
 
-/// Returns an upper bound for how much heavier than its arguments a function's result can be.
+/// Returns an upper bound for the number of bytes by which a function's result is larger than its arguments.
 fn growth(function: &str, args: &[Value<'_>]) -> usize {
     let (count, each) = match (function, args) {
         ("replace", [Value::String(text), Value::String(old), Value::String(new), ..]) => {

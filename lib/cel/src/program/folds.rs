@@ -1,6 +1,6 @@
 //! Evaluates comprehensions, the macros that iterate over lists and maps.
 //!
-//! Upstream expands them to a loop with an accumulator; the cost here is that of the expansion.
+//! Upstream expands each comprehension to a loop with an accumulator. This module charges the cost of that loop.
 
 use super::Run;
 use crate::ast::{Fold, FoldKind};

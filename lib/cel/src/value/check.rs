@@ -1,4 +1,4 @@
-//! The values with which expressions check permissions.
+//! The CEL values behind the variable `authorizer`, which expressions use to check permissions.
 
 use crate::types::Type;
 use std::fmt;
@@ -12,7 +12,7 @@ pub trait Authorizer: Sync {
 pub struct Decision {
     pub allowed: bool,
     pub reason: String,
-    /// The error message if there is no decision.
+    /// The error message, if the authorizer failed to reach a decision.
     pub error: Option<String>,
 }
 

@@ -5,7 +5,7 @@ use crate::decl::{DeclKind, ListKind};
 use std::cmp::Ordering;
 
 impl Key<'_> {
-    /// Returns the key's position: booleans come first, then numbers by value, then strings.
+    /// Returns a map key's rank for sorting: booleans come first, then numbers by value, then strings.
     fn rank(&self) -> (u8, i128) {
         match *self {
             Self::Bool(value) => (0, value.into()),
@@ -103,7 +103,7 @@ fn with_integer(double: f64, integer: i128) -> Option<Ordering> {
     if double.is_nan() {
         return None;
     }
-    // The cast saturates far outside the range of 64-bit integers, so it keeps the order.
+    // The cast saturates only far outside the range of 64-bit integers, so the comparison stays correct.
     let whole = double.trunc() as i128;
     Some(
         whole

@@ -43,12 +43,12 @@ fn object<'a>(json: &'a str, slot: Slot, unreadable: &mut Vec<Unreadable>) -> Co
 
 #[derive(Default)]
 struct Walk {
-    /// The path of the first value that was dropped.
+    /// The field path of the first value that was dropped because it didn't fit the schema.
     lost: Option<String>,
 }
 
 impl Walk {
-    /// Adapts one value. Returns `None` if it has to be dropped.
+    /// Rewrites one JSON value to fit its expected type. Returns `None` if the value can't fit and has to be dropped.
     fn value<'a>(&mut self, json: &'a str, slot: Slot, path: &str) -> Option<Cow<'a, str>> {
         if fits(json, slot) {
             return Some(json.into());
@@ -84,7 +84,7 @@ impl Walk {
         for (key, member) in &members {
             let member = match slot {
                 _ if member == "null" && slot.is_optional(key) => Some(member.clone()),
-                // The keys of a map are the user's data, so they aren't reported.
+                // The keys of a map are the user's data, so they are left out of the path that is logged.
                 Slot::Map(_) => self.value(member, slot.member(key), path),
                 _ => self.value(member, slot.member(key), &format!("{path}.{key}")),
             };
@@ -99,10 +99,10 @@ impl Walk {
     }
 }
 
-/// Adapts the data of a ControllerRevision with the same stand-ins as its owner's pod template, so that the two compare
-/// as equal. Returns `None` if the data isn't a template.
+/// Adapts the pod template in a ControllerRevision's data. It gets the same placeholder values as the template of the
+/// revision's owner, so that the two templates compare as equal. Returns `None` if the data isn't a template.
 fn revision(json: &str) -> Option<String> {
-    // Reserved keys are searched in the adapted text, because the original may spell them with escapes.
+    // Look for reserved keys in the adapted JSON, because the original JSON may hide them behind escape sequences.
     let has_reserved_key = |adapted: &str| {
         let [_, of_serde] = stand_ins::RESERVED_KEYS;
         adapted.contains(&format!("\"{of_serde}\":")) || stand_ins::unwrap(adapted).is_some()

@@ -1,4 +1,4 @@
-//! Restores the originals of stand-ins in the body of a request.
+//! Converts the placeholder values (stand-ins) in a request body back to the values that the API server sent.
 
 use super::slot::Slot;
 use super::stand_ins::{self, SHIFTED_DAYS, VERBATIM, ZERO_MICRO_TIME, ZERO_TIME};
@@ -9,7 +9,7 @@ use std::borrow::Cow;
 /// Restores the original values in an object or a merge patch. Returns `None` if it needs no change.
 ///
 /// # Errors
-/// When the object was read only in part. Writing it would delete the rest.
+/// When fields were dropped from the object as it was read. Writing the object back would delete those fields.
 pub(super) fn restore(json: &str, slot: Slot) -> Result<Option<String>, Unreadable> {
     if json.contains(UNREADABLE)
         && let Some(field) = tree::string_at(json, &["metadata", "annotations", UNREADABLE])

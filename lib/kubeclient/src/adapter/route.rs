@@ -18,7 +18,7 @@ pub(super) struct Route {
 }
 
 impl Route {
-    /// Returns the route of a request, or `None` if its bodies aren't API objects.
+    /// Determines the types of the request and response bodies. Returns `None` if they aren't API objects.
     pub(super) fn from_request(request: &Parts) -> Option<Self> {
         let segments: Vec<&str> = request.uri.path().trim_matches('/').split('/').collect();
         let (group, version, rest) = match segments.as_slice() {
@@ -37,7 +37,7 @@ impl Route {
             _ => return None,
         };
         let sent = schema(group, version, resource, subresource);
-        // With `as=`, the response has another kind, such as `PartialObjectMetadata`.
+        // With `as=` in the `Accept` header, the response has another kind, such as `PartialObjectMetadata`.
         let accept = request
             .headers
             .get(ACCEPT)

@@ -2,7 +2,8 @@
 
 use kubeschema::{GroupVersionKind, ObjectRef, Scalar, Schema, Shape};
 
-/// A value without a schema. `serde_json` reads 127 levels, so this leaves 27 for the enclosing object and list.
+/// A value without a schema. `serde_json` allows 127 levels of nesting, which leaves 27 for the enclosing object and
+/// list.
 pub(super) const OPAQUE: Slot = Slot::Opaque { levels: 100 };
 
 /// The schema of a whole object. `None` if its kind isn't built in.
@@ -27,7 +28,7 @@ pub(super) enum Slot {
     /// The response to a list request.
     List(Root),
     Items(Root),
-    /// A line of a watch.
+    /// One event in a watch response.
     Event(Root),
 }
 
@@ -41,8 +42,8 @@ impl Slot {
             Shape::Scalar(scalar) => Self::Scalar(scalar),
             Shape::List { item, .. } => Self::Array(item),
             Shape::Map { value, .. } => Self::Map(value),
-            // This is the only recursive type. Treating it as opaque bounds the depth of every walk, and no component
-            // reads it.
+            // This is the only recursive type. No component reads it, so it is treated as opaque JSON. That bounds the
+            // depth of every traversal.
             Shape::Object(object) if object.def.name == "apiextensions.v1.JSONSchemaProps" => OPAQUE,
             Shape::Object(object) => Self::Object(object),
             Shape::Any(_) => OPAQUE,
@@ -55,7 +56,7 @@ impl Slot {
             .map_or(OPAQUE, Self::from_schema)
     }
 
-    /// Whether this slot accepts a JSON object.
+    /// Whether the expected value may be a JSON object.
     pub(super) fn has_members(self) -> bool {
         match self {
             Self::Map(_)
@@ -91,7 +92,7 @@ impl Slot {
         }
     }
 
-    /// Returns the slot of an array's items, or `None` if this slot accepts no array.
+    /// Returns the expected type of an array's items, or `None` if the value can't be an array.
     pub(super) fn item(self) -> Option<Self> {
         match self {
             Self::Array(item) => Some(Self::from_schema(item)),
@@ -101,7 +102,8 @@ impl Slot {
         }
     }
 
-    /// Returns the time field that this type requires to deserialize. Other required fields have default values.
+    /// Returns the name of the time field without which this type fails to deserialize, if any. Other required fields
+    /// have default values.
     pub(super) fn required_time(self) -> Option<&'static str> {
         let Self::Object(object) = self else {
             return None;
@@ -113,7 +115,7 @@ impl Slot {
         }
     }
 
-    /// Whether the type reads `null` in this member as an absent field.
+    /// Whether `k8s-openapi` treats `null` in the field `key` as an absent field.
     pub(super) fn is_optional(self, key: &str) -> bool {
         !matches!(self, Self::Map(_))
             && self.required_time() != Some(key)

@@ -1,10 +1,11 @@
-//! Reversible replacements for valid values that `k8s-openapi` can't represent. All values here are JSON texts.
+//! Stand-ins: reversible placeholders for valid values that `k8s-openapi` can't represent. All values here are JSON
+//! texts.
 
 use super::tree::{self, Members};
 use jiff::Timestamp;
 use serde_json::value::RawValue;
 
-/// The stand-in for a missing required time. Go treats a missing time and the zero time alike.
+/// The placeholder for a required time that is missing. Go treats a missing time and the zero time alike.
 pub(super) const ZERO_TIME: &str = "\"0001-01-01T00:00:00Z\"";
 /// The zero time in the format of a `MicroTime`.
 pub(super) const ZERO_MICRO_TIME: &str = "\"0001-01-01T00:00:00.000000Z\"";
@@ -14,14 +15,14 @@ pub(super) const ZERO_MICRO_TIME: &str = "\"0001-01-01T00:00:00.000000Z\"";
 const LAST_DAYS: &str = "9999-12-3";
 pub(super) const SHIFTED_DAYS: &str = "9871-12-3";
 
-/// The key of the wrapper object that stands in for a schemaless value. It holds that value's JSON as a string.
+/// The key of the wrapper object that replaces a schemaless value. The wrapper holds that value's JSON as a string.
 pub(super) const VERBATIM: &str = "trireme: verbatim";
 
-/// A value that contains one of these keys is also wrapped, because it would be mistaken for a stand-in or interpreted
-/// by `serde_json`.
+/// A schemaless value that contains one of these keys must be wrapped as a string. Otherwise, it would be mistaken for
+/// a wrapper, or `serde_json` would give the key a special meaning.
 pub(super) const RESERVED_KEYS: [&str; 2] = [VERBATIM, "$serde_json::private::RawValue"];
 
-/// Returns the stand-in for a time that `jiff` rejects, or `None` if the value isn't a time.
+/// Returns the placeholder for a time that `jiff` rejects, or `None` if the value isn't a time.
 pub(super) fn for_time(json: &str) -> Option<String> {
     // Some API servers have stored `null` in a map of times as an empty string, so both are accepted.
     if matches!(json, "null" | "\"\"") {
@@ -34,7 +35,7 @@ pub(super) fn for_time(json: &str) -> Option<String> {
         .then(|| tree::quoted(&shifted))
 }
 
-/// The time for which `json` stands in, if any.
+/// Returns the original time if `json` is a placeholder for one.
 pub(super) fn original_time(json: &str) -> Option<String> {
     let original = format!("{LAST_DAYS}{}", tree::string(json)?.strip_prefix(SHIFTED_DAYS)?);
     original
@@ -47,7 +48,7 @@ pub(super) fn wrap(json: &str) -> String {
     tree::object(&Members::from([(VERBATIM.to_owned(), tree::quoted(json).into())]))
 }
 
-/// The value for which `json` stands in, if any.
+/// Returns the original value if `json` is a wrapper object.
 pub(super) fn unwrap(json: &str) -> Option<String> {
     let original = tree::string(tree::members(json)?.get(VERBATIM)?)?;
     serde_json::from_str::<&RawValue>(&original)

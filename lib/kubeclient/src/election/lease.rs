@@ -9,26 +9,26 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{MicroTime, ObjectMeta};
 use std::str::FromStr;
 use std::time::Duration;
 
-/// The annotation with the exact lease duration in milliseconds and the holder, such as `1700 HOLDER`. It is ignored if
-/// it names a previous holder.
+/// The annotation with the exact lease duration in milliseconds and the holder, such as `1700 HOLDER`. The annotation
+/// is ignored if it names a previous holder.
 const EXACT_DURATION: &str = "trireme/lease-duration-ms";
 
-/// The annotation that marks holders of earlier releases. They renew only every 3 s while idle and don't fence their
-/// writes, so the longer duration in `spec` applies to them.
+/// The annotation that identifies a lease holder running an older Trireme release. Such holders renew only every 3 s
+/// while idle and don't fence their writes, so the longer duration in `spec` applies to them.
 const PRESENCE: &str = "trireme/holder-address";
 
-/// The annotation with the reason why the leader can't work, followed by its name. API servers read it for their health
-/// checks.
+/// The annotation with the reason why the leader can't work, followed by the leader's name. API servers read it for
+/// their health checks.
 const DEGRADED_ANNOTATION: &str = "trireme/holder-trouble";
 
 /// The longest lease duration that is honoured. No leader is configured with more, and a bogus value would block
 /// elections.
 const MAX_DURATION: Duration = Duration::from_secs(600);
-/// Upstream's default, which replaces a duration above the maximum.
+/// Upstream's default lease duration. It applies when a lease states a duration above `MAX_DURATION`.
 const DEFAULT_DURATION: Duration = Duration::from_secs(15);
 
-/// The minimum `leaseDurationSeconds`. Upstream's candidates and monitoring tools read that field and expect values
-/// like upstream's.
+/// The minimum `leaseDurationSeconds`. Upstream's candidates and monitoring tools read that field, and don't expect
+/// much shorter durations.
 const LEAST_PUBLIC_DURATION: Duration = Duration::from_secs(10);
 
 /// The holder and the effective duration of a lease.
@@ -148,7 +148,7 @@ pub(super) fn set_degraded(lease: &mut Lease, reason: Option<Degraded>) {
     };
 }
 
-/// Releases the lease as client-go does: without a holder, and with a duration that ends at once.
+/// Returns the lease in its released state, as in client-go: it has no holder, and it expires at once.
 pub(super) fn released(lease: &Lease, now: Timestamp) -> Lease {
     let mut lease = lease.clone();
     let spec = lease.spec.get_or_insert_default();
@@ -173,7 +173,7 @@ pub(super) fn renewed_at(lease: &Lease) -> Option<i64> {
     Some(time.0.as_microsecond())
 }
 
-/// Rounds a duration up to whole seconds, because a longer wait is safe for a candidate.
+/// Rounds a duration up to whole seconds, because it is safe for a candidate to wait longer, but not shorter.
 fn whole_seconds(duration: Duration) -> i32 {
     let seconds = duration.as_secs() + u64::from(duration.subsec_nanos() > 0);
     i32::try_from(seconds).unwrap_or(i32::MAX).max(1)

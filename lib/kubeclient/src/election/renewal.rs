@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 /// A leader steps down when its renewals have failed for this long or for its lease duration, whichever is longer.
 const GIVE_UP: Duration = Duration::from_secs(5);
 const RETRY: Duration = Duration::from_millis(125);
-/// The timeout for releasing the lease at shutdown. The lease duration applies instead if it is shorter.
+/// The timeout for releasing the lease at shutdown. If the lease duration is shorter, that is the timeout.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) struct Renewal {
@@ -119,7 +119,7 @@ impl Renewal {
         Ok(Some(announced.0))
     }
 
-    /// Reads the lease again and returns whether it still has this term.
+    /// Reads the lease again, and returns whether it still belongs to this leader's current term.
     async fn read_again(&mut self) -> Result<bool, LeaseError> {
         let reply = self.requests.read().await?;
         let ours = reply.filter(|reply| lease::is_same_term(&reply.lease, &self.lease));

@@ -1,7 +1,8 @@
 //! Reads and writes the Lease with hedged requests.
 //!
-//! A late request isn't cancelled, because it may only be slow. A copy is sent to another server, because the first one
-//! may be dead. This is safe: all copies of a write have the same resourceVersion, so at most one succeeds.
+//! When a response is overdue, a copy of the request goes to another API server, in case the first server is dead. The
+//! first request isn't cancelled, in case it is only slow. This is safe: all copies of a write have the same
+//! resourceVersion, so at most one succeeds.
 
 use super::timing::WriteTimes;
 use crate::request_error::RequestError;
@@ -35,7 +36,7 @@ pub(super) struct Reply {
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum LeaseError {
-    #[error("the lease has changed")]
+    #[error("the lease has changed since it was last read")]
     Conflict,
     #[error("the lease doesn't exist")]
     NotFound,
@@ -43,7 +44,7 @@ pub(super) enum LeaseError {
     Rejected { status: StatusCode, message: String },
     #[error("the stored lease lacks a valid holder or acquire time")]
     InvalidLease,
-    #[error("failed to build the request")]
+    #[error("failed to build the API request for the lease")]
     Build(#[from] kube::core::request::Error),
     #[error("failed to encode or decode the lease")]
     Json(#[from] serde_json::Error),
@@ -52,7 +53,7 @@ pub(super) enum LeaseError {
 }
 
 impl LeaseError {
-    /// Whether the store itself has decided the request, so that another server would respond alike.
+    /// Whether the error comes from the store itself, so that any other API server would return the same error.
     pub(super) fn is_definite(&self) -> bool {
         matches!(self, Self::Conflict | Self::NotFound)
     }
@@ -80,7 +81,7 @@ impl LeaseRequests {
         }
     }
 
-    /// Updates the Lease at its resourceVersion, or creates it if it has none.
+    /// Updates the Lease at its resourceVersion, or creates the Lease if it has no resourceVersion.
     pub(super) async fn write(&self, lease: &Lease) -> Result<Reply, LeaseError> {
         let (post, body) = (PostParams::default(), serde_json::to_vec(lease)?);
         let (request, copies) = match lease.metadata.resource_version {
@@ -97,7 +98,7 @@ impl LeaseRequests {
         attempts.push(self.attempt(request.clone(), late_after));
         let mut sent = 1;
         loop {
-            // The extra eighth ensures that the transport has switched servers before the next copy is sent.
+            // Waiting an extra `late_after / 8` lets the transport switch servers before the next copy is sent.
             let pause = late_after * sent + late_after / 8;
             tokio::select! {
                 biased;

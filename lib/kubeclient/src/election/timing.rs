@@ -5,7 +5,8 @@ use crate::term::{Protection, UNFENCED_MARGIN};
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// The interval between renewals. The two leaders of a cluster then make fewer than three writes per second.
+/// The interval between renewals. At this rate, the scheduler and the controller manager together make fewer than three
+/// writes per second.
 const RENEW_INTERVAL: Duration = Duration::from_millis(750);
 /// The duration of a lease while writes are fast.
 const DURATION: Duration = Duration::from_millis(1700);
@@ -16,7 +17,7 @@ const UNFENCED_DURATION: Duration = Duration::from_secs(15);
 const WRITES: usize = 16;
 /// The cap for a latency sample. It is a little more than the longest timeout of a webhook.
 const SLOWEST_WRITE: Duration = Duration::from_secs(35);
-/// The minimum time before a request counts as late.
+/// The minimum time to wait for a response before a copy of the request is sent to another server.
 const LATE: Duration = Duration::from_millis(400);
 
 impl Protection {
@@ -28,8 +29,8 @@ impl Protection {
     }
 }
 
-/// The latencies of recent Lease writes. They are measured from when a write was due, so they include pauses of the
-/// process.
+/// The latencies of recent Lease writes. Each is measured from when the write should have started, so it includes any
+/// time that the process was paused.
 #[derive(Debug, Default)]
 pub(super) struct WriteTimes(VecDeque<Duration>);
 
@@ -55,8 +56,8 @@ impl WriteTimes {
         (self.slow() * 2).max(LATE)
     }
 
-    /// Returns the second-highest recent latency. The highest is ignored, because one pause or store election says
-    /// nothing about the next write.
+    /// Returns the second-highest recent latency. The highest is ignored, because a single outlier, such as a process
+    /// pause or a raft election, doesn't predict the next write.
     fn slow(&self) -> Duration {
         let mut times = Vec::from(self.0.clone());
         times.sort_unstable();

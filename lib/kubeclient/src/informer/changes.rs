@@ -1,8 +1,9 @@
 //! Delivers the changes of an informer's store to a subscriber.
 //!
 //! Invariants:
-//! - A subscriber that falls behind misses intermediate states, but never a change. Its queue is a set of keys, each
-//!   with the object as the subscriber last saw it, so its size is limited by the number of objects.
+//! - A subscriber that falls behind may miss intermediate states of an object, but always gets the latest. Its queue
+//!   holds each changed key once, with the object as last delivered, so the queue's size is limited by the number of
+//!   objects.
 //! - `old` of a change equals `new` of the previous change of the same key.
 
 use super::store::{ObjectKey, Store};
@@ -11,7 +12,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use tokio::sync::Notify;
 
-/// One object's difference from what the subscriber saw last.
+/// A change of one object since the subscriber last saw that object.
 ///
 /// `old` is `None` for a new object, `new` is `None` for a deleted one. If an object was deleted and recreated in
 /// between, both are set and have different UIDs.
@@ -39,7 +40,8 @@ impl<K> Changes<K> {
             if let Some(change) = self.try_recv() {
                 return change;
             }
-            // No change can be missed here, because `Notify` stores a permit for one that happened since `try_recv`.
+            // No change can be missed here, because `Notify` stores a permit for a change that happened since
+            // `try_recv`.
             self.pending.notify.notified().await;
         }
     }
@@ -68,7 +70,8 @@ impl<K> Changes<K> {
     }
 }
 
-/// The keys that have changed since the subscriber last received them. The store adds to it.
+/// The keys that have changed since the subscriber last received them. The informer's store adds keys as objects
+/// change.
 pub(super) struct Pending<K> {
     dirty: Mutex<Dirty<K>>,
     notify: Notify,

@@ -9,8 +9,8 @@ use tokio::time::Instant;
 
 /// An outage counts as persistent after this time, which is longer than a restart of an API server.
 const PERSISTENT: Duration = Duration::from_secs(15);
-/// A watch counts as recovered after this time without a failure, because resuming produces no event. It is several
-/// times the maximum backoff.
+/// A resumed watch produces no event, so a watch is considered recovered after this long without a failure. This is
+/// several times the maximum backoff.
 const RECOVERED: Duration = Duration::from_secs(10);
 
 #[derive(Default)]
@@ -83,7 +83,7 @@ impl Progress {
     }
 }
 
-/// Describes an error without the messages of decoders and servers, which may quote objects.
+/// Describes an error for the log. Messages from decoders and servers are omitted, because they may quote object data.
 fn without_values(error: &Error) -> String {
     let rejection = |status: &kube::core::Status| format!("{} {}", status.code, status.reason);
     match error {

@@ -1,14 +1,15 @@
 //! Decides the order in which a client tries the API servers. This module does no I/O; [`super::prober`] does.
 //!
 //! - Servers that have failed come last, until a probe finds them ready.
-//! - Near servers come first. Among those, each client has a random order of its own, so that clients spread evenly and
-//!   a new or lost server moves only its share of them.
-//! - A server stays near until it is clearly farther than others, so that noise moves no client.
+//! - Near servers, those with the lowest round-trip times, come first. Each client ranks them by rendezvous hashing. So
+//!   clients spread evenly, and adding or losing a server moves only that server's share of the clients.
+//! - A server counts as near until it is clearly slower than others, so that jitter doesn't make clients switch.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// The tolerances for round-trip times: the first for a server to become near, the second for it to stay near.
+/// A server counts as near once its round-trip time is at most 1.5 times the lowest one plus `BECOMES_NEAR`. It stays
+/// near up to twice the lowest one plus `STAYS_NEAR`.
 const BECOMES_NEAR: Duration = Duration::from_millis(5);
 const STAYS_NEAR: Duration = Duration::from_millis(15);
 
@@ -24,7 +25,7 @@ pub(super) struct Choice {
 struct Suspect {
     /// The sequence number of the failure. Servers that failed more recently are tried later.
     number: u64,
-    /// Whether a probe has also failed.
+    /// Whether a readiness probe has confirmed the server's failure.
     is_confirmed: bool,
 }
 

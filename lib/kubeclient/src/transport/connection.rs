@@ -15,10 +15,10 @@ use std::time::Duration;
 use support::{Env, panics};
 use tokio::time::Instant;
 
-/// How long connecting may take, including the TLS handshake. It allows for a great distance and a lost packet.
+/// How long connecting may take, including the TLS handshake. This is enough for a distant server and one lost packet.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// The HTTP/2 keep-alive. Without it, a lost segment or a host that died without a FIN would block the connection
-/// forever. Twice the time that connecting took is added to the timeout.
+/// The interval between HTTP/2 keep-alive pings. Without them, a lost segment or a host that died without a FIN would
+/// block the connection forever. A ping's timeout is `KEEPALIVE_TIMEOUT` plus twice the time that connecting took.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(3);
 /// The HTTP/2 flow control windows. They are large, so that lists of several megabytes don't wait for round trips.

@@ -1,7 +1,7 @@
 //! Probes the API servers in the background, and moves a client to the nearest one that is ready.
 //!
-//! Each probe costs the server a TLS handshake, and a cluster has thousands of clients. So a server that works is probed
-//! rarely, and one that has failed less and less often.
+//! Each probe costs the server a TLS handshake, and a cluster has thousands of clients. So a healthy server is probed
+//! rarely, and a failed server is probed with exponential backoff.
 
 use super::connection::connect_http2;
 use super::{Inner, PING, Transport};
@@ -11,9 +11,9 @@ use std::sync::Weak;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
-/// The delay before the first probe, so that short-lived commands make none.
+/// The delay before the first probe, so that short-lived commands send no probes.
 const FIRST: Duration = Duration::from_secs(5);
-/// The interval between rounds, and the shortest interval between probes of a failed server.
+/// The interval between rounds of probing, and the shortest interval between probes of a failed server.
 const ROUND: Duration = Duration::from_secs(2);
 const LONGEST_PAUSE: Duration = Duration::from_secs(30);
 /// How often the round trip to a working server is measured.
@@ -21,12 +21,13 @@ const REMEASURE_INTERVAL: Duration = Duration::from_secs(600);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(15);
 /// The number of pings in a probe. The fastest one gives the round-trip time.
 const PINGS: usize = 3;
-/// The readiness check. It excludes `stored-objects`, because an unreadable object affects all servers alike.
+/// The path of the readiness probe. It excludes the check `stored-objects`, because an unreadable object affects all
+/// servers alike.
 const READY: &str = "/readyz?exclude=stored-objects";
 
 /// Probes the servers until the client is dropped.
 pub(super) async fn run(transport: Weak<Inner>) {
-    // For each server, the time of its last probe and the backoff that applies while it is suspect.
+    // For each server, the time of its last probe and the delay between probes while it is marked as failed.
     let mut probes: BTreeMap<String, (Instant, Duration)> = BTreeMap::new();
     sleep(FIRST).await;
     while let Some(transport) = transport.upgrade().map(Transport) {

@@ -8,7 +8,7 @@ use k8s_openapi::api::core::v1::{Affinity, PersistentVolumeClaim, Pod, ResourceQ
 /// The properties of an object that scopes select by.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Scopes {
-    /// The object is in no scope.
+    /// The object matches no quota scope.
     None,
     Pod {
         has_deadline: bool,
@@ -16,7 +16,7 @@ pub(super) enum Scopes {
         priority_class: Option<String>,
         has_cross_namespace_affinity: bool,
     },
-    /// The desired, current and target VolumeAttributesClass of a claim, as far as they are set.
+    /// The desired, current and target VolumeAttributesClass of a claim. Unset ones are omitted.
     Claim { attributes_classes: Vec<String> },
 }
 

@@ -1,6 +1,6 @@
 //! Parses the embedded schema table, once.
 //!
-//! One line each, written by `cargo xtask gen-kubeschema`:
+//! `cargo xtask gen-kubeschema` writes the table, with one entry per line:
 //!
 //! ```text
 //! @core.v1.Container [atomic]             a message
@@ -208,8 +208,8 @@ fn finish(table: &mut Table) {
     }
 }
 
-/// Returns a type's own fields, followed by those of its inlined messages. It must run before sorting. Only wire
-/// entries are followed, so a type that is already flattened yields no duplicates.
+/// Returns a type's own fields, followed by those of its inlined messages. Call this before the fields are sorted.
+/// Fields are found through the protobuf entries in `wire`, so a type that is already flattened yields no duplicates.
 fn spread_fields(types: &[TypeDef], at: usize, depth: usize) -> Vec<Field> {
     let def = &types[at];
     let own = def.wire.iter().filter_map(|w| match w.target {

@@ -1,16 +1,18 @@
-//! Changes a tree through typed fields.
+//! Modifies the JSON of a Kubernetes object through typed fields.
 
 use super::{Field, Read, View, child};
 use serde_json::{Map, Value};
 use std::marker::PhantomData;
 
-/// The editor of a struct whose view is `V`. It has a method for each field that holds a struct or a list of structs.
+/// Mutable access to the JSON of the API struct `V`. It has a method for each field that holds a struct or a list of
+/// structs.
 ///
-/// Going to an absent struct changes nothing. Setting one of its fields creates it with its parents, so use
-/// [`Edit::present`] where an absent struct must stay absent.
+/// Getting an editor for an absent struct doesn't change the JSON. Setting a field creates the struct and its parents,
+/// so use [`Edit::present`] where an absent struct must stay absent.
 #[derive(Debug)]
 pub struct Edit<'a, V> {
-    /// The nearest struct that existed when the editor was created.
+    /// The JSON of this struct, or of its nearest existing ancestor if the struct was absent when the editor was
+    /// created.
     base: &'a mut Value,
     /// The fields that lead from `base` to this struct.
     path: Vec<&'static str>,
@@ -25,7 +27,7 @@ impl<'a, V: View<'static>> Edit<'a, V> {
         Self::at(base, Vec::new())
     }
 
-    /// Returns a view for reading.
+    /// Returns a read-only view of the struct that is being edited.
     pub fn view(&self) -> V::With<'_> {
         Read::read(self.path.iter().copied().fold(Some(&*self.base), child))
     }
@@ -41,7 +43,7 @@ impl<'a, V: View<'static>> Edit<'a, V> {
         Edit::at(self.base, self.path.clone())
     }
 
-    /// Edits the same tree as a struct that this one embeds, or that has the same fields.
+    /// Reinterprets the same JSON as the struct `U`, which this struct must embed or share its fields with.
     pub fn cast<U: View<'static>>(self) -> Edit<'a, U> {
         Edit::at(self.base, self.path)
     }
@@ -83,7 +85,7 @@ impl<'a, V: View<'static>> Edit<'a, V> {
         }
     }
 
-    /// Returns the tree of a field, if it is present.
+    /// Returns the JSON value of a field, if the field is present.
     pub fn raw_mut(&mut self, field: Field<V>) -> Option<&mut Value> {
         child_mut(self.existing(), field.name())
     }

@@ -1,7 +1,7 @@
 //! Replaces an invalid `:authority` in an HPACK header block (RFC 7541, section 6).
 //!
-//! It steps over the other fields without decoding them, and keeps no header table. `loona_hpack::Decoder` would build
-//! its Huffman tables anew for each string, of which a hostile block can have thousands.
+//! Other fields are skipped without decoding, and no header table is kept. `loona_hpack::Decoder` isn't used, because
+//! it rebuilds its Huffman tables for each string, and a hostile block can have thousands of strings.
 
 use loona_hpack::encoder::encode_integer;
 use loona_hpack::huffman::HuffmanDecoder;
@@ -11,16 +11,16 @@ const AUTHORITY: u8 = 1;
 const NAME: &[u8] = b":authority";
 const HUFFMAN_NAME: &[u8] = b"\xb8\x3b\x53\x39\xec\x32\x7d\x7f";
 
-/// The first bits of a field that refers to a table entry, and of one that adds an entry.
+/// The leading bits of an HPACK field: `INDEXED` refers to a table entry, and `ADDS_ENTRY` adds an entry.
 const INDEXED: u8 = 0x80;
 const ADDS_ENTRY: u8 = 0x40;
 const TABLE_SIZE_UPDATE: u8 = 0x20;
 const HUFFMAN: u8 = 0x80;
-/// How many bytes of an integer after its prefix are read, which allows values up to 2^21.
+/// The maximum number of continuation bytes in an HPACK integer. This allows values up to 2^21.
 const MAX_INTEGER_BYTES: usize = 3;
 
-/// Returns `block` with a valid authority in place of its first one. Returns `None` if that is valid, absent or taken
-/// from the dynamic table, or if the block is malformed.
+/// Returns a copy of `block` whose first `:authority` is made valid. Returns `None` if that header is already valid,
+/// absent or taken from the dynamic table, or if the block is malformed.
 pub fn with_valid_authority(block: &[u8]) -> Option<Vec<u8>> {
     let mut reader = Reader(block);
     let (before, adds_entry, value) = loop {
@@ -75,7 +75,7 @@ fn valid_in_host(byte: u8) -> u8 {
 struct Reader<'a>(&'a [u8]);
 
 impl<'a> Reader<'a> {
-    /// Reads an integer from the last `bits` of a byte and the following bytes.
+    /// Reads an integer that starts in the low `bits` bits of the next byte and may continue in later bytes.
     fn integer(&mut self, bits: u32) -> Option<usize> {
         let prefix = (1_usize << bits) - 1;
         let mut value = usize::from(*self.0.split_off_first()?) & prefix;

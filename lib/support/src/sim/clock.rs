@@ -26,7 +26,7 @@ impl Skew {
     }
 }
 
-/// The simulation's elapsed time after a fixed epoch, plus the deviation of the machine's clock.
+/// A simulated wall clock. It reads a fixed start time, plus the elapsed simulated time, plus the machine's skew.
 #[derive(Debug, Clone, Default)]
 pub struct SimClock {
     skew: Skew,

@@ -15,7 +15,7 @@ use turmoil::net::{TcpListener, TcpStream};
 #[derive(Debug, Clone)]
 pub struct SimNetwork {
     trace: Trace,
-    /// The host's address, once it has connected to another.
+    /// The host's address, which is known once it has connected to another host.
     own: Arc<OnceLock<IpAddr>>,
 }
 
@@ -53,7 +53,7 @@ impl Network for SimNetwork {
         })?;
         let own = stream.local_addr()?;
         if !own.ip().is_loopback() {
-            // If the address is already set, it has the same value.
+            // `set` fails if the address is already stored. That is harmless, because it never changes.
             let _ = self.own.set(own.ip());
         }
         let label = format!("{own}>{address}");
@@ -69,7 +69,7 @@ impl Network for SimNetwork {
             .rsplit_once(':')
             .and_then(|(_, port)| port.parse::<u16>().ok());
         let port = port.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidInput, address.to_owned()))?;
-        // A simulated host has only one address, but turmoil requires the wildcard.
+        // A simulated host has only one address, but turmoil requires binding to `0.0.0.0`.
         let inner = TcpListener::bind(("0.0.0.0", port)).await?;
         Ok(Box::new(SimListener {
             inner,

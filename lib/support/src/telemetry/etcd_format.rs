@@ -70,7 +70,7 @@ impl Fields {
         match (field.name(), value) {
             ("message", Value::String(text)) => self.message = text,
             ("message", value) => self.message = value.to_string(),
-            // A field with the same name as one of the standard keys would make the line ambiguous.
+            // A field named like a standard key gets a trailing underscore, so that the line has no duplicate keys.
             (name @ ("level" | "ts" | "caller" | "msg"), value) => {
                 self.others.insert(format!("{name}_"), value);
             }

@@ -153,8 +153,8 @@ impl CertificateAuthority {
         self.certify(&params, &request.subject, &request.key)
     }
 
-    /// Signs a certificate. rcgen keeps only one value for each attribute type, so the issuer and the subject in its
-    /// draft are replaced.
+    /// Signs a certificate. rcgen keeps only one value for each attribute type, so this replaces the issuer and the
+    /// subject in the certificate that rcgen builds, and signs it again.
     fn certify(
         &self,
         params: &CertificateParams,
@@ -178,7 +178,7 @@ impl CertificateAuthority {
 /// Creates a self-signed certificate for a server with these DNS names and addresses.
 ///
 /// # Errors
-/// When a name is neither, or signing fails.
+/// When a name is neither a DNS name nor an address, or signing fails.
 pub fn self_signed(request: &CertificateRequest, now: Timestamp) -> Result<Identity, TlsError> {
     let key = KeyPair::generate()?;
     let params = end_params(request, now)?;

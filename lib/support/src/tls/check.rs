@@ -1,4 +1,4 @@
-//! Requirements for a peer's certificate in addition to a trusted signature: allowed names, and not revoked.
+//! Checks on a peer's certificate beyond a trusted signature: it must have an allowed name and must not be revoked.
 
 use super::peer_identity;
 use super::policy::Allowed;

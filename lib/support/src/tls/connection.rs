@@ -131,8 +131,8 @@ impl ServerTls {
         })
     }
 
-    /// Creates a server with the certificate in `files`. If they name CAs, clients must present a certificate. The
-    /// files are reloaded when they change.
+    /// Creates a server with the certificate in `files`. If `files` includes trusted CAs, clients must present a
+    /// certificate. The files are reloaded when they change.
     ///
     /// # Errors
     /// When a file can't be read, or the key doesn't match the certificate.

@@ -10,7 +10,7 @@ use x509_parser::extensions::{GeneralName, ParsedExtension};
 use x509_parser::pem::parse_x509_pem;
 use x509_parser::prelude::FromDer as _;
 
-/// Why a request can't be used.
+/// Why a certificate signing request can't be used.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum SigningRequestError {
     #[error("the request isn't a PEM block with a certificate request")]
@@ -45,7 +45,8 @@ pub struct SigningRequest {
 }
 
 impl SigningRequest {
-    /// Reads the first PEM block. Other extensions and other types of names are dropped, as Kubernetes' signer does.
+    /// Reads the first PEM block. Only the subject, the key and the supported alternative names are kept, as in
+    /// Kubernetes' signer.
     ///
     /// # Errors
     /// When the request is malformed or ambiguous, or its signature is invalid.

@@ -5,16 +5,16 @@ use x509_parser::der_parser::asn1_rs::Tag;
 use x509_parser::x509::{AttributeTypeAndValue, X509Name};
 use yasna::models::ObjectIdentifier;
 
-// Attribute types below the OID 2.5.4.
+// X.500 attribute types, each given as the last number of its OID `2.5.4.N`.
 const COMMON_NAME: u8 = 3;
 const SERIAL_NUMBER: u8 = 5;
 const COUNTRY: u8 = 6;
 const ORGANIZATION: u8 = 10;
-/// The attribute types that are kept: those of Go's `pkix.Name`. The unnamed ones are locality, province, street,
+/// The attribute types that are kept: those of Go's `pkix.Name`. The bare numbers are locality, province, street,
 /// organizational unit and postal code.
 const KNOWN: [u8; 9] = [COMMON_NAME, SERIAL_NUMBER, COUNTRY, 7, 8, 9, ORGANIZATION, 11, 17];
 
-/// The known attributes of a name, in their order.
+/// The supported attributes of an X.509 distinguished name, in their original order.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Subject(Vec<(u8, String)>);
 
@@ -28,7 +28,7 @@ impl Subject {
         )
     }
 
-    /// Reads a name. Returns `None` if the value of a known attribute is malformed.
+    /// Reads an X.509 distinguished name. Returns `None` if the value of a known attribute is malformed.
     pub(super) fn read(name: &X509Name<'_>) -> Option<Self> {
         let mut attributes = Vec::new();
         for attribute in name.iter_attributes() {

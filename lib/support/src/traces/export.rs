@@ -1,4 +1,4 @@
-//! Sends spans to a collector by OTLP over gRPC. The variables are those of OpenTelemetry's specification.
+//! Sends spans to a collector by OTLP over gRPC. The environment variables are those of OpenTelemetry's specification.
 
 use super::TRACER;
 use crate::tls::{ClientTls, TlsError, Trust};
@@ -40,8 +40,8 @@ pub struct TraceExport {
     /// The name under which the process appears, unless `OTEL_SERVICE_NAME` gives one.
     pub service: String,
     pub instance: Option<String>,
-    /// How many of a million requests without a trace are traced. `None`: as in `OTEL_TRACES_SAMPLER`, by default all
-    /// of them.
+    /// The sampling rate, per million, for requests that don't already belong to a trace. If `None`,
+    /// `OTEL_TRACES_SAMPLER` decides, and its default samples all requests.
     pub samples_per_million: Option<u32>,
 }
 
@@ -49,7 +49,7 @@ impl TraceExport {
     /// Reads the configuration from the `OTEL_*` environment variables. Returns `None` if they name no collector.
     ///
     /// # Errors
-    /// When they select a protocol other than gRPC.
+    /// When the variables select a protocol other than gRPC.
     pub fn from_environment(service: &str) -> Result<Option<Self>, TraceError> {
         Self::from_variables(service, |name| std::env::var(name).ok())
     }
@@ -136,14 +136,14 @@ fn collector_tls() -> Result<ClientTls, TraceError> {
         .map_err(TraceError::Tls)
 }
 
-/// Exports spans until it is dropped, which waits for the last ones.
+/// A guard that keeps spans being exported. Dropping it waits for the remaining spans to be sent.
 #[derive(Debug)]
 pub struct TraceExporter(SdkTracerProvider);
 
 impl Drop for TraceExporter {
     fn drop(&mut self) {
         if let Err(error) = self.0.shutdown_with_timeout(LAST_SPANS) {
-            tracing::debug!(%error, "failed to export the last spans");
+            tracing::debug!(%error, "failed to export the remaining trace spans at shutdown");
         }
     }
 }
