@@ -43,6 +43,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("kubeschema", &["duration"]),
     ("kubeview", &["kubeschema"]),
     ("quantity", &[]),
+    ("kuberules", &["quantity"]),
     ("duration", &[]),
     ("cron", &["duration"]),
     ("yaml", &[]),
@@ -85,6 +86,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     (
         "apiserver-core",
         &[
+            "kuberules",
             "cron",
             "duration",
             "kubeschema",
@@ -109,16 +111,23 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "apiserver-core",
         ],
     ),
-    ("scheduler-core", &["quantity", "apiserver-cel"]),
+    ("scheduler-core", &["kuberules", "quantity", "apiserver-cel"]),
     (
         "scheduler-server",
         &["support", "kubeclient", "kubeschema", "scheduler-core"],
     ),
     (
         "controllers",
-        &["support", "kubeclient", "kubeschema", "quantity", "cron"],
+        &[
+            "kuberules",
+            "support",
+            "kubeclient",
+            "kubeschema",
+            "quantity",
+            "cron",
+        ],
     ),
-    ("nodeagent-core", &["quantity"]),
+    ("nodeagent-core", &["kuberules", "quantity"]),
     ("nodeagent-images", &[]),
     (
         "nodeagent-server",
