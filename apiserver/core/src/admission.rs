@@ -1,18 +1,23 @@
-//! Admission: the default plugins, as functions over the request, the object and other objects in the cluster.
+//! Admission: the built-in plugins, as functions over the request, the object and other objects in the cluster.
 //!
 //! Mutating plugins run first, in upstream's order; validating plugins then see the final object. Plugins do no I/O:
 //! they look up other objects through [`Objects`], which the server backs with its caches. On a cache miss, the server
 //! reads the object from the store and runs the plugins again. Follows `pkg/kubeapiserver/options/plugins.go` and
 //! `plugin/pkg/admission` of Kubernetes 1.36.
 
+mod always_pull;
 mod certificates;
 mod defaults;
 mod devices;
 mod expressions;
+mod external_ips;
 mod limit_ranger;
 mod mountable_secrets;
 mod namespace_lifecycle;
 mod node_restriction;
+mod owner_references;
+mod placement;
+mod plugins;
 mod pod_security;
 pub mod policy;
 mod priority;
@@ -27,6 +32,7 @@ mod tolerations;
 pub mod webhook;
 
 pub use expressions::Inputs;
+pub use plugins::{Plugin, PluginError, Plugins};
 pub use quota::QuotaCharge;
 pub use reinvocation::Reinvocation;
 pub use review::{Matched, Review, User};
@@ -34,6 +40,7 @@ pub use selection::Equivalents;
 pub use tolerations::DefaultTolerations;
 
 use crate::authorization::{Attributes, Subject};
+use crate::registry::Registry;
 use crate::resource::Resource;
 use crate::status::ApiError;
 use serde_json::Value;
@@ -88,6 +95,8 @@ pub trait Objects {
 /// The dependencies of the admission plugins, and the warnings that they emit.
 pub struct Context<'a> {
     pub objects: &'a dyn Objects,
+    pub registry: &'a Registry,
+    pub plugins: Plugins,
     /// Returns a random five-character suffix for a generated name.
     pub suffix: &'a mut dyn FnMut() -> String,
     pub tolerations: DefaultTolerations,
@@ -97,31 +106,51 @@ pub struct Context<'a> {
 type Mutation = fn(&Request<'_>, &mut Value, &mut Context<'_>) -> Result<(), ApiError>;
 type Validation = fn(&Request<'_>, Option<&Value>, &mut Context<'_>) -> Result<(), ApiError>;
 
-const MUTATIONS: &[Mutation] = &[
-    limit_ranger::mutate,
-    service_account::mutate,
-    node_restriction::validate_early,
-    tolerations::taint_new_node,
-    priority::mutate,
-    tolerations::mutate,
-    storage::default_class,
-    storage::protect_in_use,
-    runtime_class::mutate,
-    defaults::ingress_class,
+const MUTATIONS: &[(Plugin, Mutation)] = &[
+    (Plugin::LimitRanger, limit_ranger::mutate),
+    (Plugin::ServiceAccount, service_account::mutate),
+    (Plugin::NodeRestriction, node_restriction::validate_early),
+    (Plugin::TaintNodesByCondition, tolerations::taint_new_node),
+    (Plugin::AlwaysPullImages, always_pull::mutate),
+    (Plugin::PodNodeSelector, placement::select_nodes),
+    (Plugin::Priority, priority::mutate),
+    (Plugin::DefaultTolerationSeconds, tolerations::mutate),
+    (
+        Plugin::ExtendedResourceToleration,
+        placement::tolerate_extended_resources,
+    ),
+    (Plugin::DefaultStorageClass, storage::default_class),
+    (Plugin::StorageObjectInUseProtection, storage::protect_in_use),
+    (Plugin::RuntimeClass, runtime_class::mutate),
+    (Plugin::DefaultIngressClass, defaults::ingress_class),
 ];
 
-const VALIDATIONS: &[Validation] = &[
-    limit_ranger::validate,
-    service_account::validate,
-    node_restriction::validate,
-    pod_security::validate,
-    priority::validate,
-    storage::validate_resize,
-    runtime_class::validate,
-    devices::validate,
-    certificates::validate_approval,
-    certificates::validate_signing,
-    certificates::validate_subject,
+const VALIDATIONS: &[(Plugin, Validation)] = &[
+    (Plugin::NamespaceExists, namespace_lifecycle::validate_exists),
+    (
+        Plugin::LimitPodHardAntiAffinityTopology,
+        placement::validate_anti_affinity,
+    ),
+    (Plugin::LimitRanger, limit_ranger::validate),
+    (Plugin::ServiceAccount, service_account::validate),
+    (Plugin::NodeRestriction, node_restriction::validate),
+    (Plugin::AlwaysPullImages, always_pull::validate),
+    (Plugin::PodSecurity, pod_security::validate),
+    (Plugin::PodNodeSelector, placement::validate_node_selector),
+    (Plugin::Priority, priority::validate),
+    (
+        Plugin::OwnerReferencesPermissionEnforcement,
+        owner_references::validate,
+    ),
+    (Plugin::PersistentVolumeClaimResize, storage::validate_resize),
+    (Plugin::RuntimeClass, runtime_class::validate),
+    (Plugin::CertificateApproval, certificates::validate_approval),
+    (Plugin::CertificateSigning, certificates::validate_signing),
+    (
+        Plugin::CertificateSubjectRestriction,
+        certificates::validate_subject,
+    ),
+    (Plugin::DenyServiceExternalIPs, external_ips::validate),
 ];
 
 /// Runs the mutating plugins on an object that is to be created or updated.
@@ -129,10 +158,14 @@ const VALIDATIONS: &[Validation] = &[
 /// # Errors
 /// Returns the error of the first plugin that rejects the request.
 pub fn mutate(request: &Request<'_>, object: &mut Value, context: &mut Context<'_>) -> Result<(), ApiError> {
-    namespace_lifecycle::check(request, context.objects)?;
+    let plugins = context.plugins;
+    if plugins.has(Plugin::NamespaceLifecycle) {
+        namespace_lifecycle::check(request, context.objects)?;
+    }
     MUTATIONS
         .iter()
-        .try_for_each(|plugin| plugin(request, object, context))
+        .filter(|(plugin, _)| plugins.has(*plugin))
+        .try_for_each(|(_, mutate)| mutate(request, object, context))
 }
 
 /// Runs the validating plugins; `object` is absent for a delete.
@@ -144,12 +177,16 @@ pub fn validate(
     object: Option<&Value>,
     context: &mut Context<'_>,
 ) -> Result<(), ApiError> {
-    if matches!(request.operation, Operation::Delete) {
+    let plugins = context.plugins;
+    if request.operation == Operation::Delete && plugins.has(Plugin::NamespaceLifecycle) {
         namespace_lifecycle::check(request, context.objects)?;
     }
     VALIDATIONS
         .iter()
-        .try_for_each(|plugin| plugin(request, object, context))
+        .filter(|(plugin, _)| plugins.has(*plugin))
+        .try_for_each(|(_, validate)| validate(request, object, context))?;
+    // Upstream checks this in the registry, so it isn't a plugin that could be disabled.
+    devices::validate(request, object, context)
 }
 
 #[cfg(test)]

@@ -245,6 +245,8 @@ fn admit(plural: &str, user: &str, object: &Value, namespace: Value) -> Result<(
         };
         let mut context = Context {
             objects: &Cluster(namespace),
+            registry: &apiserver_core::Registry::built_in(),
+            plugins: admission::Plugins::default(),
             suffix: &mut || "abcde".to_owned(),
             tolerations: DefaultTolerations {
                 not_ready_seconds: 30,

@@ -1,10 +1,12 @@
 //! Rejects new objects in missing or terminating namespaces, and the deletion of system namespaces.
 
-use super::{Objects, Operation, Request};
+use super::{Context, Objects, Operation, Request};
 use crate::group_resource::GroupResource;
 use crate::status::{ApiError, Cause};
 use kubeview::View;
 use kubeview::core_v1::Namespace;
+use serde_json::Value;
+use std::sync::Arc;
 
 const IMMORTAL: [&str; 3] = ["default", "kube-system", "kube-public"];
 
@@ -20,12 +22,7 @@ pub(super) fn check(request: &Request<'_>, objects: &dyn Objects) -> Result<(), 
     if request.namespace.is_empty() || request.operation != Operation::Create || is_access_review {
         return Ok(());
     }
-    let Some(namespace) = objects.get("", "namespaces", "", request.namespace) else {
-        return Err(ApiError::not_found(
-            &GroupResource::new("", "namespaces"),
-            request.namespace,
-        ));
-    };
+    let namespace = existing(request, objects)?;
     if Namespace::new(&namespace)
         .metadata()
         .deletion_timestamp()
@@ -42,4 +39,22 @@ pub(super) fn check(request: &Request<'_>, objects: &dyn Objects) -> Result<(), 
         message: format!("namespace {} is being terminated", request.namespace),
         field: "metadata.namespace".to_owned(),
     }))
+}
+
+/// The plugin NamespaceExists, which rejects all writes in a missing namespace.
+pub(super) fn validate_exists(
+    request: &Request<'_>,
+    _: Option<&Value>,
+    context: &mut Context<'_>,
+) -> Result<(), ApiError> {
+    if request.namespace.is_empty() {
+        return Ok(());
+    }
+    existing(request, context.objects).map(drop)
+}
+
+/// Returns the namespace of a request.
+pub(super) fn existing(request: &Request<'_>, objects: &dyn Objects) -> Result<Arc<Value>, ApiError> {
+    let found = objects.get("", "namespaces", "", request.namespace);
+    found.ok_or_else(|| ApiError::not_found(&GroupResource::new("", "namespaces"), request.namespace))
 }

@@ -1,4 +1,6 @@
-use super::{Context, DefaultTolerations, Objects, Operation, Request, mutate, validate};
+mod optional;
+
+use super::{Context, DefaultTolerations, Objects, Operation, Plugins, Request, mutate, validate};
 use crate::Registry;
 use crate::authorization::{Attributes, Subject};
 use crate::status::ApiError;
@@ -72,6 +74,15 @@ const CREATE_POD: Case<'_> = Case {
 };
 
 fn run(case: &Case<'_>, object: &mut Value, cluster: &Cluster) -> Result<Vec<String>, ApiError> {
+    run_with(Plugins::default(), case, object, cluster)
+}
+
+fn run_with(
+    plugins: Plugins,
+    case: &Case<'_>,
+    object: &mut Value,
+    cluster: &dyn Objects,
+) -> Result<Vec<String>, ApiError> {
     let registry = Registry::built_in();
     let resource = registry
         .lookup(case.group, "v1", case.resource)
@@ -91,6 +102,8 @@ fn run(case: &Case<'_>, object: &mut Value, cluster: &Cluster) -> Result<Vec<Str
     let mut suffix = || "abcde".to_owned();
     let mut context = Context {
         objects: cluster,
+        registry: &registry,
+        plugins,
         suffix: &mut suffix,
         tolerations: DefaultTolerations {
             not_ready_seconds: 30,

@@ -1,0 +1,79 @@
+//! Makes pods pull their images at each start, so that a pod can't use an image that another's credentials have pulled.
+//! Follows `plugin/pkg/admission/alwayspullimages`.
+
+use super::{Context, Request};
+use crate::field_error::{FieldError, FieldPath};
+use crate::status::ApiError;
+use kubeview::core_v1::{Container, EphemeralContainer, ImageVolumeSource, Pod, PodSpec};
+use kubeview::{List, View};
+use serde_json::Value;
+
+const ALWAYS: &str = "Always";
+
+/// Whether the request creates a pod or gives it a new image. Other updates must leave the policy as it is.
+fn applies(request: &Request<'_>, pod: &Value) -> bool {
+    let is_new = |container: Container<'_>| {
+        request.old.is_none_or(|old| {
+            let mut known = Pod::new(old).spec().all_containers();
+            known.all(|known| known.image() != container.image())
+        })
+    };
+    request.is("", "pods") && Pod::new(pod).spec().all_containers().any(is_new)
+}
+
+pub(super) fn mutate(request: &Request<'_>, pod: &mut Value, _: &mut Context<'_>) -> Result<(), ApiError> {
+    if !applies(request, pod) {
+        return Ok(());
+    }
+    let mut pod = Pod::edit(pod);
+    let mut spec = pod.spec();
+    for mut container in spec.init_containers() {
+        container.set(Container::IMAGE_PULL_POLICY, ALWAYS);
+    }
+    for mut container in spec.containers() {
+        container.set(Container::IMAGE_PULL_POLICY, ALWAYS);
+    }
+    for mut container in spec.ephemeral_containers() {
+        container.set(EphemeralContainer::IMAGE_PULL_POLICY, ALWAYS);
+    }
+    for mut volume in spec.volumes() {
+        if let Some(mut image) = volume.image().present() {
+            image.set(ImageVolumeSource::PULL_POLICY, ALWAYS);
+        }
+    }
+    Ok(())
+}
+
+/// Rejects a pod whose policy a webhook has changed back.
+pub(super) fn validate(
+    request: &Request<'_>,
+    object: Option<&Value>,
+    _: &mut Context<'_>,
+) -> Result<(), ApiError> {
+    let Some(pod) = object.filter(|pod| applies(request, pod)) else {
+        return Ok(());
+    };
+    let spec = Pod::new(pod).spec();
+    let refuse = |list, index, field, policy: &str| {
+        let path = FieldPath::new("spec").child(list).index(index).child(field);
+        Err(request.forbidden(FieldError::not_supported(&path, policy, &[ALWAYS])))
+    };
+    for list in [
+        PodSpec::INIT_CONTAINERS,
+        PodSpec::CONTAINERS,
+        PodSpec::EPHEMERAL_CONTAINERS,
+    ] {
+        for (index, container) in spec.get_as::<List<Container>>(list).iter().enumerate() {
+            if container.image_pull_policy() != ALWAYS {
+                return refuse(list, index, "imagePullPolicy", container.image_pull_policy());
+            }
+        }
+    }
+    for (index, volume) in spec.volumes().iter().enumerate() {
+        let image = volume.image();
+        if image.is_set() && image.pull_policy() != ALWAYS {
+            return refuse(PodSpec::VOLUMES, index, "image.pullPolicy", image.pull_policy());
+        }
+    }
+    Ok(())
+}

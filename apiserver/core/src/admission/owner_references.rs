@@ -1,0 +1,84 @@
+//! Keeps users from deleting objects, or delaying their deletion, through owner references.
+//! Follows `plugin/pkg/admission/gc`.
+
+use super::{Context, Request};
+use crate::GroupVersionKind;
+use crate::authorization::Attributes;
+use crate::status::ApiError;
+use kubeview::meta_v1::OwnerReference;
+use kubeview::{Object, View};
+use serde_json::Value;
+
+pub(super) fn validate(
+    request: &Request<'_>,
+    object: Option<&Value>,
+    context: &mut Context<'_>,
+) -> Result<(), ApiError> {
+    let is_pod_status = request.concerns("", "pods") && request.subresource == "status";
+    let Some(object) = object.filter(|_| !is_pod_status) else {
+        return Ok(());
+    };
+    let new = Object::new(object).metadata().owner_references();
+    let old = request.old.map(Object::new).unwrap_or_default();
+    let old = old.metadata().owner_references();
+    if new.as_slice() == old.as_slice() {
+        return Ok(());
+    }
+    let deletion = Attributes {
+        user: request.user,
+        verb: "delete",
+        resource_request: true,
+        path: "",
+        api_group: &request.resource.gvr.group,
+        resource: &request.resource.gvr.resource,
+        subresource: request.subresource,
+        namespace: request.namespace,
+        name: request.name,
+        field_equals: &[],
+    };
+    if request.old.is_some() && !context.objects.authorized(&deletion) {
+        return Err(request.forbidden("cannot set an ownerRef on a resource you can't delete: , <nil>"));
+    }
+    let may_finalize = |api_group: &str, resource: &str, namespace: &str, name: &str| {
+        context.objects.authorized(&Attributes {
+            verb: "update",
+            api_group,
+            resource,
+            subresource: "finalizers",
+            namespace,
+            name,
+            ..deletion
+        })
+    };
+    let blocks = |owner: &OwnerReference<'_>| owner.block_owner_deletion() == Some(true);
+    for owner in new.iter().filter(blocks) {
+        let blocked_before = old.iter().filter(blocks).any(|known| known.uid() == owner.uid());
+        if blocked_before || may_finalize("*", "*", "", "*") {
+            continue;
+        }
+        let (api_version, kind) = (owner.api_version(), owner.kind());
+        let gvk = GroupVersionKind::from_api_version(api_version, kind);
+        let Some(resource) = context.registry.by_kind(&gvk) else {
+            return Err(request.forbidden(format!(
+                "cannot set blockOwnerDeletion in this case because cannot find RESTMapping for APIVersion {api_version} \
+                 Kind {kind}: no matches for kind \"{kind}\" in version \"{api_version}\""
+            )));
+        };
+        let namespace = if resource.namespaced {
+            request.namespace
+        } else {
+            ""
+        };
+        if !may_finalize(
+            &resource.gvr.group,
+            &resource.gvr.resource,
+            namespace,
+            owner.name(),
+        ) {
+            return Err(request.forbidden(
+                "cannot set blockOwnerDeletion if an ownerReference refers to a resource you can't set finalizers on: , <nil>",
+            ));
+        }
+    }
+    Ok(())
+}
