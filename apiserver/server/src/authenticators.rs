@@ -3,6 +3,7 @@
 mod claims;
 mod configuration;
 mod oidc;
+mod public_key;
 mod token_keys;
 mod token_webhook;
 

@@ -1,5 +1,6 @@
 //! The configuration of an API server.
 
+use apiserver_core::admission::{DefaultTolerations, Plugins};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use support::tls::{ClientTls, Identity, IdentityFiles};
@@ -53,9 +54,28 @@ pub struct StoreConfig {
 /// The signing key and the issuer of service account tokens.
 #[derive(Clone)]
 pub struct ServiceAccountConfig {
-    /// The ES256 private key in PKCS#8 PEM that signs and verifies tokens.
+    /// The private key in PEM that signs and verifies tokens: RSA, P-256 or P-384.
     pub signing_key_pem: String,
     pub issuer: String,
+}
+
+/// Which service account tokens are accepted, and where their keys are published.
+#[derive(Debug, Clone, Default)]
+pub struct TokenSettings {
+    /// Issuers whose tokens are accepted in addition to those of the server's own issuer.
+    pub more_issuers: Vec<String>,
+    /// The audiences of the API. If this is empty, they are the issuers.
+    pub audiences: Vec<String>,
+    /// The address of the public keys in the discovery document. The default is the one on this server.
+    pub jwks_uri: Option<String>,
+}
+
+/// The settings of admission.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct AdmissionSettings {
+    pub plugins: Plugins,
+    /// The default tolerations of pods for not-ready and unreachable nodes.
+    pub tolerations: DefaultTolerations,
 }
 
 /// The TLS settings for connections to node agents.
@@ -66,6 +86,8 @@ pub struct KubeletConfig {
     /// so that a renewed certificate is used.
     pub client_files: Option<IdentityFiles>,
     pub ca_pem: String,
+    /// Whether any serving certificate of a node is accepted, as upstream does without `--kubelet-certificate-authority`.
+    pub insecure_tls: bool,
 }
 
 impl ApiServerConfig {

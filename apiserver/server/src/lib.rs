@@ -43,6 +43,7 @@ mod objects;
 mod openapi;
 mod ownership;
 mod patching;
+mod private_key;
 mod prometheus;
 mod reviews;
 mod scale;
@@ -63,13 +64,15 @@ mod writer;
 pub mod store_health;
 
 pub use aggregation::FrontProxyCa;
-pub use apiserver_core::admission::DefaultTolerations;
+pub use apiserver_core::admission::{DefaultTolerations, Plugin, Plugins};
 pub use audit::AuditLog;
 pub use authenticators::{Anonymous, OidcConfig, TokenWebhookConfig};
 pub use authz::{AuthorizationWebhookConfig, AuthorizerConfig};
 pub use config::{
     ApiServerConfig, KubeletConfig, ServiceAccountConfig, ServingLimits, StaticUser, StoreConfig,
+    TokenSettings,
 };
 pub use metrics::MoreMetrics;
+pub use private_key::{KeyError, private_key};
 pub use server::{ApiServer, BoundApiServer};
 pub use store::{SEALED_PREFIXES, reseal, store_record};

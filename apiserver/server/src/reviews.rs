@@ -198,7 +198,7 @@ async fn token(state: &State, review: &Value) -> Result<Value, ApiError> {
     let spec = TokenReview::new(review).spec();
     let mut audiences = owned(spec.audiences());
     if audiences.is_empty() {
-        audiences.push(state.tokens.issuer().to_owned());
+        audiences.extend_from_slice(state.tokens.audiences());
     }
     let token = spec.token();
     if token.is_empty() {

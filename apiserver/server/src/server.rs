@@ -6,7 +6,7 @@ use crate::authenticators::{
 };
 use crate::authz::{AuthorizerConfig, Authorizers};
 use crate::background::Background;
-use crate::config::ApiServerConfig;
+use crate::config::{AdmissionSettings, ApiServerConfig, TokenSettings};
 use crate::handler_chain::HandlerChain;
 use crate::health::Health;
 use crate::http::serve;
@@ -14,7 +14,7 @@ use crate::metrics::MoreMetrics;
 use crate::state::State;
 use crate::store::{StoreClient, run_compaction, sync_members};
 use anyhow::Context as _;
-use apiserver_core::admission::DefaultTolerations;
+use apiserver_core::admission::{DefaultTolerations, Plugins};
 use futures::future::BoxFuture;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -30,7 +30,7 @@ pub struct ApiServer {
     env: Env,
     tls: Option<ServerTls>,
     tokens: TokenKeys,
-    tolerations: DefaultTolerations,
+    admission: AdmissionSettings,
     more_metrics: Option<MoreMetrics>,
     audit: Option<Arc<AuditLog>>,
     syncs_members: bool,
@@ -66,7 +66,7 @@ impl ApiServer {
             env,
             tls,
             tokens,
-            tolerations: DefaultTolerations::default(),
+            admission: AdmissionSettings::default(),
             more_metrics: None,
             audit: None,
             syncs_members: false,
@@ -80,15 +80,30 @@ impl ApiServer {
     /// Sets the default tolerations that pods get for not-ready and unreachable nodes. All replicas of a cluster should
     /// use the same.
     #[must_use]
-    pub fn with_tolerations(self, tolerations: DefaultTolerations) -> Self {
-        Self { tolerations, ..self }
+    pub fn with_tolerations(mut self, tolerations: DefaultTolerations) -> Self {
+        self.admission.tolerations = tolerations;
+        self
+    }
+
+    /// Chooses the admission plugins. All replicas of a cluster should use the same.
+    #[must_use]
+    pub fn with_plugins(mut self, plugins: Plugins) -> Self {
+        self.admission.plugins = plugins;
+        self
+    }
+
+    /// Sets further issuers of service account tokens, and the audiences of the API.
+    #[must_use]
+    pub fn with_token_settings(mut self, settings: TokenSettings) -> Self {
+        self.tokens.configure(settings);
+        self
     }
 
     /// Adds public keys in PEM that verify service account tokens. During a key rotation, replicas sign with different
     /// keys.
     ///
     /// # Errors
-    /// When a key isn't a P-256 key.
+    /// When a key isn't an RSA, P-256 or P-384 key.
     pub fn with_account_keys(mut self, public_keys_pem: &str) -> anyhow::Result<Self> {
         self.tokens
             .trust(public_keys_pem)
@@ -265,7 +280,7 @@ impl BoundApiServer {
             server.env,
             Arc::new(store),
             server.tokens,
-            server.tolerations,
+            server.admission,
             (server.authenticators, server.authorizers),
             work.clone(),
         ));

@@ -14,11 +14,10 @@ pub(crate) use readings::Pair;
 use crate::authenticators::{Authenticators, TokenKeys};
 use crate::authz::{Authorizer, Authorizers};
 use crate::cache::{Caches, Decoding, WatchCache};
-use crate::config::ApiServerConfig;
+use crate::config::{AdmissionSettings, ApiServerConfig};
 use crate::store::{EventLeases, StoreClient};
 use absences::AbsenceCache;
 use aggregation::Aggregation;
-use apiserver_core::admission::DefaultTolerations;
 use apiserver_core::custom::Crd;
 use apiserver_core::discovery::Catalog;
 use apiserver_core::openapi::OpenApi;
@@ -54,8 +53,7 @@ pub(crate) struct State {
     pub authorizers: Authorizers,
     /// The indexes of the RBAC and Node authorizers.
     pub authorizer: Authorizer,
-    /// The default tolerations of pods for not-ready and unreachable nodes.
-    pub tolerations: DefaultTolerations,
+    pub admission: AdmissionSettings,
     /// The aggregated API servers.
     pub aggregation: Aggregation,
     pub readings: NodeReadings,
@@ -86,7 +84,7 @@ impl State {
         env: Env,
         store: Arc<StoreClient>,
         tokens: TokenKeys,
-        tolerations: DefaultTolerations,
+        admission: AdmissionSettings,
         (authenticators, authorizers): (Authenticators, Authorizers),
         cancel: CancellationToken,
     ) -> Self {
@@ -101,7 +99,7 @@ impl State {
             authenticators,
             authorizers,
             authorizer: Authorizer::new(),
-            tolerations,
+            admission,
             aggregation: Aggregation::default(),
             readings: NodeReadings::default(),
             crds: ServedCrds::default(),

@@ -56,8 +56,10 @@ async fn run<T>(
             let mut suffix = suffix(state);
             let mut context = Context {
                 objects: &objects,
+                registry: &state.registry(),
+                plugins: state.admission.plugins,
                 suffix: &mut suffix,
-                tolerations: state.tolerations,
+                tolerations: state.admission.tolerations,
                 warnings: Vec::new(),
             };
             (plugins(writer, &mut context), context.warnings)

@@ -1,14 +1,13 @@
 //! The keys that sign and verify service account tokens, and their published form.
 
-use crate::config::ServiceAccountConfig;
-use base64::Engine as _;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use jsonwebtoken::{Algorithm, DecodingKey, EncodingKey, Header, Validation};
+use super::public_key::PublicKey;
+use crate::config::{ServiceAccountConfig, TokenSettings};
+use crate::private_key::{KeyError, private_key};
+use jsonwebtoken::{Algorithm, EncodingKey, Header};
+use rcgen::PublicKeyData as _;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use sha2::{Digest as _, Sha256};
-use x509_parser::prelude::FromDer as _;
-use x509_parser::x509::SubjectPublicKeyInfo;
+use std::collections::BTreeSet;
 
 /// The claims of a bound token (upstream: pkg/serviceaccount/claims.go).
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -44,6 +43,8 @@ pub(crate) struct PrivateClaims {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ObjectRef {
     pub name: String,
+    /// Upstream omits the UID of a pod's node if that node doesn't exist.
+    #[serde(default)]
     pub uid: String,
 }
 
@@ -68,8 +69,6 @@ pub(crate) struct SecretClaims {
 /// An error in signing or verifying a service account token.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum TokenError {
-    #[error("the signing key is not a P-256 private key in PKCS#8 PEM")]
-    BadKey,
     #[error("failed to sign the token")]
     Sign(#[source] jsonwebtoken::errors::Error),
     #[error("the token wasn't issued by this cluster")]
@@ -80,51 +79,40 @@ pub(crate) enum TokenError {
 
 pub(crate) struct TokenKeys {
     signing: EncodingKey,
+    header: Header,
     /// The keys that verify tokens. The first one is the public half of `signing`.
     keys: Vec<PublicKey>,
-    issuer: String,
-}
-
-struct PublicKey {
-    verifying: DecodingKey,
-    id: String,
-    jwk: Value,
-}
-
-impl PublicKey {
-    /// Creates a key from an uncompressed P-256 point: 0x04, x, y.
-    fn from_point(point: &[u8]) -> Result<Self, TokenError> {
-        let (Some(x), Some(y), 65) = (point.get(1..33), point.get(33..65), point.len()) else {
-            return Err(TokenError::BadKey);
-        };
-        let (x, y) = (URL_SAFE_NO_PAD.encode(x), URL_SAFE_NO_PAD.encode(y));
-        let id = URL_SAFE_NO_PAD.encode(Sha256::digest(point));
-        Ok(Self {
-            verifying: DecodingKey::from_ec_components(&x, &y).map_err(|_| TokenError::BadKey)?,
-            jwk: json!({"use": "sig", "kty": "EC", "kid": id, "crv": "P-256", "alg": "ES256", "x": x, "y": y}),
-            id,
-        })
-    }
+    /// The accepted issuers. The first one is that of new tokens.
+    issuers: Vec<String>,
+    audiences: Vec<String>,
+    jwks_uri: Option<String>,
 }
 
 impl TokenKeys {
-    pub(crate) fn new(config: &ServiceAccountConfig) -> Result<Self, TokenError> {
-        let pair = rcgen::KeyPair::from_pem(&config.signing_key_pem).map_err(|_| TokenError::BadKey)?;
-        let signing =
-            EncodingKey::from_ec_pem(config.signing_key_pem.as_bytes()).map_err(|_| TokenError::BadKey)?;
+    pub(crate) fn new(config: &ServiceAccountConfig) -> Result<Self, KeyError> {
+        let pair = private_key(&config.signing_key_pem)?;
+        let public = PublicKey::from_der(&pair.subject_public_key_info())?;
+        let signing = match public.algorithm {
+            Algorithm::RS256 => EncodingKey::from_rsa_pem(pair.serialize_pem().as_bytes()),
+            _ => EncodingKey::from_ec_pem(pair.serialize_pem().as_bytes()),
+        };
         Ok(Self {
-            signing,
-            keys: vec![PublicKey::from_point(pair.public_key_raw())?],
-            issuer: config.issuer.clone(),
+            signing: signing.map_err(|_| KeyError::Unsupported)?,
+            header: Header {
+                typ: None,
+                kid: Some(public.id.clone()),
+                ..Header::new(public.algorithm)
+            },
+            keys: vec![public],
+            issuers: vec![config.issuer.clone()],
+            audiences: vec![config.issuer.clone()],
+            jwks_uri: None,
         })
     }
 
-    /// Adds public keys in PEM that also verify tokens.
-    pub(crate) fn trust(&mut self, public_keys_pem: &str) -> Result<(), TokenError> {
-        for block in pem::parse_many(public_keys_pem).map_err(|_| TokenError::BadKey)? {
-            let (_, key) =
-                SubjectPublicKeyInfo::from_der(block.contents()).map_err(|_| TokenError::BadKey)?;
-            let key = PublicKey::from_point(&key.subject_public_key.data)?;
+    /// Adds keys in PEM that also verify tokens.
+    pub(crate) fn trust(&mut self, keys_pem: &str) -> Result<(), KeyError> {
+        for key in PublicKey::read_all(keys_pem)? {
             if self.keys.iter().all(|known| known.id != key.id) {
                 self.keys.push(key);
             }
@@ -132,8 +120,32 @@ impl TokenKeys {
         Ok(())
     }
 
+    pub(crate) fn configure(&mut self, settings: TokenSettings) {
+        self.issuers.extend(settings.more_issuers);
+        self.audiences = if settings.audiences.is_empty() {
+            self.issuers.clone()
+        } else {
+            settings.audiences
+        };
+        self.jwks_uri = settings.jwks_uri;
+    }
+
+    /// Returns the issuer of new tokens.
     pub(crate) fn issuer(&self) -> &str {
-        &self.issuer
+        &self.issuers[0]
+    }
+
+    /// Returns the audiences of the API.
+    pub(crate) fn audiences(&self) -> &[String] {
+        &self.audiences
+    }
+
+    /// Returns those of `audiences` that are the API's.
+    pub(crate) fn own_among(&self, audiences: &[String]) -> Vec<String> {
+        let own = audiences
+            .iter()
+            .filter(|audience| self.audiences.contains(audience));
+        own.cloned().collect()
     }
 
     /// Signs a legacy token for a Secret.
@@ -155,10 +167,7 @@ impl TokenKeys {
     }
 
     pub(crate) fn sign(&self, claims: &impl Serialize) -> Result<String, TokenError> {
-        let mut header = Header::new(Algorithm::ES256);
-        header.typ = None;
-        header.kid = self.keys.first().map(|key| key.id.clone());
-        jsonwebtoken::encode(&header, claims, &self.signing).map_err(TokenError::Sign)
+        jsonwebtoken::encode(&self.header, claims, &self.signing).map_err(TokenError::Sign)
     }
 
     /// Checks the signature, the issuer and the lifetime (`now` is in Unix seconds). The caller must check the audience
@@ -166,7 +175,7 @@ impl TokenKeys {
     pub(crate) fn verify(&self, token: &str, now: i64) -> Result<Claims, TokenError> {
         // The lifetime is checked here and not by the JWT library, so that the injected clock is used.
         let claims: Claims = self.decode(token)?;
-        if claims.iss != self.issuer {
+        if !self.issuers.contains(&claims.iss) {
             return Err(TokenError::Foreign);
         }
         if now >= claims.exp {
@@ -193,89 +202,34 @@ impl TokenKeys {
         }
     }
 
-    /// Decodes a token and verifies only its signature.
+    /// Decodes a token and verifies only its signature. All keys are tried, because earlier releases wrote other key ids.
     pub(crate) fn decode<T: serde::de::DeserializeOwned>(&self, token: &str) -> Result<T, TokenError> {
-        let mut validation = Validation::new(Algorithm::ES256);
-        validation.validate_exp = false;
-        validation.validate_nbf = false;
-        validation.validate_aud = false;
-        validation.required_spec_claims.clear();
-        let decode = |key: &PublicKey| jsonwebtoken::decode::<T>(token, &key.verifying, &validation).ok();
-        let decoded = self.keys.iter().find_map(decode);
-        decoded.map(|decoded| decoded.claims).ok_or(TokenError::Foreign)
+        let decoded = self.keys.iter().find_map(|key| key.decode(token));
+        decoded.ok_or(TokenError::Foreign)
     }
 
     /// Returns the document for `/openid/v1/jwks`.
     pub(crate) fn jwks(&self) -> Value {
-        json!({"keys": self.keys.iter().map(|key| &key.jwk).collect::<Vec<_>>()})
+        json!({"keys": self.keys.iter().flat_map(|key| &key.published).collect::<Vec<_>>()})
     }
 
     /// Returns the document for `/.well-known/openid-configuration`.
     pub(crate) fn openid_configuration(&self, address: &str) -> Value {
+        let algorithms: BTreeSet<String> = self
+            .keys
+            .iter()
+            .map(|key| format!("{:?}", key.algorithm))
+            .collect();
+        let own = || format!("https://{address}/openid/v1/jwks");
         json!({
-            "issuer": self.issuer,
-            "jwks_uri": format!("https://{address}/openid/v1/jwks"),
+            "issuer": self.issuer(),
+            "jwks_uri": self.jwks_uri.clone().unwrap_or_else(own),
             "response_types_supported": ["id_token"],
             "subject_types_supported": ["public"],
-            "id_token_signing_alg_values_supported": ["ES256"],
+            "id_token_signing_alg_values_supported": algorithms,
         })
     }
 }
 
 #[cfg(test)]
-mod tests {
-    use super::{Claims, ObjectRef, PrivateClaims, TokenKeys};
-    use crate::config::ServiceAccountConfig;
-
-    fn keys(issuer: &str) -> TokenKeys {
-        let signing_key_pem = rcgen::KeyPair::generate().expect("a key").serialize_pem();
-        TokenKeys::new(&ServiceAccountConfig {
-            signing_key_pem,
-            issuer: issuer.to_owned(),
-        })
-        .expect("keys")
-    }
-
-    #[test]
-    fn a_token_is_good_until_it_expires_and_only_for_its_own_key() {
-        let ours = keys("https://a");
-        let claims = Claims {
-            aud: vec!["https://a".to_owned()],
-            exp: 2000,
-            iat: 1000,
-            iss: "https://a".to_owned(),
-            jti: None,
-            private: PrivateClaims {
-                namespace: "ns".to_owned(),
-                serviceaccount: ObjectRef {
-                    name: "sa".to_owned(),
-                    uid: "u".to_owned(),
-                },
-                ..PrivateClaims::default()
-            },
-            nbf: 1000,
-            sub: "system:serviceaccount:ns:sa".to_owned(),
-        };
-        let token = ours.sign(&claims).expect("a token");
-        assert_eq!(ours.verify(&token, 1999).expect("valid").sub, claims.sub);
-        assert!(ours.verify(&token, 2000).is_err());
-        assert!(ours.verify(&token, 900).is_err());
-        let mut others = keys("https://a");
-        assert!(others.verify(&token, 1500).is_err());
-
-        // A key that is being replaced, or is about to be used.
-        let key = rcgen::KeyPair::generate().expect("a key");
-        let former = TokenKeys::new(&ServiceAccountConfig {
-            signing_key_pem: key.serialize_pem(),
-            issuer: "https://a".to_owned(),
-        });
-        let token = former.expect("keys").sign(&claims).expect("a token");
-        for _ in 0..2 {
-            others.trust(&key.public_key_pem()).expect("a key");
-        }
-        assert!(others.verify(&token, 1500).is_ok());
-        assert_eq!(others.jwks()["keys"].as_array().map(Vec::len), Some(2));
-        assert!(others.trust("no key").is_ok());
-        assert!(others.trust(&key.serialize_pem()).is_err());
-    }
-}
+mod tests;

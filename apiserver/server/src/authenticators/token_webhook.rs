@@ -48,12 +48,12 @@ impl TokenWebhook {
     }
 
     /// Returns the token's user, and those of `audiences` for which the token is valid. Returns `None` if the webhook
-    /// rejects the token or fails. `own` is this API server's audience.
+    /// rejects the token or fails. `own` are this API server's audiences.
     pub(crate) async fn authenticate(
         &self,
         token: &str,
         audiences: &[String],
-        own: &str,
+        own: &[String],
     ) -> Option<(UserInfo, Vec<String>)> {
         let review = json!({"kind": "TokenReview", "apiVersion": self.api_version, "metadata": {},
             "spec": {"token": token, "audiences": audiences}});
@@ -72,11 +72,11 @@ impl TokenWebhook {
 }
 
 /// Reads the user from a `TokenReview` response. If the response names no audiences, the token is valid only for this
-/// API server's audience.
+/// API server's audiences.
 fn owner(
     response: &Value,
     audiences: &[String],
-    own: &str,
+    own: &[String],
 ) -> Result<Option<(UserInfo, Vec<String>)>, String> {
     let status = TokenReview::new(response).status().present();
     let status = status.ok_or("the webhook's response has no status")?;
@@ -91,7 +91,7 @@ fn owner(
         .iter()
         .filter(|audience| {
             if named.is_empty() {
-                *audience == own
+                own.contains(audience)
             } else {
                 named.contains(audience)
             }
@@ -124,7 +124,7 @@ mod tests {
 
     fn good_for(status: &Value, audiences: &[&str]) -> Result<Option<Vec<String>>, String> {
         let audiences: Vec<String> = audiences.iter().map(|&audience| audience.to_owned()).collect();
-        let found = owner(&json!({"status": status}), &audiences, "api")?;
+        let found = owner(&json!({"status": status}), &audiences, &["api".to_owned()])?;
         Ok(found.map(|(_, good_for)| good_for))
     }
 

@@ -23,8 +23,7 @@ pub(crate) async fn authenticate(state: &State, peer: &Peer, parts: &Parts) -> R
         });
     }
     if let Some(token) = bearer_token(parts) {
-        let audiences = [state.tokens.issuer().to_owned()];
-        return match authenticate_token(state, &token, &audiences).await? {
+        return match authenticate_token(state, &token, state.tokens.audiences()).await? {
             Some((mut user, _)) => {
                 user.groups.push("system:authenticated".to_owned());
                 Ok(user)
@@ -94,10 +93,11 @@ pub(crate) async fn authenticate_token(
     if found.is_some() {
         return Ok(found);
     }
-    if audiences.iter().any(|audience| audience == state.tokens.issuer())
+    let own = state.tokens.own_among(audiences);
+    if !own.is_empty()
         && let Some(user) = crate::console::user_of_token(state, token)
     {
-        return Ok(Some((user, vec![state.tokens.issuer().to_owned()])));
+        return Ok(Some((user, own)));
     }
     for issuer in &state.authenticators.issuers {
         if let Some(user) = issuer.authenticate(token).await {
@@ -106,7 +106,7 @@ pub(crate) async fn authenticate_token(
     }
     match &state.authenticators.webhook {
         Some(webhook) => Ok(webhook
-            .authenticate(token, audiences, state.tokens.issuer())
+            .authenticate(token, audiences, state.tokens.audiences())
             .await),
         None => Ok(None),
     }

@@ -24,12 +24,12 @@ pub(super) async fn authenticate(
 ) -> Result<Option<(UserInfo, Vec<String>)>, ApiError> {
     if let Ok(claims) = state.tokens.verify_of_secret(token) {
         // A legacy token has no audience, so it is valid only for this API server.
-        let issuer = state.tokens.issuer();
-        if !audiences.iter().any(|audience| audience == issuer) {
+        let own = state.tokens.own_among(audiences);
+        if own.is_empty() {
             return Ok(None);
         }
         let user = super::secret_token::authenticate(state, token, &claims).await?;
-        return Ok(user.map(|user| (user, vec![issuer.to_owned()])));
+        return Ok(user.map(|user| (user, own)));
     }
     let claims = match state.tokens.verify(token, state.now().as_second()) {
         Ok(claims) => claims,
@@ -79,7 +79,9 @@ pub(super) async fn authenticate(
             return Ok(None);
         }
         add("node-name", &node.name);
-        add("node-uid", &node.uid);
+        if !node.uid.is_empty() {
+            add("node-uid", &node.uid);
+        }
     }
     if let Some(secret) = &private.secret
         && !exists(state, "secrets", namespace, secret).await?

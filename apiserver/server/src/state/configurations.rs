@@ -3,6 +3,7 @@
 use crate::cache::{Entry, Filter, WatchCache};
 use crate::state::State;
 use apiserver_core::ApiError;
+use apiserver_core::admission::Plugin;
 use apiserver_core::admission::policy::mutating::MutatingPolicy;
 use apiserver_core::admission::policy::validating::ValidatingPolicy;
 use apiserver_core::admission::webhook::Webhook;
@@ -11,18 +12,26 @@ use serde_json::Value;
 use std::sync::{Arc, OnceLock};
 
 const GROUP: &str = "admissionregistration.k8s.io";
-const RESOURCES: [&str; 6] = [
-    "mutatingwebhookconfigurations",
-    "validatingwebhookconfigurations",
-    "mutatingadmissionpolicies",
-    "mutatingadmissionpolicybindings",
-    "validatingadmissionpolicies",
-    "validatingadmissionpolicybindings",
+/// The resources that configure admission, each with the plugin that reads it.
+const RESOURCES: [(&str, Plugin); 6] = [
+    ("mutatingwebhookconfigurations", Plugin::MutatingAdmissionWebhook),
+    (
+        "validatingwebhookconfigurations",
+        Plugin::ValidatingAdmissionWebhook,
+    ),
+    ("mutatingadmissionpolicies", Plugin::MutatingAdmissionPolicy),
+    ("mutatingadmissionpolicybindings", Plugin::MutatingAdmissionPolicy),
+    ("validatingadmissionpolicies", Plugin::ValidatingAdmissionPolicy),
+    (
+        "validatingadmissionpolicybindings",
+        Plugin::ValidatingAdmissionPolicy,
+    ),
 ];
 
 #[derive(Default)]
 pub(crate) struct Configurations {
-    caches: OnceLock<Vec<Arc<WatchCache>>>,
+    /// The caches of [`RESOURCES`]. Those of disabled plugins are absent.
+    caches: OnceLock<Vec<Option<Arc<WatchCache>>>>,
     mutating_webhooks: Memo<Webhook>,
     validating_webhooks: Memo<Webhook>,
     mutating_policies: Memo<MutatingPolicy>,
@@ -33,8 +42,9 @@ impl Configurations {
     /// Waits until the caches of all webhook configurations and policies are filled.
     pub(crate) async fn prepare(&self, state: &State) -> Result<(), ApiError> {
         let mut caches = Vec::with_capacity(RESOURCES.len());
-        for resource in RESOURCES {
-            caches.push(state.filled(GROUP, resource).await?);
+        for (resource, plugin) in RESOURCES {
+            let cache = state.filled(GROUP, resource).await?;
+            caches.push(state.admission.plugins.has(plugin).then_some(cache));
         }
         // A concurrent call may have set the same caches already.
         let _ = self.caches.set(caches);
@@ -57,7 +67,7 @@ impl Configurations {
     }
 
     fn cache(&self, index: usize) -> Option<&WatchCache> {
-        self.caches.get()?.get(index).map(|cache| &**cache)
+        self.caches.get()?.get(index)?.as_deref()
     }
 
     pub(crate) fn mutating_webhooks(&self) -> Arc<Vec<Webhook>> {

@@ -78,7 +78,7 @@ pub(super) async fn create(
     }
     let mut audiences = crate::user::owned(spec.audiences());
     if audiences.is_empty() {
-        audiences.push(state.tokens.issuer().to_owned());
+        audiences.extend_from_slice(state.tokens.audiences());
     }
     let mut private = PrivateClaims {
         namespace: namespace.clone(),
@@ -90,7 +90,9 @@ pub(super) async fn create(
     };
     bind(state, &request, &namespace, &name, &mut private).await?;
     let now = state.now().as_second();
-    let for_us = audiences.iter().any(|audience| audience == state.tokens.issuer());
+    let for_us = audiences
+        .iter()
+        .all(|audience| state.tokens.audiences().contains(audience));
     let lives = if seconds == WARN_ONLY_SECONDS && private.pod.is_some() && for_us {
         private.warnafter = Some(now + seconds);
         EXTENDED_SECONDS

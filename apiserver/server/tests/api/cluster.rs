@@ -312,6 +312,7 @@ impl Cluster {
             kubelet: Some(KubeletConfig {
                 client: self.issue("kube-apiserver-kubelet-client", "system:masters", Usage::Client),
                 client_files: None,
+                insecure_tls: false,
                 ca_pem: self.ca.cert_pem().to_owned(),
             }),
             limits: ServingLimits::default(),
