@@ -26,8 +26,6 @@ use trireme_host::files;
 
 /// Default port of the API server.
 pub const API_PORT: u16 = 6443;
-/// Upstream's default for `--service-node-port-range`.
-const NODE_PORTS: std::ops::RangeInclusive<u16> = 30_000..=32_767;
 /// Upstream's default for `--cluster-signing-duration`.
 const SIGNING_DURATION: Duration = Duration::from_secs(365 * 24 * 3600);
 /// How many times a node renews its lease per lease duration, as in upstream.
@@ -38,7 +36,6 @@ const LEARNED: &str = "servers";
 const SERVER_MEMORY_BYTES: i64 = 256 << 20;
 /// The node agent's port, which is the same as the kubelet's.
 pub const AGENT_PORT: u16 = 10250;
-const ISSUER: &str = "https://kubernetes.default.svc.cluster.local";
 
 impl ClusterNetwork {
     /// Checks that pods and Services use the same IP families, and that IPv6 is only used with the built-in pod
@@ -169,6 +166,7 @@ impl Server {
             store_key: external.store_key.clone(),
             network: self.network.clone(),
             tolerations: self.tolerations.clone(),
+            api: self.api.clone(),
             protection: self.protection.clone(),
         })
     }
@@ -212,6 +210,7 @@ impl Server {
                 .chain(self.shared_endpoints())
                 .collect(),
             service: self.network.api()?,
+            domain: self.network.cluster_domain.clone(),
         })
     }
 
@@ -355,15 +354,16 @@ pub fn apiserver(options: &ApiServer) -> anyhow::Result<ApiServerConfig> {
         },
         service_account: ServiceAccountConfig {
             signing_key_pem: pki.account_key()?,
-            issuer: ISSUER.to_owned(),
+            issuer: options.api.issuer(&options.network.cluster_domain),
         },
         service_cidr: options.network.service_cidr.v4,
         service_cidr_v6: options.network.service_cidr.v6,
-        node_ports: NODE_PORTS,
+        node_ports: options.api.node_ports(),
         kubelet: Some(KubeletConfig {
             client: pki.identity(Holder::KubeletClient)?,
             client_files: Some(pki.identity_files(Holder::KubeletClient)),
             ca_pem,
+            insecure_tls: options.api.kubelet_insecure_tls,
         }),
         limits: ServingLimits::default(),
     })
@@ -454,6 +454,7 @@ pub fn agent(options: &Agent) -> anyhow::Result<NodeAgentConfig> {
     }
     config.lease_renewal = Duration::from_secs(options.node_lease_duration_seconds.into()) / LEASE_RENEWALS;
     config.status_interval = options.node_status_update_frequency;
+    config.cluster_domain.clone_from(&options.network.cluster_domain);
     config.own_dns = vec![options.network.dns()?.to_string()];
     config.cluster_dns = match options.pods.cluster_dns.as_slice() {
         [] => config.own_dns.clone(),
@@ -606,7 +607,10 @@ mod tests {
     fn what_a_configuration_file_of_a_server_says_is_what_it_was_made_of() {
         let line = "trireme server --pki /p --address 10.0.0.2 --name b --endpoint api.example.com --store-state existing \
                     --store https://10.0.0.9:2379 --node-monitor-period 1500ms --service-cidr 10.43.0.0/16 \
-                    --region no --zone 010 --heartbeat-interval 200 --election-timeout 2000";
+                    --region no --zone 010 --heartbeat-interval 200 --election-timeout 2000 --cluster-domain example.test \
+                    --service-account-issuer https://a --service-account-issuer b --api-audiences c,d \
+                    --service-node-port-range 80+9 --enable-admission-plugins AlwaysPullImages,PodNodeSelector \
+                    --disable-admission-plugins Priority";
         let server = server(&line.split_whitespace().collect::<Vec<_>>().join(" "));
         let text = yaml::to_string(&server).expect("text");
         let read = crate::saved::server_of(&text).expect("good");
@@ -620,7 +624,17 @@ mod tests {
         let plain = server(line);
         let written =
             yaml::to_string(&plain).expect("text") + &plain.store_flags(&[]).expect("good").concat();
-        for key in ["region", "zone:", "heartbeat", "election"] {
+        for key in [
+            "region",
+            "zone:",
+            "heartbeat",
+            "election",
+            "domain",
+            "issuer",
+            "audiences",
+            "admission",
+            "port-range",
+        ] {
             assert!(!written.contains(key), "{written}");
         }
         let tuned = server(&format!("{line} --election-timeout 2500"));

@@ -1,6 +1,7 @@
 //! Command-line flags of the components ("roles"): server, store member, API server, scheduler, controllers, agent and
 //! balancer.
 
+mod api;
 pub mod location;
 mod protection;
 mod ranges;
@@ -8,6 +9,7 @@ mod reviewers;
 mod runtime;
 mod timers;
 
+pub use api::ApiSettings;
 pub use location::Location;
 pub use runtime::AgentRuntime;
 pub use timers::StoreTimers;
@@ -164,6 +166,9 @@ pub struct Server {
     pub monitoring: NodeMonitoring,
     #[command(flatten)]
     #[serde(flatten)]
+    pub api: ApiSettings,
+    #[command(flatten)]
+    #[serde(flatten)]
     pub protection: Protection,
 }
 
@@ -217,6 +222,26 @@ pub struct ClusterNetwork {
     #[arg(long, value_enum, default_value_t)]
     #[serde(skip_serializing_if = "Cni::is_default")]
     pub cni: Cni,
+    /// DNS domain of Services and pods
+    #[arg(long, value_name = "DOMAIN", default_value = CLUSTER_DOMAIN, value_parser = domain)]
+    #[serde(skip_serializing_if = "is_default_domain")]
+    pub cluster_domain: String,
+}
+
+/// The default DNS domain of a cluster.
+pub const CLUSTER_DOMAIN: &str = "cluster.local";
+
+fn is_default_domain(domain: &str) -> bool {
+    domain == CLUSTER_DOMAIN
+}
+
+fn domain(text: &str) -> anyhow::Result<String> {
+    let domain = text.strip_suffix('.').unwrap_or(text);
+    anyhow::ensure!(
+        crate::machine::check_name(domain).is_ok(),
+        "expected a DNS name in lower case, such as {CLUSTER_DOMAIN}"
+    );
+    Ok(domain.to_owned())
 }
 
 /// The pod network.
@@ -330,6 +355,8 @@ pub struct ApiServer {
     #[command(flatten)]
     pub tolerations: Tolerations,
     #[command(flatten)]
+    pub api: ApiSettings,
+    #[command(flatten)]
     pub protection: Protection,
 }
 
@@ -343,6 +370,7 @@ impl Default for ClusterNetwork {
             service_cidr: net(10, 96, 16),
             pod_cidr: net(10, 244, 16),
             cni: Cni::default(),
+            cluster_domain: CLUSTER_DOMAIN.to_owned(),
         }
     }
 }

@@ -9,6 +9,7 @@
 //!   names.
 
 use anyhow::{Context as _, bail, ensure};
+use apiserver_server::private_key;
 use jiff::Timestamp;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::{Path, PathBuf};
@@ -74,6 +75,8 @@ pub struct Names {
     pub own: Vec<String>,
     /// Address of the Service `default/kubernetes`.
     pub service: Ipv4Addr,
+    /// The cluster's DNS domain.
+    pub domain: String,
 }
 
 impl Names {
@@ -81,6 +84,7 @@ impl Names {
         Self {
             own: addresses.iter().map(IpAddr::to_string).collect(),
             service: KUBERNETES_SERVICE,
+            domain: crate::flags::CLUSTER_DOMAIN.to_owned(),
         }
     }
 }
@@ -145,7 +149,7 @@ impl Holder {
                 "kubernetes",
                 "kubernetes.default",
                 "kubernetes.default.svc",
-                "kubernetes.default.svc.cluster.local",
+                &format!("kubernetes.default.svc.{}", called.domain),
             ]
             .map(str::to_owned)
             .into_iter()
@@ -340,8 +344,9 @@ impl Pki {
         files::read(&self.path("ca.crt"))
     }
 
+    /// Reads the key of the API's CA, and returns it in PKCS#8.
     pub fn ca_key(&self) -> anyhow::Result<String> {
-        files::read(&self.path("ca.key"))
+        Ok(read_key(&self.path("ca.key"))?.serialize_pem())
     }
 
     /// Returns the path of the store's CA certificate.
@@ -370,7 +375,7 @@ impl Pki {
             .names)
     }
 
-    /// Reads the private key (PKCS#8, P-256) that signs service account tokens.
+    /// Reads the private key that signs service account tokens.
     pub fn account_key(&self) -> anyhow::Result<String> {
         files::read(&self.path("sa.key"))
     }
@@ -419,8 +424,8 @@ impl Pki {
 
     fn authority(&self, file: &str) -> anyhow::Result<CertificateAuthority> {
         let IdentityFiles { cert, key } = self.pair(file);
-        CertificateAuthority::from_pem(&files::read(&cert)?, &files::read(&key)?)
-            .with_context(|| format!("{} or its key is damaged", cert.display()))
+        CertificateAuthority::from_pem(&files::read(&cert)?, &read_key(&key)?.serialize_pem())
+            .with_context(|| format!("{} is damaged", cert.display()))
     }
 
     fn ensure_authority(&self, file: &str, name: &str, now: Timestamp) -> anyhow::Result<()> {
@@ -465,6 +470,8 @@ impl Pki {
                 .subject_alt_names
                 .iter()
                 .all(|name| present.names.contains(name))
+                // kubeadm's client certificate for kubelets has a group that has no permissions in a new cluster.
+                && request.organizations.iter().all(|group| present.organizations.contains(group))
                 && shown.is_none_or(|authority| text.contains(authority.trim()));
             if complete && !anew && !present.is_due(now) {
                 return Ok(false);
@@ -501,8 +508,7 @@ impl Pki {
             let key = rcgen::KeyPair::generate()?;
             files::write(&file, key.serialize_pem().as_bytes(), files::SECRET)?;
         }
-        let key = rcgen::KeyPair::from_pem(&files::read(&file)?)
-            .with_context(|| format!("failed to derive the missing sa.pub from {}", file.display()))?;
+        let key = read_key(&file).context("failed to derive the missing sa.pub")?;
         files::write(
             &self.path("sa.pub"),
             key.public_key_pem().as_bytes(),
@@ -521,6 +527,10 @@ impl Pki {
     fn path(&self, file: &str) -> PathBuf {
         self.directory.join(file)
     }
+}
+
+fn read_key(path: &Path) -> anyhow::Result<rcgen::KeyPair> {
+    private_key(&files::read(path)?).with_context(|| format!("failed to read the key {}", path.display()))
 }
 
 /// Returns the mode of a file in the PKI directory. Only certificates and public keys are readable by everyone.
@@ -545,6 +555,7 @@ struct Certificate {
     from: i64,
     until: i64,
     names: Vec<String>,
+    organizations: Vec<String>,
     /// The DER-encoded subject name.
     subject: Vec<u8>,
     issuer: Vec<u8>,
@@ -572,6 +583,11 @@ impl Certificate {
             from,
             until,
             names: names.filter_map(name).collect(),
+            organizations: certificate
+                .subject()
+                .iter_organization()
+                .filter_map(|name| Some(name.as_str().ok()?.to_owned()))
+                .collect(),
             subject: certificate.subject().as_raw().to_vec(),
             issuer: certificate.issuer().as_raw().to_vec(),
         })

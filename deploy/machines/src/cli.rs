@@ -9,8 +9,8 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 use trireme_config::flags::{
-    Agent, AgentPods, AgentRuntime, ClusterNetwork, ConfigFile, ExternalStore, Location, NodeMonitoring,
-    StoreTimers, Tolerations, VirtualIp, duration,
+    Agent, AgentPods, AgentRuntime, ApiSettings, ClusterNetwork, ConfigFile, ExternalStore, Location,
+    NodeMonitoring, StoreTimers, Tolerations, VirtualIp, duration,
 };
 use trireme_config::machine::{Directories, check_name, host_name};
 
@@ -144,6 +144,8 @@ pub struct Init {
     pub tolerations: Tolerations,
     #[command(flatten)]
     pub monitoring: NodeMonitoring,
+    #[command(flatten)]
+    pub api: ApiSettings,
 }
 
 #[derive(Debug, Clone, Args)]

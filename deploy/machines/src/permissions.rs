@@ -11,7 +11,7 @@ use kube::api::{Api, Patch, PatchParams, PostParams};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use trireme_config::api::{is_status, patiently};
-use trireme_config::flags::{ClusterNetwork, Cni};
+use trireme_config::flags::{CLUSTER_DOMAIN, ClusterNetwork, Cni};
 
 /// The group that a client belongs to when it authenticates with a node join token.
 pub const JOINERS: &str = "system:bootstrappers:kubeadm:default-node-token";
@@ -34,6 +34,7 @@ pub const SYSTEM: &str = "kube-system";
 /// Name of the settings ConfigMap, and of the Role and RoleBinding that let joining nodes read it.
 const SETTINGS: &str = "trireme-settings";
 const STORE: &str = "store";
+const DOMAIN: &str = "cluster-domain";
 const RBAC: &str = "rbac.authorization.k8s.io";
 
 /// Allows joining nodes to request certificates, which are approved automatically.
@@ -68,6 +69,7 @@ pub async fn publish(
             "service-cidr": network.service_cidr.to_string(),
             "pod-cidr": network.pod_cidr.to_string(),
             "cni": network.cni.name(),
+            DOMAIN: network.cluster_domain,
             STORE: store.join(","),
         },
     });
@@ -121,11 +123,12 @@ pub async fn settings(client: &kube::Client) -> anyhow::Result<Settings> {
         network: ClusterNetwork {
             service_cidr: text("service-cidr")?.parse()?,
             pod_cidr: text("pod-cidr")?.parse()?,
-            // Earlier releases don't publish this key.
+            // Earlier releases don't publish these keys.
             cni: match data.get("cni") {
                 Some(name) => Cni::from_str(name, false).map_err(anyhow::Error::msg)?,
                 None => Cni::default(),
             },
+            cluster_domain: data.get(DOMAIN).map_or(CLUSTER_DOMAIN, String::as_str).to_owned(),
         },
         store: store
             .split(',')

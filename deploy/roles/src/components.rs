@@ -38,7 +38,8 @@ pub async fn apiserver(
         server = server.with_store_cluster(store);
     }
     let accounts = Pki::new(&options.keys.pki).account_public_keys()?;
-    let server = options.protection.apply(server.with_account_keys(&accounts)?)?;
+    let server = options.api.apply(server.with_account_keys(&accounts)?)?;
+    let server = options.protection.apply(server)?;
     let tls = server.tls().context("the API server has no certificate")?;
     // The API server needs routes to pods, such as webhooks, even on machines without an agent.
     let stop = cancel.child_token();

@@ -41,6 +41,7 @@ const SERVER_HOURS: u32 = 1;
 pub async fn init(options: &Init, cancel: CancellationToken) -> anyhow::Result<()> {
     let machine = &options.machine;
     sudo::require_root()?;
+    options.api.check()?;
     let env = Env::production();
     let directories = &machine.directories;
     unfinished::reject_if_restoring(&directories.pki)?;
@@ -131,6 +132,7 @@ pub fn plan(options: &Init) -> anyhow::Result<Server> {
         network: options.network.clone(),
         tolerations: options.tolerations.clone(),
         monitoring: options.monitoring.clone(),
+        api: options.api.clone(),
         protection: Default::default(),
     })
 }

@@ -144,6 +144,7 @@ async fn check(
     );
     if let Some(server) = server {
         server.timers.check()?;
+        server.api.check()?;
     }
     agent.map_or(Ok(()), configuration::check_agent)?;
     doctor::require_to_start(&Subject::of_machine(&directories.pki, server, agent)).await

@@ -57,7 +57,11 @@ impl Key {
     }
 
     fn as_authority(&self) -> anyhow::Result<CertificateAuthority> {
-        Ok(CertificateAuthority::from_pem(&self.public, &self.private)?)
+        let key = apiserver_server::private_key(&self.private)?;
+        Ok(CertificateAuthority::from_pem(
+            &self.public,
+            &key.serialize_pem(),
+        )?)
     }
 }
 

@@ -1,0 +1,148 @@
+//! Flags of the API server for tokens, node ports, admission and kubelets. Most have upstream's names.
+
+use anyhow::{Context as _, ensure};
+use apiserver_server::{ApiServer, Plugin, Plugins, TokenSettings};
+use clap::Args;
+use serde::{Serialize, Serializer};
+use std::fmt::{self, Display, Formatter};
+use std::ops::RangeInclusive;
+use std::str::FromStr;
+
+/// Upstream's default for `--service-node-port-range`.
+const NODE_PORTS: RangeInclusive<u16> = 30_000..=32_767;
+
+/// Tokens, node ports, admission and kubelets; the same for every API server.
+#[derive(Debug, Clone, Default, Args, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct ApiSettings {
+    /// Issuer of service account tokens; repeatable: the first one issues, and all are accepted [default: https://kubernetes.default.svc.CLUSTER-DOMAIN]
+    #[arg(long, value_name = "URL", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub service_account_issuer: Vec<String>,
+    /// Address of the tokens' public keys in the OpenID discovery document [default: that on this server]
+    #[arg(long, value_name = "URL", value_parser = https_url)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub service_account_jwks_uri: Option<String>,
+    /// Audiences of which a token needs one to be accepted by the API [default: the issuers]
+    #[arg(long, value_name = "AUDIENCES", value_delimiter = ',')]
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub api_audiences: Vec<String>,
+    /// Range of node ports, with both ends [default: 30000-32767]
+    #[arg(long, value_name = "FIRST-LAST")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub service_node_port_range: Option<PortRange>,
+    /// Admission plugins to run in addition to the default ones, such as AlwaysPullImages
+    #[arg(long, value_name = "NAMES", value_delimiter = ',')]
+    #[serde(skip_serializing_if = "Vec::is_empty", serialize_with = "names")]
+    pub enable_admission_plugins: Vec<Plugin>,
+    /// Default admission plugins not to run, such as ServiceAccount
+    #[arg(long, value_name = "NAMES", value_delimiter = ',')]
+    #[serde(skip_serializing_if = "Vec::is_empty", serialize_with = "names")]
+    pub disable_admission_plugins: Vec<Plugin>,
+    /// Accept any serving certificate of a node, such as the self-signed one of a kubelet with default settings
+    #[arg(long)]
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub kubelet_insecure_tls: bool,
+}
+
+impl ApiSettings {
+    /// # Errors
+    /// Fails if an API server would refuse to start with these flags.
+    pub fn check(&self) -> anyhow::Result<()> {
+        self.plugins().map(drop)
+    }
+
+    fn plugins(&self) -> anyhow::Result<Plugins> {
+        Ok(Plugins::new(
+            &self.enable_admission_plugins,
+            &self.disable_admission_plugins,
+        )?)
+    }
+
+    /// Returns the issuer of new tokens. The default is kubeadm's.
+    pub fn issuer(&self, cluster_domain: &str) -> String {
+        let first = self.service_account_issuer.first().cloned();
+        first.unwrap_or_else(|| format!("https://kubernetes.default.svc.{cluster_domain}"))
+    }
+
+    pub fn node_ports(&self) -> RangeInclusive<u16> {
+        self.service_node_port_range
+            .map_or(NODE_PORTS, |range| range.first..=range.last)
+    }
+
+    /// Applies the flags that aren't a part of the server's configuration.
+    pub fn apply(&self, server: ApiServer) -> anyhow::Result<ApiServer> {
+        let tokens = TokenSettings {
+            more_issuers: self.service_account_issuer.iter().skip(1).cloned().collect(),
+            audiences: self.api_audiences.clone(),
+            jwks_uri: self.service_account_jwks_uri.clone(),
+        };
+        Ok(server.with_token_settings(tokens).with_plugins(self.plugins()?))
+    }
+}
+
+fn names<S: Serializer>(plugins: &[Plugin], serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.collect_seq(plugins.iter().map(Plugin::to_string))
+}
+
+fn https_url(text: &str) -> anyhow::Result<String> {
+    let url: http::Uri = text.parse()?;
+    ensure!(
+        url.scheme_str() == Some("https"),
+        "the URL must start with https://"
+    );
+    Ok(text.to_owned())
+}
+
+/// `FIRST-LAST` or `FIRST+MORE`, as in `apimachinery/pkg/util/net/port_range.go`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct PortRange {
+    first: u16,
+    last: u16,
+}
+
+impl FromStr for PortRange {
+    type Err = anyhow::Error;
+
+    fn from_str(text: &str) -> anyhow::Result<Self> {
+        let port = |text: &str| text.trim().parse::<u16>().ok();
+        let ends = match (text.split_once('-'), text.split_once('+')) {
+            (Some((first, last)), _) => port(first).zip(port(last)),
+            (_, Some((first, more))) => {
+                port(first).and_then(|first| Some((first, first.checked_add(port(more)?)?)))
+            }
+            _ => port(text).map(|only| (only, only)),
+        };
+        let (first, last) = ends
+            .filter(|(first, last)| (1..=*last).contains(first))
+            .context("expected FIRST-LAST, two ascending ports from 1 to 65535")?;
+        Ok(Self { first, last })
+    }
+}
+
+impl Display for PortRange {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        write!(f, "{}-{}", self.first, self.last)
+    }
+}
+
+impl Serialize for PortRange {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(self)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::PortRange;
+
+    #[test]
+    fn a_port_range_has_upstreams_three_forms() {
+        for (text, range) in [("80-32767", "80-32767"), ("100+5", "100-105"), ("443", "443-443")] {
+            assert_eq!(text.parse::<PortRange>().expect(text).to_string(), range);
+        }
+        for text in ["", "0-10", "20-10", "1-65536", "65535+1", "a-b", "1-2-3"] {
+            assert!(text.parse::<PortRange>().is_err(), "{text}");
+        }
+    }
+}
