@@ -38,7 +38,8 @@ pub async fn apiserver(
         server = server.with_store_cluster(store);
     }
     let accounts = Pki::new(&options.keys.pki).account_public_keys()?;
-    let server = options.protection.apply(server.with_account_keys(&accounts)?)?;
+    let server = options.api.apply(server.with_account_keys(&accounts)?)?;
+    let server = options.protection.apply(server)?;
     let tls = server.tls().context("the API server has no certificate")?;
     // The API server needs routes to pods, such as webhooks, even on machines without an agent.
     let stop = cancel.child_token();
@@ -61,7 +62,9 @@ pub async fn apiserver(
 fn more_metrics(options: &ApiServer, metrics: Registry, backup_metrics: fn() -> String) -> MoreMetrics {
     let pki = Pki::new(&options.keys.pki);
     Arc::new(move || {
-        let text = TextEncoder::new().encode_to_string(&metrics.gather());
+        // The default registry has the metrics of the process and of its API clients.
+        let families = [metrics.gather(), prometheus::gather()].concat();
+        let text = TextEncoder::new().encode_to_string(&families);
         certificate::ends(&pki) + &backup_metrics() + &text.unwrap_or_default()
     })
 }
