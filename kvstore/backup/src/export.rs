@@ -114,7 +114,7 @@ fn record_of(event: StoredEvent) -> (Vec<u8>, Vec<u8>) {
 }
 
 /// The records of the bucket `meta`, in their order.
-fn meta_records(meta: &StoredMeta, origin: &Origin) -> Vec<(&'static [u8], Vec<u8>)> {
+pub(crate) fn meta_records(meta: &StoredMeta, origin: &Origin) -> Vec<(&'static [u8], Vec<u8>)> {
     let voters: Vec<u64> = origin
         .members
         .iter()

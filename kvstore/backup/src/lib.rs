@@ -13,6 +13,7 @@ mod export;
 mod fingerprint;
 mod hash;
 mod import;
+mod rewrite;
 mod schema;
 mod status;
 
@@ -21,4 +22,5 @@ pub use checksum::{CHECKSUM_BYTES, Checked, ChecksumError, digest_of, verify};
 pub use export::{ExportError, Origin, OriginMember, STORAGE_VERSION, export};
 pub use hash::{HashHistoryError, HistoryHash, hash_history};
 pub use import::{ImportError, Imported, RevisionBump, Target, import};
+pub use rewrite::{RewriteError, rewrite};
 pub use status::{BackupStatus, StatusError, status};
