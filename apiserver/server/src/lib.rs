@@ -39,6 +39,7 @@ mod http;
 mod in_flight;
 mod leaders;
 mod metrics;
+mod migration;
 mod objects;
 mod openapi;
 mod ownership;
@@ -73,6 +74,7 @@ pub use config::{
     TokenSettings,
 };
 pub use metrics::MoreMetrics;
+pub use migration::{Migration, Translation, Untranslatable};
 pub use private_key::{KeyError, private_key};
 pub use server::{ApiServer, BoundApiServer};
-pub use store::{SEALED_PREFIXES, reseal, store_record};
+pub use store::{Codec, EncryptionProviders, ProvidersError, SEALED_PREFIXES, Undecryptable, store_record};

@@ -12,7 +12,7 @@ use crate::health::Health;
 use crate::http::serve;
 use crate::metrics::MoreMetrics;
 use crate::state::State;
-use crate::store::{StoreClient, run_compaction, sync_members};
+use crate::store::{EncryptionProviders, StoreClient, run_compaction, sync_members};
 use anyhow::Context as _;
 use apiserver_core::admission::{DefaultTolerations, Plugins};
 use futures::future::BoxFuture;
@@ -36,6 +36,7 @@ pub struct ApiServer {
     syncs_members: bool,
     store_cluster: Option<u64>,
     more_encryption_keys: Vec<[u8; 32]>,
+    encryption_providers: EncryptionProviders,
     authenticators: Authenticators,
     authorizers: Authorizers,
 }
@@ -72,6 +73,7 @@ impl ApiServer {
             syncs_members: false,
             store_cluster: None,
             more_encryption_keys: Vec::new(),
+            encryption_providers: EncryptionProviders::default(),
             authenticators: Authenticators::default(),
             authorizers: Authorizers::default(),
         })
@@ -152,6 +154,15 @@ impl ApiServer {
     pub fn with_encryption_keys(self, more: &[[u8; 32]]) -> Self {
         Self {
             more_encryption_keys: more.to_vec(),
+            ..self
+        }
+    }
+
+    /// Encrypts stored objects as an `EncryptionConfiguration` says.
+    #[must_use]
+    pub fn with_encryption_providers(self, encryption_providers: EncryptionProviders) -> Self {
+        Self {
+            encryption_providers,
             ..self
         }
     }
@@ -274,6 +285,7 @@ impl BoundApiServer {
         // Watches and background work end when the listeners stop accepting.
         let work = CancellationToken::new();
         let store = StoreClient::new(&server.config.store, &server.more_encryption_keys, &server.env)
+            .with_providers(server.encryption_providers)
             .expecting(server.store_cluster);
         let state = Arc::new(State::new(
             server.config,

@@ -11,6 +11,7 @@
 //!
 //! Follows staging/src/k8s.io/apiserver/pkg/storage/etcd3 (Kubernetes 1.36).
 
+mod cipher;
 mod client;
 mod codec;
 mod compaction;
@@ -22,14 +23,15 @@ mod fence;
 mod foreign;
 mod format;
 mod identity;
+pub(crate) mod layout;
 mod membership;
 mod outcome;
+mod providers;
 mod watch;
 mod write;
 
 pub(crate) use client::{StoreClient, Stored};
-pub(crate) use codec::Codec;
-pub use codec::{SEALED_PREFIXES, reseal};
+pub use codec::{Codec, SEALED_PREFIXES, Undecryptable};
 pub(crate) use compaction::run_compaction;
 pub(crate) use connectivity::{Connectivity, monitor_connectivity};
 pub(crate) use error::StoreError;
@@ -38,5 +40,6 @@ pub(crate) use fence::{Fence, term_first};
 pub(crate) use format::{Defect, Unreadable, check_object, read_object};
 pub use identity::store_record;
 pub(crate) use membership::sync_members;
+pub use providers::{EncryptionProviders, ProvidersError};
 pub(crate) use watch::{StoreEvent, StoreWatch, WatchMessage};
 pub(crate) use write::{Guard, Put};

@@ -4,6 +4,7 @@
 pub mod api;
 pub mod config_file;
 pub mod configuration;
+pub mod encryption;
 pub mod flags;
 pub mod kubeconfig;
 pub mod machine;

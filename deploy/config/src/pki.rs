@@ -369,10 +369,7 @@ impl Pki {
         if !path.try_exists()? {
             return Ok(Vec::new());
         }
-        let certificate = Certificate::parse(&files::read(&path)?);
-        Ok(certificate
-            .with_context(|| format!("{} is damaged", path.display()))?
-            .names)
+        names_in(&files::read(&path)?).with_context(|| format!("{} is damaged", path.display()))
     }
 
     /// Reads the private key that signs service account tokens.
@@ -398,13 +395,7 @@ impl Pki {
     /// Fails if the file is missing or corrupt.
     pub fn encryption_keys(&self) -> anyhow::Result<Vec<[u8; ENCRYPTION_KEY_BYTES]>> {
         let path = self.path(ENCRYPTION_KEY);
-        let key = |line: &str| {
-            let mut key = [0; ENCRYPTION_KEY_BYTES];
-            hex::decode_to_slice(line, &mut key)?;
-            anyhow::Ok(key)
-        };
-        let text = files::read(&path)?;
-        let keys: anyhow::Result<Vec<_>> = text.split_whitespace().map(key).collect();
+        let keys = parse_encryption_keys(&files::read(&path)?);
         let keys = keys.with_context(|| format!("{} is damaged", path.display()))?;
         ensure!(!keys.is_empty(), "{} is empty", path.display());
         Ok(keys)
@@ -542,6 +533,16 @@ pub fn mode_of(name: &str) -> u32 {
     }
 }
 
+/// Parses the text of an [`ENCRYPTION_KEY`] file.
+pub fn parse_encryption_keys(text: &str) -> anyhow::Result<Vec<[u8; ENCRYPTION_KEY_BYTES]>> {
+    let key = |line: &str| {
+        let mut key = [0; ENCRYPTION_KEY_BYTES];
+        hex::decode_to_slice(line, &mut key)?;
+        Ok(key)
+    };
+    text.split_whitespace().map(key).collect()
+}
+
 /// Generates a random key in the format of the [`ENCRYPTION_KEY`] file.
 pub fn new_encryption_key(random: &Random) -> String {
     let mut key = [0; ENCRYPTION_KEY_BYTES];
@@ -559,6 +560,11 @@ struct Certificate {
     /// The DER-encoded subject name.
     subject: Vec<u8>,
     issuer: Vec<u8>,
+}
+
+/// Returns the subject alternative names of the first certificate in a PEM text.
+pub fn names_in(certificate_pem: &str) -> anyhow::Result<Vec<String>> {
+    Ok(Certificate::parse(certificate_pem)?.names)
 }
 
 /// Whether the first CA in `authority_pem` issued the first certificate in `certificate_pem`. Compares names only, not

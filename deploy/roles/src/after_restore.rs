@@ -1,6 +1,8 @@
 //! Corrects stale machine state in a restored store: API servers that may no longer exist, and nodes that look ready
 //! although they haven't reported since the backup.
 
+use anyhow::Context as _;
+use apiserver_server::Codec;
 use apiserver_server::store_health::MACHINES;
 use controllers::NODE_RESTORED;
 use jiff::Timestamp;
@@ -17,12 +19,21 @@ const UNREACHABLE: &str = "node.kubernetes.io/unreachable";
 
 /// Deletes the servers' leases and records, and marks the nodes as unreachable, so that no pod is bound to a node
 /// before it has reported again. The store must have no other clients. An empty store isn't changed.
-pub async fn forget(store: &Notes, now: Timestamp) -> anyhow::Result<()> {
+pub async fn forget(store: &Notes, codec: &Codec, now: Timestamp) -> anyhow::Result<()> {
     store.remove(API_SERVERS, true).await?;
     store.remove(MACHINES.trim_end_matches('/'), true).await?;
-    for node in store.below::<Value>(NODES).await? {
-        let key = format!("{NODES}{}", node.key);
-        store.write(&key, &unreachable(node.content, now)).await?;
+    for key in store.keys(NODES).await? {
+        let Some(stored) = store.bytes(&key).await? else {
+            continue;
+        };
+        let read = || {
+            anyhow::Ok(serde_json::from_slice(
+                &codec.open(key.as_bytes(), &stored.content)?,
+            )?)
+        };
+        let node = unreachable(read().with_context(|| format!("failed to read {key}"))?, now);
+        let value = codec.seal(&key, &serde_json::to_vec(&node)?);
+        store.replace_bytes(&key, stored.revision, &value).await?;
     }
     Ok(())
 }

@@ -11,7 +11,7 @@ use support::Env;
 use support::panics::supervise;
 use tokio_util::sync::CancellationToken;
 use trireme_config::configuration;
-use trireme_config::flags::{ApiClient, ApiServer, Controllers};
+use trireme_config::flags::{ApiClient, ApiServer, Controllers, Server};
 use trireme_config::pki::{Holder, Pki};
 
 /// Runs an API server, which also serves `metrics` and the output of `backup_metrics`. `store` is the cluster id of the
@@ -23,12 +23,8 @@ pub async fn apiserver(
     backup_metrics: fn() -> String,
     cancel: CancellationToken,
 ) -> anyhow::Result<()> {
-    let config = configuration::apiserver(&options)?;
     let files = Pki::new(&options.keys.pki).identity_files(Holder::ApiServer);
-    let mut server = apiserver_server::ApiServer::new(config, Env::production())?
-        .with_tolerations(options.tolerations.defaults())
-        .with_metrics(more_metrics(&options, metrics, backup_metrics))
-        .with_encryption_keys(&Pki::new(&options.keys.pki).encryption_keys()?);
+    let mut server = configured(&options)?.with_metrics(more_metrics(&options, metrics, backup_metrics));
     // Discover further store endpoints only from Trireme's own store: an external etcd may advertise addresses that are
     // unreachable from here.
     if !options.plain_store && options.store_ca.is_none() {
@@ -37,9 +33,6 @@ pub async fn apiserver(
     if let Some(store) = store {
         server = server.with_store_cluster(store);
     }
-    let accounts = Pki::new(&options.keys.pki).account_public_keys()?;
-    let server = options.api.apply(server.with_account_keys(&accounts)?)?;
-    let server = options.protection.apply(server)?;
     let tls = server.tls().context("the API server has no certificate")?;
     // The API server needs routes to pods, such as webhooks, even on machines without an agent.
     let stop = cancel.child_token();
@@ -56,6 +49,22 @@ pub async fn apiserver(
         routes
     );
     result
+}
+
+/// Builds an API server from its flags and keys. No socket is opened yet.
+fn configured(options: &ApiServer) -> anyhow::Result<apiserver_server::ApiServer> {
+    let pki = Pki::new(&options.keys.pki);
+    let server = apiserver_server::ApiServer::new(configuration::apiserver(options)?, Env::production())?
+        .with_tolerations(options.tolerations.defaults())
+        .with_encryption_keys(&pki.encryption_keys()?)
+        .with_account_keys(&pki.account_public_keys()?)?;
+    options.protection.apply(options.api.apply(server)?)
+}
+
+/// Checks that the components of a server accept its flags and keys, without running them.
+pub fn check(server: &Server) -> anyhow::Result<()> {
+    configured(&server.apiserver(&[])?)?;
+    configuration::controllers(&server.controllers()).map(drop)
 }
 
 /// Returns a function that renders `metrics`, the certificate expiry metrics and the backup metrics.

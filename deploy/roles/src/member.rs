@@ -29,9 +29,16 @@ pub fn run(program: &str, arguments: &[String]) -> ExitCode {
     }
 }
 
-/// Bootstraps a new cluster's store in the server's data directory. If the data comes from a backup, the machines
-/// recorded in it are marked as gone.
-pub async fn bootstrap_store(server: &Server) -> anyhow::Result<()> {
+/// Whether the Nodes in a store's data describe the machines as they are.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Nodes {
+    Current,
+    /// The data comes from a backup, so the machines may be gone.
+    Stale,
+}
+
+/// Bootstraps a new cluster's store in the server's data directory. Stale machines are marked as gone.
+pub async fn bootstrap_store(server: &Server, nodes: Nodes) -> anyhow::Result<()> {
     let env = Env::production();
     let mut config = configuration::member(&Server {
         store_state: StoreState::New,
@@ -40,7 +47,13 @@ pub async fn bootstrap_store(server: &Server) -> anyhow::Result<()> {
     // Use a random token. Otherwise the ids would depend only on the address, and match those of earlier clusters on
     // this machine.
     config.cluster_token = env.random.uuid();
-    let forgetting = async { after_restore::forget(&Notes::new(&env, server)?, env.clock.now()).await };
+    let forgetting = async {
+        if nodes == Nodes::Current {
+            return Ok(());
+        }
+        let codec = server.codec(&env.random)?;
+        after_restore::forget(&Notes::new(&env, server)?, &codec, env.clock.now()).await
+    };
     run_once(config, forgetting).await
 }
 

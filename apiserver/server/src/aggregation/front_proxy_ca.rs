@@ -8,7 +8,6 @@ use crate::store::{Codec, Put};
 use apiserver_core::ApiError;
 use bytes::Bytes;
 use jiff::Timestamp;
-use proto::mvccpb::KeyValue;
 use serde::{Deserialize, Serialize};
 use support::Random;
 use support::tls::{CertificateAuthority, TlsError};
@@ -36,13 +35,8 @@ impl FrontProxyCa {
 
     /// Decrypts the CA from a stored value. Returns `None` if the value is corrupt or none of `keys` decrypts it.
     pub fn open(value: Bytes, keys: &[[u8; 32]], random: &Random) -> Option<Self> {
-        let stored = KeyValue {
-            key: Self::KEY.into(),
-            value,
-            ..KeyValue::default()
-        };
-        let opened = Codec::new(keys, random.clone()).open(stored).ok()?;
-        serde_json::from_slice(&opened.value).ok()
+        let opened = Codec::new(keys, random.clone()).open(Self::KEY.as_bytes(), &value);
+        serde_json::from_slice(&opened.ok()?).ok()
     }
 
     /// Serializes the CA for the store, encrypted with the first of `keys`.

@@ -1,7 +1,7 @@
 //! Unary calls to the store. Writes are in [`super::write`].
 
 use super::endpoints::{Endpoint, Endpoints};
-use super::{Codec, Connectivity, StoreError};
+use super::{Codec, Connectivity, EncryptionProviders, StoreError};
 use crate::config::StoreConfig;
 use bytes::Bytes;
 use proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
@@ -68,6 +68,12 @@ impl StoreClient {
             compacted: AtomicI64::new(0),
             injected_bug: env.injected_bug,
         }
+    }
+
+    /// Encrypts values as an `EncryptionConfiguration` says.
+    pub(crate) fn with_providers(mut self, providers: EncryptionProviders) -> Self {
+        self.codec = self.codec.with_providers(providers);
+        self
     }
 
     /// Pins the cluster ID of the store, so that the client rejects the stores of other clusters.

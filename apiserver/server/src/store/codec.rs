@@ -1,182 +1,207 @@
-//! Encryption at rest: Secrets and keys are sealed with AES-256-GCM, and all other values are plain JSON.
+//! Encryption at rest.
 //!
-//! A sealed value is `k8s:enc:aesgcm:v1:key1:`, a 12-byte nonce, and the ciphertext with its tag. The store key is the
-//! additional data, so a value that is copied to another key can't be decrypted (upstream:
-//! apiserver/pkg/storage/value/encrypt/aes). Plain values stay readable, so encryption can be enabled later.
+//! Secrets and the server's own keys are always encrypted with AES-256-GCM and the cluster's key. An
+//! `EncryptionConfiguration` can name other keys and further resources. All other values are plain JSON. Plain values
+//! stay readable, so encryption can be enabled later.
 //!
-//! For key rotation there may be several keys: the first one encrypts, and all of them decrypt.
+//! For key rotation the cluster may have several keys: the first one encrypts, and all of them decrypt.
 
-use super::{StoreError, Stored};
-use aes_gcm::aead::{Aead, Payload};
-use aes_gcm::{Aes256Gcm, KeyInit, Nonce};
+use super::cipher::{Algorithm, ENCRYPTED, Key};
+use super::{EncryptionProviders, Stored, layout};
+use apiserver_core::GroupResource;
 use bytes::Bytes;
 use proto::mvccpb::KeyValue;
 use support::Random;
 
+/// The start of the values that the cluster's key encrypts.
 pub(super) const PREFIX: &[u8] = b"k8s:enc:aesgcm:v1:key1:";
-const NONCE_BYTES: usize = 12;
-/// The prefixes of the store keys whose values are encrypted.
+const KEY_NAME: &str = "key1";
+/// The prefixes of the store keys whose values are always encrypted.
 pub const SEALED_PREFIXES: &[&str] = &["/registry/secrets/", "/registry/trireme/keys/"];
 
-/// Re-encrypts a stored value with the first of `keys`. Returns `None` if it already uses that key, or if its store key
-/// isn't an encrypted one.
-///
-/// # Errors
-/// When no key decrypts it.
-pub fn reseal(keys: &[[u8; 32]], random: &Random, key: &str, value: &Bytes) -> anyhow::Result<Option<Bytes>> {
-    let Some((first, _)) = keys.split_first() else {
-        return Ok(None);
-    };
-    let stored = |value: &Bytes| KeyValue {
-        key: Bytes::copy_from_slice(key.as_bytes()),
-        value: value.clone(),
-        ..KeyValue::default()
-    };
-    let newest = Codec::new(std::slice::from_ref(first), random.clone());
-    if !is_sealed(key) || (value.starts_with(PREFIX) && newest.open(stored(value)).is_ok()) {
-        return Ok(None);
-    }
-    let opened = Codec::new(keys, random.clone()).open(stored(value))?;
-    Ok(Some(newest.seal(key, &opened.value)))
-}
+/// A value is encrypted with an unknown key, or is corrupt.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("no configured encryption key decrypts it")]
+pub struct Undecryptable;
 
-fn is_sealed(key: &str) -> bool {
-    SEALED_PREFIXES.iter().any(|prefix| key.starts_with(prefix))
-}
-
-pub(crate) struct Codec {
-    ciphers: Vec<Aes256Gcm>,
+/// Encrypts and decrypts the values of the store.
+#[derive(Clone)]
+pub struct Codec {
+    cluster_keys: Vec<Key>,
+    providers: EncryptionProviders,
     random: Random,
 }
 
 impl Codec {
-    /// Creates a codec. Without keys, nothing is encrypted.
-    pub(crate) fn new(keys: &[[u8; 32]], random: Random) -> Self {
+    /// Creates a codec with the cluster's keys. Without keys and providers, nothing is encrypted.
+    pub fn new(keys: &[[u8; 32]], random: Random) -> Self {
+        let key = |secret: &[u8; 32]| Key::new(Algorithm::AesGcm, KEY_NAME, secret);
         Self {
-            ciphers: keys.iter().map(|key| Aes256Gcm::new(key.into())).collect(),
+            cluster_keys: keys.iter().filter_map(key).collect(),
+            providers: EncryptionProviders::default(),
             random,
         }
     }
 
-    pub(crate) fn seal(&self, key: &str, value: &[u8]) -> Bytes {
-        let Some(cipher) = self.ciphers.first().filter(|_| is_sealed(key)) else {
-            return Bytes::copy_from_slice(value);
-        };
-        let mut nonce = [0_u8; NONCE_BYTES];
-        self.random.fill(&mut nonce);
-        let payload = Payload {
-            msg: value,
-            aad: key.as_bytes(),
-        };
-        let sealed = cipher
-            .encrypt(Nonce::from_slice(&nonce), payload)
-            .expect("AES-GCM fails only beyond 64 GiB");
-        [PREFIX, &nonce, &sealed].concat().into()
+    /// Adds the rules of an `EncryptionConfiguration`.
+    #[must_use]
+    pub fn with_providers(self, providers: EncryptionProviders) -> Self {
+        Self { providers, ..self }
+    }
+
+    /// Returns what to store at `key`: the value, encrypted if its resource is.
+    pub fn seal(&self, key: &str, value: &[u8]) -> Bytes {
+        let of_cluster = || self.cluster_keys.first().filter(|_| is_always_sealed(key));
+        self.encrypt(self.configured_key(key).or_else(of_cluster), key, value)
+    }
+
+    /// Returns what kube-apiserver would store at `key` with the same `EncryptionConfiguration`.
+    pub(crate) fn seal_as_upstream(&self, resource: &GroupResource, key: &str, value: &[u8]) -> Bytes {
+        self.encrypt(self.providers.writing(resource), key, value)
+    }
+
+    /// Decrypts the value that is stored at `key`. A plain value is returned as it is.
+    ///
+    /// # Errors
+    /// When no key decrypts it.
+    pub fn open(&self, key: &[u8], value: &Bytes) -> Result<Bytes, Undecryptable> {
+        if !value.starts_with(ENCRYPTED) {
+            return Ok(value.clone());
+        }
+        let mut keys = self.cluster_keys.iter().chain(self.providers.reading());
+        let opened = keys.find_map(|candidate| candidate.decrypt(key, value));
+        opened.map(Bytes::from).ok_or(Undecryptable)
+    }
+
+    /// Encrypts a stored value again, so that it needs none but the first of the cluster's keys. Returns `None` if
+    /// that is true already.
+    ///
+    /// # Errors
+    /// When no key decrypts it.
+    pub fn reseal(&self, key: &str, value: &Bytes) -> Result<Option<Bytes>, Undecryptable> {
+        let mut staying = self.cluster_keys.iter().take(1).chain(self.providers.reading());
+        if !is_always_sealed(key) || staying.any(|stays| stays.decrypt(key.as_bytes(), value).is_some()) {
+            return Ok(None);
+        }
+        Ok(Some(self.seal(key, &self.open(key.as_bytes(), value)?)))
     }
 
     /// Decrypts a value if possible, and otherwise returns it still encrypted. Such a value counts as one unreadable
     /// object, and doesn't fail the read of the whole range.
     pub(crate) fn read(&self, kv: KeyValue) -> Stored {
-        let sealed = kv.value.strip_prefix(PREFIX);
-        let opened = sealed.and_then(|sealed| self.unseal(&kv.key, sealed).ok());
         Stored {
-            value: opened.unwrap_or(kv.value),
+            value: self.open(&kv.key, &kv.value).unwrap_or(kv.value),
             key: kv.key,
             mod_revision: kv.mod_revision,
             lease: kv.lease,
         }
     }
 
-    pub(crate) fn open(&self, kv: KeyValue) -> Result<Stored, StoreError> {
-        let value = match kv.value.strip_prefix(PREFIX) {
-            None => kv.value,
-            Some(sealed) => self.unseal(&kv.key, sealed)?,
-        };
-        Ok(Stored {
-            key: kv.key,
-            value,
-            mod_revision: kv.mod_revision,
-            lease: kv.lease,
-        })
+    fn configured_key(&self, key: &str) -> Option<&Key> {
+        if self.providers.is_empty() {
+            return None;
+        }
+        // Leases stay plain, because the store compares their values to fence a leader's writes.
+        let resource = layout::resource_of(key).filter(|of| of.group != "coordination.k8s.io")?;
+        self.providers.writing(&resource)
     }
 
-    fn unseal(&self, key: &[u8], sealed: &[u8]) -> Result<Bytes, StoreError> {
-        let corrupt = |reason: &str| StoreError::Corrupt {
-            key: String::from_utf8_lossy(key).into_owned(),
-            reason: reason.to_owned(),
-        };
-        if self.ciphers.is_empty() {
-            return Err(corrupt("it is encrypted, but no encryption key is configured"));
+    fn encrypt(&self, with: Option<&Key>, key: &str, value: &[u8]) -> Bytes {
+        match with {
+            Some(with) => with.encrypt(key.as_bytes(), value, &self.random).into(),
+            None => Bytes::copy_from_slice(value),
         }
-        let (nonce, sealed) = sealed
-            .split_at_checked(NONCE_BYTES)
-            .ok_or_else(|| corrupt("the encrypted value is truncated"))?;
-        let open = |cipher: &Aes256Gcm| {
-            let payload = Payload {
-                msg: sealed,
-                aad: key,
-            };
-            cipher.decrypt(Nonce::from_slice(nonce), payload).ok()
-        };
-        let opened = self.ciphers.iter().find_map(open);
-        opened
-            .map(Bytes::from)
-            .ok_or_else(|| corrupt("no configured encryption key decrypts it"))
     }
+}
+
+fn is_always_sealed(key: &str) -> bool {
+    SEALED_PREFIXES.iter().any(|prefix| key.starts_with(prefix))
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Codec, reseal};
-    use proto::mvccpb::KeyValue;
+    use super::{Codec, EncryptionProviders, PREFIX};
+    use bytes::Bytes;
     use support::Random;
 
-    fn kv(key: &str, value: bytes::Bytes) -> KeyValue {
-        KeyValue {
-            key: bytes::Bytes::copy_from_slice(key.as_bytes()),
-            value,
-            ..Default::default()
-        }
+    const SECRET: &str = "/registry/secrets/a/b";
+    const VALUE: &[u8] = br#"{"a":"hello"}"#;
+
+    fn codec(keys: &[[u8; 32]]) -> Codec {
+        Codec::new(keys, Random::seeded(1))
+    }
+
+    fn opens(codec: &Codec, key: &str, value: &Bytes) -> bool {
+        codec
+            .open(key.as_bytes(), value)
+            .is_ok_and(|opened| opened == VALUE)
+    }
+
+    fn providers(resource: &str, first: &str) -> EncryptionProviders {
+        let keys = "{keys: [{name: key1, secret: MDEyMzQ1Njc4OWFiY2RlZjAxMjM0NTY3ODlhYmNkZWY=}]}";
+        let text = format!(
+            "{{apiVersion: apiserver.config.k8s.io/v1, kind: EncryptionConfiguration, \
+             resources: [{{resources: ['{resource}'], providers: [{{{first}: {keys}}}]}}]}}"
+        );
+        EncryptionProviders::parse(&text).expect("valid")
     }
 
     #[test]
     fn secrets_are_sealed_and_open_only_under_their_own_key() {
-        let codec = Codec::new(&[[7; 32]], Random::seeded(1));
-        let sealed = codec.seal("/registry/secrets/a/b", b"hello");
-        assert!(!sealed.windows(5).any(|window| window == b"hello"));
-        let opened = codec
-            .open(kv("/registry/secrets/a/b", sealed.clone()))
-            .expect("opens");
-        assert_eq!(opened.value.as_ref(), b"hello");
-        assert!(codec.open(kv("/registry/secrets/a/c", sealed)).is_err());
-        assert_eq!(
-            codec.seal("/registry/configmaps/a/b", b"hello").as_ref(),
-            b"hello"
-        );
+        let codec = codec(&[[7; 32]]);
+        let sealed = codec.seal(SECRET, VALUE);
+        assert!(sealed.starts_with(PREFIX) && !sealed.windows(5).any(|window| window == b"hello"));
+        assert!(opens(&codec, SECRET, &sealed));
+        assert!(codec.open(b"/registry/secrets/a/c", &sealed).is_err());
+        assert_eq!(codec.seal("/registry/configmaps/a/b", VALUE), VALUE);
     }
 
     #[test]
     fn a_key_is_replaced_in_steps_that_all_can_read() {
-        const SECRET: &str = "/registry/secrets/a/b";
-        let (old, new, random) = ([1; 32], [2; 32], Random::seeded(1));
-        let opens = |keys: &[[u8; 32]], value: &bytes::Bytes| {
-            let opened = Codec::new(keys, random.clone()).open(kv(SECRET, value.clone()));
-            opened.is_ok_and(|opened| opened.value == "hello")
-        };
-        let sealed = Codec::new(&[old, new], random.clone()).seal(SECRET, b"hello");
+        let (old, new) = ([1; 32], [2; 32]);
+        let opens = |keys: &[[u8; 32]], value: &Bytes| opens(&codec(keys), SECRET, value);
+        let sealed = codec(&[old, new]).seal(SECRET, VALUE);
         assert!(opens(&[old], &sealed) && opens(&[new, old], &sealed) && !opens(&[new], &sealed));
-        let reseal = |key: &str, value: &bytes::Bytes| reseal(&[new, old], &random, key, value);
-        for value in [sealed, bytes::Bytes::from_static(b"hello")] {
+        let reseal = |key: &str, value: &Bytes| codec(&[new, old]).reseal(key, value);
+        for value in [sealed, Bytes::from_static(VALUE)] {
             let anew = reseal(SECRET, &value).expect("opened").expect("another key's");
             assert!(opens(&[new], &anew) && !opens(&[old], &anew));
-            assert!(reseal(SECRET, &anew).expect("opened").is_none());
+            assert_eq!(reseal(SECRET, &anew), Ok(None));
         }
-        assert!(
-            reseal("/registry/configmaps/a/b", &"x".into())
-                .expect("plain")
-                .is_none()
-        );
-        let strange = Codec::new(&[[3; 32]], random.clone()).seal(SECRET, b"hello");
-        assert!(reseal(SECRET, &strange).is_err());
+        assert_eq!(reseal("/registry/configmaps/a/b", &"x".into()), Ok(None));
+        assert!(reseal(SECRET, &codec(&[[3; 32]]).seal(SECRET, VALUE)).is_err());
+    }
+
+    #[test]
+    fn providers_encrypt_all_objects_but_leases() {
+        for provider in ["aescbc", "aesgcm", "secretbox"] {
+            let (own, all) = (codec(&[[7; 32]]), providers("*.*", provider));
+            let codec = own.clone().with_providers(all);
+            for key in [
+                SECRET,
+                "/registry/apps/deployments/a/b",
+                "/registry/example.com/toys/a",
+            ] {
+                let sealed = codec.seal(key, VALUE);
+                assert!(sealed.starts_with(format!("k8s:enc:{provider}:v1:key1:").as_bytes()));
+                assert!(opens(&codec, key, &sealed) && !opens(&own, key, &sealed));
+                assert_eq!(codec.reseal(key, &sealed), Ok(None));
+            }
+            for key in [
+                "/registry/coordination.k8s.io/leases/a/b",
+                "/registry/trireme/store",
+            ] {
+                assert_eq!(codec.seal(key, VALUE), VALUE);
+            }
+            assert!(opens(&codec, SECRET, &own.seal(SECRET, VALUE)));
+        }
+    }
+
+    #[test]
+    fn the_identity_provider_leaves_secrets_to_the_clusters_key() {
+        let own = codec(&[[7; 32]]);
+        let codec = own.clone().with_providers(providers("secrets", "identity"));
+        let sealed = codec.seal(SECRET, VALUE);
+        assert!(sealed.starts_with(PREFIX) && opens(&own, SECRET, &sealed));
     }
 }

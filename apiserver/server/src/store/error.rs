@@ -25,9 +25,6 @@ pub(crate) enum StoreError {
     Fenced,
     #[error("the store rejected the request: {0}")]
     Rejected(String),
-    /// A value can't be decrypted: the encryption key is wrong, or the bytes are corrupt.
-    #[error("failed to decrypt the stored value of {key}: {reason}")]
-    Corrupt { key: String, reason: String },
     #[error("refusing to use a store with another API server's data: {0}")]
     ForeignData(super::Unreadable),
 }
@@ -71,9 +68,7 @@ impl From<StoreError> for ApiError {
             }
             StoreError::Fenced => Self::new(409, Reason::Conflict, error.to_string()),
             // These errors have no `Retry-After`, because clients would repeat a write that may have succeeded.
-            StoreError::Unknown(_) | StoreError::Rejected(_) | StoreError::Corrupt { .. } => {
-                Self::internal(error)
-            }
+            StoreError::Unknown(_) | StoreError::Rejected(_) => Self::internal(error),
         }
     }
 }

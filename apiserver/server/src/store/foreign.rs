@@ -4,19 +4,13 @@
 //! corrupt values, which must not stop the cluster. Such a store is rejected only if its first few Namespace objects
 //! are all unreadable.
 
-use super::{Defect, StoreError, client, codec};
+use super::{Defect, StoreError, cipher, client, codec, layout};
 use bytes::Bytes;
 use proto::etcdserverpb::{RangeRequest, RangeResponse};
 use proto::mvccpb::KeyValue;
 use std::time::Duration;
 use tonic::transport::Channel;
 
-/// The values below these prefixes aren't objects.
-const OTHER_DATA: [&str; 3] = [
-    "/registry/trireme/",
-    "/registry/masterleases/",
-    "/registry/health",
-];
 const PAGE: i64 = 200;
 const PAGE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The number of namespaces to check. Every cluster has at least the four system namespaces.
@@ -45,15 +39,18 @@ pub(super) async fn check_namespaces(channel: &Channel) -> Result<(), StoreError
         NAMESPACES,
     )
     .await?;
-    page.kvs.iter().map(check).reduce(Result::or).unwrap_or(Ok(()))
+    // An `EncryptionConfiguration` may cover namespaces. Whether its keys fit shows when they are listed.
+    let plain = page
+        .kvs
+        .iter()
+        .filter(|kv| !kv.value.starts_with(cipher::ENCRYPTED));
+    plain.map(check).reduce(Result::or).unwrap_or(Ok(()))
 }
 
 fn check(kv: &KeyValue) -> Result<(), StoreError> {
     let is_ours = kv.value.starts_with(b"{")
         || kv.value.starts_with(codec::PREFIX)
-        || OTHER_DATA
-            .iter()
-            .any(|prefix| kv.key.starts_with(prefix.as_bytes()));
+        || layout::resource_of(&String::from_utf8_lossy(&kv.key)).is_none();
     if is_ours {
         Ok(())
     } else {

@@ -26,7 +26,7 @@ impl Defect {
     pub(super) fn classify(value: &[u8]) -> Self {
         if kubeschema::protobuf::is_protobuf(value) {
             Self::Protobuf
-        } else if value.starts_with(b"k8s:enc:") {
+        } else if value.starts_with(super::cipher::ENCRYPTED) {
             Self::Encrypted
         } else {
             Self::Malformed

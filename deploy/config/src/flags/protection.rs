@@ -1,6 +1,7 @@
-//! Flags of the API server for authentication, the audit log and traces, with upstream's names.
+//! Flags of the API server for authentication, encryption, the audit log and traces, with upstream's names.
 
 use super::reviewers::Reviewers;
+use crate::encryption;
 use anyhow::Context as _;
 use apiserver_server::{ApiServer, AuditLog, OidcConfig};
 use clap::Args;
@@ -67,6 +68,10 @@ pub struct Protection {
     )]
     #[serde(rename = "oidc-required-claim", skip_serializing_if = "Vec::is_empty")]
     pub oidc_required_claims: Vec<String>,
+    /// Keys that encrypt objects in the store: a file with an EncryptionConfiguration. Secrets are encrypted without it too
+    #[arg(long, value_name = "FILE")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub encryption_provider_config: Option<PathBuf>,
     /// Where traces go: a file with a TracingConfiguration. OTEL_EXPORTER_OTLP_ENDPOINT enables them as well
     #[arg(long, value_name = "FILE")]
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -85,7 +90,10 @@ impl Protection {
                 audit.with_context(|| format!("failed to apply the audit policy {}", policy.display()))?,
             );
         }
-        server = self.reviewers.apply(server)?;
+        let providers = encryption::providers(self.encryption_provider_config.as_deref())?;
+        server = self
+            .reviewers
+            .apply(server.with_encryption_providers(providers))?;
         let (Some(issuer), Some(client_id)) = (&self.oidc_issuer_url, &self.oidc_client_id) else {
             return Ok(server);
         };

@@ -27,6 +27,7 @@ use support::Env;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};
 use trireme_config::api::patiently;
+use trireme_config::encryption;
 use trireme_config::flags::Server;
 use trireme_config::machine::{Part, admin_conf, config};
 use trireme_config::saved::server_of;
@@ -296,9 +297,9 @@ impl Rotation {
 
     /// Re-encrypts the stored Secrets. All API servers must already encrypt with the new key.
     async fn encrypt_anew(&self, steps: &Steps) -> anyhow::Result<()> {
-        let encrypting = until(PATIENCE, || {
-            secrets::encrypt_anew(self.board.store(), &self.pki, &self.env.random)
-        });
+        let providers = self.server.protection.encryption_provider_config.as_deref();
+        let codec = encryption::codec(&self.pki, providers, &self.env.random)?;
+        let encrypting = until(PATIENCE, || secrets::encrypt_anew(self.board.store(), &codec));
         let unreadable = steps
             .step("encrypting stored Secrets with the new key", encrypting)
             .await?;

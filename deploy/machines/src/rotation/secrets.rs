@@ -1,21 +1,17 @@
 //! Encrypts the Secrets in the store with the new key, once all API servers write with it.
 
-use apiserver_server::{SEALED_PREFIXES, reseal};
-use std::path::Path;
-use support::Random;
-use trireme_config::pki::Pki;
+use apiserver_server::{Codec, SEALED_PREFIXES};
 use trireme_config::store::Notes;
 
 /// Re-encrypts all stored values with the first encryption key, then compacts the store so that its history needs no
 /// old key either. It is safe to interrupt and run again. Returns the store keys of values that no key decrypts; these
 /// were already unreadable.
-pub async fn encrypt_anew(store: &Notes, pki: &Path, random: &Random) -> anyhow::Result<Vec<String>> {
+pub async fn encrypt_anew(store: &Notes, codec: &Codec) -> anyhow::Result<Vec<String>> {
     let mut unreadable = Vec::new();
-    let keys = Pki::new(pki).encryption_keys()?;
     for directory in SEALED_PREFIXES {
         for key in store.keys(directory).await? {
             while let Some(found) = store.bytes(&key).await? {
-                let anew = match reseal(&keys, random, &key, &found.content) {
+                let anew = match codec.reseal(&key, &found.content) {
                     Ok(Some(anew)) => anew,
                     Ok(None) => break,
                     Err(_) => {

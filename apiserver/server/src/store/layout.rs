@@ -1,0 +1,45 @@
+//! Where the store keeps what. An object's key is `/registry/[GROUP/]RESOURCE/[NAMESPACE/]NAME`.
+
+use apiserver_core::GroupResource;
+
+pub(crate) const REGISTRY: &str = "/registry/";
+/// The directories below [`REGISTRY`] that hold state of API servers instead of objects: ours, and kube-apiserver's.
+const SERVER_STATE: [&str; 5] = ["trireme", "masterleases", "peerserverleases", "ranges", "health"];
+/// The API groups whose names have no dot. The group of a CRD always has one.
+const SHORT_GROUPS: [&str; 4] = ["apps", "autoscaling", "batch", "policy"];
+
+/// Whether a key below [`REGISTRY`], given without that prefix, belongs to something other than an object.
+pub(crate) fn is_server_state(below_registry: &str) -> bool {
+    let directory = below_registry.split('/').next();
+    directory.is_some_and(|directory| SERVER_STATE.contains(&directory))
+}
+
+/// Returns the resource of the object that is stored at `key`, or `None` if that isn't an object's key.
+pub(crate) fn resource_of(key: &str) -> Option<GroupResource> {
+    let below = key
+        .strip_prefix(REGISTRY)
+        .filter(|below| !is_server_state(below))?;
+    let (first, rest) = below.split_once('/')?;
+    if first.contains('.') || SHORT_GROUPS.contains(&first) {
+        Some(GroupResource::new(first, rest.split_once('/')?.0))
+    } else {
+        Some(GroupResource::new("", first))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::resource_of;
+    use apiserver_core::Registry;
+
+    #[test]
+    fn the_key_of_every_stored_resource_leads_back_to_it() {
+        for resource in Registry::built_in().stored() {
+            assert_eq!(
+                resource_of(&resource.key("a", "b.c")),
+                Some(resource.group_resource())
+            );
+        }
+        assert_eq!(resource_of("/registry/ranges/servicenodeports/30000"), None);
+    }
+}
