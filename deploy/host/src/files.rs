@@ -117,6 +117,7 @@ pub fn create_secret(path: &Path) -> anyhow::Result<File> {
             std::fs::remove_file(path)?;
         }
         File::options()
+            .read(true)
             .write(true)
             .create(true)
             .truncate(true)

@@ -157,7 +157,7 @@ pub async fn write(
 }
 
 /// Finds a member that has every acknowledged write. Returns `None` if there is no quorum.
-async fn current(access: &Access, keys: &Path) -> anyhow::Result<Option<String>> {
+pub(crate) async fn current(access: &Access, keys: &Path) -> anyhow::Result<Option<String>> {
     let deadline = Instant::now() + ELECTION;
     loop {
         let found = quorum::find(&access.env, &Pki::new(keys), &access.stores).await?;
@@ -181,7 +181,7 @@ async fn newest(access: &Access) -> anyhow::Result<String> {
     Ok(newest.context("no member of the store answers")?.1)
 }
 
-async fn fetch(
+pub(crate) async fn fetch(
     access: &Access,
     keys: &Path,
     endpoint: &str,

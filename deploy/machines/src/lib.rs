@@ -1,5 +1,5 @@
-//! The lifecycle of a machine in a cluster: `init`, `join`, `leave`, backup and restore, upgrade, key rotation and
-//! `doctor`.
+//! The lifecycle of a machine in a cluster: `init`, `join`, `leave`, backup and restore, import and export,
+//! upgrade, key rotation and `doctor`.
 //!
 //! This crate doesn't depend on local clusters. Commands that also support them take a function that opens one.
 
@@ -19,6 +19,7 @@ pub mod keys;
 pub mod leaders;
 mod leave;
 mod maintenance;
+pub mod migration;
 mod named_files;
 pub mod overview;
 mod passphrase;

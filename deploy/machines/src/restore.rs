@@ -15,9 +15,10 @@ use crate::cli::operations::Restore;
 use crate::doctor::{self, Subject};
 use crate::{address, processes, quorum, setup, systemd, unfinished};
 use anyhow::{Context as _, bail, ensure};
-use exchange::Exchange;
+pub(crate) use exchange::{Exchange, has_store};
 use kvstore_backup_cli::RestoreOptions;
-use settings::{PreviousConfig, Settings};
+use settings::PreviousConfig;
+pub(crate) use settings::{Settings, default_init};
 use std::fs::File;
 use std::os::fd::AsRawFd as _;
 use support::Env;
@@ -28,7 +29,7 @@ use trireme_config::pki::{Pki, SHARED, mode_of};
 use trireme_config::saved;
 use trireme_host::steps::Steps;
 use trireme_host::{files, sudo};
-use trireme_roles::member::{bootstrap_store, recover_store};
+use trireme_roles::member::{Nodes, bootstrap_store, recover_store};
 
 /// Restores a backup and starts the server.
 ///
@@ -75,7 +76,7 @@ pub async fn restore(options: &Restore) -> anyhow::Result<()> {
             .await?;
         doctor::require_ports(&subject)?;
     }
-    let installing = install(exchange, &settings, &contents);
+    let installing = install(exchange, &settings, &contents, Nodes::Stale);
     let remarks = steps
         .step("installing data, keys and settings", installing)
         .await?;
@@ -92,7 +93,7 @@ fn refuse_used(directories: &Directories) -> anyhow::Result<()> {
         "this machine belongs to a cluster. --replace replaces that cluster with the backup; `trireme init` starts the machine unchanged"
     );
     ensure!(
-        !exchange::has_store(&directories.server_data),
+        !has_store(&directories.server_data),
         "{} already contains a store; --replace sets it aside",
         directories.server_data.display()
     );
@@ -100,7 +101,7 @@ fn refuse_used(directories: &Directories) -> anyhow::Result<()> {
 }
 
 /// Creates the keys, certificates and store of `server` in the staging directories of `exchange`.
-fn stage(
+pub(crate) fn stage(
     env: &Env,
     exchange: &Exchange,
     server: &Server,
@@ -112,15 +113,7 @@ fn stage(
         data: exchange.store(),
         ..server.clone()
     };
-    // A missing key would be regenerated, which would make Secrets unreadable or tokens invalid.
-    if let Some(name) = SHARED.iter().find(|name| !contents.keys.contains_key(**name)) {
-        bail!("the backup lacks {name}");
-    }
-    for (name, text) in &contents.keys {
-        files::write(&staged.keys.pki.join(name), text.as_bytes(), mode_of(name))?;
-    }
-    let pki = Pki::new(&staged.keys.pki).with_validity(server.certificate_validity);
-    pki.ensure_named(&saved::names(server)?, &env.random, env.clock.now())?;
+    stage_keys(env, &staged, contents)?;
     kvstore_backup_cli::restore(&RestoreOptions {
         file: format!("/proc/self/fd/{}", snapshot.as_raw_fd()).into(),
         data_dir: staged.data.clone(),
@@ -133,6 +126,19 @@ fn stage(
         mark_compacted: false,
     })?;
     recover_store(&staged).map(drop)
+}
+
+/// Writes the keys of `contents` to the PKI directory of `server`, and issues its certificates.
+pub(crate) fn stage_keys(env: &Env, server: &Server, contents: &Contents) -> anyhow::Result<()> {
+    // A missing key would be regenerated, which would make Secrets unreadable or tokens invalid.
+    if let Some(name) = SHARED.iter().find(|name| !contents.keys.contains_key(**name)) {
+        bail!("the backup lacks {name}");
+    }
+    for (name, text) in &contents.keys {
+        files::write(&server.keys.pki.join(name), text.as_bytes(), mode_of(name))?;
+    }
+    let pki = Pki::new(&server.keys.pki).with_validity(server.certificate_validity);
+    pki.ensure_named(&saved::names(server)?, &env.random, env.clock.now())
 }
 
 /// Returns `host:port` of the former cluster's store members on other machines, if this machine replaces one of its
@@ -192,17 +198,18 @@ async fn refuse_living(
 }
 
 /// Replaces the machine's keys, store and configuration with the restored ones. Returns notices for the user.
-async fn install(
+pub(crate) async fn install(
     exchange: Exchange,
     settings: &Settings,
     contents: &Contents,
+    nodes: Nodes,
 ) -> anyhow::Result<Vec<String>> {
     let (server, machine) = (&settings.server, &settings.init.machine);
     let directories = &machine.directories;
     let mut remarks = contents.named.put_back(server)?;
     remarks.extend(exchange.swap()?);
     setup::write_kubeconfig(&directories.pki, server)?;
-    bootstrap_store(server)
+    bootstrap_store(server, nodes)
         .await
         .context("failed to start the store")?;
     if let Some(plan) = &settings.schedule {

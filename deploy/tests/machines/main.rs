@@ -9,6 +9,7 @@ mod external_store;
 mod founding;
 mod keeping;
 mod keys;
+mod migration;
 mod network;
 mod no_anonymous;
 mod pages;

@@ -21,7 +21,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{BufReader, BufWriter, Read, Seek as _, Write};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use support::Random;
 use trireme_config::members::{self, KnownMember};
 use trireme_config::pki::{EXTERNAL, SHARED, VOUCHED};
@@ -181,6 +181,16 @@ impl Contents {
             _ => bail!("the backup contains {name}, which this release doesn't know"),
         }
         Ok(())
+    }
+}
+
+/// Returns the path at which this process sees a machine's `file`. See [`root_of`] for `keys` and `own`.
+pub(crate) fn seen_from_here(file: &Path, keys: &Path, own: &Path) -> PathBuf {
+    let below_root = root_of(keys, own).join(file.strip_prefix("/").unwrap_or(file));
+    if below_root.exists() {
+        below_root
+    } else {
+        file.to_owned()
     }
 }
 

@@ -29,7 +29,7 @@ use trireme_config::saved;
 use trireme_host::ip::{self, ELSEWHERE};
 use trireme_host::steps::Steps;
 use trireme_host::{files, sudo};
-use trireme_roles::member::bootstrap_store;
+use trireme_roles::member::{Nodes, bootstrap_store};
 use trireme_roles::virtual_ip;
 
 /// Timeout for one request to an external store.
@@ -157,7 +157,10 @@ async fn found(env: &Env, steps: &Steps, options: &Init, server: &Server) -> any
     steps.step("creating keys and certificates", keys).await?;
     if server.external.urls.is_empty() {
         steps
-            .step("bootstrapping the store", bootstrap_store(&server))
+            .step(
+                "bootstrapping the store",
+                bootstrap_store(&server, Nodes::Current),
+            )
             .await?;
     } else {
         steps

@@ -6,6 +6,7 @@ use clap::{Args, Subcommand};
 use std::path::PathBuf;
 use std::time::Duration;
 use trireme_config::flags::duration;
+use trireme_config::machine::Directories;
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
@@ -16,6 +17,10 @@ pub enum Command {
     Backup(Backup),
     /// Restore a backup: make this machine the first server of the cluster; others join it
     Restore(Box<Restore>),
+    /// Take over a kubeadm cluster: make this machine its first server, from its etcd's data and its keys
+    Import(Box<Import>),
+    /// Write the cluster's objects to an etcd snapshot on which kube-apiserver runs
+    Export(Export),
     /// Install another version on this machine, or in a whole local cluster
     Upgrade(Upgrade),
 }
@@ -125,6 +130,40 @@ pub struct Restore {
     pub replace: bool,
     #[command(flatten)]
     pub machine: Machine,
+}
+
+#[derive(Debug, Args)]
+pub struct Import {
+    /// File from `etcdctl snapshot save`, or member/snap/db of a stopped etcd; it isn't changed
+    pub snapshot: PathBuf,
+    /// Directory with kubeadm's manifests and keys; it isn't changed
+    #[arg(long, value_name = "DIRECTORY", default_value = "/etc/kubernetes")]
+    pub from: PathBuf,
+    /// Only report what can't be carried over
+    #[arg(long)]
+    pub dry_run: bool,
+    /// Import the cluster without the objects and settings that can't be carried over
+    #[arg(long)]
+    pub allow_partial: bool,
+    /// Name of this server [default: the host name]
+    #[arg(long)]
+    pub name: Option<String>,
+    /// Address at which other machines reach this one [default: kube-apiserver's --advertise-address]
+    #[arg(long)]
+    pub address: Option<std::net::IpAddr>,
+    /// Run in the foreground until SIGTERM instead of as a systemd unit
+    #[arg(long)]
+    pub foreground: bool,
+    #[command(flatten)]
+    pub directories: Directories,
+}
+
+#[derive(Debug, Args)]
+pub struct Export {
+    /// File to write; an existing one is replaced once the snapshot is complete
+    pub file: PathBuf,
+    #[command(flatten)]
+    pub target: Target,
 }
 
 #[derive(Debug, Args)]

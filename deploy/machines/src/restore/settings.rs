@@ -88,7 +88,7 @@ impl Settings {
     ) -> anyhow::Result<Self> {
         let init = Init {
             machine,
-            ..defaults()?
+            ..default_init()?
         };
         let mut remarks = Vec::new();
         if contents.about.stale {
@@ -178,7 +178,7 @@ fn saved(contents: &Contents) -> anyhow::Result<Option<Server>> {
 }
 
 /// Returns the default options of `trireme init`.
-fn defaults() -> anyhow::Result<Init> {
+pub fn default_init() -> anyhow::Result<Init> {
     match Cli::try_parse_from(["trireme", "init"])?.command {
         AnyCommand::Bootstrap(Command::Init(init)) => Ok(init),
         other => bail!("{other:?} is the configuration of another role"),

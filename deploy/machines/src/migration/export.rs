@@ -1,0 +1,92 @@
+//! `trireme export`: writes a running cluster's objects to an etcd snapshot on which kube-apiserver runs.
+
+use super::settings::ENCRYPTION_FLAG;
+use super::snapshot;
+use crate::access::Access;
+use crate::backup::{self, archive};
+use crate::cli::Target;
+use crate::cli::operations::Export;
+use anyhow::{Context as _, ensure};
+use apiserver_server::Migration;
+use std::path::Path;
+use trireme_config::flags::Server;
+use trireme_config::machine::{Part, config};
+use trireme_config::{encryption, saved};
+use trireme_host::files;
+use trireme_host::steps::Steps;
+
+/// Exports the cluster. `open` is the function that connects to it.
+///
+/// # Errors
+/// Fails if the store has no quorum, a stored value is unreadable, or the file can't be written. An existing file is
+/// then left unchanged.
+pub async fn export(options: &Export, open: fn(&Target) -> anyhow::Result<Access>) -> anyhow::Result<()> {
+    let access = open(&options.target)?;
+    let keys = access.keys.as_deref();
+    let keys = keys.context(
+        "an export needs the keys of the servers: run this on a server, or name their directory with --pki",
+    )?;
+    ensure!(
+        !access.stores.is_empty(),
+        "a cluster with an external store can't be exported"
+    );
+    let server = saved_server(keys)?;
+    let providers = server.as_ref().and_then(|server| {
+        let file = server.protection.encryption_provider_config.as_deref()?;
+        Some(archive::seen_from_here(file, keys, &server.keys.pki))
+    });
+    let migration = Migration::new(
+        encryption::codec(keys, providers.as_deref(), &access.env.random)?,
+        "/registry",
+    );
+
+    let steps = Steps::begin("exporting the cluster:");
+    let part = files::with_suffix(&options.file, "store.part");
+    let source = files::nameless(&part)?;
+    let fetching = async {
+        let endpoint = backup::current(&access, keys).await?;
+        let endpoint = endpoint.context("no member of the store can reach a quorum")?;
+        backup::fetch(&access, keys, &endpoint, (&source, &part)).await
+    };
+    steps.step("taking a snapshot of its store", fetching).await?;
+    let fresh = files::with_suffix(&options.file, "new.part");
+    let translating = async {
+        let out = files::create_secret(&fresh)?;
+        let tally = snapshot::translate(source, &out, |key, value| migration.export(key, value))?;
+        let losses: Vec<String> = tally.losses().collect();
+        ensure!(
+            losses.is_empty(),
+            "repair or delete these values first: {}",
+            losses.join("; ")
+        );
+        out.sync_all()?;
+        files::rename(&fresh, &options.file)?;
+        Ok(tally)
+    };
+    let tally = steps.step("translating it for kube-apiserver", translating).await;
+    if tally.is_err() {
+        // Ignore a cleanup failure, so that the original error is reported.
+        let _left = files::remove(&fresh);
+    }
+    println!("  {}", tally?.summary());
+    steps.finish(&format!("the snapshot is in {}", options.file.display()));
+    println!(
+        "kube-apiserver needs ca.crt, sa.key and sa.pub from {}",
+        keys.display()
+    );
+    if let Some(server) = &server {
+        println!("and --service-cluster-ip-range={}", server.network.service_cidr);
+    }
+    match providers {
+        Some(file) => println!("and --{ENCRYPTION_FLAG} with the contents of {}", file.display()),
+        None => println!("WARNING: the Secrets in the snapshot aren't encrypted"),
+    }
+    Ok(())
+}
+
+/// Reads the configuration that `init`, `join` or `import` has saved. A server that runs from flags has none.
+fn saved_server(keys: &Path) -> anyhow::Result<Option<Server>> {
+    let file = config(keys, Part::Server);
+    let read = || saved::server_of(&files::read(&file)?);
+    file.exists().then(read).transpose()
+}

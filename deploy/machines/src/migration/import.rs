@@ -1,0 +1,242 @@
+//! `trireme import`: makes this machine the first server of a cluster that kubeadm has set up.
+//!
+//! - The snapshot and kubeadm's files are only read.
+//! - Everything is translated and reported before the machine changes. From then on, an import is a restore.
+//! - The cluster keeps its kubelets, service proxy, DNS and network plugin. So this machine gets no agent.
+
+use super::settings::{Carried, ENCRYPTION_FLAG};
+use super::snapshot::{self, Tally};
+use crate::backup::archive::Contents;
+use crate::bootstrap::init;
+use crate::cli::operations::Import;
+use crate::doctor::{self, Subject};
+use crate::restore::{self, Exchange, Settings};
+use crate::unfinished;
+use anyhow::{Context as _, bail, ensure};
+use apiserver_server::{Codec, EncryptionProviders, Migration, Translation};
+use clap::Parser as _;
+use k8s_openapi::api::core::v1::ConfigMap;
+use std::fs::{File, TryLockError};
+use std::path::Path;
+use support::Env;
+use support::tls::CertificateAuthority;
+use trireme_config::flags::{Cli, Command, ServerRole};
+use trireme_config::pki::{self, ENCRYPTION_KEY};
+use trireme_host::steps::Steps;
+use trireme_host::{files, sudo};
+use trireme_roles::components;
+use trireme_roles::member::Nodes;
+
+/// The name of the `EncryptionConfiguration` in the PKI directory. It is copied there, because `kubeadm reset` may
+/// delete the original.
+const ENCRYPTION_FILE: &str = "encryption-config.yaml";
+/// The ConfigMap in which the cluster has published its CA.
+const PUBLISHED_CA: &str = "/registry/configmaps/kube-system/kube-root-ca.crt";
+
+/// A cluster that has been translated, but not installed.
+pub(super) struct Translated {
+    pub settings: Settings,
+    pub contents: Contents,
+    pub snapshot: File,
+    pub tally: Tally,
+    /// One line for everything that can't be carried over.
+    pub losses: Vec<String>,
+}
+
+/// Imports a cluster and starts its server, or only reports what would happen.
+///
+/// # Errors
+/// Fails if something can't be carried over and `--allow-partial` isn't given, if this machine belongs to a cluster
+/// already, or if the server doesn't become ready.
+pub async fn import(options: &Import) -> anyhow::Result<()> {
+    let (env, directories) = (Env::production(), &options.directories);
+    if !options.dry_run {
+        sudo::require_root()?;
+        unfinished::reject_if_leaving(&directories.pki)?;
+        let is_repeated = unfinished::reject_if_restoring(&directories.pki).is_err();
+        ensure!(
+            is_repeated || (directories.parts().is_empty() && !restore::has_store(&directories.server_data)),
+            "this machine has a Trireme cluster already; `trireme init` starts it, and `trireme leave` removes it"
+        );
+    }
+    let steps = Steps::begin("importing a cluster:");
+    let translating = async { translate(&env, options) };
+    let translated = steps
+        .step("reading its data, keys and settings", translating)
+        .await?;
+    report(&translated);
+    ensure!(
+        translated.losses.is_empty() || options.allow_partial,
+        "not everything can be carried over, so nothing was changed; --allow-partial imports the rest"
+    );
+    if options.dry_run {
+        steps.finish("the cluster can be imported; nothing was changed");
+        return Ok(());
+    }
+    let Translated {
+        settings,
+        contents,
+        snapshot,
+        ..
+    } = translated;
+    let checked = doctor::require(&Subject::planned(Some(&settings.server), None)).await;
+    checked.context("nothing was changed; kube-apiserver and etcd must be stopped before an import")?;
+    let exchange = Exchange::begin(directories)?;
+    let staging = async { restore::stage(&env, &exchange, &settings.server, &contents, snapshot) };
+    steps.step("creating the store", staging).await?;
+    let installing = restore::install(exchange, &settings, &contents, Nodes::Current);
+    for remark in steps
+        .step("installing data, keys and settings", installing)
+        .await?
+    {
+        println!("  {remark}");
+    }
+    init::start(&steps, &settings.init, support::shutdown_signal()?).await
+}
+
+fn report(translated: &Translated) {
+    let Translated { tally, losses, .. } = translated;
+    println!("  {}", tally.summary());
+    if tally.unrelated > 0 {
+        println!(
+            "  keys of other programs: {}; they are copied, but their programs need certificates of the new store",
+            tally.unrelated
+        );
+    }
+    for loss in losses {
+        println!("  NOT CARRIED OVER: {loss}");
+    }
+}
+
+/// Reads and translates everything. Writes only to a temporary file.
+pub(super) fn translate(env: &Env, options: &Import) -> anyhow::Result<Translated> {
+    let carried = Carried::read(&options.from)?;
+    let settings = settings(options, &carried)?;
+    let providers = carried
+        .encryption
+        .as_deref()
+        .map(EncryptionProviders::parse)
+        .transpose();
+    let providers =
+        providers.with_context(|| format!("failed to use --{ENCRYPTION_FLAG} of kube-apiserver"))?;
+
+    let mut contents = Contents::default();
+    let store_ca = CertificateAuthority::generate("trireme-store", env.clock.now())?;
+    let encryption_key = pki::new_encryption_key(&env.random);
+    let codec = Codec::new(&pki::parse_encryption_keys(&encryption_key)?, env.random.clone());
+    let codec = codec.with_providers(providers.unwrap_or_default());
+    contents.keys = carried.keys;
+    let created = [
+        ("store-ca.crt", store_ca.cert_pem().to_owned()),
+        ("store-ca.key", store_ca.key_pem().to_owned()),
+        (ENCRYPTION_KEY, encryption_key),
+    ];
+    let copied = carried.encryption.map(|text| (ENCRYPTION_FILE, text));
+    let more = created.into_iter().chain(copied);
+    contents
+        .keys
+        .extend(more.map(|(name, text)| (name.to_owned(), text)));
+    rehearse(env, &settings, &contents).context("Trireme can't run with the cluster's keys and settings")?;
+
+    let snapshot = tempfile::tempfile().context("failed to create a temporary file")?;
+    let migration = Migration::new(codec.clone(), &carried.etcd_prefix);
+    let mut published = None;
+    let tally = snapshot::translate(open(&options.snapshot)?, &snapshot, |key, value| {
+        let translation = migration.import(key, value)?;
+        if let Translation::Object { key, value, .. } = &translation
+            && key == PUBLISHED_CA
+        {
+            published = serde_json::from_slice::<ConfigMap>(&codec.open(key.as_bytes(), value)?).ok();
+        }
+        Ok(translation)
+    });
+    let tally = tally.with_context(|| format!("failed to read {}", options.snapshot.display()))?;
+    let losses: Vec<String> = carried.losses.into_iter().chain(tally.losses()).collect();
+    ensure!(
+        tally.objects.contains_key("namespaces"),
+        "{} has no readable namespaces below {}",
+        options.snapshot.display(),
+        carried.etcd_prefix
+    );
+    let published = published.and_then(|map| map.data?.remove("ca.crt"));
+    ensure!(
+        published.is_none_or(|published| published.contains(contents.keys["ca.crt"].trim())),
+        "the snapshot is of another cluster than the CA in {}",
+        options.from.display()
+    );
+    Ok(Translated {
+        settings,
+        contents,
+        snapshot,
+        tally,
+        losses,
+    })
+}
+
+/// Opens a snapshot, or the database of an etcd that isn't running.
+fn open(path: &Path) -> anyhow::Result<File> {
+    let file = File::open(path).with_context(|| format!("failed to open {}", path.display()))?;
+    // etcd holds an exclusive lock on its database.
+    if let Err(TryLockError::WouldBlock) = file.try_lock_shared() {
+        bail!(
+            "etcd is still using {}; stop it, or use a file from `etcdctl snapshot save`",
+            path.display()
+        );
+    }
+    Ok(file)
+}
+
+fn settings(options: &Import, carried: &Carried) -> anyhow::Result<Settings> {
+    let mut init = restore::default_init()?;
+    init.machine.name.clone_from(&options.name);
+    init.machine.address = options.address.or(carried.address);
+    init.machine.no_node = true;
+    init.machine.foreground = options.foreground;
+    init.machine.directories.clone_from(&options.directories);
+    let planned = init::plan(&init)?;
+    let pki = &planned.keys.pki;
+    let encryption = carried.encryption.as_ref().map(|_| pki.join(ENCRYPTION_FILE));
+    let own = [
+        format!("--pki={}", pki.display()),
+        format!("--address={}", planned.address),
+        format!("--name={}", planned.name),
+        format!("--data={}", planned.data.display()),
+        "--store-state=existing".to_owned(),
+    ];
+    let words = ["trireme", "server"].map(str::to_owned).into_iter().chain(own);
+    let words = words.chain(encryption.map(|file| format!("--{ENCRYPTION_FLAG}={}", file.display())));
+    let parsed = Cli::try_parse_from(words.chain(carried.flags.iter().cloned())).map_err(|error| {
+        let text = error.to_string();
+        let cause = text
+            .split("\n\n")
+            .next()
+            .unwrap_or_default()
+            .trim_start_matches("error: ");
+        anyhow::anyhow!("a flag in the manifests can't be carried over: {cause}")
+    })?;
+    let Command::Server(ServerRole::Run(server)) = parsed.command else {
+        bail!("internal error: the flags aren't those of a server");
+    };
+    Ok(Settings {
+        init,
+        server: *server,
+        agent: None,
+        schedule: None,
+        remarks: Vec::new(),
+    })
+}
+
+/// Builds the components' configuration from the keys in a temporary directory. This finds what would keep the server
+/// from starting, while the old control plane still runs.
+fn rehearse(env: &Env, settings: &Settings, contents: &Contents) -> anyhow::Result<()> {
+    let directory = tempfile::tempdir().context("failed to create a temporary directory")?;
+    files::private_directory(directory.path())?;
+    let mut server = settings.server.clone();
+    server.keys.pki = directory.path().to_owned();
+    server.protection.encryption_provider_config = None;
+    if let Some(log) = &mut server.protection.audit_log_path {
+        *log = directory.path().join("audit.log");
+    }
+    restore::stage_keys(env, &server, contents)?;
+    components::check(&server)
+}

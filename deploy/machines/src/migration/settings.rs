@@ -1,0 +1,241 @@
+//! Derives the keys and flags of `trireme server` from kubeadm's control plane.
+//!
+//! A flag is carried over if `trireme server` has one of the same name. Every other flag is either in a table here, or
+//! is reported as lost.
+
+use super::kubeadm::Component;
+use anyhow::{Context as _, ensure};
+use clap::{ArgAction, CommandFactory as _};
+use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::path::Path;
+use trireme_config::configuration::API_PORT;
+use trireme_config::flags::Cli;
+use trireme_config::pki;
+
+/// The newest minor version of Kubernetes whose fields we know.
+const KNOWN_MINOR: u32 = 36;
+pub const ENCRYPTION_FLAG: &str = "encryption-provider-config";
+
+/// Flags that are read separately, or that only connect upstream's components with each other.
+const REPLACED: &[&str] = &[
+    "advertise-address",
+    "authentication-kubeconfig",
+    "authorization-kubeconfig",
+    "bind-address",
+    "client-ca-file",
+    "cluster-name",
+    "cluster-signing-cert-file",
+    "cluster-signing-key-file",
+    "enable-aggregator-routing",
+    ENCRYPTION_FLAG,
+    "etcd-cafile",
+    "etcd-certfile",
+    "etcd-keyfile",
+    "etcd-prefix",
+    "etcd-servers",
+    "kubeconfig",
+    "kubelet-certificate-authority",
+    "kubelet-client-certificate",
+    "kubelet-client-key",
+    "kubelet-preferred-address-types",
+    "leader-elect",
+    "profiling",
+    "proxy-client-cert-file",
+    "proxy-client-key-file",
+    "requestheader-allowed-names",
+    "requestheader-client-ca-file",
+    "requestheader-extra-headers-prefix",
+    "requestheader-group-headers",
+    "requestheader-uid-headers",
+    "requestheader-username-headers",
+    "root-ca-file",
+    "secure-port",
+    "service-account-key-file",
+    "service-account-private-key-file",
+    "service-account-signing-key-file",
+    "tls-cert-file",
+    "tls-private-key-file",
+    "use-service-account-credentials",
+    "v",
+];
+/// Flags and values that say what Trireme always does.
+const BUILT_IN: &[(&str, &str)] = &[
+    ("allocate-node-cidrs", "true"),
+    ("allow-privileged", "true"),
+    ("controllers", "*,bootstrapsigner,tokencleaner"),
+    ("enable-bootstrap-token-auth", "true"),
+    ("node-cidr-mask-size", "24"),
+    ("node-cidr-mask-size-ipv4", "24"),
+    ("node-cidr-mask-size-ipv6", "64"),
+    ("service-account-lookup", "true"),
+];
+/// Flags that we know by another name.
+const RENAMED: &[(&str, &str)] = &[
+    ("cluster-cidr", "pod-cidr"),
+    ("config", "scheduler-config"),
+    ("service-cluster-ip-range", "service-cidr"),
+];
+/// What applies unless a manifest says otherwise: upstream's defaults where ours differ, and the cluster's own network
+/// plugin.
+const DEFAULTS: &[(&str, &str)] = &[
+    ("cni", "none"),
+    ("default-not-ready-toleration-seconds", "300"),
+    ("default-unreachable-toleration-seconds", "300"),
+    ("node-monitor-grace-period", "50s"),
+    ("node-monitor-period", "5s"),
+];
+
+/// What a server takes over from kubeadm's control plane. It holds private keys, so it doesn't implement `Debug`.
+pub struct Carried {
+    /// The contents of key files, by their names in our PKI directory.
+    pub keys: BTreeMap<String, String>,
+    /// Flags of `trireme server`.
+    pub flags: Vec<String>,
+    pub address: Option<IpAddr>,
+    /// The text of the `EncryptionConfiguration`.
+    pub encryption: Option<String>,
+    pub etcd_prefix: String,
+    /// One line for each setting that can't be carried over.
+    pub losses: Vec<String>,
+}
+
+impl Carried {
+    /// Reads the manifests and keys in kubeadm's `directory`.
+    pub fn read(directory: &Path) -> anyhow::Result<Self> {
+        let api = Component::read(directory, "kube-apiserver")?;
+        let controllers = Component::read(directory, "kube-controller-manager")?;
+        let scheduler = Component::read(directory, "kube-scheduler")?;
+        let keys = keys(&api, &controllers)?;
+        let (mut flags, mut losses) = same_named([&api, &controllers, &scheduler])?;
+        if let Some(minor) = api.minor_version().filter(|minor| *minor > KNOWN_MINOR) {
+            losses.push(format!(
+                "the fields that Kubernetes 1.{minor} has added since 1.{KNOWN_MINOR}"
+            ));
+        }
+        flags.push(format!("--listen={}", listen(&api)?));
+        flags.extend(endpoints(&api)?);
+        match api.value("kubelet-certificate-authority") {
+            None => flags.push("--kubelet-insecure-tls".to_owned()),
+            Some(_) if api.file("kubelet-certificate-authority")?.trim() == keys["ca.crt"].trim() => {}
+            Some(_) => losses.push(
+                "--kubelet-certificate-authority of kube-apiserver, which isn't the cluster's CA".to_owned(),
+            ),
+        }
+        let address = api.value("advertise-address").map(str::parse).transpose();
+        let encryption = api.value(ENCRYPTION_FLAG).map(|_| api.file(ENCRYPTION_FLAG));
+        Ok(Self {
+            keys,
+            flags,
+            address: address.context("failed to parse --advertise-address of kube-apiserver")?,
+            encryption: encryption.transpose()?,
+            etcd_prefix: api.value("etcd-prefix").unwrap_or("/registry").to_owned(),
+            losses,
+        })
+    }
+}
+
+fn keys(api: &Component, controllers: &Component) -> anyhow::Result<BTreeMap<String, String>> {
+    let ca = api.file("client-ca-file")?;
+    let ca_key = controllers.file("cluster-signing-key-file");
+    let ca_key = ca_key.context("Trireme issues its own certificates, so it needs the CA's key")?;
+    ensure!(
+        controllers.file("cluster-signing-cert-file")?.trim() == ca.trim(),
+        "kube-controller-manager signs with another CA than the one in --client-ca-file; Trireme has one CA for both"
+    );
+    let mut public = String::new();
+    for path in api.values("service-account-key-file") {
+        public += trireme_host::files::read(&api.host_path(path))?.trim_end();
+        public.push('\n');
+    }
+    let keys = [
+        ("ca.crt", ca),
+        ("ca.key", ca_key),
+        ("sa.key", api.file("service-account-signing-key-file")?),
+        ("sa.pub", public),
+    ];
+    Ok(keys
+        .into_iter()
+        .map(|(name, text)| (name.to_owned(), text))
+        .collect())
+}
+
+/// Returns the flags of `trireme server` that stand for those of `components`, and a line for each flag without one.
+fn same_named(components: [&Component; 3]) -> anyhow::Result<(Vec<String>, Vec<String>)> {
+    let program = Cli::command();
+    let server = program.find_subcommand("server");
+    let server = server.context("internal error: no subcommand has the name of this role")?;
+    let (mut carried, mut losses) = (BTreeMap::<&str, Vec<String>>::new(), Vec::new());
+    for component in components {
+        for (name, value) in &component.flags {
+            if REPLACED.contains(&name.as_str()) || BUILT_IN.contains(&(name, value)) {
+                continue;
+            }
+            let renamed = RENAMED.iter().find(|(theirs, _)| theirs == name);
+            let ours = renamed.map_or(name.as_str(), |(_, ours)| ours);
+            let Some(flag) = server.get_arguments().find(|flag| flag.get_long() == Some(ours)) else {
+                // The value is left out, because it may be a secret.
+                losses.push(format!(
+                    "--{name} of {}: Trireme has no such setting",
+                    component.name
+                ));
+                continue;
+            };
+            let is_file = flag.get_value_names().is_some_and(|names| names == ["FILE"]);
+            let words = carried.entry(ours).or_default();
+            if !matches!(flag.get_action(), ArgAction::Append) {
+                words.clear();
+            }
+            match flag.get_action() {
+                ArgAction::SetTrue => words.extend((value == "true").then(|| format!("--{ours}"))),
+                _ if is_file => words.push(format!("--{ours}={}", component.host_path(value).display())),
+                _ => words.push(format!("--{ours}={value}")),
+            }
+        }
+    }
+    for (name, value) in DEFAULTS {
+        carried
+            .entry(name)
+            .or_insert_with(|| vec![format!("--{name}={value}")]);
+    }
+    Ok((carried.into_values().flatten().collect(), losses))
+}
+
+fn listen(api: &Component) -> anyhow::Result<SocketAddr> {
+    let address = api
+        .value("bind-address")
+        .map_or(Ok(Ipv4Addr::UNSPECIFIED.into()), str::parse);
+    let port = api.value("secure-port").map_or(Ok(API_PORT), str::parse);
+    Ok(SocketAddr::new(
+        address.context("failed to parse --bind-address of kube-apiserver")?,
+        port.context("failed to parse --secure-port of kube-apiserver")?,
+    ))
+}
+
+/// Returns the flags that keep the names of the API server's certificate, by which clients know it.
+fn endpoints(api: &Component) -> anyhow::Result<Vec<String>> {
+    let names =
+        pki::names_in(&api.file("tls-cert-file")?).context("failed to read kube-apiserver's certificate")?;
+    let service_range = api
+        .value("service-cluster-ip-range")
+        .and_then(|ranges| ranges.split(',').next());
+    let service_range = service_range.and_then(|range| range.parse::<ipnet::IpNet>().ok());
+    let mut flags = Vec::new();
+    for name in names {
+        let is_service = |ip: IpAddr| service_range.is_some_and(|range| range.contains(&ip));
+        if let Some(domain) = name.strip_prefix("kubernetes.default.svc.") {
+            // kubeadm gives the cluster's domain to no component of the control plane.
+            if !flags
+                .iter()
+                .any(|flag: &String| flag.starts_with("--cluster-domain"))
+            {
+                flags.push(format!("--cluster-domain={domain}"));
+            }
+        } else if !["kubernetes", "kubernetes.default", "kubernetes.default.svc"].contains(&name.as_str())
+            && !name.parse().is_ok_and(is_service)
+        {
+            flags.push(format!("--endpoint={name}"));
+        }
+    }
+    Ok(flags)
+}

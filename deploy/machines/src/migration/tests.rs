@@ -1,0 +1,156 @@
+//! Imports a cluster that kubeadm and kube-apiserver have written. `deploy/tests/machines/kubeadm/README.md` describes it.
+
+use super::import::{Translated, translate};
+use crate::cli::operations::Command;
+use crate::cli::{AnyCommand, Cli};
+use clap::Parser as _;
+use flate2::read::GzDecoder;
+use serde_json::{Value, json};
+use std::path::Path;
+use support::Env;
+use tempfile::TempDir;
+
+const API: &str = "kubernetes/manifests/kube-apiserver.yaml";
+
+fn sample() -> TempDir {
+    let directory = tempfile::tempdir().expect("a directory");
+    let archive = &include_bytes!("../../../tests/machines/kubeadm/cluster.tar.gz")[..];
+    let unpacked = tar::Archive::new(GzDecoder::new(archive)).unpack(directory.path());
+    unpacked.expect("the sample");
+    directory
+}
+
+fn edit(file: &Path, from: &str, to: &str) {
+    let text = std::fs::read_to_string(file).expect("a file");
+    assert!(text.contains(from), "{from}");
+    std::fs::write(file, text.replacen(from, to, 1)).expect("written");
+}
+
+fn with_flags(flags: &[&str]) -> TempDir {
+    let (sample, first) = (sample(), "    - kube-apiserver\n");
+    let more: String = flags.iter().map(|flag| format!("    - {flag}\n")).collect();
+    edit(&sample.path().join(API), first, &format!("{first}{more}"));
+    sample
+}
+
+fn import(sample: &TempDir) -> Result<Translated, String> {
+    let at = |name: &str| sample.path().join(name).display().to_string();
+    let words = [
+        "trireme",
+        "import",
+        &at("db"),
+        "--from",
+        &at("kubernetes"),
+        "--name",
+        "m1",
+    ];
+    let AnyCommand::Operations(Command::Import(options)) = Cli::parse_from(words).command else {
+        panic!("another command");
+    };
+    translate(&Env::production(), &options).map_err(|error| format!("{error:#}"))
+}
+
+fn settings(translated: &Translated) -> Value {
+    serde_json::to_value(&translated.settings.server).expect("settings")
+}
+
+#[test]
+fn nothing_of_a_cluster_with_kubeadms_defaults_is_lost() {
+    let translated = import(&sample()).expect("imported");
+    assert_eq!(translated.losses, [""; 0]);
+    let settings = settings(&translated);
+    for (name, value) in [
+        ("address", json!("10.77.0.1")),
+        ("endpoint", json!(["api.example.com", "old-1", "10.77.0.1"])),
+        ("service-cidr", json!("10.96.0.0/12")),
+        ("pod-cidr", json!("10.200.0.0/16")),
+        ("cni", json!("none")),
+        ("default-unreachable-toleration-seconds", json!(300)),
+        ("kubelet-insecure-tls", json!(true)),
+        (
+            "encryption-provider-config",
+            json!("/etc/trireme/encryption-config.yaml"),
+        ),
+    ] {
+        assert_eq!(settings[name], value, "{name}");
+    }
+}
+
+#[test]
+fn flags_are_carried_over_or_reported() {
+    let sample = with_flags(&[
+        "--service-node-port-range",
+        "80-32767",
+        "--service-account-issuer=https://id.example.com",
+        "--default-unreachable-toleration-seconds=60",
+        "--audit-policy-file=/etc/kubernetes/enc/policy.yaml",
+        "--audit-log-path=/var/log/audit.log",
+        "--token-auth-file=hunter2",
+        "--allow-privileged=false",
+    ]);
+    let policy = sample.path().join("kubernetes/enc/policy.yaml");
+    let rules = "{apiVersion: audit.k8s.io/v1, kind: Policy, rules: [{level: Metadata}]}";
+    std::fs::write(&policy, rules).expect("written");
+    let translated = import(&sample).expect("imported");
+    let settings = settings(&translated);
+    assert_eq!(settings["service-node-port-range"], "80-32767");
+    assert_eq!(
+        settings["service-account-issuer"],
+        json!([
+            "https://id.example.com",
+            "https://kubernetes.default.svc.cluster.local"
+        ])
+    );
+    assert_eq!(settings["default-unreachable-toleration-seconds"], 60);
+    assert_eq!(settings["audit-policy-file"], json!(policy));
+    assert_eq!(
+        translated.losses,
+        ["token-auth-file", "allow-privileged"]
+            .map(|flag| format!("--{flag} of kube-apiserver: Trireme has no such setting"))
+    );
+}
+
+#[test]
+fn objects_that_no_key_decrypts_are_named() {
+    let sample = sample();
+    edit(
+        &sample.path().join("kubernetes/enc/enc.yaml"),
+        "name: box",
+        "name: other",
+    );
+    let losses = import(&sample).expect("translated").losses;
+    assert!(
+        matches!(&losses[..], [only] if only.starts_with("/registry/configmaps/") && only.contains("decrypts")),
+        "{losses:?}"
+    );
+}
+
+#[test]
+fn what_would_keep_the_server_from_working_is_found_beforehand() {
+    let refusal = |sample: &TempDir| import(sample).err().expect("refused");
+    let with_damaged = |file: &str| {
+        let sample = sample();
+        std::fs::write(sample.path().join(file), "junk").expect("written");
+        refusal(&sample)
+    };
+    assert!(with_damaged("db").contains("not a bbolt database"));
+    assert!(with_damaged("kubernetes/pki/ca.key").contains("can't run with the cluster's keys"));
+    assert!(with_damaged("kubernetes/pki/sa.key").contains("can't run with the cluster's keys"));
+    assert!(refusal(&with_flags(&["--etcd-prefix=/other"])).contains("no readable namespaces below /other"));
+    assert!(refusal(&with_flags(&["--enable-admission-plugins=Nonsense"])).contains("Nonsense"));
+
+    let sample = sample();
+    let pki = sample.path().join("kubernetes/pki");
+    let running = std::fs::File::open(sample.path().join("db")).expect("the database");
+    running.lock().expect("locked");
+    assert!(refusal(&sample).contains("etcd is still using"));
+    drop(running);
+    for end in ["crt", "key"] {
+        std::fs::copy(
+            pki.join(format!("front-proxy-ca.{end}")),
+            pki.join(format!("ca.{end}")),
+        )
+        .expect("copied");
+    }
+    assert!(refusal(&sample).contains("of another cluster"));
+}
