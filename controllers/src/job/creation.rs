@@ -1,16 +1,16 @@
-//! Adjusts the number of running pods. Source: `manageJob`, `backoff_utils.go`, `addCompletionIndexEnvVariables`
-//! (1.36).
+//! Adjusts the number of running pods. Source: `manageJob`, `addCompletionIndexEnvVariables` (1.36).
 
 use super::TRACKING;
+use super::backoff;
 use super::failure_policy::{Verdict, apply_failure_policy};
 use super::indexes::{INDEX, index_of};
 use super::plan::{Observed, stop};
 use super::tally::{Tally, replaces_only_failed};
-use crate::action::{Action, Plan, time_left};
+use crate::action::{Action, Plan};
 use crate::object::{MetaView, controller_reference};
 use crate::pod_state;
 use crate::pod_template::pod_from_template;
-use jiff::{SignedDuration, Timestamp};
+use jiff::Timestamp;
 use k8s_openapi::api::batch::v1::{Job, JobSpec};
 use k8s_openapi::api::core::v1::{EnvVar, EnvVarSource, ObjectFieldSelector, Pod};
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,8 +19,8 @@ use std::time::Duration;
 
 const INDEX_FAILURES: &str = "batch.kubernetes.io/job-index-failure-count";
 const INDEX_IGNORED: &str = "batch.kubernetes.io/job-index-ignored-failure-count";
-const BACKOFF: SignedDuration = SignedDuration::from_secs(10);
-const BACKOFF_MAX: SignedDuration = SignedDuration::from_mins(10);
+/// The API server keeps this much of a `generateName`.
+const MAX_PREFIX: usize = 58;
 
 /// How many earlier pods with the same completion index have failed, according to this pod's annotation.
 pub fn failures_of(pod: &Pod) -> i32 {
@@ -44,7 +44,7 @@ pub fn balance(plan: &mut Plan, observed: &Observed, spec: &JobSpec, tally: &Tal
     let job = observed.job.as_ref();
     let parallelism = usize::try_from(spec.parallelism.unwrap_or(1)).unwrap_or(0);
     let wanted = match spec.completions {
-        None if tally.succeeded > 0 => tally.active.len().min(parallelism),
+        None if tally.succeeded > 0 => tally.active.len(),
         None => parallelism,
         Some(completions) => {
             let failed = tally
@@ -62,14 +62,14 @@ pub fn balance(plan: &mut Plan, observed: &Observed, spec: &JobSpec, tally: &Tal
     }
     let mut missing = wanted - tally.active.len();
     if replaces_only_failed(spec) {
-        missing = missing.saturating_sub(tally.terminating);
+        missing = missing.saturating_sub(tally.terminating.len());
     }
     if missing == 0 {
         return;
     }
     // With `backoffLimitPerIndex`, each index has its own backoff.
     let apart = spec.backoff_limit_per_index.is_some();
-    if let Some(wait) = backoff(spec, tally, observed.now).filter(|_| !apart) {
+    if let Some(wait) = observed.backoff.remaining(observed.now).filter(|_| !apart) {
         plan.schedule_requeue(wait);
         return;
     }
@@ -122,51 +122,20 @@ fn surplus(spec: &JobSpec, active: &[Arc<Pod>], count: usize) -> Vec<Arc<Pod>> {
     gone
 }
 
-/// The remaining backoff after consecutive pod failures, or `None` if a pod may be created now.
-fn backoff(spec: &JobSpec, tally: &Tally, now: Timestamp) -> Option<Duration> {
-    let last_success = tally.succeeded_pods.iter().filter_map(|pod| ended_at(pod)).max();
-    let failures: Vec<Timestamp> = tally
-        .failed_pods
-        .iter()
-        .filter(|pod| apply_failure_policy(spec, pod) != Verdict::Ignore)
-        .filter_map(|pod| ended_at(pod))
-        .filter(|at| last_success.is_none_or(|success| *at > success))
-        .collect();
-    let last = failures.iter().max()?;
-    wait(i32::try_from(failures.len()).unwrap_or(i32::MAX), *last, now)
-}
-
 /// The remaining backoff before the last failed pod of this completion index may be replaced.
 fn index_backoff(tally: &Tally, index: i32, now: Timestamp) -> Option<Duration> {
     let last = tally.last_failed(index)?;
-    wait(all_failures_of(last).saturating_add(1), ended_at(last)?, now)
+    let earlier = usize::try_from(all_failures_of(last)).unwrap_or(0);
+    backoff::remaining(earlier + 1, backoff::ended_at(last), now)
 }
 
-/// The remaining backoff after `failures` consecutive failures, the latest of them at `last`.
-fn wait(failures: i32, last: Timestamp, now: Timestamp) -> Option<Duration> {
-    let doublings = u32::try_from(failures - 1).unwrap_or(0).min(6);
-    let delay = (BACKOFF * 2_i32.pow(doublings)).min(BACKOFF_MAX);
-    time_left(delay - now.duration_since(last))
-}
-
-pub fn ended_at(pod: &Pod) -> Option<Timestamp> {
-    let containers = pod.status.as_ref()?.container_statuses.iter().flatten();
-    let ends = containers.filter_map(|container| {
-        let ended = container.state.as_ref()?.terminated.as_ref()?;
-        ended.finished_at.as_ref().map(|time| time.0)
-    });
-    ends.max().or_else(|| {
-        let ready = pod_state::condition(pod, "Ready")?;
-        ready.last_transition_time.as_ref().map(|time| time.0)
-    })
-}
-
-/// The indexes that have neither completed nor failed and have no active pod, in ascending order.
+/// The indexes that have neither completed nor failed and have no pod to wait for, in ascending order.
 fn free_indexes(spec: &JobSpec, tally: &Tally) -> impl Iterator<Item = i32> {
     let mut taken = tally
         .completed
         .union(&tally.failed_indexes.clone().unwrap_or_default());
-    for index in tally.active.iter().filter_map(|pod| index_of(pod)) {
+    let awaited = tally.terminating.iter().filter(|_| replaces_only_failed(spec));
+    for index in tally.active.iter().chain(awaited).filter_map(|pod| index_of(pod)) {
         taken.insert(index);
     }
     taken.absent(spec.completions.unwrap_or(0))
@@ -178,18 +147,11 @@ fn pod(job: &Job, spec: &JobSpec) -> Pod {
         &job.metadata,
         controller_reference::<Job>(&job.metadata),
     );
-    pod.metadata
-        .finalizers
-        .get_or_insert_default()
-        .push(TRACKING.to_owned());
-    let labels = pod.metadata.labels.get_or_insert_default();
-    for (key, value) in [
-        ("batch.kubernetes.io/controller-uid", job.metadata.uid()),
-        ("batch.kubernetes.io/job-name", job.metadata.name()),
-        ("controller-uid", job.metadata.uid()),
-        ("job-name", job.metadata.name()),
-    ] {
-        labels.entry(key.to_owned()).or_insert_with(|| value.to_owned());
+    if !pod.metadata.has_finalizer(TRACKING) {
+        pod.metadata
+            .finalizers
+            .get_or_insert_default()
+            .push(TRACKING.to_owned());
     }
     pod
 }
@@ -197,7 +159,9 @@ fn pod(job: &Job, spec: &JobSpec) -> Pod {
 fn indexed_pod(job: &Job, spec: &JobSpec, tally: &Tally, index: i32) -> Pod {
     let mut pod = pod(job, spec);
     let text = index.to_string();
-    pod.metadata.generate_name = Some(format!("{}-{index}-", job.metadata.name()));
+    let suffix = format!("-{index}-");
+    let name = job.metadata.name().chars().take(MAX_PREFIX - suffix.len());
+    pod.metadata.generate_name = Some(name.chain(suffix.chars()).collect());
     pod.metadata
         .labels
         .get_or_insert_default()

@@ -105,7 +105,7 @@ fn success(spec: &JobSpec, tally: &Tally) -> Option<Outcome> {
             tally.completed.common_with(wanted)
         });
         let needed = rule.succeeded_count.or(wanted.map(|wanted| wanted.len()));
-        if needed.is_some_and(|needed| matching >= needed) {
+        if needed.is_some_and(|needed| matching > 0 && matching >= needed) {
             let message = format!("Matched rules at index {at}");
             return Some(Outcome::new(true, "SuccessPolicy", message));
         }
@@ -113,7 +113,7 @@ fn success(spec: &JobSpec, tally: &Tally) -> Option<Outcome> {
     let enough = match completions {
         Some(completions) => tally.succeeded >= completions,
         // A Job without `completions` is complete when one pod has succeeded and all others have ended.
-        None => tally.succeeded > 0 && tally.active.is_empty() && tally.terminating == 0,
+        None => tally.succeeded > 0 && tally.active.is_empty(),
     };
     let message = "Reached expected number of succeeded pods";
     enough.then(|| Outcome::new(true, "CompletionsReached", message))
@@ -127,10 +127,13 @@ pub fn write(ending: Outcome, status: &mut JobStatus, tally: &Tally, now: Timest
         ("FailureTarget", "Failed")
     };
     set(status, early, "True", &ending, now);
-    if tally.active.is_empty() && tally.terminating == 0 && tally.settled {
+    if tally.active.is_empty() && tally.terminating.is_empty() && tally.settled {
+        // The API server requires a start time, which a suspended Job lacks. It must not be after the completion time,
+        // even if another leader's clock has set it.
+        let started = status.start_time.get_or_insert(Time(now)).0;
         set(status, last, "True", &ending, now);
         if ending.success {
-            status.completion_time = Some(Time(now));
+            status.completion_time = Some(Time(now.max(started)));
         }
     }
 }
@@ -184,15 +187,18 @@ fn set(status: &mut JobStatus, kind: &str, value: &str, ending: &Outcome, now: T
     {
         return;
     }
-    conditions.retain(|condition| condition.type_ != kind);
-    conditions.push(JobCondition {
+    let condition = JobCondition {
         type_: kind.to_owned(),
         status: value.to_owned(),
         reason: Some(ending.reason.clone()),
         message: Some(ending.message.clone()),
         last_probe_time: Some(Time(now)),
         last_transition_time: Some(Time(now)),
-    });
+    };
+    match conditions.iter_mut().find(|other| other.type_ == kind) {
+        Some(other) => *other = condition,
+        None => conditions.push(condition),
+    }
 }
 
 fn deadline(spec: &JobSpec, status: &JobStatus) -> Option<Timestamp> {

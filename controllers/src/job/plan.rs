@@ -8,7 +8,7 @@
 
 use super::ending::{self, Outcome};
 use super::tally::Tally;
-use super::{TRACKING, creation};
+use super::{Backoff, TRACKING, creation};
 use crate::action::{Action, Plan};
 use crate::adoption;
 use crate::object::{MetaView, controller_reference};
@@ -16,15 +16,17 @@ use crate::pod_state;
 use jiff::Timestamp;
 use k8s_openapi::api::batch::v1::{Job, JobSpec, JobStatus};
 use k8s_openapi::api::core::v1::Pod;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
 use kuberules::selector;
 use serde_json::json;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 pub struct Observed {
     pub job: Arc<Job>,
     /// All pods of the namespace.
     pub pods: Vec<Arc<Pod>>,
+    pub backoff: Backoff,
     pub now: Timestamp,
 }
 
@@ -45,16 +47,16 @@ pub fn plan(observed: &Observed) -> Plan {
         return Plan::nothing();
     };
     let reference = controller_reference::<Job>(&job.metadata);
-    let claimed = adoption::claim(job, &reference, observed.pods.iter().cloned(), |meta| {
-        selector::selects(wanted, meta.labels.as_ref())
-    });
-    if !claimed.actions.is_empty() {
-        return claimed.actions.into();
-    }
     let before = job.status.clone().unwrap_or_default();
+    let pods = observed.pods.iter().cloned();
     if ending::is_finished(&before) {
         // The Job has finished and its counts are final, so only remove the finalizers from its remaining pods.
-        return orphans(claimed.owned.into_iter());
+        return release_all(pods.filter(|pod| pod.metadata.is_controlled_by(job.metadata.uid())));
+    }
+    let matches = |meta: &ObjectMeta| selector::selects(wanted, meta.labels.as_ref());
+    let claimed = adoption::claim_with_finalizer(job, &reference, pods, matches, Some(TRACKING));
+    if !claimed.actions.is_empty() {
+        return claimed.actions.into();
     }
     let mut status = before.clone();
     let mut tally = Tally::take(spec, &claimed.owned, &mut status);
@@ -86,6 +88,10 @@ pub fn plan(observed: &Observed) -> Plan {
     // Remove finalizers after the status update, because a pod must be recorded in the status first.
     plan.actions.batch(tally.to_release.iter().map(release));
     if job.metadata.is_terminating() {
+        let unfinished = tally.active.iter().chain(&tally.terminating);
+        let released: BTreeSet<&str> = tally.to_release.iter().map(|pod| pod.metadata.uid()).collect();
+        let rest = unfinished.filter(|pod| !released.contains(pod.metadata.uid()));
+        plan.actions.append(release_all(rest.cloned()).actions);
         return plan;
     }
     if stops {
@@ -96,8 +102,25 @@ pub fn plan(observed: &Observed) -> Plan {
     plan
 }
 
-/// Removes the tracking finalizer from pods whose Job is gone or has ended.
-pub fn orphans(pods: impl Iterator<Item = Arc<Pod>>) -> Plan {
+/// Removes the tracking finalizer from pods that name the Job `name` as their controller, but not its current `uid`.
+/// If `name` is empty, does so for pods without a controller. Source: `handleSingleOrphanPod` (1.36).
+pub fn release_abandoned(name: &str, uid: Option<&str>, pods: &[Arc<Pod>]) -> Plan {
+    let is_abandoned = |pod: &&Arc<Pod>| match pod.metadata.controller() {
+        Some(owner) => {
+            (
+                owner.api_version.as_str(),
+                owner.kind.as_str(),
+                owner.name.as_str(),
+            ) == ("batch/v1", "Job", name)
+                && Some(owner.uid.as_str()) != uid
+        }
+        None => name.is_empty(),
+    };
+    release_all(pods.iter().filter(is_abandoned).cloned())
+}
+
+/// Removes the tracking finalizer from those pods that have it.
+fn release_all(pods: impl Iterator<Item = Arc<Pod>>) -> Plan {
     let held = pods.filter(|pod| pod.metadata.has_finalizer(TRACKING));
     let mut plan = Plan::nothing();
     plan.actions.batch(held.map(|pod| release(&pod)));
@@ -134,10 +157,10 @@ fn describe(
     let ready = tally.active.iter().filter(|pod| pod_state::is_ready(pod)).count();
     status.active = count(tally.active.len()).filter(|&n| n > 0);
     status.ready = count(ready);
-    status.terminating = count(tally.terminating);
-    ending::suspension(spec, status, observed.now);
-    if let Some(ending) = ending {
-        ending::write(ending, status, tally, observed.now);
+    status.terminating = count(tally.terminating.len());
+    match ending {
+        Some(ending) => ending::write(ending, status, tally, observed.now),
+        None => ending::suspension(spec, status, observed.now),
     }
 }
 

@@ -2,7 +2,8 @@
 //! `trackJobStatusAndRemoveFinalizers`, `getNewFinishedPods`, `isPodFailed` (1.36).
 
 use super::TRACKING;
-use super::creation::{all_failures_of, ended_at};
+use super::backoff::ended_at;
+use super::creation::all_failures_of;
 use super::failure_policy::{Verdict, apply_failure_policy};
 use super::indexes::{Indexes, index_of};
 use crate::object::MetaView;
@@ -12,16 +13,18 @@ use k8s_openapi::api::core::v1::Pod;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+/// The most uids that `uncountedTerminatedPods` gets, so that the Job stays small. Source: `MaxUncountedPods`.
+const MAX_UNCOUNTED: usize = 500;
+
 /// A summary of the pods of a Job.
 #[derive(Default)]
 pub struct Tally {
     pub active: Vec<Arc<Pod>>,
-    /// The number of running pods that are being deleted.
-    pub terminating: usize,
-    /// All failed pods, whether they were counted or not.
+    /// The running pods that are being deleted.
+    pub terminating: Vec<Arc<Pod>>,
+    /// The failed pods that still have the tracking finalizer.
     pub failed_pods: Vec<Arc<Pod>>,
     last_failed: BTreeMap<i32, Arc<Pod>>,
-    pub succeeded_pods: Vec<Arc<Pod>>,
     /// The number of succeeded pods, including those still in `uncountedTerminatedPods`.
     pub succeeded: i32,
     pub failed: i32,
@@ -43,7 +46,6 @@ impl Tally {
     /// Tallies the Job's pods, and updates the counts and `uncountedTerminatedPods` in `status`.
     pub fn take(spec: &JobSpec, owned: &[Arc<Pod>], status: &mut JobStatus) -> Self {
         let indexed = spec.completion_mode.as_deref() == Some("Indexed");
-        let only_failed = replaces_only_failed(spec);
         let mut uncounted = status.uncounted_terminated_pods.take().unwrap_or_default();
         let mut succeeded = BTreeSet::from_iter(uncounted.succeeded.take().unwrap_or_default());
         let mut failed = BTreeSet::from_iter(uncounted.failed.take().unwrap_or_default());
@@ -67,54 +69,68 @@ impl Tally {
             status.completed_indexes.as_deref().unwrap_or_default(),
             completions,
         );
+        let failed_before = Indexes::parse(status.failed_indexes.as_deref().unwrap_or_default(), completions);
         let mut tally = Self::default();
+        // The numbers of succeeded and failed pods that have to wait for room in the status.
+        let (mut more_succeeded, mut more_failed) = (0, 0);
         for pod in owned {
-            let is_held = pod.metadata.has_finalizer(TRACKING);
-            let leaving = pod.metadata.is_terminating();
-            let uid = pod.metadata.uid().to_owned();
-            match pod_state::phase(pod) {
-                "Succeeded" => {
-                    tally.succeeded_pods.push(Arc::clone(pod));
-                    if is_held {
-                        tally.to_release.push(Arc::clone(pod));
-                        if !indexed {
-                            succeeded.insert(uid);
-                        } else if let Some(index) = index_of(pod).filter(|&index| index < completions) {
-                            completed.insert(index);
-                        }
-                    }
-                }
-                phase if phase == "Failed" || (leaving && !only_failed) => {
-                    if leaving && phase != "Failed" {
-                        tally.terminating += 1;
-                    } else {
-                        tally.failed_pods.push(Arc::clone(pod));
-                    }
-                    if is_held {
-                        tally.to_release.push(Arc::clone(pod));
-                        match apply_failure_policy(spec, pod) {
-                            Verdict::Ignore => {}
-                            Verdict::FailJob(message) => {
-                                tally.fail_job.get_or_insert(message);
-                                failed.insert(uid);
-                            }
-                            Verdict::Count | Verdict::FailIndex => {
-                                failed.insert(uid);
-                            }
-                        }
-                    }
-                }
-                _ if leaving => tally.terminating += 1,
-                _ => tally.active.push(Arc::clone(pod)),
+            if pod_state::is_active(pod) {
+                tally.active.push(Arc::clone(pod));
+            } else if !pod_state::is_finished(pod) {
+                tally.terminating.push(Arc::clone(pod));
             }
+            let has_succeeded = pod_state::phase(pod) == "Succeeded";
+            if !pod.metadata.has_finalizer(TRACKING) || !(has_succeeded || is_failed(spec, pod)) {
+                continue;
+            }
+            let index = index_of(pod).filter(|&index| indexed && index < completions);
+            let counts = if has_succeeded {
+                // An index can't be both completed and failed.
+                if let Some(index) = index.filter(|&index| !failed_before.contains(index)) {
+                    completed.insert(index);
+                }
+                !indexed
+            } else {
+                tally.failed_pods.push(Arc::clone(pod));
+                let verdict = apply_failure_policy(spec, pod);
+                let counts = verdict != Verdict::Ignore && (!indexed || index.is_some());
+                if let Verdict::FailJob(message) = verdict {
+                    tally.fail_job.get_or_insert(message);
+                }
+                counts
+            };
+            // The first outcome counts. A pod that was noted as failed while it was terminating may still exit with 0.
+            let uid = pod.metadata.uid();
+            if counts && !succeeded.contains(uid) && !failed.contains(uid) {
+                let is_full = succeeded.len() + failed.len() >= MAX_UNCOUNTED;
+                let (noted, more) = if has_succeeded {
+                    (&mut succeeded, &mut more_succeeded)
+                } else {
+                    (&mut failed, &mut more_failed)
+                };
+                if is_full {
+                    *more += 1;
+                    continue;
+                }
+                noted.insert(uid.to_owned());
+            }
+            tally.to_release.push(Arc::clone(pod));
         }
         if indexed {
             status.completed_indexes = Some(completed.to_string()).filter(|text| !text.is_empty());
             status.succeeded = Some(completed.len()).filter(|&n| n > 0);
         }
         let noted = |set: &BTreeSet<String>| i32::try_from(set.len()).unwrap_or(i32::MAX);
-        tally.succeeded = status.succeeded.unwrap_or(0).saturating_add(noted(&succeeded));
-        tally.failed = status.failed.unwrap_or(0).saturating_add(noted(&failed));
+        tally.succeeded = status
+            .succeeded
+            .unwrap_or(0)
+            .saturating_add(noted(&succeeded))
+            .saturating_add(more_succeeded);
+        tally.failed = status
+            .failed
+            .unwrap_or(0)
+            .saturating_add(noted(&failed))
+            .saturating_add(more_failed);
         tally.settled = succeeded.is_empty() && failed.is_empty() && tally.to_release.is_empty();
         tally.completed = completed;
         tally.failed_indexes = failed_indexes(spec, &tally, status);
@@ -127,6 +143,7 @@ impl Tally {
         status.uncounted_terminated_pods = Some(uncounted);
         tally
     }
+
     /// The last failed pod of an index.
     pub fn last_failed(&self, index: i32) -> Option<&Arc<Pod>> {
         self.last_failed.get(&index)
@@ -160,21 +177,29 @@ impl Tally {
 
     /// Counts the active pods of a failed Job as failed. Source: `trackJobStatusAndRemoveFinalizers` (1.36).
     pub fn fail_active_pods(&mut self, spec: &JobSpec, status: &mut JobStatus) {
+        let uncounted = status.uncounted_terminated_pods.get_or_insert_default();
+        let mut failed = BTreeSet::from_iter(uncounted.failed.take().unwrap_or_default());
         let held = self
             .active
             .iter()
             .filter(|pod| pod.metadata.has_finalizer(TRACKING));
-        let counted = held.filter(|pod| apply_failure_policy(spec, pod) != Verdict::Ignore);
-        let uids: Vec<String> = counted.map(|pod| pod.metadata.uid().to_owned()).collect();
-        if uids.is_empty() {
-            return;
+        // `stop` releases the first active pods, and fewer than this many in one plan.
+        for pod in held.take(MAX_UNCOUNTED) {
+            if apply_failure_policy(spec, pod) != Verdict::Ignore {
+                failed.insert(pod.metadata.uid().to_owned());
+                self.settled = false;
+            }
         }
-        self.settled = false;
-        let uncounted = status.uncounted_terminated_pods.get_or_insert_default();
-        let failed = uncounted.failed.get_or_insert_default();
-        failed.extend(uids);
-        failed.sort();
-        failed.dedup();
+        uncounted.failed = Some(Vec::from_iter(failed)).filter(|all| !all.is_empty());
+    }
+}
+
+/// Whether a pod counts as failed. By default, a pod does so as soon as it is being deleted.
+pub fn is_failed(spec: &JobSpec, pod: &Pod) -> bool {
+    match pod_state::phase(pod) {
+        "Failed" => true,
+        "Succeeded" => false,
+        _ => pod.metadata.is_terminating() && !replaces_only_failed(spec),
     }
 }
 

@@ -1,6 +1,7 @@
-use super::{Observed, plan, ttl};
+use super::plan::release_abandoned;
+use super::{Backoff, Observed, plan, ttl};
 use crate::action::{Action, Plan};
-use crate::testing::{ago, merged, now, object, owned_by, pod, story};
+use crate::testing::{ago, flat, merged, now, object, owned_by, pod, story};
 use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::Pod;
 use serde_json::{Value, json};
@@ -24,7 +25,13 @@ fn worker(name: &str, phase: &str, over: Value) -> Arc<Pod> {
 }
 
 fn look(job: &Arc<Job>, pods: &[Arc<Pod>]) -> Plan {
+    look_after(&mut Backoff::default(), job, pods)
+}
+
+fn look_after(backoff: &mut Backoff, job: &Arc<Job>, pods: &[Arc<Pod>]) -> Plan {
+    backoff.observe(job, pods);
     plan(&Observed {
+        backoff: backoff.clone(),
         job: Arc::clone(job),
         pods: pods.to_vec(),
         now: now(),
@@ -365,4 +372,128 @@ fn restarts_of_init_containers_count_towards_the_limit() {
         {"name": "i", "image": "", "imageID": "", "ready": false, "restartCount": 2}]}});
     let plan = look(&job(in_place), &[worker("a", "Pending", crashing)]);
     assert_eq!(conditions(&status(&plan)), ["FailureTarget BackoffLimitExceeded"]);
+}
+
+fn deleted(seconds_ago: i64) -> Value {
+    json!({"metadata": {"deletionTimestamp": ago(seconds_ago - 30), "deletionGracePeriodSeconds": 30}})
+}
+
+fn patches(plan: &Plan) -> Vec<Value> {
+    let patches = flat(&plan.actions).into_iter().filter_map(|action| match action {
+        Action::Patch { patch, .. } => Some(patch["metadata"].clone()),
+        _ => None,
+    });
+    patches.collect()
+}
+
+#[test]
+fn a_pod_that_was_noted_as_failed_and_then_exits_with_zero_is_listed_once() {
+    let noted = job(json!({"status": {"ready": 1, "uncountedTerminatedPods": {"failed": ["uid-a"]}}}));
+    let plan = look(&noted, &[worker("a", "Succeeded", deleted(1))]);
+    assert_eq!(
+        status(&plan)["uncountedTerminatedPods"],
+        json!({"failed": ["uid-a"]})
+    );
+    assert!(story(&plan).contains(&"patch Pod default/a".to_owned()));
+}
+
+#[test]
+fn a_failed_index_does_not_complete_later() {
+    let indexed = json!({"spec": {"completionMode": "Indexed", "backoffLimitPerIndex": 0},
+        "status": {"failedIndexes": "0", "ready": 1}});
+    let plan = look(&job(indexed), &[at("a", "Succeeded", 0, deleted(1))]);
+    assert_eq!(status(&plan)["completedIndexes"], Value::Null);
+}
+
+#[test]
+fn a_finished_job_has_a_start_time_that_is_not_after_its_completion() {
+    let suspended = json!({"spec": {"suspend": true}, "status": {"succeeded": 3, "startTime": null}});
+    for over in [
+        suspended,
+        json!({"status": {"succeeded": 3, "startTime": ago(-5)}}),
+    ] {
+        let status = status(&look(&job(over), &[]));
+        assert!(status["startTime"].is_string());
+        assert_eq!(status["startTime"], status["completionTime"]);
+    }
+}
+
+#[test]
+fn the_finalizer_comes_with_adoption_and_goes_with_release() {
+    let stranger = worker("a", "Running", json!({"metadata": {"labels": {"app": "other"}}}));
+    let orphan = pod("b", None, json!({}));
+    let written = patches(&look(&job(json!({})), &[stranger, orphan]));
+    assert_eq!(
+        (&written[0]["ownerReferences"], &written[0]["finalizers"]),
+        (&Value::Null, &json!([]))
+    );
+    assert_eq!(written[1]["finalizers"], json!([super::TRACKING]));
+}
+
+#[test]
+fn pods_are_released_without_their_job() {
+    let pods = [
+        worker("owned", "Running", json!({})),
+        worker(
+            "orphan",
+            "Running",
+            json!({"metadata": {"ownerReferences": null}}),
+        ),
+    ];
+    let released = |name, uid| story(&release_abandoned(name, uid, &pods));
+    assert_eq!(released("", None), ["patch Pod default/orphan"]);
+    assert_eq!(released("sum", None), ["patch Pod default/owned"]);
+    assert_eq!(released("sum", Some("made-again")), ["patch Pod default/owned"]);
+    assert!(released("sum", Some("uid-sum")).is_empty());
+    assert_eq!(patches(&look(&job(deleted(1)), &pods[..1])).len(), 1);
+}
+
+#[test]
+fn a_deleted_pod_delays_its_replacement_even_when_it_is_gone() {
+    let (job, mut backoff) = (job(json!({})), Backoff::default());
+    let mut wait = |pods: &[Arc<Pod>]| {
+        let plan = look_after(&mut backoff, &job, pods);
+        plan.requeue_after.map(|wait| wait.as_secs())
+    };
+    let stopped = merged(deleted(3), json!({"metadata": {"finalizers": null}}));
+    assert_eq!(wait(&[worker("stopped", "Failed", stopped)]), None);
+    assert_eq!(wait(&[worker("a", "Running", deleted(3))]), Some(7));
+    assert_eq!(wait(&[worker("a", "Failed", deleted(3))]), Some(7));
+    assert_eq!(wait(&[]), Some(7));
+    assert_eq!(wait(&[worker("b", "Running", deleted(2))]), Some(18));
+    assert_eq!(
+        wait(&[worker("c", "Succeeded", json!({"status": ended(1)}))]),
+        None
+    );
+}
+
+#[test]
+fn an_index_waits_for_its_terminating_pod_if_only_failed_pods_are_replaced() {
+    let patient = json!({"spec": {"completionMode": "Indexed", "podReplacementPolicy": "Failed"}});
+    assert_eq!(
+        moves(&look(&job(patient), &[at("a", "Running", 0, deleted(1))])),
+        ["sum-1-"]
+    );
+}
+
+#[test]
+fn the_index_stays_in_the_name_of_a_pod_of_a_job_with_a_long_name() {
+    let long = json!({"metadata": {"name": "x".repeat(60)}, "spec": {"completionMode": "Indexed", "parallelism": 1}});
+    assert_eq!(moves(&look(&job(long), &[])), [format!("{}-0-", "x".repeat(55))]);
+}
+
+#[test]
+fn the_status_lists_at_most_500_uncounted_pods() {
+    let pods: Vec<_> = (0..600)
+        .map(|at| worker(&format!("p{at}"), "Succeeded", json!({})))
+        .collect();
+    let status = status(&look(&job(json!({"spec": {"completions": 600}})), &pods));
+    assert_eq!(
+        status["uncountedTerminatedPods"]["succeeded"]
+            .as_array()
+            .unwrap()
+            .len(),
+        500
+    );
+    assert_eq!(conditions(&status), ["SuccessCriteriaMet CompletionsReached"]);
 }
