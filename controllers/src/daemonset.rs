@@ -1,13 +1,16 @@
 //! DaemonSet: runs one pod on every suitable node.
 
+mod backoff;
 mod placement;
 mod plan;
 #[cfg(test)]
 mod tests;
 mod update;
+mod version;
 
 pub(crate) use placement::place;
 
+pub use backoff::Backoff;
 pub use plan::{Observed, plan};
 
 use crate::action::Plan;
@@ -16,6 +19,8 @@ use crate::object::Key;
 use crate::runner::{Cache, Context, Controller, Informers, Watches};
 use k8s_openapi::api::apps::v1::{ControllerRevision, DaemonSet};
 use k8s_openapi::api::core::v1::{Node, Pod};
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 pub struct DaemonSetController {
@@ -23,6 +28,7 @@ pub struct DaemonSetController {
     pods: Cache<Pod>,
     nodes: Cache<Node>,
     revisions: Cache<ControllerRevision>,
+    backoffs: Mutex<BTreeMap<Key, Backoff>>,
 }
 
 impl DaemonSetController {
@@ -32,6 +38,7 @@ impl DaemonSetController {
             pods: informers.of(),
             nodes: informers.of(),
             revisions: informers.of(),
+            backoffs: Mutex::default(),
         }
     }
 }
@@ -47,7 +54,10 @@ impl Controller for DaemonSetController {
             let spec = set.spec.as_ref();
             spec.is_some_and(|spec| adoption::selects(&spec.selector, &pod.metadata))
         });
-        watches.children(&self.revisions, &self.sets, |_, _| false);
+        watches.children(&self.revisions, &self.sets, |set, revision| {
+            let spec = set.spec.as_ref();
+            spec.is_some_and(|spec| adoption::selects(&spec.selector, &revision.metadata))
+        });
         let sets = self.sets.clone();
         watches.on(&self.nodes, move |change| {
             // Compare only the node fields that affect pod placement, so that heartbeats cause no reconciliation.
@@ -63,12 +73,17 @@ impl Controller for DaemonSetController {
     }
 
     fn plan(&self, key: &Key, context: &Context) -> Plan {
+        let mut backoff = self.backoffs.lock().remove(key).unwrap_or_default();
         let Some(set) = self.sets.get(key) else {
             return Plan::nothing();
         };
+        let pods = self.pods.list_namespace(&key.namespace);
+        backoff.observe(&set, &pods, context.now);
+        self.backoffs.lock().insert(key.clone(), backoff.clone());
         plan(&Observed {
             set,
-            pods: self.pods.list_namespace(&key.namespace),
+            pods,
+            backoff,
             nodes: self.nodes.list(),
             revisions: self.revisions.list_namespace(&key.namespace),
             now: context.now,

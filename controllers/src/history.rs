@@ -2,19 +2,22 @@
 //! `pkg/controller/history/controller_history.go` (1.36).
 
 use crate::action::Action;
-use crate::object::MetaView;
-use crate::pod_template::template_hash;
+use crate::adoption;
+use crate::object::{MetaView, Object};
+use crate::pod_template::{name_with_hash, template_hash};
 use k8s_openapi::api::apps::v1::ControllerRevision;
 use k8s_openapi::api::core::v1::PodTemplateSpec;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, ObjectMeta, OwnerReference};
 use k8s_openapi::apimachinery::pkg::runtime::RawExtension;
 use kuberules::template::canonical;
 use serde_json::{Value, json};
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// The label with which pods refer to their revision.
 pub const REVISION_HASH: &str = "controller-revision-hash";
+
+/// The label with the hash of a StatefulSet's revision.
+const STATEFUL_SET_HASH: &str = "controller.kubernetes.io/hash";
 
 /// The revisions of one owner.
 pub struct History {
@@ -26,12 +29,37 @@ pub struct History {
     pub action: Option<Action>,
 }
 
+/// The writes that adopt the orphaned revisions that `selector` matches. They must precede [`history`].
+pub fn adopt<O: Object>(
+    owner: &O,
+    reference: &OwnerReference,
+    selector: &LabelSelector,
+    revisions: &[Arc<ControllerRevision>],
+) -> Vec<Action> {
+    let orphans = revisions
+        .iter()
+        .filter(|revision| revision.metadata.controller().is_none());
+    adoption::claim(owner, reference, orphans.cloned(), |meta| {
+        adoption::selects(selector, meta)
+    })
+    .actions
+}
+
+/// Whether a revision holds this template, which is in its [`canonical`] form.
+pub fn holds(revision: &ControllerRevision, template: &Value) -> bool {
+    template_of(revision).is_some_and(|held| canonical(&held) == *template)
+}
+
 /// Finds the revision of `template` among those that `owner` controls, or creates it.
+///
+/// `settled` names the revision that was found for the owner's current generation. It stays the current one even if
+/// `template` has since gained a default, so that neither an upgrade nor an import replaces pods.
 pub fn history(
     owner: &ObjectMeta,
     reference: &OwnerReference,
     template: &PodTemplateSpec,
     collisions: Option<i32>,
+    settled: Option<&str>,
     revisions: &[Arc<ControllerRevision>],
 ) -> History {
     let mut all: Vec<Arc<ControllerRevision>> = revisions
@@ -51,8 +79,8 @@ pub fn history(
     let wanted = canonical(template);
     let found = all
         .iter()
-        .rev()
-        .find(|revision| template_of(revision).is_some_and(|template| canonical(&template) == wanted));
+        .find(|revision| Some(revision.metadata.name()) == settled)
+        .or_else(|| all.iter().rev().find(|revision| holds(revision, &wanted)));
     if let Some(found) = found {
         let mut update = found.as_ref().clone();
         let mut action = None;
@@ -63,10 +91,14 @@ pub fn history(
         }
         return History { all, update, action };
     }
-    // No existing revision has this template. So if one has the same hash, that is a collision: compute another hash.
+    // None of the owner's revisions has this template. So if any revision has the name, compute another hash.
+    let is_taken = |hash: &str| {
+        let name = name_with_hash(owner.name(), hash);
+        revisions.iter().any(|revision| revision.metadata.name() == name)
+    };
     let mut collisions = collisions.unwrap_or(0);
     let mut hash = template_hash(template, Some(collisions));
-    while all.iter().any(|revision| hash_of(revision) == hash) {
+    while is_taken(&hash) {
         collisions = collisions.wrapping_add(1);
         hash = template_hash(template, Some(collisions));
     }
@@ -90,13 +122,18 @@ fn make(
         .as_ref()
         .and_then(|meta| meta.labels.clone())
         .unwrap_or_default();
-    labels.insert(REVISION_HASH.to_owned(), hash.to_owned());
+    let label = if reference.kind == "StatefulSet" {
+        STATEFUL_SET_HASH
+    } else {
+        REVISION_HASH
+    };
+    labels.insert(label.to_owned(), hash.to_owned());
     ControllerRevision {
         metadata: ObjectMeta {
-            name: Some(format!("{}-{hash}", owner.name())),
+            name: Some(name_with_hash(owner.name(), hash)),
             namespace: owner.namespace.clone(),
             labels: Some(labels),
-            annotations: change_cause(owner),
+            annotations: owner.annotations.clone(),
             owner_references: Some(vec![reference.clone()]),
             ..ObjectMeta::default()
         },
@@ -105,13 +142,7 @@ fn make(
     }
 }
 
-fn change_cause(owner: &ObjectMeta) -> Option<BTreeMap<String, String>> {
-    let mut annotations = owner.annotations.clone()?;
-    annotations.remove("kubectl.kubernetes.io/last-applied-configuration");
-    Some(annotations).filter(|all| !all.is_empty())
-}
-
-/// The value of [`REVISION_HASH`] on pods of this revision.
+/// The value of [`REVISION_HASH`] on the pods of a DaemonSet with this revision.
 pub fn hash_of(revision: &ControllerRevision) -> &str {
     revision.metadata.label(REVISION_HASH).unwrap_or_default()
 }
@@ -155,7 +186,7 @@ mod tests {
             let terms = json!([{"topologyKey": "zone", "namespaceSelector": selector}]);
             let rules = json!({"requiredDuringSchedulingIgnoredDuringExecution": terms});
             let template = from_value(json!({"spec": {"affinity": {"podAntiAffinity": rules}}})).unwrap();
-            history(&owner, &reference, &template, None, revisions)
+            history(&owner, &reference, &template, None, None, revisions)
         };
         let first = Arc::new(of(Value::Null, &[]).update);
         let second = Arc::new(of(json!({}), std::slice::from_ref(&first)).update);

@@ -33,6 +33,12 @@ fn pods_prefix(owner: &str) -> String {
     }
 }
 
+/// `<owner>-<hash>`. The owner's name is shortened if the result would be longer than a name may be.
+pub fn name_with_hash(owner: &str, hash: &str) -> String {
+    let kept = owner.get(..252_usize.saturating_sub(hash.len())).unwrap_or(owner);
+    format!("{}-{hash}", kept.trim_end_matches('.'))
+}
+
 /// A short, stable hash of a template. The collision count is mixed in, to get another hash if a name is taken. The
 /// text uses upstream's alphabet without vowels (`rand.SafeEncodeString`), but the hash function is our own.
 pub fn template_hash(template: &PodTemplateSpec, collisions: Option<i32>) -> String {
@@ -60,7 +66,7 @@ fn safe_encode(text: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::template_hash;
+    use super::{name_with_hash, template_hash};
     use serde_json::json;
 
     /// The names of existing ReplicaSets and ControllerRevisions contain these hashes.
@@ -70,5 +76,14 @@ mod tests {
         let template = serde_json::from_value(template).unwrap();
         assert_eq!(template_hash(&template, None), "56b5b6b894");
         assert_eq!(template_hash(&template, Some(1)), "744478658c");
+    }
+
+    #[test]
+    fn a_name_with_a_hash_fits_the_limit() {
+        assert_eq!(name_with_hash("web", "bcd"), "web-bcd");
+        assert_eq!(
+            name_with_hash(&"x".repeat(253), "bcd"),
+            format!("{}-bcd", "x".repeat(249))
+        );
     }
 }

@@ -45,7 +45,20 @@ impl Controller for StatefulSetController {
             let spec = set.spec.as_ref();
             spec.is_some_and(|spec| selector::selects(&spec.selector, pod.metadata.labels.as_ref()))
         });
-        watches.children(&self.revisions, &self.sets, |_, _| false);
+        watches.children(&self.revisions, &self.sets, |set, revision| {
+            let spec = set.spec.as_ref();
+            spec.is_some_and(|spec| selector::selects(&spec.selector, revision.metadata.labels.as_ref()))
+        });
+        // A set may be waiting for the name of a pod that it doesn't own.
+        let sets = self.sets.clone();
+        watches.on(&self.pods, move |change| {
+            let gone = change.old.as_ref().filter(|_| change.new.is_none());
+            let key = gone.and_then(|pod| {
+                let (set, _) = pod.metadata.name().rsplit_once('-')?;
+                Some(Key::new(pod.metadata.namespace(), set))
+            });
+            Vec::from_iter(key.filter(|key| sets.get(key).is_some()))
+        });
         // Requeue the set when one of its PVCs is deleted: a pod may be waiting for that, or the PVC must be recreated.
         let sets = self.sets.clone();
         watches.on(&self.claims, move |change| {

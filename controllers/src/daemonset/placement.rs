@@ -1,7 +1,7 @@
 //! Determines where a DaemonSet's pods belong, and creates the pod for a node. Source: `NodeShouldRunDaemonPod`,
 //! `daemon/util` `AddOrUpdateDaemonPodTolerations`, `ReplaceDaemonSetPodNodeNameNodeAffinity` (1.36).
 
-use crate::history::REVISION_HASH;
+use super::version::Version;
 use crate::node_state;
 use crate::object::{MetaView, controller_reference};
 use crate::pod_template::pod_from_template;
@@ -74,8 +74,8 @@ pub fn daemon_spec(template: &PodTemplateSpec) -> PodSpec {
     spec
 }
 
-/// Builds the pod of revision `hash` for `node`. It is pinned by node affinity and bound by the scheduler.
-pub fn pod_for(set: &DaemonSet, template: &PodTemplateSpec, node: &str, hash: &str) -> Pod {
+/// Builds the pod for `node`. It is pinned by node affinity and bound by the scheduler.
+pub fn pod_for(set: &DaemonSet, template: &PodTemplateSpec, node: &str, version: &Version<'_>) -> Pod {
     let mut pod = pod_from_template(
         template,
         &set.metadata,
@@ -84,7 +84,7 @@ pub fn pod_for(set: &DaemonSet, template: &PodTemplateSpec, node: &str, hash: &s
     pod.metadata
         .labels
         .get_or_insert_default()
-        .insert(REVISION_HASH.into(), hash.into());
+        .extend(version.labels());
     let mut spec = daemon_spec(template);
     let affinity = spec
         .affinity
@@ -96,15 +96,13 @@ pub fn pod_for(set: &DaemonSet, template: &PodTemplateSpec, node: &str, hash: &s
         operator: "In".into(),
         values: Some(vec![node.to_owned()]),
     };
-    let selector = affinity
-        .required_during_scheduling_ignored_during_execution
-        .get_or_insert_with(NodeSelector::default);
-    if selector.node_selector_terms.is_empty() {
-        selector.node_selector_terms.push(NodeSelectorTerm::default());
-    }
-    for term in &mut selector.node_selector_terms {
-        term.match_fields = Some(vec![pin.clone()]);
-    }
+    // The controller has already checked the template's terms for this node.
+    affinity.required_during_scheduling_ignored_during_execution = Some(NodeSelector {
+        node_selector_terms: vec![NodeSelectorTerm {
+            match_expressions: None,
+            match_fields: Some(vec![pin]),
+        }],
+    });
     pod.spec = Some(spec);
     pod
 }

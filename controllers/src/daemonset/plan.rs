@@ -2,23 +2,20 @@
 //! Source: `pkg/controller/daemon/daemon_controller.go` `manage`, `podsShouldBeOnNode`, `updateDaemonSetStatus` (1.36).
 
 use super::placement::{Placement, daemon_spec, place, pod_for};
-use super::update;
-use crate::action::{Action, Plan, time_left};
+use super::version::Version;
+use super::{Backoff, update};
+use crate::action::{Action, Plan};
 use crate::adoption;
 use crate::history::{self, REVISION_HASH, hash_of, history};
-use crate::object::{MetaView, controller_reference};
+use crate::object::{Key, MetaView, controller_reference};
 use crate::pod_state;
-use jiff::{SignedDuration, Timestamp};
-use k8s_openapi::api::apps::v1::{ControllerRevision, DaemonSet, DaemonSetStatus};
+use jiff::Timestamp;
+use k8s_openapi::api::apps::v1::{ControllerRevision, DaemonSet, DaemonSetSpec, DaemonSetStatus};
 use k8s_openapi::api::core::v1::{Node, Pod, PodSpec};
 use kuberules::node_affinity::target_node;
 use kuberules::selector;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-
-/// A failed daemon pod is replaced no sooner than this after its creation. Upstream backs off from 1 s to 15 min.
-/// Daemon pods rarely fail (only if evicted or rejected), because the node agent restarts their containers.
-const FAILED_PAUSE: SignedDuration = SignedDuration::from_secs(10);
 
 pub struct Observed {
     pub set: Arc<DaemonSet>,
@@ -27,10 +24,11 @@ pub struct Observed {
     pub nodes: Vec<Arc<Node>>,
     /// All revisions of the namespace.
     pub revisions: Vec<Arc<ControllerRevision>>,
+    pub backoff: Backoff,
     pub now: Timestamp,
 }
 
-/// One node with its daemon pods, oldest first.
+/// One node with its daemon pods: the bound ones first, then by age.
 pub struct OnNode<'a> {
     pub node: &'a str,
     pub placement: Placement,
@@ -52,19 +50,24 @@ pub fn plan(observed: &Observed) -> Plan {
     if !claimed.actions.is_empty() {
         return claimed.actions.into();
     }
+    let adoptions = history::adopt(set, &reference, &spec.selector, &observed.revisions);
+    if !adoptions.is_empty() {
+        return adoptions.into();
+    }
     let collisions = set.status.as_ref().and_then(|status| status.collision_count);
     let history = history(
         &set.metadata,
         &reference,
         &spec.template,
         collisions,
+        None,
         &observed.revisions,
     );
-    let hash = hash_of(&history.update).to_owned();
+    let version = Version::new(set, &spec.template, &history);
     let here = by_node(observed, &daemon_spec(&spec.template), &claimed.owned);
     let mut plan = Plan::nothing().with_event_owner(set);
     let min_ready = spec.min_ready_seconds.unwrap_or(0);
-    status(&mut plan, observed, &here, &hash, min_ready);
+    status(&mut plan, observed, &here, &version, min_ready);
     if set.metadata.is_terminating() {
         return plan;
     }
@@ -76,10 +79,13 @@ pub fn plan(observed: &Observed) -> Plan {
     let mut create = Vec::new();
     let mut delete: Vec<&Arc<Pod>> = Vec::new();
     for on_node in &here {
-        place_pods(&mut plan, on_node, observed.now, &mut create, &mut delete);
+        let step = place_pods(&mut plan, observed, spec, on_node, &version);
+        create.extend(step.create);
+        delete.extend(step.delete);
     }
+    delete.extend(without_node(observed, &claimed.owned));
     if create.is_empty() && delete.is_empty() {
-        let step = update::step(observed, spec, &here, &hash);
+        let step = update::step(observed, spec, &here, &version);
         create = step.create;
         delete = step.delete;
     }
@@ -88,7 +94,7 @@ pub fn plan(observed: &Observed) -> Plan {
         .batch(delete.into_iter().map(|pod| Action::delete(pod.as_ref())));
     let pods = create
         .into_iter()
-        .map(|node| pod_for(set, &spec.template, node, &hash));
+        .map(|node| pod_for(set, &spec.template, node, &version));
     plan.actions.batch(pods.map(|pod| Action::create(&pod)));
     if idle {
         let limit = spec.revision_history_limit.unwrap_or(10);
@@ -106,7 +112,9 @@ pub fn plan(observed: &Observed) -> Plan {
 
 fn by_node<'a>(observed: &'a Observed, template: &PodSpec, owned: &'a [Arc<Pod>]) -> Vec<OnNode<'a>> {
     let mut pods: BTreeMap<&str, Vec<&Arc<Pod>>> = BTreeMap::new();
-    for pod in owned {
+    // A finished pod that is being deleted holds nothing on its node.
+    let is_over = |pod: &Pod| pod_state::is_finished(pod) && pod.metadata.is_terminating();
+    for pod in owned.iter().filter(|pod| !is_over(pod)) {
         if let Some(node) = pod.spec.as_ref().and_then(target_node) {
             pods.entry(node).or_default().push(pod);
         }
@@ -117,7 +125,13 @@ fn by_node<'a>(observed: &'a Observed, template: &PodSpec, owned: &'a [Arc<Pod>]
         .map(|node| {
             let name = node.metadata.name();
             let mut pods = pods.remove(name).unwrap_or_default();
-            pods.sort_by_key(|pod| (pod.metadata.created_at(), pod.metadata.name().to_owned()));
+            pods.sort_by_key(|pod| {
+                (
+                    pod_state::node(pod).is_empty(),
+                    pod.metadata.created_at(),
+                    pod.metadata.name().to_owned(),
+                )
+            });
             OnNode {
                 node: name,
                 placement: place(template, node),
@@ -127,48 +141,72 @@ fn by_node<'a>(observed: &'a Observed, template: &PodSpec, owned: &'a [Arc<Pod>]
         .collect()
 }
 
+/// The unbound pods whose node is gone. The pod garbage collector only deletes those that were bound.
+fn without_node<'a>(observed: &Observed, owned: &'a [Arc<Pod>]) -> Vec<&'a Arc<Pod>> {
+    let nodes: BTreeSet<&str> = observed.nodes.iter().map(|node| node.metadata.name()).collect();
+    let is_lost = |pod: &&Arc<Pod>| {
+        let target = pod.spec.as_ref().and_then(target_node);
+        pod_state::node(pod).is_empty()
+            && !pod.metadata.is_terminating()
+            && target.is_some_and(|node| !nodes.contains(node))
+    };
+    owned.iter().filter(is_lost).collect()
+}
+
 /// Ensures that each eligible node has one daemon pod and other nodes have none. Keeps both pods of a surge update.
 fn place_pods<'a>(
     plan: &mut Plan,
+    observed: &Observed,
+    spec: &DaemonSetSpec,
     on_node: &OnNode<'a>,
-    now: Timestamp,
-    create: &mut Vec<&'a str>,
-    delete: &mut Vec<&'a Arc<Pod>>,
-) {
-    let present: Vec<&&Arc<Pod>> = on_node
+    version: &Version<'_>,
+) -> update::Step<'a> {
+    let mut step = update::Step::default();
+    let present = on_node
         .pods
         .iter()
-        .filter(|pod| !pod.metadata.is_terminating())
-        .collect();
+        .copied()
+        .filter(|pod| !pod.metadata.is_terminating());
     if !on_node.placement.stays {
-        delete.extend(present.into_iter().copied());
-        return;
+        step.delete.extend(present);
+        return step;
     }
-    let (ended, working): (Vec<&&Arc<Pod>>, Vec<&&Arc<Pod>>) =
-        present.into_iter().partition(|pod| pod_state::is_finished(pod));
+    let (ended, working): (Vec<&Arc<Pod>>, Vec<&Arc<Pod>>) =
+        present.partition(|pod| pod_state::is_finished(pod));
     for pod in ended {
-        let age = now.duration_since(pod.metadata.created_at());
-        match time_left(FAILED_PAUSE - age) {
-            Some(wait) => plan.schedule_requeue(wait),
-            None => delete.push(pod),
+        let (set, node, key) = (observed.set.as_ref(), on_node.node, Key::of(&pod.metadata));
+        if pod_state::phase(pod) == "Succeeded" {
+            let message = format!("Found succeeded daemon pod {key} on node {node}, will try to delete it");
+            plan.push(Action::record(set, false, "SucceededDaemonPod", message));
+        } else if let Some(wait) = observed.backoff.remaining(node, observed.now) {
+            plan.schedule_requeue(wait);
+            continue;
+        } else {
+            let message = format!("Found failed daemon pod {key} on node {node}, will try to kill it");
+            plan.push(Action::record(set, true, "FailedDaemonPod", message));
         }
+        step.delete.push(pod);
     }
-    // A terminating pod still holds its ports and files, so its replacement has to wait.
-    if on_node.pods.is_empty() && on_node.placement.starts {
-        create.push(on_node.node);
+    // A terminating pod still holds its ports and files, so its replacement waits unless the set allows a surge.
+    let surges = update::allows_surge(spec);
+    let is_free = on_node
+        .pods
+        .iter()
+        .all(|pod| surges && pod.metadata.is_terminating());
+    if is_free && on_node.placement.starts {
+        step.create.push(on_node.node);
     }
-    let revision = |pod: &Arc<Pod>| pod.metadata.label(REVISION_HASH).map(str::to_owned);
-    let mut seen = Vec::new();
-    for pod in working {
-        // If a node has several pods of one revision, keep the oldest.
-        if seen.contains(&revision(pod)) {
-            delete.push(pod);
-        }
-        seen.push(revision(pod));
-    }
+    // Keep the oldest pod. During a surge, keep the oldest with the current template and the oldest without it.
+    let mut kept = BTreeSet::new();
+    step.delete.extend(
+        working
+            .into_iter()
+            .filter(|pod| !kept.insert(surges && version.matches(pod))),
+    );
+    step
 }
 
-fn status(plan: &mut Plan, observed: &Observed, here: &[OnNode<'_>], hash: &str, min_ready: i32) {
+fn status(plan: &mut Plan, observed: &Observed, here: &[OnNode<'_>], version: &Version<'_>, min_ready: i32) {
     let set = observed.set.as_ref();
     let before = set.status.clone().unwrap_or_default();
     let mut after = DaemonSetStatus {
@@ -193,7 +231,7 @@ fn status(plan: &mut Plan, observed: &Observed, here: &[OnNode<'_>], hash: &str,
         after.current_number_scheduled += 1;
         after.number_ready += i32::from(pod_state::is_ready(pod));
         available += i32::from(pod_state::is_available(pod, min_ready, observed.now));
-        updated += i32::from(pod.metadata.label(REVISION_HASH) == Some(hash));
+        updated += i32::from(version.matches(pod));
         if let Some(wait) = pod_state::available_in(pod, min_ready, observed.now) {
             plan.schedule_requeue(wait);
         }

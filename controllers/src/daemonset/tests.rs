@@ -1,8 +1,8 @@
-use super::{Observed, plan};
+use super::{Backoff, Observed, plan};
 use crate::action::{Action, Plan};
 use crate::history::hash_of;
 use crate::object::MetaView;
-use crate::testing::{merged, now, object, owned_by, pod};
+use crate::testing::{flat, merged, now, object, owned_by, pod, story};
 use k8s_openapi::api::apps::v1::{ControllerRevision, DaemonSet};
 use k8s_openapi::api::core::v1::{Node, Pod};
 use serde_json::{Value, json};
@@ -69,6 +69,7 @@ impl World {
         plan(&Observed {
             set: Arc::clone(&self.set),
             pods: pods.to_vec(),
+            backoff: Backoff::default(),
             nodes: self.nodes.clone(),
             revisions: self.revisions.clone(),
             now: now(),
@@ -245,4 +246,85 @@ fn a_daemon_tolerates_a_lost_node_for_ever_whatever_its_template_says() {
             .iter()
             .all(|toleration| toleration.toleration_seconds.is_none())
     );
+}
+
+#[test]
+fn a_pod_is_current_by_its_template_generation_or_by_an_equal_revision() {
+    let counted = json!({"metadata": {"annotations": {"deprecated.daemonset.template.generation": "4"}}});
+    let mut world = World::new(set(counted), vec![node("n1", json!([]))]);
+    let mut twin = world.revisions[0].as_ref().clone();
+    twin.revision = 0;
+    twin.metadata.name = Some("agent-twin".into());
+    twin.metadata.labels = Some(crate::object::labels([("controller-revision-hash", "twin")]));
+    world.revisions.insert(0, Arc::new(twin));
+    let moves = |hash: &str, generation: &str| {
+        let labels = json!({"metadata": {"labels": {"pod-template-generation": generation}}});
+        world.moves(&[daemon("a", "n1", hash, labels)])
+    };
+    assert!(moves("other", "4").is_empty() && moves("twin", "3").is_empty());
+    assert_eq!(moves("other", "3"), ["delete a"]);
+    let plan = world.plan(&[]);
+    let Some(Action::Create(body)) = flat(&plan.actions).pop() else {
+        panic!("a pod")
+    };
+    assert_eq!(body.value["metadata"]["labels"]["pod-template-generation"], "4");
+}
+
+#[test]
+fn an_orphaned_revision_is_adopted() {
+    let mut world = World::new(set(json!({})), Vec::new());
+    Arc::make_mut(&mut world.revisions[0]).metadata.owner_references = None;
+    assert!(story(&world.plan(&[]))[1].starts_with("patch ControllerRevision"));
+}
+
+#[test]
+fn failed_pods_are_deleted_at_once_and_then_with_a_doubling_delay() {
+    let (world, mut backoff) = (
+        World::new(set(json!({})), vec![node("n1", json!([]))]),
+        Backoff::default(),
+    );
+    let failed = |name| {
+        [daemon(
+            name,
+            "n1",
+            &world.hash(),
+            json!({"status": {"phase": "Failed"}}),
+        )]
+    };
+    let waits = ["a", "a", "b", "c", "d"].map(|name| {
+        backoff.observe(&world.set, &failed(name), now());
+        backoff.remaining("n1", now()).map_or(0, |wait| wait.as_secs())
+    });
+    assert_eq!(waits, [0, 0, 1, 3, 7]);
+    assert_eq!(
+        story(&world.plan(&failed("a")))[1..],
+        [
+            "event FailedDaemonPod: Found failed daemon pod default/a on node n1, will try to kill it",
+            "delete Pod default/a"
+        ]
+    );
+}
+
+#[test]
+fn an_unbound_pod_goes_with_its_node() {
+    let mut world = World::new(set(json!({})), vec![node("n1", json!([]))]);
+    let plan = world.plan(&[]);
+    let Some(Action::Create(body)) = flat(&plan.actions).pop() else {
+        panic!("a pod")
+    };
+    world.nodes.clear();
+    let unbound = object(merged(body.value.clone(), json!({"metadata": {"name": "a"}})));
+    assert_eq!(world.moves(&[unbound]), ["delete a"]);
+}
+
+#[test]
+fn no_surge_pod_is_made_for_a_node_where_it_cannot_start() {
+    let surge = json!({"spec": {"updateStrategy": {"rollingUpdate": {"maxSurge": 1, "maxUnavailable": 0}}}});
+    let tainted = node("n1", json!([{"key": "dedicated", "effect": "NoSchedule"}]));
+    let world = World::new(set(surge), vec![tainted, node("n2", json!([]))]);
+    let pods = [
+        daemon("a", "n1", "old", json!({})),
+        daemon("b", "n2", "old", json!({})),
+    ];
+    assert_eq!(world.moves(&pods), ["create on n2"]);
 }

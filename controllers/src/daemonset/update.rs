@@ -2,7 +2,7 @@
 //! Source: `pkg/controller/daemon/update.go` `rollingUpdate` (1.36).
 
 use super::plan::{Observed, OnNode};
-use crate::history::REVISION_HASH;
+use super::version::Version;
 use crate::object::MetaView;
 use crate::pod_state;
 use crate::proportion::{Round, scaled};
@@ -18,7 +18,22 @@ pub struct Step<'a> {
     pub delete: Vec<&'a Arc<Pod>>,
 }
 
-pub fn step<'a>(observed: &Observed, spec: &DaemonSetSpec, here: &[OnNode<'a>], hash: &str) -> Step<'a> {
+/// Whether a node may run a new pod beside the old one.
+pub fn allows_surge(spec: &DaemonSetSpec) -> bool {
+    let strategy = spec.update_strategy.as_ref();
+    let rolling = strategy.filter(|strategy| strategy.type_.as_deref() != Some("OnDelete"));
+    let surge = rolling.and_then(|strategy| strategy.rolling_update.as_ref()?.max_surge.as_ref());
+    surge
+        .and_then(|surge| scaled(surge, 1, Round::Up))
+        .is_some_and(|surge| surge > 0)
+}
+
+pub fn step<'a>(
+    observed: &Observed,
+    spec: &DaemonSetSpec,
+    here: &[OnNode<'a>],
+    version: &Version<'_>,
+) -> Step<'a> {
     let strategy = spec.update_strategy.as_ref();
     if strategy.and_then(|strategy| strategy.type_.as_deref()) == Some("OnDelete") {
         return Step::default();
@@ -49,7 +64,7 @@ pub fn step<'a>(observed: &Observed, spec: &DaemonSetSpec, here: &[OnNode<'a>], 
     };
     for on_node in here.iter().filter(counts) {
         let present = || on_node.pods.iter().filter(|pod| !pod.metadata.is_terminating());
-        let is_new = |pod: &&&Arc<Pod>| pod.metadata.label(REVISION_HASH) == Some(hash);
+        let is_new = |pod: &&&Arc<Pod>| version.matches(pod);
         let new = present().find(is_new);
         let old = present().find(|pod| !is_new(pod));
         match (old, new) {
@@ -61,6 +76,12 @@ pub fn step<'a>(observed: &Observed, spec: &DaemonSetSpec, here: &[OnNode<'a>], 
                     step.delete.push(old);
                 } else {
                     surging += 1;
+                }
+            }
+            // No new pod can start on this node, so a surge pod would stay pending and hold up the other nodes.
+            (Some(old), None) if max_surge > 0 && !on_node.placement.starts => {
+                if !is_up(old) {
+                    step.delete.push(old);
                 }
             }
             (Some(old), None) if is_up(old) => candidates.push((on_node, old)),

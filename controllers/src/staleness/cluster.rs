@@ -209,6 +209,7 @@ impl Cluster {
                 all.map(|set| {
                     let (pods, nodes, revisions) = (pods.clone(), nodes.clone(), revisions.clone());
                     daemonset::plan(&daemonset::Observed {
+                        backoff: daemonset::Backoff::default(),
                         set,
                         pods,
                         nodes,
@@ -222,6 +223,7 @@ impl Cluster {
                 let all = self.view::<Job>(name, stale).into_iter();
                 all.map(|job| {
                     job::plan(&job::Observed {
+                        backoff: job::Backoff::default(),
                         job,
                         pods: pods.clone(),
                         now,

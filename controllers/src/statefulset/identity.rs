@@ -2,6 +2,7 @@
 //! `pkg/controller/statefulset/stateful_set_utils.go` (1.36).
 
 use super::retention::Retention;
+use crate::action::Action;
 use crate::history::REVISION_HASH;
 use crate::object::{MetaView, controller_reference};
 use crate::pod_template::pod_from_template;
@@ -9,8 +10,12 @@ use k8s_openapi::api::apps::v1::{StatefulSet, StatefulSetSpec};
 use k8s_openapi::api::core::v1::{
     PersistentVolumeClaim, PersistentVolumeClaimVolumeSource, Pod, PodTemplateSpec, Volume,
 };
+use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+
+const POD_NAME: &str = "statefulset.kubernetes.io/pod-name";
+const POD_INDEX: &str = "apps.kubernetes.io/pod-index";
 
 /// The ordinal in a pod's name, if the name is one of this set's.
 pub fn ordinal_of(set: &StatefulSet, pod: &Pod) -> Option<i32> {
@@ -46,18 +51,18 @@ pub fn pod(
         &set.metadata,
         controller_reference::<StatefulSet>(&set.metadata),
     );
-    pod.metadata.generate_name = None;
     pod.metadata.name = Some(name.clone());
     let labels = pod.metadata.labels.get_or_insert_default();
-    labels.insert("statefulset.kubernetes.io/pod-name".into(), name.clone());
-    labels.insert("apps.kubernetes.io/pod-index".into(), ordinal.to_string());
+    labels.insert(POD_NAME.into(), name.clone());
+    labels.insert(POD_INDEX.into(), ordinal.to_string());
     labels.insert(REVISION_HASH.into(), revision.to_owned());
     let pod_spec = pod.spec.get_or_insert_default();
     pod_spec.hostname = Some(name);
     pod_spec.subdomain = spec.service_name.clone().filter(|name| !name.is_empty());
-    let volumes = pod_spec.volumes.get_or_insert_default();
+    let mut others = pod_spec.volumes.take().unwrap_or_default();
     let mut names = template_names(spec);
-    volumes.retain(|other| !names.contains(other.name.as_str()));
+    others.retain(|other| !names.contains(other.name.as_str()));
+    let mut volumes = Vec::new();
     for template in spec.volume_claim_templates.iter().flatten() {
         let volume = template.metadata.name();
         if !names.remove(volume) {
@@ -72,10 +77,18 @@ pub fn pod(
             ..Volume::default()
         });
     }
-    if volumes.is_empty() {
-        pod_spec.volumes = None;
-    }
+    volumes.extend(others);
+    pod_spec.volumes = Some(volumes).filter(|all| !all.is_empty());
     pod
+}
+
+/// Restores the labels by which Services select this one pod. Source: `identityMatches`, `updateIdentity`.
+pub fn restore_identity(pod: &Pod, ordinal: i32) -> Option<Action> {
+    let meta = &pod.metadata;
+    (meta.label(POD_NAME) != Some(meta.name()) && !meta.is_terminating()).then(|| {
+        let labels = json!({POD_NAME: meta.name(), POD_INDEX: ordinal.to_string()});
+        Action::patch_seen(pod, json!({"metadata": {"labels": labels}}))
+    })
 }
 
 fn claim_name(set: &StatefulSet, template: &PersistentVolumeClaim, ordinal: i32) -> String {

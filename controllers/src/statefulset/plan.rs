@@ -5,7 +5,7 @@
 //! - A pod of an ordinal is created only when no object of that name exists, so two never run at once.
 //! - With `OrderedReady`, at most one pod changes at a time, and only while all pods with lower ordinals are healthy.
 
-use super::identity::{Claims, claim, claims_by_ordinal, ordinal_of, pod, pod_name};
+use super::identity::{Claims, claim, claims_by_ordinal, ordinal_of, pod, pod_name, restore_identity};
 use super::retention::{self, Retention};
 use super::status;
 use crate::action::{Action, Actions, Plan};
@@ -76,12 +76,19 @@ pub fn plan(observed: &Observed) -> Plan {
     if !claimed.actions.is_empty() {
         return claimed.actions.into();
     }
+    let adoptions = history::adopt(set, &reference, &spec.selector, &observed.revisions);
+    if !adoptions.is_empty() {
+        return adoptions.into();
+    }
     let before = set.status.clone().unwrap_or_default();
+    let is_observed =
+        before.observed_generation.is_some() && before.observed_generation == set.metadata.generation;
     let history = history(
         &set.metadata,
         &reference,
         &spec.template,
         before.collision_count,
+        before.update_revision.as_deref().filter(|_| is_observed),
         &observed.revisions,
     );
     let update = history.update.metadata.name().to_owned();
@@ -186,7 +193,7 @@ fn steps(view: &View<'_>, history: &History) -> Actions {
             return actions;
         }
     }
-    if actions.is_empty() {
+    if actions.iter().all(|action| matches!(action, Action::Record(_))) {
         actions.extend(roll(view));
     }
     actions
@@ -199,6 +206,11 @@ fn replica(view: &View<'_>, history: &History, ordinal: i32, actions: &mut Actio
         let name = pod_name(set, ordinal);
         if view.taken.contains(&ordinal) {
             // A pod of another owner has this name. Wait until someone else deletes it.
+            let set_name = set.metadata.name();
+            let message = format!(
+                "Create Pod {name} in StatefulSet {set_name} failed error: pods \"{name}\" already exists"
+            );
+            actions.push(Action::record(set, true, "FailedCreate", message));
             return true;
         }
         if existing_claims(view, ordinal)
@@ -224,6 +236,7 @@ fn replica(view: &View<'_>, history: &History, ordinal: i32, actions: &mut Actio
     }
     actions.extend(missing_claims(view, ordinal));
     actions.extend(own_claims(view, ordinal, present));
+    actions.extend(restore_identity(present, ordinal));
     !view.is_healthy(present)
 }
 
@@ -237,6 +250,11 @@ fn revision_for<'h>(view: &View<'_>, history: &'h History, ordinal: i32) -> &'h 
     current
         .filter(|_| below)
         .map_or(&history.update, |revision| revision.as_ref())
+}
+
+pub fn is_rolling(spec: &StatefulSetSpec) -> bool {
+    let strategy = spec.update_strategy.as_ref();
+    strategy.and_then(|strategy| strategy.type_.as_deref()) != Some("OnDelete")
 }
 
 fn partition(spec: &StatefulSetSpec) -> i32 {
@@ -275,12 +293,7 @@ fn own_claims(view: &View<'_>, ordinal: i32, pod: &Pod) -> Vec<Action> {
 
 /// Deletes the outdated pod with the highest ordinal, provided that all pods with higher ordinals are healthy.
 fn roll(view: &View<'_>) -> Vec<Action> {
-    let strategy = view
-        .spec
-        .update_strategy
-        .as_ref()
-        .and_then(|strategy| strategy.type_.as_deref());
-    if strategy == Some("OnDelete") {
+    if !is_rolling(view.spec) {
         return Vec::new();
     }
     let is_updated = |ordinal: &i32| ordinal - view.ordinals.start() >= partition(view.spec);

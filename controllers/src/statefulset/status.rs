@@ -1,6 +1,6 @@
 //! The StatefulSet's status. Source: `updateStatus`, `completeRollingUpdate` (1.36).
 
-use super::plan::View;
+use super::plan::{View, is_rolling};
 use crate::action::{Action, Plan};
 use crate::object::MetaView;
 use crate::pod_state;
@@ -10,7 +10,7 @@ pub fn write(plan: &mut Plan, view: &View<'_>) {
     let set = view.observed.set.as_ref();
     let before = set.status.clone().unwrap_or_default();
     let mut after = StatefulSetStatus {
-        collision_count: before.collision_count,
+        collision_count: before.collision_count.or(Some(0)),
         conditions: before.conditions.clone(),
         observed_generation: set.metadata.generation,
         current_revision: Some(view.current.clone()),
@@ -30,9 +30,9 @@ pub fn write(plan: &mut Plan, view: &View<'_>) {
             updated += i32::from(view.revision(pod) == view.update);
         }
     }
-    // A rollout is complete when every pod has the new revision and is ready.
+    // A rolling update is complete when every pod has the new revision and is ready.
     let wanted = view.spec.replicas.unwrap_or(1);
-    if updated == wanted && after.replicas == wanted && ready == wanted {
+    if is_rolling(view.spec) && updated == wanted && after.replicas == wanted && ready == wanted {
         after.current_revision = Some(view.update.clone());
         current = updated;
     }

@@ -91,6 +91,7 @@ impl World {
     }
 
     fn set_image(&mut self, image: &str) {
+        *self.set.metadata.generation.as_mut().unwrap() += 1;
         let spec = self.set.spec.as_mut().unwrap();
         spec.template.spec.as_mut().unwrap().containers[0].image = Some(image.into());
     }
@@ -214,5 +215,71 @@ fn a_finished_pod_is_replaced_under_the_same_name() {
     assert_eq!(
         world.settle(),
         ["delete Pod default/db-0", "create Pod default/db-0"]
+    );
+}
+
+#[test]
+fn a_set_that_is_made_again_adopts_its_revision_or_avoids_its_name() {
+    let mut world = World::new(json!({}));
+    world.settle();
+    world.set.status = None;
+    let (name, revision) = world.revisions.iter_mut().next().unwrap();
+    let name = name.clone();
+    let mut owners = revision.metadata.owner_references.take().unwrap();
+    assert_eq!(
+        story(&world.plan()),
+        [
+            "verify StatefulSet default/db".to_owned(),
+            format!("patch ControllerRevision default/{name}")
+        ]
+    );
+    owners[0].uid = "another".into();
+    world.revisions.get_mut(&name).unwrap().metadata.owner_references = Some(owners);
+    world.settle();
+    assert_eq!(world.revisions.len(), 2);
+}
+
+#[test]
+fn a_default_that_the_template_gains_replaces_no_pod() {
+    let mut world = World::new(json!({}));
+    world.settle();
+    let template = &mut world.set.spec.as_mut().unwrap().template;
+    template.spec.as_mut().unwrap().dns_policy = Some("ClusterFirst".into());
+    assert!(world.plan().actions.is_empty());
+}
+
+#[test]
+fn a_pod_gets_its_name_label_back_and_a_taken_name_is_reported() {
+    let mut world = World::new(json!({}));
+    world.settle();
+    let labels = world
+        .pods
+        .get_mut("db-1")
+        .unwrap()
+        .metadata
+        .labels
+        .as_mut()
+        .unwrap();
+    labels.remove("statefulset.kubernetes.io/pod-name");
+    assert_eq!(story(&world.plan()), ["patch Pod default/db-1"]);
+    let owners = &mut world.pods.get_mut("db-1").unwrap().metadata.owner_references;
+    owners.as_mut().unwrap()[0].uid = "another".into();
+    assert_eq!(
+        story(&world.plan())[1],
+        "event FailedCreate: Create Pod db-1 in StatefulSet db failed error: pods \"db-1\" already exists"
+    );
+}
+
+#[test]
+fn on_delete_never_completes_a_rollout() {
+    let mut world = World::new(json!({"spec": {"updateStrategy": {"type": "OnDelete"}}}));
+    world.settle();
+    world.set_image("v2");
+    world.pods.clear();
+    world.settle();
+    let status = world.set.status.unwrap();
+    assert_eq!(
+        (status.updated_replicas, status.current_replicas),
+        (Some(2), None)
     );
 }
