@@ -40,7 +40,7 @@ pub fn plan(observed: &Observed) -> Plan {
         return Plan::nothing();
     }
     let reference = controller_reference::<ReplicaSet>(&set.metadata);
-    let candidates = observed.pods.iter().cloned();
+    let candidates = candidates(&observed.pods);
     let claimed = adoption::claim(set, &reference, candidates, |meta| {
         selector::selects(&spec.selector, meta.labels.as_ref())
     });
@@ -69,6 +69,13 @@ pub fn plan(observed: &Observed) -> Plan {
         plan.actions.prepend([update]);
     }
     plan
+}
+
+/// The pods that may be counted, adopted or released. A finished pod keeps the owner that it has, or stays without one.
+fn candidates(pods: &[Arc<Pod>]) -> impl Iterator<Item = Arc<Pod>> {
+    pods.iter()
+        .filter(|pod| !crate::pod_state::is_finished(pod))
+        .cloned()
 }
 
 /// The pods of all ReplicaSets with the same controller (the revisions of one Deployment).

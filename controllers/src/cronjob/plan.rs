@@ -165,6 +165,8 @@ fn start(
     let name = format!("{}-{}", cron.metadata.name(), time.as_second().div_euclid(60));
     if observed.jobs.iter().any(|job| job.metadata.name() == name) {
         // A Job of another owner has this name. If this CronJob owned it, the run would already count as started.
+        let message = format!("Error creating job: jobs.batch \"{name}\" already exists");
+        actions.extend(warn("FailedCreate", message));
         return actions;
     }
     let running = status.active.clone().unwrap_or_default();

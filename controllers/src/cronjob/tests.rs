@@ -199,3 +199,29 @@ fn the_latest_start_is_due_whatever_the_deadline_and_the_last_start_are() {
         assert!(story(&look(&cron, &[], "12:00")).contains(&expected));
     }
 }
+
+#[test]
+fn a_schedule_with_gaps_makes_up_for_one_start_only() {
+    let gaps =
+        json!({"spec": {"schedule": "*/5 4 * * *"}, "status": {"lastScheduleTime": "2025-12-30T04:00:00Z"}});
+    let name = format!("backup-{}", at("04:55").as_second() / 60);
+    assert!(
+        story(&look(&hourly(gaps.clone()), &[], "09:00")).contains(&format!("create Job default/{name}"))
+    );
+    let started = merged(
+        gaps,
+        json!({"status": {"lastScheduleTime": at("04:55").to_string()}}),
+    );
+    assert!(look(&hourly(started), &[], "09:00").actions.is_empty());
+}
+
+#[test]
+fn a_name_that_another_job_has_is_reported() {
+    let mut foreign = job(1, None);
+    Arc::make_mut(&mut foreign).metadata.owner_references = None;
+    let told = story(&look(&hourly(json!({})), &[foreign], "01:00"));
+    assert!(
+        told.len() == 1 && told[0].starts_with("event FailedCreate"),
+        "{told:?}"
+    );
+}

@@ -5,7 +5,7 @@ use super::observed::{Desired, Observed, Revisions};
 use super::scaling;
 use crate::action::Action;
 use crate::object::{MetaView, controller_reference};
-use crate::pod_template::template_hash;
+use crate::pod_template::{name_with_hash, template_hash};
 use k8s_openapi::api::apps::v1::{Deployment, DeploymentSpec, ReplicaSet, ReplicaSetSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kuberules::template::POD_TEMPLATE_HASH;
@@ -116,7 +116,7 @@ fn annotate(annotations: &mut BTreeMap<String, String>, deployment: &Deployment,
 /// The name of a ReplicaSet of the current template.
 pub fn name(deployment: &Deployment, spec: &DeploymentSpec) -> String {
     let hash = template_hash(&spec.template, collisions(deployment));
-    format!("{}-{hash}", deployment.metadata.name())
+    name_with_hash(deployment.metadata.name(), &hash)
 }
 
 fn collisions(deployment: &Deployment) -> Option<i32> {

@@ -250,8 +250,7 @@ fn normalized(status: &DeploymentStatus) -> DeploymentStatus {
         ready_replicas: zero(status.ready_replicas),
         available_replicas: zero(status.available_replicas),
         unavailable_replicas: zero(status.unavailable_replicas),
-        // An older API server may drop this field, so it isn't compared.
-        terminating_replicas: None,
+        terminating_replicas: zero(status.terminating_replicas),
         observed_generation: Some(status.observed_generation.unwrap_or(0)),
         collision_count: zero(status.collision_count),
         conditions: Some(status.conditions.clone().unwrap_or_default()),

@@ -31,7 +31,7 @@ pub fn plan(observed: &Observed) -> Plan {
         return Plan::nothing();
     };
     let reference = controller_reference::<ReplicationController>(&controller.metadata);
-    let candidates = observed.pods.iter().cloned();
+    let candidates = super::candidates(&observed.pods);
     let claimed = adoption::claim(controller, &reference, candidates, |meta| {
         includes(meta.labels.as_ref(), wanted)
     });

@@ -43,8 +43,7 @@ fn normalized(status: &ReplicaSetStatus) -> ReplicaSetStatus {
         available_replicas: Some(status.available_replicas.unwrap_or(0)),
         observed_generation: Some(status.observed_generation.unwrap_or(0)),
         conditions: Some(status.conditions.clone().unwrap_or_default()),
-        // An older API server may drop this field. Comparing it would then cause endless status updates.
-        terminating_replicas: None,
+        terminating_replicas: Some(status.terminating_replicas.unwrap_or(0)),
         ..status.clone()
     }
 }

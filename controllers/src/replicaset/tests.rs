@@ -242,3 +242,22 @@ fn a_replication_controller_tells_the_same_but_for_pods_that_are_terminating() {
     let again = replication_controller::plan(&observed(status.clone()));
     assert_eq!(story(&again), ["create Pod default/web-*"]);
 }
+
+#[test]
+fn a_finished_orphan_is_not_adopted() {
+    let finished = pod("a", None, json!({"status": {"phase": "Succeeded"}}));
+    assert!(
+        plan(&observed(set(0, settled(0)), vec![finished]))
+            .actions
+            .is_empty()
+    );
+}
+
+#[test]
+fn the_count_of_terminating_pods_falls_when_they_are_gone() {
+    let stale = merged(settled(0), json!({"status": {"terminatingReplicas": 1}}));
+    assert_eq!(
+        story(&plan(&observed(set(0, stale), Vec::new()))),
+        ["status ReplicaSet default/web"]
+    );
+}
