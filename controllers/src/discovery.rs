@@ -18,6 +18,8 @@ pub struct Discovered {
     pub resource: ResourceType,
     pub namespaced: bool,
     pub verbs: Vec<String>,
+    /// Whether the resource has the subresource `scale`.
+    pub has_scale: bool,
 }
 
 impl Discovered {
@@ -131,6 +133,13 @@ struct ResourceDiscovery {
     scope: String,
     #[serde(default)]
     verbs: Vec<String>,
+    #[serde(default)]
+    subresources: Vec<Subresource>,
+}
+
+#[derive(Deserialize)]
+struct Subresource {
+    subresource: String,
 }
 
 #[derive(Deserialize)]
@@ -146,6 +155,8 @@ fn aggregated(list: GroupList, resources: &mut Resources) {
         for version in group.versions {
             if version.freshness.as_deref() == Some("Stale") {
                 resources.failed.push(format!("{name}/{}", version.version));
+                // These are the last known resources of a server that is down. They can't be listed.
+                continue;
             }
             for listed in version.resources {
                 let found = Discovered {
@@ -157,6 +168,7 @@ fn aggregated(list: GroupList, resources: &mut Resources) {
                     },
                     namespaced: listed.scope == "Namespaced",
                     verbs: listed.verbs,
+                    has_scale: listed.subresources.iter().any(|one| one.subresource == "scale"),
                 };
                 add(found, resources);
             }
@@ -193,14 +205,17 @@ fn preferred(response: &Value) -> Vec<String> {
 
 fn legacy(group_version: &str, list: &Value, resources: &mut Resources) {
     let (group, version) = group_version.split_once('/').unwrap_or(("", group_version));
-    for listed in list["resources"].as_array().into_iter().flatten() {
+    let all = || list["resources"].as_array().into_iter().flatten();
+    for listed in all() {
         let text = |field: &str| listed[field].as_str().unwrap_or_default().to_owned();
         let plural = text("name");
         if plural.contains('/') {
             continue;
         }
         let verbs = listed["verbs"].as_array().into_iter().flatten();
+        let scale = format!("{plural}/scale");
         let found = Discovered {
+            has_scale: all().any(|other| other["name"] == scale),
             resource: ResourceType {
                 group: group.to_owned(),
                 version: version.to_owned(),
@@ -213,5 +228,32 @@ fn legacy(group_version: &str, list: &Value, resources: &mut Resources) {
                 .collect(),
         };
         add(found, resources);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Resources, aggregated};
+    use serde_json::json;
+
+    #[test]
+    fn a_stale_version_has_failed_and_offers_no_resources() {
+        let version = |name: &str, freshness: &str| {
+            let listed = json!({"resource": "boats", "scope": "Namespaced", "subresources": [{"subresource": "scale"}]});
+            json!({"version": name, "freshness": freshness, "resources": [listed]})
+        };
+        let group = json!({"metadata": {"name": "example.com"}, "versions": [version("v2", "Stale"), version("v1", "Current")]});
+        let mut resources = Resources::default();
+        aggregated(
+            serde_json::from_value(json!({"items": [group]})).unwrap(),
+            &mut resources,
+        );
+        assert_eq!(resources.failed, ["example.com/v2"]);
+        let found: Vec<_> = resources
+            .all
+            .iter()
+            .map(|found| (found.resource.version.as_str(), found.has_scale))
+            .collect();
+        assert_eq!(found, [("v1", true)]);
     }
 }

@@ -61,6 +61,7 @@ fn plan(kind: &str, scene: &Value) -> Option<Plan> {
         }),
         "DaemonSet" => daemonset::plan(&daemonset::Observed {
             set: one(owner)?,
+            backoff: daemonset::Backoff::default(),
             nodes: (0..5).map(node).collect(),
             pods,
             revisions,
@@ -68,12 +69,16 @@ fn plan(kind: &str, scene: &Value) -> Option<Plan> {
         }),
         "Job" => job::plan(&job::Observed {
             job: one(owner)?,
+            backoff: job::Backoff::default(),
             pods,
             now,
         }),
         "Budget" => disruption::plan(&disruption::Observed {
             budget: one(owner)?,
-            scales: [("uid-web".into(), i32::MAX), ("uid-other".into(), i32::MAX)].into(),
+            scales: Ok(Vec::from(["uid-web", "uid-other"].map(|uid| disruption::Scale {
+                uid: uid.into(),
+                replicas: i32::MAX,
+            }))),
             pods,
             now,
         }),
@@ -99,7 +104,14 @@ fn a_stateful_set_with_any_number_of_replicas_grows_plan_by_plan() {
         let first = plan("StatefulSet", &scene).unwrap();
         assert_eq!((created(&first).len(), first.actions.is_truncated()), (499, true));
         scene["pods"] = (0..499)
-            .map(|at| json!({"metadata": child(&format!("web-{at}"))}))
+            .map(|at| format!("web-{at}"))
+            .map(|name| {
+                merged(
+                    child(&name),
+                    json!({"labels": {"statefulset.kubernetes.io/pod-name": name}}),
+                )
+            })
+            .map(|metadata| json!({"metadata": metadata}))
             .collect();
         assert_eq!(
             created(&plan("StatefulSet", &scene).unwrap())[0],

@@ -19,6 +19,8 @@ const FINALIZER: &str = "kubernetes";
 const AGAIN_SOON: Duration = Duration::from_millis(100);
 /// The requeue delay while waiting for pods to terminate or for other finalizers to be removed.
 const AGAIN_LATER: Duration = Duration::from_secs(1);
+/// The requeue delay while waiting only for an aggregated API server. Each pass lists every other resource.
+const AGAIN_MUCH_LATER: Duration = Duration::from_secs(5);
 
 /// One object left in the namespace.
 #[derive(Clone, Debug)]
@@ -81,7 +83,9 @@ pub fn plan(observed: &Observed) -> Plan {
     if described != *namespace {
         plan.push(Action::update_status(&described));
     }
-    plan.schedule_requeue(if deletions.is_empty() {
+    plan.schedule_requeue(if observed.contents.is_empty() {
+        AGAIN_MUCH_LATER
+    } else if deletions.is_empty() {
         AGAIN_LATER
     } else {
         AGAIN_SOON
@@ -133,18 +137,15 @@ struct Finding {
 }
 
 fn findings(observed: &Observed) -> [Finding; 5] {
-    let remaining: Vec<String> = observed
+    let mut remaining: Vec<String> = observed
         .contents
         .iter()
         .map(|contents| {
             let ResourceType { plural, group, .. } = &contents.resource;
-            let dot = if group.is_empty() { "" } else { "." };
-            format!(
-                "{plural}{dot}{group} has {} resource instances",
-                contents.items.len()
-            )
+            format!("{plural}.{group} has {} resource instances", contents.items.len())
         })
         .collect();
+    remaining.sort();
     let mut finalizers: BTreeMap<&str, usize> = BTreeMap::new();
     for item in observed.contents.iter().flat_map(|contents| &contents.items) {
         for finalizer in &item.finalizers {
@@ -155,6 +156,10 @@ fn findings(observed: &Observed) -> [Finding; 5] {
         .into_iter()
         .map(|(finalizer, count)| format!("{finalizer} in {count} resource instances"))
         .collect();
+    let stale = observed.undiscovered.iter();
+    let stale: Vec<String> = stale
+        .map(|version| format!("{version}: stale GroupVersion discovery: {version}"))
+        .collect();
     let some = |reason, lead: &str, parts: &[String]| {
         (!parts.is_empty()).then(|| (reason, format!("{lead}: {}", parts.join(", "))))
     };
@@ -163,8 +168,11 @@ fn findings(observed: &Observed) -> [Finding; 5] {
             kind: "NamespaceDeletionDiscoveryFailure",
             problem: some(
                 "DiscoveryFailed",
-                "Discovery failed for some groups",
-                &observed.undiscovered,
+                &format!(
+                    "Discovery failed for some groups, {} failing: unable to retrieve the complete list of server APIs",
+                    stale.len()
+                ),
+                &stale,
             ),
             fine: ("ResourcesDiscovered", "All resources successfully discovered"),
         },
@@ -287,5 +295,11 @@ mod tests {
         let mut blind = observed(Vec::new());
         blind.undiscovered = vec!["metrics.k8s.io/v1beta1".into()];
         assert_eq!(story(&plan(&blind)), ["status Namespace shop"]);
+        let conditions = super::describe(&blind).status.unwrap().conditions.unwrap();
+        assert_eq!(
+            conditions[0].message.as_deref().unwrap(),
+            "Discovery failed for some groups, 1 failing: unable to retrieve the complete list of server APIs: \
+             metrics.k8s.io/v1beta1: stale GroupVersion discovery: metrics.k8s.io/v1beta1"
+        );
     }
 }
