@@ -4,9 +4,9 @@
 //! An annotation of each node names the parent directory of its volumes. The node agent creates a volume's directory at
 //! the first mount, and deletes it when this controller sends a request through the node proxy.
 
+mod unsupported;
 mod usage;
 
-use super::matching::claim_mode;
 use super::{BIND_COMPLETED, PROVISIONED_BY, SELECTED_NODE, claim_class, named_volume, requested};
 use crate::action::{Action, Plan, reference};
 use crate::node_state;
@@ -59,28 +59,27 @@ pub fn plan(observed: &Observed) -> Plan {
         );
         Action::record(claim, true, "ProvisioningFailed", message)
     };
-    let spec = claim.spec.clone().unwrap_or_default();
-    if claim_mode(claim).is_some_and(|mode| mode == "Block") {
-        return vec![failed(
-            "a directory can't be a block device: use volumeMode Filesystem",
-        )]
-        .into();
+    if unsupported::has_populator(claim) {
+        let message = "Assuming an external populator will provision the volume".to_owned();
+        return vec![Action::record(claim, false, "Provisioning", message)].into();
     }
-    if spec.selector.is_some() {
-        return vec![failed("claim Selector is not supported")].into();
+    if let Some(why) = unsupported::refusal(claim) {
+        return vec![failed(why)].into();
     }
     let node = match claim.metadata.annotation(SELECTED_NODE) {
         Some(selected) => observed
             .nodes
             .iter()
             .find(|node| node.metadata.name() == selected),
-        None => emptiest(observed),
+        None => emptiest(observed, class),
     };
     let directory = node.and_then(|node| Some((node, node.metadata.annotation(VOLUMES_DIRECTORY)?)));
     let Some((node, directory)) = directory else {
         let elsewhere = observed.nodes.iter().any(|node| is_usable(node));
         let why = match claim.metadata.annotation(SELECTED_NODE) {
-            Some(selected) => format!("node \"{selected}\" has no directory for volumes"),
+            Some(selected) => format!(
+                "node \"{selected}\" has no directory for volumes: only Trireme's node agent offers one"
+            ),
             None => "no node has a directory for volumes".to_owned(),
         };
         let mut actions = vec![failed(&why)];
@@ -92,7 +91,7 @@ pub fn plan(observed: &Observed) -> Plan {
         return actions.into();
     };
     let volume = volume(claim, class, node, &name, &format!("{directory}/{name}"));
-    vec![
+    let mut actions = vec![
         Action::create(&volume),
         Action::record(
             claim,
@@ -100,8 +99,11 @@ pub fn plan(observed: &Observed) -> Plan {
             "ProvisioningSucceeded",
             format!("Successfully provisioned volume {name}"),
         ),
-    ]
-    .into()
+    ];
+    actions.extend(
+        unsupported::ignored(claim, class).map(|why| Action::record(claim, true, "ParametersIgnored", why)),
+    );
+    actions.into()
 }
 
 fn wants_directory(claim: &PersistentVolumeClaim) -> bool {
@@ -117,13 +119,31 @@ fn is_usable(node: &Node) -> bool {
     ready && !unschedulable && node.metadata.annotation(VOLUMES_DIRECTORY).is_some()
 }
 
+/// Whether the node is in one of the class's `allowedTopologies`. Without any, all nodes are allowed.
+fn is_allowed(node: &Node, class: &StorageClass) -> bool {
+    let terms = class.allowed_topologies.as_deref().unwrap_or_default();
+    terms.is_empty()
+        || terms.iter().any(|term| {
+            term.match_label_expressions.iter().flatten().all(|wanted| {
+                let value = node.metadata.label(&wanted.key);
+                wanted
+                    .values
+                    .iter()
+                    .any(|allowed| Some(allowed.as_str()) == value)
+            })
+        })
+}
+
 /// The usable node with the fewest directory volumes. It is chosen for a class with `Immediate` binding.
-fn emptiest(observed: &Observed) -> Option<&Arc<Node>> {
+fn emptiest<'a>(observed: &'a Observed, class: &StorageClass) -> Option<&'a Arc<Node>> {
     let mut directories: BTreeMap<&str, usize> = BTreeMap::new();
     for node in observed.volumes.iter().filter_map(|volume| node_of(volume)) {
         *directories.entry(node).or_default() += 1;
     }
-    let usable = observed.nodes.iter().filter(|node| is_usable(node));
+    let usable = observed
+        .nodes
+        .iter()
+        .filter(|node| is_usable(node) && is_allowed(node, class));
     usable.min_by_key(|node| {
         let name = node.metadata.name();
         (directories.get(name).copied().unwrap_or(0), name.to_owned())

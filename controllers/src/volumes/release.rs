@@ -117,6 +117,8 @@ fn released(observed: &Observed) -> Vec<Action> {
         let (reason, message) = failure;
         actions.extend(volume_phase_to(volume, "Failed", Some(&message)));
         actions.push(Action::record(volume, true, reason, message));
+    } else if volume.metadata.is_terminating() {
+        actions.extend(directories::remove_finalizer(volume));
     }
     actions
 }

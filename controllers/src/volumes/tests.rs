@@ -337,3 +337,52 @@ fn the_default_class_is_made_once_and_only_once() {
         assert_eq!(default, "false", "two defaults");
     });
 }
+
+#[test]
+fn the_provisioner_honours_refuses_or_reports_what_a_claim_and_its_class_ask_for() {
+    let told = |spec: Value, class: Value| {
+        let node = |name: &str| {
+            object(
+                json!({"metadata": {"name": name, "labels": {"zone": name}, "annotations": {"trireme.io/volumes-folder": "/data"}},
+                "status": {"conditions": [{"type": "Ready", "status": "True"}]}}),
+            )
+        };
+        let plan = directories::plan(&directories::Observed {
+            claim: object(
+                json!({"metadata": {"annotations": {super::PROVISIONER: directories::PROVISIONER}}, "spec": spec}),
+            ),
+            class: Some(object(class)),
+            nodes: vec![node("n1"), node("n2")],
+            volumes: Vec::new(),
+        });
+        let line = |action: &Action| match action {
+            Action::Create(body) => body.value["metadata"]["annotations"]["trireme.io/node"].to_string(),
+            Action::Record(event) => event.reason.to_string(),
+            other => other.summary(),
+        };
+        plan.actions.iter().map(line).collect::<Vec<_>>().join(" ")
+    };
+    let source = |group: &str, kind: &str| json!({"apiGroup": group, "kind": kind, "name": "source"});
+    for (spec, expected) in [
+        (
+            json!({"dataSource": source("", "PersistentVolumeClaim")}),
+            "ProvisioningFailed",
+        ),
+        (
+            json!({"dataSourceRef": source("snapshot.storage.k8s.io", "VolumeSnapshot")}),
+            "ProvisioningFailed",
+        ),
+        (
+            json!({"dataSourceRef": source("example.com", "Archive")}),
+            "Provisioning",
+        ),
+    ] {
+        assert_eq!(told(spec, json!({})), expected);
+    }
+    let class = json!({"parameters": {"encrypted": "true"},
+        "allowedTopologies": [{"matchLabelExpressions": [{"key": "zone", "values": ["n2"]}]}]});
+    assert_eq!(
+        told(json!({}), class),
+        "\"n2\" ProvisioningSucceeded ParametersIgnored"
+    );
+}

@@ -2,6 +2,7 @@
 //!
 //! Invariants:
 //! - A `ReadWriteOnce` volume is attached to one node at a time.
+//! - Only attachments with the name that this controller gives them are counted or deleted.
 //! - A volume that is still mounted is detached only if its node is out of service or has been down for a long time.
 
 use crate::action::{Action, Plan};
@@ -63,7 +64,11 @@ pub fn node_matters(old: &Node, new: &Node) -> bool {
 pub fn plan(observed: &Observed<'_>) -> Plan {
     let users = users(observed);
     let mut plan = Plan::nothing();
-    for attachment in &observed.attachments {
+    let own = observed.attachments.iter();
+    let attachments: Vec<_> = own
+        .filter(|attachment| is_own(attachment, observed.volume.as_deref()))
+        .collect();
+    for &attachment in &attachments {
         let node = attachment.spec.node_name.as_str();
         if attachment.metadata.is_terminating() || users.contains_key(node) {
             continue;
@@ -77,9 +82,9 @@ pub fn plan(observed: &Observed<'_>) -> Plan {
         return plan;
     };
     let is_contended = users.len() > 1;
-    let mut is_taken = is_for_one_node(volume) && !observed.attachments.is_empty();
+    let mut is_taken = is_for_one_node(volume) && !attachments.is_empty();
     for (node, pod) in users {
-        if observed.attachments.iter().any(|a| a.spec.node_name == node) {
+        if attachments.iter().any(|a| a.spec.node_name == node) {
             continue;
         }
         if is_taken && !is_contended {
@@ -99,6 +104,17 @@ pub fn plan(observed: &Observed<'_>) -> Plan {
         is_taken = is_for_one_node(volume);
     }
     plan
+}
+
+/// Whether an attach/detach controller has named this attachment. If the PV is gone, only the name's form is known.
+fn is_own(found: &VolumeAttachment, volume: Option<&PersistentVolume>) -> bool {
+    let Some(volume) = volume else {
+        let digest = found.metadata.name().strip_prefix("csi-");
+        return digest.is_some_and(|digest| digest.len() == 64 && hex::decode(digest).is_ok());
+    };
+    // Upstream attaches migrated in-tree volumes under names that can't be computed here, so those are left alone.
+    unique_name(volume).is_some()
+        && found.metadata.name == attachment(volume, &found.spec.node_name).metadata.name
 }
 
 /// For each node, a pod that uses the volume there.

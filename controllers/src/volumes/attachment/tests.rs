@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 use std::sync::Arc;
 
 const ON_N1: &str = "csi-7eff68abebae30be33a79c8349459899c282dee6aee704df13d6b3b520641c4b";
+const ON_N2: &str = "csi-cf6a36f8682b2c2054a6e494231c01d2c6e45b98fb53cd8e067c4d803d5bc029";
 
 fn user(name: &str, node: &str, over: Value) -> Arc<Pod> {
     let volumes = json!([{"name": "data", "persistentVolumeClaim": {"claimName": "data"}}]);
@@ -14,8 +15,12 @@ fn user(name: &str, node: &str, over: Value) -> Arc<Pod> {
 }
 
 fn attached(node: &str) -> Arc<VolumeAttachment> {
+    named(if node == "n1" { ON_N1 } else { ON_N2 }, node)
+}
+
+fn named(name: &str, node: &str) -> Arc<VolumeAttachment> {
     object(json!({
-        "metadata": {"name": format!("csi-{node}"), "uid": node, "resourceVersion": "1", "creationTimestamp": ago(5)},
+        "metadata": {"name": name, "uid": node, "resourceVersion": "1", "creationTimestamp": ago(5)},
         "spec": {"attacher": "example.com", "nodeName": node, "source": {"persistentVolumeName": "pv"}},
         "status": {"attached": true}}))
 }
@@ -77,7 +82,7 @@ fn only_shared_volumes_are_attached_to_several_nodes() {
     let moved = told("ReadWriteOnce", moved, vec![attached("n1")], node(json!({})));
     assert_eq!(
         moved,
-        ["delete VolumeAttachment csi-n1"],
+        [format!("delete VolumeAttachment {ON_N1}")],
         "the next node waits without complaint"
     );
     let first = told("ReadWriteOnce", pods(), Vec::new(), node(json!({})));
@@ -101,4 +106,29 @@ fn a_volume_is_detached_when_its_node_has_let_it_go_or_is_given_up() {
     let off =
         json!({"spec": {"taints": [{"key": "node.kubernetes.io/out-of-service", "effect": "NoExecute"}]}});
     assert!(detached(merged(mounted, off)));
+}
+
+#[test]
+fn attachments_that_others_have_created_stay() {
+    assert!(
+        told(
+            "ReadWriteOnce",
+            Vec::new(),
+            vec![named("mine", "n1")],
+            node(json!({}))
+        )
+        .is_empty()
+    );
+    let without_volume = plan(&Observed {
+        volume: None,
+        attachments: vec![named("mine", "n1"), attached("n1")],
+        pods: Vec::new(),
+        nodes: &|_| None,
+        is_attached: true,
+        now: now(),
+    });
+    assert_eq!(
+        story(&without_volume),
+        [format!("delete VolumeAttachment {ON_N1}")]
+    );
 }
