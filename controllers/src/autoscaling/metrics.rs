@@ -93,6 +93,12 @@ impl Metrics {
                 .resource(&source.name, container, namespace, pods, context)
                 .await;
         }
+        let identifiers = [
+            metric.pods.as_ref().map(|source| &source.metric),
+            metric.object.as_ref().map(|source| &source.metric),
+            metric.external.as_ref().map(|source| &source.metric),
+        ];
+        identifiers.into_iter().flatten().try_for_each(check_selector)?;
         if let Some(source) = &metric.pods {
             return read_pods_metric(&source.metric, namespace, pods, context).await;
         }
@@ -244,6 +250,13 @@ async fn read_object_metric(
         anyhow!("unable to get metric {name}: {error:#} on {kind} {namespace}/{object}")
     })?;
     Ok(Reading::Value(value))
+}
+
+/// Fails if the metric's selector is invalid. Reading the metric without it would count every series.
+pub fn check_selector(metric: &MetricIdentifier) -> anyhow::Result<()> {
+    let selector = metric.selector.clone().map(Selector::try_from).transpose();
+    selector.with_context(|| format!("invalid selector of the metric {}", metric.name))?;
+    Ok(())
 }
 
 /// The metric's label selector as text. It is empty if there is no valid selector.

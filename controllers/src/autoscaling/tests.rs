@@ -285,3 +285,13 @@ fn any_time_window_and_amount_gives_a_result() {
     assert_eq!(measure(huge, i64::MAX, SignedDuration::ZERO), Some(4));
     assert_eq!(measure(json!({}), i64::MIN, SignedDuration::ZERO), None);
 }
+
+#[test]
+fn a_metric_with_an_invalid_selector_is_not_read() {
+    let check = |operator: &str| {
+        let selector = json!({"matchExpressions": [{"key": "a", "operator": operator}]});
+        let metric = serde_json::from_value(json!({"name": "queue", "selector": selector})).unwrap();
+        super::metrics::check_selector(&metric)
+    };
+    assert!(check("Exists").is_ok() && check("Near").is_err());
+}

@@ -120,7 +120,7 @@ fn slice_template(endpoints: &Endpoints) -> SliceTemplate {
         namespace: endpoints.metadata.namespace().to_owned(),
         prefix: format!("{}-", endpoints.metadata.name()),
         labels,
-        annotations,
+        annotations: Some(annotations),
         reference: controller_reference::<Endpoints>(&endpoints.metadata),
     }
 }

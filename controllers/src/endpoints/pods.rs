@@ -99,8 +99,10 @@ fn named_ports(pod: &Pod) -> BTreeMap<(&str, &str), i32> {
         .iter()
         .flatten()
         .filter(|container| container.restart_policy.as_deref() == Some("Always"));
-    for port in sidecars
-        .chain(&spec.containers)
+    for port in spec
+        .containers
+        .iter()
+        .chain(sidecars)
         .flat_map(|container| container.ports.iter().flatten())
     {
         if let Some(name) = port.name.as_deref() {

@@ -35,10 +35,7 @@ pub struct Observed {
 
 pub fn plan(observed: &Observed) -> Plan {
     let service = observed.service.as_ref();
-    let Some(spec) = service.spec.as_ref().filter(|spec| has_selector(spec)) else {
-        return Plan::nothing();
-    };
-    if service.metadata.is_terminating() {
+    if !service.spec.as_ref().is_some_and(has_selector) || service.metadata.is_terminating() {
         return Plan::nothing();
     }
     let mut groups: BTreeMap<Group, Vec<Endpoint>> = BTreeMap::new();
@@ -49,9 +46,6 @@ pub fn plan(observed: &Observed) -> Plan {
             continue;
         }
         let ports = ports(service, pod);
-        if ports.is_empty() && spec.ports.as_ref().is_some_and(|ports| !ports.is_empty()) {
-            continue;
-        }
         for address_type in &families {
             if let Some(endpoint) = endpoint(observed, pod, address_type) {
                 let group = Group {
@@ -108,7 +102,7 @@ fn slice_template(service: &Service) -> SliceTemplate {
         namespace: service.metadata.namespace().to_owned(),
         prefix: format!("{}-", service.metadata.name()),
         labels,
-        annotations: BTreeMap::new(),
+        annotations: None,
         reference: controller_reference::<Service>(&service.metadata),
     }
 }

@@ -9,6 +9,7 @@
 
 use super::pods::Port;
 use crate::action::{Action, Actions};
+use crate::object::MetaView;
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointPort, EndpointSlice};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 use std::collections::BTreeMap;
@@ -29,7 +30,8 @@ pub struct SliceTemplate {
     pub namespace: String,
     pub prefix: String,
     pub labels: BTreeMap<String, String>,
-    pub annotations: BTreeMap<String, String>,
+    /// `None` leaves the annotations of existing slices as they are.
+    pub annotations: Option<BTreeMap<String, String>>,
     pub reference: OwnerReference,
 }
 
@@ -42,7 +44,9 @@ pub fn reconcile(
     let mut by_group: BTreeMap<Group, Vec<&Arc<EndpointSlice>>> = BTreeMap::new();
     let mut gone = Vec::new();
     for slice in existing {
-        match group_of(slice).filter(|group| wanted.contains_key(group)) {
+        // The garbage collector deletes the slices of an earlier owner with this name, so don't put endpoints there.
+        let is_owned = slice.metadata.is_controlled_by(&slice_template.reference.uid);
+        match group_of(slice).filter(|group| is_owned && wanted.contains_key(group)) {
             Some(group) => by_group.entry(group).or_default().push(slice),
             None => gone.push(Arc::clone(slice)),
         }
@@ -147,9 +151,13 @@ fn update(slice_template: &SliceTemplate, slice: &EndpointSlice, endpoints: Vec<
     let mut updated = slice.clone();
     updated.endpoints = Some(endpoints).filter(|all| !all.is_empty());
     updated.metadata.labels = Some(slice_template.labels.clone());
+    if let Some(annotations) = &slice_template.annotations {
+        updated.metadata.annotations = Some(annotations.clone()).filter(|all| !all.is_empty());
+    }
     let same = updated.endpoints.as_deref().unwrap_or_default()
         == slice.endpoints.as_deref().unwrap_or_default()
-        && updated.metadata.labels == slice.metadata.labels;
+        && updated.metadata.labels == slice.metadata.labels
+        && updated.metadata.annotations == slice.metadata.annotations;
     // The `endpoints` field is required, even if it is empty.
     updated.endpoints.get_or_insert_default();
     (!same).then(|| Action::update(&updated))
@@ -161,7 +169,7 @@ fn new_slice(slice_template: &SliceTemplate, group: &Group, endpoints: Vec<Endpo
             generate_name: Some(slice_template.prefix.clone()),
             namespace: Some(slice_template.namespace.clone()),
             labels: Some(slice_template.labels.clone()),
-            annotations: Some(slice_template.annotations.clone()).filter(|all| !all.is_empty()),
+            annotations: slice_template.annotations.clone().filter(|all| !all.is_empty()),
             owner_references: Some(vec![slice_template.reference.clone()]),
             ..ObjectMeta::default()
         },

@@ -234,3 +234,38 @@ fn pods_can_not_multiply_the_ports_of_a_service_without_limit() {
     assert!(actions[0].summary().starts_with("event TooManyPorts"));
     assert_eq!(actions.len(), 3);
 }
+
+#[test]
+fn a_pod_without_the_named_port_is_in_a_slice_without_ports() {
+    let slice = made(
+        &slices_of(&service(json!({})), &[pod("a", None, json!({}))], &[])[0],
+        "s",
+    );
+    assert_eq!(
+        (ips(&slice), slice.ports.clone()),
+        (vec!["10.0.0.1".to_owned()], Some(Vec::new()))
+    );
+}
+
+#[test]
+fn the_slices_of_an_earlier_service_are_replaced() {
+    let pods = [offering("a", "10.0.0.1", json!({}))];
+    let slice = made(&slices_of(&service(json!({})), &pods, &[])[0], "s");
+    let actions = slices_of(&service(json!({"metadata": {"uid": "again"}})), &pods, &[slice]);
+    assert!(matches!(actions[..], [Action::Create(_), Action::Delete(_)]));
+}
+
+#[test]
+fn a_mirrored_slice_follows_the_annotations_of_its_endpoints() {
+    let plan = |value: &str, slices| {
+        mirror::plan(&mirror::Observed {
+            key: Key::new("default", "shop"),
+            service: Some(service(json!({"spec": {"selector": null}}))),
+            endpoints: Some(object(json!({"subsets": [{"addresses": [{"ip": "192.0.2.1"}]}],
+                "metadata": {"name": "shop", "namespace": "default", "uid": "e", "annotations": {"a": value}}}))),
+            slices,
+        })
+    };
+    let slice = made(&plan("1", Vec::new()).actions[0], "s");
+    assert_eq!(story(&plan("2", vec![slice])), ["update EndpointSlice default/s"]);
+}
