@@ -4,7 +4,7 @@ use crate::identities::{Directory, token};
 use crate::topology::{Machine, Role};
 use apiserver_server::{ApiServer, ApiServerConfig, ServiceAccountConfig, ServingLimits, StoreConfig};
 use chaos_store::{Exit, Exits, Terminator};
-use controllers::ControllerManager;
+use controllers::{ControllerManager, InvalidWrite};
 use kvstore_server::{ClusterPeer, DataDir, Member, MemberConfig};
 use kvstore_storage::MemoryDisk;
 use nodeagent_server::{FakeBehaviour, FakeHost, FakeRuntime, NodeAgent, NodeAgentConfig};
@@ -77,7 +77,7 @@ pub(crate) struct Hardware {
 
 /// Runs all roles of a machine from one boot to the next power failure. A store that stops by itself is recorded in
 /// `exits` and takes the machine's process with it, as in an installation. The same happens when the last role of a
-/// machine that was asked to stop has ended.
+/// machine that was asked to stop has ended, or when a controller's write is rejected as invalid.
 pub(crate) async fn live(hardware: Hardware, env: Env, exits: Exits) {
     let name = hardware.machine.name;
     let asked = hardware.node.terminator.boot();
@@ -90,7 +90,7 @@ pub(crate) async fn live(hardware: Hardware, env: Env, exits: Exits) {
                 if asked.is_cancelled() {
                     return Exit::Asked;
                 }
-                if role == Role::Store {
+                if role == Role::Store || outcome.as_ref().is_err_and(anyhow::Error::is::<InvalidWrite>) {
                     return match outcome {
                         Ok(()) => Exit::Own("without being asked".to_owned()),
                         Err(error) => Exit::from_error(error),
@@ -191,8 +191,13 @@ async fn controllers(hardware: &Hardware, env: Env, asked: CancellationToken) ->
         root_ca_pem: Some("simulated".to_owned()),
         ..controllers::Config::new(client, name)
     };
-    ControllerManager::new(config, env)?.run(asked).await;
-    Ok(())
+    let manager = ControllerManager::new(config, env)?;
+    let invalid_writes = manager.invalid_writes();
+    tokio::select! {
+        biased;
+        write = invalid_writes.wait() => Err(write.into()),
+        () = manager.run(asked) => Ok(()),
+    }
 }
 
 async fn node_agent(hardware: &Hardware, env: Env, asked: CancellationToken) -> anyhow::Result<()> {

@@ -1,6 +1,7 @@
 //! Runs all controllers of a process under one leader election.
 
 use crate::config::Config;
+use crate::invalid_writes::InvalidWrites;
 use crate::runner::{Controller, Executor, Fence, Informers, QueueMetrics, Runner};
 use futures::future::BoxFuture;
 use futures::future::join_all;
@@ -18,6 +19,7 @@ pub struct ControllerManager {
     env: Env,
     client: kube::Client,
     metrics: Option<QueueMetrics>,
+    invalid_writes: InvalidWrites,
 }
 
 impl ControllerManager {
@@ -35,7 +37,13 @@ impl ControllerManager {
             env,
             client,
             metrics: None,
+            invalid_writes: InvalidWrites::default(),
         }
+    }
+
+    /// Tells of writes that the API server rejects as invalid.
+    pub fn invalid_writes(&self) -> InvalidWrites {
+        self.invalid_writes.clone()
     }
 
     /// Registers the metrics of the controllers' queues.
@@ -60,7 +68,8 @@ impl ControllerManager {
         let informers = Arc::new(Informers::new(self.client.clone(), &self.env));
         let controllers = crate::registry::controllers(&self.config, &self.env, &self.client, &informers);
         let events = EventRecorder::new(self.client.clone(), &self.env, "kube-controller-manager", None);
-        let executor = Arc::new(Executor::new(self.client.clone(), events, self.env.injected_bug));
+        let executor = Executor::new(self.client.clone(), events, self.env.injected_bug);
+        let executor = Arc::new(executor.reporting_to(self.invalid_writes.clone()));
         let runners: Vec<Arc<Runner>> = controllers
             .into_iter()
             .map(|controller: Arc<dyn Controller>| {

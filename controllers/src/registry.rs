@@ -1,6 +1,7 @@
 //! Creates the controllers that the configuration enables.
 
 use crate::autoscaling::AutoscalingController;
+use crate::bootstrap_signer::BootstrapSigner;
 use crate::clusterrole_aggregation::ClusterRoleAggregation;
 use crate::config::Config;
 use crate::cronjob::CronJobController;
@@ -8,7 +9,7 @@ use crate::csr::{CsrApprovingController, CsrCleanerController, CsrSigningControl
 use crate::daemonset::DaemonSetController;
 use crate::deployment::DeploymentController;
 use crate::device_taint_eviction::DeviceTaintEvictionController;
-use crate::disruption::DisruptionController;
+use crate::disruption::{DisruptionController, StaleConditionController};
 use crate::endpoints::{EndpointSliceController, EndpointSliceMirroringController, EndpointsController};
 use crate::garbage_collector::{GarbageCollector, Monitor};
 use crate::job::{JobController, TtlAfterFinishedController};
@@ -119,6 +120,7 @@ pub(crate) fn controllers(
         "certificatesigningrequest-cleaner-controller",
         CsrCleanerController::new,
     );
+    enabled.add("bootstrap-signer-controller", BootstrapSigner::new);
     enabled.add("token-cleaner-controller", TokenCleaner::new);
     enabled.add("clusterrole-aggregation-controller", ClusterRoleAggregation::new);
     enabled.add("horizontal-pod-autoscaler-controller", |informers| {
@@ -126,7 +128,13 @@ pub(crate) fn controllers(
     });
     enabled.add("service-cidr-controller", ServiceCidrController::new);
     enabled.add("service-lb-controller", LoadBalancerController::new);
-    enabled.add("disruption-controller", DisruptionController::new);
+    enabled.add("disruption-controller", |informers| {
+        DisruptionController::new(informers, &monitor)
+    });
+    enabled.add(
+        "stale-disruption-condition-controller",
+        StaleConditionController::new,
+    );
     enabled.add("persistentvolume-binder-controller", VolumeBinder::new);
     enabled.add("persistentvolume-expander-controller", VolumeExpander::new);
     enabled.add(

@@ -7,18 +7,27 @@ use crate::runner::{Cache, Context, Controller, Informers, Watches};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Secret;
 
-const TYPE: &str = "bootstrap.kubernetes.io/token";
+/// The type of the Secrets that hold bootstrap tokens.
+pub const TYPE: &str = "bootstrap.kubernetes.io/token";
+
+/// When a token expires, or `None` if it never does. A malformed expiration is in the past, as for the API server.
+pub fn expiry(secret: &Secret) -> Option<Timestamp> {
+    let text = secret
+        .data
+        .as_ref()?
+        .get("expiration")
+        .filter(|text| !text.0.is_empty())?;
+    let time = std::str::from_utf8(&text.0)
+        .ok()
+        .and_then(|text| text.parse().ok());
+    Some(time.unwrap_or(Timestamp::MIN))
+}
 
 pub fn plan(secret: &Secret, now: Timestamp) -> Plan {
-    let text = secret.data.as_ref().and_then(|data| data.get("expiration"));
-    let Some(text) = text.filter(|_| secret.type_.as_deref() == Some(TYPE)) else {
+    let Some(expiry) = expiry(secret).filter(|_| secret.type_.as_deref() == Some(TYPE)) else {
         return Plan::nothing();
     };
-    let expiry = std::str::from_utf8(&text.0)
-        .ok()
-        .and_then(|text| text.parse::<Timestamp>().ok());
-    // The API server rejects a token with a malformed expiration, so it is treated as expired here too.
-    match expiry.and_then(|expiry| time_left(expiry.duration_since(now))) {
+    match time_left(expiry.duration_since(now)) {
         Some(left) => Plan::wait(left),
         None => vec![Action::delete_seen(secret)].into(),
     }

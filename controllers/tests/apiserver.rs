@@ -6,6 +6,7 @@ mod cluster;
 
 use cluster::{Cluster, wait};
 use k8s_openapi::api::apps::v1::{Deployment, ReplicaSet};
+use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::{ConfigMap, Namespace, Pod, ResourceQuota, Service, ServiceAccount};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kube::api::{DeleteParams, ListParams, Patch, PatchParams, PostParams};
@@ -283,4 +284,75 @@ async fn ready_endpoints(client: &Client) -> usize {
                 .is_some_and(|c| c.ready == Some(true))
         })
         .count()
+}
+
+/// Whatever happens to the pods of a Job, the API server accepts each status, and the namespace can be deleted.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn jobs_end_and_leave_no_finalizer_whatever_happens_to_their_pods() {
+    let cluster = Cluster::start().await;
+    let namespaces: Api<Namespace> = Api::all(cluster.client.clone());
+    let namespace = serde_json::from_value(json!({"metadata": {"name": NAMESPACE}})).unwrap();
+    wait("the API server", || async {
+        namespaces.create(&PostParams::default(), &namespace).await.ok()
+    })
+    .await;
+    let pods: Api<Pod> = Api::namespaced(cluster.client.clone(), NAMESPACE);
+    let jobs: Api<Job> = Api::namespaced(cluster.client.clone(), NAMESPACE);
+    let start = async |name: &str, mut spec: serde_json::Value| {
+        (spec["completions"], spec["parallelism"]) = (json!(3), json!(3));
+        spec["template"] =
+            json!({"spec": {"restartPolicy": "Never", "containers": [{"name": "c", "image": "v1"}]}});
+        let job = serde_json::from_value(json!({"metadata": {"name": name}, "spec": spec})).unwrap();
+        jobs.create(&PostParams::default(), &job).await.unwrap();
+        let own = ListParams::default().labels(&format!("job-name={name}"));
+        let all = wait("three pods", || async {
+            Some(pods.list(&own).await.ok()?.items).filter(|all| all.len() == 3)
+        });
+        Vec::from_iter(all.await.into_iter().map(|pod| pod.metadata.name.unwrap()))
+    };
+    let params = PatchParams::default();
+    let end = async |pod: &str, phase: &str| {
+        let patch = Patch::Merge(json!({"status": {"phase": phase}}));
+        // The controller may have deleted the pod.
+        pods.patch_status(pod, &params, &patch).await.ok();
+    };
+    for (name, spec, first, outcome) in [
+        ("early", json!({"backoffLimit": 0}), "Failed", "Failed"),
+        (
+            "apart",
+            json!({"completionMode": "Indexed", "backoffLimitPerIndex": 0}),
+            "Failed",
+            "Failed",
+        ),
+        (
+            "good",
+            json!({"completionMode": "Indexed"}),
+            "Succeeded",
+            "Complete",
+        ),
+    ] {
+        let names = start(name, spec).await;
+        for (pod, phase) in names.iter().zip([first, "Succeeded", "Succeeded"]) {
+            end(pod, phase).await;
+        }
+        wait("the Job to finish", || async {
+            let conditions = jobs.get(name).await.ok()?.status?.conditions?;
+            conditions
+                .into_iter()
+                .find(|condition| condition.type_ == outcome)
+        })
+        .await;
+    }
+    let names = start("left", json!({})).await;
+    let unlabelled = Patch::Merge(json!({"metadata": {"labels": null}}));
+    pods.patch(&names[0], &params, &unlabelled).await.unwrap();
+    jobs.delete("left", &DeleteParams::orphan()).await.unwrap();
+    namespaces
+        .delete(NAMESPACE, &DeleteParams::default())
+        .await
+        .unwrap();
+    wait("the namespace to be gone", || async {
+        namespaces.get_opt(NAMESPACE).await.ok()?.is_none().then_some(())
+    })
+    .await;
 }

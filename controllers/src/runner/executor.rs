@@ -4,6 +4,7 @@ use super::cache::{Expectation, version};
 use super::fence::Fence;
 use super::outcomes;
 use crate::action::{Action, Body, Deletion, Event, Propagation, Target};
+use crate::invalid_writes::InvalidWrites;
 use crate::object::{Key, MetaView, ResourceType};
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, join_all};
@@ -78,6 +79,7 @@ pub struct Executor {
     client: Client,
     events: EventRecorder,
     injected_bug: InjectedBug,
+    invalid_writes: InvalidWrites,
 }
 
 impl Executor {
@@ -86,6 +88,14 @@ impl Executor {
             client,
             events,
             injected_bug,
+            invalid_writes: InvalidWrites::default(),
+        }
+    }
+
+    pub fn reporting_to(self, invalid_writes: InvalidWrites) -> Self {
+        Self {
+            invalid_writes,
+            ..self
         }
     }
 
@@ -145,6 +155,11 @@ impl Executor {
                 | Action::UpdateSubresource(..)
                 | Action::Patch { .. } => {
                     let done = self.write(action, fence).await;
+                    if let Err(ExecuteError::Rejected(status)) = &done
+                        && status.code == 422
+                    {
+                        self.invalid_writes.record(&status.message);
+                    }
                     self.record_outcome(write_context.owner, action, &done);
                     written.extend(done?);
                 }
@@ -372,13 +387,19 @@ impl Executor {
 
 fn classify_error(error: kube::Error) -> ExecuteError {
     match error {
-        kube::Error::Api(status) if status.code == 409 || status.code == 404 => {
+        kube::Error::Api(status) if status.code == 409 || status.code == 404 || is_replaced(&status) => {
             ExecuteError::Stale(status.message.clone())
         }
         kube::Error::Api(status) if is_namespace_terminating(&status) => ExecuteError::NamespaceTerminating,
         kube::Error::Api(status) => ExecuteError::Rejected(status),
         other => ExecuteError::Transport(RequestError(other)),
     }
+}
+
+/// Whether a patch was meant for an earlier object of this name. The API server reports that as a change of the uid.
+fn is_replaced(status: &Status) -> bool {
+    let mut causes = status.details.iter().flat_map(|details| &details.causes);
+    status.code == 422 && causes.any(|cause| cause.field == "metadata.uid")
 }
 
 fn is_namespace_terminating(status: &Status) -> bool {

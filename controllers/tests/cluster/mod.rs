@@ -1,7 +1,7 @@
 //! A real control plane in this process: Debian's etcd behind our API server, with the controllers on top.
 
 use apiserver_server::{ApiServer, ApiServerConfig, ServiceAccountConfig, ServingLimits, StoreConfig};
-use controllers::{Config, ControllerManager, SigningConfig};
+use controllers::{Config, ControllerManager, InvalidWrites, SigningConfig};
 use kube::Client;
 use kubeclient::{ClientConfig, Credentials};
 use std::future::Future;
@@ -20,6 +20,7 @@ const DEADLINE: Duration = Duration::from_secs(120);
 pub struct Cluster {
     pub client: Client,
     cancel: CancellationToken,
+    invalid_writes: InvalidWrites,
     etcd: Child,
     store_port: u16,
     _directory: TempDir,
@@ -30,6 +31,11 @@ impl Drop for Cluster {
         self.cancel.cancel();
         let _ = self.etcd.kill();
         let _ = self.etcd.wait();
+        if let Some(write) = self.invalid_writes.first() {
+            // A second panic would abort the process.
+            assert!(std::thread::panicking(), "{write}");
+            eprintln!("{write}");
+        }
     }
 }
 
@@ -105,10 +111,12 @@ impl Cluster {
             duration: Duration::from_secs(3600),
         });
         let manager = ControllerManager::new(config, env).unwrap();
+        let invalid_writes = manager.invalid_writes();
         tokio::spawn(manager.run(cancel.clone()));
         Self {
             client,
             cancel,
+            invalid_writes,
             etcd,
             store_port: store,
             _directory: directory,
