@@ -195,4 +195,20 @@ mod tests {
         let settled = of(json!({}), &[first, Arc::clone(&second)]);
         assert!(settled.action.is_none() && settled.update == *second);
     }
+
+    #[test]
+    fn a_revision_is_written_with_the_escapes_of_go() {
+        let template =
+            from_value(json!({"spec": {"containers": [{"name": "c", "args": ["a & <b>"]}]}})).unwrap();
+        let made = history(
+            &ObjectMeta::default(),
+            &OwnerReference::default(),
+            &template,
+            None,
+            None,
+            &[],
+        );
+        let text = String::from_utf8(crate::action::Body::of(&made.update).to_bytes()).unwrap();
+        assert!(text.contains(r#"["a \u0026 \u003cb\u003e"]"#), "{text}");
+    }
 }

@@ -3,7 +3,7 @@
 use super::cache::{Expectation, version};
 use super::fence::Fence;
 use super::outcomes;
-use crate::action::{Action, Body, Deletion, Event, Propagation, Target};
+use crate::action::{Action, Deletion, Event, Propagation, Target};
 use crate::invalid_writes::InvalidWrites;
 use crate::object::{Key, MetaView, ResourceType};
 use futures::FutureExt as _;
@@ -238,15 +238,14 @@ impl Executor {
             _ => return Ok(Written::new()),
         };
         let urls = resource.requests(namespace);
-        let bytes = |body: &Body| body.value.to_string().into_bytes();
         let request = match action {
-            Action::Create(body) => urls.create(&post, bytes(body))?,
-            Action::Update(body) => urls.replace(&body.key.name, &post, bytes(body))?,
+            Action::Create(body) => urls.create(&post, body.to_bytes())?,
+            Action::Update(body) => urls.replace(&body.key.name, &post, body.to_bytes())?,
             Action::UpdateStatus(body) => {
-                urls.replace_subresource("status", &body.key.name, &post, bytes(body))?
+                urls.replace_subresource("status", &body.key.name, &post, body.to_bytes())?
             }
             Action::UpdateSubresource(body, name) => {
-                urls.replace_subresource(name, &body.key.name, &post, bytes(body))?
+                urls.replace_subresource(name, &body.key.name, &post, body.to_bytes())?
             }
             Action::Patch {
                 target,
