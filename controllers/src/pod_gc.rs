@@ -44,9 +44,7 @@ pub fn plan(observed: &Observed) -> Plan {
                 let since = observed.missing_since.get(node)?;
                 is_lost(*since, observed.now).then_some(Some("PodGC: node no longer exists"))
             }
-            Some(node) => {
-                (terminating && is_out_of_service(node)).then_some(Some("PodGC: node is out of service"))
-            }
+            Some(node) => (terminating && is_out_of_service(node)).then_some(None),
         }?;
         Some(Action::Batch(force(pod, disruption, observed.now)))
     });
@@ -60,14 +58,15 @@ fn is_lost(missing_since: Timestamp, now: Timestamp) -> bool {
     now.duration_since(missing_since) >= QUARANTINE
 }
 
-/// Force-deletes the pod. With a `disruption` message, an unfinished pod is first marked as failed.
+/// Force-deletes the pod. An unfinished pod is first marked as failed, because its Job may be waiting for that. With a
+/// `disruption` message, it also gets the condition `DisruptionTarget`.
 fn force(pod: &Arc<Pod>, disruption: Option<&str>, now: Timestamp) -> Vec<Action> {
     let mut actions = Vec::new();
-    if let Some(message) = disruption
-        && !pod_state::is_finished(pod)
-    {
-        let conditions = pod_state::disrupted(pod, "DeletionByPodGC", message, now);
-        let status = json!({"phase": "Failed", "conditions": conditions});
+    if !pod_state::is_finished(pod) {
+        let mut status = json!({"phase": "Failed"});
+        if let Some(message) = disruption {
+            status["conditions"] = json!(pod_state::disrupted(pod, "DeletionByPodGC", message, now));
+        }
         actions.push(Action::patch_status_seen(pod.as_ref(), json!({"status": status})));
     }
     let has_finalizers = !pod.finalizers().is_empty();
@@ -219,24 +218,36 @@ mod tests {
         assert_eq!(
             story(&plan(&observed)),
             [
-                "delete Pod default/unassigned; patch Pod default/lost; delete Pod default/lost; delete Pod default/old"
+                "patch Pod default/unassigned; delete Pod default/unassigned; patch Pod default/lost; \
+                 delete Pod default/lost; delete Pod default/old"
             ]
         );
     }
 
     #[test]
     fn pods_that_wait_for_finalizers_leave_room_for_others() {
-        let unassigned = |name: &str, finalizers: &[&str]| {
+        let unassigned = |name: &str, finalizers: &[&str], phase: &str| {
             let meta = json!({"deletionTimestamp": ago(1), "deletionGracePeriodSeconds": 0, "finalizers": finalizers});
-            pod(name, None, json!({"metadata": meta, "spec": {"nodeName": null}}))
+            pod(
+                name,
+                None,
+                json!({"metadata": meta, "spec": {"nodeName": null}, "status": {"phase": phase}}),
+            )
         };
         let observed = Observed {
-            pods: vec![unassigned("held", &["example.com/held"]), unassigned("free", &[])],
+            pods: vec![
+                unassigned("held", &["example.com/held"], "Failed"),
+                unassigned("awaited", &["example.com/held"], "Pending"),
+                unassigned("free", &[], "Failed"),
+            ],
             nodes: Vec::new(),
             missing_since: BTreeMap::new(),
             threshold: 0,
             now: now(),
         };
-        assert_eq!(story(&plan(&observed)), ["delete Pod default/free"]);
+        assert_eq!(
+            story(&plan(&observed)),
+            ["patch Pod default/awaited; delete Pod default/free"]
+        );
     }
 }
