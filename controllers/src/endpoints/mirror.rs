@@ -1,7 +1,7 @@
 //! EndpointSlice mirroring: creates slices for the Endpoints of Services without a selector.
 //! Source: `pkg/controller/endpointslicemirroring` (1.36).
 
-use super::pods::{Port, is_ipv6};
+use super::pods::{Port, canonical, is_ipv6};
 use super::service_slices::{MANAGED_BY, SERVICE_NAME, service_of};
 use super::slices::{Group, SliceTemplate, reconcile};
 use crate::action::{Action, Plan};
@@ -97,7 +97,7 @@ fn mirror(subset: &EndpointSubset, groups: &mut BTreeMap<Group, Vec<Endpoint>>) 
 
 fn endpoint(address: &EndpointAddress, ready: bool) -> Endpoint {
     Endpoint {
-        addresses: vec![address.ip.clone()],
+        addresses: vec![canonical(&address.ip)],
         conditions: Some(EndpointConditions {
             ready: Some(ready),
             ..EndpointConditions::default()

@@ -55,6 +55,12 @@ pub fn addresses(pod: &Pod) -> Vec<&str> {
     Vec::from_iter(status.pod_ip.as_deref().filter(|ip| !ip.is_empty()))
 }
 
+/// The form of an address that an EndpointSlice requires, such as `fd00::1` for `FD00:0::1`.
+pub fn canonical(address: &str) -> String {
+    let parsed = address.parse::<std::net::IpAddr>();
+    parsed.map_or_else(|_| address.to_owned(), |address| address.to_string())
+}
+
 pub fn is_ipv6(address: &str) -> bool {
     address.contains(':')
 }

@@ -2,8 +2,8 @@
 //! Source: `pkg/controller/endpointslice`, `staging/src/k8s.io/endpointslice` (1.36).
 
 use super::pods::{
-    MAX_LISTED_PORTS, addresses, has_selector, hostname, inherited_labels, is_ipv6, is_offered, ports,
-    reference, selects,
+    MAX_LISTED_PORTS, addresses, canonical, has_selector, hostname, inherited_labels, is_ipv6, is_offered,
+    ports, reference, selects,
 };
 use super::slices::{Group, SliceTemplate, reconcile};
 use super::watch_pods;
@@ -144,7 +144,7 @@ fn endpoint(observed: &Observed, pod: &Pod, address_type: &str) -> Option<Endpoi
         } else {
             None
         },
-        addresses: vec![address.to_owned()],
+        addresses: vec![canonical(address)],
         conditions: Some(EndpointConditions {
             ready: Some(ready),
             serving: Some(serving),

@@ -269,3 +269,10 @@ fn a_mirrored_slice_follows_the_annotations_of_its_endpoints() {
     let slice = made(&plan("1", Vec::new()).actions[0], "s");
     assert_eq!(story(&plan("2", vec![slice])), ["update EndpointSlice default/s"]);
 }
+
+#[test]
+fn a_slice_has_canonical_addresses() {
+    let six = service(json!({"spec": {"ipFamilies": ["IPv6"]}}));
+    let actions = slices_of(&six, &[offering("a", "FD00:0::1", json!({}))], &[]);
+    assert_eq!(ips(&made(&actions[0], "s")), ["fd00::1"]);
+}

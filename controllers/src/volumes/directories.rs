@@ -100,9 +100,8 @@ pub fn plan(observed: &Observed) -> Plan {
             format!("Successfully provisioned volume {name}"),
         ),
     ];
-    actions.extend(
-        unsupported::ignored(claim, class).map(|why| Action::record(claim, true, "ParametersIgnored", why)),
-    );
+    actions
+        .extend(unsupported::ignored(class).map(|why| Action::record(claim, true, "ParametersIgnored", why)));
     actions.into()
 }
 
@@ -193,7 +192,6 @@ fn volume(
             }),
             persistent_volume_reclaim_policy: class.reclaim_policy.clone().or(Some("Delete".to_owned())),
             storage_class_name: Some(claim_class(claim).to_owned()),
-            volume_attributes_class_name: spec.volume_attributes_class_name,
             volume_mode: Some("Filesystem".to_owned()),
             ..PersistentVolumeSpec::default()
         }),

@@ -364,6 +364,7 @@ fn the_provisioner_honours_refuses_or_reports_what_a_claim_and_its_class_ask_for
     };
     let source = |group: &str, kind: &str| json!({"apiGroup": group, "kind": kind, "name": "source"});
     for (spec, expected) in [
+        (json!({"volumeAttributesClassName": "gold"}), "ProvisioningFailed"),
         (
             json!({"dataSource": source("", "PersistentVolumeClaim")}),
             "ProvisioningFailed",

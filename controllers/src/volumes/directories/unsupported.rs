@@ -28,10 +28,17 @@ pub fn has_populator(claim: &PersistentVolumeClaim) -> bool {
 
 /// Why the claim gets no volume, if an empty directory isn't what it asks for.
 pub fn refusal(claim: &PersistentVolumeClaim) -> Option<&'static str> {
+    let spec = claim.spec.as_ref()?;
     if claim_mode(claim).is_some_and(|mode| mode == "Block") {
         Some("a directory can't be a block device: use volumeMode Filesystem")
-    } else if claim.spec.as_ref()?.selector.is_some() {
+    } else if spec.selector.is_some() {
         Some("claim Selector is not supported")
+    } else if spec
+        .volume_attributes_class_name
+        .as_ref()
+        .is_some_and(|name| !name.is_empty())
+    {
+        Some("claim volumeAttributesClassName is not supported: only CSI volumes have attributes")
     } else {
         source(claim).map(
             |_| "claim dataSource is not supported: a directory can't be cloned or restored from a snapshot",
@@ -39,17 +46,14 @@ pub fn refusal(claim: &PersistentVolumeClaim) -> Option<&'static str> {
     }
 }
 
-/// A warning about settings that have no effect on a directory, if there are any.
-pub fn ignored(claim: &PersistentVolumeClaim, class: &StorageClass) -> Option<String> {
-    let attributes = claim
-        .spec
-        .as_ref()
-        .and_then(|spec| spec.volume_attributes_class_name.as_ref());
-    let attributes = attributes
-        .filter(|name| !name.is_empty())
-        .map(|_| "volumeAttributesClassName");
-    let parameters = class.parameters.iter().flatten().map(|(name, _)| name.as_str());
-    let names: Vec<&str> = parameters.chain(attributes).collect();
+/// A warning about the class's parameters, if it has any.
+pub fn ignored(class: &StorageClass) -> Option<String> {
+    let names: Vec<&str> = class
+        .parameters
+        .iter()
+        .flatten()
+        .map(|(name, _)| name.as_str())
+        .collect();
     (!names.is_empty()).then(|| {
         format!(
             "A directory has no parameters, so these have no effect: {}",
