@@ -235,8 +235,14 @@ fn replica(view: &View<'_>, history: &History, ordinal: i32, actions: &mut Actio
         return true;
     }
     actions.extend(missing_claims(view, ordinal));
-    actions.extend(own_claims(view, ordinal, present));
-    actions.extend(restore_identity(present, ordinal));
+    let mut updates = own_claims(view, ordinal, present);
+    updates.extend(restore_identity(present, ordinal));
+    if !updates.is_empty() {
+        let (pod, set_name) = (present.metadata.name(), set.metadata.name());
+        let message = format!("Update Pod {pod} in StatefulSet {set_name} successful");
+        updates.push(Action::record(set, false, "SuccessfulUpdate", message));
+    }
+    actions.extend(updates);
     !view.is_healthy(present)
 }
 

@@ -261,7 +261,13 @@ fn a_pod_gets_its_name_label_back_and_a_taken_name_is_reported() {
         .as_mut()
         .unwrap();
     labels.remove("statefulset.kubernetes.io/pod-name");
-    assert_eq!(story(&world.plan()), ["patch Pod default/db-1"]);
+    assert_eq!(
+        story(&world.plan()),
+        [
+            "patch Pod default/db-1",
+            "event SuccessfulUpdate: Update Pod db-1 in StatefulSet db successful"
+        ]
+    );
     let owners = &mut world.pods.get_mut("db-1").unwrap().metadata.owner_references;
     owners.as_mut().unwrap()[0].uid = "another".into();
     assert_eq!(
