@@ -1,14 +1,7 @@
 //! Fuzz targets for what clients and plugins send to the node agent and the store.
 
-/// A private module of the agent.
-#[allow(dead_code, unused_imports, reason = "only the receiving side is used")]
-#[path = "../../../nodeagent/server/src"]
-mod agent {
-    pub mod spdy;
-}
-
 use crate::Target;
-use agent::spdy::{Role, Session};
+use kubestream::spdy::{Role, Session};
 use std::io::Cursor;
 use support::{AnyAuthority, BoxedIo};
 use tokio::io::{copy, join, sink};

@@ -11,7 +11,6 @@ mod remote_command;
 mod response;
 mod router;
 mod statistics;
-mod subprotocol;
 mod upgrade;
 
 use crate::context::Context;

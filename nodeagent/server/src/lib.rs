@@ -41,7 +41,6 @@ mod rule_states;
 mod runtime;
 mod service_proxy;
 mod shutdown;
-mod spdy;
 mod tasks;
 mod tls;
 mod unix_server;

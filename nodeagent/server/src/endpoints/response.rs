@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use http::{HeaderValue, StatusCode, header};
 use http_body_util::combinators::BoxBody;
-use http_body_util::{BodyExt, Empty, Full, StreamBody};
+use http_body_util::{BodyExt, Full, StreamBody};
 use hyper::body::Frame;
 use serde::Serialize;
 use std::convert::Infallible;
@@ -51,13 +51,4 @@ pub(super) fn stream(chunks: mpsc::Receiver<Bytes>) -> Response {
         "text/plain; charset=utf-8",
         BodyExt::boxed(StreamBody::new(frames)),
     )
-}
-
-pub(super) fn switching(protocol: &'static str) -> Response {
-    let mut response = http::Response::new(Empty::new().boxed());
-    *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
-    let headers = response.headers_mut();
-    headers.insert(header::CONNECTION, HeaderValue::from_static("Upgrade"));
-    headers.insert(header::UPGRADE, HeaderValue::from_static(protocol));
-    response
 }

@@ -12,7 +12,7 @@ const MAX_BLOCK: usize = 4 << 10;
 
 /// The headers of a stream. Names are in lower case.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Headers(Vec<(String, String)>);
+pub struct Headers(Vec<(String, String)>);
 
 impl Headers {
     pub fn new(pairs: &[(&str, &str)]) -> Self {

@@ -29,7 +29,7 @@ const MAX_STREAMS: usize = 2048;
 const REFUSED_STREAM: u32 = 3;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Role {
+pub enum Role {
     /// The side that opened the connection. It uses odd stream IDs.
     Client,
     Server,
@@ -51,7 +51,7 @@ enum Outgoing {
 }
 
 /// A SPDY connection. Dropping it closes the connection.
-pub(crate) struct Session {
+pub struct Session {
     outgoing: mpsc::Sender<Outgoing>,
     readers: Readers,
     next_id: u32,
@@ -61,7 +61,7 @@ pub(crate) struct Session {
 }
 
 /// One bidirectional stream of a session.
-pub(crate) struct Stream {
+pub struct Stream {
     pub id: u32,
     pub headers: Headers,
     data: mpsc::Receiver<Unread>,
@@ -72,7 +72,7 @@ pub(crate) struct Stream {
 
 /// A handle for the sending half of a stream.
 #[derive(Clone)]
-pub(crate) struct StreamWriter {
+pub struct StreamWriter {
     id: u32,
     outgoing: mpsc::Sender<Outgoing>,
 }

@@ -1,8 +1,8 @@
-//! The WebSocket subprotocols of exec and attach.
+//! The WebSocket subprotocols of exec, attach and port-forward.
 //!
 //! Each message belongs to a channel. `v4` and `v5` send a `Status` on the error channel at the end; earlier versions
-//! send plain text there, and only when the command failed. Follows apimachinery's `pkg/util/remotecommand` and
-//! `pkg/util/httpstream/wsstream` (Kubernetes 1.36).
+//! send plain text there, and only when the command failed. Follows apimachinery's `pkg/util/remotecommand`, and
+//! `wsstream/conn.go` of `k8s.io/streaming` (Kubernetes 1.36).
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -10,20 +10,8 @@ use bytes::{BufMut as _, Bytes, BytesMut};
 use serde_json::Value;
 use tokio_tungstenite::tungstenite::Message;
 
-/// The protocol of a client that doesn't name one.
-const FIRST: &str = "";
-/// All supported subprotocols.
-pub(super) const NAMES: [&str; 6] = [
-    "v5.channel.k8s.io",
-    "v4.channel.k8s.io",
-    "v4.base64.channel.k8s.io",
-    "channel.k8s.io",
-    "base64.channel.k8s.io",
-    FIRST,
-];
-
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Subprotocol {
+pub struct Subprotocol {
     /// Whether messages are text, with the channel as a digit and the data in base64. Otherwise they are binary, with
     /// the channel as the first byte.
     base64: bool,
@@ -32,7 +20,7 @@ pub(super) struct Subprotocol {
 }
 
 impl Subprotocol {
-    /// Returns the properties of `protocol`, which is one of [`NAMES`].
+    /// Returns the properties of the subprotocol with this name.
     pub fn from_name(protocol: &str) -> Self {
         Self {
             base64: protocol.contains("base64."),
@@ -40,9 +28,13 @@ impl Subprotocol {
         }
     }
 
-    pub fn message(self, channel: u8, data: &[u8]) -> Message {
+    pub(crate) fn message(self, channel: u8, data: &[u8]) -> Message {
         if self.base64 {
-            let text = format!("{}{}", char::from(b'0' + channel), STANDARD.encode(data));
+            let text = format!(
+                "{}{}",
+                char::from(b'0'.wrapping_add(channel)),
+                STANDARD.encode(data)
+            );
             return Message::Text(text.into());
         }
         let mut bytes = BytesMut::with_capacity(1 + data.len());
@@ -52,7 +44,7 @@ impl Subprotocol {
     }
 
     /// Converts the runtime's final `Status` for this subprotocol. `None` if nothing is to be sent.
-    pub fn outcome(self, status: Vec<u8>) -> Option<Vec<u8>> {
+    pub(crate) fn outcome(self, status: Vec<u8>) -> Option<Vec<u8>> {
         if self.has_status || status.is_empty() {
             return Some(status).filter(|status| !status.is_empty());
         }
@@ -64,28 +56,31 @@ impl Subprotocol {
     }
 
     /// Decodes a message into its channel and data. Returns `None` for control and malformed messages.
-    pub fn read(self, message: Message) -> Option<(u8, Bytes)> {
-        match message {
-            Message::Binary(data) if !self.base64 && !data.is_empty() => Some((data[0], data.slice(1..))),
-            Message::Text(text) if self.base64 => {
-                let (channel, data) = text.as_bytes().split_first()?;
-                let channel = channel.checked_sub(b'0').filter(|channel| *channel < 10)?;
-                Some((channel, STANDARD.decode(data).ok()?.into()))
-            }
-            _ => None,
+    pub(crate) fn read(self, message: Message) -> Option<(u8, Bytes)> {
+        // The kind of frame doesn't matter. The Python client sends strings as text frames in every subprotocol.
+        let payload = match message {
+            Message::Binary(data) => data,
+            Message::Text(text) => text.into(),
+            _ => return None,
+        };
+        let (channel, data) = (*payload.first()?, payload.slice(1..));
+        if !self.base64 {
+            return Some((channel, data));
         }
+        Some((channel.checked_sub(b'0')?, STANDARD.decode(data).ok()?.into()))
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{NAMES, Subprotocol};
+    use super::Subprotocol;
+    use crate::remote_command::SUBPROTOCOLS;
     use bytes::Bytes;
     use tokio_tungstenite::tungstenite::Message;
 
     #[test]
     fn what_is_written_is_read_in_every_form() {
-        for name in NAMES {
+        for name in SUBPROTOCOLS {
             let subprotocol = Subprotocol::from_name(name);
             let message = subprotocol.message(1, b"hi\xff");
             assert_eq!(

@@ -12,5 +12,5 @@ mod frame;
 mod headers;
 mod session;
 
-pub(crate) use headers::Headers;
-pub(crate) use session::{Role, Session, Stream};
+pub use headers::Headers;
+pub use session::{Role, Session, Stream, StreamWriter};
