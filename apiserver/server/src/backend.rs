@@ -1,7 +1,6 @@
 //! Connections to node agents, pods and services.
 
 mod service;
-mod unverified;
 mod webhook;
 
 pub(crate) use service::{connect_to_service, pod_backend};
@@ -15,18 +14,25 @@ use serde_json::Value;
 use std::net::IpAddr;
 use std::time::Duration;
 use support::BoxedIo;
-use support::tls::ClientTls;
+use support::tls::{ClientTls, is_from_another_ca};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const AGENT_PORT: i64 = 10250;
+/// Only HTTP/1.1 is offered to agents, because HTTP/2 has no upgrades.
+const AGENT_ALPN: &[&[u8]] = &[b"http/1.1"];
+const UNTRUSTED_NODE: &str = "the node's serving certificate isn't signed by the cluster's CA. Set \
+    `serverTLSBootstrap: true` in a kubelet's configuration and see that the node's CertificateSigningRequest is \
+    approved, or start the API servers with --kubelet-insecure-tls";
 
 /// The transport for connections to a backend.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Protocol {
     /// Mutual TLS with this server's client certificate, for a node agent.
     Agent,
+    /// Like `Agent`, but any serving certificate is accepted.
+    UnverifiedAgent,
     Plain,
-    /// TLS without certificate verification, for a pod or a Service.
+    /// TLS without certificate verification and without credentials, for a pod or a Service, whose CA is unknown.
     Tls,
 }
 
@@ -41,6 +47,11 @@ pub(crate) struct Backend {
 impl Backend {
     /// Returns the backend for the agent of a Node.
     pub(crate) fn for_node(node: &Value) -> Result<Self, ApiError> {
+        Self::for_node_port(node, agent_port(node))
+    }
+
+    /// Returns the backend for a port of a Node, which may be that of its agent.
+    pub(crate) fn for_node_port(node: &Value, port: i64) -> Result<Self, ApiError> {
         let status = Node::new(node).status();
         let addresses = status.addresses().as_slice();
         let of_type = |wanted: &str| {
@@ -58,9 +69,9 @@ impl Backend {
                 "no preferred addresses found; known addresses: {addresses:?}"
             ))
         })?;
-        let port = Some(status.daemon_endpoints().kubelet_endpoint().port())
-            .filter(|port| *port > 0)
-            .unwrap_or(AGENT_PORT);
+        if port != agent_port(node) {
+            return Self::plain(&host, port);
+        }
         Ok(Self {
             address: join(&host, port),
             protocol: Protocol::Agent,
@@ -93,36 +104,55 @@ impl Backend {
     pub(crate) async fn connect(&self, state: &State) -> Result<BoxedIo, ApiError> {
         let connecting = async {
             let stream = state.env.net.connect(&self.address).await?;
-            match self.protocol {
-                Protocol::Agent => {}
-                Protocol::Plain => return Ok(stream),
-                Protocol::Tls => return unverified::connect(&self.address, stream).await,
-            }
-            match &state.config.kubelet {
-                // Only HTTP/1.1 is offered, because HTTP/2 has no upgrades.
-                Some(agent) => {
-                    let tls = ClientTls::with_alpn(&agent.ca_pem, Some(&agent.identity()?), &[b"http/1.1"])
-                        .map_err(std::io::Error::other)?;
-                    tls.connect(&self.address, stream).await
-                }
-                None => Err(std::io::Error::other(
-                    "this server has no client certificate for node agents",
-                )),
+            match self.tls(state)? {
+                Some(tls) => tls.connect(&self.address, stream).await,
+                None => Ok(stream),
             }
         };
         let why = match tokio::time::timeout(CONNECT_TIMEOUT, connecting).await {
             Ok(Ok(stream)) => return Ok(stream),
+            Ok(Err(error)) if is_from_another_ca(&error) => format!("{error}; {UNTRUSTED_NODE}"),
             Ok(Err(error)) => error.to_string(),
             Err(_) => "timed out waiting for a response".to_owned(),
         };
         Err(match self.protocol {
-            Protocol::Agent => ApiError::internal(format!("error dialing backend: {}: {why}", self.address)),
-            _ => ApiError::service_unavailable(format!(
+            Protocol::Agent | Protocol::UnverifiedAgent => {
+                ApiError::internal(format!("error dialing backend: {}: {why}", self.address))
+            }
+            Protocol::Plain | Protocol::Tls => ApiError::service_unavailable(format!(
                 "error trying to reach service: {}: {why}",
                 self.address
             )),
         })
     }
+
+    fn tls(&self, state: &State) -> std::io::Result<Option<ClientTls>> {
+        let tls = match (self.protocol, &state.config.kubelet) {
+            (Protocol::Plain, _) => return Ok(None),
+            (Protocol::Tls, _) => ClientTls::without_verification(None, &[]),
+            (Protocol::Agent, Some(agent)) => {
+                ClientTls::with_alpn(&agent.ca_pem, Some(&agent.identity()?), AGENT_ALPN)
+            }
+            (Protocol::UnverifiedAgent, Some(agent)) => {
+                ClientTls::without_verification(Some(&agent.identity()?), AGENT_ALPN)
+            }
+            (Protocol::Agent | Protocol::UnverifiedAgent, None) => {
+                return Err(std::io::Error::other(
+                    "this server has no client certificate for node agents",
+                ));
+            }
+        };
+        tls.map(Some).map_err(std::io::Error::other)
+    }
+}
+
+fn agent_port(node: &Value) -> i64 {
+    let port = Node::new(node)
+        .status()
+        .daemon_endpoints()
+        .kubelet_endpoint()
+        .port();
+    if port > 0 { port } else { AGENT_PORT }
 }
 
 fn join(host: &str, port: i64) -> String {

@@ -1,7 +1,8 @@
 //! Proxied requests: logs, exec, attach and port-forward to node agents, and `proxy` to pods, Services and nodes.
 //!
 //! After an upgrade, the server only copies bytes in both directions. The client and the backend speak the protocol
-//! (WebSocket channels or SPDY). Follows pkg/registry/core/pod/{strategy,rest} (Kubernetes 1.36).
+//! (WebSocket channels or SPDY). The exception is in `translation`. Follows pkg/registry/core/pod/{strategy,rest}
+//! (Kubernetes 1.36).
 
 mod forward;
 mod links;
@@ -9,6 +10,7 @@ mod log;
 mod page;
 mod pod;
 mod proxied;
+mod translation;
 
 pub(crate) use forward::{exchange, proxy_request};
 
@@ -21,7 +23,7 @@ use crate::user::UserInfo;
 use apiserver_core::routes::Connect;
 use apiserver_core::{ApiError, RequestInfo};
 use bytes::Bytes;
-use http::header::HOST;
+use http::header::{HOST, UPGRADE};
 use http::request::Parts;
 use http::{HeaderValue, Request};
 use hyper::body::Incoming;
@@ -57,7 +59,7 @@ pub(crate) async fn proxy(
     if connect != Connect::Log {
         crate::admission::connect(state, &info, &parts, &user).await?;
     }
-    let target = match connect {
+    match connect {
         Connect::Stream => {
             // A WebSocket is opened with GET but has the effect of a POST, so it also needs the `create` permission.
             if info.verb == "get" {
@@ -70,19 +72,26 @@ pub(crate) async fn proxy(
                     return Err(forbidden(&user, &access, &result.reason));
                 }
             }
-            pod::stream(state, &info, query).await?
+            let (target, translation) = pod::stream(state, &info, query).await?;
+            if !parts.headers.contains_key(UPGRADE) {
+                return Err(ApiError::bad_request("Upgrade request required"));
+            }
+            let request = Request::from_parts(parts, body);
+            match translation {
+                Some(translation) => translation::handle(state, target, translation, request).await,
+                None => forward::forward(state, target, request).await,
+            }
         }
         Connect::Log => {
             let target = pod::log(state, &info, query).await?;
-            return log::handle(state, target, Request::from_parts(parts, body)).await;
+            log::handle(state, target, Request::from_parts(parts, body)).await
         }
         Connect::Proxy => {
             if let Some(redirect) = proxied::redirect(&parts, &info) {
                 return Ok(redirect);
             }
             let target = proxied::target(state, &info, &parts).await?;
-            return page::handle(state, target, &info, Request::from_parts(parts, body)).await;
+            page::handle(state, target, &info, Request::from_parts(parts, body)).await
         }
-    };
-    forward::forward(state, target, Request::from_parts(parts, body)).await
+    }
 }

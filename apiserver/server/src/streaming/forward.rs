@@ -13,12 +13,9 @@ use http_body_util::{BodyExt as _, Limited};
 use hyper::body::Incoming;
 use hyper_util::rt::TokioIo;
 use support::BoxedIo;
-use tokio_util::sync::CancellationToken;
 
 /// The limit for a buffered response. It is larger than any discovery document, OpenAPI document or node metrics.
 const MAX_RESPONSE_BYTES: usize = 16 << 20;
-/// The buffer size for each direction of an upgraded connection.
-const COPY_BUFFER: usize = 64 << 10;
 
 pub(super) async fn forward(
     state: &State,
@@ -31,7 +28,7 @@ pub(super) async fn forward(
 }
 
 /// Proxies a request over `stream`, without the client's credentials and with the headers in `add`. After an upgrade,
-/// bytes are copied in both directions until one side closes.
+/// bytes are copied in both directions until both have ended.
 ///
 /// # Errors
 /// 500 when the backend doesn't speak HTTP.
@@ -43,14 +40,6 @@ pub(crate) async fn proxy_request(
     add: HeaderMap,
     mut request: Request<Incoming>,
 ) -> Result<Response, ApiError> {
-    let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream))
-        .await
-        .map_err(failed)?;
-    support::panics::spawn("backend connection", async move {
-        if let Err(error) = connection.with_upgrades().await {
-            tracing::debug!(%error, "a connection to a backend ended with an error");
-        }
-    });
     let upgrading = request.headers().contains_key(UPGRADE);
     let client = upgrading.then(|| hyper::upgrade::on(&mut request));
     let (parts, body) = request.into_parts();
@@ -68,21 +57,9 @@ pub(crate) async fn proxy_request(
         body.map_err(std::io::Error::other).boxed_unsync()
     };
     let outgoing = outgoing.body(body).map_err(ApiError::internal)?;
-    let mut backend_response = sender.send_request(outgoing).await.map_err(failed)?;
+    let mut backend_response = send(stream, outgoing).await?;
     if backend_response.status() != StatusCode::SWITCHING_PROTOCOLS {
-        let (mut parts, body) = backend_response.into_parts();
-        for name in [
-            CONNECTION,
-            TRANSFER_ENCODING,
-            HeaderName::from_static("keep-alive"),
-        ] {
-            parts.headers.remove(name);
-        }
-        sandbox(&mut parts.headers);
-        return Ok(http::Response::from_parts(
-            parts,
-            body.map_err(std::io::Error::other).boxed_unsync(),
-        ));
+        return Ok(pass_on(backend_response));
     }
     let Some(client) = client else {
         return Err(ApiError::internal(
@@ -97,11 +74,45 @@ pub(crate) async fn proxy_request(
     support::panics::spawn("backend connection", async move {
         // The client's upgrade completes only after it has received our response.
         match tokio::try_join!(client, backend) {
-            Ok((client, backend)) => copy(TokioIo::new(client), TokioIo::new(backend), cancel).await,
+            Ok((client, backend)) => {
+                let relay =
+                    kubestream::relay(Box::new(TokioIo::new(client)), Box::new(TokioIo::new(backend)));
+                cancel.run_until_cancelled(relay).await;
+            }
             Err(error) => tracing::debug!(%error, "failed to upgrade a proxied connection"),
         }
     });
     Ok(response)
+}
+
+/// Sends one request over `stream`. The response can switch protocols.
+pub(super) async fn send(
+    stream: BoxedIo,
+    request: Request<Body>,
+) -> Result<http::Response<Incoming>, ApiError> {
+    let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream))
+        .await
+        .map_err(failed)?;
+    support::panics::spawn("backend connection", async move {
+        if let Err(error) = connection.with_upgrades().await {
+            tracing::debug!(%error, "a connection to a backend ended with an error");
+        }
+    });
+    sender.send_request(request).await.map_err(failed)
+}
+
+/// Turns a backend's response that doesn't switch protocols into the response for the client.
+pub(super) fn pass_on(response: http::Response<Incoming>) -> Response {
+    let (mut parts, body) = response.into_parts();
+    for name in [
+        CONNECTION,
+        TRANSFER_ENCODING,
+        HeaderName::from_static("keep-alive"),
+    ] {
+        parts.headers.remove(name);
+    }
+    sandbox(&mut parts.headers);
+    http::Response::from_parts(parts, body.map_err(std::io::Error::other).boxed_unsync())
 }
 
 /// Sandboxes a backend's page, so that it gets its own origin. In the API server's origin, it could read the console's
@@ -131,24 +142,6 @@ pub(crate) async fn exchange(
     let (parts, body) = backend_response.map_err(|error| broken(&error))?.into_parts();
     let body = Limited::new(body, MAX_RESPONSE_BYTES).collect().await;
     Ok((parts, body.map_err(|error| broken(&error))?.to_bytes()))
-}
-
-async fn copy<A, B>(mut client: A, mut backend: B, cancel: CancellationToken)
-where
-    A: tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin,
-    B: tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin,
-{
-    let copying =
-        tokio::io::copy_bidirectional_with_sizes(&mut client, &mut backend, COPY_BUFFER, COPY_BUFFER);
-    tokio::select! {
-        biased;
-        () = cancel.cancelled() => {}
-        copied = copying => {
-            if let Err(error) = copied {
-                tracing::debug!(%error, "a proxied stream ended with an error");
-            }
-        }
-    }
 }
 
 /// Returns the client's headers without hop-by-hop headers and credentials.

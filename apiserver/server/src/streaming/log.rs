@@ -11,7 +11,7 @@ use apiserver_core::{ApiError, Reason};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use futures::{SinkExt as _, StreamExt as _};
-use http::header::{CONNECTION, SEC_WEBSOCKET_KEY, SEC_WEBSOCKET_PROTOCOL, UPGRADE};
+use http::header::{SEC_WEBSOCKET_KEY, SEC_WEBSOCKET_PROTOCOL, UPGRADE};
 use http::{HeaderMap, HeaderValue, Request, StatusCode};
 use http_body_util::{BodyExt as _, Limited};
 use hyper::body::Incoming;
@@ -33,9 +33,8 @@ pub(super) async fn handle(
 ) -> Result<Response, ApiError> {
     let socket = WebSocketRequest::from_headers(request.headers())?;
     let upgrade = socket.is_some().then(|| hyper::upgrade::on(&mut request));
-    for header in [UPGRADE, CONNECTION, SEC_WEBSOCKET_KEY, SEC_WEBSOCKET_PROTOCOL] {
-        request.headers_mut().remove(header);
-    }
+    // The client's headers aren't meant for the node. A kubelet refuses most values of `Accept`.
+    request.headers_mut().clear();
     let logs = match target {
         Some(target) => checked(forward(state, target, request).await?).await?,
         None => text_response(StatusCode::OK, ""),
@@ -140,15 +139,15 @@ where
         }
         sink.send(Message::Close(None)).await
     };
-    let closed = async { while let Some(Ok(_)) = source.next().await {} };
+    let mut closed = std::pin::pin!(async { while let Some(Ok(_)) = source.next().await {} });
     tokio::select! {
         biased;
-        sent = sending => {
-            if let Err(error) = sent {
-                tracing::debug!(%error, "failed to send logs over a WebSocket");
-            }
-        }
-        () = closed => {}
+        sent = sending => match sent {
+            // Closing the socket with unread pings would reset the connection, and the client would lose the last lines.
+            Ok(()) => drop(tokio::time::timeout(kubestream::LINGER, closed).await),
+            Err(error) => tracing::debug!(%error, "failed to send logs over a WebSocket"),
+        },
+        () = &mut closed => {}
     }
 }
 

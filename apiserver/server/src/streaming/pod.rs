@@ -1,23 +1,25 @@
 //! Maps a pod's exec, attach, port-forward and log requests to paths of its node agent.
 
 use super::Target;
-use crate::backend::Backend;
+use super::translation::{NODE_FEATURE, Translation};
+use crate::backend::{Backend, Protocol};
 use crate::objects::fetch_core;
 use crate::state::State;
 use apiserver_core::request_info::{query_pairs, query_value, truthy};
 use apiserver_core::{ApiError, FieldError, FieldPath, RequestInfo, tree};
-use kubeview::core_v1::{Pod, PodSpec};
+use kubestream::remote_command::Streams;
+use kubeview::core_v1::{Node, Pod, PodSpec};
 use kubeview::{List, View};
 use serde_json::Value;
 
 const DEFAULT_CONTAINER: &str = "kubectl.kubernetes.io/default-container";
 
-pub(super) async fn node_backend(state: &State, node: &str) -> Result<Backend, ApiError> {
-    Backend::for_node(&fetch_core(state, "nodes", "", node).await?)
-}
-
-/// Returns the target of an exec, attach or port-forward request.
-pub(super) async fn stream(state: &State, info: &RequestInfo, query: &str) -> Result<Target, ApiError> {
+/// Returns the target of an exec, attach or port-forward request, and how to translate WebSockets if the node needs it.
+pub(super) async fn stream(
+    state: &State,
+    info: &RequestInfo,
+    query: &str,
+) -> Result<(Target, Option<Translation>), ApiError> {
     let pod = fetch_core(state, "pods", &info.namespace, &info.name).await?;
     let node = Pod::new(&pod).spec().node_name();
     if node.is_empty() {
@@ -26,19 +28,32 @@ pub(super) async fn stream(state: &State, info: &RequestInfo, query: &str) -> Re
             info.name
         )));
     }
+    let (path_and_query, translation) = match info.subresource.as_str() {
+        "portforward" => (port_forward(info, query), Translation::PortForward),
+        _ => remote_command(&pod, info, query)?,
+    };
+    let node = fetch_core(state, "nodes", "", node).await?;
+    let target = Target {
+        backend: Backend::for_node(&node)?,
+        path_and_query,
+    };
+    let features = Node::new(&node).status().declared_features();
+    let has_websockets = features.iter().any(|feature| feature == NODE_FEATURE);
+    Ok((target, (!has_websockets).then_some(translation)))
+}
+
+fn port_forward(info: &RequestInfo, query: &str) -> String {
+    let ports: Vec<String> = query_pairs(query)
+        .filter(|(key, _)| key == "ports")
+        .map(|(_, ports)| format!("port={}", encode(&ports)))
+        .collect();
     let (namespace, name) = (encode(&info.namespace), encode(&info.name));
-    if info.subresource == "portforward" {
-        let ports: Vec<String> = query_pairs(query)
-            .filter(|(key, _)| key == "ports")
-            .map(|(_, ports)| format!("port={}", encode(&ports)))
-            .collect();
-        let path = join_query(&format!("/portForward/{namespace}/{name}"), &ports);
-        return Ok(Target {
-            backend: node_backend(state, node).await?,
-            path_and_query: path,
-        });
-    }
-    let phase = Pod::new(&pod).status().phase();
+    join_query(&format!("/portForward/{namespace}/{name}"), &ports)
+}
+
+fn remote_command(pod: &Value, info: &RequestInfo, query: &str) -> Result<(String, Translation), ApiError> {
+    let (namespace, name) = (encode(&info.namespace), encode(&info.name));
+    let phase = Pod::new(pod).status().phase();
     if matches!(phase, "Succeeded" | "Failed") {
         let doing = if info.subresource == "exec" {
             "exec into"
@@ -49,21 +64,23 @@ pub(super) async fn stream(state: &State, info: &RequestInfo, query: &str) -> Re
             "cannot {doing} a container in a completed pod; current phase is {phase}"
         )));
     }
-    let container = container(&pod, query)?;
-    let mut params = Vec::new();
-    let wants = |name: &str| query_value(query, name).is_some_and(|value| truthy(&value));
-    for (wanted, param) in [
-        ("stdin", "input=1"),
-        ("stdout", "output=1"),
-        ("stderr", "error=1"),
-        ("tty", "tty=1"),
-    ] {
+    let container = container(pod, query)?;
+    let streams = Streams {
+        stdin: flag(query, "stdin"),
+        stdout: flag(query, "stdout"),
         // With a terminal there is no separate stderr.
-        if wants(wanted) && !(wanted == "stderr" && wants("tty")) {
-            params.push(param.to_owned());
-        }
-    }
-    if params.iter().all(|param| param == "tty=1") {
+        stderr: flag(query, "stderr") && !flag(query, "tty"),
+        tty: flag(query, "tty"),
+    };
+    let params = [
+        (streams.stdin, "input=1"),
+        (streams.stdout, "output=1"),
+        (streams.stderr, "error=1"),
+        (streams.tty, "tty=1"),
+    ];
+    let wanted = params.into_iter().filter(|(wanted, _)| *wanted);
+    let mut params: Vec<String> = wanted.map(|(_, param)| param.to_owned()).collect();
+    if !(streams.stdin || streams.stdout || streams.stderr) {
         return Err(ApiError::bad_request(
             "you must specify at least 1 of stdin, stdout, stderr",
         ));
@@ -84,10 +101,11 @@ pub(super) async fn stream(state: &State, info: &RequestInfo, query: &str) -> Re
         &format!("/{}/{namespace}/{name}/{}", info.subresource, encode(&container)),
         &params,
     );
-    Ok(Target {
-        backend: node_backend(state, node).await?,
-        path_and_query: path,
-    })
+    Ok((path, Translation::RemoteCommand(streams)))
+}
+
+fn flag(query: &str, name: &str) -> bool {
+    query_value(query, name).is_some_and(|value| truthy(&value))
 }
 
 /// Returns the target of a log request, or `None` for an unscheduled pod.
@@ -136,8 +154,12 @@ pub(super) async fn log(state: &State, info: &RequestInfo, query: &str) -> Resul
         encode(&info.name),
         encode(&container)
     );
+    let mut backend = Backend::for_node(&fetch_core(state, "nodes", "", node).await?)?;
+    if flag(query, "insecureSkipTLSVerifyBackend") {
+        backend.protocol = Protocol::UnverifiedAgent;
+    }
     Ok(Some(Target {
-        backend: node_backend(state, node).await?,
+        backend,
         path_and_query: join_query(&path, &params),
     }))
 }
@@ -150,6 +172,12 @@ fn container(pod: &Value, query: &str) -> Result<String, ApiError> {
         containers.iter().map(|container| container.name()).collect()
     };
     let containers = named(PodSpec::CONTAINERS);
+    let all = [
+        PodSpec::INIT_CONTAINERS,
+        PodSpec::CONTAINERS,
+        PodSpec::EPHEMERAL_CONTAINERS,
+    ];
+    let all = all.map(named).concat();
     let requested = query_value(query, "container").unwrap_or_default();
     if requested.is_empty() {
         if let [only] = containers.as_slice() {
@@ -160,24 +188,12 @@ fn container(pod: &Value, query: &str) -> Result<String, ApiError> {
         {
             return Ok(default.to_owned());
         }
-        let mut text = format!(
+        return Err(ApiError::bad_request(format!(
             "a container name must be specified for pod {pod_name}, choose one of: [{}]",
-            containers.join(" ")
-        );
-        let inits = named(PodSpec::INIT_CONTAINERS);
-        if !inits.is_empty() {
-            text.push_str(&format!(" or one of the init containers: [{}]", inits.join(" ")));
-        }
-        return Err(ApiError::bad_request(text));
+            all.join(" ")
+        )));
     }
-    let known = [
-        PodSpec::CONTAINERS,
-        PodSpec::INIT_CONTAINERS,
-        PodSpec::EPHEMERAL_CONTAINERS,
-    ]
-    .into_iter()
-    .any(|field| named(field).contains(&requested.as_str()));
-    if known {
+    if all.contains(&requested.as_str()) {
         Ok(requested)
     } else {
         Err(ApiError::bad_request(format!(
@@ -207,10 +223,11 @@ mod tests {
     fn a_container_must_be_named_when_there_are_several() {
         let one = json!({"metadata": {"name": "p"}, "spec": {"containers": [{"name": "a"}]}});
         assert_eq!(container(&one, "").expect("the only one"), "a");
-        let two = json!({"metadata": {"name": "p"}, "spec": {"containers": [{"name": "a"}, {"name": "b"}]}});
+        let two = json!({"metadata": {"name": "p"}, "spec": {"containers": [{"name": "a"}, {"name": "b"}],
+            "initContainers": [{"name": "i"}]}});
         assert_eq!(
             container(&two, "").expect_err("ambiguous").message,
-            "a container name must be specified for pod p, choose one of: [a b]"
+            "a container name must be specified for pod p, choose one of: [i a b]"
         );
         assert_eq!(container(&two, "container=b").expect("named"), "b");
         assert!(container(&two, "container=c").is_err());

@@ -1,7 +1,6 @@
 //! The `proxy` subresource of pods, Services and nodes, for any method and any path.
 
 use super::Target;
-use super::pod::node_backend;
 use crate::backend::{Backend, Protocol};
 use crate::http::Response;
 use crate::objects::fetch_core;
@@ -10,6 +9,22 @@ use apiserver_core::{ApiError, RequestInfo};
 use http::request::Parts;
 use kubeview::View;
 use kubeview::core_v1::Pod;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, percent_encode};
+
+/// The bytes that Go's `net/url` escapes in a segment of a path.
+const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
+    .remove(b'-')
+    .remove(b'_')
+    .remove(b'.')
+    .remove(b'~')
+    .remove(b'$')
+    .remove(b'&')
+    .remove(b'+')
+    .remove(b',')
+    .remove(b':')
+    .remove(b';')
+    .remove(b'=')
+    .remove(b'@');
 
 pub(super) async fn target(state: &State, info: &RequestInfo, parts: &Parts) -> Result<Target, ApiError> {
     // The name in the URL is `scheme:name:port`, `name:port` or `name`.
@@ -25,22 +40,37 @@ pub(super) async fn target(state: &State, info: &RequestInfo, parts: &Parts) -> 
         return Err(invalid());
     }
     let mut backend = match info.resource.as_str() {
-        "nodes" => node_backend(state, name).await?,
-        "pods" => pod(state, &info.namespace, name, port).await?,
+        "nodes" => node(state, name, port).await?,
+        "pods" => pod(state, &info.namespace, name, scheme, port).await?,
         _ => crate::backend::pod_backend(state, &info.namespace, name, port).await?,
     };
-    if scheme == "https" && info.resource != "nodes" {
+    if scheme == "https" && backend.protocol == Protocol::Plain {
         backend.protocol = Protocol::Tls;
     }
-    let (_, below) = info.split_after_subresource();
-    let below = if below.is_empty() { "/" } else { below };
+    let below = backend_path(info.split_after_subresource().1);
     Ok(Target {
         backend,
         path_and_query: match parts.uri.query() {
             Some(query) => format!("{below}?{query}"),
-            None => below.to_owned(),
+            None => below,
         },
     })
+}
+
+/// Returns the path that the backend gets for the path after `proxy`. It is decoded, cleaned and encoded again, as
+/// upstream does. The Python client relies on this, because it sends every slash as `%2F`.
+fn backend_path(requested: &str) -> String {
+    let decoded: Vec<u8> = percent_decode_str(requested).collect();
+    let mut segments = Vec::new();
+    for segment in decoded.split(|byte| *byte == b'/') {
+        match segment {
+            b"" | b"." => {}
+            b".." => drop(segments.pop()),
+            name => segments.push(percent_encode(name, ESCAPED).to_string()),
+        }
+    }
+    let keeps_slash = !segments.is_empty() && decoded.ends_with(b"/");
+    format!("/{}{}", segments.join("/"), if keeps_slash { "/" } else { "" })
 }
 
 /// Redirects `.../proxy` to `.../proxy/`, because browsers resolve relative links against the page's path.
@@ -64,7 +94,22 @@ pub(super) fn redirect(parts: &Parts, info: &RequestInfo) -> Option<Response> {
     ))
 }
 
-async fn pod(state: &State, namespace: &str, name: &str, port: &str) -> Result<Backend, ApiError> {
+/// Returns the node's agent, or another port of the node. Only the agent gets this server's client certificate.
+async fn node(state: &State, name: &str, port: &str) -> Result<Backend, ApiError> {
+    let node = fetch_core(state, "nodes", "", name).await?;
+    match port {
+        "" => Backend::for_node(&node),
+        port => Backend::for_node_port(&node, number(port)?),
+    }
+}
+
+async fn pod(
+    state: &State,
+    namespace: &str,
+    name: &str,
+    scheme: &str,
+    port: &str,
+) -> Result<Backend, ApiError> {
     let pod = fetch_core(state, "pods", namespace, name).await?;
     let ip = Pod::new(&pod).status().pod_ip();
     if ip.is_empty() {
@@ -73,7 +118,8 @@ async fn pod(state: &State, namespace: &str, name: &str, port: &str) -> Result<B
     let containers = Pod::new(&pod).spec().containers();
     let first = containers.iter().find_map(|container| container.ports().first());
     let port = if port.is_empty() {
-        first.map_or(80, |port| port.container_port())
+        let default = if scheme == "https" { 443 } else { 80 };
+        first.map_or(default, |port| port.container_port())
     } else {
         number(port)?
     };
@@ -83,4 +129,26 @@ async fn pod(state: &State, namespace: &str, name: &str, port: &str) -> Result<B
 fn number(port: &str) -> Result<i64, ApiError> {
     port.parse()
         .map_err(|_| ApiError::bad_request(format!("invalid port {port:?}")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::backend_path;
+
+    #[test]
+    fn the_backend_gets_a_clean_path_with_plain_slashes() {
+        for (requested, expected) in [
+            ("", "/"),
+            ("/", "/"),
+            ("/stats%2Fsummary", "/stats/summary"),
+            ("/%2Fmetrics", "/metrics"),
+            ("/a%2fb%2F", "/a/b/"),
+            ("/a//b/./c/../d/", "/a/b/d/"),
+            ("/%2E%2E/a", "/a"),
+            ("/a%20b%3F%23%252F%ff", "/a%20b%3F%23%252F%FF"),
+            ("/%41%3A%40~", "/A:@~"),
+        ] {
+            assert_eq!(backend_path(requested), expected, "{requested}");
+        }
+    }
 }

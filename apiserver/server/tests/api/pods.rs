@@ -8,7 +8,7 @@ use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use serde_json::{Value, json};
 use std::convert::Infallible;
-use support::tls::{ServerTls, Usage};
+use support::tls::{CertificateAuthority, CertificateRequest, Identity, ServerTls, Usage};
 use support::{Network as _, TokioNetwork};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
@@ -113,20 +113,22 @@ async fn a_pod_is_bound_once_and_leaves_with_grace_unless_a_budget_holds_it() {
 }
 
 /// A node agent that serves logs, echoes upgraded streams and reports the requested path.
-async fn agent(cluster: &Cluster) -> u16 {
+async fn agent(cluster: &Cluster, identity: &Identity) -> u16 {
     let listener = TokioNetwork.listen("127.0.0.1:0").await.expect("listens");
     let port = listener.local_addr().expect("an address").port();
-    let identity = cluster.issue("system:node:n1", "system:nodes", Usage::Server);
-    let tls = ServerTls::new(&identity, Some(cluster.ca.cert_pem()), true).expect("TLS");
+    let tls = ServerTls::new(identity, Some(cluster.ca.cert_pem()), true).expect("TLS");
     let mut incoming = support::incoming(listener, Some(tls));
     tokio::spawn(async move {
-        while let Some(Ok(connection)) = incoming.recv().await {
+        while let Some(connection) = incoming.recv().await {
+            let Ok(connection) = connection else { continue };
             let service = service_fn(|mut request: http::Request<hyper::body::Incoming>| async move {
                 assert!(
                     !request.headers().contains_key("authorization"),
                     "credentials stay here"
                 );
                 let path = request.uri().to_string();
+                // A kubelet refuses most values of this header.
+                assert!(!path.starts_with("/containerLogs") || !request.headers().contains_key("accept"));
                 let upgrade = request.headers().get("upgrade").cloned();
                 let Some(protocol) = upgrade else {
                     let text = if path == "/metrics/resource" {
@@ -186,7 +188,15 @@ pub async fn with_running_pod(cluster: &Cluster) {
 }
 
 async fn with_node(cluster: &Cluster) {
-    let (client, port) = (cluster.client(), agent(cluster).await);
+    with_node_as(
+        cluster,
+        &cluster.issue("system:node:n1", "system:nodes", Usage::Server),
+    )
+    .await;
+}
+
+async fn with_node_as(cluster: &Cluster, identity: &Identity) {
+    let (client, port) = (cluster.client(), agent(cluster, identity).await);
     client
         .create("/api/v1/nodes", json!({"metadata": {"name": "n1"}}))
         .await;
@@ -216,7 +226,9 @@ async fn logs_and_exec_streams_pass_through_to_the_node_agent() {
     assert_eq!((status, text.len()), (StatusCode::OK, 0), "not on a node yet");
     client.create(&format!("{PODS}/p/binding"), binding("n1")).await;
     let log = format!("{PODS}/p/log?tailLines=5&follow=true");
-    let (_, _, text) = client.send(Method::GET, &log, &[], Bytes::new()).await;
+    let (_, _, text) = client
+        .send(Method::GET, &log, &[("accept", "*/*")], Bytes::new())
+        .await;
     assert_eq!(text, "/containerLogs/default/p/c?tailLines=5&follow=true");
     assert_eq!(client.get(&format!("{PODS}/p/log?container=x")).await.0, 400);
     let upgrade = [
@@ -239,10 +251,38 @@ async fn logs_and_exec_streams_pass_through_to_the_node_agent() {
     let (_, _, text) = client
         .send(
             Method::GET,
-            "/api/v1/nodes/n1/proxy/stats/summary?x=1",
+            "/api/v1/nodes/n1/proxy/stats%2Fsummary?x=1",
             &[],
             Bytes::new(),
         )
         .await;
     assert_eq!(text, "/stats/summary?x=1");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_with_a_self_signed_certificate_is_refused_unless_the_client_accepts_it() {
+    let cluster = Cluster::start().await;
+    with_accounts(&cluster).await;
+    let now = jiff::Timestamp::now();
+    let request = CertificateRequest {
+        common_name: "n1".to_owned(),
+        organizations: Vec::new(),
+        subject_alt_names: vec!["n1".to_owned()],
+        usage: Usage::Server,
+        validity: std::time::Duration::from_secs(3600),
+    };
+    let own_ca = CertificateAuthority::generate("n1-ca", now).expect("a CA");
+    with_node_as(&cluster, &own_ca.issue(&request, now).expect("a certificate")).await;
+    let client = cluster.client();
+    client.create(PODS, pod("p")).await;
+    client.create(&format!("{PODS}/p/binding"), binding("n1")).await;
+    let (code, refusal) = client.text(&format!("{PODS}/p/log")).await;
+    assert_eq!(code, 500);
+    for remedy in ["serverTLSBootstrap", "--kubelet-insecure-tls"] {
+        assert!(refusal.contains(remedy), "{refusal}");
+    }
+    let log = client
+        .text(&format!("{PODS}/p/log?insecureSkipTLSVerifyBackend=true"))
+        .await;
+    assert_eq!(log, (200, "/containerLogs/default/p/c".to_owned()));
 }
