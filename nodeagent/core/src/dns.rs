@@ -1,8 +1,7 @@
 //! Cluster DNS without I/O: the records of Services and their endpoints, and the response to a query.
 //!
-//! Follows the "Kubernetes DNS-Based Service Discovery" specification 1.1.0 and, where that leaves a choice,
-//! CoreDNS's `plugin/kubernetes`: the TTL is 5 s, endpoints without a hostname are named by their dashed address, and
-//! `a-b-c-d.namespace.pod` resolves whether or not such a pod exists.
+//! Follows CoreDNS 1.14 (`plugin/kubernetes`) with kubeadm's Corefile, because programs rely on more than the
+//! specification "Kubernetes DNS-Based Service Discovery" says. `docs/networking.md` lists the differences.
 //!
 //! Invariants:
 //! - A name that has only records of another type gets an empty response, never NXDOMAIN: resolvers query for IPv6
@@ -10,9 +9,11 @@
 //! - Names outside the cluster's zone are never answered here.
 
 mod cache;
+mod encoding;
 mod forwarding;
 mod lookup;
 mod message;
+mod records;
 mod wire;
 mod zone;
 

@@ -22,6 +22,7 @@ use parking_lot::RwLock;
 use records::sync_zone;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use support::Env;
 use tokio_util::sync::CancellationToken;
 use upstream::{Transport, Upstream};
@@ -85,6 +86,8 @@ impl Forwarder {
 /// The state that all queries share.
 struct Shared {
     zone: RwLock<DnsZone>,
+    /// Whether the zone has the first lists of Services and EndpointSlices.
+    is_complete: AtomicBool,
     services: Store<Service>,
     slices: Store<EndpointSlice>,
     upstream: Upstream,
@@ -98,9 +101,11 @@ impl DnsServer {
         slices: Store<EndpointSlice>,
         env: Env,
     ) -> Self {
+        let addresses = config.listen.iter().map(SocketAddr::ip).collect();
         Self {
             shared: Arc::new(Shared {
-                zone: RwLock::new(DnsZone::new(&config.domain)),
+                zone: RwLock::new(DnsZone::new(&config.domain).served_at(addresses)),
+                is_complete: AtomicBool::new(false),
                 services,
                 slices,
                 upstream: Upstream::new(config.upstreams, config.listen.clone(), &env),
@@ -142,11 +147,11 @@ impl Shared {
     /// Returns the response to a query, or `None` if the message must be ignored.
     async fn handle(&self, query: &[u8], transport: Transport) -> Option<Vec<u8>> {
         let over_udp = transport == Transport::Udp;
+        let known = self.is_complete.load(Ordering::Acquire);
         let outcome = {
             let zone = self.zone.read();
             respond(&zone, query, over_udp)
         };
-        let known = self.services.is_synced() && self.slices.is_synced();
         match outcome {
             DnsOutcome::Ignore => None,
             DnsOutcome::Forward => match self.upstream.forward(query, transport).await {
@@ -155,10 +160,11 @@ impl Shared {
             },
             _ if !known => server_failure(query),
             DnsOutcome::Reply(reply) => Some(reply),
-            DnsOutcome::Chase { query: next, reply } => match self.upstream.forward(&next, transport).await {
-                Some(response) => Some(finish_chase(&reply, Some(&response))),
-                None => server_failure(query),
-            },
+            DnsOutcome::Chase { query: next, reply } => {
+                let answer = self.upstream.forward(&next, transport).await;
+                let whole = answer.and_then(|answer| finish_chase(query, &reply, &answer, over_udp));
+                whole.or_else(|| server_failure(query))
+            }
         }
     }
 }

@@ -1,22 +1,21 @@
 //! Looks up names in the cluster's DNS zone.
 
-use super::zone::{DnsZone, PortRecord, ServiceRecords};
-use std::cmp::Ordering;
+use super::zone::{DNS_NAMESPACE, DNS_SERVICE, DnsZone, PortRecord, ServiceRecords, dashed};
+use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
-
-/// The version of the DNS specification, served as the TXT record `dns-version`.
-const SPECIFICATION: &str = "1.1.0";
 
 /// The result of looking up a name.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Lookup {
-    Addresses(Vec<IpAddr>),
-    Alias(String),
-    /// SRV targets by fully qualified name (without the final dot), each with its addresses.
-    Locations(Vec<Location>),
-    Names(Vec<String>),
-    Text(String),
-    /// The name exists, but has no records of this type.
+pub(super) enum Lookup<'a> {
+    Hosts(Hosts<'a>),
+    Alias(&'a str),
+    /// The names of an address.
+    Names(BTreeSet<String>),
+    /// The name `dns-version`.
+    Version,
+    /// The cluster domain itself.
+    Apex,
+    /// The name exists, but has no records.
     NoData,
     /// There is no such name in the cluster.
     NxDomain,
@@ -24,19 +23,26 @@ pub(super) enum Lookup {
     OutOfZone,
 }
 
+/// The addresses and ports behind a name.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Location {
-    pub(super) target: String,
-    pub(super) port: u16,
-    pub(super) addresses: Vec<IpAddr>,
+pub(super) struct Hosts<'a> {
+    /// The labels of the name that the hosts share, such as their Service's.
+    pub(super) parent: &'a [&'a str],
+    pub(super) hosts: Vec<Host<'a>>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Host<'a> {
+    /// The label of an endpoint below the parent's name.
+    pub(super) label: Option<&'a str>,
+    pub(super) address: IpAddr,
+    /// The sorted ports.
+    pub(super) ports: &'a [PortRecord],
 }
 
 impl DnsZone {
     /// Looks up a name. `labels` are in lower case, from left to right, without the root.
-    pub(super) fn find(&self, labels: &[&str]) -> Lookup {
-        if let Some(address) = reversed_address(labels) {
-            return self.find_pointer(address);
-        }
+    pub(super) fn find<'a>(&'a self, labels: &'a [&'a str]) -> Lookup<'a> {
         let Some(split) = labels.len().checked_sub(self.domain.len()) else {
             return Lookup::OutOfZone;
         };
@@ -45,117 +51,107 @@ impl DnsZone {
             return Lookup::OutOfZone;
         }
         match inner {
-            [] | ["svc" | "pod"] => Lookup::NoData,
-            ["dns-version"] => Lookup::Text(SPECIFICATION.to_owned()),
-            [namespace, "svc" | "pod"] => match self.services.contains_key(*namespace) {
-                true => Lookup::NoData,
-                false => Lookup::NxDomain,
-            },
-            [address, _, "pod"] => undashed(address).map_or(Lookup::NxDomain, |a| Lookup::Addresses(vec![a])),
+            [] => Lookup::Apex,
+            // Namespaces aren't watched. Each one has pod names, and those with Services have Service names.
+            ["svc" | "pod"] | [_, "pod"] | [DNS_NAMESPACE, "svc"] => Lookup::NoData,
+            [namespace, "svc"] if self.services.contains_key(*namespace) => Lookup::NoData,
+            ["dns-version"] => Lookup::Version,
+            ["ns", "dns"] => {
+                let addresses = self.server.iter().flat_map(|server| &server.addresses);
+                hosts(labels, addresses.copied().map(without_ports).collect())
+            }
+            [address, _, "pod"] => hosts(labels, Vec::from_iter(undashed(address).map(without_ports))),
             [rest @ .., service, namespace, "svc"] => match self.service(namespace, service) {
-                Some(records) => self.find_in_service(rest, service, namespace, records),
-                None => Lookup::NxDomain,
+                Some(ServiceRecords {
+                    external_name: Some(target),
+                    ..
+                }) if rest.is_empty() && target.parse::<IpAddr>().is_err() => Lookup::Alias(target),
+                Some(records) if records.external_name.is_none() => {
+                    self.find_in_service(labels, rest.len(), records)
+                }
+                _ => Lookup::NxDomain,
             },
             _ => Lookup::NxDomain,
         }
     }
 
-    fn find_in_service(
-        &self,
-        rest: &[&str],
-        service: &str,
-        namespace: &str,
-        records: &ServiceRecords,
-    ) -> Lookup {
-        if let Some(target) = &records.external_name {
-            return match rest {
-                [] => Lookup::Alias(target.clone()),
-                _ => Lookup::NxDomain,
+    /// Looks up a name whose first `depth` labels are below the name of the Service with these `records`.
+    fn find_in_service<'a>(
+        &'a self,
+        labels: &'a [&'a str],
+        depth: usize,
+        records: &'a ServiceRecords,
+    ) -> Lookup<'a> {
+        let (rest, parent) = labels.split_at(depth);
+        let endpoints = || {
+            let endpoints = self.endpoints(parent[1], parent[0]).into_iter();
+            endpoints.map(|endpoint| Host {
+                label: Some(&endpoint.label),
+                address: endpoint.address,
+                ports: &endpoint.ports,
+            })
+        };
+        let all = || -> Vec<Host<'a>> {
+            let host = |address: &IpAddr| Host {
+                label: None,
+                address: *address,
+                ports: &records.ports,
             };
-        }
-        let headless = records.addresses.is_empty();
-        match rest {
-            [] if !headless => Lookup::Addresses(records.addresses.clone()),
-            [] => {
-                let endpoints = self.endpoints(namespace, service);
-                some_addresses(endpoints.iter().map(|endpoint| endpoint.address).collect())
+            match records.addresses.as_slice() {
+                [] => endpoints().collect(),
+                addresses => addresses.iter().map(host).collect(),
             }
+        };
+        match rest {
+            [] => hosts(parent, all()),
             [protocol] if protocol.starts_with('_') => {
-                let any = records.ports.iter().any(|port| is(protocol, &port.protocol));
+                let any = records.ports.iter().any(|port| port.protocol == bare(protocol));
                 if any { Lookup::NoData } else { Lookup::NxDomain }
             }
-            [port, protocol] if port.starts_with('_') && protocol.starts_with('_') => {
-                let wanted = (&port[1..], &protocol[1..]);
-                let order = |port: &PortRecord| (port.name.as_str(), port.protocol.as_str()).cmp(&wanted);
-                self.locate(service, namespace, records, order)
-            }
             [label] => {
-                let endpoints = self.endpoints(namespace, service);
-                let matching = endpoints.iter().filter(|endpoint| endpoint.label == *label);
-                some_addresses(matching.map(|endpoint| endpoint.address).collect())
+                // An IPv6 address has several spellings.
+                let respelled = undashed(label).map(dashed);
+                let is_named =
+                    |host: &Host<'_>| host.label == Some(label) || host.label == respelled.as_deref();
+                hosts(parent, endpoints().filter(is_named).collect())
+            }
+            [port, protocol] => {
+                let wanted = (bare(port), bare(protocol));
+                let with_port = |host: Host<'a>| {
+                    let order = |port: &PortRecord| (port.name.as_str(), port.protocol.as_str()).cmp(&wanted);
+                    let at = host.ports.binary_search_by(order).ok()?;
+                    let ports = &host.ports[at..=at];
+                    Some(Host { ports, ..host })
+                };
+                hosts(parent, all().into_iter().filter_map(with_port).collect())
             }
             _ => Lookup::NxDomain,
         }
     }
 
-    fn locate(
-        &self,
-        service: &str,
-        namespace: &str,
-        records: &ServiceRecords,
-        order: impl Fn(&PortRecord) -> Ordering,
-    ) -> Lookup {
-        let name = format!("{service}.{namespace}.svc.{}", self.domain.join("."));
-        let locations: Vec<Location> = if records.addresses.is_empty() {
-            self.endpoints(namespace, service)
-                .iter()
-                .filter_map(|endpoint| {
-                    Some(Location {
-                        target: format!("{}.{name}", endpoint.label),
-                        port: endpoint.ports[endpoint.ports.binary_search_by(&order).ok()?].port,
-                        addresses: vec![endpoint.address],
-                    })
-                })
-                .collect()
-        } else {
-            let ports = records.ports.iter().filter(|port| order(port).is_eq());
-            ports
-                .map(|port| Location {
-                    target: name.clone(),
-                    port: port.port,
-                    addresses: records.addresses.clone(),
-                })
-                .collect()
+    /// Looks up a name for a PTR query. It scans all Services and slices, because such queries are too rare to justify
+    /// an index by address.
+    pub(super) fn find_pointer<'a>(&'a self, labels: &'a [&'a str]) -> Lookup<'a> {
+        let Some(address) = reversed_address(labels) else {
+            return self.find(labels);
         };
-        if locations.is_empty() {
-            return Lookup::NxDomain;
-        }
-        Lookup::Locations(locations)
-    }
-
-    /// Answers a PTR query by scanning all Services. Such queries are too rare to justify an index by address.
-    fn find_pointer(&self, address: IpAddr) -> Lookup {
         let domain = self.domain.join(".");
-        for (namespace, services) in &self.services {
-            for (service, records) in services {
-                if records.addresses.contains(&address) {
-                    return Lookup::Names(vec![format!("{service}.{namespace}.svc.{domain}")]);
-                }
-            }
+        let stored = self.services.iter().flat_map(|(namespace, services)| {
+            let services = services.iter();
+            services.map(move |(service, records)| (namespace.as_str(), service.as_str(), records))
+        });
+        let server = self.service(DNS_NAMESPACE, DNS_SERVICE);
+        let mut services = stored.chain(server.map(|records| (DNS_NAMESPACE, DNS_SERVICE, records)));
+        if let Some((namespace, service, _)) =
+            services.find(|(_, _, records)| records.addresses.contains(&address))
+        {
+            return Lookup::Names([format!("{service}.{namespace}.svc.{domain}")].into());
         }
-        let mut names = Vec::new();
-        for (namespace, services) in &self.services {
-            for (service, records) in services {
-                if !records.addresses.is_empty() || records.external_name.is_some() {
-                    continue;
-                }
-                for endpoint in self.endpoints(namespace, service) {
-                    if endpoint.address == address {
-                        names.push(format!("{}.{service}.{namespace}.svc.{domain}", endpoint.label));
-                    }
-                }
-            }
-        }
+        let name = |(label, key): (&str, &str)| {
+            let (namespace, service) = key.split_once('/')?;
+            Some(format!("{label}.{service}.{namespace}.svc.{domain}"))
+        };
+        let names: BTreeSet<String> = self.endpoints_at(address).filter_map(name).collect();
         if names.is_empty() {
             Lookup::OutOfZone
         } else {
@@ -164,16 +160,25 @@ impl DnsZone {
     }
 }
 
-fn some_addresses(addresses: Vec<IpAddr>) -> Lookup {
-    if addresses.is_empty() {
+fn hosts<'a>(parent: &'a [&'a str], hosts: Vec<Host<'a>>) -> Lookup<'a> {
+    if hosts.is_empty() {
         // CoreDNS returns NXDOMAIN for a headless Service without ready endpoints.
         return Lookup::NxDomain;
     }
-    Lookup::Addresses(addresses)
+    Lookup::Hosts(Hosts { parent, hosts })
 }
 
-fn is(label: &str, name: &str) -> bool {
-    label.strip_prefix('_') == Some(name)
+fn without_ports<'a>(address: IpAddr) -> Host<'a> {
+    Host {
+        label: None,
+        address,
+        ports: &[],
+    }
+}
+
+/// Removes the underscore before the name of a port or a protocol. It is optional.
+fn bare(label: &str) -> &str {
+    label.strip_prefix('_').unwrap_or(label)
 }
 
 fn undashed(label: &str) -> Option<IpAddr> {
@@ -212,7 +217,7 @@ mod tests {
 
     #[test]
     fn addresses_survive_being_written_as_labels() {
-        for text in ["10.0.0.1", "fd00::1", "::1"] {
+        for text in ["10.0.0.1", "fd00::1", "::1", "fd00::"] {
             let address = text.parse().expect("an address");
             assert_eq!(undashed(&dashed(address)), Some(address), "{text}");
         }

@@ -1,18 +1,18 @@
 //! Parses a query and builds its response.
 
+use super::encoding::encode;
 use super::lookup::Lookup;
+use super::records::{add_records, alias, authority, full_name, record};
 use super::zone::DnsZone;
 use hickory_proto::op::{Edns, Message, MessageType, OpCode, Query, ResponseCode};
-use hickory_proto::rr::rdata::{A, AAAA, CNAME, PTR, SOA, SRV, TXT};
-use hickory_proto::rr::{DNSClass, Name, RData, Record, RecordType};
-use std::net::IpAddr;
+use hickory_proto::rr::{DNSClass, RecordType};
 
-/// The TTL of all records in seconds, as in CoreDNS.
-const TTL: u32 = 5;
+/// The longest chain of ExternalName Services that is followed, as in CoreDNS.
+const MAX_ALIASES: usize = 11;
 /// The largest UDP response that we send or accept: a size that is never fragmented.
 pub const MAX_UDP_MESSAGE: u16 = 1232;
 /// The largest UDP response for a client without EDNS.
-const PLAIN_UDP_MESSAGE: usize = 512;
+const PLAIN_UDP_MESSAGE: u16 = 512;
 
 /// How to handle a query.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -38,44 +38,112 @@ pub fn respond(zone: &DnsZone, query: &[u8], over_udp: bool) -> DnsOutcome {
         return DnsOutcome::Ignore;
     }
     let mut reply = reply_to(&request);
-    let [question] = request.queries.as_slice() else {
-        return finish(reply, ResponseCode::FormErr, &request, over_udp);
+    let question = match question(&request) {
+        Ok(question) => question,
+        Err(code) => {
+            reply.metadata.response_code = code;
+            return finish(reply, &request, over_udp);
+        }
     };
-    if request.metadata.op_code != OpCode::Query || question.query_class() != DNSClass::IN {
-        return finish(reply, ResponseCode::NotImp, &request, over_udp);
-    }
     let text = question.name().to_ascii().to_ascii_lowercase();
-    let labels: Vec<&str> = text
-        .trim_end_matches('.')
-        .split('.')
-        .filter(|label| !label.is_empty())
-        .collect();
-    let found = zone.find(&labels);
-    if found == Lookup::OutOfZone {
-        return DnsOutcome::Forward;
+    let (labels, kind) = (labels(&text), question.query_type());
+    let found = match kind {
+        RecordType::PTR => zone.find_pointer(&labels),
+        _ => zone.find(&labels),
+    };
+    match (found, kind) {
+        (Lookup::OutOfZone, _) => return DnsOutcome::Forward,
+        (_, RecordType::AXFR | RecordType::IXFR) => {
+            reply.metadata.response_code = ResponseCode::Refused;
+            return finish(reply, &request, over_udp);
+        }
+        (Lookup::NxDomain, _) => reply.metadata.response_code = ResponseCode::NXDomain,
+        (Lookup::Alias(target), RecordType::A | RecordType::AAAA) => {
+            if let Some(outside) = follow(zone, &mut reply, question, target) {
+                return chase(reply, outside);
+            }
+        }
+        (found, _) => add_records(&mut reply, zone, question, &found),
     }
     reply.metadata.authoritative = true;
-    if let Lookup::Alias(target) = &found {
-        return alias(zone, reply, &request, question, target, over_udp);
+    if reply.answers.is_empty() {
+        reply.add_authorities(authority(zone));
     }
-    let code = answer(&mut reply, question, &found, request.metadata.id);
-    if reply.answers.is_empty()
-        && let Some(authority) = authority(zone)
-    {
-        reply.add_authority(authority);
-    }
-    finish(reply, code, &request, over_udp)
+    finish(reply, &request, over_udp)
 }
 
-/// Appends the upstream resolver's records for a CNAME's target to `reply`. `answer` is `None` if no resolver
-/// responded.
-pub fn finish_chase(reply: &[u8], answer: Option<&[u8]>) -> Vec<u8> {
-    let (Ok(mut whole), Some(Ok(answer))) = (Message::from_vec(reply), answer.map(Message::from_vec)) else {
-        return reply.to_vec();
+/// Returns the request's question, or the code with which the request is rejected.
+fn question(request: &Message) -> Result<&Query, ResponseCode> {
+    if request.metadata.op_code != OpCode::Query {
+        return Err(ResponseCode::NotImp);
+    }
+    let [question] = request.queries.as_slice() else {
+        return Err(ResponseCode::FormErr);
     };
-    whole.add_answers(answer.answers);
-    whole.metadata.response_code = answer.metadata.response_code;
-    whole.to_vec().unwrap_or_else(|_| reply.to_vec())
+    if question.query_class() != DNSClass::IN {
+        return Err(ResponseCode::Refused);
+    }
+    match &request.edns {
+        Some(edns) if edns.version() != 0 => Err(ResponseCode::BADVERS),
+        _ => Ok(question),
+    }
+}
+
+fn labels(name: &str) -> Vec<&str> {
+    name.split('.').filter(|label| !label.is_empty()).collect()
+}
+
+/// Adds the chain of CNAME records that begins with `target`, and the addresses at its end. If the chain leaves the
+/// cluster, returns the question for the upstream resolvers. A chain that ends without addresses adds nothing.
+fn follow(zone: &DnsZone, reply: &mut Message, question: &Query, target: &str) -> Option<Query> {
+    let (mut question, mut target) = (question.clone(), target.to_ascii_lowercase());
+    for length in 1..=MAX_ALIASES {
+        let Some(name) = full_name(&target) else { break };
+        reply.add_answer(record(question.name(), alias(name.clone())));
+        question.set_name(name);
+        target = match zone.find(&labels(&target)) {
+            Lookup::OutOfZone => return Some(question),
+            Lookup::Alias(next) => next.to_ascii_lowercase(),
+            found => {
+                add_records(reply, zone, &question, &found);
+                if reply.answers.len() > length {
+                    return None;
+                }
+                break;
+            }
+        };
+    }
+    reply.answers.clear();
+    None
+}
+
+fn chase(mut reply: Message, question: Query) -> DnsOutcome {
+    reply.metadata.authoritative = true;
+    let mut query = Message::new(reply.metadata.id, MessageType::Query, OpCode::Query);
+    query.metadata.recursion_desired = true;
+    query.edns.clone_from(&reply.edns);
+    query.add_query(question);
+    match (query.to_vec(), reply.to_vec()) {
+        (Ok(query), Ok(reply)) => DnsOutcome::Chase { query, reply },
+        _ => DnsOutcome::Ignore,
+    }
+}
+
+/// Builds the response to `query` from `reply` and the upstream resolver's `answer` for the CNAME's target. Returns
+/// `None` if the resolver has failed.
+pub fn finish_chase(query: &[u8], reply: &[u8], answer: &[u8], over_udp: bool) -> Option<Vec<u8>> {
+    let [request, reply, answer] = [query, reply, answer].map(|bytes| Message::from_vec(bytes).ok());
+    let (mut reply, answer) = (reply?, answer?);
+    // The Service exists even if its target doesn't. After NXDOMAIN, clients would try their next search domain.
+    if !matches!(
+        answer.metadata.response_code,
+        ResponseCode::NoError | ResponseCode::NXDomain
+    ) {
+        return None;
+    }
+    reply.metadata.truncation = answer.metadata.truncation;
+    reply.add_answers(answer.answers);
+    encode(reply, size_limit(&request?, over_udp))
 }
 
 /// Builds a SERVFAIL response to `query`.
@@ -104,156 +172,30 @@ fn malformed(query: &[u8]) -> DnsOutcome {
 fn reply_to(request: &Message) -> Message {
     let mut reply = Message::response(request.metadata.id, request.metadata.op_code);
     reply.metadata.recursion_desired = request.metadata.recursion_desired;
+    reply.metadata.checking_disabled = request.metadata.checking_disabled;
     reply.metadata.recursion_available = true;
     for question in &request.queries {
         reply.add_query(question.clone());
     }
-    if request.edns.is_some() {
+    if let Some(requested) = &request.edns {
         let mut edns = Edns::new();
         edns.set_max_payload(MAX_UDP_MESSAGE);
+        edns.set_dnssec_ok(requested.flags().dnssec_ok);
         reply.set_edns(edns);
     }
     reply
 }
 
-fn finish(mut reply: Message, code: ResponseCode, request: &Message, over_udp: bool) -> DnsOutcome {
-    reply.metadata.response_code = code;
-    let Ok(mut bytes) = reply.to_vec() else {
-        return DnsOutcome::Ignore;
-    };
-    if over_udp {
-        let takes = request.edns.as_ref().map_or(PLAIN_UDP_MESSAGE, |edns| {
-            usize::from(edns.max_payload().min(MAX_UDP_MESSAGE)).max(PLAIN_UDP_MESSAGE)
-        });
-        if bytes.len() > takes {
-            // The response is empty and marked as truncated, so that the client repeats the query over TCP.
-            let mut short = reply.truncate();
-            short.metadata.truncation = true;
-            match short.to_vec() {
-                Ok(short) => bytes = short,
-                Err(_) => return DnsOutcome::Ignore,
-            }
-        }
-    }
-    DnsOutcome::Reply(bytes)
+fn finish(reply: Message, request: &Message, over_udp: bool) -> DnsOutcome {
+    encode(reply, size_limit(request, over_udp)).map_or(DnsOutcome::Ignore, DnsOutcome::Reply)
 }
 
-fn answer(reply: &mut Message, question: &Query, found: &Lookup, id: u16) -> ResponseCode {
-    let (name, kind) = (question.name(), question.query_type());
-    let mut answers: Vec<Record> = Vec::new();
-    let mut extra: Vec<Record> = Vec::new();
-    match found {
-        Lookup::Addresses(addresses) => {
-            answers.extend(
-                addresses
-                    .iter()
-                    .filter_map(|address| address_record(name, *address, kind)),
-            );
-        }
-        Lookup::Text(text) if matches!(kind, RecordType::TXT | RecordType::ANY) => {
-            answers.push(Record::from_rdata(
-                name.clone(),
-                TTL,
-                RData::TXT(TXT::new(vec![text.clone()])),
-            ));
-        }
-        Lookup::Names(names) if matches!(kind, RecordType::PTR | RecordType::ANY) => {
-            let targets = names.iter().filter_map(|target| full_name(target));
-            answers
-                .extend(targets.map(|target| Record::from_rdata(name.clone(), TTL, RData::PTR(PTR(target)))));
-        }
-        Lookup::Locations(locations) if matches!(kind, RecordType::SRV | RecordType::ANY) => {
-            // All targets get an equal share of a total weight of 100, as in CoreDNS.
-            let weight = u16::try_from(100 / locations.len().max(1)).unwrap_or(1).max(1);
-            for location in locations {
-                let Some(target) = full_name(&location.target) else {
-                    continue;
-                };
-                for address in &location.addresses {
-                    extra.extend(address_record(&target, *address, RecordType::ANY));
-                }
-                let data = RData::SRV(SRV::new(0, weight, location.port, target));
-                answers.push(Record::from_rdata(name.clone(), TTL, data));
-            }
-        }
-        Lookup::NxDomain => return ResponseCode::NXDomain,
-        _ => {}
+fn size_limit(request: &Message, over_udp: bool) -> u16 {
+    match &request.edns {
+        _ if !over_udp => u16::MAX,
+        Some(edns) => edns.max_payload().clamp(PLAIN_UDP_MESSAGE, MAX_UDP_MESSAGE),
+        None => PLAIN_UDP_MESSAGE,
     }
-    // Rotate the records for each query, because most clients use only the first.
-    if !answers.is_empty() {
-        let first = usize::from(id) % answers.len();
-        answers.rotate_left(first);
-    }
-    reply.add_answers(answers);
-    reply.add_additionals(extra);
-    ResponseCode::NoError
-}
-
-fn alias(
-    zone: &DnsZone,
-    mut reply: Message,
-    request: &Message,
-    question: &Query,
-    target: &str,
-    over_udp: bool,
-) -> DnsOutcome {
-    let Some(target_name) = full_name(target) else {
-        return finish(reply, ResponseCode::ServFail, request, over_udp);
-    };
-    let data = RData::CNAME(CNAME(target_name.clone()));
-    reply.add_answer(Record::from_rdata(question.name().clone(), TTL, data));
-    if question.query_type() == RecordType::CNAME {
-        return finish(reply, ResponseCode::NoError, request, over_udp);
-    }
-    let text = target.trim_end_matches('.').to_ascii_lowercase();
-    let labels: Vec<&str> = text.split('.').collect();
-    match zone.find(&labels) {
-        Lookup::OutOfZone => {}
-        // A CNAME that points to another CNAME isn't followed further, because the chain could loop.
-        found => {
-            let next = Query::query(target_name, question.query_type());
-            let code = answer(&mut reply, &next, &found, request.metadata.id);
-            return finish(reply, code, request, over_udp);
-        }
-    }
-    let mut chase = Message::query();
-    chase.metadata.id = request.metadata.id;
-    chase.metadata.recursion_desired = true;
-    chase.add_query(Query::query(target_name, question.query_type()));
-    match (chase.to_vec(), reply.to_vec()) {
-        (Ok(query), Ok(reply)) => DnsOutcome::Chase { query, reply },
-        _ => DnsOutcome::Ignore,
-    }
-}
-
-fn address_record(name: &Name, address: IpAddr, kind: RecordType) -> Option<Record> {
-    let data = match (address, kind) {
-        (IpAddr::V4(address), RecordType::A | RecordType::ANY) => RData::A(A(address)),
-        (IpAddr::V6(address), RecordType::AAAA | RecordType::ANY) => RData::AAAA(AAAA(address)),
-        _ => return None,
-    };
-    Some(Record::from_rdata(name.clone(), TTL, data))
-}
-
-/// Builds the zone's SOA record, which tells resolvers how long to cache a negative response.
-fn authority(zone: &DnsZone) -> Option<Record> {
-    let domain = zone.domain.join(".");
-    let soa = SOA::new(
-        full_name(&format!("ns.dns.{domain}"))?,
-        full_name(&format!("hostmaster.{domain}"))?,
-        1,
-        7200,
-        1800,
-        86400,
-        TTL,
-    );
-    Some(Record::from_rdata(full_name(&domain)?, TTL, RData::SOA(soa)))
-}
-
-fn full_name(text: &str) -> Option<Name> {
-    let mut name = Name::from_ascii(text).ok()?;
-    name.set_fqdn(true);
-    Some(name)
 }
 
 #[cfg(test)]

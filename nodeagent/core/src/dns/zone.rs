@@ -6,6 +6,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
+/// The Service under which programs expect the cluster's DNS server.
+pub(super) const DNS_NAMESPACE: &str = "kube-system";
+pub(super) const DNS_SERVICE: &str = "kube-dns";
+
 /// The zone of one cluster. Keys are `namespace/name`.
 #[derive(Debug, Clone, Default)]
 pub struct DnsZone {
@@ -13,6 +17,8 @@ pub struct DnsZone {
     pub(super) domain: Vec<String>,
     /// The records of Services by namespace, then name.
     pub(super) services: BTreeMap<String, BTreeMap<String, ServiceRecords>>,
+    /// The records of this server. They stand in for the Service `kube-dns` if the cluster has none.
+    pub(super) server: Option<ServiceRecords>,
     slices: BTreeMap<String, SliceRecords>,
     by_service: BTreeMap<String, BTreeSet<String>>,
 }
@@ -22,6 +28,7 @@ pub(super) struct ServiceRecords {
     /// The cluster IPs. Empty for a headless Service.
     pub(super) addresses: Vec<IpAddr>,
     pub(super) external_name: Option<String>,
+    /// The sorted ports.
     pub(super) ports: Vec<PortRecord>,
 }
 
@@ -36,10 +43,11 @@ pub(super) struct PortRecord {
 #[derive(Debug, Clone, Default)]
 struct SliceRecords {
     service: String,
+    /// The ready endpoints, sorted by address.
     endpoints: Vec<EndpointRecord>,
 }
 
-/// One address of a headless Service.
+/// One address behind a Service.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct EndpointRecord {
     pub(super) address: IpAddr,
@@ -63,6 +71,22 @@ impl DnsZone {
         }
     }
 
+    /// Sets the addresses at which this zone is served.
+    #[must_use]
+    pub fn served_at(mut self, addresses: Vec<IpAddr>) -> Self {
+        let port = |(name, protocol): (&str, &str)| PortRecord {
+            name: name.to_owned(),
+            protocol: protocol.to_owned(),
+            port: 53,
+        };
+        self.server = Some(ServiceRecords {
+            addresses,
+            external_name: None,
+            ports: [("dns", "udp"), ("dns-tcp", "tcp")].map(port).into(),
+        });
+        self
+    }
+
     pub fn set_service(&mut self, key: &str, service: &Service) {
         let Some((namespace, name)) = key.split_once('/') else {
             return;
@@ -74,7 +98,7 @@ impl DnsZone {
             spec.cluster_ip.into_iter().collect()
         };
         let external = spec.type_.as_deref() == Some("ExternalName");
-        let records = ServiceRecords {
+        let mut records = ServiceRecords {
             // The cluster IP "None" of a headless Service doesn't parse and is skipped.
             addresses: addresses.iter().filter_map(|ip| ip.parse().ok()).collect(),
             external_name: spec.external_name.filter(|_| external),
@@ -85,6 +109,7 @@ impl DnsZone {
                 .filter_map(|port| port_record(port.name, port.protocol, Some(port.port)))
                 .collect(),
         };
+        records.ports.sort();
         self.services
             .entry(namespace.to_owned())
             .or_default()
@@ -180,17 +205,36 @@ impl DnsZone {
     }
 
     pub(super) fn service(&self, namespace: &str, name: &str) -> Option<&ServiceRecords> {
-        self.services.get(namespace)?.get(name)
+        let stored = self
+            .services
+            .get(namespace)
+            .and_then(|services| services.get(name));
+        let is_server = (namespace, name) == (DNS_NAMESPACE, DNS_SERVICE);
+        stored.or(self.server.as_ref().filter(|_| is_server))
+    }
+
+    /// Returns the label and the Service's key of each ready endpoint with this address.
+    pub(super) fn endpoints_at(&self, address: IpAddr) -> impl Iterator<Item = (&str, &str)> {
+        self.slices.values().flat_map(move |slice| {
+            let first = slice
+                .endpoints
+                .partition_point(|endpoint| endpoint.address < address);
+            let from_first = slice.endpoints[first..].iter();
+            let found = from_first.take_while(move |endpoint| endpoint.address == address);
+            found.map(|endpoint| (endpoint.label.as_str(), slice.service.as_str()))
+        })
     }
 }
 
-/// Formats an address as a DNS label, such as `10-0-0-1`.
+/// Formats an address as a DNS label, such as `10-0-0-1` or `fd00--1`. A label can't begin or end with a dash.
 pub(super) fn dashed(address: IpAddr) -> String {
-    match address {
-        IpAddr::V4(address) => address.to_string().replace('.', "-"),
-        // The address isn't abbreviated, so that no label starts or ends with a dash.
-        IpAddr::V6(address) => address.segments().map(|segment| format!("{segment:x}")).join("-"),
-    }
+    let label = address.to_string().replace(['.', ':'], "-");
+    let zero_if = |needed: bool| if needed { "0" } else { "" };
+    format!(
+        "{}{label}{}",
+        zero_if(label.starts_with('-')),
+        zero_if(label.ends_with('-'))
+    )
 }
 
 fn port_record(name: Option<String>, protocol: Option<String>, port: Option<i32>) -> Option<PortRecord> {

@@ -6,6 +6,7 @@ use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kubeclient::{Change, Changes};
 use nodeagent_core::DnsZone;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use support::panics;
 
 pub(super) async fn sync_zone(
@@ -13,6 +14,7 @@ pub(super) async fn sync_zone(
     mut services: Changes<Service>,
     mut slices: Changes<EndpointSlice>,
 ) {
+    tokio::join!(shared.services.synced(), shared.slices.synced());
     loop {
         tokio::select! {
             biased;
@@ -24,6 +26,10 @@ pub(super) async fn sync_zone(
                 Some(slice) => zone.set_slice(&key, slice),
                 None => zone.remove_slice(&key),
             }),
+            // This branch is reached only when no change is pending.
+            () = std::future::ready(()), if !shared.is_complete.load(Ordering::Relaxed) => {
+                shared.is_complete.store(true, Ordering::Release);
+            }
         }
     }
 }

@@ -45,6 +45,7 @@ async fn world(upstreams: Vec<SocketAddr>) -> World {
     let (services, slices) = (Writer::default(), Writer::default());
     let shared = Arc::new(Shared {
         zone: RwLock::new(DnsZone::new("cluster.local")),
+        is_complete: false.into(),
         services: services.store().clone(),
         slices: slices.store().clone(),
         upstream: Upstream::new(upstreams, Vec::new(), &env),
