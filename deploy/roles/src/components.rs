@@ -61,7 +61,9 @@ pub async fn apiserver(
 fn more_metrics(options: &ApiServer, metrics: Registry, backup_metrics: fn() -> String) -> MoreMetrics {
     let pki = Pki::new(&options.keys.pki);
     Arc::new(move || {
-        let text = TextEncoder::new().encode_to_string(&metrics.gather());
+        // The default registry has the metrics of the process and of its API clients.
+        let families = [metrics.gather(), prometheus::gather()].concat();
+        let text = TextEncoder::new().encode_to_string(&families);
         certificate::ends(&pki) + &backup_metrics() + &text.unwrap_or_default()
     })
 }
