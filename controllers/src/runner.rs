@@ -7,7 +7,7 @@
 //!   and every write is fenced.
 //! - A new leader makes its first plan from caches that show everything that previous leaders wrote: each
 //!   kind is listed again after the lease was acquired.
-//! - A conflict isn't an error. It means that the plan was outdated, and the key is requeued.
+//! - A conflict means that the plan was outdated, and the key is requeued. It is only a warning if it lasts.
 //! - Everything that is logged while a key is processed has the span `sync`, with the controller and the key.
 //! - A panic aborts only one plan, or the mapping of one change to keys. The plan is retried with backoff.
 

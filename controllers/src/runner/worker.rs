@@ -82,6 +82,11 @@ impl Runner {
 
     /// Processes keys until the future is dropped.
     pub(crate) async fn run(&self, fence: Fence) {
+        let meters = self
+            .metrics
+            .as_ref()
+            .map(|all| all.of_queue(self.controller.name()));
+        let _measured = meters.map(|meters| self.queue.measure(meters));
         let workers = (0..self.controller.workers()).map(|_| async {
             while let Some(work) = self.queue.next().await {
                 // Skip an object that was only partly deserialized: a plan would treat the missing fields as unset.
@@ -95,7 +100,7 @@ impl Runner {
                     tracing::error_span!("sync", controller = self.controller.name(), key = %work.key());
                 self.work(work, &fence).instrument(span).await;
                 if let Some(metrics) = &self.metrics {
-                    metrics.processed(self.controller.name(), began.elapsed(), self.queue.len());
+                    metrics.processed(self.controller.name(), began.elapsed());
                 }
                 // Yield, because a plan without requests never awaits, and this thread may also run the store
                 // and API server.
@@ -118,12 +123,6 @@ impl Runner {
                     None => work.succeeded(),
                 };
             }
-            Ok(Err(AttemptError::Executing(ExecuteError::Stale(reason)))) => {
-                tracing::debug!(
-                    reason,
-                    "an object changed during reconciliation; requeuing the key"
-                );
-            }
             Ok(Err(error)) => self.record_failure(key, &error),
             Err(error) => tracing::error!(%error, "failed to reconcile an object; retrying"),
         }
@@ -136,7 +135,10 @@ impl Runner {
             since: Instant::now(),
             last_write: None,
         });
-        if let AttemptError::Executing(error) = error {
+        // A conflict is logged if it lasts, but it isn't a rejection that plans should report in a status.
+        if let AttemptError::Executing(error) = error
+            && !matches!(error, ExecuteError::Stale(_))
+        {
             failures.last_write = Some(error.to_string());
         }
         let error = error as &dyn std::error::Error;

@@ -33,7 +33,7 @@ pub use degraded::Degraded;
 pub use election::{LeaderElection, LeaderElectionConfig, Leadership, LeadershipLost, LeaseRecord};
 pub use events::{EventKind, EventRecorder};
 pub use informer::{Change, Changes, Informer, ObjectKey, Store, Writer, object_key};
-pub use queue::{Processing, Queue};
+pub use queue::{Measured, Processing, Queue, QueueMeters};
 pub use request_error::RequestError;
 pub use servers::Servers;
 pub use term::add_fence;

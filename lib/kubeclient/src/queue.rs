@@ -6,6 +6,8 @@
 //! - If a worker drops a key without finishing it, the key is queued again.
 
 use parking_lot::{Mutex, MutexGuard};
+use prometheus::{Histogram, IntCounter, IntGauge};
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,14 +33,37 @@ struct State<T> {
     ready: VecDeque<T>,
     /// The time at which the first key in `ready` reached the front.
     first_since: Instant,
-    /// All keys that need work: those in `ready`, and those that wait until work on the same key ends.
-    dirty: BTreeSet<T>,
+    /// All keys that need work: those in `ready`, and those that wait until work on the same key ends. Each has
+    /// the time at which it was added.
+    dirty: BTreeMap<T, Instant>,
     processing: BTreeSet<T>,
     /// The due times of delayed keys, indexed by time and by key.
     due: BTreeSet<(Instant, T)>,
     due_at: BTreeMap<T, Instant>,
     failures: BTreeMap<T, u32>,
     closed: bool,
+    meters: Option<QueueMeters>,
+}
+
+/// The metrics that a queue updates.
+pub struct QueueMeters {
+    /// Counts the keys that were added and weren't queued yet.
+    pub adds: IntCounter,
+    /// The number of ready keys.
+    pub depth: IntGauge,
+    /// The seconds from a key's addition until a worker takes it.
+    pub waits: Histogram,
+}
+
+/// The queue updates its metrics until this guard is dropped.
+pub struct Measured<'a, T: Ord + Clone>(&'a Queue<T>);
+
+impl<T: Ord + Clone> Drop for Measured<'_, T> {
+    fn drop(&mut self) {
+        if let Some(meters) = self.0.state().meters.take() {
+            meters.depth.set(0);
+        }
+    }
 }
 
 impl<T: Ord + Clone> Clone for Queue<T> {
@@ -54,18 +79,32 @@ impl<T: Ord + Clone> Queue<T> {
             state: Mutex::new(State {
                 ready: VecDeque::new(),
                 first_since: Instant::now(),
-                dirty: BTreeSet::new(),
+                dirty: BTreeMap::new(),
                 processing: BTreeSet::new(),
                 due: BTreeSet::new(),
                 due_at: BTreeMap::new(),
                 failures: BTreeMap::new(),
                 closed: false,
+                meters: None,
             }),
             notify: Notify::new(),
             initial,
             max,
             random,
         }))
+    }
+
+    /// Starts to update `meters`. Keys that are already queued count as added now, because a standby has queued them
+    /// without working on them.
+    pub fn measure(&self, meters: QueueMeters) -> Measured<'_, T> {
+        let (mut state, now) = (self.state(), Instant::now());
+        for added in state.dirty.values_mut() {
+            *added = now;
+            meters.adds.inc();
+        }
+        state.meters = Some(meters);
+        state.report_depth();
+        Measured(self)
     }
 
     /// Adds `key` to the queue, unless it is already queued.
@@ -154,6 +193,7 @@ impl<T: Ord + Clone> Queue<T> {
         state.due.clear();
         state.due_at.clear();
         state.failures.clear();
+        state.report_depth();
     }
 
     /// Waits for the next key, which counts as being processed until the guard is dropped. Returns `None` once the
@@ -166,7 +206,10 @@ impl<T: Ord + Clone> Queue<T> {
                 state.promote(Instant::now());
                 if let Some(key) = state.ready.pop_front() {
                     state.first_since = Instant::now();
-                    state.dirty.remove(&key);
+                    if let (Some(added), Some(meters)) = (state.dirty.remove(&key), &state.meters) {
+                        meters.waits.observe(added.elapsed().as_secs_f64());
+                    }
+                    state.report_depth();
                     state.processing.insert(key.clone());
                     if !state.ready.is_empty() || !state.due.is_empty() {
                         // Wake another worker. More keys may be ready, because notifications are merged. Also, some
@@ -201,7 +244,7 @@ impl<T: Ord + Clone> Queue<T> {
     fn done(&self, key: &T) {
         let mut state = self.state();
         state.processing.remove(key);
-        if state.dirty.contains(key) {
+        if state.dirty.contains_key(key) {
             state.push(key.clone());
             drop(state);
             self.0.notify.notify_one();
@@ -215,8 +258,12 @@ impl<T: Ord + Clone> Queue<T> {
 
 impl<T: Ord + Clone> State<T> {
     fn add(&mut self, key: T) {
-        if self.closed || !self.dirty.insert(key.clone()) {
-            return;
+        match self.dirty.entry(key.clone()) {
+            Entry::Vacant(entry) if !self.closed => entry.insert(Instant::now()),
+            _ => return,
+        };
+        if let Some(meters) = &self.meters {
+            meters.adds.inc();
         }
         if !self.processing.contains(&key) {
             self.push(key);
@@ -228,6 +275,15 @@ impl<T: Ord + Clone> State<T> {
             self.first_since = Instant::now();
         }
         self.ready.push_back(key);
+        self.report_depth();
+    }
+
+    fn report_depth(&self) {
+        if let Some(meters) = &self.meters {
+            meters
+                .depth
+                .set(i64::try_from(self.ready.len()).unwrap_or(i64::MAX));
+        }
     }
 
     fn promote(&mut self, now: Instant) {
@@ -294,6 +350,32 @@ mod tests {
             Duration::from_millis(100),
             Random::seeded(1),
         )
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn additions_depth_and_waits_are_measured_only_while_the_guard_lives() {
+        use prometheus::{Histogram, HistogramOpts, IntCounter, IntGauge};
+        let adds = IntCounter::new("adds", "adds").expect("a counter");
+        let depth = IntGauge::new("depth", "depth").expect("a gauge");
+        let waits = Histogram::with_opts(HistogramOpts::new("waits", "waits")).expect("a histogram");
+        let queue = queue();
+        queue.add("a");
+        tokio::time::advance(Duration::from_secs(100)).await;
+        let measured = queue.measure(super::QueueMeters {
+            adds: adds.clone(),
+            depth: depth.clone(),
+            waits: waits.clone(),
+        });
+        for key in ["a", "b", "b"] {
+            queue.add(key);
+        }
+        assert_eq!((adds.get(), depth.get()), (2, 2));
+        tokio::time::advance(Duration::from_secs(3)).await;
+        queue.next().await.expect("a key").succeeded();
+        assert_eq!((depth.get(), waits.get_sample_sum()), (1, 3.0));
+        drop(measured);
+        queue.add("c");
+        assert_eq!((adds.get(), depth.get()), (2, 0));
     }
 
     #[tokio::test]

@@ -14,6 +14,7 @@
 mod channel;
 mod choice;
 mod connection;
+mod metrics;
 mod outage;
 mod prober;
 
@@ -187,7 +188,11 @@ impl Transport {
                 let request = Request::from_parts(parts, Full::new(body.clone()));
                 self.exchange(channel, &connection, request).await
             };
-            let error = match exchange.await {
+            let began = Instant::now();
+            let result = exchange.await;
+            let status = result.as_ref().ok().map(Response::status);
+            metrics::record(connection.server(), &parts.method, status, began.elapsed());
+            let error = match result {
                 Ok(response) => return Ok(self.responded(channel, &connection, &parts.uri, response)),
                 Err(error) => error,
             };
