@@ -50,6 +50,7 @@ struct Entry {
     added: Duration,
     sequence: u64,
     attempts: u32,
+    first_attempt: Option<Duration>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -67,6 +68,8 @@ pub struct Attempt {
     pub pod: Arc<PodInfo>,
     /// The number of this attempt, starting at 1.
     pub number: u32,
+    /// The time of the pod's first attempt.
+    pub first_at: Duration,
 }
 
 impl SchedulingQueue {
@@ -103,6 +106,7 @@ impl SchedulingQueue {
                 added: now,
                 sequence: self.sequence,
                 attempts: 0,
+                first_attempt: None,
             },
         );
         self.enter(&key);
@@ -134,6 +138,7 @@ impl SchedulingQueue {
         Some(Attempt {
             pod: Arc::clone(&entry.pod),
             number: entry.attempts,
+            first_at: *entry.first_attempt.get_or_insert(now),
         })
     }
 

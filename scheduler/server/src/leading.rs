@@ -8,7 +8,7 @@ pub(crate) use recovery::lead;
 
 use crate::binding::{Binder, Binding, Outcome, Written, deallocate};
 use crate::config::SchedulerConfig;
-use crate::metrics::Metrics;
+use crate::metrics::{AttemptResult, Metrics, Timing};
 use crate::pod_status::{self, StatusChange};
 use crate::progress::Progress;
 use crate::watches::Watches;
@@ -41,8 +41,8 @@ const MAX_REPORTS: usize = 32;
 /// How many pods are scheduled before pending watch events are applied.
 const DECISIONS_PER_TURN: usize = 32;
 
-/// A binding, its result, and the written device claims.
-type Bound = (Arc<Binding>, Result<(Outcome, Written), Panicked>);
+/// A binding, the timing of its attempt, its result, and the written device claims.
+type Bound = (Arc<Binding>, Timing, Result<(Outcome, Written), Panicked>);
 
 pub(crate) struct Leading {
     client: kube::Client,
@@ -200,15 +200,35 @@ impl Leading {
             if count > 1 { random.below(0..count) } else { 0 }
         });
         if let Some(metrics) = &self.metrics {
-            metrics.attempted(decision.is_ok(), began.elapsed());
+            metrics.decided(began.elapsed());
         }
+        let timing = Timing {
+            began,
+            first_began: self.started + attempt.first_at,
+            number: attempt.number,
+        };
         match decision {
-            Ok(node) => self.start_binding(pod, node, permit),
-            Err(no_fit) => self.handle_no_fit(&pod, &no_fit),
+            Ok(node) => self.start_binding(pod, node, permit, timing),
+            Err(no_fit) => {
+                self.handle_no_fit(&pod, &no_fit);
+                self.count(&pod, AttemptResult::Unschedulable, timing);
+            }
         }
     }
 
-    fn start_binding(&mut self, pod: Arc<PodInfo>, node: String, permit: OwnedSemaphorePermit) {
+    fn count(&self, pod: &PodInfo, result: AttemptResult, timing: Timing) {
+        if let Some(metrics) = &self.metrics {
+            metrics.attempted(&pod.scheduler_name, result, timing);
+        }
+    }
+
+    fn start_binding(
+        &mut self,
+        pod: Arc<PodInfo>,
+        node: String,
+        permit: OwnedSemaphorePermit,
+        timing: Timing,
+    ) {
         let info = self.cluster.node(&node);
         let volumes = info.map(|info| self.volumes.actions(&pod, &node, info));
         let devices = info.map(|info| self.cluster.devices.actions(&pod, &node, info));
@@ -239,14 +259,19 @@ impl Leading {
         self.bindings.spawn(async move {
             let bind = panics::contained("binding", binder.bind(Arc::clone(&binding), permit));
             let result = bind.instrument(span).await;
-            (binding, result)
+            (binding, timing, result)
         });
     }
 
     fn finish(&mut self, done: Result<Bound, JoinError>) -> Result<(), Panicked> {
-        if let Ok((binding, result)) = done {
+        if let Ok((binding, timing, result)) = done {
             self.suspects.current = Some(Subject::pod(&binding.pod));
             let (outcome, claims) = result?;
+            let result = match outcome {
+                Outcome::Bound => AttemptResult::Scheduled,
+                Outcome::Failed(_) | Outcome::Unknown => AttemptResult::Error,
+            };
+            self.count(&binding.pod, result, timing);
             self.record(&binding, outcome, &claims);
             self.suspects.current = None;
         }
