@@ -192,13 +192,15 @@ async fn sync_api_services(state: &State) -> Result<(), ApiError> {
                 Err(error) => tracing::warn!(%error, "failed to refresh the front proxy's CA"),
             }
         }
-        let remotes: Vec<Remote> = cache
-            .list(&Filter::default())
-            .0
-            .iter()
-            .filter_map(|entry| Remote::from_api_service(&entry.shared()))
-            .collect();
-        check_all(state, remotes).await?;
+        let (mut remotes, mut locals) = (Vec::new(), Vec::new());
+        for entry in cache.list(&Filter::default()).0.iter() {
+            let object = entry.shared();
+            match Remote::from_api_service(&object) {
+                Some(remote) => remotes.push(remote),
+                None => locals.push(tree::name(&object).to_owned()),
+            }
+        }
+        check_all(state, remotes, locals).await?;
         tokio::select! {
             change = changes.recv() => if change.is_none() {
                 return Ok(());
@@ -209,8 +211,9 @@ async fn sync_api_services(state: &State) -> Result<(), ApiError> {
     }
 }
 
-/// Checks all aggregated servers and updates the registry with their resources.
-async fn check_all(state: &State, remotes: Vec<Remote>) -> Result<(), ApiError> {
+/// Checks all aggregated servers and updates the registry with their resources. `locals` are the names of the
+/// APIServices that this server serves itself.
+async fn check_all(state: &State, remotes: Vec<Remote>, locals: Vec<String>) -> Result<(), ApiError> {
     let checks = futures::future::join_all(remotes.into_iter().map(|mut remote| async move {
         let result = availability::discover(state, &remote).await;
         if let Err(error) = availability::write_condition(state, &remote.name, &result).await {
@@ -220,13 +223,20 @@ async fn check_all(state: &State, remotes: Vec<Remote>) -> Result<(), ApiError> 
             .as_ref()
             .err()
             .map(|unavailable| unavailable.message.clone());
-        (remote, result.ok())
+        (remote, result)
     }));
+    let checks = checks.await;
+    let reasons = checks.iter().map(|(remote, result)| {
+        let reason = result.as_ref().err().map(|unavailable| unavailable.reason);
+        (remote.name.clone(), reason)
+    });
+    let locals = locals.into_iter().map(|name| (name, None));
+    state.aggregation.availability.record(reasons.chain(locals));
     let mut known = BTreeMap::new();
     let mut found: BTreeMap<GroupVersion, Option<Vec<Resource>>> = BTreeMap::new();
-    for (remote, resources) in checks.await {
+    for (remote, resources) in checks {
         let key = (remote.group.clone(), remote.version.clone());
-        found.insert(key.clone(), resources);
+        found.insert(key.clone(), resources.ok());
         known.insert(key, remote);
     }
     // The built-in `metrics.k8s.io` needs a client certificate for the node agents.

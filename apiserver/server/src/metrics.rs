@@ -1,9 +1,14 @@
 //! Request counts and durations in the Prometheus text format, under upstream's names
 //! (`apiserver/pkg/endpoints/metrics/metrics.go`, Kubernetes 1.36).
 
+pub(crate) mod delays;
+
 use crate::prometheus::{Histogram, declare, gauge, sample};
 use apiserver_core::{Registry, RequestInfo};
+use delays::Delays;
+use jiff::SignedDuration;
 use parking_lot::Mutex;
+use serde_json::Value;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -12,6 +17,26 @@ use std::time::Duration;
 const BUCKETS: [f64; 23] = [
     0.005, 0.025, 0.05, 0.1, 0.2, 0.4, 0.6, 0.8, 1.0, 1.25, 1.5, 2.0, 3.0, 4.0, 5.0, 6.0, 8.0, 10.0, 15.0,
     20.0, 30.0, 45.0, 60.0,
+];
+
+/// The buckets of the service level indicator begin at 50 ms.
+const SLI_BUCKETS: &[f64] = BUCKETS.split_at(2).1;
+/// The buckets for the remaining lifetime of client certificates: up to 30 minutes, and so on up to 360 days.
+const LIFETIME_BUCKETS: [f64; 14] = [
+    0.0,
+    1800.0,
+    3600.0,
+    7200.0,
+    21_600.0,
+    43_200.0,
+    86_400.0,
+    172_800.0,
+    345_600.0,
+    604_800.0,
+    2_592_000.0,
+    7_776_000.0,
+    15_552_000.0,
+    31_104_000.0,
 ];
 
 /// Additional text for `/metrics`, generated for each scrape.
@@ -108,10 +133,53 @@ impl std::fmt::Display for Label {
     }
 }
 
+/// What is recorded about the requests with one label.
+#[derive(Clone)]
+struct Series {
+    /// The numbers of requests, by status code.
+    responses: BTreeMap<u16, u64>,
+    /// The numbers of requests that the server rejected or ended to protect itself, by status code.
+    terminations: BTreeMap<u16, u64>,
+    durations: Histogram,
+    /// The durations without the time that the server isn't responsible for.
+    sli_durations: Histogram,
+}
+
+impl Series {
+    fn new() -> Self {
+        Self {
+            responses: BTreeMap::new(),
+            terminations: BTreeMap::new(),
+            durations: Histogram::new(&BUCKETS),
+            sli_durations: Histogram::new(SLI_BUCKETS),
+        }
+    }
+
+    fn observe(&mut self, label: &Label, code: u16, took: Duration, delays: Delays) {
+        *self.responses.entry(code).or_default() += 1;
+        if delays.was_terminated {
+            *self.terminations.entry(code).or_default() += 1;
+        }
+        if label.verb != "WATCH" {
+            self.durations.observe(took.as_secs_f64());
+            let own = took.saturating_sub(delays.total());
+            self.sli_durations.observe(own.as_secs_f64());
+        }
+    }
+}
+
+struct Lifetimes(Mutex<Histogram>);
+
+impl Default for Lifetimes {
+    fn default() -> Self {
+        Self(Mutex::new(Histogram::new(&LIFETIME_BUCKETS)))
+    }
+}
+
 #[derive(Default)]
 pub(crate) struct Metrics {
-    requests: Mutex<BTreeMap<(Label, u16), u64>>,
-    durations: Mutex<BTreeMap<Label, Histogram>>,
+    requests: Mutex<BTreeMap<Label, Series>>,
+    certificates: Lifetimes,
     /// The numbers of read, write and long-running requests in flight.
     reading: AtomicI64,
     writing: AtomicI64,
@@ -138,29 +206,61 @@ impl Metrics {
         InFlightGuard(gauge)
     }
 
-    pub(crate) fn observe(&self, label: &Label, code: u16, took: Duration) {
-        *self.requests.lock().entry((label.clone(), code)).or_default() += 1;
-        if label.verb == "WATCH" {
-            return;
+    pub(crate) fn observe(&self, label: &Label, code: u16, took: Duration, delays: Delays) {
+        let mut requests = self.requests.lock();
+        // Look the label up first, so that it is copied only for its first request.
+        match requests.get_mut(label) {
+            Some(series) => series.observe(label, code, took, delays),
+            None => {
+                let series = requests.entry(label.clone()).or_insert_with(Series::new);
+                series.observe(label, code, took, delays);
+            }
         }
-        let mut durations = self.durations.lock();
-        let histogram = durations
-            .entry(label.clone())
-            .or_insert_with(|| Histogram::new(&BUCKETS));
-        histogram.observe(took.as_secs_f64());
+    }
+
+    /// Records the remaining lifetime of the client certificate of a request.
+    pub(crate) fn observe_certificate(&self, left: SignedDuration) {
+        self.certificates.0.lock().observe(left.as_secs_f64());
+    }
+
+    fn write_requests(&self, text: &mut String) {
+        type Counts = fn(&Series) -> &BTreeMap<u16, u64>;
+        type Durations = fn(&Series) -> &Histogram;
+        let counters: [(&str, Counts); 2] = [
+            ("apiserver_request_total", |series| &series.responses),
+            ("apiserver_request_terminations_total", |series| {
+                &series.terminations
+            }),
+        ];
+        let histograms: [(&str, Durations); 2] = [
+            ("apiserver_request_duration_seconds", |series| &series.durations),
+            ("apiserver_request_sli_duration_seconds", |series| {
+                &series.sli_durations
+            }),
+        ];
+        // Format a copy, because every request needs the lock.
+        let requests = self.requests.lock().clone();
+        for (name, counts) in counters {
+            declare(text, name, "counter");
+            for (label, series) in &requests {
+                for (code, count) in counts(series) {
+                    sample(text, name, &format!("{label},code=\"{code}\""), count);
+                }
+            }
+        }
+        for (name, durations) in histograms {
+            declare(text, name, "histogram");
+            for (label, series) in requests.iter().filter(|(label, _)| label.verb != "WATCH") {
+                durations(series).write(text, name, &label.to_string());
+            }
+        }
     }
 
     pub(crate) fn write(&self, text: &mut String) {
-        let name = "apiserver_request_total";
-        declare(text, name, "counter");
-        for ((label, code), count) in self.requests.lock().iter() {
-            sample(text, name, &format!("{label},code=\"{code}\""), count);
-        }
-        let name = "apiserver_request_duration_seconds";
+        self.write_requests(text);
+        let name = "apiserver_client_certificate_expiration_seconds";
         declare(text, name, "histogram");
-        for (label, histogram) in self.durations.lock().iter() {
-            histogram.write(text, name, &label.to_string());
-        }
+        self.certificates.0.lock().write(text, name, "");
         let now = |gauge: &AtomicI64| gauge.load(Ordering::Relaxed);
         let name = "apiserver_current_inflight_requests";
         declare(text, name, "gauge");
@@ -170,11 +270,60 @@ impl Metrics {
     }
 }
 
+/// Writes `kubernetes_build_info`, whose labels are the fields of the document at `/version`.
+pub(crate) fn write_build_info(text: &mut String, version: &Value) {
+    let labels = [
+        ("build_date", "buildDate"),
+        ("compiler", "compiler"),
+        ("git_commit", "gitCommit"),
+        ("git_tree_state", "gitTreeState"),
+        ("git_version", "gitVersion"),
+        ("major", "major"),
+        ("minor", "minor"),
+        ("platform", "platform"),
+    ];
+    let labels =
+        labels.map(|(label, field)| format!("{label}={:?}", version[field].as_str().unwrap_or_default()));
+    declare(text, "kubernetes_build_info", "gauge");
+    sample(text, "kubernetes_build_info", &labels.join(","), 1);
+}
+
 #[cfg(test)]
 mod tests {
-    use super::{Label, Metrics};
+    use super::{Label, Metrics, delays};
     use apiserver_core::{Registry, RequestInfo};
     use std::time::Duration;
+
+    #[tokio::test]
+    async fn the_sli_leaves_out_queues_and_webhooks_and_a_timeout_counts_as_a_termination() {
+        let seconds = Duration::from_secs;
+        let ((), delays) = delays::track(async {
+            delays::queued(seconds(1));
+            for took in [2, 3] {
+                delays::mutating_webhook(seconds(took));
+                delays::validating_webhook(seconds(took));
+            }
+            delays::terminated();
+        })
+        .await;
+        let metrics = Metrics::default();
+        metrics.observe(&Label::default(), 504, seconds(10), delays);
+        metrics.observe_certificate(jiff::SignedDuration::from_hours(25));
+        let mut text = String::new();
+        metrics.write(&mut text);
+        let value = |start: &str| {
+            text.lines()
+                .find(|line| line.starts_with(start))?
+                .rsplit(' ')
+                .next()
+        };
+        assert_eq!(value("apiserver_request_duration_seconds_sum"), Some("10"));
+        assert_eq!(value("apiserver_request_sli_duration_seconds_sum"), Some("1"));
+        assert_eq!(value("apiserver_request_terminations_total"), Some("1"));
+        let bucket = "apiserver_client_certificate_expiration_seconds_bucket";
+        assert_eq!(value(&format!("{bucket}{{le=\"86400\"}}")), Some("0"));
+        assert_eq!(value(&format!("{bucket}{{le=\"172800\"}}")), Some("1"));
+    }
 
     #[test]
     fn dashboards_written_for_upstream_find_their_metrics() {
@@ -188,11 +337,13 @@ mod tests {
             &Label::from_request(&info, false, &registry),
             200,
             Duration::from_millis(30),
+            delays::Delays::default(),
         );
         metrics.observe(
             &Label::from_request(&unknown, false, &registry),
             404,
             Duration::from_millis(30),
+            delays::Delays::default(),
         );
         let mut text = String::new();
         metrics.write(&mut text);

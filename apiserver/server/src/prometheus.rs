@@ -9,7 +9,10 @@ pub(crate) fn declare(text: &mut String, name: &str, kind: &str) {
 
 /// Writes one sample. `labels` has the form `a="1",b="2"`.
 pub(crate) fn sample(text: &mut String, name: &str, labels: &str, value: impl Display) {
-    *text += &format!("{name}{{{labels}}} {value}\n");
+    *text += &match labels {
+        "" => format!("{name} {value}\n"),
+        _ => format!("{name}{{{labels}}} {value}\n"),
+    };
 }
 
 /// Returns the text of a gauge without labels.
@@ -17,6 +20,7 @@ pub(crate) fn gauge(name: &str, value: impl Display) -> String {
     format!("# TYPE {name} gauge\n{name} {value}\n")
 }
 
+#[derive(Clone)]
 pub(crate) struct Histogram {
     /// The upper bound of each bucket, and the number of observations up to that bound.
     buckets: Vec<(f64, u64)>,
@@ -43,10 +47,11 @@ impl Histogram {
 
     pub(crate) fn write(&self, text: &mut String, name: &str, labels: &str) {
         let bucket = format!("{name}_bucket");
+        let comma = if labels.is_empty() { "" } else { "," };
         for (bound, count) in &self.buckets {
-            sample(text, &bucket, &format!("{labels},le=\"{bound}\""), count);
+            sample(text, &bucket, &format!("{labels}{comma}le=\"{bound}\""), count);
         }
-        sample(text, &bucket, &format!("{labels},le=\"+Inf\""), self.count);
+        sample(text, &bucket, &format!("{labels}{comma}le=\"+Inf\""), self.count);
         sample(text, &format!("{name}_sum"), labels, self.sum);
         sample(text, &format!("{name}_count"), labels, self.count);
     }

@@ -10,7 +10,7 @@ use crate::flow_control::{FlowController, Seat};
 use crate::health::Health;
 use crate::http::{Handler, Peer, Response, bytes_response, compress, read_body};
 use crate::in_flight::{InFlight, Kind, Transfer};
-use crate::metrics::{Label, Metrics, MoreMetrics};
+use crate::metrics::{Label, Metrics, MoreMetrics, delays, write_build_info};
 use crate::state::State;
 use crate::user::UserInfo;
 use apiserver_core::routes::Route;
@@ -97,6 +97,10 @@ impl HandlerChain {
     async fn respond(&self, peer: Peer, request: Request<Incoming>) -> Response {
         let started = Instant::now();
         let remote = peer.remote;
+        if let Some(identity) = &peer.identity {
+            let left = identity.expires_at.duration_since(self.state.now());
+            self.metrics.observe_certificate(left);
+        }
         let (parts, body) = request.into_parts();
         let method = parts.method.clone();
         let request_headers = parts.headers.clone();
@@ -117,7 +121,7 @@ impl HandlerChain {
         // The future is boxed, because it is large and would otherwise be copied on the stack several times.
         let processed = Box::pin(self.process(peer, parts, body, &mut request_state));
         let guarded = panics::contained("request", processed);
-        let outcome = span.run(guarded).await;
+        let (outcome, delays) = delays::track(span.run(guarded)).await;
         let mut response = match outcome.map(|response| request_state.admit(response?)) {
             Ok(Ok(response)) => response,
             Ok(Err(error)) => error_response(&error, &request_headers),
@@ -145,6 +149,7 @@ impl HandlerChain {
             &request_state.label,
             response.status().as_u16(),
             started.elapsed(),
+            delays,
         );
         if span.is_recording() {
             describe(&span, &request_state, (&method, &path), response.status());
@@ -202,11 +207,15 @@ impl HandlerChain {
             false => request_timeout(query, state.config.limits.request_timeout)?,
         };
         if !long_running {
-            request_state.seat = Some(self.flow_controller.enter(&user, &info).await?);
+            let queued_at = Instant::now();
+            let seat = self.flow_controller.enter(&user, &info).await;
+            delays::queued(queued_at.elapsed());
+            request_state.seat = Some(seat.inspect_err(|_| delays::terminated())?);
         }
-        let transfer =
-            self.in_flight
-                .begin(&user, transfer_kind(&parts.method, &info), peer.hang_up.clone())?;
+        let transfer = self
+            .in_flight
+            .begin(&user, transfer_kind(&parts.method, &info), peer.hang_up.clone())
+            .inspect_err(|_| delays::terminated())?;
         parts.extensions.insert(Arc::clone(&transfer));
         request_state.transfer = Some(transfer);
         within(timeout, Box::pin(require_store(state, &info, query))).await?;
@@ -319,6 +328,8 @@ impl HandlerChain {
             "/metrics" => {
                 let mut text = String::new();
                 self.metrics.write(&mut text);
+                write_build_info(&mut text, &crate::discovery::version());
+                self.state.aggregation.availability.write_metrics(&mut text);
                 text.push_str(&crate::leaders::metrics(&self.state).await);
                 self.flow_controller.write_metrics(&mut text);
                 self.state.webhooks.metrics.render(&mut text);
@@ -393,7 +404,10 @@ async fn within<T>(
     timeout: Duration,
     work: impl Future<Output = Result<T, ApiError>>,
 ) -> Result<T, ApiError> {
-    let timed_out = |_| ApiError::timeout("request did not complete within the allotted timeout", 0);
+    let timed_out = |_| {
+        delays::terminated();
+        ApiError::timeout("request did not complete within the allotted timeout", 0)
+    };
     tokio::time::timeout(timeout, work).await.map_err(timed_out)?
 }
 

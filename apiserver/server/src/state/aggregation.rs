@@ -1,5 +1,6 @@
 //! What this replica knows about aggregated API servers.
 
+use crate::prometheus::{declare, sample};
 use parking_lot::{Mutex, RwLock};
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -13,6 +14,7 @@ use tokio::time::Instant;
 pub(crate) struct Aggregation {
     pub remotes: RwLock<Arc<BTreeMap<GroupVersion, Remote>>>,
     pub documents: Documents,
+    pub availability: Availability,
     /// The client certificate that this server presents to aggregated servers.
     pub identity: RwLock<Option<Arc<Identity>>>,
 }
@@ -64,5 +66,77 @@ impl Documents {
             Some(known) => Some(known.etag.clone()),
             None => Some(String::new()),
         }
+    }
+}
+
+/// The results of the availability checks, by the name of the APIService
+/// (`kube-aggregator/pkg/controllers/status/metrics`).
+#[derive(Default)]
+pub(crate) struct Availability(Mutex<BTreeMap<String, Outages>>);
+
+#[derive(Default)]
+struct Outages {
+    is_unavailable: bool,
+    /// How often the APIService has become unavailable, by reason.
+    counts: BTreeMap<&'static str, u64>,
+}
+
+impl Availability {
+    /// Records a round of checks. Each has the name of an APIService and, if that is unavailable, the reason.
+    /// APIServices that aren't among them are forgotten.
+    pub(crate) fn record(&self, checks: impl IntoIterator<Item = (String, Option<&'static str>)>) {
+        let mut known = self.0.lock();
+        let mut before = std::mem::take(&mut *known);
+        for (name, reason) in checks {
+            let mut outages = before.remove(&name).unwrap_or_default();
+            if let Some(reason) = reason.filter(|_| !outages.is_unavailable) {
+                *outages.counts.entry(reason).or_default() += 1;
+            }
+            outages.is_unavailable = reason.is_some();
+            known.insert(name, outages);
+        }
+    }
+
+    pub(crate) fn write_metrics(&self, text: &mut String) {
+        let known = self.0.lock();
+        let metric = "aggregator_unavailable_apiservice";
+        declare(text, metric, "gauge");
+        for (name, outages) in known.iter() {
+            sample(
+                text,
+                metric,
+                &format!("name={name:?}"),
+                u8::from(outages.is_unavailable),
+            );
+        }
+        let metric = "aggregator_unavailable_apiservice_total";
+        declare(text, metric, "counter");
+        for (name, outages) in known.iter() {
+            for (reason, count) in &outages.counts {
+                sample(text, metric, &format!("name={name:?},reason={reason:?}"), count);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn an_outage_is_counted_once_and_a_deleted_api_service_is_forgotten() {
+        let availability = super::Availability::default();
+        let after = |checks: &[Option<&'static str>]| {
+            for reason in checks {
+                availability.record([("v1.a".to_owned(), *reason)]);
+            }
+            let mut text = String::new();
+            availability.write_metrics(&mut text);
+            text
+        };
+        let down = Some("ServiceNotFound");
+        let text = after(&[down, down, None, down]);
+        assert!(text.contains(r#"apiservice{name="v1.a"} 1"#), "{text}");
+        assert!(text.contains(r#"reason="ServiceNotFound"} 2"#), "{text}");
+        availability.record([]);
+        assert!(!after(&[]).contains("v1.a"));
     }
 }

@@ -1,6 +1,7 @@
 //! Metrics of admission webhooks and policies, under upstream's names (`admission/metrics/metrics.go`,
 //! `policy/*/metrics`).
 
+use crate::metrics::delays;
 use crate::prometheus::{Histogram, declare, sample};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -44,6 +45,10 @@ pub(crate) struct Called<'a> {
 
 impl Metrics {
     pub(crate) fn called(&self, call: &Called<'_>) {
+        match call.phase {
+            Phase::Admit => delays::mutating_webhook(call.took),
+            Phase::Validating => delays::validating_webhook(call.took),
+        }
         let (name, phase, operation) = (call.webhook, call.phase.as_str(), call.operation);
         let labels = format!("name={name:?},operation={operation:?},type={phase:?}");
         let (code, rejected) = (call.code, call.rejected);
