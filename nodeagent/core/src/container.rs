@@ -17,9 +17,9 @@ pub(crate) use downward::resource_value;
 pub use environment::{EnvironmentSources, environment, service_environment};
 pub use references::{References, VolumeReferences, environment_files, references, volume_references};
 pub use resources::{
-    ClassShares, PodCgroups, QosClass, cgroup_resources, class_shares, cpu_shares, qos_class,
+    ClassShares, PodCgroups, QosClass, cgroup_resources, class_shares, cpu_shares, pod_resources, qos_class,
 };
-pub(crate) use resources::{limited, requested, saturating_sum};
+pub(crate) use resources::{has_cgroup_limit, limited, requested, saturating_sum};
 pub use security::{has_se_linux_options, has_strict_groups};
 pub use variables::expand;
 

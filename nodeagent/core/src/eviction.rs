@@ -47,8 +47,8 @@ pub struct PodDiskUse {
     pub containers: BTreeMap<String, i64>,
 }
 
-/// Returns the eviction message if the pod exceeds one of its ephemeral storage limits.
-pub fn over_limit(pod: &Pod, used: &PodDiskUse) -> Option<String> {
+/// Returns the kubelet's name for the limit and the eviction message if the pod exceeds one of its ephemeral storage limits.
+pub fn over_limit(pod: &Pod, used: &PodDiskUse) -> Option<(&'static str, String)> {
     let spec = pod.spec.as_ref().filter(|_| !is_critical(pod))?;
     for volume in spec.volumes.iter().flatten() {
         let empty = volume.empty_dir.as_ref();
@@ -60,8 +60,9 @@ pub fn over_limit(pod: &Pod, used: &PodDiskUse) -> Option<String> {
             && *used > limit
         {
             let limit = empty.and_then(|e| e.size_limit.clone()).unwrap_or_default().0;
-            return Some(format!(
-                "Usage of EmptyDir volume \"{name}\" exceeds the limit \"{limit}\". "
+            return Some((
+                "emptydirfs.limit",
+                format!("Usage of EmptyDir volume \"{name}\" exceeds the limit \"{limit}\". "),
             ));
         }
     }
@@ -71,8 +72,9 @@ pub fn over_limit(pod: &Pod, used: &PodDiskUse) -> Option<String> {
     };
     let total = saturating_sum(limits().map(|(_, limit)| limit));
     if total > 0 && used.total > total {
-        return Some(format!(
-            "Pod ephemeral local storage usage exceeds the total limit of containers {total}. "
+        return Some((
+            "ephemeralpodfs.limit",
+            format!("Pod ephemeral local storage usage exceeds the total limit of containers {total}. "),
         ));
     }
     let mut over = limits().filter(|(name, limit)| {
@@ -80,8 +82,9 @@ pub fn over_limit(pod: &Pod, used: &PodDiskUse) -> Option<String> {
         *limit > 0 && used.is_some_and(|used| used > limit)
     });
     let (name, limit) = over.next()?;
-    Some(format!(
-        "Container {name} exceeded its local ephemeral storage limit \"{limit}\". "
+    Some((
+        "ephemeralcontainerfs.limit",
+        format!("Container {name} exceeded its local ephemeral storage limit \"{limit}\". "),
     ))
 }
 
@@ -178,8 +181,8 @@ mod tests {
             over_limit(&pod, &used)
         };
         assert_eq!(over(1 << 20, 1 << 20), None);
-        assert!(over(1 << 20, (1 << 20) + 1).is_some_and(|text| text.contains("work")));
-        assert!(over(3 << 20, 0).is_some_and(|text| text.contains("total limit")));
+        assert!(over(1 << 20, (1 << 20) + 1).is_some_and(|(_, text)| text.contains("work")));
+        assert!(over(3 << 20, 0).is_some_and(|(_, text)| text.contains("total limit")));
     }
 
     /// A container can't use what another one leaves of its request.
@@ -196,7 +199,9 @@ mod tests {
             containers: [("small".to_owned(), 2 << 20), ("large".to_owned(), 1 << 20)].into(),
             ..PodDiskUse::default()
         };
-        assert!(over_limit(&pod, &used).is_some_and(|text| text.starts_with("Container small exceeded")));
+        assert!(
+            over_limit(&pod, &used).is_some_and(|(_, text)| text.starts_with("Container small exceeded"))
+        );
         pod.spec.as_mut().expect("a spec").priority = Some(2_000_001_000);
         assert_eq!(over_limit(&pod, &used), None, "critical pods stay");
     }

@@ -51,7 +51,7 @@ pub use container::{
     ClassShares, ConfigError, EnvironmentSources, NodeInfo, PodCgroups, QosClass, References, VolumePaths,
     VolumeReferences, cgroup_resources, class_shares, container_config, cpu_shares, environment,
     environment_files, expand, field_value, has_se_linux_options, has_strict_groups, linux_resources,
-    qos_class, references, sandbox_config, service_environment, volume_references,
+    pod_resources, qos_class, references, sandbox_config, service_environment, volume_references,
 };
 pub use cri_log::{LogLine, LogOptions, LogSelector, parse_line, parse_stream, tail_offset};
 pub use csi::{CsiRecord, CsiVolume};
@@ -114,5 +114,5 @@ pub use settings::{Headroom, NodeResources, SettingError, Signal, Thresholds, no
 pub use status::{StatusInputs, is_own_condition};
 pub use volumes::{
     BindingError, FileEntry, MountedVolume, NfsShare, TokenProjection, VolumeError, VolumePlan, VolumeTable,
-    check_binding, expanded, growth, volume_plan,
+    check_binding, claim_name, expanded, growth, volume_plan,
 };

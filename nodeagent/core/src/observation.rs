@@ -1,6 +1,7 @@
 //! What the container runtime reports about one pod.
 
 use jiff::Timestamp;
+use k8s_openapi::api::core::v1::LinuxContainerUser;
 
 /// The state of a container as the CRI knows it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -23,7 +24,7 @@ pub struct ObservedSandbox {
 }
 
 /// One instance (CRI attempt) of a container. Each restart creates a new attempt.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq)]
 pub struct ObservedContainer {
     pub id: String,
     pub sandbox_id: String,
@@ -41,9 +42,20 @@ pub struct ObservedContainer {
     pub image_id: String,
     /// The hash of the container's spec when it was created; see `PodContainer::hash`.
     pub spec_hash: String,
+    /// The user and groups of the container's first process, if the runtime reports them.
+    pub user: Option<LinuxContainerUser>,
 }
 
 impl ObservedContainer {
+    /// Returns why an exited container has ended.
+    pub fn termination_reason(&self) -> &str {
+        match (self.reason.as_str(), self.exit_code) {
+            ("", 0) => "Completed",
+            ("", _) => "Error",
+            (reason, _) => reason,
+        }
+    }
+
     pub fn is_running(&self) -> bool {
         // A container in an unknown state counts as running, because it must be stopped before it is replaced.
         matches!(self.state, ContainerState::Running | ContainerState::Unknown)
@@ -51,7 +63,7 @@ impl ObservedContainer {
 }
 
 /// Sandboxes and containers of one pod, in no particular order.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq)]
 pub struct PodObservation {
     pub sandboxes: Vec<ObservedSandbox>,
     pub containers: Vec<ObservedContainer>,

@@ -157,6 +157,13 @@ impl PodModel {
         self.pod.spec.as_ref()?.resources.as_ref()
     }
 
+    /// Returns a container's resources as the pod states them, without the limits that it inherits.
+    pub fn declared_resources(&self, name: &str) -> Option<&ResourceRequirements> {
+        let spec = self.pod.spec.as_ref()?;
+        let mut all = spec.init_containers.iter().flatten().chain(&spec.containers);
+        all.find(|container| container.name == name)?.resources.as_ref()
+    }
+
     pub fn container(&self, name: &str) -> Option<&PodContainer> {
         self.containers.iter().find(|c| c.spec.name == name)
     }

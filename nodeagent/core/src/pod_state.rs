@@ -5,8 +5,9 @@ mod backoff;
 pub use backoff::CrashBackoff;
 
 use crate::admission::ResizePending;
+use crate::container::pod_resources;
 use crate::observation::{ContainerState, ObservedContainer, PodObservation};
-use crate::pod_model::{ContainerKind, PodModel, RestartPolicy};
+use crate::pod_model::{ContainerKind, PodContainer, PodModel, RestartPolicy};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{ContainerStatus, ResourceRequirements, ResourceStatus};
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,6 +16,10 @@ use std::collections::{BTreeMap, BTreeSet};
 pub const WHOLE_POD: &str = "pod";
 /// The status reason of a pod that was terminated by a node shutdown.
 pub const SHUT_DOWN: &str = "Terminated";
+/// The termination reason of a container whose end nobody has seen.
+pub(crate) const STATUS_UNKNOWN: &str = "ContainerStatusUnknown";
+/// The exit code that is reported for such a container, which is that of SIGKILL.
+pub(crate) const KILLED: i32 = 137;
 /// The longest possible retry delay. A retry time further ahead means that the clock has been set back.
 const MAX_WAIT: SignedDuration = SignedDuration::from_mins(6);
 
@@ -80,8 +85,10 @@ pub struct PodState {
     /// The actual resources of running containers, by runtime ID. A newly observed container is assumed to match its
     /// spec.
     pub resources: BTreeMap<String, Option<ResourceRequirements>>,
-    /// The pod-level resources that are applied to the pod's cgroup. `None` while no container runs.
-    pub pod_resources: Option<Option<ResourceRequirements>>,
+    /// The pod's total resources that are applied to its cgroup. `None` while no container runs.
+    pub pod_resources: Option<ResourceRequirements>,
+    /// Whether the runtime has recursive read-only mounts. It is known once a container that wants one was created.
+    pub recursive_read_only: Option<bool>,
     /// Runtime IDs of the containers that are being resized, and [`WHOLE_POD`] while the pod's cgroup is.
     pub resizing: BTreeSet<String>,
     /// Why the requested resize can't be applied now.
@@ -95,6 +102,18 @@ pub struct PodState {
 impl PodState {
     pub fn container(&mut self, name: &str) -> &mut TrackedContainer {
         self.containers.entry(name.to_owned()).or_default()
+    }
+
+    /// Handles a change of the pod. A container with a new image doesn't wait out the back-off of the old one.
+    pub fn respecify(&mut self, old: &PodModel, new: &PodModel) {
+        for container in &new.containers {
+            if old
+                .container(container.name())
+                .is_some_and(|old| old.spec.image != container.spec.image)
+            {
+                self.container(container.name()).waiting = None;
+            }
+        }
     }
 
     /// Handles a node shutdown. A pod with `restartPolicy: Always` restarts after the next boot; any other pod is
@@ -193,8 +212,8 @@ impl PodState {
             .retain(|id, _| id == WHOLE_POD || alive.contains(id.as_str()));
         self.hooks.retain(|id, _| alive.contains(id.as_str()));
         if observed.containers.iter().any(ObservedContainer::is_running) {
-            let own = || model.own_resources().cloned();
-            self.pod_resources.get_or_insert_with(own);
+            self.pod_resources
+                .get_or_insert_with(|| pod_resources(&model.pod));
         } else {
             // No container runs. The pod's cgroup gets the current resources when a sandbox or container next starts.
             self.pod_resources = None;
@@ -234,26 +253,37 @@ impl PodState {
 
     /// Whether all regular containers have exited and won't restart, or an init container has failed permanently.
     fn is_complete(&self, model: &PodModel, observed: &PodObservation) -> bool {
-        let failed_init = model.of_kind(ContainerKind::Init).any(|init| {
-            observed.latest(init.name()).is_some_and(|c| {
-                c.state == ContainerState::Exited
-                    && c.exit_code != 0
-                    && !init.restarts_after(c.exit_code, model.restart_policy)
-            })
-        });
-        if failed_init {
+        let final_exit_code = |container: &PodContainer| {
+            let code = match observed.latest(container.name()) {
+                Some(latest) => (latest.state == ContainerState::Exited).then_some(latest.exit_code),
+                None => is_lost(model, container).then_some(KILLED),
+            };
+            code.filter(|code| !container.restarts_after(*code, model.restart_policy))
+        };
+        let mut init = model.of_kind(ContainerKind::Init);
+        if init.any(|init| final_exit_code(init).is_some_and(|code| code != 0)) {
             return true;
         }
         let mut regular = model.of_kind(ContainerKind::Regular).peekable();
         regular.peek().is_some()
-            && regular.all(|container| {
-                !self.starting.contains(container.name())
-                    && observed.latest(container.name()).is_some_and(|c| {
-                        c.state == ContainerState::Exited
-                            && !container.restarts_after(c.exit_code, model.restart_policy)
-                    })
-            })
+            && regular.all(|c| !self.starting.contains(c.name()) && final_exit_code(c).is_some())
     }
+}
+
+/// Whether a regular container that the runtime doesn't have was last seen running, and wasn't removed for a restart
+/// of the whole pod. It counts as killed, so that a container that must run only once isn't started again.
+pub(crate) fn is_lost(model: &PodModel, container: &PodContainer) -> bool {
+    let Some(status) = reported_status(model, |status| status.name == container.name()) else {
+        return false;
+    };
+    let was_running = status.state.as_ref().is_some_and(|state| state.running.is_some());
+    let last_end = status
+        .last_state
+        .as_ref()
+        .and_then(|state| state.terminated.as_ref());
+    let was_lost = status.container_id.is_none()
+        && last_end.is_some_and(|end| end.reason.as_deref() == Some(STATUS_UNKNOWN));
+    (was_running || was_lost) && container.kind == ContainerKind::Regular && !model.can_restart_all()
 }
 
 /// Returns the containers whose latest exit triggers a restart of the whole pod.

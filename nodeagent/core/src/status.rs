@@ -9,12 +9,12 @@ mod phase;
 
 pub use conditions::is_own_condition;
 
-use crate::container::qos_class;
+use crate::container::{has_cgroup_limit, pod_resources, qos_class};
 use crate::observation::PodObservation;
 use crate::pod_model::{ContainerKind, PodModel};
 use crate::pod_state::{PodState, SHUT_DOWN, WHOLE_POD, restart_all_triggers};
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::{HostIP, PodIP, PodStatus};
+use k8s_openapi::api::core::v1::{HostIP, PodIP, PodStatus, ResourceRequirements};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 /// Properties of the node that are part of every status.
@@ -48,9 +48,9 @@ pub(crate) fn pod_status(
         inputs,
         now,
     };
-    let init = statuses.build(|k| matches!(k, ContainerKind::Init | ContainerKind::Sidecar));
-    let regular = statuses.build(|k| k == ContainerKind::Regular);
-    let ephemeral = statuses.build(|k| k == ContainerKind::Ephemeral);
+    let mut init = statuses.build(|k| matches!(k, ContainerKind::Init | ContainerKind::Sidecar));
+    let mut regular = statuses.build(|k| k == ContainerKind::Regular);
+    let mut ephemeral = statuses.build(|k| k == ContainerKind::Ephemeral);
     let terminating = state.is_terminating(model);
     let still = observed.containers.iter().any(|c| c.is_running()) || !state.starting.is_empty();
     let restarting = !terminating && restart_all_triggers(model, observed).next().is_some();
@@ -67,7 +67,13 @@ pub(crate) fn pod_status(
             terminating && !still && (state.shutdown_grace_seconds.is_none() || state.cause.is_some());
         phase::phase(model, &init, &regular, ended)
     };
-    let ips = pod_ips(model, observed, inputs, &api);
+    let cause = state.cause.as_ref();
+    // A rejected pod has no container statuses, as upstream. kubectl would show them instead of the reason.
+    let was_admitted = cause.is_none() || api.container_statuses.is_some() || !observed.containers.is_empty();
+    let ips = match model.host_network() && was_admitted {
+        true => inputs.host_ips.clone(),
+        false => pod_ips(observed, &api),
+    };
     let conditions = conditions::conditions(
         &conditions::Inputs {
             model,
@@ -87,12 +93,27 @@ pub(crate) fn pod_status(
         api.conditions.as_deref().unwrap_or_default(),
         now,
     );
-    let cause = state.cause.as_ref();
-    // A rejected pod has no container statuses, as upstream. kubectl would show them instead of the reason.
-    let was_admitted = cause.is_none() || api.container_statuses.is_some() || !observed.containers.is_empty();
-    // The pod-level resources that are actually applied.
-    let actual = state.pod_resources.clone();
-    let actual = actual.unwrap_or_else(|| model.own_resources().cloned());
+    // Others take a terminal phase to mean that the pod's resources are free, so it waits for the last container
+    // (`mergePodStatus` in `pkg/kubelet/status/status_manager.go`).
+    let has_ended = matches!(phase, "Succeeded" | "Failed");
+    let (phase, cause) = match has_ended && still && !model.api_phase_is_terminal() {
+        true if cause.is_none() && phase == "Succeeded" => ("Running", None),
+        true => (model.api_phase(), None),
+        false => (phase, cause),
+    };
+    if has_ended && !still {
+        containers::end_waiting(&mut init, &mut regular);
+    }
+    for list in [&mut regular, &mut ephemeral] {
+        list.sort_by(|a, b| a.name.cmp(&b.name));
+    }
+    let wanted = pod_resources(&model.pod);
+    let actual = state.pod_resources.as_ref().unwrap_or(&wanted);
+    let allocated = if state.resize_pending.is_some() {
+        actual
+    } else {
+        &wanted
+    };
     PodStatus {
         phase: Some(phase.to_owned()),
         reason: cause.map(|c| c.reason.clone()).or(api.reason),
@@ -117,14 +138,34 @@ pub(crate) fn pod_status(
         ),
         start_time: state.start_time.map(Time),
         observed_generation: model.pod.metadata.generation,
-        resources: actual.clone(),
-        allocated_resources: if state.resize_pending.is_some() {
-            actual.and_then(|actual| actual.requests)
-        } else {
-            model.own_resources().and_then(|own| own.requests.clone())
-        },
+        resources: was_admitted.then(|| reported_resources(model, actual, phase)),
+        allocated_resources: allocated.requests.clone().filter(|_| was_admitted),
         ..api
     }
+}
+
+/// Returns `status.resources`. A running pod reports only the limits that its cgroup has.
+fn reported_resources(model: &PodModel, actual: &ResourceRequirements, phase: &str) -> ResourceRequirements {
+    let mut resources = actual.clone();
+    if phase == "Running" {
+        let own = model.own_resources();
+        for (list, own) in [
+            (&mut resources.requests, own.and_then(|own| own.requests.as_ref())),
+            (&mut resources.limits, own.and_then(|own| own.limits.as_ref())),
+        ] {
+            let is_of_cgroup = |name: &str| {
+                matches!(name, "cpu" | "memory") || own.is_some_and(|own| own.contains_key(name))
+            };
+            list.iter_mut()
+                .for_each(|list| list.retain(|name, _| is_of_cgroup(name)));
+        }
+        if let Some(limits) = &mut resources.limits {
+            limits.retain(|name, _| has_cgroup_limit(&model.pod, name));
+        }
+    }
+    resources.requests.take_if(|list| list.is_empty());
+    resources.limits.take_if(|list| list.is_empty());
+    resources
 }
 
 /// Returns `Some` while a resize hasn't been applied to a container or to the pod's cgroup yet. The inner value is the
@@ -139,7 +180,7 @@ fn resizing(model: &PodModel, observed: &PodObservation, state: &PodState) -> Op
     let problem = |id: &String| state.resize_waiting.get(id).map(|w| w.message.clone());
     let whole_pod = || {
         let has = state.pod_resources.as_ref()?;
-        (has.as_ref() != model.own_resources()).then(|| problem(&WHOLE_POD.to_owned()))
+        (*has != pod_resources(&model.pod)).then(|| problem(&WHOLE_POD.to_owned()))
     };
     behind
         .next()
@@ -147,15 +188,9 @@ fn resizing(model: &PodModel, observed: &PodObservation, state: &PodState) -> Op
         .or_else(whole_pod)
 }
 
-fn pod_ips(
-    model: &PodModel,
-    observed: &PodObservation,
-    inputs: &StatusInputs,
-    api: &PodStatus,
-) -> Vec<String> {
+fn pod_ips(observed: &PodObservation, api: &PodStatus) -> Vec<String> {
     let reported = || -> Vec<String> { api.pod_ips.iter().flatten().map(|ip| ip.ip.clone()).collect() };
     match observed.latest_sandbox() {
-        Some(_) if model.host_network() => inputs.host_ips.clone(),
         Some(sandbox) if !sandbox.ips.is_empty() => sandbox.ips.clone(),
         // The runtime reports no IP addresses for a stopped sandbox, so keep those in the pod's status.
         _ => reported(),

@@ -152,6 +152,20 @@ impl Files {
     }
 }
 
+/// Returns the name of a volume's PersistentVolumeClaim. That of an ephemeral volume is derived from the pod's name.
+pub fn claim_name(model: &PodModel, volume: &Volume) -> Option<String> {
+    let named = volume
+        .persistent_volume_claim
+        .as_ref()
+        .map(|claim| claim.claim_name.clone());
+    named.or_else(|| {
+        volume
+            .ephemeral
+            .as_ref()
+            .map(|_| format!("{}-{}", model.name, volume.name))
+    })
+}
+
 /// Determines what a volume of the pod consists of.
 ///
 /// # Errors
@@ -177,20 +191,13 @@ pub fn volume_plan(
             kind: host.type_.clone().unwrap_or_default(),
         });
     }
-    if let Some(claim) = &volume.persistent_volume_claim {
-        return Ok(VolumePlan::Claim {
-            name: claim.claim_name.clone(),
-            read_only: claim.read_only == Some(true),
-        });
+    if let Some(name) = claim_name(model, volume) {
+        let claim = volume.persistent_volume_claim.as_ref();
+        let read_only = claim.is_some_and(|claim| claim.read_only == Some(true));
+        return Ok(VolumePlan::Claim { name, read_only });
     }
     if let Some(share) = &volume.nfs {
         return Ok(VolumePlan::Nfs(NfsShare::new(share, Vec::new())));
-    }
-    if volume.ephemeral.is_some() {
-        return Ok(VolumePlan::Claim {
-            name: format!("{}-{}", model.name, volume.name),
-            read_only: false,
-        });
     }
     if let Some(volume) = CsiVolume::of_pod(model, volume) {
         return Ok(VolumePlan::Csi(Box::new(volume)));

@@ -5,7 +5,7 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Pod, PodStatus, ResourceRequirements};
 use nodeagent_core::{
     Action, ContainerState, ObservedContainer, ObservedSandbox, Plan, PodModel, PodObservation, PodState,
-    ResizePending, StatusInputs, StopCause, TerminationCause, WHOLE_POD, Waiting, plan,
+    ResizePending, StatusInputs, StopCause, TerminationCause, WHOLE_POD, Waiting, plan, pod_resources,
 };
 use serde_json::{Value, json};
 use std::sync::Arc;
@@ -106,6 +106,7 @@ impl Story {
                     image: "busybox:1".to_owned(),
                     image_id: "sha256:1".to_owned(),
                     spec_hash: hash,
+                    user: None,
                     name: name.clone(),
                 });
                 format!("start {name} {attempt}")
@@ -123,7 +124,7 @@ impl Story {
             }
             Action::ResizePod => {
                 self.state.resizing.remove(WHOLE_POD);
-                self.state.pod_resources = Some(self.model().own_resources().cloned());
+                self.state.pod_resources = Some(pod_resources(&self.model().pod));
                 "resize pod".to_owned()
             }
             Action::Resize { id, name } => {
@@ -458,7 +459,7 @@ fn resources_changed_in_place_are_applied_without_a_restart() {
     let mut story = Story::new(one(json!({})));
     story.settle();
     story.pod["spec"]["containers"][0]["resources"] = json!({"limits": {"cpu": "1"}});
-    assert_eq!(story.settle(), ["resize c-0"]);
+    assert_eq!(story.settle(), ["resize c-0", "resize pod"]);
     assert!(story.settle().is_empty());
 }
 
@@ -519,7 +520,7 @@ fn resources_that_need_a_new_container_get_one() {
         "resizePolicy": [{"resourceName": "memory", "restartPolicy": "RestartContainer"}]}]}));
     story.settle();
     story.pod["spec"]["containers"][0]["resources"]["limits"]["cpu"] = json!("2");
-    assert_eq!(story.settle(), ["resize c-0"]);
+    assert_eq!(story.settle(), ["resize c-0", "resize pod"]);
     story.pod["spec"]["containers"][0]["resources"]["limits"]["memory"] = json!("2Gi");
     assert_eq!(story.settle(), ["stop c-0 30", "start c 1"]);
 }
@@ -552,7 +553,7 @@ fn a_resize_is_told_as_under_way_until_it_is_done() {
     story.state.resize_waiting.insert("c-0".to_owned(), waiting);
     assert!(story.step().actions.is_empty());
     story.pass(15);
-    assert_eq!(story.settle(), ["resize c-0"]);
+    assert_eq!(story.settle(), ["resize c-0", "resize pod"]);
     assert_eq!(story.condition("PodResizeInProgress"), "absent");
     assert!(has(&story).expect("running").limits.is_some());
 }
@@ -588,7 +589,7 @@ fn a_resize_without_room_waits() {
     assert_eq!(story.condition("PodResizePending"), "True");
     assert_eq!(story.condition("PodResizeInProgress"), "absent");
     story.state.resize_pending = None;
-    assert_eq!(story.settle(), ["resize c-0"]);
+    assert_eq!(story.settle(), ["resize c-0", "resize pod"]);
     assert_eq!(story.condition("PodResizePending"), "absent");
 }
 
@@ -766,4 +767,111 @@ fn a_pod_that_the_node_stops_for_its_own_sake_says_so() {
             ("Failed", condition)
         );
     }
+}
+
+impl Story {
+    fn reported(&self, pointer: &str) -> Value {
+        json!(self.status).pointer(pointer).cloned().unwrap_or_default()
+    }
+}
+
+#[test]
+fn containers_are_listed_by_name_with_their_mounts_and_only_their_own_kind_of_limits() {
+    let mounts =
+        json!([{"name": "v", "mountPath": "/a"}, {"name": "v", "mountPath": "/b", "readOnly": true}]);
+    let mut story = Story::new(
+        json!({"resources": {"limits": {"cpu": "1", "memory": "1Gi"}}, "containers": [
+        {"name": "z", "volumeMounts": mounts}, {"name": "a", "resources": {"limits": {"cpu": "500m"}}}]}),
+    );
+    story.settle();
+    let inherited = json!({"limits": {"cpu": "500m", "memory": "1Gi"}});
+    assert_eq!(story.reported("/containerStatuses/0/resources"), inherited);
+    assert_eq!(story.reported("/containerStatuses/1/resources"), json!({}));
+    assert_eq!(
+        story.reported("/containerStatuses/1/volumeMounts"),
+        json!([mounts[0], {"name": "v", "mountPath": "/b", "readOnly": true, "recursiveReadOnly": "Disabled"}])
+    );
+}
+
+#[test]
+fn a_pod_without_resources_of_its_own_reports_those_of_its_cgroup() {
+    let mut story = Story::new(json!({"containers": [
+        {"name": "a", "resources": {"requests": {"cpu": "100m"}, "limits": {"cpu": "1", "memory": "1Gi"}}},
+        {"name": "b", "resources": {"requests": {"cpu": "200m"}, "limits": {"memory": "1Gi"}}}]}));
+    story.settle();
+    let expected = json!({"requests": {"cpu": "300m"}, "limits": {"memory": "2Gi"}});
+    assert_eq!(story.reported("/resources"), expected);
+    assert_eq!(story.reported("/allocatedResources"), expected["requests"]);
+}
+
+#[test]
+fn every_condition_has_the_generation_that_was_seen_last() {
+    let mut story = Story::new(one(json!({})));
+    story.settle();
+    story.pod["metadata"]["generation"] = json!(2);
+    story.settle();
+    assert_eq!(story.condition("PodScheduled"), "True");
+    assert!(
+        story
+            .status
+            .conditions
+            .iter()
+            .flatten()
+            .all(|c| c.observed_generation == Some(2))
+    );
+}
+
+#[test]
+fn a_pod_has_not_succeeded_while_its_sidecar_runs() {
+    let sidecar = json!([{"name": "s", "restartPolicy": "Always"}]);
+    let mut story = Story::new(one(json!({"restartPolicy": "Never", "initContainers": sidecar})));
+    story.settle();
+    story.exit("c-0", 0);
+    story.step();
+    assert_eq!(story.phase(), "Running");
+    story.exit("s-0", 137);
+    story.step();
+    assert_eq!(story.phase(), "Succeeded");
+}
+
+#[test]
+fn a_container_that_the_runtime_has_lost_counts_as_killed() {
+    for (policy, restarts, phase) in [("Always", true, "Running"), ("Never", false, "Failed")] {
+        let mut story = Story::new(one(json!({"restartPolicy": policy})));
+        story.settle();
+        story.observed.containers.clear();
+        assert_eq!(story.settle().contains(&"start c 1".to_owned()), restarts);
+        assert_eq!(story.phase(), phase);
+        let reason = story.reported("/containerStatuses/0/lastState/terminated/reason");
+        assert_eq!(reason, "ContainerStatusUnknown");
+    }
+}
+
+#[test]
+fn a_container_that_never_started_ends_with_its_pod() {
+    let mut story = Story::new(one(json!({"activeDeadlineSeconds": 5})));
+    story.step();
+    story.state.busy.clear();
+    story.pass(5);
+    story.settle();
+    assert_eq!(story.phase(), "Failed");
+    assert_eq!(
+        story.reported("/containerStatuses/0/state/terminated/exitCode"),
+        137
+    );
+}
+
+#[test]
+fn a_restart_of_all_containers_leaves_a_last_state_even_if_no_status_was_written_meanwhile() {
+    let rules = json!([{"action": "RestartAllContainers", "exitCodes": {"operator": "In", "values": [42]}}]);
+    let mut story = Story::new(json!({"restartPolicy": "Never", "containers": [
+        {"name": "a", "restartPolicy": "Never", "restartPolicyRules": rules}, {"name": "b"}]}));
+    story.settle();
+    let written = story.status.clone();
+    story.exit("a-0", 42);
+    story.settle();
+    story.status = written;
+    story.step();
+    let reason = story.reported("/containerStatuses/1/lastState/terminated/reason");
+    assert_eq!(reason, "RestartingAllContainers");
 }

@@ -3,9 +3,13 @@
 //! `access.rs` checks permissions.
 
 mod access;
+mod configuration;
+mod exposition;
+mod health;
 mod images;
 mod log_reader;
 mod logs;
+mod node_logs;
 mod port_forward;
 mod remote_command;
 mod response;
@@ -19,7 +23,7 @@ use crate::node::{Certificates, Purpose};
 use crate::pod::PodManager;
 use crate::tasks::{self, EXECUTOR};
 use anyhow::Context as _;
-use http::StatusCode;
+use http::{Method, StatusCode};
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use hyper_util::server::conn::auto;
@@ -42,6 +46,8 @@ pub(crate) struct Endpoints {
     pub context: Arc<Context>,
     pub pods: Arc<PodManager>,
     access: access::Access,
+    health: health::Health,
+    statistics: statistics::Caches,
 }
 
 /// Serves the node's HTTPS endpoints until cancelled.
@@ -91,6 +97,8 @@ pub(crate) async fn serve(
         context,
         pods,
         access: access::Access::default(),
+        health: health::Health::default(),
+        statistics: statistics::Caches::default(),
     });
     loop {
         let accepted = tokio::select! {
@@ -113,7 +121,8 @@ pub(crate) async fn serve(
 
 async fn connection(endpoints: Arc<Endpoints>, stream: support::Incoming) {
     let info = stream.info().clone();
-    let service = service_fn(move |request| {
+    let service = service_fn(move |request: http::Request<_>| {
+        let is_head = request.method() == Method::HEAD;
         let (endpoints, identity) = (Arc::clone(&endpoints), info.identity.clone());
         async move {
             let response =
@@ -121,7 +130,12 @@ async fn connection(endpoints: Arc<Endpoints>, stream: support::Incoming) {
             let failed = |panic: panics::Panicked| {
                 response::text(StatusCode::INTERNAL_SERVER_ERROR, panic.to_string())
             };
-            Ok::<_, Infallible>(response.await.unwrap_or_else(failed))
+            let mut response = response.await.unwrap_or_else(failed);
+            if is_head {
+                // Over HTTP/2, hyper would send the body, and clients treat that as a protocol error.
+                *response.body_mut() = response::Body::default();
+            }
+            Ok::<_, Infallible>(response)
         }
     });
     let server = auto::Builder::new(EXECUTOR);

@@ -19,13 +19,14 @@ mod pod_dialer;
 mod sub_path;
 mod tree;
 
+pub use cgroups::CgroupStatistics;
 #[cfg(feature = "simulation")]
 pub use fake::FakeHost;
 pub use linux::LinuxHost;
 pub use network::{RouteTable, RoutesSet, remove_network};
 
 pub(crate) use atomic_files::replace_durably;
-pub(crate) use cgroups::Cgroups;
+pub(crate) use cgroups::{Cgroups, DeviceIo, Traffic};
 pub(crate) use directories::protect_directories;
 
 use async_trait::async_trait;
@@ -88,6 +89,16 @@ pub struct DiskLoad {
     /// The free space, including the blocks that are reserved for root.
     pub free_bytes: i64,
     pub inodes: Headroom,
+}
+
+impl DiskLoad {
+    /// Returns what all files of the file system use.
+    pub fn used(&self) -> DiskUsage {
+        DiskUsage {
+            bytes: self.space.capacity.saturating_sub(self.free_bytes),
+            inodes: self.inodes.capacity.saturating_sub(self.inodes.available),
+        }
+    }
 }
 
 /// The disk space and inodes that a set of files uses.
@@ -215,6 +226,11 @@ pub trait NodeHost: Send + Sync + 'static {
     async fn apply_fs_group(&self, path: &Path, ownership: Ownership) -> io::Result<()>;
     /// Returns the disk usage of everything below `path`, or zero if it doesn't exist.
     async fn directory_usage(&self, path: &Path) -> DiskUsage;
+    /// Returns the usage of the file system that holds `directory`, or `None` if there is no such directory. This
+    /// doesn't return while the file system's server is unreachable.
+    async fn file_system(&self, _directory: &Path) -> Option<DiskLoad> {
+        None
+    }
     /// The names in a directory. Empty if there is no such directory.
     async fn list_directory(&self, path: &Path) -> io::Result<Vec<String>>;
     /// The sockets in a directory, each with a number that changes when the socket is created again.
@@ -240,6 +256,11 @@ pub trait NodeHost: Send + Sync + 'static {
     async fn pod_cgroups(&self, cgroup_root: &str) -> BTreeSet<String>;
     /// Returns the usage of a cgroup, or zero if it doesn't exist.
     async fn group_usage(&self, group: &str) -> GroupUsage;
+    /// Reads the cgroups that the runtime has made below a pod's cgroup `group` for the containers or sandboxes with
+    /// these IDs. Those that don't exist are left out.
+    async fn cgroup_statistics(&self, _group: &str, _ids: Vec<String>) -> BTreeMap<String, CgroupStatistics> {
+        BTreeMap::new()
+    }
     async fn remove_pod_cgroup(&self, cgroups: &PodCgroups) -> io::Result<()>;
 
     /// Connects to a port on the pod's own loopback.

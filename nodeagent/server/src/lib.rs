@@ -25,6 +25,7 @@ mod host;
 mod image_records;
 mod linux_node;
 mod locks;
+mod metrics;
 mod network_policy;
 mod network_rules;
 mod nftables;
@@ -52,8 +53,8 @@ pub use config::{
 };
 pub use dns_server::{DNS_PORT, DnsServer, DnsServerConfig};
 pub use host::{
-    DiskLoad, DiskUsage, EmptyDirOptions, GroupUsage, HostFacts, HostLoad, LinuxHost, NodeHost, Ownership,
-    PodNetwork,
+    CgroupStatistics, DiskLoad, DiskUsage, EmptyDirOptions, GroupUsage, HostFacts, HostLoad, LinuxHost,
+    NodeHost, Ownership, PodNetwork,
 };
 pub use host::{RouteTable, RoutesSet, remove_network};
 pub use linux_node::run_on_linux;

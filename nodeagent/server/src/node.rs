@@ -19,4 +19,4 @@ pub(crate) use machine_network::reconcile_machine_network;
 pub(crate) use name_servers::{name_servers, watch_name_servers};
 pub(crate) use registration::register;
 pub(crate) use routes::sync_pod_routes;
-pub(crate) use status::report_status;
+pub(crate) use status::{KUBELET_VERSION, report_status};

@@ -24,5 +24,8 @@ pub(crate) use manager::PodManager;
 pub(crate) use manifests::watch_manifests;
 pub(crate) use mirrors::sync_mirror_pods;
 pub(crate) use sources::pod_network;
-pub(crate) use volumes::{RemovalError, in_use as volumes_in_use, remove_provisioned};
+pub(crate) use volumes::{
+    RemovalError, in_use as volumes_in_use, plugin_name as volume_plugin, recorded as mounted_volumes,
+    remove_provisioned,
+};
 pub(crate) use worker::PodView;

@@ -9,11 +9,13 @@ pub(crate) mod ctr;
 pub(crate) mod external;
 #[cfg(feature = "simulation")]
 mod fake;
+mod measured;
 
 pub use cri::CriRuntime;
 #[cfg(feature = "simulation")]
 pub use fake::{FakeBehaviour, FakeRuntime};
 
+use crate::host::DiskUsage;
 use async_trait::async_trait;
 use nodeagent_core::{
     ContainerConfig, ContainerState, LinuxResources, PodObservation, RegistryAuth, SandboxConfig,
@@ -108,6 +110,16 @@ pub struct ContainerUsage {
     pub writable_bytes: u64,
     pub writable_inodes: u64,
     pub timestamp_ns: i64,
+}
+
+impl ContainerUsage {
+    /// Returns the usage of the container's writable layer.
+    pub fn layer(&self) -> DiskUsage {
+        DiskUsage {
+            bytes: i64::try_from(self.writable_bytes).unwrap_or(i64::MAX),
+            inodes: i64::try_from(self.writable_inodes).unwrap_or(i64::MAX),
+        }
+    }
 }
 
 #[async_trait]

@@ -10,6 +10,7 @@
 mod health;
 
 use crate::context::Context;
+use crate::metrics::{METRICS, observe_since};
 use crate::network_rules::RejectionEvents;
 use crate::nftables::{RECHECK, RulesetSink, TableState};
 use crate::rule_states::Rules;
@@ -100,8 +101,11 @@ impl ServiceProxy {
             let mut result = Ok(());
             for table in &mut self.tables {
                 table.rules.set_zone(zone.clone());
+                let began = Instant::now();
                 result = result.and(table.sync(self.sink.as_ref()).await);
+                observe_since(&METRICS.proxy_syncs, &[table.ip_family], began);
             }
+            health.synced(result.is_ok());
             Rules::Services.report(&context, &result);
             rejections.report(
                 &context,
@@ -155,11 +159,17 @@ impl ServiceProxy {
 struct Table {
     rules: Ruleset,
     table_state: TableState,
+    /// The family's name in metrics.
+    ip_family: &'static str,
 }
 
 impl Table {
     fn new(settings: ProxySettings) -> Self {
         Self {
+            ip_family: match settings.family {
+                Family::V4 => "IPv4",
+                Family::V6 => "IPv6",
+            },
             rules: Ruleset::new(settings),
             table_state: TableState::Lost,
         }

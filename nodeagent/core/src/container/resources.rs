@@ -4,8 +4,10 @@
 
 use crate::runtime_spec::LinuxResources;
 use k8s_openapi::api::core::v1::{Container, Pod, ResourceRequirements};
+use k8s_openapi::apimachinery::pkg::api::resource::Quantity as ApiQuantity;
 use kuberules::resources::{self, Amounts, Options, PodResources, Side};
 use quantity::{Quantity, milli, whole};
+use std::collections::BTreeMap;
 
 pub use kuberules::qos::QosClass;
 
@@ -38,12 +40,18 @@ impl PodCgroups {
     }
 }
 
+/// Returns the class in the pod's status, which never changes, or else computes it.
 pub fn qos_class(pod: &Pod) -> QosClass {
-    kuberules::qos::qos_class(pod)
+    let recorded = pod.status.as_ref().and_then(|status| status.qos_class.as_deref());
+    let recorded = QosClass::ALL
+        .into_iter()
+        .find(|class| Some(class.as_str()) == recorded);
+    recorded.unwrap_or_else(|| kuberules::qos::qos_class(pod))
 }
 
 /// Computes the cgroup limits of one container. `node_memory_bytes` scales the OOM score of Burstable pods.
 pub(super) fn container_resources(
+    pod: &Pod,
     container: &Container,
     class: QosClass,
     critical: bool,
@@ -53,7 +61,6 @@ pub(super) fn container_resources(
     let cpu_limit = limited(resources, "cpu").map_or(0, milli);
     let cpu_request = requested(resources, "cpu").map_or(cpu_limit, milli);
     let memory_limit = limited(resources, "memory").map_or(0, whole);
-    let memory_request = requested(resources, "memory").map_or(memory_limit, whole);
     LinuxResources {
         cpu_shares: cpu_shares(cpu_request),
         cpu_quota_us: quota(cpu_limit),
@@ -64,7 +71,7 @@ pub(super) fn container_resources(
             QosClass::Guaranteed => -997,
             QosClass::BestEffort => 1000,
             QosClass::Burstable => {
-                let share = memory_request.saturating_mul(1000) / node_memory_bytes.max(1);
+                let share = protected_memory(pod, container).saturating_mul(1000) / node_memory_bytes.max(1);
                 1000_i64.saturating_sub(share).clamp(3, 999)
             }
         },
@@ -72,8 +79,59 @@ pub(super) fn container_resources(
     }
 }
 
-/// Computes the limits of the pod's cgroup, including the pod's overhead. A limit applies only if it is set at pod
-/// level or for every container.
+/// Returns the memory that protects a container from the OOM killer: its request, and an equal share of what the pod
+/// requests beyond its containers. A sidecar counts at least as much as the smallest regular container.
+fn protected_memory(pod: &Pod, container: &Container) -> i64 {
+    let request = |container: &Container| requested(container.resources.as_ref(), "memory").map_or(0, whole);
+    let mut own = request(container);
+    if container.restart_policy.as_deref() == Some("Always")
+        && let Some(spec) = &pod.spec
+        && spec
+            .containers
+            .iter()
+            .all(|regular| regular.name != container.name)
+    {
+        own = own.max(spec.containers.iter().map(request).min().unwrap_or(0));
+    }
+    let total = |skip_pod_level| {
+        let options = Options {
+            skip_pod_level,
+            exclude_overhead: true,
+            ..Options::default()
+        };
+        resources::requests(pod, options)
+            .get("memory")
+            .map_or(0, Quantity::value)
+    };
+    let count = i64::try_from(pod.containers(Side::Requests).count()).unwrap_or(i64::MAX);
+    own.saturating_add(total(false).saturating_sub(total(true)) / count.max(1))
+}
+
+/// Returns the pod's total requests and limits, including its overhead.
+pub fn pod_resources(pod: &Pod) -> ResourceRequirements {
+    let list = |amounts: Amounts| {
+        let amounts = amounts
+            .into_iter()
+            .map(|(name, amount)| (name, ApiQuantity(amount.to_string())));
+        Some(amounts.collect::<BTreeMap<_, _>>()).filter(|list| !list.is_empty())
+    };
+    ResourceRequirements {
+        requests: list(resources::requests(pod, Options::default())),
+        limits: list(resources::limits(pod, Options::default())),
+        claims: None,
+    }
+}
+
+/// Whether the pod's cgroup limits a resource, which it does if the pod or every container has a limit.
+pub(crate) fn has_cgroup_limit(pod: &Pod, resource: &str) -> bool {
+    let is_set = |limits: Amounts| limits.get(resource).is_some_and(|limit| !limit.is_zero());
+    is_set(pod.pod_level(Side::Limits))
+        || pod
+            .containers(Side::Limits)
+            .all(|container| is_set(container.amounts))
+}
+
+/// Computes the limits of the pod's cgroup, including the pod's overhead.
 pub fn cgroup_resources(pod: &Pod) -> LinuxResources {
     if pod.spec.is_none() {
         return LinuxResources::default();
@@ -83,14 +141,7 @@ pub fn cgroup_resources(pod: &Pod) -> LinuxResources {
         ..Options::default()
     };
     let (requests, limits) = (resources::requests(pod, options), resources::limits(pod, options));
-    let limit = |name: &str| {
-        let is_set = |limits: Amounts| limits.get(name).is_some_and(|limit| !limit.is_zero());
-        let applies = is_set(pod.pod_level(Side::Limits))
-            || pod
-                .containers(Side::Limits)
-                .all(|container| is_set(container.amounts));
-        limits.get(name).filter(|_| applies)
-    };
+    let limit = |name: &str| limits.get(name).filter(|_| has_cgroup_limit(pod, name));
     LinuxResources {
         cpu_shares: cpu_shares(requests.get("cpu").map_or(0, Quantity::milli_value)),
         cpu_quota_us: quota(limit("cpu").map_or(0, Quantity::milli_value)),
@@ -203,6 +254,21 @@ mod tests {
     }
 
     #[test]
+    fn the_pods_own_request_and_the_smallest_regular_container_lower_oom_scores() {
+        let requesting =
+            |name: &str, memory: &str| json!({"name": name, "resources": {"requests": {"memory": memory}}});
+        let spec = json!({"resources": {"requests": {"memory": "600"}},
+            "initContainers": [{"name": "s", "restartPolicy": "Always"}],
+            "containers": [requesting("a", "100"), requesting("b", "200")]});
+        let pod: Pod = serde_json::from_value(json!({"spec": spec})).expect("a pod");
+        let spec = pod.spec.as_ref().expect("a spec");
+        let all = spec.init_containers.iter().flatten().chain(&spec.containers);
+        let scores =
+            all.map(|c| container_resources(&pod, c, QosClass::Burstable, false, 1000).oom_score_adj);
+        assert_eq!(scores.collect::<Vec<_>>(), [800, 800, 700]);
+    }
+
+    #[test]
     fn absurd_amounts_count_as_the_most_there_is() {
         let amounts = json!({"cpu": "9E", "memory": "9E"});
         let resources = json!({"requests": amounts, "limits": amounts});
@@ -213,7 +279,7 @@ mod tests {
         assert_eq!(whole.memory_limit_bytes, i64::MAX);
         assert_eq!(whole.cpu_shares, super::MAX_SHARES);
         let first = &pod.spec.as_ref().expect("a spec").containers[0];
-        let first = container_resources(first, QosClass::Burstable, false, 1 << 30);
+        let first = container_resources(&pod, first, QosClass::Burstable, false, 1 << 30);
         assert_eq!(first.oom_score_adj, 3);
         assert_eq!(first.cpu_quota_us, 17_592_186_044_415);
     }

@@ -1,11 +1,11 @@
 //! Plans the start of a pod: its sandbox, then init containers and sidecars in order, then the other containers.
 
 use super::{Action, StopCause, Wake, restart_all};
-use crate::container::{limited, requested};
+use crate::container::{limited, pod_resources, requested};
 use crate::limits::MAX_GRACE_SECONDS;
 use crate::observation::{ContainerState, ObservedContainer, ObservedSandbox, PodObservation};
 use crate::pod_model::{ContainerKind, PodContainer, PodModel};
-use crate::pod_state::{PodState, WHOLE_POD};
+use crate::pod_state::{KILLED, PodState, WHOLE_POD, is_lost};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::ResourceRequirements;
 
@@ -166,6 +166,12 @@ impl Step<'_> {
         if self.state.starting.contains(name) {
             return;
         }
+        if latest.is_none()
+            && is_lost(self.model, container)
+            && !container.restarts_after(KILLED, self.model.restart_policy)
+        {
+            return;
+        }
         if let Some(ended) = latest.filter(|c| c.state == ContainerState::Exited) {
             if !container.restarts_after(ended.exit_code, self.model.restart_policy) {
                 return;
@@ -213,6 +219,7 @@ impl Step<'_> {
         if self.state.resize_pending.is_some() {
             return;
         }
+        let mut is_any_behind = false;
         for container in &self.model.containers {
             let name = container.name();
             let running = self.observed.latest(name).filter(|c| c.is_running());
@@ -222,6 +229,7 @@ impl Step<'_> {
             };
             let is_busy =
                 self.state.stopping.contains_key(&running.id) || self.state.resizing.contains(&running.id);
+            is_any_behind |= *has != container.spec.resources;
             if *has == container.spec.resources || is_busy {
                 continue;
             }
@@ -242,14 +250,15 @@ impl Step<'_> {
                 name: name.to_owned(),
             });
         }
-        self.resize_pod();
+        if !is_any_behind {
+            self.resize_pod();
+        }
     }
 
-    /// Resizes the pod's cgroup once no container is being resized. A container's resize adjusts that cgroup itself.
+    /// Resizes the pod's cgroup. This comes last, because its limits must never be below those of a container.
     fn resize_pod(&mut self) {
-        let wanted = self.model.own_resources();
         let has = self.state.pod_resources.as_ref();
-        if has.is_none_or(|has| has.as_ref() == wanted) || !self.state.resizing.is_empty() {
+        if has.is_none_or(|has| *has == pod_resources(&self.model.pod)) || !self.state.resizing.is_empty() {
             return;
         }
         if let Some(waiting) = self.state.resize_waiting.get(WHOLE_POD)

@@ -117,6 +117,19 @@ impl Thresholds {
         }
     }
 
+    /// Returns each threshold as a quantity or a percentage, by the name of its signal.
+    pub fn texts(&self) -> BTreeMap<&'static str, String> {
+        let text = |threshold: &Threshold| match threshold {
+            Threshold::Amount(amount) => amount.to_string(),
+            // Rounding removes the error of the division by 100.
+            Threshold::Share(share) => format!("{}%", (f64::from(*share) * 1e6).round() / 1e4),
+        };
+        self.0
+            .iter()
+            .map(|(signal, threshold)| (signal.name(), text(threshold)))
+            .collect()
+    }
+
     pub fn is_met(&self, signal: Signal, state: Headroom) -> bool {
         state.capacity > 0 && state.available.max(0) < self.minimum(signal, state.capacity)
     }

@@ -46,11 +46,12 @@ impl ConditionValue {
 }
 
 /// The conditions that every pod has.
-const ALWAYS: [&str; 4] = [
+const ALWAYS: [&str; 5] = [
     "PodReadyToStartContainers",
     "Initialized",
     "Ready",
     "ContainersReady",
+    "PodScheduled",
 ];
 
 /// The two resize conditions, which are present only while they are true.
@@ -73,7 +74,8 @@ pub(super) fn conditions(inputs: &Inputs<'_>, api: &[PodCondition], now: Timesta
     let containers_ready = containers_ready(inputs);
     let ready = ready(inputs, &containers_ready, api);
     let sandbox = ConditionValue::plain(inputs.sandbox_ready);
-    let mut result: Vec<PodCondition> = [sandbox, initialized, ready, containers_ready]
+    let scheduled = ConditionValue::plain(true);
+    let mut result: Vec<PodCondition> = [sandbox, initialized, ready, containers_ready, scheduled]
         .into_iter()
         .zip(ALWAYS)
         .map(|(value, type_)| condition(type_, value, inputs, api, now))
@@ -113,10 +115,6 @@ pub(super) fn conditions(inputs: &Inputs<'_>, api: &[PodCondition], now: Timesta
         if !result.iter().any(|own| own.type_ == condition.type_) {
             result.push(condition.clone());
         }
-    }
-    if !result.iter().any(|c| c.type_ == "PodScheduled") {
-        let scheduled = ConditionValue::plain(true);
-        result.push(condition("PodScheduled", scheduled, inputs, api, now));
     }
     result
 }

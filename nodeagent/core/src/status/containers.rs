@@ -3,16 +3,21 @@
 use super::StatusInputs;
 use crate::observation::{ContainerState as Observed, ObservedContainer, PodObservation};
 use crate::pod_model::{ContainerKind, PodContainer, PodModel};
-use crate::pod_state::PodState;
+use crate::pod_state::{KILLED, PodState, STATUS_UNKNOWN, is_lost};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{
     ContainerState, ContainerStateRunning, ContainerStateTerminated, ContainerStateWaiting, ContainerStatus,
-    ResourceRequirements,
+    ContainerUser, ResourceRequirements, VolumeMountStatus,
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 /// The termination and waiting reason of a container that was removed for a restart of the whole pod.
 pub(super) const RESTARTING_ALL: &str = "RestartingAllContainers";
+
+const REMOVED_FOR_RESTART: &str = "The container is removed because RestartAllContainers in place";
+const LOST: &str =
+    "The container could not be located when the pod was deleted.  The container used to be Running";
+const NEVER_ENDED: &str = "The container could not be located when the pod was terminated";
 
 /// The limit for all termination messages of one pod together, in bytes.
 const MAX_MESSAGES: usize = 12 << 10;
@@ -31,7 +36,10 @@ impl Builder<'_> {
             .containers
             .iter()
             .filter(|c| wanted(c.kind))
-            .map(|c| self.status(c))
+            .map(|c| ContainerStatus {
+                volume_mounts: self.volume_mounts(c),
+                ..self.status(c)
+            })
             .collect()
     }
 
@@ -54,11 +62,8 @@ impl Builder<'_> {
             state = waiting(&reason, Some(message));
             last = ended.or(last);
         }
-        if last.is_none() {
-            last = old
-                .as_ref()
-                .filter(|o| o.restart_count >= to_i32(latest.attempt) && latest.attempt > 0)
-                .and_then(|o| o.last_state.as_ref()?.terminated.clone());
+        if last.is_none() && latest.attempt > 0 {
+            last = self.removed_attempt(old.as_ref(), latest);
         }
         let (started, ready) = self.started_and_ready(container, latest);
         ContainerStatus {
@@ -74,21 +79,81 @@ impl Builder<'_> {
                 terminated: last,
                 ..ContainerState::default()
             }),
-            // Report the actual resources, which may differ from the spec. Always set this field, because clients read
-            // it without checking whether it exists.
-            resources: self
-                .state
-                .resources
-                .get(&latest.id)
-                .filter(|_| latest.is_running())
-                .map(|has| has.clone().unwrap_or_default()),
+            resources: Some(self.resources(name, latest)),
             allocated_resources: self
                 .allocated(container, latest)
-                .and_then(|resources| resources.requests.clone())
-                .filter(|_| latest.is_running()),
+                .and_then(|resources| resources.requests.clone()),
+            user: latest
+                .user
+                .clone()
+                .map(|user| ContainerUser { linux: Some(user) }),
             allocated_resources_status: self.state.devices.get(name).cloned(),
             ..ContainerStatus::default()
         }
+    }
+
+    /// Returns the actual resources of a running container, and the declared ones of any other. As upstream, limits
+    /// from the pod show only for a container that has a limit of its own.
+    fn resources(&self, name: &str, latest: &ObservedContainer) -> ResourceRequirements {
+        let declared = self.model.declared_resources(name);
+        let actual = self
+            .state
+            .resources
+            .get(&latest.id)
+            .filter(|_| latest.is_running());
+        let mut resources = actual
+            .map_or(declared, Option::as_ref)
+            .cloned()
+            .unwrap_or_default();
+        if declared.is_none_or(|declared| declared.limits.is_none()) {
+            resources.limits = None;
+        }
+        resources
+    }
+
+    fn volume_mounts(&self, container: &PodContainer) -> Option<Vec<VolumeMountStatus>> {
+        // After a restart of the agent, only the reported status tells what the runtime has done.
+        let was_recursive = |path: &str| {
+            let mounts = self.reported(container).and_then(|status| status.volume_mounts);
+            let mut mounts = mounts.iter().flatten();
+            mounts.any(|m| m.mount_path == path && m.recursive_read_only.as_deref() == Some("Enabled"))
+        };
+        let mounts = container.spec.volume_mounts.iter().flatten().map(|mount| {
+            let is_recursive = matches!(
+                mount.recursive_read_only.as_deref(),
+                Some("Enabled" | "IfPossible")
+            ) && self
+                .state
+                .recursive_read_only
+                .unwrap_or_else(|| was_recursive(&mount.mount_path));
+            let read_only = mount.read_only.filter(|is_so| *is_so);
+            VolumeMountStatus {
+                name: mount.name.clone(),
+                mount_path: mount.mount_path.clone(),
+                read_only,
+                recursive_read_only: read_only
+                    .map(|_| if is_recursive { "Enabled" } else { "Disabled" }.to_owned()),
+                ..VolumeMountStatus::default()
+            }
+        });
+        super::some(mounts.collect())
+    }
+
+    /// Returns how the attempt before `latest` has ended, if the runtime doesn't have it any more.
+    fn removed_attempt(
+        &self,
+        old: Option<&ContainerStatus>,
+        latest: &ObservedContainer,
+    ) -> Option<ContainerStateTerminated> {
+        let is_current = old.is_some_and(|old| old.restart_count >= to_i32(latest.attempt));
+        let state = old.and_then(|old| if is_current { &old.last_state } else { &old.state }.as_ref());
+        let reported = state.and_then(|state| state.terminated.clone());
+        // The status for the moment of the removal may never have been written.
+        reported.or_else(|| {
+            self.model
+                .can_restart_all()
+                .then(|| killed(RESTARTING_ALL, REMOVED_FOR_RESTART))
+        })
     }
 
     /// Returns the resources that the node reserves for the container. These are the resources in its spec, or its
@@ -126,15 +191,23 @@ impl Builder<'_> {
             Some(w) if !self.state.is_terminating(self.model) => waiting(&w.reason, Some(w.message.clone())),
             _ => waiting(self.waiting_reason(), None),
         };
+        let old = old.unwrap_or_default();
+        let mut last = old.last_state.and_then(|state| state.terminated);
+        let mut restart_count = old.restart_count;
+        if is_lost(self.model, container) && old.container_id.is_some() {
+            // Without a last state, the pod would go back to `Pending`.
+            last = Some(killed(STATUS_UNKNOWN, LOST));
+            restart_count = restart_count.saturating_add((!self.state.is_terminating(self.model)).into());
+        }
         ContainerStatus {
             name: container.name().to_owned(),
             image: container.spec.image.clone().unwrap_or_default(),
             image_id: String::new(),
             ready: false,
             started: Some(false),
-            restart_count: old.map_or(0, |o| o.restart_count),
+            restart_count,
             state: Some(state),
-            last_state: Some(ContainerState::default()),
+            last_state: Some(terminated_state(last)),
             ..ContainerStatus::default()
         }
     }
@@ -145,23 +218,16 @@ impl Builder<'_> {
             return None;
         }
         let last = self.state.last_attempt(self.model, container.name())?;
-        let text = "The container was removed because all containers of the pod restart".to_owned();
-        let ended = ContainerStateTerminated {
-            exit_code: 137,
-            reason: Some(RESTARTING_ALL.to_owned()),
-            message: Some(text.clone()),
-            ..ContainerStateTerminated::default()
-        };
         Some(ContainerStatus {
             name: container.name().to_owned(),
             image: container.spec.image.clone().unwrap_or_default(),
             started: Some(false),
             restart_count: to_i32(last + 1),
-            state: Some(waiting(RESTARTING_ALL, Some(text))),
-            last_state: Some(ContainerState {
-                terminated: Some(ended),
-                ..ContainerState::default()
-            }),
+            state: Some(waiting(RESTARTING_ALL, Some(REMOVED_FOR_RESTART.to_owned()))),
+            last_state: Some(terminated_state(Some(killed(
+                RESTARTING_ALL,
+                REMOVED_FOR_RESTART,
+            )))),
             ..ContainerStatus::default()
         })
     }
@@ -224,15 +290,10 @@ impl Builder<'_> {
         let mut message = parts.join(": ");
         let share = MAX_MESSAGES / self.model.containers.len().max(1);
         message.truncate(message.floor_char_boundary(share));
-        let reason = match (container.reason.as_str(), container.exit_code) {
-            ("", 0) => "Completed",
-            ("", _) => "Error",
-            (reason, _) => reason,
-        };
         ContainerStateTerminated {
             container_id: Some(self.container_id(container)),
             exit_code: container.exit_code,
-            reason: Some(reason.to_owned()),
+            reason: Some(container.termination_reason().to_owned()),
             message: Some(message).filter(|message| !message.is_empty()),
             started_at: container.started_at.map(Time),
             finished_at: container.finished_at.map(Time),
@@ -264,6 +325,33 @@ impl Builder<'_> {
             .flatten()
             .find(|s| s.name == container.name())
             .cloned()
+    }
+}
+
+/// Reports the containers of an ended pod that were about to start as terminated. Those behind an unfinished init
+/// container keep waiting. Follows `TerminatePod` in `pkg/kubelet/status/status_manager.go`.
+pub(super) fn end_waiting(init: &mut [ContainerStatus], regular: &mut [ContainerStatus]) {
+    let end = |state: &Option<ContainerState>| state.as_ref()?.terminated.as_ref().map(|end| end.exit_code);
+    let is_waiting = |status: &ContainerStatus| status.state.as_ref().is_some_and(|s| s.waiting.is_some());
+    let has_run = |status: &ContainerStatus| !is_waiting(status) || end(&status.last_state).is_some();
+    let is_initialized =
+        regular.iter().any(has_run) || init.last().is_none_or(|last| end(&last.state) == Some(0));
+    let reached = init.iter().rposition(has_run).unwrap_or(0) + 1;
+    let regular = regular.iter_mut().filter(|_| is_initialized);
+    for status in init.iter_mut().take(reached).chain(regular) {
+        if is_waiting(status) {
+            status.state = Some(terminated_state(Some(killed(STATUS_UNKNOWN, NEVER_ENDED))));
+        }
+    }
+}
+
+/// The end of a container whose real end is unknown.
+fn killed(reason: &str, message: &str) -> ContainerStateTerminated {
+    ContainerStateTerminated {
+        exit_code: KILLED,
+        reason: Some(reason.to_owned()),
+        message: Some(message.to_owned()),
+        ..ContainerStateTerminated::default()
     }
 }
 

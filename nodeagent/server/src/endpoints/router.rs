@@ -1,7 +1,7 @@
 //! Routes requests to handlers.
 
 use super::response::{self, Response};
-use super::{Endpoints, images, logs, port_forward, remote_command, statistics};
+use super::{Endpoints, configuration, images, logs, node_logs, port_forward, remote_command, statistics};
 use crate::pod::{RemovalError, remove_provisioned};
 use http::{Method, Request, StatusCode};
 use hyper::body::Incoming;
@@ -56,7 +56,13 @@ pub(super) async fn handle(
     let parts: Vec<String> = path.trim_matches('/').split('/').map(decode).collect();
     let parts: Vec<&str> = parts.iter().map(String::as_str).collect();
     match parts.as_slice() {
-        ["healthz" | "livez" | "readyz", ..] => response::text(StatusCode::OK, "ok"),
+        ["healthz" | "livez" | "readyz", check @ ..] => endpoints.health.handle(
+            &endpoints.pods,
+            check.first().copied(),
+            query.get("verbose").is_some(),
+        ),
+        ["configz"] => configuration::handle(&endpoints.context.config),
+        ["logs", path @ ..] => node_logs::handle(&endpoints.context.config.logs_dir, path).await,
         ["pods"] => pods(&endpoints, false),
         ["runningpods"] => pods(&endpoints, true),
         ["containerLogs", namespace, pod, container] => {
@@ -78,7 +84,8 @@ pub(super) async fn handle(
         ["images", "archives"] => images::archives(&endpoints).await,
         ["volumes", name] if request.method() == Method::DELETE => remove_volume(&endpoints, name).await,
         ["stats", "summary"] => statistics::summary(&endpoints).await,
-        ["metrics"] => statistics::metrics(&endpoints),
+        ["metrics"] => statistics::metrics(&endpoints).await,
+        ["metrics", "slis"] => endpoints.health.metrics(),
         ["metrics", "cadvisor"] => statistics::container_metrics(&endpoints).await,
         ["metrics", "probes"] => statistics::probe_metrics(&endpoints),
         ["metrics", "resource"] => statistics::resource_metrics(&endpoints).await,

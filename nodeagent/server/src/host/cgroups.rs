@@ -3,15 +3,21 @@
 //! The agent sets the limits of each pod's cgroup. The runtime creates the containers' cgroups below it.
 
 mod slices;
+mod statistics;
+
+pub use statistics::CgroupStatistics;
+pub(crate) use statistics::{DeviceIo, Traffic};
 
 use super::GroupUsage;
+use crate::metrics::{METRICS, observe_since};
 use nodeagent_core::{
     CgroupDriver, ClassShares, LinuxResources, NodeResources, PodCgroups, QosClass, cpu_shares,
 };
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
+use tokio::time::Instant;
 
 const ROOT: &str = "/sys/fs/cgroup";
 
@@ -73,10 +79,15 @@ impl Cgroups {
         let dirs = hierarchies(Path::new(ROOT)).into_iter();
         let dirs = dirs.map(|hierarchy| hierarchy.join(self.relative(group)));
         let dirs: Vec<PathBuf> = dirs.filter(|dir| dir.exists()).collect();
-        if self.0 == CgroupDriver::Systemd && !dirs.is_empty() {
+        if dirs.is_empty() {
+            return Ok(());
+        }
+        let began = Instant::now();
+        if self.0 == CgroupDriver::Systemd {
             slices::stop(group)?;
         }
         let results: Vec<_> = dirs.iter().map(|dir| remove_tree(dir)).collect();
+        observe_since(&METRICS.cgroup_operations, &["destroy"], began);
         results.into_iter().collect()
     }
 
@@ -107,12 +118,26 @@ impl Cgroups {
         }
     }
 
+    /// Reads the cgroups below `group` that belong to the containers or sandboxes with these IDs.
+    pub fn statistics(self, group: &str, ids: Vec<String>) -> BTreeMap<String, CgroupStatistics> {
+        let machine = statistics::Machine {
+            root: Path::new("/"),
+            is_v2: has_v2(),
+        };
+        machine.below(&self.0.path(group), ids)
+    }
+
     fn set(self, group: &str, limits: &Limits) -> io::Result<()> {
-        match (self.0, has_v2()) {
+        let exists = self.dir("memory", group).exists();
+        let began = Instant::now();
+        let result = match (self.0, has_v2()) {
             (CgroupDriver::Systemd, is_v2) => slices::set(group, limits, is_v2),
             (CgroupDriver::Cgroupfs, true) => set_v2(&make_v2(Path::new(ROOT), group)?, limits),
             (CgroupDriver::Cgroupfs, false) => self.set_v1(group, limits),
-        }
+        };
+        let operation = if exists { "update" } else { "create" };
+        observe_since(&METRICS.cgroup_operations, &[operation], began);
+        result
     }
 
     fn set_v1(self, group: &str, limits: &Limits) -> io::Result<()> {

@@ -13,6 +13,8 @@ pub(super) fn make(path: &Path, options: EmptyDirOptions) -> io::Result<()> {
     if options.memory {
         fs::create_dir_all(path)?;
         let owner = group.map_or_else(String::new, |group| format!(",gid={group}"));
+        // The root of a tmpfs is sticky by default, and the kubelet leaves it so.
+        let mode = mode | 0o1000;
         return mounts::tmpfs(path, options.size_limit_bytes, &format!("mode={mode:o}{owner}"));
     }
     let mut fresh = path.as_os_str().to_owned();

@@ -2,9 +2,9 @@
 
 use super::network::{KernelRoutes, PodNetworkFiles, RouteTable};
 use super::{
-    Cgroups, DiskUsage, EmptyDirOptions, FilePart, GroupUsage, HostFacts, HostLoad, NodeHost, Ownership,
-    PodNetwork, atomic_files, cgroups, disks, empty_dir, mounts, network, nfs, ownership, pod_dialer,
-    rotated, sub_path, tree,
+    CgroupStatistics, Cgroups, DiskLoad, DiskUsage, EmptyDirOptions, FilePart, GroupUsage, HostFacts,
+    HostLoad, NodeHost, Ownership, PodNetwork, atomic_files, cgroups, disks, empty_dir, mounts, network, nfs,
+    ownership, pod_dialer, rotated, sub_path, tree,
 };
 use crate::NodeAgentConfig;
 use crate::tasks::blocking;
@@ -303,6 +303,13 @@ impl NodeHost for LinuxHost {
         blocking(move || Ok(tree::usage(&path))).await.unwrap_or_default()
     }
 
+    async fn file_system(&self, directory: &Path) -> Option<DiskLoad> {
+        let path = directory.to_owned();
+        blocking(move || Ok(path.is_dir().then(|| disks::load(&path))))
+            .await
+            .ok()?
+    }
+
     async fn list_directory(&self, path: &Path) -> io::Result<Vec<String>> {
         let entries = match fs::read_dir(path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
@@ -399,6 +406,13 @@ impl NodeHost for LinuxHost {
 
     async fn group_usage(&self, group: &str) -> GroupUsage {
         self.cgroups.usage(group)
+    }
+
+    async fn cgroup_statistics(&self, group: &str, ids: Vec<String>) -> BTreeMap<String, CgroupStatistics> {
+        let (all, group) = (self.cgroups, group.to_owned());
+        blocking(move || Ok(all.statistics(&group, ids)))
+            .await
+            .unwrap_or_default()
     }
 
     async fn remove_pod_cgroup(&self, cgroups: &PodCgroups) -> io::Result<()> {

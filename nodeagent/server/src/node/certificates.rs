@@ -6,6 +6,7 @@
 //! The wall clock may be wrong for a while, so decisions that depend on it are checked again later.
 
 use crate::NodeAgentConfig;
+use crate::metrics::METRICS;
 use anyhow::{Context as _, bail};
 use jiff::Timestamp;
 use k8s_openapi::ByteString;
@@ -113,6 +114,11 @@ impl Certificates {
         let (cert_pem, key_pem) = split(&std::fs::read_to_string(&self.path).ok()?)?;
         let valid = validity(&cert_pem)?;
         Some((Identity { cert_pem, key_pem }, valid))
+    }
+
+    /// Returns when the stored certificate expires.
+    pub fn expiry(&self) -> Option<Timestamp> {
+        self.read().map(|(_, valid)| valid.until)
     }
 
     /// Explains why [`Self::load`] found no client certificate.
@@ -231,6 +237,10 @@ impl Certificates {
                     tracing::warn!(purpose = ?self.purpose, "the new certificate is already due for renewal; check the clock");
                 }
                 Err(error) => {
+                    match self.purpose {
+                        Purpose::Client => METRICS.client_renewal_errors.inc(),
+                        Purpose::Serving => METRICS.server_renewal_errors.inc(),
+                    }
                     tracing::warn!(purpose = ?self.purpose, error = %format!("{error:#}"), "failed to obtain a new certificate; retrying");
                 }
             }

@@ -6,6 +6,7 @@ mod usage;
 use super::pressure::Pressure;
 use crate::context::Context;
 use crate::host::HostLoad;
+use crate::metrics::METRICS;
 use crate::pod::{PodManager, PodView, remove_logs};
 use nodeagent_core::{
     Candidate, DiskUse, ImageHistory, Signal, StoredImage, has_disk_limit, over_limit, victim,
@@ -153,6 +154,7 @@ impl Housekeeper {
             let uid = pod.metadata.uid.clone().unwrap_or_default();
             if let Some(view) = active.iter().find(|view| view.model.uid == uid) {
                 self.evicted_at = Some(Instant::now());
+                METRICS.evictions.with_label_values(&[scarce.name()]).inc();
                 self.end(view, message, true).await;
             }
         }
@@ -169,7 +171,8 @@ impl Housekeeper {
         };
         for view in limited {
             let used = PodFiles::measure(&self.context, view, &usage).await.bytes();
-            if let Some(message) = over_limit(&view.model.pod, &used) {
+            if let Some((signal, message)) = over_limit(&view.model.pod, &used) {
+                METRICS.evictions.with_label_values(&[signal]).inc();
                 self.end(view, message, false).await;
             }
         }
@@ -187,11 +190,10 @@ impl Housekeeper {
     /// Returns the pods that haven't terminated. This includes pods that wait for a restart or are being deleted,
     /// because they still use disk space.
     fn active(&self) -> Vec<PodView> {
-        let has_ended = |view: &PodView| matches!(view.status.phase.as_deref(), Some("Succeeded" | "Failed"));
         self.pods
             .views()
             .into_iter()
-            .filter(|view| !has_ended(view))
+            .filter(|view| !view.has_ended())
             .collect()
     }
 }

@@ -23,14 +23,15 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-const KUBELET_VERSION: &str = "v1.36.0";
+pub(crate) const KUBELET_VERSION: &str = "v1.36.0";
 /// The longest time between two reports.
 const REPORT_AT_LEAST: Duration = Duration::from_secs(300);
 /// The interval between checks while the node isn't ready or its status hasn't been written.
 const NOT_READY_INTERVAL: Duration = Duration::from_millis(250);
 /// The node's declared features, which schedulers and API servers check, in alphabetical order. They say that a
 /// container's exit can restart its whole pod, and that init containers and whole pods can be resized.
-const FEATURES: [&str; 3] = [
+const FEATURES: [&str; 4] = [
+    "ExtendWebSocketsToKubelet",
     "InPlacePodLevelResourcesVerticalScaling",
     "InPlacePodVerticalScalingInitContainers",
     "RestartAllContainersOnContainerExits",

@@ -136,12 +136,18 @@ async fn get_with_redirects(
 ) -> anyhow::Result<Option<String>> {
     for _ in 0..MAX_REDIRECTS {
         let response = endpoint.get(context, headers).await?;
-        match (response.status, response.location) {
-            (301 | 302 | 303 | 307 | 308, Some(location)) => match endpoint.redirected(&location) {
-                Some(next) => endpoint = next,
-                None => return Ok(Some(format!("Probe terminated redirects, Location: {location}"))),
-            },
-            (200..=399, _) => return Ok(None),
+        let next = response
+            .location
+            .and_then(|location| endpoint.redirected(&location));
+        match (response.status, next) {
+            (301 | 302 | 303 | 307 | 308, Some(next)) => endpoint = next,
+            (200..=299, _) => return Ok(None),
+            (300..=399, _) => {
+                return Ok(Some(format!(
+                    "Probe terminated redirects, Response body: {}",
+                    response.body
+                )));
+            }
             (status, _) => bail!("HTTP probe failed with statuscode: {status}"),
         }
     }
@@ -172,6 +178,11 @@ struct HttpTarget {
 struct HttpResponse {
     status: u16,
     location: Option<String>,
+    /// The value of `Content-Length`.
+    length: Option<usize>,
+    is_chunked: bool,
+    /// The start of the body. It is read only for redirects.
+    body: String,
 }
 
 impl HttpTarget {
@@ -283,28 +294,77 @@ async fn exchange(
     }
     text.push_str("\r\n");
     stream.write_all(text.as_bytes()).await?;
-    // Read only the header, because a server may keep the connection open after its response.
+    // Stop after the header, because a server may keep the connection open after its response.
+    let header_end = |data: &[u8]| {
+        data.windows(4)
+            .position(|end| end == b"\r\n\r\n")
+            .map(|at| at + 4)
+    };
     let mut head = Vec::new();
-    while head.len() < MAX_HEAD && !head.windows(4).any(|end| end == b"\r\n\r\n") {
-        match stream.read_buf(&mut head).await {
+    read_until(&mut stream, &mut head, |data| header_end(data).is_some()).await?;
+    let mut body = head.split_off(header_end(&head).unwrap_or(head.len()));
+    let mut response = parse_head(&String::from_utf8_lossy(&head))
+        .ok_or_else(|| std::io::Error::other("malformed HTTP response"))?;
+    if matches!(response.status, 300..=303 | 305..=399) {
+        let is_complete = |body: &[u8]| match response.length {
+            _ if response.is_chunked => body.ends_with(b"0\r\n\r\n"),
+            length => length.is_some_and(|length| body.len() >= length),
+        };
+        // The body is only quoted in an event, so a part of it will do.
+        let _ = read_until(&mut stream, &mut body, is_complete).await;
+        let body = if response.is_chunked {
+            join_chunks(&body)
+        } else {
+            body
+        };
+        response.body = String::from_utf8_lossy(&body).into_owned();
+    }
+    Ok(response)
+}
+
+/// Reads until `data` is complete or has [`MAX_HEAD`] bytes, or the stream ends. Fails only if there is no data.
+async fn read_until(
+    stream: &mut BoxedIo,
+    data: &mut Vec<u8>,
+    is_complete: impl Fn(&[u8]) -> bool,
+) -> std::io::Result<()> {
+    while data.len() < MAX_HEAD && !is_complete(data) {
+        match stream.read_buf(data).await {
             Ok(0) => break,
             Ok(_) => {}
-            Err(_) if !head.is_empty() => break,
+            Err(_) if !data.is_empty() => break,
             Err(error) => return Err(error),
         }
     }
-    parse_head(&String::from_utf8_lossy(&head))
-        .ok_or_else(|| std::io::Error::other("malformed HTTP response"))
+    Ok(())
+}
+
+/// Decodes the complete chunks at the start of a chunked body.
+fn join_chunks(mut rest: &[u8]) -> Vec<u8> {
+    let chunks = std::iter::from_fn(|| {
+        let (line, after) = rest.split_at(rest.iter().position(|byte| *byte == b'\n')? + 1);
+        let size = str::from_utf8(line).ok()?.split([';', '\r']).next()?;
+        let (chunk, after) = after.split_at_checked(usize::from_str_radix(size, 16).ok()?)?;
+        rest = after.strip_prefix(b"\r\n")?;
+        Some(chunk)
+    });
+    chunks.flatten().copied().collect()
 }
 
 fn parse_head(head: &str) -> Option<HttpResponse> {
     let rest = head.strip_prefix("HTTP/1.")?;
-    let status = rest.split_whitespace().nth(1)?.parse().ok()?;
-    let mut fields = head.lines().skip(1).filter_map(|line| line.split_once(':'));
-    let location = fields.find(|(name, _)| name.eq_ignore_ascii_case("location"));
+    let field = |wanted: &str| {
+        let mut fields = head.lines().skip(1).filter_map(|line| line.split_once(':'));
+        fields
+            .find(|(name, _)| name.eq_ignore_ascii_case(wanted))
+            .map(|(_, value)| value.trim())
+    };
     Some(HttpResponse {
-        status,
-        location: location.map(|(_, value)| value.trim().to_owned()),
+        status: rest.split_whitespace().nth(1)?.parse().ok()?,
+        location: field("location").map(str::to_owned),
+        length: field("content-length").and_then(|length| length.parse().ok()),
+        is_chunked: field("transfer-encoding").is_some_and(|coding| coding.eq_ignore_ascii_case("chunked")),
+        body: String::new(),
     })
 }
 
@@ -333,6 +393,27 @@ mod tests {
         let response = parse_head("HTTP/1.1 302 Found\r\nlocation: /x\r\n\r\n").expect("a response");
         assert_eq!((response.status, response.location.as_deref()), (302, Some("/x")));
         assert!(parse_head("SSH-2.0\r\n").is_none());
+    }
+
+    #[tokio::test]
+    async fn the_body_of_a_redirect_is_read_although_the_connection_stays_open() {
+        use tokio::io::AsyncWriteExt as _;
+        let endpoint = HttpTarget {
+            https: false,
+            host: "pod".to_owned(),
+            port: 80,
+            path: "/".to_owned(),
+        };
+        for rest in [
+            "Content-Length: 5\r\n\r\nFound",
+            "Transfer-Encoding: chunked\r\n\r\n2\r\nFo\r\n3;x\r\nund\r\n0\r\n\r\n",
+        ] {
+            let (near, mut far) = tokio::io::duplex(4096);
+            let response = format!("HTTP/1.1 302 Found\r\n{rest}");
+            far.write_all(response.as_bytes()).await.expect("a response");
+            let response = super::exchange(Box::new(near), &endpoint, &[]).await;
+            assert_eq!(response.expect("a response").body, "Found");
+        }
     }
 
     #[tokio::test]

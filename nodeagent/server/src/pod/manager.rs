@@ -6,6 +6,7 @@
 use super::mirrors::is_mirror;
 use super::worker::{Command, PodView, Worker};
 use crate::context::Context;
+use crate::metrics::METRICS;
 use crate::runtime::PodSummary;
 use k8s_openapi::api::core::v1::{Pod, PodSpec, Service};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
@@ -32,6 +33,8 @@ const COMMAND_BACKLOG: usize = 64;
 const ADMISSION: &str = "pod admission";
 /// How often to look for orphaned pod directories and cgroups.
 const SWEEP: Duration = Duration::from_secs(60);
+/// The time without a round after which the health check fails, as in the kubelet's `SyncLoopHealthCheck`.
+const STUCK_AFTER: Duration = Duration::from_secs(300);
 
 struct Handle {
     /// The pod with the resources that are allocated to it. They differ from its current requests while a resize is
@@ -45,6 +48,8 @@ struct Handle {
 pub(crate) struct PodManager {
     context: Arc<Context>,
     workers: Mutex<BTreeMap<String, Handle>>,
+    /// When the containers were last listed.
+    listed_at: Mutex<Option<Instant>>,
 }
 
 impl PodManager {
@@ -52,7 +57,13 @@ impl PodManager {
         Self {
             context,
             workers: Mutex::new(BTreeMap::new()),
+            listed_at: Mutex::new(None),
         }
+    }
+
+    /// Whether the manager's loop has stopped making rounds.
+    pub fn is_stuck(&self) -> bool {
+        self.listed_at.lock().is_some_and(|at| at.elapsed() > STUCK_AFTER)
     }
 
     /// Finds a pod by name. If an older pod of that name is still terminating, returns the newest one.
@@ -128,7 +139,12 @@ impl PodManager {
                 _ = ticks.tick() => {
                     // Orphans can only be recognized when all pods are known.
                     let complete = knows_services && pods.store().is_synced() && statics.is_synced();
+                    let began = Instant::now();
+                    if let Some(last) = self.listed_at.lock().replace(began) {
+                        METRICS.relist_interval.observe((began - last).as_secs_f64());
+                    }
                     self.compare(&mut overview, complete, &mut tasks).await;
+                    METRICS.relist_duration.observe(began.elapsed().as_secs_f64());
                     if complete && Instant::now() >= sweep_at {
                         sweep_at = Instant::now() + SWEEP;
                         self.sweep(&mut tasks).await;

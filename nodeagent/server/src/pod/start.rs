@@ -125,6 +125,9 @@ async fn create(
         paths.recursive_read_only = features
             .map_err(|error| config_error(&error))?
             .recursive_read_only_mounts;
+        shared
+            .recursive_read_only
+            .get_or_init(|| paths.recursive_read_only);
     }
     sources::add_files(context, container, &paths.volumes, &mut sources)
         .await
@@ -151,6 +154,11 @@ async fn create(
     let mut sandbox = sandbox_of(context, model, attempt);
     config.namespaces.users = users::range_of(context, &model.uid).await;
     sandbox.namespaces.users = config.namespaces.users;
+    // The pod may have been resized since its cgroup was last set. On cgroup v1, the kernel rejects a container whose
+    // CPU limit exceeds the pod's. A failure is left to the pod's resize, which reports it.
+    if target.attempt > 0 || model.pod.metadata.generation > Some(1) {
+        let _ = steps::limit_pod(context, model).await;
+    }
     let id = context
         .runtime
         .create_container(&target.sandbox_id, &config, &sandbox)

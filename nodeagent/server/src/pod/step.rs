@@ -4,11 +4,13 @@ use super::log_files;
 use super::start::{self, ContainerAttempt};
 use super::steps::{self, ActionResult, ActionState};
 use crate::context::Context;
+use crate::metrics::{METRICS, observe_since};
 use k8s_openapi::api::core::v1::PodStatus;
 use kubeclient::EventKind;
-use nodeagent_core::{Action, PodModel, PodObservation, StopCause, WHOLE_POD};
+use nodeagent_core::{Action, PodModel, PodObservation, StopCause, WHOLE_POD, pod_resources};
 use std::sync::Arc;
 use support::traces::Span;
+use tokio::time::Instant;
 
 /// The input of an action: the pod as it was when the plan was made.
 pub(super) struct Step {
@@ -25,7 +27,10 @@ impl Step {
         let span = Span::root(span_name(&action));
         span.set("k8s.pod.name", self.model.name.clone());
         span.set("k8s.pod.uid", self.model.uid.clone());
-        span.run(self.execute(action)).await
+        let (operation, began) = (operation_type(&action), Instant::now());
+        let result = span.run(self.execute(action)).await;
+        observe_since(&METRICS.pod_worker, &[operation], began);
+        result
     }
 
     async fn execute(self, action: Action) -> ActionResult {
@@ -99,7 +104,7 @@ impl Step {
             }
             Action::ResizePod => ActionResult::Resized {
                 result: steps::resize_pod(&context, &model).await,
-                resources: model.own_resources().cloned(),
+                resources: Some(pod_resources(&model.pod)),
                 id: WHOLE_POD.to_owned(),
             },
             Action::StopSandbox { id } => {
@@ -142,5 +147,19 @@ fn span_name(action: &Action) -> &'static str {
         Action::RemoveSandbox { .. } => "RemoveSandbox",
         Action::ReleaseVolumes => "ReleaseVolumes",
         Action::Finalize => "Finalize",
+    }
+}
+
+/// Returns the type of the kubelet's pod update that does the same work as an action.
+fn operation_type(action: &Action) -> &'static str {
+    match action {
+        Action::CreateSandbox { attempt: 0 } | Action::StartContainer { attempt: 0, .. } => "create",
+        Action::Resize { .. } | Action::ResizePod => "update",
+        Action::StopContainer { .. } | Action::PreStop { .. } | Action::StopSandbox { .. } => "kill",
+        Action::ReleaseVolumes | Action::Finalize => "terminated",
+        Action::CreateSandbox { .. }
+        | Action::StartContainer { .. }
+        | Action::RemoveContainer { .. }
+        | Action::RemoveSandbox { .. } => "sync",
     }
 }

@@ -25,6 +25,7 @@ use nodeagent_core::{
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
+use std::sync::OnceLock;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -118,6 +119,8 @@ pub(super) struct ActionState {
     pub pulls: Pulls,
     /// Held while a container is created, because each container's configuration may take megabytes of memory.
     pub creating: tokio::sync::Mutex<()>,
+    /// Whether the pod's runtime handler has recursive read-only mounts. It is set when a container asks for one.
+    pub recursive_read_only: OnceLock<bool>,
     /// Containers whose preStop hook was run.
     hooked: Mutex<BTreeSet<String>>,
     /// The number of consecutive failures by container name, or under `""` for the sandbox.
@@ -305,7 +308,7 @@ async fn handler_of(context: &Context, model: &PodModel) -> anyhow::Result<Strin
     }
 }
 
-/// Sets new limits for a container and its pod. Rejects a memory limit below the current usage, because the kernel
+/// Sets new limits for a container. Rejects a memory limit below the current usage, because the kernel
 /// would kill the container (kubelet `kuberuntime_manager.go`, `validateMemoryResizeAction`).
 pub(super) async fn resize(
     context: &Context,
@@ -323,37 +326,37 @@ pub(super) async fn resize(
         let used = used.map_or(0, |usage| i64::try_from(usage.usage_bytes).unwrap_or(i64::MAX));
         let limit = wanted.memory_limit_bytes;
         if limit > 0 && limit <= used {
-            bail!("the memory limit ({limit}) is below the current usage ({used})");
+            bail!("attempting to set container {name:?} memory limit ({limit}) below current usage ({used})");
         }
-        let cgroups = PodCgroups::new(&context.config.cgroup_root, qos_class(&model.pod), &model.uid);
-        let limits = cgroup_resources(&model.pod);
-        // The pod's limits must never be below the container's, so set them before and after resizing the container.
-        // The first call applies an increase. The second applies a decrease that the kernel rejected the first time.
-        let _ = context.host.create_pod_cgroup(&cgroups, &limits).await;
+        // The pod's limits must never be below a container's, so an increase applies to the pod first. A decrease may
+        // fail here. It is repeated by the pod's own resize, which follows those of the containers.
+        let _ = limit_pod(context, model).await;
         let updated = context.runtime.update_resources(id, &wanted).await;
-        updated.map_err(|error| anyhow!(without_ids(&error.to_string())))?;
-        let limited = context.host.create_pod_cgroup(&cgroups, &limits).await;
-        limited.context("failed to set the pod's cgroup limits")
+        updated.map_err(|error| anyhow!(without_ids(&error.to_string())))
     };
     report_resize(context, model, Some(name), resized.await)
 }
 
-/// Sets new limits for the pod as a whole. Fails if the pod uses more memory than the new limit.
+/// Sets new limits for the pod as a whole.
 pub(super) async fn resize_pod(context: &Context, model: &PodModel) -> Result<(), ActionError> {
+    match limit_pod(context, model).await {
+        // The limits follow from those of the containers, which have had their events.
+        Ok(()) if model.own_resources().is_none() => Ok(()),
+        result => report_resize(context, model, None, result),
+    }
+}
+
+/// Applies the spec to the pod's cgroup. Fails if the pod uses more memory than its new limit.
+pub(super) async fn limit_pod(context: &Context, model: &PodModel) -> anyhow::Result<()> {
     let limits = cgroup_resources(&model.pod);
-    let resized = async {
-        let usage = context.runtime.usage().await?;
-        let own = usage.iter().filter(|usage| usage.pod_uid == model.uid);
-        let used = own.fold(0_u64, |sum, usage| sum.saturating_add(usage.usage_bytes));
-        let (used, limit) = (i64::try_from(used).unwrap_or(i64::MAX), limits.memory_limit_bytes);
-        if limit > 0 && limit <= used {
-            bail!("the pod's memory limit ({limit}) is below the current usage ({used})");
-        }
-        let cgroups = PodCgroups::new(&context.config.cgroup_root, qos_class(&model.pod), &model.uid);
-        let limited = context.host.create_pod_cgroup(&cgroups, &limits).await;
-        Ok(limited?)
-    };
-    report_resize(context, model, None, resized.await)
+    let cgroups = PodCgroups::new(&context.config.cgroup_root, qos_class(&model.pod), &model.uid);
+    let used = context.host.group_usage(&cgroups.pod).await.working_set_bytes;
+    let limit = limits.memory_limit_bytes;
+    if limit > 0 && limit <= used {
+        bail!("attempting to set pod memory limit ({limit}) below current usage ({used})");
+    }
+    let limited = context.host.create_pod_cgroup(&cgroups, &limits).await;
+    limited.context("failed to set the pod's cgroup limits")
 }
 
 /// Records the event for the resize of a container, or of the whole pod if `container` is `None`.

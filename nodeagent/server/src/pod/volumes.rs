@@ -19,6 +19,7 @@ use super::steps::ActionError;
 use crate::context::Context;
 use crate::grpc_client::DriverError;
 use crate::host::{EmptyDirOptions, Ownership};
+use crate::metrics::{METRICS, observe_since};
 use crate::runtime::RuntimeError;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Volume;
@@ -30,6 +31,7 @@ use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use tokens::Tokens;
+use tokio::time::Instant;
 
 /// The file in a pod's directory that lists its mounted volumes.
 const RECORD: &str = "volumes.json";
@@ -199,7 +201,16 @@ impl PodVolumes {
         pulls: &Pulls,
     ) -> Vec<String> {
         let results = futures::future::join_all(due.into_iter().map(|volume| async move {
+            let began = Instant::now();
             let result = set_up(context, model, volume, pod_ips, self, pulls).await;
+            let status = if result.is_ok() { "success" } else { "fail-unknown" };
+            let labels = [
+                plugin_name(volume, result.as_ref().ok()),
+                "volume_mount",
+                status,
+                "false",
+            ];
+            observe_since(&METRICS.storage_operations, &labels, began);
             (volume, result)
         }));
         let mut problems = Vec::new();
@@ -249,6 +260,33 @@ impl PodVolumes {
     }
 }
 
+/// Returns the name of the kubelet's plugin for a volume. That of a claim is known only once it is mounted.
+pub(crate) fn plugin_name(volume: &Volume, mounted: Option<&MountedVolume>) -> &'static str {
+    let is_in = |directory: &str| mounted.is_some_and(|mounted| mounted.path.contains(directory));
+    let plugins = [
+        (volume.empty_dir.is_some(), "kubernetes.io/empty-dir"),
+        (volume.host_path.is_some(), "kubernetes.io/host-path"),
+        (volume.config_map.is_some(), "kubernetes.io/configmap"),
+        (volume.secret.is_some(), "kubernetes.io/secret"),
+        (volume.downward_api.is_some(), "kubernetes.io/downward-api"),
+        (volume.projected.is_some(), "kubernetes.io/projected"),
+        (volume.image.is_some(), "kubernetes.io/image"),
+        (
+            volume.nfs.is_some() || is_in("/kubernetes.io~nfs/"),
+            "kubernetes.io/nfs",
+        ),
+        (
+            volume.csi.is_some() || is_in("/kubernetes.io~csi/"),
+            "kubernetes.io/csi",
+        ),
+        (mounted.is_some(), "kubernetes.io/local-volume"),
+    ];
+    plugins
+        .into_iter()
+        .find(|(is_it, _)| *is_it)
+        .map_or("n/a", |(_, name)| name)
+}
+
 /// Returns how the pod's `fsGroup` is applied to a volume, if the pod has one.
 fn ownership(model: &PodModel) -> Option<Ownership> {
     let security = model.security_context()?;
@@ -259,7 +297,7 @@ fn ownership(model: &PodModel) -> Option<Ownership> {
 }
 
 /// Reads the mounted volumes from `volumes.json` in a pod's directory.
-async fn recorded(context: &Context, pod_dir: &Path) -> BTreeMap<String, MountedVolume> {
+pub(crate) async fn recorded(context: &Context, pod_dir: &Path) -> BTreeMap<String, MountedVolume> {
     let text = context.host.read_file(&pod_dir.join(RECORD)).await;
     // The file may be missing, or truncated by a power loss. All volumes are then set up again, which is idempotent.
     text.ok()

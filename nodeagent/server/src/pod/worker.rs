@@ -12,11 +12,12 @@ use super::status_writer::{self, StatusWrite};
 use super::step::Step;
 use super::steps::{self, ActionError, ActionResult, ActionState};
 use crate::context::Context;
+use crate::metrics::METRICS;
 use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::{Pod, PodStatus};
 use nodeagent_core::{
-    Action, ContainerState, Plan, PodModel, PodObservation, PodState, ProbeKind, ResizePending,
-    TerminationCause, WHOLE_POD, plan,
+    Action, ContainerKind, ContainerState, ObservedContainer, Plan, PodModel, PodObservation, PodState,
+    ProbeKind, ResizePending, TerminationCause, WHOLE_POD, plan,
 };
 use std::sync::Arc;
 use std::time::Duration;
@@ -76,6 +77,12 @@ pub(crate) struct PodView {
     pub status: PodStatus,
 }
 
+impl PodView {
+    pub fn has_ended(&self) -> bool {
+        matches!(self.status.phase.as_deref(), Some("Succeeded" | "Failed"))
+    }
+}
+
 pub(crate) struct Worker {
     context: Arc<Context>,
     model: Arc<PodModel>,
@@ -97,6 +104,8 @@ pub(crate) struct Worker {
     write_after: Option<Instant>,
     /// After a failed action, planning pauses until this time, so that the action isn't repeated at once.
     plan_after: Option<Instant>,
+    /// When the worker got the pod, if that was pending and hasn't run yet.
+    pending_since: Option<Instant>,
 }
 
 impl Worker {
@@ -106,7 +115,9 @@ impl Worker {
         commands: mpsc::Sender<Command>,
         view: watch::Sender<Option<PodView>>,
     ) -> Self {
+        let phase = pod.status.as_ref().and_then(|status| status.phase.as_deref());
         Self {
+            pending_since: matches!(phase, None | Some("Pending")).then(Instant::now),
             probers: Probers::new(Arc::clone(&context), commands.clone()),
             commands,
             model: Arc::new(PodModel::new(pod)),
@@ -231,7 +242,9 @@ impl Worker {
             text.and_then(|v| v.parse().ok()).unwrap_or(u64::MAX)
         };
         if version(&pod) >= version(&self.model.pod) || self.model.pod.metadata.resource_version.is_none() {
-            self.model = Arc::new(PodModel::new(pod));
+            let model = Arc::new(PodModel::new(pod));
+            self.state.respecify(&self.model, &model);
+            self.model = model;
         }
     }
 
@@ -259,6 +272,10 @@ impl Worker {
             if known.contains_key(&container.id) {
                 continue;
             }
+            // The first observation has containers that an earlier run of the agent has counted.
+            if self.state.start_time.is_some() {
+                count_termination(&self.model, container);
+            }
             let message = steps::termination_message(&self.context, &self.model, container).await;
             self.state
                 .container(&container.name)
@@ -278,6 +295,7 @@ impl Worker {
         if !devices.is_empty() {
             self.state.devices = devices;
         }
+        self.state.recursive_read_only = self.shared.recursive_read_only.get().copied();
         let plan = plan(
             &self.model,
             &self.observed,
@@ -287,6 +305,11 @@ impl Worker {
         );
         if self.state.is_terminating(&self.model) {
             self.shared.pulls.ending.cancel();
+        }
+        if plan.status.phase.as_deref() == Some("Running")
+            && let Some(since) = self.pending_since.take()
+        {
+            METRICS.pod_start.observe(since.elapsed().as_secs_f64());
         }
         self.view.send_replace(Some(PodView {
             model: Arc::clone(&self.model),
@@ -415,7 +438,7 @@ impl Worker {
                     Ok(()) => {
                         self.state.resize_waiting.remove(&id);
                         if id == WHOLE_POD {
-                            self.state.pod_resources = Some(resources);
+                            self.state.pod_resources = resources;
                         } else {
                             self.state.resources.insert(id, resources);
                         }
@@ -470,4 +493,19 @@ impl Worker {
             ActionResult::Refreshed
         });
     }
+}
+
+fn count_termination(model: &PodModel, container: &ObservedContainer) {
+    let kind = match model.container(&container.name).map(|spec| spec.kind) {
+        Some(ContainerKind::Regular) => "container",
+        Some(ContainerKind::Init | ContainerKind::Sidecar) => "init_container",
+        Some(ContainerKind::Ephemeral) => "ephemeral_container",
+        None => return,
+    };
+    let labels = [
+        kind,
+        &container.exit_code.to_string(),
+        container.termination_reason(),
+    ];
+    METRICS.terminated_containers.with_label_values(&labels).inc();
 }

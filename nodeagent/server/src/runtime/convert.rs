@@ -2,6 +2,7 @@
 
 use super::{ContainerUsage, ImageInfo};
 use jiff::Timestamp;
+use k8s_openapi::api::core::v1::LinuxContainerUser;
 use nodeagent_core::{
     ContainerConfig, ContainerState, Device, LinuxResources, Mount, MountPropagation, NamespaceMode,
     Namespaces, ObservedContainer, ObservedSandbox, SandboxConfig, SecurityContext, SecurityProfile,
@@ -288,6 +289,14 @@ pub(super) fn observed_container(status: cri::ContainerStatus, sandbox_id: &str)
             })
             .unwrap_or_default(),
         image_id: status.image_ref,
+        user: status
+            .user
+            .and_then(|user| user.linux)
+            .map(|user| LinuxContainerUser {
+                uid: user.uid,
+                gid: user.gid,
+                supplemental_groups: Some(user.supplemental_groups).filter(|groups| !groups.is_empty()),
+            }),
         spec_hash: status
             .annotations
             .get(annotation::HASH)

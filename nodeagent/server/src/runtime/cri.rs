@@ -1,6 +1,7 @@
 //! The CRI client, which connects over a unix socket.
 
 use super::external::RuntimeSettings;
+use super::measured::MeasuredChannel;
 use super::{
     ContainerUsage, ExecOutput, HandlerFeatures, ImageInfo, PodSummary, RegistryAuth, Result, Runtime,
     RuntimeError, RuntimeHealth, StreamOptions, convert, ctr,
@@ -19,7 +20,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Mutex;
-use tonic::transport::Channel;
 
 /// The output of `ExecSync` and image lists can be large. Upstream also allows 16 MiB.
 const MAX_MESSAGE: usize = 16 << 20;
@@ -38,14 +38,14 @@ pub struct CriRuntime {
     /// Caches the handlers of a runtime that doesn't report them in its status. It is cleared while the runtime is
     /// down.
     configured: Arc<Mutex<Option<Vec<String>>>>,
-    runtime: RuntimeServiceClient<Channel>,
-    images: ImageServiceClient<Channel>,
+    runtime: RuntimeServiceClient<MeasuredChannel>,
+    images: ImageServiceClient<MeasuredChannel>,
 }
 
 impl CriRuntime {
     /// Creates a client that connects at the first request, and reconnects after a failure.
     pub fn new(socket: &Path) -> Self {
-        let channel = unix_channel(socket);
+        let channel = MeasuredChannel(unix_channel(socket));
         Self {
             socket: socket.to_owned(),
             own: HashMap::new(),
@@ -173,7 +173,7 @@ impl CriRuntime {
         Ok(self.runtime().status(request).await?.into_inner())
     }
 
-    fn runtime(&self) -> RuntimeServiceClient<Channel> {
+    fn runtime(&self) -> RuntimeServiceClient<MeasuredChannel> {
         self.runtime.clone()
     }
 }

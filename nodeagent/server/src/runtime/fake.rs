@@ -304,6 +304,7 @@ impl Runtime for FakeRuntime {
             message: String::new(),
             image: config.image_name.clone(),
             image_id: config.image.clone(),
+            user: None,
             spec_hash: config
                 .annotations
                 .get(annotation::HASH)

@@ -69,10 +69,7 @@ impl PodFiles {
             let attempts = containers
                 .iter()
                 .filter(|c| c.pod_uid == model.uid && c.name == name);
-            let layers = attempts.map(|attempt| DiskUsage {
-                bytes: i64::try_from(attempt.writable_bytes).unwrap_or(i64::MAX),
-                inodes: i64::try_from(attempt.writable_inodes).unwrap_or(i64::MAX),
-            });
+            let layers = attempts.map(ContainerUsage::layer);
             files.layers.insert(name.to_owned(), layers.sum());
         }
         files
