@@ -34,7 +34,7 @@ rules:
   - apiGroups: [discovery.k8s.io]
     resources: [endpointslices]
     verbs: [get, list, watch]
-  - nonResourceURLs: [/metrics]
+  - nonResourceURLs: [/metrics, /metrics/slis]
     verbs: [get]
 ---
 apiVersion: rbac.authorization.k8s.io/v1

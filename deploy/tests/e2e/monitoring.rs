@@ -1,5 +1,7 @@
 //! Dashboards and alert rules in `deploy/monitoring` name metrics: each one must be served by a running cluster.
 
+mod mixin;
+
 use crate::world::{World, succeed};
 use serde_json::Value;
 use std::collections::BTreeSet;
@@ -29,6 +31,7 @@ pub fn every_named_metric_is_served(world: &World) {
             assert!(known, "nobody serves {name}, which is in {expression}");
         }
     }
+    mixin::its_metrics_are_served(world);
 }
 
 /// Names of all series that the components serve.

@@ -1,0 +1,77 @@
+//! The dashboards and alerts of kube-prometheus find their metrics.
+
+use crate::world::{World, wait};
+use std::collections::BTreeSet;
+
+/// A pod with a CPU limit and a claim, which some metrics need.
+const WORKLOAD: &str = "
+apiVersion: v1
+kind: PersistentVolumeClaim
+metadata: {name: measured}
+spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Mi}}}
+---
+apiVersion: v1
+kind: Pod
+metadata: {name: measured}
+spec:
+  terminationGracePeriodSeconds: 1
+  volumes: [{name: data, persistentVolumeClaim: {claimName: measured}}]
+  containers:
+    - name: c
+      image: trireme/hello
+      resources: {limits: {cpu: 100m}}
+      volumeMounts: [{name: data, mountPath: /data}]
+";
+
+pub fn its_metrics_are_served(world: &World) {
+    world.apply(WORKLOAD, &[]);
+    world.kubectl(&["wait", "--for=condition=Ready", "pod/measured", "--timeout=120s"]);
+    let node = world.kubectl(&["get", "pod", "measured", "-o", "jsonpath={.spec.nodeName}"]);
+    let mut absent = Vec::new();
+    let complete = wait(|| {
+        absent = missing(world, node.trim());
+        absent.is_empty()
+    });
+    assert!(complete, "these metrics have no samples: {absent:?}");
+    world.kubectl(&["delete", "pod/measured", "pvc/measured"]);
+}
+
+fn missing(world: &World, node: &str) -> Vec<&'static str> {
+    // Only the leaders have the metrics of the scheduler and the controllers, so ask every server.
+    let addresses = "jsonpath={.endpoints[*].addresses[0]}";
+    let addresses = world.kubectl(&["get", "endpointslice", "kubernetes", "-o", addresses]);
+    let servers = addresses.split_whitespace().map(|address| {
+        let server = format!("--server=https://{address}:6443");
+        world.kubectl(&[&server, "get", "--raw", "/metrics"])
+    });
+    let of_node = |path: &str| world.kubectl(&["get", "--raw", &format!("/api/v1/nodes/{node}/proxy{path}")]);
+    let texts = [
+        servers.collect(),
+        of_node("/metrics"),
+        of_node("/metrics/cadvisor"),
+    ];
+    let [server, node, cadvisor] = texts.each_ref().map(|text| sampled(text));
+    let lines = include_str!("mixin_metrics.txt")
+        .lines()
+        .filter(|line| !line.starts_with('#'));
+    let missing = lines.filter_map(|line| {
+        let (name, place) = line.split_once(' ').expect("a name and a place");
+        let is_served = match place {
+            "server" => server.contains(name),
+            "node" => node.contains(name),
+            "both" => server.contains(name) && node.contains(name),
+            "cadvisor" => cadvisor.contains(name),
+            conditional if conditional.contains(' ') => true,
+            other => panic!("{other} isn't a place"),
+        };
+        (!is_served).then_some(name)
+    });
+    missing.collect()
+}
+
+/// The names of the metrics that have samples.
+fn sampled(text: &str) -> BTreeSet<&str> {
+    text.lines()
+        .filter_map(|line| line.split([' ', '{']).next())
+        .collect()
+}
