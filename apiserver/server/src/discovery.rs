@@ -95,7 +95,7 @@ fn paths(catalog: &Catalog) -> Vec<String> {
     paths
 }
 
-fn version() -> Value {
+pub(crate) fn version() -> Value {
     let architecture = match std::env::consts::ARCH {
         "x86_64" => "amd64",
         "aarch64" => "arm64",

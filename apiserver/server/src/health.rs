@@ -4,11 +4,14 @@
 //! only at their own paths and in verbose output. Such a check fails on all API servers at once, so load balancers
 //! would otherwise cut off the API that is needed for the repair.
 
+mod indicators;
+
 use crate::http::{Response, text_response};
 use crate::leaders;
 use crate::state::State;
 use apiserver_core::request_info::query_pairs;
 use http::StatusCode;
+use indicators::Indicators;
 use std::fmt::Write as _;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -22,6 +25,7 @@ pub(crate) struct Health {
     /// Whether the start-up objects have been created.
     pub started: AtomicBool,
     pub stopping: AtomicBool,
+    indicators: Indicators,
 }
 
 /// The name of each readiness check, and whether it is also a liveness check.
@@ -39,11 +43,15 @@ impl Health {
             state,
             started: AtomicBool::new(false),
             stopping: AtomicBool::new(false),
+            indicators: Indicators::default(),
         }
     }
 
     /// Serves a health endpoint. Returns `None` for other paths.
     pub(crate) async fn handle(&self, path: &str, query: &str) -> Option<Response> {
+        if path == "/metrics/slis" {
+            return Some(text_response(StatusCode::OK, self.indicators.render()));
+        }
         let (endpoint, check) = match path.trim_start_matches('/').split_once('/') {
             Some((endpoint, check)) => (endpoint, Some(check.trim_end_matches('/'))),
             None => (path.trim_start_matches('/'), None),
@@ -88,6 +96,7 @@ impl Health {
                 writeln!(text, "[+]{name} excluded: ok")
             } else {
                 let passed = self.check(name).await.is_ok();
+                self.indicators.record(name, endpoint, passed);
                 failed |= !passed;
                 // The output names store endpoints that belong to another cluster, because only an operator can correct
                 // that configuration.
