@@ -22,20 +22,22 @@ pub enum Format {
 pub struct Quantity {
     pub(crate) nanos: i128,
     pub(crate) format: Format,
+    /// The digits and the power of ten of a parsed amount for which `nanos` saturates. Only printing uses them.
+    pub(crate) huge: Option<(i64, i32)>,
 }
 
 impl Quantity {
     pub fn from_int(value: i64) -> Self {
         Self {
             nanos: i128::from(value) * NANO,
-            format: Format::DecimalSi,
+            ..Self::default()
         }
     }
 
     pub fn from_milli(value: i64) -> Self {
         Self {
             nanos: i128::from(value) * (NANO / 1000),
-            format: Format::DecimalSi,
+            ..Self::default()
         }
     }
 
@@ -47,6 +49,17 @@ impl Quantity {
     /// Returns the value in thousandths, rounded away from zero. Saturates.
     pub fn milli_value(&self) -> i64 {
         saturate(div_away(self.nanos, NANO / 1000))
+    }
+
+    /// Rounds away from zero to whole thousandths.
+    #[must_use]
+    pub fn rounded_to_milli(self) -> Self {
+        const MILLI: i128 = NANO / 1000;
+        let nanos = div_away(self.nanos, MILLI).checked_mul(MILLI);
+        Self {
+            nanos: nanos.unwrap_or(self.nanos),
+            ..self
+        }
     }
 
     pub fn is_zero(&self) -> bool {
@@ -65,7 +78,11 @@ impl Quantity {
     /// `self` is zero.
     fn joined_with(self, other: Self, nanos: i128) -> Self {
         let format = if self.is_zero() { other.format } else { self.format };
-        Self { nanos, format }
+        Self {
+            nanos,
+            format,
+            huge: None,
+        }
     }
 }
 

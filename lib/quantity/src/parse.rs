@@ -47,11 +47,31 @@ impl FromStr for Quantity {
         if format == Format::BinarySi && (1..NANO).contains(&nanos) {
             format = Format::DecimalSi;
         }
+        let huge = match scale {
+            Scale::Ten(power) if nanos == i128::MAX => scientific(whole, fraction, power),
+            _ => None,
+        };
         Ok(Self {
             nanos: if negative { -nanos } else { nanos },
             format,
+            huge: huge.map(|(digits, power)| (if negative { -digits } else { digits }, power)),
         })
     }
+}
+
+/// Writes `whole.fraction * 10^power` as digits and a power of ten that is a multiple of three. Returns `None` if
+/// either doesn't fit.
+fn scientific(whole: &str, fraction: &str, power: i32) -> Option<(i64, i32)> {
+    let all = whole.bytes().chain(fraction.bytes());
+    let zeros = all.clone().rev().take_while(|digit| *digit == b'0').count();
+    let mut significant = all.take(whole.len() + fraction.len() - zeros);
+    let digits = significant.try_fold(0i64, |digits, digit| {
+        digits.checked_mul(10)?.checked_add(i64::from(digit - b'0'))
+    })?;
+    let shift = i32::try_from(zeros).ok()? - i32::try_from(fraction.len()).ok()?;
+    let power = power.checked_add(shift)?;
+    let rest = power.rem_euclid(3);
+    Some((digits.checked_mul(10i64.pow(rest.unsigned_abs()))?, power - rest))
 }
 
 /// Splits off the leading digits.

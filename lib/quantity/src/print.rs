@@ -8,6 +8,9 @@ impl fmt::Display for Quantity {
         if self.nanos == 0 {
             return f.write_str("0");
         }
+        if let Some((digits, power)) = self.huge {
+            return write!(f, "{digits}e{power}");
+        }
         let whole = self.nanos / NANO;
         let small = whole.abs() < 1024;
         if self.format == Format::BinarySi && !small && self.is_integer() {
@@ -71,7 +74,9 @@ mod tests {
             ("1e24", "1e24"),
             ("99999999999999999999", "99999999999999999999"),
             ("9Ei", "9223372036854775807"),
-            ("1e300", "170141183460469231731687303715884105727e-9"),
+            ("1e300", "1e300"),
+            ("1e100", "10e99"),
+            ("-1.50e40", "-15e39"),
         ];
         for (text, canonical) in cases {
             let quantity: Quantity = text.parse().unwrap();
