@@ -74,6 +74,50 @@ fn zero(schema: Schema<'_>) -> Option<Value> {
     }
 }
 
+/// Returns what Go writes for an absent field, or `None` if it omits the field. A struct is returned without content.
+pub(crate) fn written_if_absent(field: &Field, schema: Schema<'_>) -> Option<Value> {
+    if field.presence != Presence::Always {
+        return field.null_if_absent.then_some(Value::Null);
+    }
+    Some(match schema.shape() {
+        Shape::Object(_) => Value::Object(Map::new()),
+        Shape::Scalar(Scalar::Quantity) => "0".into(),
+        Shape::Scalar(Scalar::IntOrString) => 0.into(),
+        _ => zero(schema).unwrap_or_default(),
+    })
+}
+
+/// Adds every absent field that Go writes anyway, such as `name: ""` and `lastProbeTime: null`.
+pub(crate) fn add_written_fields(value: &mut Value, schema: Schema<'_>) {
+    match (schema.shape(), value) {
+        (Shape::Object(object), Value::Object(map)) => {
+            for (field, schema) in object.fields() {
+                if let Some(written) = written_if_absent(field, schema)
+                    && map.get(field.json.as_ref()).is_none_or(Value::is_null)
+                {
+                    map.insert(field.json.to_string(), written);
+                }
+            }
+            for (name, below) in map
+                .iter_mut()
+                .filter(|(_, below)| below.is_object() || below.is_array())
+            {
+                if let Some((_, schema)) = object.field(name) {
+                    add_written_fields(below, schema);
+                }
+            }
+        }
+        (Shape::List { item, .. }, Value::Array(list)) => {
+            list.iter_mut().for_each(|entry| add_written_fields(entry, item));
+        }
+        (Shape::Map { value: inner, .. }, Value::Object(map)) => {
+            map.values_mut()
+                .for_each(|entry| add_written_fields(entry, inner));
+        }
+        _ => {}
+    }
+}
+
 /// Whether Go would decode the struct `view` and the JSON `other` to equal values (`Semantic.DeepEqual`).
 pub fn same_as<'a, V: View<'a>>(view: V, other: Option<&Value>) -> bool {
     view.is_set() == other.is_some() && same_structs(view.raw(), other, schema_of_view::<V>(), &[])

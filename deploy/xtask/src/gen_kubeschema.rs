@@ -158,7 +158,9 @@ fn schema(
             continue;
         }
         let definition = definition(name);
-        let hints = hints.get(&definition).and_then(Value::as_object);
+        // OpenAPI describes the fields of this inlined message only as those of its parent.
+        let described = definition.replace("EphemeralContainerCommon", "EphemeralContainer");
+        let hints = hints.get(&described).and_then(Value::as_object);
         let atomic = hints
             .and_then(|h| h.get("."))
             .is_some_and(|h| h.get("map-type").is_some());

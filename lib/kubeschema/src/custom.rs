@@ -57,7 +57,7 @@ fn object_def(
         add("apiVersion", Type::Scalar(Scalar::String));
         add("kind", Type::Scalar(Scalar::String));
         if let Some(&id) = crate::builtin().names.get("meta.v1.ObjectMeta") {
-            add("metadata", Type::Builtin { id, atomic: false });
+            add("metadata", Type::Builtin { id });
         }
     }
     fields.sort_by(|a, b| a.json.cmp(&b.json));
@@ -128,7 +128,7 @@ fn object_type(table: &mut Table, schema: &Map<String, Value>, path: &str, depth
     let def = object_def(table, schema, path, embedded, depth);
     Type::Object {
         id: table.push(def),
-        atomic,
+        atomic: None,
     }
 }
 

@@ -24,6 +24,19 @@ pub fn parse(text: &[u8]) -> Result<Value, serde_json::Error> {
     Tree { depth: 0 }.parse(text)
 }
 
+/// Serializes a value with the escapes of Go's `json.Marshal`. kube-controller-manager compares the data of
+/// ControllerRevisions byte for byte with what it has serialized itself.
+pub(crate) fn to_go_string(value: &Value) -> String {
+    let mut text = String::new();
+    for c in value.to_string().chars() {
+        match c {
+            '<' | '>' | '&' | '\u{2028}' | '\u{2029}' => text.push_str(&format!("\\u{:04x}", u32::from(c))),
+            c => text.push(c),
+        }
+    }
+    text
+}
+
 #[derive(Clone, Copy)]
 struct Tree {
     depth: usize,

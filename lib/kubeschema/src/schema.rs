@@ -126,12 +126,12 @@ pub enum Type {
     /// An object type of the same table.
     Object {
         id: TypeId,
-        atomic: bool,
+        /// Overrides [`TypeDef::atomic`] for this field.
+        atomic: Option<bool>,
     },
     /// An object type of the built-in table, referenced from a custom resource's table.
     Builtin {
         id: TypeId,
-        atomic: bool,
     },
 }
 
@@ -143,7 +143,7 @@ pub enum Presence {
     /// An absent field differs from a zero one, as with a pointer in Go.
     Optional,
     /// The field is written even when it is zero. If it holds an object, that is a non-pointer struct in Go and is
-    /// never absent. If it holds a list or map, an absent one is written as `null`.
+    /// never absent. If it holds a list, a map or a time, an absent one is written as `null`.
     Always,
 }
 
@@ -161,6 +161,8 @@ pub struct Field {
     pub json: Name,
     pub ty: Type,
     pub presence: Presence,
+    /// Whether Go writes this optional field as `null` when it is absent.
+    pub null_if_absent: bool,
     pub strategy: Strategy,
     pub merge_key: Option<Name>,
     /// The default of a key field in a list of type `map`. An item that omits the field is keyed by this value.
@@ -173,6 +175,7 @@ impl Field {
             json: json.into(),
             ty,
             presence,
+            null_if_absent: false,
             strategy: Strategy::default(),
             merge_key: None,
             default: None,
@@ -259,12 +262,12 @@ impl Table {
             .map(|(i, def)| (TypeId(i as u32), def))
     }
 
-    fn object(&self, id: TypeId, atomic: bool) -> ObjectRef<'_> {
+    fn object(&self, id: TypeId, atomic: Option<bool>) -> ObjectRef<'_> {
         let def = self.def(id);
         ObjectRef {
             table: self,
             def,
-            atomic: atomic || def.atomic,
+            atomic: atomic.unwrap_or(def.atomic),
         }
     }
 
@@ -275,7 +278,7 @@ impl Table {
             self.kinds.insert(kind.clone(), id);
         }
         self.types.push(def);
-        self.objects.push(Type::Object { id, atomic: false });
+        self.objects.push(Type::Object { id, atomic: None });
         id
     }
 }
@@ -309,7 +312,7 @@ pub enum Shape<'t> {
 pub struct ObjectRef<'t> {
     pub table: &'t Table,
     pub def: &'t TypeDef,
-    /// Whether the type, or the field that holds the object, is marked as atomic.
+    /// Whether server-side apply treats the object as one value.
     pub atomic: bool,
 }
 
@@ -344,7 +347,7 @@ impl<'t> Schema<'t> {
                 atomic: *atomic,
             },
             Type::Object { id, atomic } => Shape::Object(table.object(*id, *atomic)),
-            Type::Builtin { id, atomic } => Shape::Object(builtin().object(*id, *atomic)),
+            Type::Builtin { id } => Shape::Object(builtin().object(*id, None)),
         }
     }
 

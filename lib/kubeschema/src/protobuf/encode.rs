@@ -185,7 +185,7 @@ fn any(kind: AnyKind, name: &str, value: &Value, depth: usize, out: &mut Vec<u8>
     };
     match (kind, value) {
         (AnyKind::RawExtension | AnyKind::FieldsV1 | AnyKind::Json, value) => {
-            writer::bytes_field(out, 1, value.to_string().as_bytes());
+            writer::bytes_field(out, 1, crate::json::to_go_string(value).as_bytes());
         }
         (AnyKind::SchemaOrBool, Value::Bool(flag)) => writer::varint_field(out, 1, u64::from(*flag)),
         (AnyKind::SchemaOrBool, value) => {

@@ -212,3 +212,12 @@ fn nesting_is_limited() {
     let gvk = GroupVersionKind::new("apiextensions.k8s.io", "v1", "CustomResourceDefinition");
     assert_eq!(decode(&seal(&gvk, &raw)), Err(ProtobufError::TooDeep));
 }
+
+#[test]
+fn raw_objects_have_the_escapes_of_go() {
+    let revision =
+        json!({"apiVersion": "apps/v1", "kind": "ControllerRevision", "data": {"a": "b && c <d>"}});
+    let encoded = super::encode(&revision).expect("a built-in kind");
+    let expected = br#"{"a":"b \u0026\u0026 c \u003cd\u003e"}"#;
+    assert!(encoded.windows(expected.len()).any(|part| part == expected));
+}

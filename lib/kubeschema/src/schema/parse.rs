@@ -13,7 +13,7 @@
 //! Types: `s` string, `i` int32, `l` int64, `b` bool, `d` double, `y` bytes, `q` quantity, `x`
 //! int-or-string, `t` time, `u` micro-time, `D` duration, `r` raw extension, `f` managed-fields set, `j`
 //! any JSON, `A`/`B`/`S` a JSON schema or array/bool/strings, `w` wrapped list of strings, `[]T`, `{}T`,
-//! or a message name. Marks: `?` optional, `!` always written.
+//! or a message name. Marks: `?` optional, `~` optional and written as null, `!` always written.
 
 use super::{
     AnyKind, Field, GroupVersionKind, ListKind, Name, Presence, Scalar, Strategy, Table, Type, TypeDef,
@@ -101,6 +101,7 @@ fn parse_line(def: &mut TypeDef, line: &'static str, ids: &BTreeMap<&'static str
 fn parse_mark(field: &mut Field, word: &'static str) {
     match word.split_once('=') {
         None if word == "?" => field.presence = Presence::Optional,
+        None if word == "~" => (field.presence, field.null_if_absent) = (Presence::Optional, true),
         None if word == "!" => field.presence = Presence::Always,
         Some(("lt", text)) => {
             let (name, names) = text.split_once(':').unwrap_or((text, ""));
@@ -117,8 +118,9 @@ fn parse_mark(field: &mut Field, word: &'static str) {
                     .collect();
             }
         }
-        Some(("mt", "atomic")) => match &mut field.ty {
-            Type::Map { atomic, .. } | Type::Object { atomic, .. } => *atomic = true,
+        Some(("mt", kind)) => match &mut field.ty {
+            Type::Map { atomic, .. } => *atomic = kind == "atomic",
+            Type::Object { atomic, .. } => *atomic = Some(kind == "atomic"),
             _ => {}
         },
         Some(("ps", text)) => {
@@ -163,7 +165,7 @@ fn parse_type(text: &'static str, ids: &BTreeMap<&'static str, TypeId>) -> Optio
         "w" => list(Type::Scalar(Scalar::String), true),
         name => Type::Object {
             id: *ids.get(name)?,
-            atomic: false,
+            atomic: None,
         },
     })
 }
@@ -256,6 +258,18 @@ mod tests {
         assert_eq!(kind, ListKind::Map);
         assert_eq!(keys, ["containerPort", "protocol"]);
         assert_eq!(containers.go_type(), "[]v1.Container");
+    }
+
+    #[test]
+    fn a_field_overrides_the_map_type_of_its_struct() {
+        let is_atomic = |name: &str, field: &str| {
+            let schema = builtin()
+                .schema_named(name)
+                .and_then(|schema| schema.field(field));
+            schema.and_then(|schema| schema.object()).expect(field).atomic
+        };
+        assert!(is_atomic("core.v1.Event", "involvedObject"));
+        assert!(!is_atomic("core.v1.PersistentVolumeSpec", "claimRef"));
     }
 
     #[test]
