@@ -10,6 +10,7 @@
 //! Follows `k8s.io/kube-openapi` (builder, builder3, handler, handler3) as clients see it (1.36).
 
 mod aggregated;
+mod constraints;
 mod definitions;
 mod gnostic;
 mod parameters;

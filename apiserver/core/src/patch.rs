@@ -6,7 +6,7 @@
 //! Follows `apiserver/pkg/endpoints/handlers/patch.go` (1.36) for limits, codes and texts.
 
 mod json_patch;
-mod merge_patch;
+pub(crate) mod merge_patch;
 mod strategic;
 mod strategic_order;
 

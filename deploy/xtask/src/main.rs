@@ -9,6 +9,7 @@ mod console;
 mod edges;
 mod fuzz;
 mod gen_kubeschema;
+mod gen_openapi;
 mod gen_proto;
 mod package;
 mod paths;
@@ -42,6 +43,7 @@ tasks:
   package          build a Debian package, an archive with an installer and a bill of materials;
                    [--debug] [--target TARGET]
   gen-proto FACTS  write proto/ from tables of published facts
+  gen-openapi DOCUMENTS  write the required fields, defaults and enums of the OpenAPI documents
   gen-kubeschema FACTS  write lib/kubeschema/data from tables of published facts";
 
 fn main() -> anyhow::Result<()> {
@@ -69,6 +71,7 @@ fn main() -> anyhow::Result<()> {
         ["package", options @ ..] => package::run(root, options),
         ["fix"] => verify::fix(root),
         ["gen-kubeschema", facts] => gen_kubeschema::run(Path::new(facts), root),
+        ["gen-openapi", documents] => gen_openapi::run(Path::new(documents), root),
         ["gen-proto", facts] => gen_proto::run(Path::new(facts), root),
         [] => bail!("no task given\n{TASKS}"),
         other => bail!("unknown task {other:?}\n{TASKS}"),

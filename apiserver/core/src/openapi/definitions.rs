@@ -6,11 +6,12 @@ use std::collections::BTreeMap;
 
 use k8s_openapi::schemars::generate::SchemaSettings;
 use k8s_openapi::schemars::{JsonSchema, Schema, SchemaGenerator};
-use kubeschema::{Field, ListKind, Type, TypeDef};
+use kubeschema::{Field, ListKind, Scalar, Type, TypeDef};
 use serde_json::{Map, Value, json};
 
-use crate::GroupVersionKind;
+use super::constraints;
 use crate::resource::Resource;
+use crate::{GroupVersionKind, zero_values};
 
 pub(super) const REF: &str = "#/components/schemas/";
 pub(super) const LIST_META: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.ListMeta";
@@ -117,7 +118,7 @@ impl Definitions {
                 "apiVersion": self.common_field("apiVersion"),
                 "kind": self.common_field("kind"),
                 "metadata": {"allOf": [{"$ref": format!("{REF}{LIST_META}")}], "description": "Standard list metadata"},
-                "items": {"type": "array", "items": {"allOf": [{"$ref": format!("{REF}{item}")}], "default": {}},
+                "items": {"type": "array", "items": {"$ref": format!("{REF}{item}")},
                     "description": "the objects"},
             },
         });
@@ -125,7 +126,11 @@ impl Definitions {
             kind: resource.list_kind.clone(),
             ..resource.gvk()
         })]);
-        self.map.insert(format!("{item}List"), list);
+        let name = format!("{item}List");
+        if !resource.custom {
+            complete(&name, &mut list);
+        }
+        self.map.insert(name, list);
     }
 
     fn add_custom(&mut self, resource: &Resource, schema: Option<Value>) {
@@ -201,7 +206,6 @@ fn complete(name: &str, definition: &mut Value) {
         }
         _ => {}
     }
-    each_schema(definition, &wrap_reference);
     let short: Vec<&str> = name.rsplitn(4, '.').take(3).collect();
     let short = short.iter().rev().copied().collect::<Vec<_>>().join(".");
     let Some(object) = kubeschema::builtin()
@@ -219,11 +223,19 @@ fn complete(name: &str, definition: &mut Value) {
     }
     if let Some(properties) = definition.get_mut("properties").and_then(Value::as_object_mut) {
         for (name, property) in properties {
-            if let Some(field) = object.def.field(name) {
+            if let Some((field, schema)) = object.field(name) {
                 add_extensions(property, field);
+                // Go's zero value is the default, unless the type has its own encoding.
+                let is_plain = !matches!(field.ty, Type::Scalar(Scalar::Quantity | Scalar::IntOrString));
+                let zero = zero_values::written_if_absent(field, schema);
+                if let Some(zero) = zero.filter(|zero| is_plain && !zero.is_null()) {
+                    property["default"] = zero;
+                }
             }
         }
     }
+    constraints::add(&short, definition);
+    each_schema(definition, &wrap_reference);
 }
 
 fn add_kinds(definition: &mut Value, def: &TypeDef) {
@@ -252,7 +264,10 @@ fn add_extensions(property: &mut Value, field: &Field) {
                 property["x-kubernetes-list-map-keys"] = json!(keys);
             }
         }
-        Type::Map { atomic: true, .. } | Type::Object { atomic: true, .. } => {
+        Type::Map { atomic: true, .. }
+        | Type::Object {
+            atomic: Some(true), ..
+        } => {
             property["x-kubernetes-map-type"] = "atomic".into();
         }
         _ => {}

@@ -163,3 +163,46 @@ fn custom_resources_join_and_the_other_documents_stay() {
             .is_none()
     );
 }
+
+#[test]
+fn definitions_have_upstreams_required_fields_defaults_and_enums() {
+    let documents = documents();
+    let v3 = json_of(&documents.v3("api/v1").unwrap());
+    let of = |name: &str| &v3["components"]["schemas"][format!("io.k8s.api.core.v1.{name}")];
+    assert_eq!(of("Pod").get("required"), None);
+    assert_eq!(of("Pod")["properties"]["spec"]["default"], json!({}));
+    let port = of("ContainerPort");
+    assert_eq!(port["required"], json!(["containerPort"]));
+    assert_eq!(port["properties"]["containerPort"]["default"], 0);
+    assert_eq!(port["properties"]["protocol"]["default"], "TCP");
+    let modes = &of("PersistentVolumeSpec")["properties"]["accessModes"];
+    assert_eq!(modes["items"]["enum"][0], "ReadOnlyMany");
+    let variables = &of("EphemeralContainer")["properties"]["env"];
+    assert_eq!(variables["x-kubernetes-patch-merge-key"], "name");
+    let v2 = json_of(&documents.v2());
+    let protocol = &v2["definitions"]["io.k8s.api.core.v1.ContainerPort"]["properties"]["protocol"];
+    assert_eq!(protocol["enum"], json!(["SCTP", "TCP", "UDP"]));
+    assert_eq!(protocol.get("default"), None);
+}
+
+/// Go drops these values when it writes a document again.
+#[test]
+fn v3_documents_have_no_nulls_and_no_empty_lists() {
+    fn check(value: &Value, at: &str) {
+        match value {
+            Value::Object(map) => {
+                assert!(!map.is_empty() || at == "default", "{at}");
+                map.iter().for_each(|(key, below)| check(below, key));
+            }
+            Value::Array(list) => {
+                assert!(!list.is_empty(), "{at}");
+                list.iter().for_each(|below| check(below, at));
+            }
+            other => assert!(!other.is_null(), "{at}"),
+        }
+    }
+    let documents = documents();
+    for path in documents.entries.keys() {
+        check(&json_of(&documents.v3(path).unwrap()), path);
+    }
+}

@@ -82,13 +82,13 @@ fn simplify(map: &mut Map<String, Value>) {
 }
 
 /// Converts a v3 schema to v2, where `$ref` may have siblings, and `oneOf`, `anyOf` and `nullable` don't exist.
+/// As upstream, v2 has no defaults.
 fn rewrite(map: &mut Map<String, Value>) {
     if let Some(Value::Array(all)) = map.get("allOf")
         && let [only] = all.as_slice()
         && let Some(reference) = only.get("$ref").cloned()
     {
         map.remove("allOf");
-        map.remove("default");
         map.insert("$ref".to_owned(), reference);
     }
     if let Some(Value::String(reference)) = map.get_mut("$ref")
@@ -99,7 +99,7 @@ fn rewrite(map: &mut Map<String, Value>) {
     if map.remove("oneOf").is_some() {
         map.entry("type").or_insert_with(|| "string".into());
     }
-    for keyword in ["anyOf", "allOf", "not", "nullable"] {
+    for keyword in ["anyOf", "allOf", "not", "nullable", "default"] {
         map.remove(keyword);
     }
 }

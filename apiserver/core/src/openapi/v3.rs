@@ -64,11 +64,14 @@ fn operation_value(operation: &Operation) -> Value {
         "tags": [operation.tag],
         "description": operation.description,
         "operationId": operation.id,
-        "parameters": parameters,
         "responses": responses,
         "x-kubernetes-action": operation.action,
         "x-kubernetes-group-version-kind": gvk_value(&operation.kind),
     });
+    // Go's types omit an empty list, so a document with one wouldn't survive a round trip through them.
+    if !parameters.is_empty() {
+        value["parameters"] = parameters.into();
+    }
     if let Some(body) = &operation.body {
         value["requestBody"] = json!({"content": content(&operation.consumes, body)});
         if operation.action != "delete" && operation.action != "deletecollection" {

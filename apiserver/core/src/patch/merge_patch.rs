@@ -4,7 +4,7 @@ use serde_json::{Map, Value};
 
 use crate::status::ApiError;
 
-pub(super) fn apply(document: &mut Value, patch: Value) -> Result<(), ApiError> {
+pub(crate) fn apply(document: &mut Value, patch: Value) -> Result<(), ApiError> {
     if !patch.is_object() {
         return Err(ApiError::bad_request("Invalid JSON Patch"));
     }

@@ -1,0 +1,78 @@
+//! Generates the table of required fields, defaults and enums that the API server adds to its OpenAPI documents.
+//!
+//! Input: a directory with the OpenAPI v3 documents of a running kube-apiserver. The format of the output is described
+//! in `apiserver/core/src/openapi/constraints.rs`.
+
+use anyhow::Context as _;
+use serde_json::{Map, Value, json};
+use std::collections::BTreeMap;
+use std::fmt::Write as _;
+use std::path::Path;
+
+pub fn run(documents: &Path, root: &Path) -> anyhow::Result<()> {
+    let mut definitions = BTreeMap::new();
+    for entry in std::fs::read_dir(documents)? {
+        let path = entry?.path();
+        let reading = || format!("reading {}", path.display());
+        let document: Value = serde_json::from_slice(&std::fs::read(&path).with_context(reading)?)?;
+        for (name, definition) in document["components"]["schemas"]
+            .as_object()
+            .with_context(reading)?
+        {
+            let parts: Vec<&str> = name.split('.').collect();
+            definitions.insert(
+                parts[parts.len().saturating_sub(3)..].join("."),
+                definition.clone(),
+            );
+        }
+    }
+    let mut out = String::from("# Written by `cargo xtask gen-openapi`; do not edit.\n");
+    for (name, definition) in &definitions {
+        let required = definition["required"].as_array().into_iter().flatten();
+        let required: Vec<&str> = required.filter_map(Value::as_str).collect();
+        let mut lines = String::new();
+        for (field, property) in definition["properties"].as_object().into_iter().flatten() {
+            let keywords = keywords(property, required.contains(&field.as_str()));
+            if !keywords.is_empty() {
+                writeln!(lines, "{field} {}", Value::Object(keywords))?;
+            }
+        }
+        if !required.is_empty() || !lines.is_empty() {
+            write!(
+                out,
+                "@{}\n{lines}",
+                [&[name.as_str()], &required[..]].concat().join(" ")
+            )?;
+        }
+    }
+    Ok(std::fs::write(
+        root.join("apiserver/core/src/openapi/constraints.txt"),
+        out,
+    )?)
+}
+
+/// Returns the keywords of a property that don't follow from `kubeschema`'s table.
+fn keywords(property: &Value, is_required: bool) -> Map<String, Value> {
+    let mut found = Map::new();
+    if let Some(default) = property.get("default") {
+        let is_zero = [json!(""), json!(0), json!(false)].contains(default);
+        if !(default.is_object() || (is_required && is_zero)) {
+            found.insert("default".to_owned(), default.clone());
+        }
+    }
+    if let Some(values) = property.get("enum") {
+        found.insert("enum".to_owned(), values.clone());
+    }
+    for below in ["items", "additionalProperties"] {
+        if let Some(values) = property[below].get("enum") {
+            found.insert(below.to_owned(), json!({"enum": values}));
+        }
+    }
+    if property["x-kubernetes-map-type"] == "granular" {
+        found.insert("x-kubernetes-map-type".to_owned(), "granular".into());
+    }
+    if property["type"] == "array" && property.get("x-kubernetes-list-type").is_none() {
+        found.insert("x-kubernetes-list-type".to_owned(), Value::Null);
+    }
+    found
+}
