@@ -25,6 +25,7 @@ use crate::status::ApiError;
 use crate::tree;
 
 pub use check::{TypeError, normalize};
+pub(crate) use parse::with_valid_unicode;
 pub use parse::{Parsed, SyntaxError, parse_json, parse_yaml};
 
 /// The encoding of a request body.

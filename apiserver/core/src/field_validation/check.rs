@@ -8,6 +8,9 @@ use serde_json::{Map, Number, Value};
 
 use crate::field_error::quote;
 
+/// Go's zero time, `0001-01-01T00:00:00Z`, in Unix time. Go writes it as `null`.
+const ZERO_TIME: i64 = -62_135_596_800;
+
 /// A value has the wrong type for its field. The message matches that of upstream's JSON decoder.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
@@ -136,7 +139,15 @@ impl Normalizer {
         } else {
             "2006-01-02T15:04:05Z07:00"
         };
-        let normal = time::parse_rfc3339(text).and_then(|(seconds, nanos)| {
+        // Go's layout for a micro-time demands exactly six digits.
+        let fraction = text.split_once('.').map_or("", |(_, fraction)| fraction);
+        let fits = !micros || fraction.bytes().take_while(u8::is_ascii_digit).count() == 6;
+        let parsed = time::parse_rfc3339(text).filter(|_| fits);
+        if parsed == Some((ZERO_TIME, 0)) {
+            *value = Value::Null;
+            return Ok(());
+        }
+        let normal = parsed.and_then(|(seconds, nanos)| {
             if micros {
                 time::format_micros(seconds, nanos)
             } else {
@@ -148,6 +159,11 @@ impl Normalizer {
                 *value = Value::String(normal);
                 Ok(())
             }
+            // Upstream stores such a time with a year that no client can parse.
+            None if parsed.is_some() => Err(TypeError(format!(
+                "parsing time {}: year outside of range [0,9999] in UTC",
+                quote(text)
+            ))),
             None => Err(TypeError(format!(
                 "parsing time {} as {}: cannot parse {} as \"2006\"",
                 quote(text),
@@ -216,6 +232,7 @@ fn zero_of(schema: Schema<'_>) -> Value {
 /// the store doesn't distinguish from absent ones. Empty structs, quantities and int-or-strings are kept.
 fn is_zero(value: &Value, schema: Schema<'_>, presence: Presence) -> bool {
     match (schema.shape(), value) {
+        (_, Value::Null) => true,
         (Shape::Scalar(Scalar::IntOrString | Scalar::Quantity), _) => false,
         (Shape::Scalar(_), Value::String(text)) => presence == Presence::NonZero && text.is_empty(),
         (Shape::Scalar(_), Value::Bool(flag)) => presence == Presence::NonZero && !flag,

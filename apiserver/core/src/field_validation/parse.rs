@@ -36,6 +36,35 @@ impl From<yaml::Error> for SyntaxError {
 
 /// Parses JSON. Without a schema, only duplicate fields are reported.
 pub fn parse_json(text: &[u8], schema: Option<Schema<'_>>) -> Result<Parsed, SyntaxError> {
+    parse_unicode_json(text, schema).or_else(|error| match with_valid_unicode(text) {
+        Some(repaired) => parse_unicode_json(repaired.as_bytes(), schema),
+        None => Err(error),
+    })
+}
+
+/// Replaces invalid UTF-8 and the escapes of lone surrogates with U+FFFD, as Go's decoder does. Returns `None` if there
+/// are none.
+pub(crate) fn with_valid_unicode(json: &[u8]) -> Option<String> {
+    let text = String::from_utf8_lossy(json);
+    let unit = |text: &str| u16::from_str_radix(text.strip_prefix("\\u")?.get(..4)?, 16).ok();
+    let mut repaired = String::with_capacity(text.len());
+    let mut rest = &*text;
+    while let Some(at) = rest.find('\\') {
+        repaired.push_str(&rest[..at]);
+        rest = &rest[at..];
+        let (length, is_valid) = match (unit(rest), rest.get(6..).and_then(unit)) {
+            (Some(0xd800..=0xdbff), Some(0xdc00..=0xdfff)) => (12, true),
+            (Some(0xd800..=0xdfff), _) => (6, false),
+            _ => (1 + usize::from(rest.starts_with("\\\\")), true),
+        };
+        repaired.push_str(if is_valid { &rest[..length] } else { "\u{fffd}" });
+        rest = &rest[length..];
+    }
+    repaired.push_str(rest);
+    (repaired.as_bytes() != json).then_some(repaired)
+}
+
+fn parse_unicode_json(text: &[u8], schema: Option<Schema<'_>>) -> Result<Parsed, SyntaxError> {
     let mut problems = Problems::default();
     let mut deserializer = serde_json::Deserializer::from_slice(text);
     let seed = Seed {

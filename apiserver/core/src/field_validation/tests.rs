@@ -198,3 +198,33 @@ fn custom_resources_are_pruned_and_otherwise_left_alone() {
         json!({"size": "big", "free": {"any": [null, {}]}})
     );
 }
+
+#[test]
+fn invalid_unicode_becomes_the_replacement_character() {
+    let parsed = parse_json(br#"["\ud83d", "\ude00\ud83d\ude00", "\\ud83d"]"#, None).unwrap();
+    assert_eq!(parsed.value, json!(["\u{fffd}", "\u{fffd}\u{1f600}", "\\ud83d"]));
+    assert_eq!(parse_json(b"\"a\xff\"", None).unwrap().value, "a\u{fffd}");
+    assert!(parse_json(br#"["\ud83d", "\u12"]"#, None).is_err());
+}
+
+#[test]
+fn micro_times_have_six_digits_and_the_zero_time_is_absent() {
+    let kind = GroupVersionKind::new("coordination.k8s.io", "v1", "Lease");
+    let spec = |time: &str| {
+        let body = json!({"spec": {"renewTime": time}}).to_string();
+        let decoded = read(&kind, &body, BodyFormat::Json, FieldValidation::Warn);
+        decoded
+            .map(|decoded| decoded.value["spec"].clone())
+            .map_err(|error| error.code)
+    };
+    let renewed = json!({"renewTime": "2021-01-01T00:00:00.000001Z"});
+    assert_eq!(spec("2021-01-01T02:00:00.000001+02:00"), Ok(renewed));
+    assert_eq!(spec("0001-01-01T00:00:00.000000Z"), Ok(json!({})));
+    for time in [
+        "2021-01-01T00:00:00Z",
+        "2021-01-01T00:00:00.123Z",
+        "9999-12-31T23:59:59.000000-08:00",
+    ] {
+        assert_eq!(spec(time), Err(400), "{time}");
+    }
+}

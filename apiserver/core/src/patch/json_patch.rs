@@ -4,6 +4,7 @@
 use serde_json::Value;
 
 use super::unprocessable;
+use crate::field_validation::with_valid_unicode;
 use crate::limits::{Extent, MAX_BYTES, MAX_DEPTH};
 use crate::status::ApiError;
 
@@ -36,8 +37,11 @@ fn fitting(value: &Value, path: &[String]) -> Option<Extent> {
 }
 
 pub(super) fn apply(patch: &[u8], current: &Value) -> Result<Value, ApiError> {
-    let operations: Value =
-        kubeschema::json::parse(patch).map_err(|e| ApiError::bad_request(e.to_string()))?;
+    let operations = kubeschema::json::parse(patch).or_else(|error| match with_valid_unicode(patch) {
+        Some(repaired) => kubeschema::json::parse(repaired.as_bytes()),
+        None => Err(error),
+    });
+    let operations = operations.map_err(ApiError::bad_request)?;
     let Value::Array(operations) = operations else {
         return Err(ApiError::bad_request(
             "json: cannot unmarshal object into Go value of type jsonpatch.Patch",
