@@ -16,10 +16,11 @@ mod last_applied;
 mod managed_fields;
 mod merge;
 mod remove;
+mod reset;
 mod typed;
 mod updater;
 
-use kubeschema::{Presence, Scalar, Schema, Shape};
+use kubeschema::{Scalar, Schema, Shape};
 use kubeview::meta_v1::ObjectMeta;
 use kubeview::{Object, View};
 use quantity::Quantity;
@@ -29,10 +30,11 @@ use crate::field_error::quote;
 use crate::field_validation::{Decoded, Target, normalize, parse_yaml, report_problems};
 use crate::options::FieldValidation;
 use crate::status::ApiError;
-use crate::tree;
+use crate::{tree, zero_values};
 
 pub use field_set::{FieldSet, PathElement};
 use managed_fields::{ManagedFields, ManagerKey};
+pub use reset::reset_fields;
 pub use typed::SchemaMismatch;
 use updater::{Conflicting, Outcome};
 
@@ -51,19 +53,9 @@ pub struct Writer<'a> {
     pub reset: &'a [&'a [&'a str]],
 }
 
-/// Returns the fields that writes to an endpoint can't change. With a status subresource, the main resource ignores
-/// `status`, and the subresource ignores `spec` (for custom resources also `metadata`).
-pub fn reset_fields(has_status: bool, custom: bool, subresource: &str) -> &'static [&'static [&'static str]] {
-    match subresource {
-        "" if has_status => &[&["status"]],
-        "status" if custom => &[&["metadata"], &["spec"]],
-        "status" => &[&["spec"]],
-        _ => &[],
-    }
-}
-
 /// Updates `managedFields` in `new` after a create (`live` is `None`), update or patch. Both objects must be defaulted
-/// and in normal form. Existing managed fields that can't be parsed are dropped.
+/// and in normal form, and `new` must not have passed admission or the strategy, whose changes nobody owns. Existing
+/// managed fields that can't be parsed are dropped.
 pub fn track_update(schema: Option<Schema<'_>>, live: Option<&Value>, new: &mut Value, writer: &Writer<'_>) {
     let mut managed = decode_live_or_new(live, new, writer);
     take_managed_fields(new);
@@ -71,6 +63,7 @@ pub fn track_update(schema: Option<Schema<'_>>, live: Option<&Value>, new: &mut 
     if managed.is_empty() && live.is_some_and(|live| !tree::uid(live).is_empty()) {
         return;
     }
+    managed.reconcile(typed::Node::new(schema));
     let mut old = live.cloned().unwrap_or_else(|| empty_object(new));
     take_managed_fields(&mut old);
     updater::update(schema, &old, new, &mut managed, writer);
@@ -141,41 +134,14 @@ fn empty_object(of: &Value) -> Value {
     })
 }
 
-/// Returns a copy of `value` with the empty structs and lists added that Go always serializes (`spec: {}`,
-/// `containers: null`). A comparison then never reports them as added fields.
+/// Returns a copy of `value` as Go writes it, because upstream compares that form. A new list item therefore has an
+/// owner for its `null` fields too, and a new object has none for its empty `spec`.
 fn filled(value: &Value, schema: Option<Schema<'_>>) -> Value {
     let mut copy = value.clone();
     if let Some(schema) = schema {
-        fill_structs(&mut copy, schema);
+        zero_values::add_written_fields(&mut copy, schema);
     }
     copy
-}
-
-fn fill_structs(value: &mut Value, schema: Schema<'_>) {
-    match (schema.shape(), value) {
-        (Shape::Object(object), Value::Object(map)) => {
-            for (field, schema) in object.fields() {
-                if field.presence == Presence::Always && !map.contains_key(field.json.as_ref()) {
-                    let printed = match schema.shape() {
-                        Shape::Object(_) => Value::Object(Map::new()),
-                        Shape::List { .. } | Shape::Map { .. } => Value::Null,
-                        _ => continue,
-                    };
-                    map.insert(field.json.to_string(), printed);
-                }
-                if let Some(inner) = map.get_mut(field.json.as_ref()) {
-                    fill_structs(inner, schema);
-                }
-            }
-        }
-        (Shape::List { item, .. }, Value::Array(list)) => {
-            list.iter_mut().for_each(|entry| fill_structs(entry, item));
-        }
-        (Shape::Map { value: inner, .. }, Value::Object(map)) => {
-            map.values_mut().for_each(|entry| fill_structs(entry, inner));
-        }
-        _ => {}
-    }
 }
 
 /// Parses the YAML or JSON body of an apply patch. The configuration isn't normalized.
@@ -205,8 +171,8 @@ pub fn decode_configuration(body: &[u8], target: Target<'_>) -> Result<Decoded, 
 /// form; defaulting, admission and validation come afterwards. If it equals `live`, no write is needed.
 ///
 /// # Errors
-/// 400 for a configuration of another kind or with managed fields, 409 for conflicts, 500 (as upstream) for a
-/// configuration that does not fit the schema.
+/// 400 for a configuration of another kind or with managed fields, and 409 for conflicts. A configuration that doesn't
+/// fit the schema gets upstream's message, but 400 instead of 500.
 pub fn apply(
     schema: Option<Schema<'_>>,
     live: Option<&Value>,
@@ -214,7 +180,7 @@ pub fn apply(
     writer: &Writer<'_>,
     force: bool,
 ) -> Result<Value, ApiError> {
-    check_configuration(schema, live, config, writer)?;
+    check_configuration(schema, live, config, writer.api_version)?;
     let mut canonical = config.clone();
     if let Some(schema) = schema {
         canonicalize(&mut canonical, schema);
@@ -227,6 +193,7 @@ pub fn apply(
     };
     let mut live_object = live.cloned().unwrap_or_else(|| empty_object(config));
     take_managed_fields(&mut live_object);
+    managed.reconcile(typed::Node::new(schema));
     if managed.is_empty() && live.is_some() {
         let before = Writer {
             manager: "before-first-apply",
@@ -256,7 +223,7 @@ pub fn apply(
     }
     if let Some(schema) = schema {
         normalize(&mut object, schema).map_err(|e| {
-            ApiError::internal(format!(
+            ApiError::bad_request(format!(
                 "failed to convert new object ({}) to proper version: {e}",
                 describe(config)
             ))
@@ -265,6 +232,27 @@ pub fn apply(
     managed.set_time(&ManagerKey::applier(writer), writer.now, object != live_object);
     managed.write(&mut object);
     Ok(object)
+}
+
+/// Converts the apply configuration of a `Scale` to one for its workload, which has its replica count at `replicas`.
+/// The count then has the same owners through both endpoints (`managedfields/scalehandler.go`).
+///
+/// # Errors
+/// 400 if the configuration isn't one of a `Scale`.
+pub fn scale_configuration(config: &Value, workload: &Value, replicas: &[&str]) -> Result<Value, ApiError> {
+    let schema = kubeschema::schema_for("autoscaling", "v1", "Scale");
+    check_configuration(schema, None, config, "autoscaling/v1")?;
+    let mut converted = empty_object(workload);
+    for field in [ObjectMeta::NAME, ObjectMeta::UID, ObjectMeta::RESOURCE_VERSION] {
+        let mut converted = Object::edit(&mut converted);
+        converted
+            .metadata()
+            .copy_from(Object::new(config).metadata(), field);
+    }
+    if let Some(count) = tree::at(config, &["spec", "replicas"]) {
+        tree::set(&mut converted, replicas, count.clone());
+    }
+    Ok(converted)
 }
 
 /// Rewrites values to the canonical form that the live object has. Otherwise, equal values would count as a change on
@@ -300,14 +288,13 @@ fn check_configuration(
     schema: Option<Schema<'_>>,
     live: Option<&Value>,
     config: &Value,
-    writer: &Writer<'_>,
+    api_version: &str,
 ) -> Result<(), ApiError> {
     let text = |name: &str| config.get(name).and_then(Value::as_str).unwrap_or_default();
-    if text("apiVersion") != writer.api_version {
+    if text("apiVersion") != api_version {
         return Err(ApiError::bad_request(format!(
-            "Incorrect version specified in apply patch. Specified patch version: {}, expected: {}",
+            "Incorrect version specified in apply patch. Specified patch version: {}, expected: {api_version}",
             text("apiVersion"),
-            writer.api_version
         )));
     }
     let live_kind = live.and_then(|live| live.get("kind")).and_then(Value::as_str);
@@ -328,18 +315,13 @@ fn check_configuration(
     }
     if let Some(schema) = schema {
         typed::check(config, schema, &mut String::new()).map_err(|why| {
-            plain_error(format!(
+            ApiError::bad_request(format!(
                 "failed to create typed patch object ({}): {why}",
                 describe(config)
             ))
         })?;
     }
     Ok(())
-}
-
-/// Returns a 500 error without a reason or prefix, as upstream does for unclassified errors.
-fn plain_error(message: String) -> ApiError {
-    ApiError::new(500, crate::status::Reason::Unknown, message)
 }
 
 /// Formats an object for error messages: `namespace/name; group/version, Kind=Kind`.

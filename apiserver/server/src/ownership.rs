@@ -3,17 +3,17 @@
 use crate::writer::Writer;
 use apiserver_core::apply::{self, decode_configuration, reset_fields, track_update};
 use apiserver_core::field_validation::Target;
-use apiserver_core::{ApiError, Resource};
+use apiserver_core::{ApiError, GroupVersionKind, Resource};
 use serde_json::Value;
 
 /// Records the writer's field manager as the owner of the fields that it changed.
 pub(crate) fn update(new: &mut Value, old: Option<&Value>, resource: &Resource, writer: &Writer) {
     with_writer(resource, writer, |who| {
-        track_update(resource.schema(), old, new, who)
+        track_update(resource.schema_of(&tracked_kind(resource, writer)), old, new, who)
     });
 }
 
-/// Merges an apply configuration into the current object.
+/// Merges an apply configuration into the current object. For the `scale` subresource, that is the workload.
 ///
 /// # Errors
 /// 400 for an invalid configuration, 409 for conflicts with other field managers.
@@ -26,21 +26,38 @@ pub(crate) fn apply(
     force: bool,
     warnings: &mut Vec<String>,
 ) -> Result<Value, ApiError> {
-    let schema = target.schema;
     let decoded = decode_configuration(body, target)?;
     warnings.extend(decoded.warnings);
+    let config = match current {
+        Some(workload) if writer.subresource == "scale" => {
+            let paths = resource.defined_by.as_ref().and_then(|version| version.scale());
+            let replicas = paths.map_or_else(
+                || vec!["spec", "replicas"],
+                |paths| paths.spec_replicas_path.split('.').skip(1).collect(),
+            );
+            apply::scale_configuration(&decoded.value, workload, &replicas)?
+        }
+        _ => decoded.value,
+    };
     with_writer(resource, writer, |who| {
-        apply::apply(schema, current, &decoded.value, who, force)
+        apply::apply(resource.schema(), current, &config, who, force)
     })
 }
 
+/// Returns the kind whose fields have owners. That is the resource's own, except for a `TokenRequest`.
+fn tracked_kind(resource: &Resource, writer: &Writer) -> GroupVersionKind {
+    match resource.subresource(&writer.subresource) {
+        Some(subresource) if subresource.name == "token" => subresource.kind.clone(),
+        _ => resource.gvk(),
+    }
+}
+
 fn with_writer<T>(resource: &Resource, writer: &Writer, work: impl FnOnce(&apply::Writer<'_>) -> T) -> T {
-    let has_status = resource.subresource("status").is_some();
     work(&apply::Writer {
         manager: &writer.manager,
-        api_version: &resource.api_version(),
+        api_version: &tracked_kind(resource, writer).api_version(),
         subresource: &writer.subresource,
         now: &writer.now_text(),
-        reset: reset_fields(has_status, resource.custom, &writer.subresource),
+        reset: reset_fields(resource, &writer.subresource),
     })
 }

@@ -26,4 +26,4 @@ pub(crate) use selection::filter;
 pub(crate) use unreadable::check_admission_rules;
 pub(crate) use update::update;
 pub(crate) use watch::watch;
-pub(crate) use write::{Next, Ownership, change_existing, change_object};
+pub(crate) use write::{Next, Ownership, change_existing, change_existing_as, change_object};

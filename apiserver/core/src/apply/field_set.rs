@@ -236,6 +236,22 @@ impl FieldSet {
         out
     }
 
+    /// Replaces the paths below each atomic field with that field (`ReconcileFieldSetWithSchema`).
+    pub(super) fn collapse_atomics(&mut self, node: Node<'_>) {
+        self.children.retain(|element, set| {
+            let below = match element {
+                PathElement::Field(name) => node.field(name),
+                _ => node.item(),
+            };
+            if below.is_atomic() {
+                self.members.insert(element.clone());
+                return false;
+            }
+            set.collapse_atomics(below);
+            true
+        });
+    }
+
     /// Returns all paths in the set, in a stable order.
     pub fn paths(&self) -> Vec<Vec<PathElement>> {
         let mut out = Vec::new();

@@ -152,6 +152,13 @@ impl ManagedFields {
             .set(ObjectMeta::MANAGED_FIELDS, list);
     }
 
+    /// Adapts the entries to a schema in which fields have become atomic since they were written.
+    pub(super) fn reconcile(&mut self, node: super::typed::Node<'_>) {
+        for owned in self.entries.values_mut() {
+            owned.set.collapse_atomics(node);
+        }
+    }
+
     /// Sets an entry's timestamp if the object changed or the entry is new.
     pub(super) fn set_time(&mut self, key: &ManagerKey, now: &str, changed: bool) {
         if let Some(owned) = self.entries.get_mut(key)

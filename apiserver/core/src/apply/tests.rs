@@ -108,7 +108,7 @@ fn sub_resources_keep_entries_of_their_own() {
     new["spec"]["replicas"] = 7.into();
     let status = Writer {
         subresource: "status",
-        reset: reset_fields(true, false, "status"),
+        reset: reset_fields(&crate::registry::test_resource("deployments"), "status"),
         ..writer("one", "apps/v1", LATER)
     };
     track_update(schema(), Some(&live), &mut new, &status);
@@ -253,7 +253,7 @@ fn configurations_that_do_not_fit_are_rejected() {
         unknown.message,
         "failed to create typed patch object (ns/d; apps/v1, Kind=Deployment): .spec.foo: field not declared in schema"
     );
-    assert_eq!(unknown.code, 500);
+    assert_eq!(unknown.code, 400);
     let twice = deployment(json!({"template": template(json!([{"name": "a"}, {"name": "a"}]))}));
     let error = applied("me", None, &twice).unwrap_err();
     assert!(
@@ -433,5 +433,69 @@ fn repeated_keys_are_rejected_by_strict_validation_only() {
             .expect("ignored")
             .warnings
             .is_empty()
+    );
+}
+
+#[test]
+fn a_list_item_without_its_key_is_left_to_validation() {
+    let config = deployment(json!({"template": template(json!([{"image": "i"}]))}));
+    let object = applied("a", None, &config).unwrap();
+    let containers = &fields(&object, "a")["f:spec"]["f:template"]["f:spec"]["f:containers"];
+    assert_eq!(
+        containers,
+        &json!({"k:{\"name\":\"\"}": {".": {}, "f:image": {}}})
+    );
+}
+
+#[test]
+fn fields_that_go_writes_as_null_have_an_owner() {
+    let live = created("a", deployment(json!({"replicas": 1})));
+    let condition = json!({"type": "Available", "status": "True"});
+    let tracked = updated("b", &live, |new| {
+        new["status"] = json!({"conditions": [condition]})
+    });
+    assert_eq!(
+        fields(&tracked, "b")["f:status"]["f:conditions"]["k:{\"type\":\"Available\"}"],
+        json!({".": {}, "f:lastTransitionTime": {}, "f:lastUpdateTime": {}, "f:status": {}, "f:type": {}})
+    );
+}
+
+#[test]
+fn a_claim_reference_is_granular() {
+    let schema = kubeschema::schema_for("", "v1", "PersistentVolume");
+    let volume =
+        |claim: Value| json!({"apiVersion": "v1", "kind": "PersistentVolume", "spec": {"claimRef": claim}});
+    let first = apply(
+        schema,
+        None,
+        &volume(json!({"name": "c"})),
+        &writer("a", "v1", NOW),
+        false,
+    )
+    .unwrap();
+    let second = apply(
+        schema,
+        Some(&first),
+        &volume(json!({"uid": "u"})),
+        &writer("b", "v1", NOW),
+        false,
+    )
+    .unwrap();
+    assert_eq!(second["spec"]["claimRef"], json!({"name": "c", "uid": "u"}));
+}
+
+/// Earlier releases recorded the keys of the data one by one.
+#[test]
+fn the_data_of_a_revision_is_atomic_also_for_owners_of_its_parts() {
+    let schema = kubeschema::schema_for("apps", "v1", "ControllerRevision");
+    let revision = |data: Value| json!({"apiVersion": "apps/v1", "kind": "ControllerRevision", "data": data});
+    let mut live = revision(json!({"a": 1}));
+    live["metadata"] = json!({"managedFields": [{"manager": "a", "operation": "Apply", "apiVersion": "apps/v1",
+        "fieldsType": "FieldsV1", "fieldsV1": {"f:data": {"f:a": {}}}}]});
+    let config = revision(json!({"b": 2}));
+    let conflict = apply(schema, Some(&live), &config, &writer("b", "apps/v1", NOW), false).unwrap_err();
+    assert!(
+        conflict.message.ends_with("conflict with \"a\": .data"),
+        "{conflict}"
     );
 }

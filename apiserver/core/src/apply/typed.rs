@@ -4,10 +4,11 @@
 
 use std::collections::BTreeMap;
 
-use kubeschema::{AnyKind, ListKind, Name, Scalar, Schema, Shape};
+use kubeschema::{ListKind, Name, Scalar, Schema, Shape};
 use serde_json::Value;
 
 use super::field_set::{FieldSet, PathElement};
+use crate::zero_values;
 
 /// The type of a value for server-side apply.
 #[derive(Clone, Copy)]
@@ -17,8 +18,6 @@ pub(super) enum Node<'s> {
     Deduced,
     /// The value is replaced as a whole.
     Atomic,
-    /// A map of atomic values (`runtime.RawExtension`).
-    OpenMap,
 }
 
 /// How a value is merged: as a leaf, by map key, or by list item.
@@ -44,11 +43,11 @@ impl<'s> Node<'s> {
     /// Determines how `value` is merged. A value that doesn't have the declared type is a leaf.
     pub(super) fn atom(self, value: &Value) -> Atom<'s> {
         match (self, value) {
-            (Node::Deduced | Node::OpenMap, Value::Object(_)) => Atom::Map(self),
+            (Node::Deduced, Value::Object(_)) => Atom::Map(self),
             (Node::Typed(schema), value) => match (schema.shape(), value) {
                 (Shape::Object(object), Value::Object(_) | Value::Null) if !object.atomic => Atom::Map(self),
                 (Shape::Map { atomic: false, .. }, Value::Object(_) | Value::Null) => Atom::Map(self),
-                (Shape::Any(kind), value) => any(schema, kind).atom(value),
+                (Shape::Any(_), value) => any(schema).atom(value),
                 (Shape::List { item, kind, keys }, Value::Array(_) | Value::Null)
                     if kind != ListKind::Atomic =>
                 {
@@ -66,10 +65,9 @@ impl<'s> Node<'s> {
     pub(super) fn field(self, name: &str) -> Node<'s> {
         match self {
             Node::Typed(schema) => match schema.shape() {
-                Shape::Any(kind) => any(schema, kind).field(name),
+                Shape::Any(_) => any(schema).field(name),
                 _ => schema.field(name).map_or(Node::Deduced, Node::Typed),
             },
-            Node::OpenMap => Node::Atomic,
             other => other,
         }
     }
@@ -78,6 +76,20 @@ impl<'s> Node<'s> {
         match self {
             Node::Typed(schema) => schema.item().map_or(Node::Deduced, Node::Typed),
             other => other,
+        }
+    }
+
+    /// Whether the schema makes this a list, map or struct that is owned as a whole.
+    pub(super) fn is_atomic(self) -> bool {
+        let Node::Typed(schema) = self else {
+            return matches!(self, Node::Atomic);
+        };
+        match schema.shape() {
+            Shape::Object(object) => object.atomic,
+            Shape::Map { atomic, .. } => atomic,
+            Shape::List { kind, .. } => kind == ListKind::Atomic,
+            Shape::Any(_) => any(schema).is_atomic(),
+            Shape::Scalar(_) => false,
         }
     }
 
@@ -90,12 +102,12 @@ impl<'s> Node<'s> {
     }
 }
 
-fn any(schema: Schema<'_>, kind: AnyKind) -> Node<'static> {
-    let custom = !std::ptr::eq(schema.table(), kubeschema::builtin());
-    match kind {
-        _ if custom => Node::Deduced,
-        AnyKind::RawExtension | AnyKind::FieldsV1 => Node::OpenMap,
-        _ => Node::Atomic,
+/// Free-form values are atomic in built-in kinds, such as the `data` of a ControllerRevision.
+fn any(schema: Schema<'_>) -> Node<'static> {
+    if std::ptr::eq(schema.table(), kubeschema::builtin()) {
+        Node::Atomic
+    } else {
+        Node::Deduced
     }
 }
 
@@ -141,28 +153,26 @@ impl ListRule<'_> {
             };
             return Err(InvalidItem::NotAMap(what));
         };
-        let mut found: BTreeMap<&str, &Value> = BTreeMap::new();
-        for key in self.keys {
-            let default = self.key_default(key);
-            if let Some(value) = map.get(key.as_ref()).or(default) {
-                found.insert(key, value);
-            }
-        }
+        let value_of = |key: &Name| map.get(key.as_ref()).cloned().or_else(|| self.key_default(key));
+        let found = self
+            .keys
+            .iter()
+            .filter_map(|key| Some((key.to_string(), value_of(key)?)));
+        let found: serde_json::Map<String, Value> = found.collect();
         if found.is_empty() {
             return Err(InvalidItem::NoKeys(self.keys.to_vec()));
         }
-        let object: serde_json::Map<String, Value> = found
-            .into_iter()
-            .map(|(k, v)| (k.to_owned(), v.clone()))
-            .collect();
-        Ok(PathElement::Key(Value::Object(object).to_string()))
+        Ok(PathElement::Key(Value::Object(found).to_string()))
     }
 
-    fn key_default(&self, key: &str) -> Option<&Value> {
+    /// Returns the key of an item that omits it: the field's default, or the zero value that Go writes.
+    fn key_default(&self, key: &str) -> Option<Value> {
         let Node::Typed(schema) = self.item else {
             return None;
         };
-        schema.object()?.field(key)?.0.default.as_ref()
+        let (field, schema) = schema.object()?.field(key)?;
+        let zero = || zero_values::written_if_absent(field, schema).filter(|zero| !zero.is_null());
+        field.default.clone().or_else(zero)
     }
 }
 
@@ -190,11 +200,15 @@ fn collect(value: &Value, node: Node<'_>, path: &mut Vec<PathElement>, set: &mut
         (Atom::List(rule), Value::Array(list)) => {
             let elements: Vec<Option<PathElement>> =
                 list.iter().map(|item| rule.element(item).ok()).collect();
+            let mut counts: BTreeMap<&PathElement, usize> = BTreeMap::new();
+            for element in elements.iter().flatten() {
+                *counts.entry(element).or_default() += 1;
+            }
             for (item, element) in list.iter().zip(&elements) {
                 let Some(element) = element else { continue };
                 path.push(element.clone());
                 // For duplicate items, record only the item itself, because the paths below it are ambiguous.
-                if elements.iter().filter(|e| e.as_ref() == Some(element)).count() == 1 {
+                if counts[element] == 1 {
                     collect(item, rule.item, path, set);
                 }
                 set.insert(path);

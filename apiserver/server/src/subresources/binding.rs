@@ -6,7 +6,7 @@ use crate::admission;
 use crate::call::{Call, value_response};
 use crate::http::Response;
 use crate::state::State;
-use crate::verbs::change_existing;
+use crate::verbs::{Ownership, change_existing_as};
 use crate::writer::Writer;
 use apiserver_core::options::{WriteKind, WriteOptions};
 use apiserver_core::{
@@ -81,7 +81,15 @@ async fn bind(state: &State, pods: &Resource, call: &mut Call, name: &str) -> Re
     let uid = tree::uid(&binding).to_owned();
     let version = tree::resource_version(&binding).to_owned();
     let change = |current: &Value| bound(current, &binding, &node, &uid, &version, &now);
-    change_existing(state, pods, &mut writer, &namespace, &name, change).await?;
+    change_existing_as(
+        state,
+        pods,
+        &mut writer,
+        (&namespace, &name),
+        Ownership::Done,
+        change,
+    )
+    .await?;
     call.warnings.append(&mut writer.warnings);
     Ok(value_response(201, &status::success(201), call.accepted))
 }

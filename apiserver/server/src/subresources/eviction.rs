@@ -8,7 +8,7 @@ use crate::call::{Call, decode_body, value_response};
 use crate::http::Response;
 use crate::objects::{convert, fetch};
 use crate::state::State;
-use crate::verbs::{Next, Ownership, change_existing, change_object, delete_object};
+use crate::verbs::{Next, Ownership, change_existing_as, change_object, delete_object};
 use crate::writer::Writer;
 use apiserver_core::label_selector::LabelSelector;
 use apiserver_core::options::{DeleteOptions, WriteKind, WriteOptions};
@@ -101,7 +101,15 @@ async fn mark_disrupted(
         }
         Ok(disrupted(current, &now))
     };
-    change_existing(state, pods, &mut writer, tree::namespace(pod), name, change).await?;
+    change_existing_as(
+        state,
+        pods,
+        &mut writer,
+        (tree::namespace(pod), name),
+        Ownership::Done,
+        change,
+    )
+    .await?;
     Ok(())
 }
 

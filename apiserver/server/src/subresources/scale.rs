@@ -2,13 +2,13 @@
 //!
 //! Follows pkg/registry/apps/deployment/storage/storage.go, ScaleREST (Kubernetes 1.36).
 
-use crate::call::{Call, value_response};
+use crate::call::{Call, object_response};
 use crate::http::Response;
 use crate::objects::fetch;
 use crate::patching::Patcher;
 use crate::scale::{scale_of, scaled};
 use crate::state::State;
-use crate::verbs::change_existing;
+use crate::verbs::{Ownership, change_existing_as};
 use crate::writer::Writer;
 use apiserver_core::options::{WriteKind, WriteOptions};
 use apiserver_core::patch::PatchType;
@@ -21,7 +21,7 @@ fn kind() -> GroupVersionKind {
 
 pub(super) async fn get(state: &State, resource: &Resource, call: &Call) -> Result<Response, ApiError> {
     let object = fetch(state, resource, &call.info.namespace, &call.info.name).await?;
-    Ok(value_response(200, &scale_of(&object, resource), call.accepted))
+    object_response(call, resource, 200, &scale_of(&object, resource))
 }
 
 pub(super) async fn change(
@@ -29,35 +29,30 @@ pub(super) async fn change(
     resource: &Resource,
     call: &mut Call,
 ) -> Result<Response, ApiError> {
-    let patching = call.info.verb == "patch";
-    let write_kind = if patching {
-        WriteKind::Patch
-    } else {
-        WriteKind::Update
+    let patch_type = (call.info.verb == "patch")
+        .then(|| PatchType::from_media_type(&call.content_type(), resource))
+        .transpose()?;
+    let (write_kind, ownership) = match patch_type {
+        Some(PatchType::Apply) => (WriteKind::Apply, Ownership::Done),
+        Some(_) => (WriteKind::Patch, Ownership::Update),
+        None => (WriteKind::Update, Ownership::Update),
     };
     let options = WriteOptions::from_query(call.query(), write_kind)?;
     let mut writer = Writer::from_call(call, &options);
     let view = writer.clone_without_warnings();
     let (namespace, name) = (call.info.namespace.clone(), call.info.name.clone());
-    let body = if patching {
-        Value::Null
-    } else {
-        call.decode_object(&kind(), options.field_validation)?
+    let body = match patch_type {
+        Some(_) => Value::Null,
+        None => call.decode_object(&kind(), options.field_validation)?,
     };
-    let patcher = if patching {
-        Some(Patcher::new(
-            PatchType::from_media_type(&call.content_type(), resource)?,
-            kind(),
-            &call.body,
-            &options,
-        ))
-    } else {
-        None
-    };
+    let patcher = patch_type.map(|patch_type| Patcher::new(patch_type, kind(), &call.body, &options));
     let mut warnings = Vec::new();
     let change = |current: &Value| {
         warnings.clear();
         let scale = match &patcher {
+            Some(patcher) if write_kind == WriteKind::Apply => {
+                return patcher.change(Some(current), resource, &view, &mut warnings);
+            }
             Some(patcher) => {
                 patcher.change(Some(&scale_of(current, resource)), resource, &view, &mut warnings)?
             }
@@ -65,13 +60,17 @@ pub(super) async fn change(
         };
         scaled(current, &scale, &name, resource)
     };
-    let changed = change_existing(state, resource, &mut writer, &namespace, &name, change).await?;
+    let changed = change_existing_as(
+        state,
+        resource,
+        &mut writer,
+        (&namespace, &name),
+        ownership,
+        change,
+    )
+    .await?;
     for warning in warnings.into_iter().chain(writer.warnings) {
         call.warn(warning);
     }
-    Ok(value_response(
-        200,
-        &scale_of(changed.object(), resource),
-        call.accepted,
-    ))
+    object_response(call, resource, 200, &scale_of(changed.object(), resource))
 }

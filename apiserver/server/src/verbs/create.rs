@@ -1,6 +1,6 @@
 //! Creates an object (POST).
 
-use super::write::Ownership;
+use super::write::{Ownership, mutate};
 use crate::admission::{self, Operation};
 use crate::call::{Call, object_response};
 use crate::http::Response;
@@ -63,16 +63,12 @@ pub(crate) async fn create_object(
         };
         let mut new = object.clone();
         metadata::begin_create(&mut new, resource, &creation)?;
-        resource.strategy.default(&mut new);
+        mutate(state, resource, writer, &mut new, None, ownership).await?;
         resource.strategy.prepare_for_create(&mut new);
         resource.strategy.set_timestamps(&mut new, None, &now);
         if resource.gvr.resource == "certificatesigningrequests" {
             name_requester(&mut new, writer);
         }
-        if ownership == Ownership::Update {
-            crate::ownership::update(&mut new, None, resource, writer);
-        }
-        admission::mutate(state, resource, writer, Operation::Create, &mut new, None).await?;
         let name = tree::name(&new).to_owned();
         let key = resource.key(namespace, &name);
         let reserved = services::reserve(state, resource, writer, &mut new, None).await?;

@@ -1,6 +1,6 @@
 //! The write pipeline that every change of an object takes.
 //!
-//! Read, change, default, track ownership, admit, validate, and write on condition that the revision is unchanged. After
+//! Read, change, default, track ownership, admit, prepare, validate, and write on condition that the revision is unchanged. After
 //! a conflict, start again. Follows registry/generic/registry/store.go (Kubernetes 1.36).
 
 use super::existing::{Attempt, Attempts, Existing, Step};
@@ -11,7 +11,7 @@ use crate::services::{self, Reserved};
 use crate::state::State;
 use crate::store::Put;
 use crate::writer::Writer;
-use apiserver_core::{ApiError, Resource, deletion, limits, metadata};
+use apiserver_core::{ApiError, Resource, deletion, limits, metadata, owner_references, resource_lists};
 use serde_json::Value;
 use std::time::Duration;
 
@@ -117,13 +117,33 @@ pub(crate) async fn change_existing(
     writer: &mut Writer,
     namespace: &str,
     name: &str,
+    change: impl FnMut(&Value) -> Result<Value, ApiError> + Send,
+) -> Result<Changed, ApiError> {
+    change_existing_as(
+        state,
+        resource,
+        writer,
+        (namespace, name),
+        Ownership::Update,
+        change,
+    )
+    .await
+}
+
+/// Like [`change_existing`], but `ownership` decides whether the writer becomes an owner.
+pub(crate) async fn change_existing_as(
+    state: &State,
+    resource: &Resource,
+    writer: &mut Writer,
+    (namespace, name): (&str, &str),
+    ownership: Ownership,
     mut change: impl FnMut(&Value) -> Result<Value, ApiError> + Send,
 ) -> Result<Changed, ApiError> {
     let mut next = |current: Option<&Value>| {
         let current = current.ok_or_else(|| ApiError::not_found(&resource.group_resource(), name))?;
         Ok(Next {
             object: change(current)?,
-            ownership: Ownership::Update,
+            ownership,
         })
     };
     change_object(state, resource, writer, namespace, name, &mut next).await
@@ -198,7 +218,7 @@ async fn prepare(
         ownership,
     } = next;
     metadata::begin_update(&mut new, old, resource)?;
-    resource.strategy.default(&mut new);
+    mutate(state, resource, writer, &mut new, Some(old), ownership).await?;
     if writer.subresource.is_empty() {
         resource.strategy.prepare_for_update(&mut new, old);
     } else {
@@ -209,14 +229,6 @@ async fn prepare(
     resource
         .strategy
         .set_timestamps(&mut new, Some(old), &writer.now_text());
-    if ownership == Ownership::Update {
-        crate::ownership::update(&mut new, Some(old), resource, writer);
-    }
-    let before_admission = new.clone();
-    admission::mutate(state, resource, writer, Operation::Update, &mut new, Some(old)).await?;
-    if new != before_admission {
-        crate::ownership::update(&mut new, Some(old), resource, writer);
-    }
     let reserved = services::reserve(state, resource, writer, &mut new, Some(old)).await?;
     if let Err(error) = check(state, resource, writer, &new, old).await {
         reserved.release(state).await;
@@ -226,6 +238,32 @@ async fn prepare(
         .warnings
         .extend(resource.strategy.warnings(&new, Some(old)));
     Ok((new, reserved))
+}
+
+/// Defaults an object, records its writer as the owner of the changed fields, and runs mutating admission. As upstream,
+/// the strategy comes afterwards, so that it sees what admission has changed. Nobody owns what these two add.
+pub(super) async fn mutate(
+    state: &State,
+    resource: &Resource,
+    writer: &mut Writer,
+    new: &mut Value,
+    old: Option<&Value>,
+    ownership: Ownership,
+) -> Result<(), ApiError> {
+    resource_lists::round(new, old, resource);
+    resource.strategy.default(new);
+    writer.warnings.extend(owner_references::deduplicate(new, false));
+    if ownership == Ownership::Update {
+        crate::ownership::update(new, old, resource, writer);
+    }
+    let operation = if old.is_some() {
+        Operation::Update
+    } else {
+        Operation::Create
+    };
+    admission::mutate(state, resource, writer, operation, new, old).await?;
+    writer.warnings.extend(owner_references::deduplicate(new, true));
+    Ok(())
 }
 
 /// Runs all checks on the final object: size limits, validation, escalation, validating admission and quota.
