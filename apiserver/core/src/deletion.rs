@@ -73,9 +73,19 @@ pub fn delete(
             DeletionOutcome::AlreadyDeleting
         });
     }
-    mark(&mut new, now, grace);
-    if !has_finalizers(&new) && !has_contents(&new, style) && grace == 0 {
+    let is_free = !has_finalizers(&new) && !has_contents(&new, style) && grace == 0;
+    // Of the objects that go at once, only pods get a deletion timestamp.
+    if !is_free || style == DeleteStyle::Pod {
+        mark(&mut new, now, grace);
+    }
+    if is_free {
         return Ok(DeletionOutcome::Remove(new));
+    }
+    if style == DeleteStyle::Namespace || (resource.kind == "CustomResourceDefinition" && !resource.custom) {
+        // Upstream marks these two kinds in their own storage, which sets no grace period.
+        Object::edit(&mut new)
+            .metadata()
+            .remove(ObjectMeta::DELETION_GRACE_PERIOD_SECONDS);
     }
     if style == DeleteStyle::Namespace {
         Namespace::edit(&mut new)
@@ -227,10 +237,10 @@ mod tests {
     #[test]
     fn a_plain_object_is_removed_at_once_and_a_finalizer_holds_it() {
         let object = json!({"metadata": {"name": "a"}});
-        assert!(matches!(
+        assert_eq!(
             outcome(&object, "configmaps", DeleteOptions::default()),
-            DeletionOutcome::Remove(_)
-        ));
+            DeletionOutcome::Remove(object.clone())
+        );
         let has_finalizers = json!({"metadata": {"name": "a", "finalizers": ["x/y"], "generation": 2}});
         let DeletionOutcome::Update(new) = outcome(&has_finalizers, "configmaps", DeleteOptions::default())
         else {

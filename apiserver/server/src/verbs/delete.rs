@@ -58,6 +58,10 @@ pub(crate) async fn delete(
             let status = status::deleted(&resource.group_resource(), &name, tree::uid(&object));
             object_response(call, resource, 200, &status)
         }
+        // As upstream, only the deprecated `orphanDependents=false` leads to 202.
+        Deleted::Waiting(object) if options.orphan_dependents == Some(false) => {
+            object_response(call, resource, 202, &object)
+        }
         Deleted::Waiting(object) => object_response(call, resource, 200, &object),
     }
 }
@@ -75,7 +79,6 @@ fn returns_object(resource: &Resource) -> bool {
                 | "podtemplates"
                 | "resourcequotas"
         )
-        || resource.gvr.resource == "podsecuritypolicies"
         || (resource.gvr.group == "storage.k8s.io"
             && matches!(
                 resource.gvr.resource.as_str(),
