@@ -2,7 +2,7 @@
 //!
 //! Every kind has one [`Printer`]: its columns and a function from an object to a row's cells. Time is an
 //! argument; nothing here reads a clock. Columns, their order and priorities follow Kubernetes 1.36,
-//! `pkg/printers/internalversion/printers.go`.
+//! `pkg/printers/internalversion/printers.go`. As there, some columns of type `string` hold numbers or booleans.
 
 mod admission;
 mod age;
@@ -19,11 +19,15 @@ mod rbac;
 mod render;
 mod services;
 mod storage;
+#[cfg(test)]
+mod tests;
 mod workloads;
 
 pub use age::human_duration;
 pub(crate) use render::table_with;
 pub use render::{IncludeObject, TableOptions, list_table, partial_list, partial_object};
+
+pub use workloads::SCALES;
 
 use cell::{cells, name};
 use jiff::Timestamp;
@@ -45,6 +49,7 @@ pub enum ColumnKind {
     Name,
     Text,
     Integer,
+    Boolean,
     Date,
 }
 
@@ -70,6 +75,10 @@ const fn column(name: &'static str) -> Column {
 
 const fn integer(name: &'static str) -> Column {
     Column::new(name, ColumnKind::Integer, 0)
+}
+
+const fn boolean(name: &'static str) -> Column {
+    Column::new(name, ColumnKind::Boolean, 0)
 }
 
 const fn wide(name: &'static str) -> Column {
@@ -113,7 +122,6 @@ pub fn printer_for(group: &str, resource: &str) -> Printer {
         ("storage.k8s.io", "volumeattachments") => storage::ATTACHMENTS,
         ("storage.k8s.io", "csidrivers") => storage::CSI_DRIVERS,
         ("storage.k8s.io", "csinodes") => storage::CSI_NODES,
-        ("storage.k8s.io", "csistoragecapacities") => storage::CSI_CAPACITIES,
         ("storage.k8s.io", "volumeattributesclasses") => storage::ATTRIBUTES_CLASSES,
         ("resource.k8s.io", "deviceclasses" | "resourceclaimtemplates") => NAME_AND_AGE,
         ("resource.k8s.io", "resourceclaims") => storage::RESOURCE_CLAIMS,

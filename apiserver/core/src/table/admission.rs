@@ -1,7 +1,7 @@
 //! Table printers for webhook configurations and admission policies.
 
 use super::age::age;
-use super::cell::{UNSET, cells, name, namespaced};
+use super::cell::{UNSET, cells, label_selector, name, or};
 use super::{AGE, NAME, Printer, column, integer};
 use kubeview::View;
 use kubeview::admissionregistration_v1::{
@@ -43,9 +43,9 @@ pub const POLICY_BINDINGS: Printer = Printer {
         let spec = ValidatingAdmissionPolicyBinding::new(object).spec();
         let reference = spec.param_ref();
         let parameter = match reference.name() {
-            "" if reference.selector().is_set() => "*".to_owned(),
+            "" if reference.selector().is_set() => label_selector(reference.selector()),
             "" => UNSET.to_owned(),
-            name => namespaced(reference.namespace(), name),
+            name => format!("{}/{name}", or(reference.namespace(), "*")),
         };
         cells![name(object), spec.policy_name(), parameter, age(object, now)]
     },

@@ -2,7 +2,7 @@
 
 use super::age::{age, since};
 use super::cell::{NONE, cells, containers, images, label_selector, name, or};
-use super::{AGE, NAME, Printer, column, integer, wide};
+use super::{AGE, NAME, Printer, boolean, column, integer, wide};
 use jiff::Timestamp;
 use kubeview::View;
 use kubeview::batch_v1::{CronJob, Job, JobStatus};
@@ -39,7 +39,7 @@ pub const CRON_JOBS: Printer = Printer {
         NAME,
         column("Schedule"),
         column("Timezone"),
-        column("Suspend"),
+        boolean("Suspend"),
         integer("Active"),
         column("Last Schedule"),
         AGE,

@@ -20,6 +20,17 @@ pub fn name(object: &Value) -> &str {
     Object::new(object).metadata().name()
 }
 
+/// Returns the name of a class, followed by ` (default)` if one of the `annotations` is true.
+pub fn class_name(object: &Value, annotations: &[&str]) -> String {
+    let is_true = |key: &&str| crate::tree::annotation(object, key) == Some("true");
+    let suffix = if annotations.iter().any(is_true) {
+        " (default)"
+    } else {
+        ""
+    };
+    format!("{}{suffix}", name(object))
+}
+
 /// Returns `text`, or `blank` if it is absent or empty.
 pub fn or<'a>(text: impl Into<Option<&'a str>>, blank: &'a str) -> &'a str {
     text.into().filter(|text| !text.is_empty()).unwrap_or(blank)

@@ -2,7 +2,8 @@
 
 use super::age::{age, human_duration, since};
 use super::cell::{NONE, cells, name, or};
-use super::{AGE, NAME, Printer, column, integer, wide};
+use super::{AGE, Column, NAME, Printer, boolean, column, integer, wide};
+use crate::tree;
 use jiff::Timestamp;
 use kubeview::apiregistration_v1::APIService;
 use kubeview::certificates_v1::{CertificateSigningRequest, CertificateSigningRequestStatus};
@@ -32,7 +33,7 @@ pub const EVENTS: Printer = Printer {
         column("Message"),
         wide("First Seen"),
         wide("Count"),
-        wide("Name"),
+        Column { priority: 1, ..NAME },
     ],
     cells: event,
 };
@@ -74,7 +75,7 @@ pub const PRIORITY_CLASSES: Printer = Printer {
     columns: &[
         NAME,
         integer("Value"),
-        column("Global-Default"),
+        boolean("Global-Default"),
         AGE,
         column("PreemptionPolicy"),
     ],
@@ -83,7 +84,7 @@ pub const PRIORITY_CLASSES: Printer = Printer {
         cells![
             name(object),
             class.value(),
-            class.global_default().to_string(),
+            class.global_default(),
             age(object, now),
             or(class.preemption_policy(), ""),
         ]
@@ -128,7 +129,7 @@ pub const API_SERVICES: Printer = Printer {
             .find(|c| c.type_() == "Available")
         {
             None => "Unknown".to_owned(),
-            Some(c) if c.status() == "True" => "True".to_owned(),
+            Some(c) if c.status() == "True" || c.reason().is_empty() => c.status().to_owned(),
             Some(c) => format!("{} ({})", c.status(), c.reason()),
         };
         cells![name(object), service, available, age(object, now)]
@@ -140,16 +141,19 @@ fn event(object: &Value, now: Timestamp) -> Vec<Value> {
     let (event, renamed) = (Event::new(object), events_v1::Event::new(object));
     let subject = event.involved_object().present().unwrap_or(renamed.regarding());
     let first = event.first_timestamp().or(renamed.deprecated_first_timestamp());
-    let first = first
-        .or(event.event_time())
-        .or(event.metadata().creation_timestamp());
+    let first = first.or(event.event_time());
     let last = event.last_timestamp().or(renamed.deprecated_last_timestamp());
     let last = event.series().last_observed_time().or(last).or(first);
     let counts = [event.series().count(), event.count(), renamed.deprecated_count()];
     let count = counts.into_iter().find(|count| *count > 0).unwrap_or(1);
     let reporter = or(event.reporting_component(), renamed.reporting_controller());
-    let component = or(event.source().component(), reporter);
-    let source = match or(event.source().host(), event.reporting_instance()) {
+    let origin = event
+        .source()
+        .present()
+        .filter(|source| source.raw().is_some_and(|source| !tree::is_empty(source)));
+    let origin = origin.unwrap_or(renamed.deprecated_source());
+    let component = or(origin.component(), reporter);
+    let source = match or(origin.host(), event.reporting_instance()) {
         "" => component.to_owned(),
         host => format!("{component}, {host}"),
     };
@@ -157,12 +161,15 @@ fn event(object: &Value, now: Timestamp) -> Vec<Value> {
         since(last, now),
         event.type_(),
         event.reason(),
-        format!("{}/{}", subject.kind().to_lowercase(), subject.name()),
+        match subject.name() {
+            "" => subject.kind().to_lowercase(),
+            name => format!("{}/{name}", subject.kind().to_lowercase()),
+        },
         subject.field_path(),
         source,
         or(event.message(), renamed.note()).trim(),
         since(first, now),
-        count.to_string(),
+        count,
         name(object),
     ]
 }

@@ -2,12 +2,12 @@
 
 use super::age::age;
 use super::cell::{cells, name, scalar};
-use super::{AGE, NAME, Printer, column, integer};
+use super::{AGE, NAME, Printer, column};
 use kubeview::View;
 use kubeview::core_v1::{ConfigMap, ResourceQuota, Secret};
 
 pub const CONFIG_MAPS: Printer = Printer {
-    columns: &[NAME, integer("Data"), AGE],
+    columns: &[NAME, column("Data"), AGE],
     cells: |object, now| {
         let map = ConfigMap::new(object);
         let keys = map.data().len() + map.binary_data().len();
@@ -16,7 +16,7 @@ pub const CONFIG_MAPS: Printer = Printer {
 };
 
 pub const SECRETS: Printer = Printer {
-    columns: &[NAME, column("Type"), integer("Data"), AGE],
+    columns: &[NAME, column("Type"), column("Data"), AGE],
     cells: |object, now| {
         let secret = Secret::new(object);
         cells![
@@ -36,7 +36,7 @@ pub const RESOURCE_QUOTAS: Printer = Printer {
             let used = scalar(status.used().get(resource), "0");
             format!("{resource}: {used}/{}", scalar(Some(hard), ""))
         });
-        let (limits, requests): (Vec<_>, Vec<_>) = usage.partition(|text| text.starts_with("limits"));
+        let (limits, requests): (Vec<_>, Vec<_>) = usage.partition(|text| text.starts_with("limits."));
         cells![
             name(object),
             requests.join(", "),

@@ -22,9 +22,9 @@ pub const ENDPOINT_SLICES: Printer = Printer {
     ],
     cells: |object, now| {
         let slice = EndpointSlice::new(object);
-        let ports = slice.ports().iter().map(|port| match port.port().unwrap_or(0) {
-            0 => "*".to_owned(),
-            port => port.to_string(),
+        let ports = slice.ports().iter().map(|port| match port.port() {
+            None => port.name().unwrap_or("*").to_owned(),
+            Some(port) => port.to_string(),
         });
         let addresses = slice.endpoints().iter().flat_map(|endpoint| endpoint.addresses());
         cells![
@@ -51,5 +51,5 @@ fn addresses(endpoints: Endpoints<'_>) -> String {
             }));
         }
     }
-    shortened(all, NONE)
+    shortened(all, if endpoints.subsets().is_empty() { NONE } else { "" })
 }

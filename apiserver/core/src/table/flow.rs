@@ -1,19 +1,20 @@
 //! Table printers for FlowSchemas and PriorityLevelConfigurations.
 
 use super::age::age;
-use super::cell::{NONE, cells, name, or, scalar};
-use super::{AGE, NAME, Printer, column, integer};
+use super::cell::{NONE, cells, name, or};
+use super::{AGE, NAME, Printer, column};
 use kubeview::View;
 use kubeview::flowcontrol_v1::{
     FlowSchema, LimitedPriorityLevelConfiguration as Limited, PriorityLevelConfiguration,
     QueuingConfiguration,
 };
+use serde_json::Value;
 
 pub const SCHEMAS: Printer = Printer {
     columns: &[
         NAME,
         column("PriorityLevel"),
-        integer("MatchingPrecedence"),
+        column("MatchingPrecedence"),
         column("DistinguisherMethod"),
         AGE,
         column("MissingPL"),
@@ -45,13 +46,14 @@ pub const LEVELS: Printer = Printer {
     cells: |object, now| {
         let spec = PriorityLevelConfiguration::new(object).spec();
         let queuing = spec.limited().limit_response().queuing();
+        let number = |value: Option<&Value>| value.cloned().unwrap_or_else(|| NONE.into());
         cells![
             name(object),
             spec.type_(),
-            scalar(spec.limited().get(Limited::NOMINAL_CONCURRENCY_SHARES), NONE),
-            scalar(queuing.get(QueuingConfiguration::QUEUES), NONE),
-            scalar(queuing.get(QueuingConfiguration::HAND_SIZE), NONE),
-            scalar(queuing.get(QueuingConfiguration::QUEUE_LENGTH_LIMIT), NONE),
+            number(spec.limited().get(Limited::NOMINAL_CONCURRENCY_SHARES)),
+            number(queuing.get(QueuingConfiguration::QUEUES)),
+            number(queuing.get(QueuingConfiguration::HAND_SIZE)),
+            number(queuing.get(QueuingConfiguration::QUEUE_LENGTH_LIMIT)),
             age(object, now),
         ]
     },

@@ -1,10 +1,11 @@
 //! Table printers for Ingresses, NetworkPolicies, IPAddresses and ServiceCIDRs.
 
 use super::age::age;
-use super::cell::{NONE, cells, joined, label_selector, name, namespaced, or, shortened};
+use super::cell::{NONE, cells, class_name, joined, label_selector, name, namespaced, or, shortened};
 use super::{AGE, NAME, Printer, column};
 use kubeview::View;
 use kubeview::networking_v1::{IPAddress, Ingress, IngressClass, NetworkPolicy, ServiceCIDR};
+use std::collections::BTreeSet;
 
 pub const INGRESSES: Printer = Printer {
     columns: &[
@@ -18,18 +19,17 @@ pub const INGRESSES: Printer = Printer {
     cells: |object, now| {
         let ingress = Ingress::new(object);
         let spec = ingress.spec();
-        let annotated = ingress
-            .metadata()
-            .annotations()
-            .get("kubernetes.io/ingress.class");
         let hosts = spec.rules().iter().map(|rule| rule.host());
         let addresses = ingress.status().load_balancer().ingress().iter();
         let addresses = addresses.map(|address| or(address.ip(), address.hostname()));
         cells![
             name(object),
-            or(spec.ingress_class_name(), or(annotated, NONE)),
+            spec.ingress_class_name().unwrap_or(NONE),
             shortened(hosts.filter(|host| !host.is_empty()), "*"),
-            joined(addresses.filter(|address| !address.is_empty()), ""),
+            joined(
+                BTreeSet::from_iter(addresses.filter(|address| !address.is_empty())),
+                ""
+            ),
             if spec.tls().is_empty() { "80" } else { "80, 443" },
             age(object, now),
         ]
@@ -46,7 +46,8 @@ pub const INGRESS_CLASSES: Printer = Printer {
             (kind, "") => format!("{kind}/{}", target.name()),
             (kind, group) => format!("{kind}.{group}/{}", target.name()),
         };
-        cells![name(object), spec.controller(), parameters, age(object, now)]
+        let name = class_name(object, &["ingressclass.kubernetes.io/is-default-class"]);
+        cells![name, spec.controller(), parameters, age(object, now)]
     },
 };
 
@@ -65,8 +66,8 @@ pub const IP_ADDRESSES: Printer = Printer {
         let target = namespaced(parent.namespace(), parent.name());
         let parent = match (parent.resource(), parent.group()) {
             ("", "") if target.is_empty() => NONE.to_owned(),
-            (resource, "") => format!("{resource}/{target}"),
-            (resource, group) => format!("{resource}.{group}/{target}"),
+            (resource, "") => format!("{}/{target}", resource.to_lowercase()),
+            (resource, group) => format!("{}/{target}", format!("{resource}.{group}").to_lowercase()),
         };
         cells![name(object), parent]
     },

@@ -35,7 +35,10 @@ pub const NODES: Printer = Printer {
             address(node, "InternalIP"),
             address(node, "ExternalIP"),
             or(info.os_image(), UNKNOWN),
-            or(info.kernel_version(), UNKNOWN),
+            match (or(info.kernel_version(), UNKNOWN), info.architecture()) {
+                (kernel, "") => kernel.to_owned(),
+                (kernel, architecture) => format!("{kernel} ({architecture})"),
+            },
             or(info.container_runtime_version(), UNKNOWN),
         ]
     },

@@ -123,13 +123,13 @@ fn initialization(pod: Pod<'_>, sidecars: &[&str], summary: &mut Summary) -> boo
 }
 
 fn running(pod: Pod<'_>, sidecars: &[&str], summary: &mut Summary) {
-    summary.restarts = 0;
+    (summary.restarts, summary.last_restart) = (0, None);
     for status in pod.status().init_container_statuses() {
         if sidecars.contains(&status.name()) {
             summary.count_restarts(status);
         }
     }
-    let mut any_running = false;
+    let (mut any_running, mut failure) = (false, None);
     for status in pod.status().container_statuses().iter().rev() {
         summary.count_restarts(status);
         let state = status.state();
@@ -137,19 +137,22 @@ fn running(pod: Pod<'_>, sidecars: &[&str], summary: &mut Summary) {
             summary.reason = state.waiting().reason().to_owned();
         } else if state.terminated().is_set() {
             summary.reason = ended(state.terminated());
+            if state.terminated().exit_code() != 0 {
+                failure = Some(summary.reason.clone());
+            }
         } else if status.ready() && state.running().is_set() {
             any_running = true;
             summary.ready += 1;
         }
     }
-    // One container has completed and another still runs: the pod itself isn't completed.
-    if summary.reason == "Completed" && any_running {
-        summary.reason = if holds(pod, "Ready") {
-            "Running"
-        } else {
-            "NotReady"
+    // The pod isn't completed if another container still runs or has failed.
+    if summary.reason == "Completed" {
+        match failure {
+            _ if any_running && holds(pod, "Ready") => summary.reason = "Running".to_owned(),
+            Some(failure) => summary.reason = failure,
+            None if any_running => summary.reason = "NotReady".to_owned(),
+            None => {}
         }
-        .to_owned();
     }
 }
 

@@ -48,6 +48,7 @@ fn header(column: &Column) -> Value {
         ColumnKind::Name => ("string", "name"),
         ColumnKind::Text => ("string", ""),
         ColumnKind::Integer => ("integer", ""),
+        ColumnKind::Boolean => ("boolean", ""),
         ColumnKind::Date => ("date", ""),
     };
     json!({
@@ -71,7 +72,7 @@ pub(crate) fn table_with(
         "kind": "Table",
         "apiVersion": format!("meta.k8s.io/{}", options.version),
         "metadata": metadata,
-        "columnDefinitions": if options.headers { headers() } else { Vec::new() },
+        "columnDefinitions": options.headers.then(headers),
         "rows": rows.collect::<Vec<Value>>(),
     })
 }

@@ -5,6 +5,7 @@ use super::cell::{NONE, cells, joined, labels, name, or};
 use super::{AGE, NAME, Printer, column, wide};
 use kubeview::View;
 use kubeview::core_v1::{Service, ServicePort};
+use std::collections::BTreeSet;
 
 pub const SERVICES: Printer = Printer {
     columns: &[
@@ -39,7 +40,12 @@ fn external(service: Service<'_>) -> String {
             let addresses = ingress
                 .map(|i| or(i.ip(), i.hostname()))
                 .filter(|a| !a.is_empty());
-            joined(addresses.chain(spec.external_ips()), "<pending>")
+            joined(
+                BTreeSet::from_iter(addresses)
+                    .into_iter()
+                    .chain(spec.external_ips()),
+                "<pending>",
+            )
         }
         _ => joined(spec.external_ips(), NONE),
     }

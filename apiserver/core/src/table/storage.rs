@@ -1,15 +1,12 @@
 //! Table printers for PersistentVolumes, PVCs, StorageClasses, and the CSI and DRA kinds.
 
 use super::age::age;
-use super::cell::{NONE, UNSET, cells, joined, name, or, scalar};
-use super::{AGE, Column, NAME, Printer, column, integer, wide};
-use crate::tree;
+use super::cell::{NONE, UNSET, cells, class_name, joined, name, or, scalar};
+use super::{AGE, Column, NAME, Printer, boolean, column, integer, wide};
 use kubeview::core_v1::{PersistentVolume, PersistentVolumeClaim};
 use kubeview::meta_v1::ObjectMeta;
 use kubeview::resource_v1::{ResourceClaim, ResourceSlice};
-use kubeview::storage_v1::{
-    CSIDriver, CSINode, CSIStorageCapacity, StorageClass, VolumeAttachment, VolumeAttributesClass,
-};
+use kubeview::storage_v1::{CSIDriver, CSINode, StorageClass, VolumeAttachment, VolumeAttributesClass};
 use kubeview::{List, View};
 
 const DEFAULT_CLASS_ANNOTATIONS: [&str; 2] = [
@@ -35,19 +32,17 @@ pub const VOLUMES: Printer = Printer {
     cells: |object, now| {
         let volume = PersistentVolume::new(object);
         let spec = volume.spec();
-        let claim = match spec.claim_ref().name() {
-            "" => String::new(),
-            claim => format!("{}/{claim}", spec.claim_ref().namespace()),
-        };
+        let claim = spec.claim_ref().present();
+        let claim = claim.map(|claim| format!("{}/{}", claim.namespace(), claim.name()));
         cells![
             name(object),
             scalar(spec.capacity().get("storage"), ""),
             access_modes(spec.access_modes()),
             spec.persistent_volume_reclaim_policy(),
             phase(volume.metadata(), volume.status().phase()),
-            claim,
-            spec.storage_class_name(),
-            or(spec.volume_attributes_class_name(), UNSET),
+            claim.unwrap_or_default(),
+            class(volume.metadata(), spec.storage_class_name()),
+            spec.volume_attributes_class_name().unwrap_or(UNSET),
             volume.status().reason(),
             age(object, now),
             or(spec.volume_mode(), UNSET),
@@ -78,10 +73,13 @@ pub const CLAIMS: Printer = Printer {
             name(object),
             phase(claim.metadata(), status.phase()),
             spec.volume_name(),
-            scalar(bound.capacity().get("storage"), ""),
+            scalar(
+                bound.capacity().get("storage"),
+                if spec.volume_name().is_empty() { "" } else { "0" }
+            ),
             access_modes(bound.access_modes()),
-            or(spec.storage_class_name(), ""),
-            or(spec.volume_attributes_class_name(), UNSET),
+            class(claim.metadata(), or(spec.storage_class_name(), "")),
+            spec.volume_attributes_class_name().unwrap_or(UNSET),
             age(object, now),
             or(spec.volume_mode(), UNSET),
         ]
@@ -99,14 +97,12 @@ pub const CLASSES: Printer = Printer {
     ],
     cells: |object, now| {
         let class = StorageClass::new(object);
-        let is_true = |key: &&str| class.metadata().annotations().get(key) == Some("true");
-        let is_default = DEFAULT_CLASS_ANNOTATIONS.iter().any(is_true);
         cells![
-            format!("{}{}", name(object), if is_default { " (default)" } else { "" }),
+            class_name(object, &DEFAULT_CLASS_ANNOTATIONS),
             class.provisioner(),
             or(class.reclaim_policy(), "Delete"),
             or(class.volume_binding_mode(), "Immediate"),
-            class.allow_volume_expansion().unwrap_or(false).to_string(),
+            class.allow_volume_expansion().unwrap_or(false),
             age(object, now),
         ]
     },
@@ -123,10 +119,13 @@ pub const ATTRIBUTES_CLASSES: Printer = Printer {
 pub const ATTACHMENTS: Printer = Printer {
     columns: &[
         NAME,
-        column("Attacher"),
+        Column {
+            name: "Attacher",
+            ..NAME
+        },
         column("PV"),
         column("Node"),
-        column("Attached"),
+        boolean("Attached"),
         AGE,
     ],
     cells: |object, now| {
@@ -136,7 +135,7 @@ pub const ATTACHMENTS: Printer = Printer {
             attachment.spec().attacher(),
             or(attachment.spec().source().persistent_volume_name(), ""),
             attachment.spec().node_name(),
-            attachment.status().attached().to_string(),
+            attachment.status().attached(),
             age(object, now),
         ]
     },
@@ -145,11 +144,11 @@ pub const ATTACHMENTS: Printer = Printer {
 pub const CSI_DRIVERS: Printer = Printer {
     columns: &[
         NAME,
-        column("AttachRequired"),
-        column("PodInfoOnMount"),
-        column("StorageCapacity"),
+        boolean("AttachRequired"),
+        boolean("PodInfoOnMount"),
+        boolean("StorageCapacity"),
         column("TokenRequests"),
-        column("RequiresRepublish"),
+        boolean("RequiresRepublish"),
         column("Modes"),
         AGE,
     ],
@@ -157,11 +156,11 @@ pub const CSI_DRIVERS: Printer = Printer {
         let spec = CSIDriver::new(object).spec();
         cells![
             name(object),
-            spec.attach_required().unwrap_or(true).to_string(),
-            spec.pod_info_on_mount().unwrap_or(false).to_string(),
-            spec.storage_capacity().unwrap_or(false).to_string(),
+            spec.attach_required().unwrap_or(true),
+            spec.pod_info_on_mount().unwrap_or(false),
+            spec.storage_capacity().unwrap_or(false),
             joined(spec.token_requests().iter().map(|token| token.audience()), UNSET),
-            spec.requires_republish().unwrap_or(false).to_string(),
+            spec.requires_republish().unwrap_or(false),
             joined(spec.volume_lifecycle_modes(), NONE),
             age(object, now),
         ]
@@ -176,26 +175,17 @@ pub const CSI_NODES: Printer = Printer {
     },
 };
 
-pub const CSI_CAPACITIES: Printer = Printer {
-    columns: &[NAME, column("StorageClassName"), column("Capacity")],
-    cells: |object, _| {
-        let storage = CSIStorageCapacity::new(object);
-        let capacity = scalar(storage.capacity(), UNSET);
-        cells![name(object), storage.storage_class_name(), capacity]
-    },
-};
-
 pub const RESOURCE_CLAIMS: Printer = Printer {
     columns: &[NAME, column("State"), AGE],
     cells: |object, now| {
         let claim = ResourceClaim::new(object);
         let deleted = claim.metadata().deletion_timestamp().map(|_| "deleted");
         let state = match claim.status() {
-            status if status.allocation().raw().is_none_or(tree::is_empty) => "pending",
-            status if status.reserved_for().is_empty() => "allocated",
-            _ => "allocated,reserved",
+            status if !status.allocation().is_set() => None,
+            status if status.reserved_for().is_empty() => Some("allocated"),
+            _ => Some("allocated,reserved"),
         };
-        let states = joined(deleted.into_iter().chain([state]), "");
+        let states = joined(deleted.into_iter().chain(state), "pending");
         cells![name(object), states, age(object, now)]
     },
 };
@@ -204,7 +194,7 @@ pub const RESOURCE_SLICES: Printer = Printer {
     columns: &[NAME, column("Node"), column("Driver"), column("Pool"), AGE],
     cells: |object, now| {
         let spec = ResourceSlice::new(object).spec();
-        let (node, pool) = (or(spec.node_name(), UNSET), spec.pool().name());
+        let (node, pool) = (or(spec.node_name(), ""), spec.pool().name());
         cells![name(object), node, spec.driver(), pool, age(object, now)]
     },
 };
@@ -213,13 +203,21 @@ fn phase<'a>(metadata: ObjectMeta<'_>, phase: &'a str) -> &'a str {
     metadata.deletion_timestamp().map_or(phase, |_| "Terminating")
 }
 
+/// The deprecated annotation takes precedence over the field.
+fn class<'a>(metadata: ObjectMeta<'a>, field: &'a str) -> &'a str {
+    let annotated = metadata
+        .annotations()
+        .get("volume.beta.kubernetes.io/storage-class");
+    annotated.unwrap_or(field)
+}
+
 fn access_modes(modes: List<'_, &str>) -> String {
-    let short = |mode| match mode {
-        "ReadWriteOnce" => "RWO",
-        "ReadOnlyMany" => "ROX",
-        "ReadWriteMany" => "RWX",
-        "ReadWriteOncePod" => "RWOP",
-        _ => NONE,
-    };
-    joined(modes.iter().map(short), "")
+    let known = [
+        ("ReadWriteOnce", "RWO"),
+        ("ReadOnlyMany", "ROX"),
+        ("ReadWriteMany", "RWX"),
+        ("ReadWriteOncePod", "RWOP"),
+    ];
+    let present = known.into_iter().filter(|(mode, _)| modes.contains(mode));
+    joined(present.map(|(_, short)| short), "")
 }

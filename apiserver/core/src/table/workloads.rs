@@ -8,6 +8,7 @@ use super::{AGE, NAME, Printer, column, integer, wide};
 use jiff::Timestamp;
 use kubeview::View;
 use kubeview::apps_v1::{ControllerRevision, DaemonSet, Deployment, ReplicaSet, StatefulSet};
+use kubeview::autoscaling_v1::Scale;
 use kubeview::autoscaling_v2::{
     HorizontalPodAutoscaler, HorizontalPodAutoscalerSpec, MetricSpec, MetricStatus,
 };
@@ -46,8 +47,8 @@ pub const DEPLOYMENTS: Printer = Printer {
     columns: &[
         NAME,
         column("Ready"),
-        integer("Up-to-date"),
-        integer("Available"),
+        column("Up-to-date"),
+        column("Available"),
         AGE,
         wide("Containers"),
         wide("Images"),
@@ -118,7 +119,7 @@ pub const DAEMON_SETS: Printer = Printer {
 };
 
 pub const CONTROLLER_REVISIONS: Printer = Printer {
-    columns: &[NAME, column("Controller"), integer("Revision"), AGE],
+    columns: &[NAME, column("Controller"), column("Revision"), AGE],
     cells: |object, now| {
         let revision = ControllerRevision::new(object);
         let mut owners = revision.metadata().owner_references().iter();
@@ -134,11 +135,25 @@ pub const AUTOSCALERS: Printer = Printer {
         column("Reference"),
         column("Targets"),
         column("MinPods"),
-        integer("MaxPods"),
-        integer("Replicas"),
+        column("MaxPods"),
+        column("Replicas"),
         AGE,
     ],
     cells: autoscaler,
+};
+
+/// Prints the `scale` subresource of any workload.
+pub const SCALES: Printer = Printer {
+    columns: &[column("Name"), integer("Desired"), integer("Available"), AGE],
+    cells: |object, now| {
+        let scale = Scale::new(object);
+        cells![
+            name(object),
+            scale.spec().replicas(),
+            scale.status().replicas(),
+            age(object, now)
+        ]
+    },
 };
 
 pub const DISRUPTION_BUDGETS: Printer = Printer {
@@ -190,11 +205,17 @@ fn autoscaler(object: &Value, now: Timestamp) -> Vec<Value> {
     let metrics = spec.metrics().iter().enumerate();
     let targets =
         metrics.map(|(i, metric)| target(metric, status.current_metrics().get(i).unwrap_or_default()));
+    let shown = Vec::from_iter(targets.take(2)).join(", ");
+    let targets = match spec.metrics().len() {
+        0 => NONE.to_owned(),
+        1 | 2 => shown,
+        count => format!("{shown} + {} more...", count - 2),
+    };
     let reference = spec.scale_target_ref();
     cells![
         name(object),
         format!("{}/{}", reference.kind(), reference.name()),
-        or(&*Vec::from_iter(targets).join(", "), NONE),
+        targets,
         scalar(spec.get(HorizontalPodAutoscalerSpec::MIN_REPLICAS), UNSET),
         spec.max_replicas(),
         status.current_replicas(),
@@ -218,19 +239,20 @@ fn target(metric: MetricSpec<'_>, status: MetricStatus<'_>) -> String {
         "" => String::new(),
         resource => format!("{resource}: "),
     };
-    if let Some(percent) = target.average_utilization() {
-        let current = current
-            .average_utilization()
-            .map_or(UNKNOWN.to_owned(), |n| format!("{n}%"));
-        return format!("{label}{current}/{percent}%");
+    let text = |value: Option<&Value>| scalar(value, UNKNOWN);
+    let percent = |value: Option<i64>, blank: &str| value.map_or(blank.to_owned(), |n| format!("{n}%"));
+    match (metric.type_(), target.average_value()) {
+        ("Object" | "External", None) => format!("{}/{}", text(current.value()), text(target.value())),
+        ("Object" | "External", average) => {
+            format!("{}/{} (avg)", text(current.average_value()), text(average))
+        }
+        ("Resource" | "ContainerResource", None) => {
+            let current = percent(current.average_utilization(), UNKNOWN);
+            format!(
+                "{label}{current}/{}",
+                percent(target.average_utilization(), "<auto>")
+            )
+        }
+        (_, average) => format!("{label}{}/{}", text(current.average_value()), text(average)),
     }
-    let (current, target, suffix) = match target.average_value() {
-        None => (current.value(), target.value(), ""),
-        average => (current.average_value(), average, " (avg)"),
-    };
-    format!(
-        "{label}{}/{}{suffix}",
-        scalar(current, UNKNOWN),
-        scalar(target, "")
-    )
 }
