@@ -88,10 +88,17 @@ pub struct CatalogVersion {
     pub version: String,
     /// The version's resources, sorted by name.
     pub resources: Vec<Arc<Resource>>,
+    /// Whether the aggregated server of this version is unavailable, so that `resources` may be incomplete.
+    pub stale: bool,
 }
 
 impl Catalog {
     pub fn new(registry: &Registry) -> Self {
+        Self::with_stale(registry, [])
+    }
+
+    /// Like [`Catalog::new`], but also lists the groups and versions in `stale`, even if no resource of them is known.
+    pub fn with_stale<'a>(registry: &Registry, stale: impl IntoIterator<Item = (&'a str, &'a str)>) -> Self {
         let mut catalog = Self::default();
         for group in &kubeschema::discovery().groups {
             for version in &group.versions {
@@ -104,6 +111,9 @@ impl Catalog {
         for resource in registry.iter() {
             let version = catalog.version_mut(&resource.gvr.group, &resource.gvr.version);
             version.resources.push(resource.clone());
+        }
+        for (group, version) in stale {
+            catalog.version_mut(group, version).stale = true;
         }
         catalog.groups[known..].sort_by(|a, b| a.name.cmp(&b.name));
         for group in &mut catalog.groups[known..] {
@@ -134,6 +144,7 @@ impl Catalog {
                 versions.push(CatalogVersion {
                     version: version.to_owned(),
                     resources: Vec::new(),
+                    stale: false,
                 });
                 versions.len() - 1
             });
@@ -287,7 +298,8 @@ fn aggregated_group(group: &CatalogGroup) -> Value {
         .iter()
         .map(|version| {
             let resources: Vec<Value> = version.resources.iter().map(|r| aggregated_resource(r)).collect();
-            json!({"version": version.version, "resources": resources, "freshness": "Current"})
+            let freshness = if version.stale { "Stale" } else { "Current" };
+            json!({"version": version.version, "resources": resources, "freshness": freshness})
         })
         .collect();
     let metadata = if group.name.is_empty() {

@@ -1,12 +1,13 @@
 //! Serves discovery, `/version`, and the public keys of service account tokens.
 
 use crate::call::{Call, document_response, value_response};
-use crate::http::{Response, View, bytes_response, negotiate, negotiate_any};
+use crate::http::{MEDIA_TYPES, Offer, Response, View, bytes_response, negotiate, negotiate_any};
 use crate::state::State;
 use apiserver_core::ApiError;
 use apiserver_core::discovery::{AggregatedVersion, Catalog, Document};
 use http::StatusCode;
 use serde_json::{Value, json};
+use std::sync::Arc;
 
 pub(crate) async fn handle(state: &State, call: &Call) -> Result<Response, ApiError> {
     if call.info.verb != "get" && call.info.verb != "head" {
@@ -14,11 +15,18 @@ pub(crate) async fn handle(state: &State, call: &Call) -> Result<Response, ApiEr
     }
     let path = call.info.path.trim_matches('/');
     let parts: Vec<&str> = path.split('/').collect();
-    let accepted = negotiate(&call.parts.headers, false, None).unwrap_or(call.accepted);
+    let accepted = negotiate(&call.parts.headers, Offer::PLAIN, None);
     if matches!(parts.first(), Some(&("apis" | "openapi"))) {
         crate::custom::try_catch_up(state).await;
     }
-    let catalog = || Catalog::new(&state.registry());
+    let catalog = || {
+        let remotes = Arc::clone(&state.aggregation.remotes.read());
+        let stale = remotes.values().filter(|remote| remote.unavailable.is_some());
+        Catalog::with_stale(
+            &state.registry(),
+            stale.map(|remote| (&*remote.group, &*remote.version)),
+        )
+    };
     let value = match parts.as_slice() {
         [""] => json!({"paths": paths(&catalog())}),
         ["version"] => version(),
@@ -49,16 +57,19 @@ pub(crate) async fn handle(state: &State, call: &Call) -> Result<Response, ApiEr
         }
         _ => return crate::openapi::handle(state, call).await,
     };
-    Ok(value_response(200, &value, accepted))
+    if accepted.is_none() && matches!(parts[0], "api" | "apis") {
+        return Err(ApiError::not_acceptable(&MEDIA_TYPES));
+    }
+    Ok(value_response(200, &value, accepted.unwrap_or(call.accepted)))
 }
 
 fn wants_aggregated(call: &Call) -> Option<AggregatedVersion> {
-    let accepted = negotiate_any(&call.parts.headers, None, |wanted, group, version| {
-        match (wanted, group, version) {
-            ("APIGroupDiscoveryList", "apidiscovery.k8s.io", "v2") => Some(View::Discovery("v2")),
-            ("APIGroupDiscoveryList", "apidiscovery.k8s.io", "v2beta1") => Some(View::Discovery("v2beta1")),
-            _ => None,
-        }
+    let accepted = negotiate_any(&call.parts.headers, None, false, |wanted, group, version| match (
+        wanted, group, version,
+    ) {
+        ("APIGroupDiscoveryList", "apidiscovery.k8s.io", "v2") => Some(View::Discovery("v2")),
+        ("APIGroupDiscoveryList", "apidiscovery.k8s.io", "v2beta1") => Some(View::Discovery("v2beta1")),
+        _ => None,
     })?;
     match accepted.view {
         View::Discovery("v2") => Some(AggregatedVersion::V2),
@@ -74,13 +85,16 @@ fn paths(catalog: &Catalog) -> Vec<String> {
         "/api/v1",
         "/apis",
         "/console",
+        "/flagz",
         "/healthz",
         "/livez",
         "/metrics",
+        "/metrics/slis",
         "/openapi/v2",
         "/openapi/v3",
         "/openid/v1/jwks",
         "/readyz",
+        "/statusz",
         "/version",
     ]
     .map(str::to_owned)

@@ -75,3 +75,16 @@ fn custom_groups_follow_by_name() {
         "example.com"
     );
 }
+
+#[test]
+fn an_unavailable_aggregated_version_is_listed_as_stale() {
+    let catalog = Catalog::with_stale(&Registry::built_in(), [("wardle.example.com", "v1")]);
+    let list = catalog.aggregated(AggregatedVersion::V2, false);
+    let groups = list["items"].as_array().unwrap();
+    let stale = groups
+        .iter()
+        .filter(|group| group["versions"][0]["freshness"] == "Stale");
+    let names: Vec<&Value> = stale.map(|group| &group["metadata"]["name"]).collect();
+    assert_eq!(names, ["wardle.example.com"]);
+    assert!(catalog.group("wardle.example.com").is_some());
+}
