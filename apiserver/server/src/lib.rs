@@ -30,6 +30,7 @@ mod component_statuses;
 mod config;
 mod console;
 mod custom;
+mod dangling_schemas;
 mod discovery;
 mod escalation;
 mod flow_control;

@@ -314,6 +314,9 @@ impl BoundApiServer {
         }
         crate::access::start_indexers(&state, &background);
         background.run("CRD loop", &state, crate::custom::run);
+        background.run("FlowSchema condition loop", &state, |state| async move {
+            crate::dangling_schemas::run(&state).await;
+        });
         background.run("policy type checker", &state, crate::type_checking::check_types);
         background.run("aggregation loop", &state, crate::aggregation::run);
         background.run("token Secret loop", &state, |state| async move {
