@@ -161,7 +161,9 @@ class Feed {
       }
       items = (found.rows ?? []).map((row: any) => trimmed(row.object.metadata, row.cells, this.health(row.cells)));
     } else {
-      const objects = found.items ?? [found];
+      // The items of a built-in list have their type only in the list.
+      const typed = (object: any) => ({ apiVersion: found.apiVersion, kind: found.kind.replace(/List$/, ""), ...object });
+      const objects = found.items?.map(typed) ?? [found];
       items = objects.map((object: any) => {
         const item = trimmed(object.metadata, [], "unknown");
         if (this.order.view !== "events") return { ...item, object: lighter(object) };

@@ -1,15 +1,10 @@
 //! Decodes request bodies in JSON, YAML or Kubernetes protobuf.
 
+use crate::http::MEDIA_TYPES;
 use apiserver_core::field_validation::{BodyFormat, Decoded, Target, decode};
 use apiserver_core::options::FieldValidation;
 use apiserver_core::{ApiError, GroupVersionKind};
 use kubeschema::Schema;
-
-const BODY_TYPES: [&str; 3] = [
-    "application/json",
-    "application/yaml",
-    "application/vnd.kubernetes.protobuf",
-];
 
 /// Like [`decode_as`], but looks up the schema of a built-in kind.
 pub(crate) fn decode_body(
@@ -34,7 +29,7 @@ pub(super) fn decode_as(
     validation: FieldValidation,
 ) -> Result<Decoded, ApiError> {
     let format = BodyFormat::from_content_type(content_type)
-        .ok_or_else(|| ApiError::unsupported_media_type(&BODY_TYPES))?;
+        .ok_or_else(|| ApiError::unsupported_media_type(&MEDIA_TYPES))?;
     decode(
         body,
         format,

@@ -1,7 +1,7 @@
 //! Renders responses in the requested encoding and view (the object itself, a table, or only its metadata).
 
 use super::Call;
-use crate::http::{Accepted, Encoding, Response, View, bytes_response, encode, negotiate};
+use crate::http::{Accepted, Encoding, Offer, Response, View, bytes_response, encode, negotiate};
 use apiserver_core::discovery::Document;
 use apiserver_core::table::{partial_list, partial_object};
 use apiserver_core::{ApiError, Resource};
@@ -35,10 +35,6 @@ pub(crate) fn value_response(code: u16, value: &Value, accepted: Accepted) -> Re
 }
 
 pub(crate) fn api_error_response(error: &ApiError, accepted: Accepted) -> Response {
-    if error.code == 406 {
-        // As upstream, a 406 is sent as plain text, because the client accepts none of our encodings.
-        return crate::http::text_response(StatusCode::NOT_ACCEPTABLE, error.message.clone());
-    }
     let mut response = value_response(error.code, &error.to_status(), accepted);
     let seconds = error
         .details
@@ -54,7 +50,7 @@ pub(crate) fn api_error_response(error: &ApiError, accepted: Accepted) -> Respon
 
 /// Responds with an error in the encoding that the client requested.
 pub(crate) fn error_response(error: &ApiError, headers: &HeaderMap) -> Response {
-    let accepted = negotiate(headers, false, None).unwrap_or(PLAIN);
+    let accepted = negotiate(headers, Offer::PLAIN, None).unwrap_or(PLAIN);
     api_error_response(
         error,
         Accepted {

@@ -1,8 +1,10 @@
 //! Tables, as `kubectl get` shows them.
 
 use super::Call;
-use apiserver_core::table::{IncludeObject, TableOptions, list_table, printer_for};
+use apiserver_core::table::{IncludeObject, SCALES, TableOptions, list_table, printer_for};
 use apiserver_core::{ApiError, Resource};
+use kubeview::View as _;
+use kubeview::meta_v1::TypeMeta;
 use serde_json::{Value, json};
 
 /// Reads the table options of a request.
@@ -34,5 +36,9 @@ pub(crate) fn table(resource: &Resource, objects: &[Value], metadata: Value, opt
 /// Builds a `Table` with one row.
 pub(crate) fn table_of_one(resource: &Resource, object: &Value, options: TableOptions) -> Value {
     let metadata = json!({"resourceVersion": object["metadata"]["resourceVersion"]});
-    table(resource, std::slice::from_ref(object), metadata, options)
+    let objects = std::slice::from_ref(object);
+    if (TypeMeta::new(object).api_version(), TypeMeta::new(object).kind()) == ("autoscaling/v1", "Scale") {
+        return list_table(SCALES, objects, metadata, options);
+    }
+    table(resource, objects, metadata, options)
 }

@@ -3,21 +3,13 @@
 use super::handler::HandlerChain;
 use super::warnings::add_warnings;
 use crate::call::{Call, error_response};
-use crate::http::{Response, negotiate, websocket_upgrade};
+use crate::http::{MEDIA_TYPES, Offer, Response, negotiate, websocket_upgrade};
 use crate::state::State;
 use crate::verbs;
 use apiserver_core::routes::{Route, Verb, route};
 use apiserver_core::{ApiError, RequestInfo, Resource};
 use http::Method;
 use std::sync::Arc;
-
-const ACCEPTABLE: [&str; 5] = [
-    "application/json",
-    "application/yaml",
-    "application/vnd.kubernetes.protobuf",
-    "application/json;stream=watch",
-    "application/vnd.kubernetes.protobuf;stream=watch",
-];
 
 /// Finds the resource and the route of a request. Returns `None` for a non-resource request.
 pub(super) async fn find_route(
@@ -49,9 +41,11 @@ pub(super) async fn dispatch(
         .map(|value| apiserver_core::request_info::truthy(&value));
     // A watch is never pretty-printed, because each event must be one line.
     let pretty = if verb == Verb::Watch { Some(false) } else { pretty };
-    let views = resource.has_verb("get") && call.info.subresource.is_empty();
-    call.accepted =
-        negotiate(&call.parts.headers, views, pretty).ok_or_else(|| ApiError::not_acceptable(&ACCEPTABLE))?;
+    let offer = offer(&resource, &call.info.subresource, verb);
+    call.accepted = negotiate(&call.parts.headers, offer, pretty).ok_or_else(|| {
+        let count = if offer.protobuf { 3 } else { 2 };
+        ApiError::not_acceptable(&MEDIA_TYPES[..count])
+    })?;
     let response = if call.info.subresource.is_empty() {
         main_resource(chain, &resource, verb, &mut call).await
     } else {
@@ -64,6 +58,25 @@ pub(super) async fn dispatch(
     };
     add_warnings(&mut response, &call.warnings);
     Ok(response)
+}
+
+fn offer(resource: &Resource, subresource: &str, verb: Verb) -> Offer {
+    let is_readable = match resource.subresource(subresource) {
+        Some(subresource) => subresource.verbs.iter().any(|verb| verb == "get"),
+        None => resource.has_verb("get"),
+    };
+    Offer {
+        protobuf: !resource.custom || subresource == "scale",
+        table: is_readable && matches!(subresource, "" | "status" | "scale"),
+        metadata: match verb {
+            _ if !is_readable => &[],
+            Verb::List => &["PartialObjectMetadataList"],
+            Verb::Get | Verb::Create | Verb::Update | Verb::Patch => &["PartialObjectMetadata"],
+            Verb::Watch | Verb::Delete | Verb::DeleteCollection => {
+                &["PartialObjectMetadata", "PartialObjectMetadataList"]
+            }
+        },
+    }
 }
 
 async fn main_resource(

@@ -6,6 +6,13 @@
 use http::HeaderMap;
 use http::header::{ACCEPT, USER_AGENT};
 
+/// The media types of objects in requests and responses.
+pub(crate) const MEDIA_TYPES: [&str; 3] = [
+    "application/json",
+    "application/yaml",
+    "application/vnd.kubernetes.protobuf",
+];
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Encoding {
     Json,
@@ -31,7 +38,7 @@ pub(crate) enum View {
     /// A `Table` in this version of `meta.k8s.io`.
     Table(&'static str),
     PartialMetadata(&'static str),
-    /// An aggregated discovery document in this version.
+    /// A document of a non-resource endpoint in this version, such as aggregated discovery.
     Discovery(&'static str),
 }
 
@@ -56,19 +63,31 @@ impl Clause<'_> {
     }
 }
 
-/// Returns the best encoding and view, or `None` for 406. `views` says whether tables and partial metadata are
-/// available, and `pretty` is the client's parameter for indentation.
-pub(crate) fn negotiate(headers: &HeaderMap, views: bool, pretty: Option<bool>) -> Option<Accepted> {
-    negotiate_any(headers, pretty, |clause_as, group, version| {
-        match (clause_as, group, version) {
-            ("Table", "meta.k8s.io", "v1") if views => Some(View::Table("v1")),
-            ("Table", "meta.k8s.io", "v1beta1") if views => Some(View::Table("v1beta1")),
-            ("PartialObjectMetadata" | "PartialObjectMetadataList", "meta.k8s.io", "v1") if views => {
-                Some(View::PartialMetadata("v1"))
-            }
-            ("PartialObjectMetadata" | "PartialObjectMetadataList", "meta.k8s.io", "v1beta1") if views => {
-                Some(View::PartialMetadata("v1beta1"))
-            }
+/// The forms in which an endpoint can respond, besides the object itself in JSON and YAML.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Offer {
+    pub protobuf: bool,
+    pub table: bool,
+    /// The kinds of partial metadata.
+    pub metadata: &'static [&'static str],
+}
+
+impl Offer {
+    /// The offer for errors and discovery documents.
+    pub(crate) const PLAIN: Self = Self {
+        protobuf: true,
+        table: false,
+        metadata: &[],
+    };
+}
+
+/// Returns the best encoding and view, or `None` for 406. `pretty` is the client's parameter for indentation.
+pub(crate) fn negotiate(headers: &HeaderMap, offer: Offer, pretty: Option<bool>) -> Option<Accepted> {
+    negotiate_any(headers, pretty, offer.protobuf, |kind, group, version| {
+        let version = ["v1", "v1beta1"].into_iter().find(|known| *known == version)?;
+        match (group, kind) {
+            ("meta.k8s.io", "Table") if offer.table => Some(View::Table(version)),
+            ("meta.k8s.io", kind) if offer.metadata.contains(&kind) => Some(View::PartialMetadata(version)),
             _ => None,
         }
     })
@@ -78,6 +97,7 @@ pub(crate) fn negotiate(headers: &HeaderMap, views: bool, pretty: Option<bool>) 
 pub(crate) fn negotiate_any(
     headers: &HeaderMap,
     pretty: Option<bool>,
+    has_protobuf: bool,
     view_of: impl Fn(&str, &str, &str) -> Option<View>,
 ) -> Option<Accepted> {
     let joined = headers
@@ -99,7 +119,6 @@ pub(crate) fn negotiate_any(
     }
     let mut clauses: Vec<Clause<'_>> = joined.split(',').filter_map(parse_clause).collect();
     clauses.sort_by(|a, b| b.quality.total_cmp(&a.quality));
-    // Objects are stored as JSON, so protobuf is used only if the client accepts nothing else.
     let mut protobuf = None;
     for clause in &clauses {
         let encoding = match clause.media_type {
@@ -119,10 +138,12 @@ pub(crate) fn negotiate_any(
             }
         };
         let accepted = Accepted { encoding, view };
-        if encoding == Encoding::Protobuf {
-            protobuf = protobuf.or(Some(accepted));
-        } else {
-            return Some(accepted);
+        match (encoding, view) {
+            // Objects are stored as JSON, so they are sent as protobuf only if the client accepts nothing else.
+            (Encoding::Protobuf, View::Object) if has_protobuf => protobuf = Some(accepted),
+            (Encoding::Protobuf, View::PartialMetadata("v1")) => return Some(accepted),
+            (Encoding::Protobuf, _) => {}
+            _ => return Some(accepted),
         }
     }
     protobuf
@@ -160,22 +181,51 @@ fn parse_clause(text: &str) -> Option<Clause<'_>> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Accepted, Encoding, View, negotiate};
+    use super::{Accepted, Encoding, Offer, View, negotiate};
     use http::{HeaderMap, HeaderValue};
 
     fn accept(text: &'static str, views: bool) -> Option<Accepted> {
         let mut headers = HeaderMap::new();
         headers.insert("accept", HeaderValue::from_static(text));
-        negotiate(&headers, views, None)
+        let offer = Offer {
+            protobuf: views,
+            table: views,
+            metadata: &["PartialObjectMetadata"],
+        };
+        negotiate(&headers, offer, None)
     }
 
     #[test]
     fn people_get_indented_answers_unless_they_say_otherwise() {
         let mut headers = HeaderMap::new();
         headers.insert("user-agent", HeaderValue::from_static("curl/8.5.0"));
-        let encoding = |pretty| negotiate(&headers, true, pretty).map(|accepted| accepted.encoding);
+        let encoding = |pretty| negotiate(&headers, Offer::PLAIN, pretty).map(|accepted| accepted.encoding);
         assert_eq!(encoding(None), Some(Encoding::PrettyJson));
         assert_eq!(encoding(Some(false)), Some(Encoding::Json));
+    }
+
+    #[test]
+    fn protobuf_is_offered_only_for_forms_that_have_it() {
+        assert_eq!(accept("application/vnd.kubernetes.protobuf", false), None);
+        assert_eq!(
+            accept(
+                "application/vnd.kubernetes.protobuf;as=Table;v=v1;g=meta.k8s.io",
+                true
+            ),
+            None
+        );
+        let metadata = "application/vnd.kubernetes.protobuf;as=PartialObjectMetadata;v=v1;g=meta.k8s.io,application/json";
+        assert_eq!(
+            accept(metadata, false).map(|a| a.encoding),
+            Some(Encoding::Protobuf)
+        );
+        assert_eq!(
+            accept(
+                "application/json;as=PartialObjectMetadataList;v=v1;g=meta.k8s.io",
+                true
+            ),
+            None
+        );
     }
 
     #[test]

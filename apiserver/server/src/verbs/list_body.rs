@@ -57,6 +57,11 @@ pub(super) async fn respond(
         resource: Arc::clone(resource),
         shape,
         encoding: call.accepted.encoding,
+        type_fields: format!(
+            r#"{{"kind":"{}","apiVersion":"{}","#,
+            resource.kind,
+            resource.api_version()
+        ),
     };
     // Items from the store or from a webhook aren't shared with the cache.
     let copies: usize = items.iter().filter(|item| item.is_unique()).map(Bytes::len).sum();
@@ -126,6 +131,8 @@ struct Format {
     resource: Arc<Resource>,
     shape: Shape,
     encoding: Encoding,
+    /// The beginning of a stored object: `{"kind":"Pod","apiVersion":"v1",`.
+    type_fields: String,
 }
 
 impl Format {
@@ -139,7 +146,13 @@ impl Format {
             object = convert(object, &self.resource);
         }
         match self.shape {
-            Shape::Objects => object,
+            Shape::Objects if self.resource.custom => object,
+            // As upstream, the items of a built-in list have the type that the list states.
+            Shape::Objects => {
+                tree::remove(&mut object, &["kind"]);
+                tree::remove(&mut object, &["apiVersion"]);
+                object
+            }
             Shape::Metadata(version) => partial_object(&object, version),
             Shape::Table(options) => {
                 let options = TableOptions {
@@ -174,14 +187,21 @@ impl Format {
         }
     }
 
-    fn item(&self, item: Bytes) -> Bytes {
+    /// Encodes an item. Cached JSON is sent without a copy.
+    fn push_item(&self, item: Bytes, chunks: &mut Chunks) {
         match (self.encoding, self.shape) {
-            (Encoding::Yaml, _) => yaml(&Value::Array(vec![self.value(&item)])).into(),
-            (Encoding::PrettyJson, _) => format!("\n{:#}", self.value(&item))
-                .replace('\n', "\n    ")
-                .into(),
-            (_, Shape::Objects) if !self.needs_conversion() => item,
-            _ => self.value(&item).to_string().into(),
+            (Encoding::Yaml, _) => chunks.push(yaml(&Value::Array(vec![self.value(&item)]))),
+            (Encoding::PrettyJson, _) => {
+                chunks.push(format!("\n{:#}", self.value(&item)).replace('\n', "\n    "))
+            }
+            (_, Shape::Objects) if self.resource.custom && !self.needs_conversion() => chunks.push(item),
+            (_, Shape::Objects)
+                if !self.needs_conversion() && item.starts_with(self.type_fields.as_bytes()) =>
+            {
+                chunks.push("{");
+                chunks.push(item.slice(self.type_fields.len()..));
+            }
+            _ => chunks.push(self.value(&item).to_string()),
         }
     }
 
@@ -257,7 +277,7 @@ impl Iterator for ListBody {
             if index > 0 && self.format.encoding != Encoding::Yaml {
                 self.chunks.push(",");
             }
-            self.chunks.push(self.format.item(item));
+            self.format.push_item(item, &mut self.chunks);
         }
         self.chunks.pop()
     }

@@ -12,7 +12,7 @@ use crate::state::State;
 use apiserver_core::field_selector::FieldSelector;
 use apiserver_core::options::ListOptions;
 use apiserver_core::resource_version::{WatchFrom, for_watch};
-use apiserver_core::table::partial_object;
+use apiserver_core::table::{IncludeObject, TableOptions, partial_object};
 use apiserver_core::{ApiError, Resource};
 use bytes::Bytes;
 use http::header::CONTENT_TYPE;
@@ -196,30 +196,42 @@ impl WatchView {
         }
         let value = kubeschema::json::parse(&event.object(change)).map_err(ApiError::internal)?;
         let value = to_served_version(&self.state, value, &self.resource).await?;
-        let object = match self.call.accepted.view {
+        let object = self.view_of(value)?;
+        Ok(self.encode(change.name(), &object))
+    }
+
+    fn view_of(&mut self, value: Value) -> Result<Value, ApiError> {
+        Ok(match self.call.accepted.view {
             View::Object | View::Discovery(_) => value,
             View::PartialMetadata(version) => partial_object(&value, version),
             View::Table(version) => {
                 let mut options = table_options(&self.call, version)?;
                 options.headers = !std::mem::replace(&mut self.columns_sent, true);
+                options.now = self.state.now();
                 table_of_one(&self.resource, &value, options)
             }
-        };
-        Ok(self.encode(change.name(), &object))
+        })
     }
 
     fn bookmark(&self, revision: i64, initial_events_end: bool) -> Bytes {
-        let mut metadata = json!({"resourceVersion": revision.to_string(), "creationTimestamp": null});
+        let mut metadata = json!({"resourceVersion": revision.to_string()});
         if initial_events_end {
             metadata["annotations"] = json!({"k8s.io/initial-events-end": "true"});
         }
+        let object = json!({"kind": self.resource.kind, "apiVersion": self.resource.api_version(), "metadata": metadata});
         let object = match self.call.accepted.view {
-            View::Table(version) => json!({"kind": "Table", "apiVersion": format!("meta.k8s.io/{version}"),
-                "metadata": metadata, "columnDefinitions": [], "rows": []}),
-            View::PartialMetadata(version) => json!({"kind": "PartialObjectMetadata",
-                "apiVersion": format!("meta.k8s.io/{version}"), "metadata": metadata}),
-            View::Object | View::Discovery(_) => json!({"kind": self.resource.kind,
-                "apiVersion": self.resource.api_version(), "metadata": metadata}),
+            // A Table's own metadata has no annotations, so clients find the end of the initial events in its row.
+            View::Table(version) => {
+                let options = TableOptions {
+                    include: IncludeObject::Metadata,
+                    headers: false,
+                    version,
+                    now: self.call.now,
+                };
+                table_of_one(&self.resource, &object, options)
+            }
+            View::PartialMetadata(version) => partial_object(&object, version),
+            View::Object | View::Discovery(_) => object,
         };
         self.encode("BOOKMARK", &object)
     }
