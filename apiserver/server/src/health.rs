@@ -5,6 +5,7 @@
 //! would otherwise cut off the API that is needed for the repair.
 
 mod indicators;
+mod pages;
 
 use crate::http::{Response, text_response};
 use crate::leaders;
@@ -26,20 +27,25 @@ pub(crate) struct Health {
     pub started: AtomicBool,
     pub stopping: AtomicBool,
     indicators: Indicators,
+    started_at: jiff::Timestamp,
 }
 
-/// The name of each readiness check, and whether it is also a liveness check.
-const CHECKS: [(&str, bool); 5] = [
-    ("ping", true),
-    ("etcd", true),
-    ("stored-objects", false),
-    ("poststarthook/start-up-objects", false),
-    ("shutdown", false),
+const ALL: &[&str] = &["livez", "healthz", "readyz"];
+
+/// The name of each check, and the endpoints that include it.
+const CHECKS: [(&str, &[&str]); 6] = [
+    ("ping", ALL),
+    ("etcd", ALL),
+    ("informer-sync", &["readyz"]),
+    ("stored-objects", &["readyz"]),
+    ("poststarthook/start-up-objects", &["healthz", "readyz"]),
+    ("shutdown", &["readyz"]),
 ];
 
 impl Health {
     pub(crate) fn new(state: Arc<State>) -> Self {
         Self {
+            started_at: state.now(),
             state,
             started: AtomicBool::new(false),
             stopping: AtomicBool::new(false),
@@ -59,8 +65,7 @@ impl Health {
         if !matches!(endpoint, "healthz" | "livez" | "readyz") {
             return None;
         }
-        let ready = endpoint == "readyz";
-        let counted = |live: bool| ready || live;
+        let counted = |endpoints: &[&str]| endpoints.contains(&endpoint);
         let components: &[&str] = if endpoint == "livez" {
             &[]
         } else {
@@ -69,7 +74,7 @@ impl Health {
         if let Some(check) = check.filter(|check| !check.is_empty()) {
             let known = CHECKS
                 .iter()
-                .filter_map(|(name, live)| counted(*live).then_some(name))
+                .filter_map(|(name, endpoints)| counted(endpoints).then_some(name))
                 .chain(components)
                 .find(|name| **name == check);
             return Some(match known {
@@ -90,7 +95,7 @@ impl Health {
         let verbose = query_pairs(query).any(|(key, _)| key == "verbose");
         let mut text = String::new();
         let mut failed = false;
-        for (name, _) in CHECKS.iter().filter(|(_, live)| counted(*live)) {
+        for (name, _) in CHECKS.iter().filter(|(_, endpoints)| counted(endpoints)) {
             // Writing to a String can't fail.
             let _ = if excluded.iter().any(|excluded| excluded == name) {
                 writeln!(text, "[+]{name} excluded: ok")
@@ -136,6 +141,9 @@ impl Health {
     async fn check(&self, name: &str) -> Result<(), String> {
         match name {
             "etcd" => check_store(&self.state).await,
+            "informer-sync" if !self.state.authorizer.is_ready() => {
+                Err("the caches for authorization aren't filled yet".to_owned())
+            }
             "stored-objects" if self.state.caches.unreadable_count() > 0 => {
                 Err("a stored value is unreadable; the log names its key".to_owned())
             }

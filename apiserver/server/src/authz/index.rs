@@ -58,9 +58,14 @@ impl Authorizer {
         self.filled.send_modify(|filled| *filled += 1);
     }
 
+    /// Whether all resources have been indexed.
+    pub(crate) fn is_ready(&self) -> bool {
+        *self.filled.borrow() >= INDEXED.len()
+    }
+
     /// Waits until all resources have been indexed.
     pub(crate) async fn ready(&self) -> Result<(), ApiError> {
-        if *self.filled.borrow() >= INDEXED.len() {
+        if self.is_ready() {
             return Ok(());
         }
         let mut filled = self.filled.subscribe();

@@ -254,7 +254,10 @@ impl HandlerChain {
         };
         match target {
             Some((resource, verb)) => within(timeout, Box::pin(dispatch(self, resource, verb, call))).await,
-            None => within(timeout, crate::discovery::handle(state, &call)).await,
+            None => match self.health.page(&call) {
+                Some(page) => page,
+                None => within(timeout, crate::discovery::handle(state, &call)).await,
+            },
         }
     }
 

@@ -55,6 +55,7 @@ pub(super) fn failed_checks(response: &str) -> String {
             "etcd" => "can't use the store".to_owned(),
             "shutdown" => "is shutting down".to_owned(),
             "stored-objects" => "can't read a stored value; its log names the key".to_owned(),
+            "informer-sync" => "is filling its caches".to_owned(),
             "poststarthook/start-up-objects" => "is starting".to_owned(),
             other => format!("fails the check {other}"),
         };
