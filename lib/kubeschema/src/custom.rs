@@ -117,7 +117,7 @@ fn object_type(table: &mut Table, schema: &Map<String, Value>, path: &str, depth
     let open = flag(schema, "x-kubernetes-preserve-unknown-fields");
     let atomic = text(schema, "x-kubernetes-map-type") == "atomic";
     if let Some(values) = schema.get("additionalProperties")
-        && values != &Value::Bool(false)
+        && (values != &Value::Bool(false) || !schema.contains_key("properties"))
     {
         let value = Box::new(field_type(table, values, path, depth + 1));
         return Type::Map { value, atomic };
