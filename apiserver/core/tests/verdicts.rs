@@ -34,7 +34,9 @@ struct Written {
 #[test]
 fn writes_get_the_verdicts_of_kube_apiserver() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/verdicts");
-    let files = std::fs::read_dir(folder).unwrap().map(|file| file.unwrap().path());
+    let files = std::fs::read_dir(folder)
+        .unwrap()
+        .map(|file| file.unwrap().path());
     let files = files.filter(|file| file.extension().is_some_and(|extension| extension == "yaml"));
     let registry = Registry::built_in();
     let (mut count, mut differences) = (0, Vec::new());
@@ -51,7 +53,9 @@ fn writes_get_the_verdicts_of_kube_apiserver() {
                 count += 1;
                 if ours != recorded {
                     let kind = &resource.kind;
-                    differences.push(format!("{name}: {kind}: {case}\n  theirs: {recorded}\n  ours:   {ours}"));
+                    differences.push(format!(
+                        "{name}: {kind}: {case}\n  theirs: {recorded}\n  ours:   {ours}"
+                    ));
                 }
             }
         }
@@ -109,7 +113,9 @@ impl Group {
             return "accepted".to_owned();
         }
         let values = shown.split(", ").map(|path| match path {
-            "warnings" => BTreeSet::from_iter(written.warnings.clone()).into_iter().collect(),
+            "warnings" => BTreeSet::from_iter(written.warnings.clone())
+                .into_iter()
+                .collect(),
             _ => {
                 let pointer = format!("/{}", self.segments(path).join("/"));
                 written.object.pointer(&pointer).cloned().unwrap_or_default()
@@ -204,11 +210,15 @@ fn update(resource: &Resource, subresource: &str, sent: &Value, old: &Value) -> 
     if subresource.is_empty() {
         resource.strategy.prepare_for_update(new, old);
     } else {
-        resource.strategy.prepare_for_subresource_update(subresource, new, old);
+        resource
+            .strategy
+            .prepare_for_subresource_update(subresource, new, old);
     }
     resource.strategy.set_timestamps(new, Some(old), NOW);
     limits::check(new, Some(old), resource)?;
     metadata::validate_change(new, old, resource, subresource)?;
-    written.warnings.extend(resource.strategy.warnings(new, Some(old)));
+    written
+        .warnings
+        .extend(resource.strategy.warnings(new, Some(old)));
     Ok(written)
 }
