@@ -200,12 +200,13 @@ async fn a_conversion_cannot_make_an_unreadable_object() {
     let admin = cluster.client();
     let path = |version| format!("/apis/autoscaling/{version}/namespaces/default/horizontalpodautoscalers");
     let deep = format!("{}1{}", "{\"a\":".repeat(160), "}".repeat(160));
-    for (behavior, expected) in [(deep.as_str(), 422), ("{\"scaleUp\": 5}", 201)] {
-        let autoscaler = json!({"metadata": {"name": "a", "annotations": {"autoscaling.alpha.kubernetes.io/behavior": behavior}},
+    for (name, behavior) in [("deep", deep.as_str()), ("mistyped", "{\"scaleUp\": 5}")] {
+        let autoscaler = json!({"metadata": {"name": name, "annotations": {"autoscaling.alpha.kubernetes.io/behavior": behavior}},
             "spec": {"maxReplicas": 2, "scaleTargetRef": {"apiVersion": "apps/v1", "kind": "Deployment", "name": "d"}}});
         let (code, status) = admin.post(&path("v1"), autoscaler).await;
-        assert_eq!(code, expected, "{status}");
+        assert_eq!(code, 201, "{status}");
     }
     let (code, list) = admin.get(&path("v2")).await;
-    assert_eq!((code, list["items"][0]["spec"].get("behavior")), (200, None));
+    let behaviors = [0, 1].map(|i| list["items"][i]["spec"].get("behavior"));
+    assert_eq!((code, behaviors), (200, [None, None]));
 }
