@@ -1,5 +1,6 @@
 //! Facts about pods that validation, admission and authorization share.
 
+pub(crate) mod app_armor;
 mod references;
 mod resources;
 

@@ -1,18 +1,13 @@
 //! Defaults of jobs (`pkg/apis/batch/v1/defaults.go`, 1.36).
 
-use kubeview::View;
 use kubeview::batch_v1::{CronJob, CronJobSpec, Job, JobSpec, PodFailurePolicyOnPodConditionsPattern};
-use kubeview::meta_v1::ObjectMeta;
+use kubeview::{Edit, View};
 use serde_json::Value;
 
-use super::{inherited, pod};
+use super::pod;
 
 pub(super) fn job(object: &mut Value) {
     let mut job = Job::edit(object);
-    let labels = job.view().spec().template().metadata().labels();
-    if let Some(labels) = inherited(labels, job.view().metadata().labels()) {
-        job.metadata().set(ObjectMeta::LABELS, labels);
-    }
     let mut spec = job.spec();
     pod::template(spec.template());
     if spec.view().parallelism().is_none() {
@@ -21,7 +16,7 @@ pub(super) fn job(object: &mut Value) {
     }
     let is_per_index = spec.view().backoff_limit_per_index().is_some();
     spec.set_default(JobSpec::BACKOFF_LIMIT, if is_per_index { i32::MAX } else { 6 });
-    spec.set_if_zero(JobSpec::COMPLETION_MODE, "NonIndexed");
+    spec.set_default(JobSpec::COMPLETION_MODE, "NonIndexed");
     spec.set_default(JobSpec::SUSPEND, false);
     spec.set_default(JobSpec::MANUAL_SELECTOR, false);
     let has_policy = spec.view().pod_failure_policy().is_set();
@@ -30,7 +25,11 @@ pub(super) fn job(object: &mut Value) {
     } else {
         "TerminatingOrFailed"
     };
-    spec.set_if_zero(JobSpec::POD_REPLACEMENT_POLICY, replacement);
+    spec.set_default(JobSpec::POD_REPLACEMENT_POLICY, replacement);
+    failure_policy(spec);
+}
+
+fn failure_policy(mut spec: Edit<'_, JobSpec<'static>>) {
     for mut rule in spec.pod_failure_policy().rules() {
         for mut condition in rule.on_pod_conditions() {
             condition.set_if_zero(PodFailurePolicyOnPodConditionsPattern::STATUS, "True");
@@ -42,6 +41,7 @@ pub(super) fn cron_job(object: &mut Value) {
     let mut job = CronJob::edit(object);
     let mut spec = job.spec();
     pod::template(spec.job_template().spec().template());
+    failure_policy(spec.job_template().spec());
     spec.set_if_zero(CronJobSpec::CONCURRENCY_POLICY, "Allow");
     spec.set_default(CronJobSpec::SUSPEND, false);
     spec.set_default(CronJobSpec::SUCCESSFUL_JOBS_HISTORY_LIMIT, 3);

@@ -1,14 +1,19 @@
 //! Defaults of pods and of everything with a pod template (`pkg/apis/core/v1/defaults.go`, 1.36).
 
+use std::sync::LazyLock;
+
+use kuberules::resources::{Side, is_huge_page, is_pod_level};
 use kubeview::core_v1::{
     Container, ContainerPort, DownwardAPIVolumeFile, EmptyDirVolumeSource, GRPCAction, HTTPGetAction,
-    ImageVolumeSource, ObjectFieldSelector, Pod, PodSpec, PodTemplateSpec, Probe, ResourceFieldSelector,
-    ResourceRequirements, SecretVolumeSource, ServiceAccountTokenProjection, Volume,
+    ImageVolumeSource, ObjectFieldSelector, Pod, PodSpec, PodStatus, PodTemplateSpec, Probe,
+    ResourceFieldSelector, ResourceRequirements, SecretVolumeSource, ServiceAccountTokenProjection, Volume,
 };
 use kubeview::{Edit, View};
-use serde_json::Value;
+use regex::Regex;
+use serde_json::{Value, json};
 
 use super::{add_missing, canonicalize, storage};
+use crate::pod::SpecResources;
 
 /// Defaults a pod, which has more defaults than a template.
 pub(super) fn pod(object: &mut Value) {
@@ -28,7 +33,66 @@ pub(super) fn pod(object: &mut Value) {
     };
     spec.init_containers().for_each(finish);
     spec.containers().for_each(finish);
-    requests_from_limits(spec.resources());
+    pod_level_resources(&mut spec);
+    if spec.view().termination_grace_period_seconds() < Some(0) {
+        spec.set(PodSpec::TERMINATION_GRACE_PERIOD_SECONDS, 1);
+    }
+    pod_ips(pod.status());
+}
+
+/// Defaults pod-level resources from those of the containers (`defaultHugePagePodLimits`, `defaultPodRequests`).
+fn pod_level_resources(spec: &mut Edit<'_, PodSpec<'static>>) {
+    let given = spec.view().resources();
+    if given.limits().is_empty() && given.requests().is_empty() {
+        return;
+    }
+    let of_containers = |side, wanted: &dyn Fn(&str) -> bool| -> Vec<(String, Value)> {
+        let all = SpecResources(spec.view()).of_containers(side).into_iter();
+        let missing = all.filter(|(name, _)| wanted(name) && !given.requests().contains_key(name));
+        missing
+            .map(|(name, amount)| (name, amount.to_string().into()))
+            .collect()
+    };
+    let limits = of_containers(Side::Limits, &|name| {
+        is_huge_page(name) && !given.limits().contains_key(name)
+    });
+    let requests = of_containers(Side::Requests, &|name| matches!(name, "cpu" | "memory"));
+    let mut resources = spec.resources();
+    if !limits.is_empty() {
+        resources.map_mut(ResourceRequirements::LIMITS).extend(limits);
+    }
+    let limits = resources
+        .view()
+        .limits()
+        .iter()
+        .filter(|(name, _)| is_pod_level(name));
+    let limits: Vec<_> = limits
+        .map(|(name, amount)| (name.to_owned(), amount.clone()))
+        .collect();
+    if resources.view().limits().is_empty() {
+        return;
+    }
+    for (name, amount) in requests.into_iter().chain(limits) {
+        resources
+            .map_mut(ResourceRequirements::REQUESTS)
+            .entry(name)
+            .or_insert(amount);
+    }
+}
+
+/// Keeps `podIP` equal to the first of `podIPs`. If they differ, `podIP` wins, because old clients know only that.
+fn pod_ips(mut status: Edit<'_, PodStatus<'static>>) {
+    let (single, first) = (
+        status.view().pod_ip(),
+        status.view().pod_ips().first().unwrap_or_default().ip(),
+    );
+    if single.is_empty() && !first.is_empty() {
+        let first = first.to_owned();
+        status.set(PodStatus::POD_IP, first);
+    } else if single != first {
+        let list = json!([{"ip": single}]);
+        status.set(PodStatus::POD_IPS, list);
+    }
 }
 
 /// Defaults each missing request to the limit of the same resource.
@@ -75,8 +139,10 @@ fn resources(mut resources: Edit<'_, ResourceRequirements<'static>>) {
 }
 
 fn container(mut container: Edit<'_, Container<'static>>) {
-    let policy = pull_policy(container.view().image());
-    container.set_if_zero(Container::IMAGE_PULL_POLICY, policy);
+    if container.view().image_pull_policy().is_empty() {
+        let policy = pull_policy(container.view().image());
+        container.set(Container::IMAGE_PULL_POLICY, policy);
+    }
     container.set_if_zero(Container::TERMINATION_MESSAGE_PATH, "/dev/termination-log");
     container.set_if_zero(Container::TERMINATION_MESSAGE_POLICY, "File");
     container.resources().ensure();
@@ -98,17 +164,27 @@ fn container(mut container: Edit<'_, Container<'static>>) {
     }
 }
 
-/// Returns the default pull policy: `Always` if the image has the tag `latest` or has neither a tag nor a digest, and
-/// `IfNotPresent` otherwise.
+/// A valid image reference that has the tag `latest`, or neither a tag nor a digest (`github.com/distribution/reference`).
+static LATEST: LazyLock<Regex> = LazyLock::new(|| {
+    let label = "[a-zA-Z0-9]([a-zA-Z0-9-]*[a-zA-Z0-9])?";
+    let registry = format!(r"({label}(\.{label})*|\[[a-fA-F0-9:]+\])(:[0-9]+)?");
+    let part = "[a-z0-9]+(([._]|__|-+)[a-z0-9]+)*";
+    let digest = "sha256:[a-f0-9]{64}|sha384:[a-f0-9]{96}|sha512:[a-f0-9]{128}";
+    Regex::new(&format!(
+        "^({registry}/)?{part}(/{part})*(:latest(@({digest}))?)?$"
+    ))
+    .expect("the pattern is valid")
+});
+
+/// Returns the default pull policy, which is `Always` for the latest version of an image.
 fn pull_policy(image: &str) -> &'static str {
-    let (name, digest) = match image.split_once('@') {
-        Some((name, digest)) => (name, Some(digest)),
-        None => (image, None),
-    };
-    let last = name.rsplit('/').next().unwrap_or("");
-    match (last.split_once(':'), digest) {
-        (Some((_, "latest")), _) | (None, None) => "Always",
-        _ => "IfNotPresent",
+    const MAX_NAME: usize = 255;
+    let is_id = image.len() == 64 && image.bytes().all(|c| c.is_ascii_hexdigit());
+    let name = image.split(":latest").next().unwrap_or(image);
+    if !is_id && name.len() <= MAX_NAME && LATEST.is_match(image) {
+        "Always"
+    } else {
+        "IfNotPresent"
     }
 }
 

@@ -83,7 +83,6 @@ fn workloads_get_upstreams_defaults() {
         (&job["spec"]["completions"], &job["spec"]["backoffLimit"]),
         (&json!(1), &json!(6))
     );
-    assert_eq!(job["metadata"]["labels"], json!({"a": "b"}));
     let set = defaulted(
         "apps",
         "statefulsets",

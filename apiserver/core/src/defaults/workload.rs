@@ -9,13 +9,15 @@ use kubeview::apps_v1::{
 };
 use kubeview::autoscaling_v2::{HPAScalingRules, HorizontalPodAutoscaler, HorizontalPodAutoscalerSpec};
 use kubeview::core_v1::{
-    PersistentVolumeClaim, PodTemplate, ReplicationController, ReplicationControllerSpec,
+    PersistentVolumeClaim, PersistentVolumeClaimStatus, PodTemplate, ReplicationController,
+    ReplicationControllerSpec,
 };
 use kubeview::meta_v1::ObjectMeta;
 use kubeview::{Edit, View};
 use serde_json::{Value, json};
 
 use super::{batch, inherited, pod, storage};
+use crate::{GroupVersionKind, conversion};
 
 pub(super) fn apply(group: &str, plural: &str, object: &mut Value) {
     match (group, plural) {
@@ -82,9 +84,13 @@ fn stateful_set(object: &mut Value) {
     spec.set_default(StatefulSetSpec::REVISION_HISTORY_LIMIT, 10);
     spec.set_if_zero(StatefulSetSpec::POD_MANAGEMENT_POLICY, "OrderedReady");
     let mut strategy = spec.update_strategy();
-    strategy.set_if_zero(StatefulSetUpdateStrategy::TYPE, "RollingUpdate");
-    if strategy.view().type_() == "RollingUpdate" {
-        let mut rolling = strategy.rolling_update();
+    if strategy.view().type_().is_empty() {
+        strategy.set(StatefulSetUpdateStrategy::TYPE, "RollingUpdate");
+        strategy.rolling_update().ensure();
+    }
+    if strategy.view().type_() == "RollingUpdate"
+        && let Some(mut rolling) = strategy.rolling_update().present()
+    {
         rolling.set_default(RollingUpdateStatefulSetStrategy::PARTITION, 0);
     }
     let mut retention = spec.persistent_volume_claim_retention_policy();
@@ -93,9 +99,11 @@ fn stateful_set(object: &mut Value) {
     for mut claim in spec.volume_claim_templates() {
         storage::claim(&mut claim);
         // As in upstream, stored claim templates have a `kind` and an `apiVersion`.
-        claim.set_if_zero(PersistentVolumeClaim::KIND, "PersistentVolumeClaim");
-        claim.set_if_zero(PersistentVolumeClaim::API_VERSION, "v1");
-        claim.set_default(PersistentVolumeClaim::STATUS, json!({"phase": "Pending"}));
+        claim.set(PersistentVolumeClaim::KIND, "PersistentVolumeClaim");
+        claim.set(PersistentVolumeClaim::API_VERSION, "v1");
+        claim
+            .status()
+            .set_if_zero(PersistentVolumeClaimStatus::PHASE, "Pending");
     }
 }
 
@@ -113,15 +121,17 @@ fn daemon_set(object: &mut Value) {
     }
 }
 
-/// Defaults an HPA in v1 or v2. Only v2 has metrics; conversion fills in v1's `targetCPUUtilizationPercentage`.
+/// Defaults an HPA. Most fields of v2 are annotations in v1, so a v1 object is converted and back.
 fn autoscaler(object: &mut Value) {
+    if HorizontalPodAutoscaler::new(object).api_version() == "autoscaling/v1" {
+        let version = |name| GroupVersionKind::new("autoscaling", name, "HorizontalPodAutoscaler");
+        conversion::convert(object, &version("v2"));
+        autoscaler(object);
+        return conversion::convert(object, &version("v1"));
+    }
     let mut autoscaler = HorizontalPodAutoscaler::edit(object);
-    let is_v1 = autoscaler.view().api_version() == "autoscaling/v1";
     let mut spec = autoscaler.spec();
     spec.set_default(HorizontalPodAutoscalerSpec::MIN_REPLICAS, 1);
-    if is_v1 {
-        return;
-    }
     if spec.view().metrics().is_empty() {
         let target = json!({"type": "Utilization", "averageUtilization": 80});
         let metrics = json!([{"type": "Resource", "resource": {"name": "cpu", "target": target}}]);
@@ -137,7 +147,7 @@ fn autoscaler(object: &mut Value) {
 
 /// Defaults one direction of an HPA's behavior. `policies` has the type and value of each default policy.
 fn scaling_rules(mut rules: Edit<'_, HPAScalingRules<'static>>, policies: &[(&str, i32)]) {
-    rules.set_if_zero(HPAScalingRules::SELECT_POLICY, "Max");
+    rules.set_default(HPAScalingRules::SELECT_POLICY, "Max");
     if rules.view().policies().is_empty() {
         let policy = |(kind, value): &(&str, i32)| json!({"type": kind, "value": value, "periodSeconds": 15});
         rules.set(

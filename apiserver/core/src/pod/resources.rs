@@ -1,6 +1,7 @@
 //! Lets the `kuberules` crate read the resource requests and limits of a pod that is given as JSON.
 
-use kuberules::resources::{Amounts, Container, ContainerKind, PodResources, Side};
+use kuberules::qos::QosClass;
+use kuberules::resources::{Amounts, Container, ContainerKind, Options, PodResources, Side, has_pod_level};
 use kubeview::core_v1::{Pod, PodSpec, ResourceRequirements};
 use kubeview::{Map, View};
 use quantity::Quantity;
@@ -40,6 +41,21 @@ impl PodResources for SpecResources<'_> {
     }
 }
 
+impl SpecResources<'_> {
+    /// Returns what the containers need together, without pod-level resources and overhead.
+    pub(crate) fn of_containers(&self, side: Side) -> Amounts {
+        let options = Options {
+            skip_pod_level: true,
+            exclude_overhead: true,
+            ..Options::default()
+        };
+        match side {
+            Side::Requests => kuberules::resources::requests(self, options),
+            Side::Limits => kuberules::resources::limits(self, options),
+        }
+    }
+}
+
 fn side_of(resources: ResourceRequirements<'_>, side: Side) -> Amounts {
     amounts(match side {
         Side::Requests => resources.requests(),
@@ -53,7 +69,12 @@ pub(crate) fn amounts(list: Map<'_, &Value>) -> Amounts {
     list.iter().filter_map(parse).collect()
 }
 
-/// Returns the name of the pod's QoS class.
+/// Returns the name of the QoS class that a new pod gets. As in upstream's `ComputePodQOS`, even an empty
+/// `spec.resources` takes the place of the containers' resources.
 pub(crate) fn qos_class(pod: &Value) -> &'static str {
-    kuberules::qos::qos_class(&SpecResources(Pod::new(pod).spec())).as_str()
+    let resources = SpecResources(Pod::new(pod).spec());
+    if resources.0.resources().is_set() && !has_pod_level(&resources) {
+        return QosClass::BestEffort.as_str();
+    }
+    kuberules::qos::qos_class(&resources).as_str()
 }

@@ -1,28 +1,30 @@
 //! Validates Jobs and CronJobs (`pkg/apis/batch/validation/validation.go`).
 
 mod failure_policy;
-
-use std::collections::BTreeSet;
+mod indexes;
+mod status;
 
 use jiff::tz::TimeZone;
-use kubeview::batch_v1::{CronJob, CronJobSpec, Job, JobSpec, JobStatus, UncountedTerminatedPods};
+use kubeview::batch_v1::{CronJob, CronJobSpec, Job, JobSpec, JobStatus};
 use kubeview::core_v1::{Affinity, Container, PodSpec, PodTemplateSpec};
-use kubeview::meta_v1::ObjectMeta;
 use kubeview::{Items, List, View};
 use serde_json::Value;
 
 use self::failure_policy::{failure_policy, success_policy};
 use super::{check, pod, workload};
 use crate::field_error::{ErrorList, FieldError, FieldPath};
-use crate::label_selector::LabelSelector;
-use crate::names;
-use crate::validation::check::{items, supported, tree_of};
+use crate::label_selector::{self, LabelSelector};
+use crate::validation::check::{supported, tree_of};
+use crate::{names, tree};
+
+pub(super) use status::job_status;
 
 const INDEXED: &str = "Indexed";
 const MAX_PARALLELISM_INDEXED: i64 = 100_000;
 /// Above this many completions, a Job with `backoffLimitPerIndex` must limit `maxFailedIndexes` and `parallelism`.
 const MAX_COMPLETIONS_SOFT: i64 = 100_000;
 const MAX_PARALLELISM_MANY: i64 = 10_000;
+const MAX_FAILED_INDEXES: i64 = 100_000;
 
 pub(super) fn job(job: &Value) -> ErrorList {
     let job = Job::new(job);
@@ -67,7 +69,8 @@ fn generated_selector(job: Job<'_>) -> ErrorList {
         }
     }
     let label = |key: &str| Some(expected.iter().find(|(known, _)| *known == key)?.1);
-    if !LabelSelector::from_object(selector.raw()).matches_labels(label) {
+    let is_valid = label_selector::validate(selector, &path).is_empty();
+    if is_valid && !LabelSelector::from_object(selector.raw()).matches_labels(label) {
         let (path, why) = (FieldPath::new("spec.selector"), "`selector` not auto-generated");
         errors.push(FieldError::invalid(&path, selector.raw().cloned(), why));
     }
@@ -76,13 +79,15 @@ fn generated_selector(job: Job<'_>) -> ErrorList {
 
 fn job_with_selector(spec: JobSpec<'_>, path: &FieldPath) -> ErrorList {
     let mut errors = job_spec(spec, path);
-    if spec.selector().is_set() {
-        errors.extend(check::selector(spec, JobSpec::SELECTOR, path));
-        let selector = LabelSelector::from_object(spec.selector().raw());
-        errors.extend(workload::template_matches(&selector, spec.template(), path));
-    } else {
+    if !spec.selector().is_set() {
         errors.push(FieldError::required(&path.child("selector"), ""));
     }
+    let problems = check::selector(spec, JobSpec::SELECTOR, path);
+    if problems.is_empty() {
+        let selector = LabelSelector::from_object(spec.selector().raw());
+        errors.extend(workload::template_matches(&selector, spec.template(), path));
+    }
+    errors.extend(problems);
     errors
 }
 
@@ -101,7 +106,7 @@ fn job_spec(spec: JobSpec<'_>, path: &FieldPath) -> ErrorList {
     errors.extend(check::optional_one_of(spec, field, path, &modes));
     if is_indexed(spec) {
         errors.extend(indexed_numbers(spec, path));
-    } else {
+    } else if matches!(spec.completion_mode(), None | Some("NonIndexed")) {
         for field in [JobSpec::BACKOFF_LIMIT_PER_INDEX, JobSpec::MAX_FAILED_INDEXES] {
             if let Some(number) = spec.get(field) {
                 let why = "requires indexed completion mode";
@@ -120,7 +125,7 @@ fn job_spec(spec: JobSpec<'_>, path: &FieldPath) -> ErrorList {
         let path = path.child("podReplacementPolicy");
         if !spec.pod_failure_policy().is_set() {
             errors.extend(supported(policy, &path, &["Failed", "TerminatingOrFailed"]));
-        } else if !policy.is_empty() {
+        } else {
             errors.extend(supported(policy, &path, &["Failed"]));
         }
     }
@@ -146,65 +151,65 @@ fn job_spec(spec: JobSpec<'_>, path: &FieldPath) -> ErrorList {
 
 fn indexed_numbers(spec: JobSpec<'_>, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
-    let parallelism = spec.parallelism().unwrap_or(0);
-    let Some(completions) = spec.completions() else {
-        let why = "when completion mode is Indexed";
-        return vec![FieldError::required(&path.child("completions"), why)];
-    };
-    if parallelism > MAX_PARALLELISM_INDEXED {
-        let why = format!(
-            "must be less than or equal to {MAX_PARALLELISM_INDEXED} when completion mode is Indexed"
-        );
-        errors.push(FieldError::invalid(&path.child("parallelism"), parallelism, why));
+    let (completions, most) = (spec.completions(), spec.max_failed_indexes());
+    if completions.is_none() {
+        errors.push(FieldError::required(
+            &path.child("completions"),
+            "when completion mode is Indexed",
+        ));
     }
-    if spec.backoff_limit_per_index().is_none() {
-        return errors;
-    }
-    let most = spec.max_failed_indexes();
-    if let Some(most) = most.filter(|most| *most > completions) {
+    if let Some(most) = most.filter(|most| completions.is_some_and(|all| *most > all)) {
         let why = "must be less than or equal to completions";
         errors.push(FieldError::invalid(&path.child("maxFailedIndexes"), most, why));
     }
-    if completions > MAX_COMPLETIONS_SOFT {
-        let when = format!("when completions are greater than {MAX_COMPLETIONS_SOFT}");
-        match most {
-            None => errors.push(FieldError::required(
-                &path.child("maxFailedIndexes"),
-                format!("must be specified {when}"),
-            )),
-            Some(most) if most > MAX_PARALLELISM_MANY => errors.push(FieldError::invalid(
-                &path.child("maxFailedIndexes"),
-                most,
-                format!("must be less than or equal to {MAX_PARALLELISM_MANY} {when}"),
-            )),
-            Some(_) => {}
+    let is_large = completions > Some(MAX_COMPLETIONS_SOFT) && spec.backoff_limit_per_index().is_some();
+    if is_large && most.is_none() {
+        let why = format!("must be specified when completions is above {MAX_COMPLETIONS_SOFT}");
+        errors.push(FieldError::required(&path.child("maxFailedIndexes"), why));
+    }
+    let mut limit = |field, max: i64, when: &str| {
+        if let Some(number) = spec.get_as::<Option<i64>>(field).filter(|number| *number > max) {
+            let why = format!("must be less than or equal to {max}{when}");
+            errors.push(FieldError::invalid(&path.child(field), number, why));
         }
-        if parallelism > MAX_PARALLELISM_MANY {
-            let why = format!(
-                "must be less than or equal to {MAX_PARALLELISM_MANY} {when} and used with backoff limit per index"
-            );
-            errors.push(FieldError::invalid(&path.child("parallelism"), parallelism, why));
-        }
+    };
+    limit(
+        JobSpec::PARALLELISM,
+        MAX_PARALLELISM_INDEXED,
+        " when completion mode is Indexed",
+    );
+    limit(JobSpec::MAX_FAILED_INDEXES, MAX_FAILED_INDEXES, "");
+    if is_large {
+        let when = format!(
+            " when completions are above {MAX_COMPLETIONS_SOFT} and used with backoff limit per index"
+        );
+        limit(JobSpec::PARALLELISM, MAX_PARALLELISM_MANY, &when);
+        limit(JobSpec::MAX_FAILED_INDEXES, MAX_PARALLELISM_MANY, &when);
     }
     errors
 }
 
 fn managed_by(name: &str, path: &FieldPath) -> ErrorList {
-    let why = "must be a domain-prefixed path (such as \"acme.io/foo\")";
-    match name.split_once('/') {
-        Some((domain, rest)) if !domain.is_empty() && !rest.is_empty() => check::subdomain(domain, path),
-        _ => vec![FieldError::invalid(path, name, why)],
-    }
+    const MAX_LENGTH: usize = 63;
+    let mut errors = check::domain_prefixed_path(name, path);
+    errors.extend((name.len() > MAX_LENGTH).then(|| FieldError::too_long(path, MAX_LENGTH)));
+    errors
 }
 
-/// Validates an update of a Job. The scheduling constraints and resources of a suspended Job may still change.
+/// Checks what an update of a Job changes. The scheduling constraints and resources of a suspended Job may still change.
 pub(super) fn job_update(new: &Value, old: &Value) -> ErrorList {
     let (old, path) = (Job::new(old), FieldPath::new("spec"));
     let (now, before) = (Job::new(new).spec(), old.spec());
-    let mut errors = job_with_selector(now, &path);
-    let is_elastic = is_indexed(now) && now.completions().is_some() && now.completions() == now.parallelism();
-    if !is_elastic {
+    let mut errors = ErrorList::new();
+    if !is_indexed(now) {
         errors.extend(check::immutable(now, before, &[JobSpec::COMPLETIONS], &path));
+    } else if ![None, before.completions(), now.parallelism()].contains(&now.completions()) {
+        let why = "can only be modified in tandem with spec.parallelism";
+        errors.push(FieldError::invalid(
+            &path.child("completions"),
+            now.completions(),
+            why,
+        ));
     }
     let fixed = [
         JobSpec::SELECTOR,
@@ -215,22 +220,25 @@ pub(super) fn job_update(new: &Value, old: &Value) -> ErrorList {
         JobSpec::SUCCESS_POLICY,
     ];
     errors.extend(check::immutable(now, before, &fixed, &path));
+    if !is_idle(old) {
+        errors.extend(check::immutable(now, before, &[JobSpec::TEMPLATE], &path));
+        return errors;
+    }
     let mut allowed = tree_of(before.template()).clone();
-    if is_idle(old) {
-        copy_mutable_fields(now.template(), &mut allowed);
-    }
-    if !crate::zero_values::same_as(now.template(), Some(&allowed)) {
-        let (path, shown) = (path.child("template"), now.template().raw().cloned());
-        errors.push(FieldError::invalid(&path, shown, check::IMMUTABLE));
-    }
+    copy_mutable_fields(now.template(), &mut allowed);
+    let (now, allowed) = (now.template(), PodTemplateSpec::new(&allowed));
+    errors.extend(check::immutable(
+        now,
+        allowed,
+        &[PodTemplateSpec::SPEC],
+        &path.child("template"),
+    ));
     errors
 }
 
-/// Copies the fields of a pod template that may change while its Job is suspended and has no running pods.
+/// Copies the fields of a pod spec that may change while its Job is suspended and has no running pods.
 fn copy_mutable_fields<'a>(from: PodTemplateSpec<'a>, to: &mut Value) {
     let mut to = PodTemplateSpec::edit(to);
-    to.metadata().copy_from(from.metadata(), ObjectMeta::ANNOTATIONS);
-    to.metadata().copy_from(from.metadata(), ObjectMeta::LABELS);
     let copy_resources = |from: List<'a, Container<'a>>, to: Items<'_, Container<'static>>| {
         for (mut to, from) in to.zip(from) {
             if to.view().name() == from.name() {
@@ -242,6 +250,11 @@ fn copy_mutable_fields<'a>(from: PodTemplateSpec<'a>, to: &mut Value) {
     copy_resources(from.containers(), to.containers());
     copy_resources(from.init_containers(), to.init_containers());
     to.affinity().copy_from(from.affinity(), Affinity::NODE_AFFINITY);
+    if from.affinity().is_set() {
+        to.affinity().ensure();
+    } else if to.view().affinity().raw().is_some_and(tree::is_empty) {
+        to.remove(PodSpec::AFFINITY);
+    }
     to.copy_from(from, PodSpec::NODE_SELECTOR);
     to.copy_from(from, PodSpec::TOLERATIONS);
     to.copy_from(from, PodSpec::SCHEDULING_GATES);
@@ -262,68 +275,20 @@ fn is_true(status: JobStatus<'_>, kind: &str) -> bool {
     conditions.any(|condition| condition.type_() == kind && condition.status() == "True")
 }
 
-/// Validates the counters and conditions in a Job's status.
-pub(super) fn job_status(new: &Value) -> ErrorList {
-    let (status, path) = (Job::new(new).status(), FieldPath::new("status"));
-    let numbers = [
-        JobStatus::ACTIVE,
-        JobStatus::SUCCEEDED,
-        JobStatus::FAILED,
-        JobStatus::READY,
-        JobStatus::TERMINATING,
-    ];
-    let mut errors = check::not_negative(status, &numbers, &path);
-    if is_true(status, "Complete") && is_true(status, "Failed") {
-        let shown = status.conditions().as_slice();
-        let why = "cannot set Complete=True and Failed=true conditions";
-        errors.push(FieldError::invalid(&path.child("conditions"), shown, why));
-    }
-    let mut seen = BTreeSet::new();
-    for list in [
-        UncountedTerminatedPods::SUCCEEDED,
-        UncountedTerminatedPods::FAILED,
-    ] {
-        let uids: List<&str> = status.uncounted_terminated_pods().get_as(list);
-        for (uid, path) in items(uids, &path.child("uncountedTerminatedPods").child(list)) {
-            if uid.is_empty() {
-                errors.push(FieldError::invalid(&path, uid, "must not be empty"));
-            } else {
-                errors.extend(check::unique(&mut seen, uid, &path));
-            }
-        }
-    }
-    errors
-}
-
 /// A CronJob appends eleven characters to its name to name its Jobs, and the result must fit a DNS label.
 const MAX_CRON_JOB_NAME: usize = names::LABEL_MAX - 11;
 
-pub(super) fn cron_job_create(object: &Value) -> ErrorList {
-    let (name, spec) = (
-        CronJob::new(object).metadata().name(),
-        CronJob::new(object).spec(),
-    );
-    let mut errors = cron_job(spec);
-    errors.extend(time_zone(spec));
-    if name.len() > MAX_CRON_JOB_NAME {
+pub(super) fn cron_job_name(object: &Value) -> Option<FieldError> {
+    let name = tree::name(object);
+    (name.len() > MAX_CRON_JOB_NAME).then(|| {
         let why = format!("must be no more than {MAX_CRON_JOB_NAME} characters");
-        errors.push(FieldError::invalid(&FieldPath::new("metadata.name"), name, why));
-    }
-    errors
+        FieldError::invalid(&FieldPath::new("metadata.name"), name, why)
+    })
 }
 
-pub(super) fn cron_job_update(new: &Value, old: &Value) -> ErrorList {
-    let (new, old) = (CronJob::new(new).spec(), CronJob::new(old).spec());
-    let mut errors = cron_job(new);
-    if new.time_zone().unwrap_or("") != old.time_zone().unwrap_or("") {
-        errors.extend(time_zone(new));
-    }
-    errors
-}
-
-fn cron_job(spec: CronJobSpec<'_>) -> ErrorList {
-    let path = FieldPath::new("spec");
-    let mut errors = ErrorList::new();
+pub(super) fn cron_job(object: &Value) -> ErrorList {
+    let (spec, path) = (CronJob::new(object).spec(), FieldPath::new("spec"));
+    let mut errors = Vec::from_iter(time_zone(spec));
     let text = spec.schedule();
     let schedule_path = path.child("schedule");
     if text.is_empty() {
@@ -334,11 +299,7 @@ fn cron_job(spec: CronJobSpec<'_>) -> ErrorList {
             errors.push(FieldError::invalid(&schedule_path, text, why.to_string()));
         }
         if text.contains("TZ") {
-            let why = if spec.time_zone().is_some() {
-                "cannot use both timeZone field and TZ or CRON_TZ in schedule"
-            } else {
-                "cannot use TZ or CRON_TZ in schedule, use timeZone field instead"
-            };
+            let why = "cannot use TZ or CRON_TZ in schedule, use timeZone field instead";
             errors.push(FieldError::invalid(&schedule_path, text, why));
         }
     }
@@ -364,21 +325,15 @@ fn cron_job(spec: CronJobSpec<'_>) -> ErrorList {
     errors
 }
 
-/// Validates only the syntax of `timeZone`. The CronJob controller checks whether the zone exists.
+/// Checks that `timeZone` is in the database that the CronJob controller uses.
 fn time_zone(spec: CronJobSpec<'_>) -> Option<FieldError> {
     let zone = spec.time_zone()?;
     let path = FieldPath::new("spec.timeZone");
-    let part = |part: &str| {
-        !part.is_empty()
-            && part
-                .bytes()
-                .all(|c| c.is_ascii_alphanumeric() || matches!(c, b'_' | b'-' | b'+'))
-    };
     let why = if zone.is_empty() {
         "timeZone must be nil or non-empty string".to_owned()
     } else if zone.eq_ignore_ascii_case("Local") {
         "timeZone must be an explicit time zone as defined in https://www.iana.org/time-zones".to_owned()
-    } else if !zone.split('/').all(part) {
+    } else if cron::zone(zone).is_none() {
         format!("unknown time zone {zone}")
     } else {
         return None;

@@ -37,5 +37,7 @@ pub(super) fn budget_status(object: &Value) -> ErrorList {
         BudgetStatus::DESIRED_HEALTHY,
         BudgetStatus::EXPECTED_PODS,
     ];
-    check::not_negative(status, &numbers, &FieldPath::new("status"))
+    let mut errors = check::conditions(status.conditions(), &FieldPath::new("status.conditions"));
+    errors.extend(check::not_negative(status, &numbers, &FieldPath::new("status")));
+    errors
 }

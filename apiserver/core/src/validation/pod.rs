@@ -1,8 +1,5 @@
 //! Validates pods and pod templates (`ValidatePodSpec` and related functions in
 //! `pkg/apis/core/validation/validation.go`).
-//!
-//! Options of Windows containers aren't validated, and the deprecated seccomp annotations aren't compared with the
-//! fields that replace them.
 
 mod affinity;
 mod containers;
@@ -11,8 +8,12 @@ pub(super) mod fields;
 mod handlers;
 mod mounts;
 mod platform;
+mod profiles;
+mod remote_volumes;
+mod resize;
 mod resources;
 mod security;
+mod status;
 #[cfg(test)]
 mod tests;
 mod update;
@@ -20,29 +21,32 @@ mod volumes;
 
 use std::collections::BTreeSet;
 
-use kubeview::View;
-use kubeview::core_v1::{Pod, PodResourceClaim, PodSpec, PodTemplateSpec};
+use kubeview::core_v1::{Pod, PodResourceClaim, PodSpec, PodTemplateSpec, Toleration};
 use kubeview::meta_v1::ObjectMeta;
+use kubeview::{List, Read, View};
 use serde_json::Value;
 
 use self::containers::{PodContext, image_padding};
 use super::check;
 use crate::field_error::{ErrorList, FieldError, FieldPath};
+use crate::field_validation::normalize;
 use crate::pod::MIRROR;
 use crate::validation::check::{items, supported};
 use crate::{metadata, names};
 
-pub(super) use affinity::{node_selector, taint_effect};
-pub(super) use platform::{APP_ARMOR, CONTAINER_SECCOMP, SECCOMP, platform};
-pub(super) use resources::{allows_overcommit, container_name, quantities, resource_name};
-pub(super) use update::{ephemeral_containers, resize, status, update};
+pub(super) use affinity::{node_selector, taint_effect, tolerations};
+pub(super) use profiles::{CONTAINER_SECCOMP, SECCOMP};
+pub(super) use resize::resize;
+pub(super) use resources::{allows_overcommit, container_name, overhead, quantities, resource_name};
+pub(super) use status::{contents as status_contents, status};
+pub(super) use update::{ephemeral_containers, update};
 pub(super) use volumes::plain_source;
 
-/// Validates a new pod.
+/// Runs the rules that apply only to a new pod.
 pub(super) fn create(pod: &Value) -> ErrorList {
     let pod = Pod::new(pod);
     let (spec, path) = (pod.spec(), FieldPath::new("spec"));
-    let mut errors = any(pod);
+    let mut errors = ErrorList::new();
     if !spec.ephemeral_containers().is_empty() {
         let path = path.child("ephemeralContainers");
         errors.push(FieldError::forbidden(&path, "cannot be set on create"));
@@ -51,11 +55,12 @@ pub(super) fn create(pod: &Value) -> ErrorList {
         let why = "cannot be set until all schedulingGates have been cleared";
         errors.push(FieldError::forbidden(&path.child("nodeName"), why));
     }
+    errors.extend(profiles::match_annotations(pod.cast(), &path));
     errors
 }
 
 /// Runs the validation that applies to both new and updated pods.
-fn any(pod: Pod<'_>) -> ErrorList {
+pub(super) fn any(pod: Pod<'_>) -> ErrorList {
     let (spec, path) = (pod.spec(), FieldPath::new("spec"));
     let mut errors = annotations(pod.cast(), &FieldPath::new("metadata.annotations"));
     errors.extend(pod_spec(spec, Some(pod.metadata().name()), &path));
@@ -75,12 +80,18 @@ fn any(pod: Pod<'_>) -> ErrorList {
     errors
 }
 
+/// Returns an error about the pod as a whole. Upstream gives it a path with one empty name, which prints as `[]`.
+fn whole_pod(why: &str) -> FieldError {
+    FieldError::forbidden(&FieldPath::new("[]"), why)
+}
+
 /// Validates a workload's pod template, which is at `path`.
 pub(super) fn template(template: &Value, path: &FieldPath) -> ErrorList {
     let template = PodTemplateSpec::new(template);
     let mut errors = template_metadata(template.metadata(), path);
     errors.extend(annotations(template, &path.child("annotations")));
     errors.extend(pod_spec(template.spec(), None, &path.child("spec")));
+    errors.extend(profiles::match_annotations(template, &path.child("spec")));
     if !template.spec().ephemeral_containers().is_empty() {
         let path = path.child("spec.ephemeralContainers");
         let why = "ephemeral containers not allowed in pod template";
@@ -98,6 +109,7 @@ fn template_metadata(meta: ObjectMeta<'_>, path: &FieldPath) -> ErrorList {
 }
 
 const DELETION_COST: &str = "controller.kubernetes.io/pod-deletion-cost";
+const TOLERATIONS: &str = "scheduler.alpha.kubernetes.io/tolerations";
 
 fn annotations(pod: PodTemplateSpec<'_>, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
@@ -108,15 +120,34 @@ fn annotations(pod: PodTemplateSpec<'_>, path: &FieldPath) -> ErrorList {
         let why = "must set spec.nodeName if mirror pod annotation is set";
         errors.push(FieldError::invalid(&path.key(MIRROR), value, why));
     }
+    if let Some(text) = annotations.get(TOLERATIONS).filter(|text| !text.is_empty()) {
+        errors.extend(annotated_tolerations(text, path));
+    }
     if let Some(cost) = annotations.get(DELETION_COST) {
-        let digits = cost.strip_prefix('-').unwrap_or(cost);
-        let canonical = cost == "0" || !digits.starts_with(['0', '+']);
+        let canonical = cost == "0" || !cost.starts_with(['0', '+']);
         if !canonical || cost.parse::<i32>().is_err() {
             let why = "must be a 32bit integer";
             errors.push(FieldError::invalid(&path.key(DELETION_COST), cost, why));
         }
     }
+    errors.extend(profiles::annotations(pod, path));
     errors
+}
+
+/// Validates the tolerations in a deprecated annotation, which holds them as JSON.
+fn annotated_tolerations(text: &str, path: &FieldPath) -> ErrorList {
+    let unreadable = |why: String| vec![FieldError::invalid(path, TOLERATIONS, why)];
+    let mut list = match kubeschema::json::parse(text.as_bytes()) {
+        Ok(Value::Null) => return ErrorList::new(),
+        Ok(list) => list,
+        Err(error) => return unreadable(error.to_string()),
+    };
+    let spec = kubeschema::builtin().schema_named(PodSpec::TYPE_NAME);
+    let field = spec.and_then(|spec| spec.object()?.field(PodSpec::TOLERATIONS.name()));
+    match field.map(|(_, schema)| normalize(&mut list, schema)) {
+        Some(Err(error)) => unreadable(error.to_string()),
+        _ => tolerations(List::<Toleration>::read(Some(&list)), &path.child(TOLERATIONS)),
+    }
 }
 
 /// Validates a pod spec. `pod` is the pod's name, or `None` for a template.
@@ -157,31 +188,35 @@ fn pod_spec(spec: PodSpec<'_>, pod: Option<&str>, path: &FieldPath) -> ErrorList
     errors.extend(scheduling_gates(spec, path));
     errors.extend(affinity::spread(spec, &path.child("topologySpreadConstraints")));
     errors.extend(single_fields(spec, path));
-    errors.extend(affinity::tolerations(spec, path));
+    errors.extend(tolerations(spec.tolerations(), &path.child("tolerations")));
     for (alias, path) in items(spec.host_aliases(), &path.child("hostAliases")) {
         errors.extend(check::ip(alias.ip(), &path.child("ip")));
         for (name, path) in items(alias.hostnames(), &path.child("hostnames")) {
             errors.extend(check::subdomain(name, &path));
         }
     }
-    errors.extend(resources::overhead(spec.overhead(), &path.child("overhead")));
+    errors.extend(overhead(spec.overhead(), &path.child("overhead")));
+    errors.extend(hostname_override(spec, path));
+    errors.extend(platform::settings(spec, path));
+    errors.extend(environment::file_volumes(spec, path));
     errors
 }
 
 /// Validates the fields of a pod spec that don't depend on other fields.
 fn single_fields(spec: PodSpec<'_>, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
-    let names: [(_, check::Rule); 7] = [
+    let names: [(_, check::Rule); 5] = [
         (PodSpec::SERVICE_ACCOUNT_NAME, check::subdomain),
         (PodSpec::NODE_NAME, check::subdomain),
         (PodSpec::HOSTNAME, check::label),
-        (PodSpec::HOSTNAME_OVERRIDE, check::subdomain),
         (PodSpec::SUBDOMAIN, check::label),
         (PodSpec::PRIORITY_CLASS_NAME, check::subdomain),
-        (PodSpec::RUNTIME_CLASS_NAME, check::subdomain),
     ];
     for (field, rule) in names {
         errors.extend(check::unless_empty(spec.get_as(field), &path.child(field), rule));
+    }
+    if let Some(name) = spec.runtime_class_name() {
+        errors.extend(check::subdomain(name, &path.child("runtimeClassName")));
     }
     if let Some(seconds) = spec.active_deadline_seconds()
         && !(1..=i64::from(i32::MAX)).contains(&seconds)
@@ -191,13 +226,34 @@ fn single_fields(spec: PodSpec<'_>, path: &FieldPath) -> ErrorList {
         errors.push(FieldError::invalid(&path, seconds, why));
     }
     let (field, policies) = (PodSpec::PREEMPTION_POLICY, ["PreemptLowerPriority", "Never"]);
-    errors.extend(check::optional_one_of(spec, field, path, &policies));
+    if spec.has(field) {
+        errors.extend(check::one_of(spec, field, path, &policies));
+    }
     if let Some(os) = spec.os().present() {
         match os.name() {
             "" => errors.push(FieldError::required(&path.child("os.name"), "cannot be empty")),
             name => errors.extend(supported(name, &path.child("os"), &["linux", "windows"])),
         }
     }
+    errors
+}
+
+fn hostname_override(spec: PodSpec<'_>, path: &FieldPath) -> ErrorList {
+    const MAX_LENGTH: usize = 64;
+    let Some(name) = spec.hostname_override() else {
+        return ErrorList::new();
+    };
+    let (mut errors, path) = (ErrorList::new(), path.child("hostnameOverride"));
+    for field in [PodSpec::SET_HOSTNAME_AS_FQDN, PodSpec::HOST_NETWORK] {
+        if spec.get_as(field) {
+            let why = format!("may not be specified when {field} is true");
+            errors.push(FieldError::forbidden(&path, why));
+        }
+    }
+    if name.len() > MAX_LENGTH {
+        errors.push(FieldError::too_long(&path, MAX_LENGTH));
+    }
+    errors.extend(check::subdomain(name, &path));
     errors
 }
 
@@ -285,15 +341,29 @@ fn dns_config(spec: PodSpec<'_>, path: &FieldPath) -> ErrorList {
         errors.push(FieldError::invalid(&search_path, searches.as_slice(), why));
     }
     for (search, path) in items(searches, &search_path).filter(|(search, _)| *search != ".") {
-        // Unlike other DNS names, search domains may contain underscores.
-        let search = search.strip_suffix('.').unwrap_or(search);
-        let reasons = names::dns1123_subdomain(&search.replace('_', "a"), false);
-        errors.extend(check::invalid(&path, search, reasons));
+        errors.extend(search_domain(search.strip_suffix('.').unwrap_or(search), &path));
     }
     for (option, path) in items(config.options(), &path.child("options")) {
         if option.name().is_empty() {
             errors.push(FieldError::required(&path, "must not be empty"));
         }
+    }
+    errors
+}
+
+/// Unlike other DNS names, search domains may contain underscores (`IsDNS1123SubdomainWithUnderscore`).
+fn search_domain(name: &str, path: &FieldPath) -> ErrorList {
+    let mut errors = ErrorList::new();
+    if name.len() > names::SUBDOMAIN_MAX {
+        let why = format!("must be no more than {} characters", names::SUBDOMAIN_MAX);
+        errors.push(FieldError::invalid(path, name, why));
+    }
+    let is_label = |label: &str| security::is_word(label.strip_prefix('_').unwrap_or(label));
+    if !name.split('.').all(is_label) {
+        let why = "a lowercase RFC 1123 subdomain must consist of lower case alphanumeric characters, '_', '-' or '.', \
+                   and must start and end with an alphanumeric character (e.g. 'example.com', regex used for \
+                   validation is '_?[a-z0-9]([-_a-z0-9]*[a-z0-9])?(\\._?[a-z0-9]([-_a-z0-9]*[a-z0-9])?)*')";
+        errors.push(FieldError::invalid(path, name, why));
     }
     errors
 }

@@ -1,36 +1,62 @@
 //! Validates long-running workloads (`pkg/apis/apps/validation/validation.go`, and ReplicationControllers in
 //! `pkg/apis/core/validation`).
 
+use std::collections::BTreeSet;
+
 use kubeview::View;
 use kubeview::apps_v1::{
     ControllerRevision, DaemonSet, DaemonSetSpec, Deployment, DeploymentSpec, DeploymentStrategy, ReplicaSet,
     ReplicaSetSpec, ReplicaSetStatus, RollingUpdateDaemonSet, RollingUpdateDeployment,
     RollingUpdateStatefulSetStrategy, StatefulSet, StatefulSetSpec, StatefulSetUpdateStrategy,
 };
-use kubeview::core_v1::{PodSpec, PodTemplateSpec, ReplicationController, ReplicationControllerSpec, Volume};
+use kubeview::core_v1::{PodSpec, PodTemplateSpec, ReplicationController, ReplicationControllerSpec};
 use serde_json::{Value, json};
 
 use super::{check, pod, storage};
 use crate::field_error::{ErrorList, FieldError, FieldPath};
 use crate::label_selector::LabelSelector;
+use crate::tree;
 use crate::validation::check::{items, supported, tree_of};
-use crate::{metadata, tree};
 
-/// Checks that a workload's selector is present, valid, not empty, and matches the labels of its pod template. Any
-/// `apps` workload can be passed as a ReplicaSet, because all of them have `selector` and `template`.
-fn selector(spec: ReplicaSetSpec<'_>, kind: &str, path: &FieldPath) -> ErrorList {
+/// Validates the selector and the pod template of the spec at `path`. Any `apps` workload can be passed as a ReplicaSet,
+/// because all of them have `selector` and `template`. `kind` names the workload in messages.
+fn selected_template(
+    spec: ReplicaSetSpec<'_>,
+    pod: PodTemplateSpec<'_>,
+    kind: &str,
+    path: &FieldPath,
+) -> ErrorList {
     let (selector, at) = (spec.selector(), path.child("selector"));
-    if !selector.is_set() {
-        return vec![FieldError::required(&at, "")];
-    }
     let mut errors = check::selector(spec, ReplicaSetSpec::SELECTOR, path);
-    if selector.match_labels().is_empty() && selector.match_expressions().is_empty() {
-        let why = format!("empty selector is invalid for {kind}");
-        errors.push(FieldError::invalid(&at, selector.raw().cloned(), why));
-    } else if errors.is_empty() {
-        let selector = LabelSelector::from_object(selector.raw());
-        errors.extend(template_matches(&selector, spec.template(), path));
+    let is_valid = errors.is_empty();
+    if !selector.is_set() && kind != "DaemonSet" {
+        errors.push(FieldError::required(&at, ""));
     }
+    if selector.is_set() && selector.match_labels().is_empty() && selector.match_expressions().is_empty() {
+        let shown = if kind == "ReplicaSet" {
+            "deployment".to_owned()
+        } else {
+            kind.to_lowercase()
+        };
+        let why = format!("empty selector is invalid for {shown}");
+        errors.push(FieldError::invalid(&at, selector.raw().cloned(), why));
+    }
+    if is_valid {
+        errors.extend(template_matches(
+            &LabelSelector::from_object(selector.raw()),
+            pod,
+            path,
+        ));
+    } else if kind != "DaemonSet" {
+        // As in upstream, the template isn't validated without a valid selector.
+        errors.push(FieldError::invalid(
+            &at,
+            selector.raw().cloned(),
+            "invalid label selector",
+        ));
+        return errors;
+    }
+    errors.extend(template(pod, kind, path));
     errors
 }
 
@@ -52,10 +78,10 @@ pub(super) fn template_matches(
 /// `activeDeadlineSeconds`.
 fn template(template: PodTemplateSpec<'_>, kind: &str, path: &FieldPath) -> ErrorList {
     let path = path.child("template");
-    let mut errors = match template.raw() {
-        Some(template) => pod::template(template, &path),
-        None => vec![FieldError::required(&path, "")],
+    let Some(tree) = template.raw() else {
+        return vec![FieldError::required(&path, "")];
     };
+    let mut errors = pod::template(tree, &path);
     let (spec, path) = (template.spec(), path.child("spec"));
     let policy = spec.restart_policy();
     errors.extend(supported(policy, &path.child("restartPolicy"), &["Always"]));
@@ -75,8 +101,12 @@ pub(super) fn deployment(object: &Value) -> ErrorList {
         DeploymentSpec::PROGRESS_DEADLINE_SECONDS,
     ];
     let mut errors = check::not_negative(spec, &numbers, &path);
-    errors.extend(selector(spec.cast(), "deployment", &path));
-    errors.extend(template(spec.template(), "ReplicaSet", &path));
+    errors.extend(selected_template(
+        spec.cast(),
+        spec.template(),
+        "ReplicaSet",
+        &path,
+    ));
     errors.extend(deployment_strategy(spec.strategy(), &path.child("strategy")));
     if let Some(deadline) = spec.progress_deadline_seconds()
         && deadline <= spec.min_ready_seconds()
@@ -124,8 +154,7 @@ pub(super) fn replica_set(object: &Value) -> ErrorList {
     let (spec, path) = (ReplicaSet::new(object).spec(), FieldPath::new("spec"));
     let numbers = [ReplicaSetSpec::REPLICAS, ReplicaSetSpec::MIN_READY_SECONDS];
     let mut errors = check::not_negative(spec, &numbers, &path);
-    errors.extend(selector(spec, "deployment", &path));
-    errors.extend(template(spec.template(), "ReplicaSet", &path));
+    errors.extend(selected_template(spec, spec.template(), "ReplicaSet", &path));
     errors
 }
 
@@ -135,7 +164,11 @@ pub(super) fn replication_controller(object: &Value) -> ErrorList {
     let mut errors = check::not_negative(spec, &[Spec::MIN_READY_SECONDS, Spec::REPLICAS], &path);
     if let Some(labels) = spec.selector().raw().filter(|labels| !tree::is_empty(labels)) {
         let selector = LabelSelector::from_map(labels);
-        errors.extend(template_matches(&selector, spec.template(), &path));
+        errors.extend(
+            spec.template()
+                .present()
+                .and_then(|pod| template_matches(&selector, pod, &path)),
+        );
     } else {
         errors.push(FieldError::required(&path.child("selector"), ""));
     }
@@ -146,8 +179,7 @@ pub(super) fn replication_controller(object: &Value) -> ErrorList {
 pub(super) fn daemon_set(object: &Value) -> ErrorList {
     use DaemonSetSpec as Spec;
     let (spec, path) = (DaemonSet::new(object).spec(), FieldPath::new("spec"));
-    let mut errors = selector(spec.cast(), "daemonset", &path);
-    errors.extend(template(spec.template(), "DaemonSet", &path));
+    let mut errors = selected_template(spec.cast(), spec.template(), "DaemonSet", &path);
     let numbers = [Spec::MIN_READY_SECONDS, Spec::REVISION_HISTORY_LIMIT];
     errors.extend(check::not_negative(spec, &numbers, &path));
     let (strategy, path) = (spec.update_strategy(), path.child("updateStrategy"));
@@ -196,31 +228,42 @@ pub(super) fn stateful_set(object: &Value) -> ErrorList {
         let path = path.child("ordinals.start");
         errors.push(FieldError::invalid(&path, start, check::NEGATIVE));
     }
-    errors.extend(selector(spec.cast(), "statefulset", &path));
-    let claimed = with_claimed_volumes(spec);
-    let pod = claimed.as_ref().map_or(spec.template(), PodTemplateSpec::new);
-    errors.extend(template(pod, "StatefulSet", &path));
+    errors.extend(check::unless_empty(
+        spec.service_name(),
+        &path.child("serviceName"),
+        check::label,
+    ));
+    let pod = stateful_pod(spec);
+    errors.extend(selected_template(
+        spec.cast(),
+        PodTemplateSpec::new(&pod),
+        "StatefulSet",
+        &path,
+    ));
     for (claim, path) in items(spec.volume_claim_templates(), &path.child("volumeClaimTemplates")) {
-        let labels = claim.metadata().labels();
-        errors.extend(metadata::validate_labels(labels, &path.child("metadata.labels")));
         errors.extend(storage::claim_spec(tree_of(claim.spec()), &path.child("spec")));
     }
     errors
 }
 
-/// Returns the pod template with one volume for each claim template, replacing any volume of the same name.
-fn with_claimed_volumes(spec: StatefulSetSpec<'_>) -> Option<Value> {
+/// Returns the pod template as the controller completes it: it chooses the host name and the subdomain, and adds a
+/// volume for each claim template, which replaces any volume of the same name.
+fn stateful_pod(spec: StatefulSetSpec<'_>) -> Value {
     let claims = spec.volume_claim_templates().iter();
-    let names: Vec<&str> = claims.map(|claim| claim.metadata().name()).collect();
-    let mut template = spec.template().raw().filter(|_| !names.is_empty())?.clone();
-    let mut volumes = spec.template().spec().volumes().as_slice().to_vec();
-    volumes.retain(|volume| !names.contains(&Volume::new(volume).name()));
+    let names: BTreeSet<&str> = claims.map(|claim| claim.metadata().name()).collect();
     let claimed = |name| json!({"name": name, "persistentVolumeClaim": {"claimName": name}});
-    volumes.extend(names.iter().map(claimed));
-    PodTemplateSpec::edit(&mut template)
-        .spec()
-        .set(PodSpec::VOLUMES, volumes);
-    Some(template)
+    let own = spec.template().spec().volumes().iter();
+    let own = own.filter(|volume| !names.contains(volume.name()));
+    let volumes = names
+        .iter()
+        .map(claimed)
+        .chain(own.map(|volume| tree_of(volume).clone()));
+    let mut template = tree_of(spec.template()).clone();
+    let mut edit = PodTemplateSpec::edit(&mut template);
+    edit.spec().set(PodSpec::VOLUMES, volumes.collect::<Value>());
+    edit.spec().remove(PodSpec::HOSTNAME);
+    edit.spec().remove(PodSpec::SUBDOMAIN);
+    template
 }
 
 fn stateful_settings(spec: StatefulSetSpec<'_>, path: &FieldPath) -> ErrorList {
@@ -302,8 +345,13 @@ pub(super) fn stateful_set_update(new: &Value, old: &Value) -> ErrorList {
 pub(super) fn controller_revision(object: &Value) -> ErrorList {
     let (revision, path) = (ControllerRevision::new(object), FieldPath::default());
     let mut errors = ErrorList::new();
-    if revision.data().is_none() {
-        errors.push(FieldError::required(&path.child("data"), "data is mandatory"));
+    match revision.data() {
+        None => errors.push(FieldError::required(&path.child("data"), "data is mandatory")),
+        Some(Value::Object(_)) => {}
+        Some(_) => errors.push(FieldError::required(
+            &path.child("data"),
+            "data must be a valid JSON object",
+        )),
     }
     let numbers = [ControllerRevision::REVISION];
     errors.extend(check::not_negative(revision, &numbers, &path));

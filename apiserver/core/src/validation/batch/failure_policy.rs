@@ -1,6 +1,8 @@
 //! Validates a Job's `podFailurePolicy` and `successPolicy` (`validatePodFailurePolicy`,
 //! `validateSuccessPolicy`).
 
+use std::collections::BTreeSet;
+
 use kubeview::View;
 use kubeview::batch_v1::{
     JobSpec, PodFailurePolicyOnExitCodesRequirement as ExitCodes,
@@ -8,6 +10,7 @@ use kubeview::batch_v1::{
 };
 
 use super::super::check;
+use super::indexes;
 use crate::field_error::{ErrorList, FieldError, FieldPath};
 use crate::validation::check::{at_most, items};
 
@@ -29,10 +32,10 @@ pub(super) fn failure_policy(spec: JobSpec<'_>, path: &FieldPath) -> ErrorList {
         let (codes, patterns) = (rule.on_exit_codes(), rule.on_pod_conditions());
         if codes.is_set() && !patterns.is_empty() {
             let why = "specifying both OnExitCodes and OnPodConditions is not supported";
-            errors.push(FieldError::invalid(&path, rule.raw().cloned(), why));
+            errors.push(FieldError::invalid_without_value(&path, why));
         } else if !codes.is_set() && patterns.is_empty() {
             let why = "specifying one of OnExitCodes and OnPodConditions is required";
-            errors.push(FieldError::invalid(&path, rule.raw().cloned(), why));
+            errors.push(FieldError::invalid_without_value(&path, why));
         }
         if codes.is_set() {
             errors.extend(exit_codes(codes, spec, &path.child("onExitCodes")));
@@ -64,20 +67,18 @@ fn exit_codes(codes: ExitCodes<'_>, spec: JobSpec<'_>, path: &FieldPath) -> Erro
         errors.push(FieldError::invalid(&path, values.to_vec(), why));
     }
     errors.extend(at_most(values.len(), MAX_EXIT_CODES, &path));
-    let mut previous: Option<i64> = None;
+    let mut seen = BTreeSet::new();
     for (value, path) in items(values, &path) {
         if codes.operator() == "In" && value == 0 {
             let why = "must not be 0 for the In operator";
             errors.push(FieldError::invalid(&path, value, why));
         }
-        match previous {
-            Some(before) if before == value => errors.push(FieldError::duplicate(&path, value)),
-            Some(before) if before > value => {
-                errors.push(FieldError::invalid(&path, value, "must be ordered"));
-            }
-            _ => {}
+        if !seen.insert(value) {
+            errors.push(FieldError::duplicate(&path, value));
         }
-        previous = Some(value);
+    }
+    if !values.iter().is_sorted() {
+        errors.push(FieldError::invalid(&path, values.to_vec(), "must be ordered"));
     }
     errors
 }
@@ -106,73 +107,31 @@ pub(super) fn success_policy(spec: JobSpec<'_>, path: &FieldPath) -> ErrorList {
 
 fn success_rule(rule: SuccessPolicyRule<'_>, completions: i64, path: &FieldPath) -> ErrorList {
     let count = rule.succeeded_count();
-    let indexes = rule.succeeded_indexes();
-    if count.is_none() && indexes.is_none() {
+    if count.is_none() && rule.succeeded_indexes().is_none() {
         let why = "at least one of succeededCount or succeededIndexes must be specified";
         return vec![FieldError::required(path, why)];
     }
     let mut errors = check::not_negative(rule, &[SuccessPolicyRule::SUCCEEDED_COUNT], path);
-    let mut total = completions;
-    let what = if indexes.is_some() {
-        "the number of indexes in the specified succeededIndexes field"
-    } else {
-        "the number of specified completions"
+    let above = |total: i64, what: &str| {
+        let count = count.filter(|count| *count > total)?;
+        let why = format!("must be less than or equal to {total} (the number of {what})");
+        Some(FieldError::invalid(&path.child("succeededCount"), count, why))
     };
-    if let Some(text) = indexes {
+    errors.extend(above(completions, "specified completions"));
+    if let Some(text) = rule.succeeded_indexes() {
         let path = path.child("succeededIndexes");
         if text.len() > MAX_INDEXES {
             errors.push(FieldError::too_long(&path, MAX_INDEXES));
         }
-        match count_indexes(text, completions) {
-            Ok(number) => total = number,
-            Err(why) => {
-                let why = format!("error parsing succeededIndexes: {why}");
-                errors.push(FieldError::invalid(&path, text, why));
-                return errors;
-            }
-        }
-    }
-    if let Some(count) = count.filter(|count| *count > total) {
-        let why = format!("must be less than or equal to {total} ({what})");
-        errors.push(FieldError::invalid(&path.child("succeededCount"), count, why));
+        let total = indexes::count(text, completions).unwrap_or_else(|why| {
+            errors.push(FieldError::invalid(
+                &path,
+                text,
+                format!("error parsing succeededIndexes: {why}"),
+            ));
+            0
+        });
+        errors.extend(above(total, "indexes in the specified succeededIndexes field"));
     }
     errors
-}
-
-#[derive(Debug, thiserror::Error)]
-enum IndexError<'a> {
-    #[error("cannot convert string to integer for index: \"{0}\"")]
-    NotANumber(&'a str),
-    #[error("too large index: \"{0}\"")]
-    TooLarge(&'a str),
-    #[error(
-        "the fragment \"{0}\" violates the requirement that an index interval can have at most two parts separated \
-         by '-'"
-    )]
-    TooManyParts(&'a str),
-    #[error("non-increasing order, previous: {0}, current: {1}")]
-    Unordered(i64, i64),
-}
-
-/// Counts the indexes in a list such as `1,3-5`. They must be ascending and below `completions`.
-fn count_indexes<'a>(text: &'a str, completions: i64) -> Result<i64, IndexError<'a>> {
-    let number = |part: &'a str| match part.parse::<i64>() {
-        Ok(value) if value < completions => Ok(value),
-        Ok(_) => Err(IndexError::TooLarge(part)),
-        Err(_) => Err(IndexError::NotANumber(part)),
-    };
-    let (mut total, mut last) = (0, -1);
-    for interval in text.split(',').filter(|_| !text.is_empty()) {
-        let (first, end) = interval.split_once('-').unwrap_or((interval, interval));
-        if end.contains('-') {
-            return Err(IndexError::TooManyParts(interval));
-        }
-        let (first, end) = (number(first)?, number(end)?);
-        if first <= last || end < first {
-            return Err(IndexError::Unordered(last, first));
-        }
-        total += end - first + 1;
-        last = end;
-    }
-    Ok(total)
 }

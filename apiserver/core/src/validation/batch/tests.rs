@@ -1,6 +1,6 @@
 use serde_json::{Value, json};
 
-use super::{cron_job_create, job, job_update};
+use super::{job, job_update};
 use crate::built_in_strategy::built_in;
 use crate::field_error::ErrorList;
 use crate::tree;
@@ -59,7 +59,7 @@ fn problems_of_jobs_read_as_upstream() {
             json!({"completionMode": "Indexed", "completions": 5, "successPolicy": {"rules":
                 [{"succeededIndexes": "3-2"}]}}),
             "spec.successPolicy.rules[0].succeededIndexes: Invalid value: \"3-2\": error parsing succeededIndexes: \
-             non-increasing order, previous: -1, current: 3",
+             non-increasing order, previous: 3, current: 2",
         ),
     ];
     for (spec, expected) in cases {
@@ -102,7 +102,7 @@ fn problems_of_cron_jobs_read_as_upstream() {
             field => object["spec"][field] = value,
         }
         built_in("batch", "cronjobs").default(&mut object);
-        texts(cron_job_create(&object))
+        texts(crate::validation::validate("batch", "cronjobs", &object))
     };
     assert_eq!(cron("suspend", json!(true)), Vec::<String>::new());
     let cases = [

@@ -1,32 +1,37 @@
 //! Selects the validation of pods, and of the kinds that create, scale and protect them.
+//!
+//! A rule either looks at one object, or compares it with the old one. An update may keep the violations of the first
+//! sort that the stored object has. This stands for upstream's validation options, such as
+//! `AllowIndivisibleHugePagesValues`, and keeps objects usable that an earlier release accepted.
 
 use kubeview::View;
 use kubeview::apps_v1::{ControllerRevision, DeploymentSpec};
-use kubeview::core_v1::PodTemplate;
+use kubeview::core_v1::{Pod, PodTemplate};
 use serde_json::Value;
 
 use super::super::{autoscaling, batch, check, disruption, pod, workload};
 use super::{finalizers, immutable, immutable_in_spec};
+use crate::defaults;
 use crate::field_error::{ErrorList, FieldPath};
 
 pub(in super::super) fn create(group: &str, plural: &str, object: &Value) -> ErrorList {
+    let mut errors = contents(group, plural, object);
+    match plural {
+        "pods" => errors.extend(pod::create(object)),
+        "cronjobs" => errors.extend(batch::cron_job_name(object)),
+        _ => {}
+    }
+    errors
+}
+
+/// Runs the rules that look at one object, except those for its status.
+fn contents(group: &str, plural: &str, object: &Value) -> ErrorList {
     let mut errors = match plural {
         "poddisruptionbudgets" => ErrorList::new(),
         _ => finalizers(object),
     };
     errors.extend(match (group, plural) {
-        ("", "pods") => pod::create(object),
-        ("batch", "jobs") => batch::job(object),
-        ("batch", "cronjobs") => batch::cron_job_create(object),
-        _ => common(group, plural, object),
-    });
-    errors.extend(pod::platform(group, plural, object, None));
-    errors
-}
-
-/// Runs the validation that applies to both creates and updates.
-fn common(group: &str, plural: &str, object: &Value) -> ErrorList {
-    match (group, plural) {
+        ("", "pods") => pod::any(Pod::new(object)),
         ("", "podtemplates") => {
             let template = check::tree_of(PodTemplate::new(object).template());
             pod::template(template, &FieldPath::new("template"))
@@ -37,31 +42,48 @@ fn common(group: &str, plural: &str, object: &Value) -> ErrorList {
         ("apps", "daemonsets") => workload::daemon_set(object),
         ("apps", "statefulsets") => workload::stateful_set(object),
         ("apps", "controllerrevisions") => workload::controller_revision(object),
+        ("batch", "jobs") => batch::job(object),
+        ("batch", "cronjobs") => batch::cron_job(object),
         ("policy", "poddisruptionbudgets") => disruption::budget(object),
         ("autoscaling", "horizontalpodautoscalers") => autoscaling::autoscaler(object),
         _ => ErrorList::new(),
-    }
+    });
+    errors
 }
 
 pub(in super::super) fn update(group: &str, plural: &str, new: &Value, old: &Value) -> ErrorList {
-    let mut errors = match plural {
-        "poddisruptionbudgets" => ErrorList::new(),
-        _ => finalizers(new),
-    };
-    errors.extend(match (group, plural) {
-        ("", "pods") => pod::update(new, old),
-        ("apps", "deployments" | "replicasets" | "daemonsets") => {
+    let mut errors = check::ratchet(new, old, |object| contents(group, plural, object));
+    let changes = match plural {
+        "pods" => pod_changes(new, old, pod::update),
+        "deployments" | "replicasets" | "daemonsets" => {
             immutable_in_spec(new, old, &[DeploymentSpec::SELECTOR])
         }
-        ("apps", "statefulsets") => workload::stateful_set_update(new, old),
-        ("apps", "controllerrevisions") => immutable(new, old, &[ControllerRevision::DATA]),
-        ("batch", "jobs") => batch::job_update(new, old),
-        ("batch", "cronjobs") => batch::cron_job_update(new, old),
+        "statefulsets" => {
+            // As in upstream, a change of the immutable parts is reported only as such.
+            let fixed = ["spec.volumeClaimTemplates", "spec.serviceName"];
+            errors.retain(|error| !fixed.iter().any(|field| error.field.as_str().starts_with(field)));
+            workload::stateful_set_update(new, old)
+        }
+        "controllerrevisions" => {
+            errors.retain(|error| error.field.as_str() != "data");
+            immutable(new, old, &[ControllerRevision::DATA])
+        }
+        "jobs" => batch::job_update(new, old),
         _ => ErrorList::new(),
-    });
-    errors.extend(common(group, plural, new));
-    errors.extend(pod::platform(group, plural, new, Some(old)));
+    };
+    errors.extend(changes);
     errors
+}
+
+/// Compares a pod with the stored one. That may lack defaults of later releases, and gaining them isn't a change.
+fn pod_changes(new: &Value, old: &Value, compare: fn(&Value, &Value) -> ErrorList) -> ErrorList {
+    let errors = compare(new, old);
+    if errors.is_empty() {
+        return errors;
+    }
+    let mut defaulted = old.clone();
+    defaults::apply("", "pods", &mut defaulted);
+    compare(new, &defaulted)
 }
 
 pub(in super::super) fn subresource(
@@ -71,17 +93,24 @@ pub(in super::super) fn subresource(
     new: &Value,
     old: &Value,
 ) -> ErrorList {
-    match (group, plural, subresource) {
-        ("", "pods", "status") => pod::status(new, old),
-        ("", "pods", "ephemeralcontainers") => {
-            let mut errors = pod::ephemeral_containers(new, old);
-            errors.extend(pod::platform(group, plural, new, Some(old)));
-            errors
+    let pod_spec = || check::ratchet(new, old, |object| pod::any(Pod::new(object)));
+    let (mut errors, changes) = match (group, plural, subresource) {
+        ("", "pods", "status") => (
+            check::ratchet(new, old, pod::status_contents),
+            pod::status(new, old),
+        ),
+        ("", "pods", "ephemeralcontainers") => (pod_spec(), pod::ephemeral_containers(new, old)),
+        ("", "pods", "resize") => (pod_spec(), pod_changes(new, old, pod::resize)),
+        ("", "replicationcontrollers", "status") | ("apps", _, "status") => {
+            return workload::status(new, old);
         }
-        ("", "pods", "resize") => pod::resize(new, old),
-        ("", "replicationcontrollers", "status") | ("apps", _, "status") => workload::status(new, old),
-        ("batch", "jobs", "status") => batch::job_status(new),
-        ("policy", "poddisruptionbudgets", "status") => disruption::budget_status(new),
-        _ => ErrorList::new(),
-    }
+        ("batch", "jobs", "status") => return batch::job_status(new, old),
+        ("policy", "poddisruptionbudgets", "status") => {
+            return check::ratchet(new, old, disruption::budget_status);
+        }
+        ("autoscaling", _, "status") => return autoscaling::status(new),
+        _ => return ErrorList::new(),
+    };
+    errors.extend(changes);
+    errors
 }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use kubeview::core_v1::{
     Affinity, NodeAffinity, NodeSelector, NodeSelectorRequirement, NodeSelectorTerm, PodAffinity,
-    PodAffinityTerm, PodSpec, Taint, TopologySpreadConstraint as Constraint,
+    PodAffinityTerm, PodSpec, Taint, Toleration, TopologySpreadConstraint as Constraint,
 };
 use kubeview::{Field, List, View};
 use serde_json::Value;
@@ -127,20 +127,7 @@ fn pod_term(term: PodAffinityTerm<'_>, path: &FieldPath) -> ErrorList {
     for namespace in term.namespaces() {
         errors.extend(check::label(namespace, &path.child("namespace")));
     }
-    for field in [Term::MATCH_LABEL_KEYS, Term::MISMATCH_LABEL_KEYS] {
-        let (keys, path) = (term.get_as::<List<&str>>(field), path.child(field));
-        if !keys.is_empty() && !term.label_selector().is_set() {
-            errors.push(FieldError::forbidden(&path, NO_SELECTOR));
-            continue;
-        }
-        for (key, path) in items(keys, &path) {
-            errors.extend(check::qualified_name(key, &path));
-            if field == Term::MATCH_LABEL_KEYS && term.mismatch_label_keys().contains(key) {
-                let why = "exists in both matchLabelKeys and mismatchLabelKeys";
-                errors.push(FieldError::invalid(&path, key, why));
-            }
-        }
-    }
+    errors.extend(label_keys(term, path));
     let path = path.child("topologyKey");
     if term.topology_key().is_empty() {
         errors.push(FieldError::required(&path, "can not be empty"));
@@ -149,9 +136,10 @@ fn pod_term(term: PodAffinityTerm<'_>, path: &FieldPath) -> ErrorList {
     errors
 }
 
-pub(super) fn tolerations(spec: PodSpec<'_>, path: &FieldPath) -> ErrorList {
+/// Validates the tolerations at `path`.
+pub(in super::super) fn tolerations<'a>(list: List<'a, Toleration<'a>>, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
-    for (toleration, path) in items(spec.tolerations(), &path.child("tolerations")) {
+    for (toleration, path) in items(list, path) {
         let (operator, operator_path) = (toleration.operator(), path.child("operator"));
         let (key, value, effect) = (toleration.key(), toleration.value(), toleration.effect());
         if !key.is_empty() {
@@ -227,27 +215,45 @@ pub(super) fn spread<'a>(spec: PodSpec<'a>, path: &FieldPath) -> ErrorList {
             let policies = ["Honor", "Ignore"];
             errors.extend(check::optional_one_of(constraint, field, &path, &policies));
         }
-        errors.extend(spread_keys(constraint, &path.child("matchLabelKeys")));
+        errors.extend(label_keys(constraint.cast(), &path));
         errors.extend(check::selector(constraint, Constraint::LABEL_SELECTOR, &path));
     }
     errors
 }
 
-fn spread_keys(constraint: Constraint<'_>, path: &FieldPath) -> ErrorList {
-    let (keys, selector) = (constraint.match_label_keys(), constraint.label_selector());
-    if !keys.is_empty() && !selector.is_set() {
-        return vec![FieldError::forbidden(path, NO_SELECTOR)];
+/// Validates the label keys of an affinity term or a spread constraint (`ValidateMatchLabelKeysAndMismatchLabelKeys`).
+fn label_keys(term: PodAffinityTerm<'_>, path: &FieldPath) -> ErrorList {
+    use PodAffinityTerm as Term;
+    let (mut errors, selector) = (ErrorList::new(), term.label_selector());
+    for field in [Term::MATCH_LABEL_KEYS, Term::MISMATCH_LABEL_KEYS] {
+        let (keys, path) = (term.get_as::<List<&str>>(field), path.child(field));
+        if keys.is_empty() || selector.is_set() {
+            errors.extend(check::each(keys, &path, check::qualified_name));
+        } else {
+            errors.push(FieldError::forbidden(&path, NO_SELECTOR));
+        }
+    }
+    if term.match_label_keys().is_empty() {
+        return errors;
     }
     // On create, the server added each key to the selector once, so a second occurrence comes from the user.
     let mut selected: BTreeSet<&str> = selector.match_labels().keys().collect();
     let expressions = selector.match_expressions().iter().map(|item| item.key());
     let repeated: BTreeSet<&str> = expressions.filter(|key| !selected.insert(key)).collect();
-    let mut errors = ErrorList::new();
-    for (key, path) in items(keys, path) {
-        errors.extend(check::qualified_name(key, &path));
+    let mismatched: BTreeSet<&str> = term.mismatch_label_keys().iter().collect();
+    for (i, key) in term.match_label_keys().iter().enumerate() {
         if repeated.contains(key) {
+            // As in upstream, this path lacks `matchLabelKeys`.
             let why = "exists in both matchLabelKeys and labelSelector";
-            errors.push(FieldError::invalid(&path, key, why));
+            errors.push(FieldError::invalid(&path.index(i), key, why));
+        }
+        if mismatched.contains(key) {
+            let why = "exists in both matchLabelKeys and mismatchLabelKeys";
+            errors.push(FieldError::invalid(
+                &path.child("matchLabelKeys").index(i),
+                key,
+                why,
+            ));
         }
     }
     errors

@@ -55,10 +55,10 @@ const ONLY_SIDECARS: [Field<Container>; 4] = [
     Container::STARTUP_PROBE,
 ];
 
-fn init(context: &PodContext<'_>, path: &FieldPath) -> ErrorList {
+fn init(context: &PodContext<'_>, list_path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
     let mut names: BTreeSet<_> = context.spec.containers().iter().map(Container::name).collect();
-    for (container, path) in items(context.spec.init_containers(), path) {
+    for (container, path) in items(context.spec.init_containers(), list_path) {
         errors.extend(common(container, context, &path));
         errors.extend(restart_policy(container, &path));
         let name = container.name();
@@ -66,7 +66,8 @@ fn init(context: &PodContext<'_>, path: &FieldPath) -> ErrorList {
             errors.push(FieldError::duplicate(&path.child("name"), name));
         }
         // Init containers run one at a time, so they may use the same host ports.
-        errors.extend(host_ports(container, &mut BTreeSet::new(), &path));
+        // As in upstream, a conflict is reported at the first init container.
+        errors.extend(host_ports(container, &mut BTreeSet::new(), &list_path.index(0)));
         if container.is_sidecar() {
             errors.extend(handlers::all(container, context.spec, &path));
             continue;
@@ -74,6 +75,16 @@ fn init(context: &PodContext<'_>, path: &FieldPath) -> ErrorList {
         for field in ONLY_SIDECARS.into_iter().filter(|&field| container.has(field)) {
             let why = "may not be set for init containers without restartPolicy=Always";
             errors.push(FieldError::forbidden(&path.child(field), why));
+        }
+        for (policy, path) in items(container.resize_policy(), &path.child("resizePolicy")) {
+            if policy.restart_policy() == "RestartContainer" {
+                let why = "must not be set to 'RestartContainer' for non-sidecar initContainers";
+                errors.push(FieldError::invalid(
+                    &path.child("restartPolicy"),
+                    "RestartContainer",
+                    why,
+                ));
+            }
         }
     }
     errors
@@ -109,7 +120,11 @@ fn ephemeral(context: &PodContext<'_>, path: &FieldPath) -> ErrorList {
             errors.push(FieldError::not_found(&path.child("targetContainerName"), target));
         }
         for field in NOT_EPHEMERAL {
-            if container.get(field).is_some_and(|value| !tree::is_empty(value)) {
+            // `resources` isn't a pointer, so it is always present.
+            if container
+                .get(field)
+                .is_some_and(|value| field != Container::RESOURCES || !tree::is_empty(value))
+            {
                 errors.push(FieldError::forbidden(&path.child(field), WHY));
             }
         }
@@ -205,7 +220,7 @@ fn resize_policy(container: Container<'_>, spec: PodSpec<'_>, path: &FieldPath) 
             }
         }
         if spec.restart_policy() == "Never" && restart != "NotRequired" {
-            let why = "must be 'NotRequired' when `restartPolicy` is 'Never'";
+            let why = "must be 'NotRequired' when pod `restartPolicy` is 'Never'";
             errors.push(FieldError::invalid(&list_path, restart, why));
         }
     }

@@ -80,16 +80,24 @@ fn key_reference(reference: ConfigMapKeySelector<'_>, path: &FieldPath) -> Error
 }
 
 fn file_reference(reference: FileKeySelector<'_>, path: &FieldPath) -> ErrorList {
-    use FileKeySelector as Selector;
-    let fields = [Selector::VOLUME_NAME, Selector::PATH, Selector::KEY];
-    let mut errors = check::all_required(reference, &fields, path);
-    errors.extend(check::unreserved_path(reference.path(), &path.child("path")));
+    let mut errors = check::non_empty(reference.key(), &path.child("key"), check::env_var_name);
+    errors.extend(check::non_empty(
+        reference.volume_name(),
+        &path.child("volumeName"),
+        check::label,
+    ));
+    errors.extend(check::required(reference, FileKeySelector::PATH, path));
+    errors.extend(check::no_backsteps(reference.path(), &path.child("path")));
     errors
 }
 
 /// Checks that each `fileKeyRef` names an `emptyDir` volume (`validateFileKeyRefVolumes`).
 pub(super) fn file_volumes(spec: PodSpec<'_>, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
+    let mut variables = spec.all_containers().flat_map(Container::env);
+    if !variables.any(|variable| variable.value_from().file_key_ref().is_set()) {
+        return errors;
+    }
     let volumes: BTreeMap<_, _> = spec.volumes().iter().map(|it| (it.name(), it)).collect();
     for (container, path) in all_containers(spec, path) {
         for (variable, path) in items(container.env(), &path.child("env")) {
@@ -148,7 +156,10 @@ pub(super) fn field_reference(
             return vec![error];
         }
     }
-    let field = reference.field_path();
+    let field = match reference.field_path() {
+        "spec.host" => "spec.nodeName",
+        field => field,
+    };
     let at = path.child("fieldPath");
     let version = reference.api_version();
     if version != "v1" {
@@ -215,15 +226,15 @@ fn divisor(reference: ResourceFieldSelector<'_>, path: &FieldPath) -> Option<Fie
     ];
     let name = reference.resource();
     let divisor = Quantity::from_value(reference.divisor()?).ok()?;
-    let (kind, units): (&str, &[&str]) = match name.split_once('.')?.1 {
-        "cpu" => ("cpu", &["1m", "1"]),
-        "memory" => ("memory", &UNITS),
-        "ephemeral-storage" => ("local ephemeral storage", &UNITS),
-        name if name.starts_with("hugepages-") => ("hugepages", &UNITS),
-        _ => return None,
-    };
-    // Compare amounts instead of strings, because a quantity can be written in several ways.
-    let fits = divisor.is_zero() || units.iter().any(|unit| unit.parse::<Quantity>() == Ok(divisor));
+    let (kind, units): (&str, &[&str]) =
+        match name.strip_prefix("limits.").or(name.strip_prefix("requests."))? {
+            "cpu" => ("cpu", &["1m", "1"]),
+            "memory" => ("memory", &UNITS),
+            "ephemeral-storage" => ("local ephemeral storage", &UNITS),
+            name if name.starts_with("hugepages-") => ("hugepages", &UNITS),
+            _ => return None,
+        };
+    let fits = divisor.is_zero() || units.contains(&divisor.to_string().as_str());
     let list = if kind == "cpu" {
         "1m and 1".to_owned()
     } else {

@@ -36,8 +36,7 @@ pub(super) fn mounts(container: Container<'_>, volumes: &Volumes<'_>, path: &Fie
             let why = "must not already exist as a path in volumeDevices";
             errors.push(FieldError::invalid(&point_path, point, why));
         }
-        let of_image = volumes.get(name).is_some_and(|volume| volume.image().is_set());
-        errors.extend(sub_path(mount, of_image, &path, &list_path));
+        errors.extend(sub_path(mount, &path, &list_path));
         errors.extend(propagation(mount, container, &list_path));
         errors.extend(recursive_read_only(mount, &list_path));
     }
@@ -45,7 +44,7 @@ pub(super) fn mounts(container: Container<'_>, volumes: &Volumes<'_>, path: &Fie
 }
 
 /// Validates `subPath` and `subPathExpr`. As in upstream, some errors are reported at `list_path`, the mount list.
-fn sub_path(mount: VolumeMount<'_>, of_image: bool, path: &FieldPath, list_path: &FieldPath) -> ErrorList {
+fn sub_path(mount: VolumeMount<'_>, path: &FieldPath, list_path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
     let (plain, expanded) = (mount.sub_path(), mount.sub_path_expr());
     if !expanded.is_empty() && !plain.is_empty() {
@@ -53,11 +52,6 @@ fn sub_path(mount: VolumeMount<'_>, of_image: bool, path: &FieldPath, list_path:
         errors.push(FieldError::invalid(&path.child("subPathExpr"), expanded, why));
     }
     for (field, text) in [("subPath", plain), ("subPathExpr", expanded)] {
-        // Image volumes support `subPath` since 1.33, but not `subPathExpr`.
-        if of_image && field == "subPathExpr" && !text.is_empty() {
-            let why = "not allowed in image volume sources";
-            errors.push(FieldError::invalid(&path.child(field), text, why));
-        }
         errors.extend(check::descending_path(text, &list_path.child(field)));
     }
     errors
@@ -83,7 +77,7 @@ fn recursive_read_only(mount: VolumeMount<'_>, path: &FieldPath) -> ErrorList {
             let why = "may only be specified when readOnly is true";
             errors.push(FieldError::forbidden(&path, why));
         }
-        if !matches!(mount.mount_propagation(), None | Some("" | "None")) {
+        if !matches!(mount.mount_propagation(), None | Some("None")) {
             let why = "may only be specified when mountPropagation is None or not specified";
             errors.push(FieldError::forbidden(&path, why));
         }

@@ -1,28 +1,20 @@
-//! Validates OS-specific pod settings (`validateWindows`, `validateLinux`, `ValidateAppArmorPodAnnotations`,
-//! `ValidateSeccompPodAnnotations`), and runs the other pod rules that stored objects may violate.
+//! Validates the settings that depend on a pod's operating system (`validateWindows`, `validateLinux`,
+//! `validateWindowsHostProcessPod`, `validateWindowsSecurityContextOptions`).
 //!
 //! PodSecurity skips checks of Linux settings in Windows pods. That is safe only because this module forbids them.
-//! Stored objects may violate these rules, so an update is rejected only for the errors that it adds.
 
-use std::collections::BTreeSet;
+use std::sync::LazyLock;
 
-use kubeview::core_v1::{Container, PodSecurityContext, PodSpec, PodTemplateSpec, SecurityContext};
-use kubeview::{Field, Read, View};
+use kubeview::core_v1::{
+    Container, PodSecurityContext, PodSpec, SecurityContext, WindowsSecurityContextOptions,
+};
+use kubeview::{Field, View};
+use regex::Regex;
 use serde_json::Value;
 
 use super::super::check;
-use super::environment::file_volumes;
 use super::fields::all_containers;
 use crate::field_error::{ErrorList, FieldError, FieldPath};
-use crate::pod::template_path;
-use crate::tree;
-
-/// The prefix of the annotation that sets a container's AppArmor profile.
-pub(in super::super) const APP_ARMOR: &str = "container.apparmor.security.beta.kubernetes.io/";
-/// The annotation that sets a pod's seccomp profile.
-pub(in super::super) const SECCOMP: &str = "seccomp.security.alpha.kubernetes.io/pod";
-/// The prefix of the annotation that sets a container's seccomp profile.
-pub(in super::super) const CONTAINER_SECCOMP: &str = "container.seccomp.security.alpha.kubernetes.io/";
 
 /// The fields that pods of one operating system may not set.
 struct ForbiddenFields {
@@ -73,36 +65,9 @@ const ON_WINDOWS: ForbiddenFields = ForbiddenFields {
     why: "cannot be set for a windows pod",
 };
 
-/// Checks a pod or the pod template of a workload. Other objects pass.
-pub(in super::super) fn platform(group: &str, plural: &str, new: &Value, old: Option<&Value>) -> ErrorList {
-    let (at, spec, annotations) = match template_path(group, plural) {
-        Some(at) => {
-            let path = FieldPath::new(&at.join("."));
-            (at, path.child("spec"), path.child("annotations"))
-        }
-        None if (group, plural) == ("", "pods") => (
-            &[][..],
-            FieldPath::new("spec"),
-            FieldPath::new("metadata.annotations"),
-        ),
-        None => return ErrorList::new(),
-    };
-    let check = |object: &Value| {
-        let pod = PodTemplateSpec::read(tree::at(object, at));
-        let mut errors = seccomp(pod, &annotations);
-        errors.extend(app_armor(pod, &annotations));
-        if pod.spec().runtime_class_name() == Some("") {
-            errors.extend(check::subdomain("", &spec.child("runtimeClassName")));
-        }
-        errors.extend(forbidden_settings(pod.spec(), &spec));
-        errors.extend(file_volumes(pod.spec(), &spec));
-        errors
-    };
-    let mut errors = check(new);
-    if let Some(old) = old.filter(|_| !errors.is_empty()) {
-        let stored: BTreeSet<String> = check(old).iter().map(ToString::to_string).collect();
-        errors.retain(|error| !stored.contains(&error.to_string()));
-    }
+pub(super) fn settings(spec: PodSpec<'_>, path: &FieldPath) -> ErrorList {
+    let mut errors = host_processes(spec, path);
+    errors.extend(forbidden_settings(spec, path));
     errors
 }
 
@@ -134,78 +99,107 @@ fn set_fields<'a, V: View<'a>>(holder: V, fields: &[Field<V>], path: &FieldPath)
     set.map(|field| path.child(field)).collect()
 }
 
-fn seccomp(pod: PodTemplateSpec<'_>, path: &FieldPath) -> ErrorList {
+/// Checks that either no container of a pod is a host process, or all are and use the host's network.
+fn host_processes(spec: PodSpec<'_>, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
-    let annotations = pod.metadata().annotations().iter();
-    for (key, profile) in annotations.filter(|(key, _)| *key == SECCOMP || key.starts_with(CONTAINER_SECCOMP))
-    {
-        if let Some(file) = profile.strip_prefix("localhost/") {
-            errors.extend(check::descending_path(file, &path.child(key)));
-        } else if !matches!(profile, "runtime/default" | "docker/default" | "unconfined") {
-            let why = "must be a valid seccomp profile";
-            errors.push(FieldError::invalid(&path.child(key), profile, why));
+    let own = |container: Container<'_>| container.security_context().windows_options().host_process();
+    let of_pod = spec.security_context().windows_options().host_process();
+    if let Some(of_pod) = of_pod {
+        for (container, path) in all_containers(spec, path) {
+            if own(container) == Some(!of_pod) {
+                let why =
+                    format!("pod hostProcess value must be identical if both are specified, was {of_pod}");
+                let path = path.child("securityContext.windowsOptions.hostProcess");
+                errors.push(FieldError::invalid(&path, !of_pod, why));
+            }
         }
+    }
+    let is_host_process = |container: Container<'_>| own(container).or(of_pod) == Some(true);
+    if !spec.all_containers().any(is_host_process) {
+        return errors;
+    }
+    if !spec.all_containers().all(is_host_process) {
+        let why =
+            "If pod contains any hostProcess containers then all containers must be HostProcess containers";
+        errors.push(FieldError::invalid(path, "", why));
+    }
+    if !spec.host_network() {
+        let why = "hostNetwork must be true if pod contains any hostProcess containers";
+        errors.push(FieldError::invalid(&path.child("hostNetwork"), false, why));
     }
     errors
 }
 
-fn app_armor(pod: PodTemplateSpec<'_>, path: &FieldPath) -> ErrorList {
-    let names: BTreeSet<&str> = pod.spec().all_containers().map(Container::name).collect();
+/// Validates the `windowsOptions` of the security context at `path`.
+pub(super) fn windows_options(options: WindowsSecurityContextOptions<'_>, path: &FieldPath) -> ErrorList {
+    const MAX_SPEC_BYTES: usize = 64 * 1024;
     let mut errors = ErrorList::new();
-    for (key, profile) in pod.metadata().annotations().iter() {
-        let Some(container) = key.strip_prefix(APP_ARMOR) else {
-            continue;
+    if let Some(name) = options.gmsa_credential_spec_name() {
+        errors.extend(check::subdomain(
+            name,
+            &path.child("windowsOptions.gmsaCredentialSpecName"),
+        ));
+    }
+    if let Some(text) = options.gmsa_credential_spec() {
+        let why = match text.len() {
+            0 => Some("gmsaCredentialSpec cannot be an empty string"),
+            1..=MAX_SPEC_BYTES => None,
+            _ => Some("gmsaCredentialSpec size must be under 64 KiB"),
         };
-        if !names.contains(container) {
-            let why = "container not found";
-            errors.push(FieldError::invalid(&path.key(key), container, why));
-        }
-        if !matches!(profile, "" | "runtime/default" | "unconfined") && !profile.starts_with("localhost/") {
-            let why = format!("invalid AppArmor profile name: {profile:?}");
-            errors.push(FieldError::invalid(&path.key(key), profile, why));
-        }
+        let path = path.child("windowsOptions.gmsaCredentialSpec");
+        errors.extend(why.map(|why| FieldError::invalid(&path, text, why)));
+    }
+    if let Some(name) = options.run_as_user_name() {
+        let path = path.child("windowsOptions.runAsUserName");
+        let error = |why| FieldError::invalid(&path, name, format!("runAsUserName{why}"));
+        errors.extend(user_name_problems(name).into_iter().map(error));
     }
     errors
 }
 
-#[cfg(test)]
-mod tests {
-    use super::platform;
-    use serde_json::json;
+/// A NetBIOS name or a DNS name.
+static DOMAIN: LazyLock<Regex> = LazyLock::new(|| {
+    let netbios = r#"[^\\/:*?"<>|.][^\\/:*?"<>|]{0,14}"#;
+    let label = "[a-zA-Z0-9]([a-zA-Z0-9-]{0,61}[a-zA-Z0-9])?";
+    Regex::new(&format!(r"^({netbios}|{label}(\.{label})*)$")).expect("the pattern is valid")
+});
 
-    #[test]
-    fn a_stored_pod_keeps_its_foreign_settings_but_gets_no_more() {
-        let containers = json!([{"name": "c", "securityContext": {"runAsUser": 1}}]);
-        let old = json!({"spec": {"os": {"name": "windows"}, "containers": containers}});
-        assert_eq!(platform("", "pods", &old, None).len(), 1);
-        assert_eq!(platform("", "pods", &old, Some(&old)), []);
-        let mut new = old.clone();
-        new["spec"]["ephemeralContainers"] = containers;
-        assert_eq!(platform("", "pods", &new, Some(&old)).len(), 1);
+/// Checks a name of the form `USER` or `DOMAIN\USER`. Returns the messages without their subject.
+fn user_name_problems(name: &str) -> Vec<&'static str> {
+    if name.is_empty() {
+        return vec![" cannot be an empty string"];
+    } else if name.contains(|c: char| c.is_ascii_control()) {
+        return vec![" cannot contain control characters"];
+    } else if name.matches('\\').count() > 1 {
+        return vec![" cannot contain more than one backslash"];
     }
-
-    #[test]
-    fn bad_profiles_and_references_are_rejected_unless_they_are_stored() {
-        let from = |volume| json!({"name": "A", "valueFrom": {"fileKeyRef": {"volumeName": volume}}});
-        let pod = json!({
-            "metadata": {"annotations": {"seccomp.security.alpha.kubernetes.io/pod": "other",
-                "container.seccomp.security.alpha.kubernetes.io/c": "localhost/a"}},
-            "spec": {"runtimeClassName": "", "containers": [{"env": [from("a"), from("b"), from("c")]}],
-                "volumes": [{"name": "a", "emptyDir": {}}, {"name": "b", "hostPath": {}}]},
-        });
-        let expected = [
-            "metadata.annotations.seccomp.security.alpha.kubernetes.io/pod: Invalid value: \"other\": must be a valid \
-             seccomp profile",
-            "spec.runtimeClassName: Invalid value: \"\": a lowercase RFC 1123 subdomain",
-            "spec.containers[0].env[1].valueFrom.fileKeyRef.volumeName: Invalid value: \"b\": referenced volume must \
-             be of type emptyDir",
-            "spec.containers[0].env[2].valueFrom.fileKeyRef.volumeName: Not found: \"c\"",
-        ];
-        let errors = platform("", "pods", &pod, None);
-        assert_eq!(errors.len(), expected.len(), "{errors:?}");
-        for (error, expected) in errors.iter().zip(expected) {
-            assert!(error.to_string().starts_with(expected), "{error}");
-        }
-        assert_eq!(platform("", "pods", &pod, Some(&pod)), []);
-    }
+    let parts = name.split_once('\\');
+    let (domain, user) = parts.unwrap_or(("", name));
+    let problems = [
+        (
+            domain.len() >= 256,
+            "'s Domain length must be under 256 characters",
+        ),
+        (
+            parts.is_some() && !DOMAIN.is_match(domain),
+            "'s Domain doesn't match the NetBios nor the DNS format",
+        ),
+        (user.is_empty(), "'s User cannot be empty"),
+        (
+            user.len() > 104,
+            "'s User length must not be longer than 104 characters",
+        ),
+        (
+            !user.is_empty() && user.trim_matches(['.', ' ']).is_empty(),
+            "'s User cannot contain only periods or spaces",
+        ),
+        (
+            user.contains(|c: char| r#""/\:;|=,+*?<>@[]"#.contains(c)),
+            r#"'s User cannot contain the following characters: "/\:;|=,+*?<>@[]"#,
+        ),
+    ];
+    problems
+        .into_iter()
+        .filter_map(|(holds, why)| holds.then_some(why))
+        .collect()
 }

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use kuberules::resources::{self, Options, is_huge_page, is_pod_level};
+use kuberules::resources::{Side, is_huge_page, is_pod_level};
 use kubeview::core_v1::{PodSpec, ResourceRequirements};
 use kubeview::{Map, Read, View};
 use quantity::Quantity;
@@ -28,7 +28,7 @@ pub(super) fn container(
 }
 
 /// Validates a pod's `overhead`, which upstream treats as limits.
-pub(super) fn overhead(amounts: ResourceList<'_>, path: &FieldPath) -> ErrorList {
+pub(in super::super) fn overhead(amounts: ResourceList<'_>, path: &FieldPath) -> ErrorList {
     requirements(Map::read(None), amounts, path, container_name)
 }
 
@@ -39,8 +39,13 @@ pub(super) fn pod(spec: PodSpec<'_>, path: &FieldPath) -> ErrorList {
         return errors;
     };
     let path = path.child("resources");
+    if spec.os().name() == "windows" {
+        return vec![FieldError::forbidden(&path, "may not be set for a windows pod")];
+    }
     if !resources.claims().is_empty() {
-        let why = "claims cannot be set for Resources at pod-level";
+        let known = spec.resource_claims().iter().map(|claim| claim.name()).collect();
+        errors.extend(claim_names(resources, &known, &path.child("claims")));
+        let why = "claims may not be set for Resources at pod-level";
         errors.push(FieldError::forbidden(&path.child("claims"), why));
     }
     errors.extend(requirements(
@@ -49,16 +54,22 @@ pub(super) fn pod(spec: PodSpec<'_>, path: &FieldPath) -> ErrorList {
         &path,
         pod_level_name,
     ));
-    let options = Options {
-        skip_pod_level: true,
-        exclude_overhead: true,
-        ..Options::default()
-    };
-    for (name, total) in resources::requests(&SpecResources(spec), options) {
+    for (name, total) in SpecResources(spec).of_containers(Side::Requests) {
         if let Some(of_pod) = amount(resources.requests(), &name).filter(|of_pod| total > *of_pod) {
             let why = format!("must be greater than or equal to aggregate container requests of {total}");
             let path = path.child("requests").key(&name);
             errors.push(FieldError::invalid(&path, of_pod.to_string(), why));
+        }
+    }
+    for (name, total) in SpecResources(spec).of_containers(Side::Limits) {
+        let of_pod = amount(resources.limits(), &name).filter(|_| is_huge_page(&name));
+        if let Some(of_pod) = of_pod.filter(|of_pod| total > *of_pod) {
+            let why = format!("must be greater than or equal to aggregate container limits of {total}");
+            errors.push(FieldError::invalid(
+                &path.child("limits").key(&name),
+                of_pod.to_string(),
+                why,
+            ));
         }
     }
     for (i, container) in spec.containers().iter().enumerate() {
@@ -303,7 +314,5 @@ fn is_whole_pages(name: &str, quantity: Quantity) -> bool {
     let size = name
         .strip_prefix("hugepages-")
         .and_then(|size| size.parse::<Quantity>().ok());
-    size.is_some_and(|size| {
-        size.value() > 0 && !quantity.is_negative() && quantity.value() % size.value() == 0
-    })
+    size.is_some_and(|size| size.value() > 0 && size.is_integer() && quantity.value() % size.value() == 0)
 }

@@ -4,9 +4,11 @@
 use std::collections::BTreeSet;
 
 use kubeview::View;
-use kubeview::core_v1::{Container, PodSecurityContext, PodSpec, SeccompProfile, SecurityContext};
+use kubeview::core_v1::{Container, PodSecurityContext, PodSpec, SecurityContext};
 
 use super::super::check;
+use super::fields::all_containers;
+use super::{platform, profiles};
 use crate::field_error::{ErrorList, FieldError, FieldPath};
 use crate::validation::check::{items, supported};
 
@@ -17,14 +19,20 @@ pub(super) fn pod(spec: PodSpec<'_>, path: &FieldPath) -> ErrorList {
         let path = path.child("securityContext.shareProcessNamespace");
         errors.push(FieldError::invalid(&path, true, why));
     }
+    if spec.host_users() != Some(false) {
+        return errors;
+    }
+    let why = "when `hostUsers` is false";
     for (is_shared, shown) in [
         (spec.host_network(), "hostNetwork"),
         (spec.host_pid(), "HostPID"),
         (spec.host_ipc(), "HostIPC"),
     ] {
-        if is_shared && spec.host_users() == Some(false) {
-            let why = "when `pod.Spec.HostUsers` is false";
-            errors.push(FieldError::forbidden(&path.child(shown), why));
+        errors.extend(is_shared.then(|| FieldError::forbidden(&path.child(shown), why)));
+    }
+    for (container, path) in all_containers(spec, path) {
+        if !container.volume_devices().is_empty() {
+            errors.push(FieldError::forbidden(&path.child("volumeDevices"), why));
         }
     }
     errors
@@ -43,13 +51,34 @@ fn pod_context(spec: PodSpec<'_>, path: &FieldPath) -> ErrorList {
     for (field, supported) in [
         (Context::FS_GROUP_CHANGE_POLICY, ["Always", "OnRootMismatch"]),
         (Context::SUPPLEMENTAL_GROUPS_POLICY, ["Merge", "Strict"]),
-        (Context::SE_LINUX_CHANGE_POLICY, ["MountOption", "Recursive"]),
     ] {
         errors.extend(check::optional_one_of(context, field, path, &supported));
     }
-    errors.extend(profiles(context.cast(), path));
+    // `MountOption` needs the feature `SELinuxMount`, which is off in 1.36.
+    errors.extend(check::optional_one_of(
+        context,
+        Context::SE_LINUX_CHANGE_POLICY,
+        path,
+        &["Recursive"],
+    ));
+    errors.extend(profiles::fields(context.cast(), path));
+    errors.extend(platform::windows_options(context.windows_options(), path));
     errors
 }
+
+/// The sysctls of the IPC namespace, besides `fs.mqueue.*`.
+const IPC_SYSCTLS: [&str; 10] = [
+    "kernel.sem",
+    "kernel.shm",
+    "kernel.shmall",
+    "kernel.shmmax",
+    "kernel.shmmni",
+    "kernel.shm_rmid_forced",
+    "kernel.msg",
+    "kernel.msgmax",
+    "kernel.msgmnb",
+    "kernel.msgmni",
+];
 
 fn sysctls(spec: PodSpec<'_>, path: &FieldPath) -> ErrorList {
     const MAX: usize = 253;
@@ -60,7 +89,7 @@ fn sysctls(spec: PodSpec<'_>, path: &FieldPath) -> ErrorList {
         let name = sysctl.name();
         if name.is_empty() {
             errors.push(FieldError::required(&path, ""));
-        } else if name.len() > MAX || !name.split(['.', '/']).all(is_sysctl_segment) {
+        } else if name.len() > MAX || !name.split(['.', '/']).all(is_word) {
             let why = format!(
                 "must have at most {MAX} characters and match regex \
                  ^([a-z0-9]([-_a-z0-9]*[a-z0-9])?[\\./])*[a-z0-9]([-_a-z0-9]*[a-z0-9])?$"
@@ -70,10 +99,7 @@ fn sysctls(spec: PodSpec<'_>, path: &FieldPath) -> ErrorList {
             errors.push(FieldError::duplicate(&path, name));
         }
         let dotted = name.replace('/', ".");
-        let of_ipc = ["kernel.shm", "kernel.msg", "fs.mqueue."]
-            .iter()
-            .any(|prefix| dotted.starts_with(prefix))
-            || dotted == "kernel.sem";
+        let of_ipc = dotted.starts_with("fs.mqueue.") || IPC_SYSCTLS.contains(&dotted.as_str());
         if spec.host_network() && dotted.starts_with("net.") {
             let why = "may not be specified when 'hostNetwork' is true";
             errors.push(FieldError::invalid(&path, name, why));
@@ -85,7 +111,8 @@ fn sysctls(spec: PodSpec<'_>, path: &FieldPath) -> ErrorList {
     errors
 }
 
-fn is_sysctl_segment(segment: &str) -> bool {
+/// Whether `segment` has only lowercase letters and digits, with `-` or `_` between them.
+pub(super) fn is_word(segment: &str) -> bool {
     let plain = |c: u8| c.is_ascii_lowercase() || c.is_ascii_digit();
     let bytes = segment.as_bytes();
     bytes.first().is_some_and(|c| plain(*c))
@@ -117,50 +144,7 @@ pub(super) fn container(container: Container<'_>, spec: PodSpec<'_>, path: &Fiel
             errors.push(FieldError::invalid(&path, context.raw().cloned(), why));
         }
     }
-    errors.extend(profiles(context, &path));
-    errors
-}
-
-/// Validates the seccomp and AppArmor profiles of a security context.
-fn profiles(context: SecurityContext<'_>, path: &FieldPath) -> ErrorList {
-    let mut errors = ErrorList::new();
-    for (field, kind) in [
-        (SecurityContext::SECCOMP_PROFILE, "seccomp"),
-        (SecurityContext::APP_ARMOR_PROFILE, "AppArmor"),
-    ] {
-        let Some(profile) = context.get_as::<SeccompProfile>(field).present() else {
-            continue;
-        };
-        let path = path.child(field);
-        let (kind_path, local_path) = (path.child("type"), path.child("localhostProfile"));
-        let local = profile.localhost_profile();
-        let kinds = ["Localhost", "RuntimeDefault", "Unconfined"];
-        match profile.type_() {
-            "" => {
-                let why = format!("type is required when {field} is set");
-                errors.push(FieldError::required(&kind_path, why));
-            }
-            "Localhost" => {
-                let why = format!("must be set when {kind} type is Localhost");
-                match local {
-                    None | Some("") => errors.push(FieldError::required(&local_path, why)),
-                    Some(file) if kind == "seccomp" => {
-                        errors.extend(check::descending_path(file, &local_path));
-                    }
-                    Some(name) if name.trim() != name => {
-                        let why = "must not be padded with whitespace";
-                        errors.push(FieldError::invalid(&local_path, name, why));
-                    }
-                    Some(_) => {}
-                }
-                continue;
-            }
-            other => errors.extend(supported(other, &kind_path, &kinds)),
-        }
-        if let Some(local) = local {
-            let why = format!("can only be set when {kind} type is Localhost");
-            errors.push(FieldError::invalid(&local_path, local, why));
-        }
-    }
+    errors.extend(profiles::fields(context, &path));
+    errors.extend(platform::windows_options(context.windows_options(), &path));
     errors
 }

@@ -1,9 +1,18 @@
 use serde_json::{Value, json};
 
-use super::{create, ephemeral_containers, resize, status, template, update};
+use super::template;
 use crate::defaults;
 use crate::field_error::{ErrorList, FieldPath};
 use crate::tree;
+use crate::validation::{validate, validate_subresource_update, validate_update};
+
+fn create(pod: &Value) -> ErrorList {
+    validate("", "pods", pod)
+}
+
+fn update(new: &Value, old: &Value) -> ErrorList {
+    validate_update("", "pods", new, old)
+}
 
 fn pod() -> Value {
     json!({"metadata": {"name": "web", "namespace": "ns"}, "spec": {"serviceAccountName": "default",
@@ -326,6 +335,8 @@ fn gates_go_and_let_a_pod_be_narrowed_meanwhile() {
 
 #[test]
 fn subresources_of_a_pod_are_held_to_their_purpose() {
+    let [ephemeral_containers, resize, status] = ["ephemeralcontainers", "resize", "status"]
+        .map(|name| move |new: &Value, old: &Value| validate_subresource_update("", "pods", name, new, old));
     let old = with(
         "containers/0/resources",
         json!({"requests": {"cpu": "1"}, "limits": {"cpu": "2"}}),
@@ -376,4 +387,39 @@ fn subresources_of_a_pod_are_held_to_their_purpose() {
         )),
         ["status.containerStatuses[0].state: Forbidden: may not be transitioned to non-terminated state"]
     );
+}
+
+#[test]
+fn a_stored_pod_keeps_its_violations_but_gets_no_more() {
+    let container = json!({"name": "c", "image": "i", "securityContext": {"runAsUser": 1}});
+    let mut old = with("containers/0", container.clone());
+    old["spec"]["os"] = json!({"name": "windows"});
+    old["spec"]["runtimeClassName"] = json!("");
+    assert_eq!(create(&old).len(), 2);
+    assert_eq!(update(&old, &old), []);
+    let mut new = old.clone();
+    new["spec"]["ephemeralContainers"] = json!([container]);
+    new["spec"]["ephemeralContainers"][0]["name"] = json!("e");
+    defaults::apply("", "pods", &mut new);
+    assert_eq!(
+        texts(validate_subresource_update(
+            "",
+            "pods",
+            "ephemeralcontainers",
+            &new,
+            &old
+        )),
+        ["spec.ephemeralContainers[0].securityContext.runAsUser: Forbidden: cannot be set for a windows pod"]
+    );
+}
+
+#[test]
+fn a_stored_pod_may_gain_the_defaults_of_a_later_release() {
+    let mut old = with("containers/0/resources", json!({"requests": {"cpu": "1"}}));
+    old["spec"]["resources"] = json!({"limits": {"memory": "1Gi"}, "requests": {"memory": "1Gi"}});
+    old["spec"]["terminationGracePeriodSeconds"] = json!(-1);
+    let mut new = old.clone();
+    defaults::apply("", "pods", &mut new);
+    assert_eq!(new["spec"]["resources"]["requests"]["cpu"], "1");
+    assert_eq!(update(&new, &old), []);
 }

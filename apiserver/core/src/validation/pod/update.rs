@@ -1,18 +1,16 @@
-//! Checks what updates of a pod and of its subresources may change (`ValidatePodUpdate`, `ValidatePodStatusUpdate`,
-//! `ValidatePodEphemeralContainersUpdate`, `ValidatePodResize`).
+//! Checks what updates of a pod and of its ephemeral containers may change (`ValidatePodUpdate`,
+//! `ValidatePodEphemeralContainersUpdate`).
 
 use std::collections::BTreeSet;
 
-use kubeview::core_v1::{
-    Affinity, Container, ContainerStatus, Pod, PodSpec, PodStatus, ResourceRequirements, Toleration,
-};
-use kubeview::{Edit, Field, List, Map, View};
-use serde_json::{Value, json};
+use kubeview::core_v1::{Affinity, Container, Pod, PodSpec, Toleration};
+use kubeview::{Edit, List, View};
+use serde_json::Value;
 
 use super::super::check;
-use super::{APP_ARMOR, MIRROR, affinity, any};
+use super::{MIRROR, affinity};
 use crate::field_error::{ErrorList, FieldError, FieldPath};
-use crate::pod::qos_class;
+use crate::pod::app_armor::ANNOTATION as APP_ARMOR;
 use crate::tree;
 use crate::validation::check::{items, tree_of};
 
@@ -21,11 +19,10 @@ const MAY_CHANGE: &str = "pod updates may not change fields other than `spec.con
                           `spec.tolerations` (only additions to existing tolerations),\
                           `spec.terminationGracePeriodSeconds` (allow it to be set to 1 if it was previously negative)";
 
-/// Validates an update of the main pod resource.
+/// Checks what an update of the main pod resource changes.
 pub(in super::super) fn update(new: &Value, old: &Value) -> ErrorList {
     let (new, old, path) = (Pod::new(new), Pod::new(old), FieldPath::new("spec"));
-    let mut errors = any(new);
-    errors.extend(fixed_annotations(new, old));
+    let mut errors = fixed_annotations(new, old);
     let (new, old) = (new.spec(), old.spec());
     for list in [PodSpec::CONTAINERS, PodSpec::INIT_CONTAINERS] {
         if new.get_as::<List<Container>>(list).len() != old.get_as::<List<Container>>(list).len() {
@@ -55,10 +52,6 @@ pub(in super::super) fn update(new: &Value, old: &Value) -> ErrorList {
     spec.copy_from(old, PodSpec::ACTIVE_DEADLINE_SECONDS);
     spec.copy_from(old, PodSpec::SCHEDULING_GATES);
     spec.copy_from(old, PodSpec::TOLERATIONS);
-    let was_negative = old.termination_grace_period_seconds().is_some_and(|n| n < 0);
-    if was_negative && new.termination_grace_period_seconds() == Some(1) {
-        spec.copy_from(old, PodSpec::TERMINATION_GRACE_PERIOD_SECONDS);
-    }
     if !old.scheduling_gates().is_empty() {
         errors.extend(gated_changes(spec, old, &path));
     }
@@ -70,7 +63,7 @@ pub(in super::super) fn update(new: &Value, old: &Value) -> ErrorList {
 }
 
 /// Rejects changes to the mirror pod and AppArmor annotations, which admission checks only when the pod is created.
-fn fixed_annotations(new: Pod<'_>, old: Pod<'_>) -> ErrorList {
+pub(super) fn fixed_annotations(new: Pod<'_>, old: Pod<'_>) -> ErrorList {
     let (new, old) = (new.metadata().annotations(), old.metadata().annotations());
     let changed = old.iter().filter(|&(key, value)| new.get(key) != Some(value));
     let changed = changed.map(|(key, _)| (key, "remove or update"));
@@ -140,7 +133,7 @@ fn gated_changes(mut spec: Edit<'_, PodSpec<'static>>, old: PodSpec<'_>, path: &
         spec.view().affinity().node_affinity(),
         old.affinity().node_affinity(),
     );
-    if tree::same(now.raw(), before.raw()) {
+    if crate::zero_values::same_as(now, before.raw()) {
         return errors;
     }
     let path = path.child("affinity.nodeAffinity");
@@ -152,93 +145,14 @@ fn gated_changes(mut spec: Edit<'_, PodSpec<'static>>, old: PodSpec<'_>, path: &
     errors
 }
 
-/// Validates an update of a pod's `status` subresource.
-pub(in super::super) fn status(new: &Value, old: &Value) -> ErrorList {
-    let (new, old, path) = (Pod::new(new), Pod::new(old), FieldPath::new("status"));
-    let mut errors = fixed_annotations(new, old);
-    let status = new.status();
-    for (condition, path) in items(status.conditions(), &FieldPath::new("metadata.conditions")) {
-        errors.extend(check::qualified_name(condition.type_(), &path.child("Type")));
-    }
-    let nominated = status.nominated_node_name();
-    if !nominated.is_empty() && nominated != old.status().nominated_node_name() {
-        errors.extend(check::subdomain(nominated, &path.child("nominatedNodeName")));
-    }
-    for list in [
-        PodStatus::CONTAINER_STATUSES,
-        PodStatus::INIT_CONTAINER_STATUSES,
-        PodStatus::EPHEMERAL_CONTAINER_STATUSES,
-    ] {
-        errors.extend(state_transitions(status, old, list, &path.child(list)));
-    }
-    let pod_ips: Vec<&str> = status.pod_ips().iter().map(|item| item.ip()).collect();
-    errors.extend(addresses(&pod_ips, &path.child("podIPs")));
-    let host_ips: Vec<&str> = status.host_ips().iter().map(|item| item.ip()).collect();
-    if let Some(&first) = host_ips.first().filter(|first| **first != status.host_ip()) {
-        let path = path.child("hostIPs[0].ip");
-        errors.push(FieldError::invalid(&path, first, "must be equal to `hostIP`"));
-    }
-    errors.extend(addresses(&host_ips, &path.child("hostIPs")));
-    errors
-}
-
-/// Checks that a terminated container stays terminated unless its restart policy allows a restart.
-fn state_transitions(new: PodStatus, old: Pod, list: Field<PodStatus>, path: &FieldPath) -> ErrorList {
-    let mut errors = ErrorList::new();
-    let now: List<ContainerStatus> = new.get_as(list);
-    let ended = |status: ContainerStatus| status.state().terminated().is_set();
-    let is_ephemeral = list == PodStatus::EPHEMERAL_CONTAINER_STATUSES;
-    for (before, path) in items(old.status().get_as(list), path) {
-        if ended(before)
-            && (is_ephemeral || !may_restart(old.spec(), before))
-            && now.iter().any(|now| now.name() == before.name() && !ended(now))
-        {
-            let why = "may not be transitioned to non-terminated state";
-            errors.push(FieldError::forbidden(&path.child("state"), why));
-        }
-    }
-    errors
-}
-
-fn may_restart(spec: PodSpec<'_>, status: ContainerStatus<'_>) -> bool {
-    let all = || spec.containers().iter().chain(spec.init_containers());
-    // A `RestartAllContainers` rule of any container can restart this one too.
-    let mut rules = all().flat_map(Container::restart_policy_rules);
-    let restarts_all = rules.any(|rule| rule.action() == "RestartAllContainers");
-    let own = all().find(|container| container.name() == status.name());
-    let own = own.unwrap_or_default();
-    let policy = own.restart_policy().unwrap_or(spec.restart_policy());
-    restarts_all
-        || !own.restart_policy_rules().is_empty()
-        || policy == "Always"
-        || (policy == "OnFailure" && status.state().terminated().exit_code() != 0)
-}
-
-fn addresses(addresses: &[&str], path: &FieldPath) -> ErrorList {
-    let mut errors = ErrorList::new();
-    let mut seen = BTreeSet::new();
-    for (i, address) in addresses.iter().enumerate() {
-        errors.extend(check::ip(address, &path.index(i)));
-        if !seen.insert(address) {
-            errors.push(FieldError::duplicate(&path.index(i), json!({"ip": address})));
-        }
-    }
-    let ipv6 = addresses.iter().filter(|address| address.contains(':')).count();
-    if addresses.len() > 2 || (addresses.len() == 2 && ipv6 != 1) {
-        let why = "may specify no more than one IP for each IP family";
-        errors.push(FieldError::invalid(path, addresses, why));
-    }
-    errors
-}
-
 /// Validates an update of the `ephemeralcontainers` subresource, which may only add containers.
 pub(in super::super) fn ephemeral_containers(new: &Value, old: &Value) -> ErrorList {
     let (new, old) = (Pod::new(new), Pod::new(old));
     if old.metadata().annotations().contains_key(MIRROR) {
         let why = "static pods do not support ephemeral containers";
-        return vec![FieldError::forbidden(&FieldPath::default(), why)];
+        return vec![super::whole_pod(why)];
     }
-    let mut errors = any(new);
+    let mut errors = ErrorList::new();
     let path = FieldPath::new("spec.ephemeralContainers");
     let now = new.spec().ephemeral_containers();
     for before in old.spec().ephemeral_containers() {
@@ -254,86 +168,4 @@ pub(in super::super) fn ephemeral_containers(new: &Value, old: &Value) -> ErrorL
         errors.push(FieldError::forbidden(&path, why));
     }
     errors
-}
-
-/// Validates an update of the `resize` subresource, which may only change CPU and memory.
-pub(in super::super) fn resize(new: &Value, old: &Value) -> ErrorList {
-    let changes_class = qos_class(new) != qos_class(old);
-    let (new, old, path) = (Pod::new(new), Pod::new(old), FieldPath::new("spec"));
-    let rejection = |why| vec![FieldError::forbidden(&FieldPath::default(), why)];
-    if old.metadata().annotations().contains_key(MIRROR) {
-        return rejection("static pods cannot be resized");
-    }
-    if old.spec().os().name() == "windows" {
-        return rejection("windows pods cannot be resized");
-    }
-    let mut errors = any(new);
-    if changes_class {
-        let why = "Pod QOS Class may not change as a result of resizing";
-        errors.push(FieldError::invalid(&path, new.status().qos_class(), why));
-    }
-    let (new, old) = (new.spec(), old.spec());
-    if old.resources().is_set() && !new.resources().is_set() {
-        let why = "pod-level resources cannot be removed";
-        errors.push(FieldError::forbidden(&path.child("resources"), why));
-        return errors;
-    }
-    let what = "pod-level resource";
-    errors.extend(removed(new.resources(), old.resources(), &path, what));
-    if changes_others(new.resources(), old.resources()) {
-        let why = "only cpu and memory resources are mutable at pod-level";
-        errors.push(FieldError::forbidden(&path, why));
-    }
-    let init_path = path.child("initContainers");
-    for ((now, path), before) in items(new.init_containers(), &init_path).zip(old.init_containers()) {
-        errors.extend(removed(now.resources(), before.resources(), &path, "resource"));
-        if changes_others(now.resources(), before.resources()) {
-            let why = "only cpu and memory resources for init or sidecar containers are mutable";
-            errors.push(FieldError::forbidden(&path, why));
-        }
-        let mut policies = now.resize_policy().iter();
-        let restarts = policies.any(|policy| policy.restart_policy() == "RestartContainer");
-        if restarts && !before.is_sidecar() && !tree::same(now.raw(), before.raw()) {
-            let why =
-                "non-sidecar init containers with a resize policy of RestartContainer cannot be resized";
-            errors.push(FieldError::forbidden(&path, why));
-        }
-    }
-    for ((now, at), before) in items(new.containers(), &path.child("containers")).zip(old.containers()) {
-        errors.extend(removed(now.resources(), before.resources(), &at, "resource"));
-        if changes_others(now.resources(), before.resources()) {
-            let why = "only cpu and memory resources are mutable";
-            errors.push(FieldError::forbidden(&path, why));
-        }
-    }
-    errors
-}
-
-/// Reports requests and limits that a resize removed from the pod or container at `path`. `what` starts the message.
-fn removed(
-    now: ResourceRequirements,
-    before: ResourceRequirements,
-    path: &FieldPath,
-    what: &str,
-) -> ErrorList {
-    let mut errors = ErrorList::new();
-    for (side, now, before) in [
-        ("requests", now.requests(), before.requests()),
-        ("limits", now.limits(), before.limits()),
-    ] {
-        if before.keys().any(|name| now.get(name).is_none_or(Value::is_null)) {
-            let why = format!("{what} {side} cannot be removed");
-            errors.push(FieldError::forbidden(&path.child("resources").child(side), why));
-        }
-    }
-    errors
-}
-
-/// Whether `now` and `before` differ in their claims, or in any resource other than CPU and memory.
-fn changes_others<'a>(now: ResourceRequirements<'a>, before: ResourceRequirements<'a>) -> bool {
-    let is_other = |&(name, _): &(&str, &Value)| !matches!(name, "cpu" | "memory");
-    let others = |amounts: Map<'a, &'a Value>| amounts.iter().filter(is_other);
-    others(now.requests()).ne(others(before.requests()))
-        || others(now.limits()).ne(others(before.limits()))
-        || now.claims().as_slice() != before.claims().as_slice()
 }

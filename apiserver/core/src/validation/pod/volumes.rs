@@ -6,7 +6,6 @@ use kubeview::core_v1::{
     self as v1, ClusterTrustBundleProjection as Bundle, DownwardAPIVolumeFile, KeyToPath, PodSpec,
     ServiceAccountTokenProjection as Token, Volume, VolumeProjection,
 };
-use kubeview::meta_v1::ObjectMeta;
 use kubeview::{Field, List, View};
 use quantity::Quantity;
 use serde_json::Value;
@@ -15,9 +14,10 @@ use super::super::{check, storage};
 use super::containers::PULL_POLICIES;
 use super::environment::{field_reference, resource_reference};
 use super::mounts::Volumes;
+use super::remote_volumes as remote;
 use crate::field_error::{ErrorList, FieldError, FieldPath};
+use crate::names;
 use crate::validation::check::{items, tree_of};
-use crate::{names, tree};
 
 /// Validates the volume source at a path.
 type Check = fn(&Value, &FieldPath) -> ErrorList;
@@ -27,42 +27,36 @@ const SOURCES: [(Field<Volume>, Check); 30] = [
     (Volume::EMPTY_DIR, empty_dir),
     (Volume::HOST_PATH, host_path),
     (Volume::GIT_REPO, git_repo),
-    (Volume::GCE_PERSISTENT_DISK, |source, path| {
-        required(source, &[v1::GCEPersistentDiskVolumeSource::PD_NAME], path)
-    }),
-    (Volume::AWS_ELASTIC_BLOCK_STORE, volume_id),
+    (Volume::GCE_PERSISTENT_DISK, remote::gce_disk),
+    (Volume::AWS_ELASTIC_BLOCK_STORE, remote::aws_disk),
     (Volume::SECRET, secret),
-    (Volume::NFS, nfs),
-    (Volume::ISCSI, iscsi),
-    (Volume::GLUSTERFS, glusterfs),
-    (Volume::FLOCKER, |_, _| ErrorList::new()),
+    (Volume::NFS, remote::nfs),
+    (Volume::ISCSI, remote::iscsi),
+    (Volume::GLUSTERFS, remote::glusterfs),
+    (Volume::FLOCKER, remote::flocker),
     (Volume::PERSISTENT_VOLUME_CLAIM, |source, path| {
         required(source, &[v1::PersistentVolumeClaimVolumeSource::CLAIM_NAME], path)
     }),
-    (Volume::RBD, rbd),
-    (Volume::CINDER, volume_id),
-    (Volume::CEPHFS, monitors),
-    (Volume::QUOBYTE, quobyte),
+    (Volume::RBD, remote::rbd),
+    (Volume::CINDER, remote::cinder),
+    (Volume::CEPHFS, remote::monitors),
+    (Volume::QUOBYTE, remote::quobyte),
     (Volume::DOWNWARD_API, downward),
-    (Volume::FC, |_, _| ErrorList::new()),
-    (Volume::FLEX_VOLUME, |source, path| {
-        required(source, &[v1::FlexVolumeSource::DRIVER], path)
-    }),
+    (Volume::FC, remote::fibre_channel),
+    (Volume::FLEX_VOLUME, remote::flex),
     (Volume::CONFIG_MAP, config_map),
-    (Volume::AZURE_FILE, azure_file),
+    (Volume::AZURE_FILE, remote::azure_file),
     (Volume::VSPHERE_VOLUME, |source, path| {
         required(source, &[v1::VsphereVirtualDiskVolumeSource::VOLUME_PATH], path)
     }),
     (Volume::PHOTON_PERSISTENT_DISK, |source, path| {
         required(source, &[v1::PhotonPersistentDiskVolumeSource::PD_ID], path)
     }),
-    (Volume::PORTWORX_VOLUME, volume_id),
-    (Volume::AZURE_DISK, azure_disk),
-    (Volume::STORAGEOS, |source, path| {
-        required(source, &[v1::StorageOSVolumeSource::VOLUME_NAME], path)
-    }),
+    (Volume::PORTWORX_VOLUME, remote::volume_id),
+    (Volume::AZURE_DISK, remote::azure_disk),
+    (Volume::STORAGEOS, remote::storage_os),
     (Volume::PROJECTED, projected),
-    (Volume::SCALE_IO, scale_io),
+    (Volume::SCALE_IO, remote::scale_io),
     (Volume::CSI, csi),
     (Volume::EPHEMERAL, ephemeral),
     (Volume::IMAGE, image),
@@ -107,7 +101,12 @@ fn source(volume: Volume<'_>, pod: Option<&str>, path: &FieldPath) -> ErrorList 
     let mut errors = ErrorList::new();
     let mut sources = SOURCES.into_iter().filter(|&(kind, _)| volume.has(kind));
     if let Some((kind, validate)) = sources.next() {
-        let (source, path) = (volume.get_as(kind), path.child(kind));
+        let source = volume.get_as(kind);
+        let path = path.child(if kind == Volume::GCE_PERSISTENT_DISK {
+            "persistentDisk"
+        } else {
+            kind.name()
+        });
         if kind == Volume::IMAGE && pod.is_some() {
             errors.extend(required(source, &[v1::ImageVolumeSource::REFERENCE], &path));
         }
@@ -117,7 +116,19 @@ fn source(volume: Volume<'_>, pod: Option<&str>, path: &FieldPath) -> ErrorList 
     }
     for (kind, _) in sources {
         let why = "may not specify more than 1 volume type";
-        errors.push(FieldError::forbidden(&path.child(kind), why));
+        // Upstream spells two of these paths differently.
+        let shown = match kind.name() {
+            "cephfs" => "cephFS",
+            "downwardAPI" => "downwarAPI",
+            name => name,
+        };
+        errors.push(FieldError::forbidden(&path.child(shown), why));
+    }
+    let iscsi = volume.iscsi();
+    if iscsi.initiator_name().is_some() && volume.name().len() + iscsi.target_portal().len() >= 64 {
+        let why = "Total length of <volume name>:<iscsi.targetPortal> must be under 64 characters if \
+                   iscsi.initiatorName is specified.";
+        errors.push(FieldError::invalid(&path.child("name"), volume.name(), why));
     }
     if let Some(claim) = created_claim(volume, pod).filter(|_| !volume.name().is_empty()) {
         for why in names::dns1123_subdomain(&claim, false) {
@@ -141,41 +152,12 @@ pub(in super::super) fn plain_source(kind: &str, source: &Value, path: &FieldPat
 }
 
 /// Checks that `fields` of a volume source are non-empty strings.
-fn required<'a, V: View<'a>>(source: &'a Value, fields: &[Field<V>], path: &FieldPath) -> ErrorList {
+pub(super) fn required<'a, V: View<'a>>(
+    source: &'a Value,
+    fields: &[Field<V>],
+    path: &FieldPath,
+) -> ErrorList {
     check::all_required(V::new(source), fields, path)
-}
-
-fn volume_id(source: &Value, path: &FieldPath) -> ErrorList {
-    required(source, &[v1::CinderVolumeSource::VOLUME_ID], path)
-}
-
-fn glusterfs(source: &Value, path: &FieldPath) -> ErrorList {
-    use v1::GlusterfsVolumeSource as Source;
-    required(source, &[Source::ENDPOINTS, Source::PATH], path)
-}
-
-fn quobyte(source: &Value, path: &FieldPath) -> ErrorList {
-    use v1::QuobyteVolumeSource as Source;
-    required(source, &[Source::REGISTRY, Source::VOLUME], path)
-}
-
-fn azure_file(source: &Value, path: &FieldPath) -> ErrorList {
-    use v1::AzureFileVolumeSource as Source;
-    required(source, &[Source::SECRET_NAME, Source::SHARE_NAME], path)
-}
-
-fn azure_disk(source: &Value, path: &FieldPath) -> ErrorList {
-    use v1::AzureDiskVolumeSource as Source;
-    required(source, &[Source::DISK_NAME, Source::DISK_URI], path)
-}
-
-fn scale_io(source: &Value, path: &FieldPath) -> ErrorList {
-    use v1::ScaleIOVolumeSource as Source;
-    required(
-        source,
-        &[Source::GATEWAY, Source::SYSTEM, Source::VOLUME_NAME],
-        path,
-    )
 }
 
 fn empty_dir(source: &Value, path: &FieldPath) -> ErrorList {
@@ -192,41 +174,20 @@ fn git_repo(source: &Value, path: &FieldPath) -> ErrorList {
     errors
 }
 
-fn nfs(source: &Value, path: &FieldPath) -> ErrorList {
-    use v1::NFSVolumeSource as Source;
-    let mut errors = required(source, &[Source::SERVER, Source::PATH], path);
-    let file = Source::new(source).path();
-    if !file.starts_with('/') {
-        let why = "must be an absolute path";
-        errors.push(FieldError::invalid(&path.child("path"), file, why));
-    }
-    errors
-}
-
-fn iscsi(source: &Value, path: &FieldPath) -> ErrorList {
-    use v1::ISCSIVolumeSource as Source;
-    let mut errors = required(source, &[Source::TARGET_PORTAL, Source::IQN], path);
-    let lun = Source::new(source).lun();
-    if !(0..=255).contains(&lun) {
-        let why = "must be between 0 and 255, inclusive";
-        errors.push(FieldError::invalid(&path.child("lun"), lun, why));
-    }
-    errors
-}
-
-fn rbd(source: &Value, path: &FieldPath) -> ErrorList {
-    let mut errors = required(source, &[v1::RBDVolumeSource::IMAGE], path);
-    errors.extend(monitors(source, path));
-    errors
-}
-
-fn monitors(source: &Value, path: &FieldPath) -> ErrorList {
-    let is_missing = v1::CephFSVolumeSource::new(source).monitors().is_empty();
-    Vec::from_iter(is_missing.then(|| FieldError::required(&path.child("monitors"), "")))
-}
-
 fn csi(source: &Value, path: &FieldPath) -> ErrorList {
-    storage::driver_name(v1::CSIVolumeSource::new(source).driver(), &path.child("driver"))
+    let source = v1::CSIVolumeSource::new(source);
+    let mut errors = storage::driver_name(source.driver(), &path.child("driver"));
+    match source
+        .node_publish_secret_ref()
+        .present()
+        .map(|secret| secret.name())
+    {
+        Some("") => errors.push(FieldError::required(&path.child("nodePublishSecretRef.name"), "")),
+        // As in upstream, this path lacks `nodePublishSecretRef`.
+        Some(name) => errors.extend(check::subdomain(name, &path.child("name"))),
+        None => {}
+    }
+    errors
 }
 
 fn image(source: &Value, path: &FieldPath) -> ErrorList {
@@ -422,14 +383,7 @@ fn ephemeral(source: &Value, path: &FieldPath) -> ErrorList {
     if !template.is_set() {
         return vec![FieldError::required(&path, "")];
     }
-    let mut errors = super::template_metadata(template.metadata(), &path.child("metadata"));
-    let allowed = [ObjectMeta::LABELS.name(), ObjectMeta::ANNOTATIONS.name()];
-    for (field, value) in tree_of(template.metadata()).as_object().into_iter().flatten() {
-        if !allowed.contains(&field.as_str()) && !tree::is_empty(value) && value != "" {
-            let path = path.child("metadata").child(field);
-            errors.push(FieldError::forbidden(&path, "cannot be set"));
-        }
-    }
+    let mut errors = check::template_metadata(template.metadata(), &path.child("metadata"));
     errors.extend(storage::claim_spec(tree_of(template.spec()), &path.child("spec")));
     errors
 }

@@ -8,10 +8,13 @@ use kubeview::core_v1::{
 use kubeview::{Field, List, View};
 
 use super::super::pod::fields::all_containers;
-use super::super::pod::{APP_ARMOR, CONTAINER_SECCOMP, SECCOMP};
+use super::super::pod::{CONTAINER_SECCOMP, SECCOMP};
 use super::{deprecated_label, deprecated_labels_in_term, fractional, fractional_storage};
 use crate::field_error::FieldPath;
-use crate::validation::check::{items, tree_of};
+use crate::names;
+use crate::pod::app_armor;
+use crate::tree;
+use crate::validation::check::{ip_warning, items};
 
 /// Volume paths and ports are compared pairwise. To bound the work, each is compared with at most this many others.
 const MAX_COMPARED: usize = 100;
@@ -55,13 +58,21 @@ pub(super) fn for_pod(pod: PodTemplateSpec<'_>, at: &FieldPath) -> Vec<String> {
     };
     let path = &at.child("spec");
     let mut warnings = placement(spec, path);
-    warnings.extend(annotations(pod, &at.child("metadata.annotations")));
+    let is_pod = *at == FieldPath::default();
+    warnings.extend(annotations(pod, is_pod, &at.child("metadata.annotations")));
     warnings.extend(volumes(spec, path));
     let mut seen = BTreeSet::new();
     for (alias, path) in items(spec.host_aliases(), &path.child("hostAliases")) {
         if !seen.insert(alias.ip()) {
             warnings.push(format!("{path}.ip: duplicate ip {:?}", alias.ip()));
         }
+        warnings.extend(ip_warning(alias.ip(), || path.child("ip")));
+    }
+    for (server, path) in items(
+        spec.dns_config().nameservers(),
+        &path.child("dnsConfig.nameservers"),
+    ) {
+        warnings.extend(ip_warning(server, || path.clone()));
     }
     seen.clear();
     for (secret, path) in items(spec.image_pull_secrets(), &path.child("imagePullSecrets")) {
@@ -112,6 +123,15 @@ fn placement(spec: PodSpec<'_>, path: &FieldPath) -> Vec<String> {
     for (term, path) in items(preferred, &at.child(PREFERRED)) {
         let path = path.child("preference");
         warnings.extend(deprecated_labels_in_term(term.preference(), &path));
+        for (expression, path) in items(
+            term.preference().match_expressions(),
+            &path.child("matchExpressions"),
+        ) {
+            for (value, path) in items(expression.values(), &path.child("values")) {
+                let reasons = names::label_value(value).into_iter();
+                warnings.extend(reasons.map(|why| format!("{path}: {value} is invalid, {why}")));
+            }
+        }
     }
     let constraints = spec.topology_spread_constraints();
     for (constraint, path) in items(constraints, &path.child("topologySpreadConstraints")) {
@@ -140,7 +160,7 @@ fn placement(spec: PodSpec<'_>, path: &FieldPath) -> Vec<String> {
     warnings
 }
 
-fn annotations(pod: PodTemplateSpec<'_>, path: &FieldPath) -> Vec<String> {
+fn annotations(pod: PodTemplateSpec<'_>, is_pod: bool, path: &FieldPath) -> Vec<String> {
     let has = |key: &str| pod.metadata().annotations().contains_key(key);
     let mut warnings = Vec::new();
     let mut warn = |key: &str, why: &str| warnings.push(format!("{}: {why}", path.key(key)));
@@ -160,8 +180,16 @@ fn annotations(pod: PodTemplateSpec<'_>, path: &FieldPath) -> Vec<String> {
         if has(&key) && !context.seccomp_profile().is_set() {
             warn(&key, why);
         }
-        let key = format!("{APP_ARMOR}{name}");
-        if has(&key) && !context.app_armor_profile().is_set() && !pod_context.app_armor_profile().is_set() {
+        let key = format!("{}{name}", app_armor::ANNOTATION);
+        // By now, a pod's annotation has been copied to the container's field, unless the pod has the same profile.
+        let profile = pod
+            .metadata()
+            .annotations()
+            .get(&key)
+            .and_then(app_armor::profile);
+        let was_copied = is_pod && profile.is_some() && profile.as_ref() == context.app_armor_profile().raw();
+        let is_ignored = is_pod && pod.spec().os().name() == "windows";
+        if !is_ignored && (was_copied || app_armor::deciding_annotation(pod, container).is_some()) {
             let why = "deprecated since v1.30; use the \"appArmorProfile\" field instead";
             warn(&key, why);
         }
@@ -174,12 +202,18 @@ fn volumes(spec: PodSpec<'_>, path: &FieldPath) -> Vec<String> {
     for (volume, path) in items(spec.volumes(), &path.child("volumes")) {
         warnings.extend(deprecated_sources(volume, &path));
         if volume.git_repo().is_set() {
-            let why = "deprecated in v1.11, and disabled by default in v1.33+";
+            let why = "deprecated in v1.11";
             warnings.push(format!("{path}.gitRepo: {why}"));
         }
         if let Some(claim) = volume.ephemeral().volume_claim_template().spec().present() {
             let path = path.child("ephemeral.volumeClaimTemplate.spec");
             warnings.extend(fractional_storage(claim, &path));
+        }
+        if volume.projected().sources().as_slice().iter().any(tree::is_empty) {
+            warnings.push(format!(
+                "volume {:?} (Projected) has no sources provided",
+                volume.name()
+            ));
         }
         warnings.extend(overlapping_paths(volume));
     }
@@ -188,8 +222,14 @@ fn volumes(spec: PodSpec<'_>, path: &FieldPath) -> Vec<String> {
 
 /// Warns about deprecated plugins in a pod's volume, or in the spec of a PersistentVolume.
 pub(super) fn deprecated_sources(volume: Volume<'_>, path: &FieldPath) -> Vec<String> {
-    let warn =
-        |(kind, since, until)| format!("{path}.{kind}: deprecated in {since}, non-functional in {until}+");
+    let warn = |(kind, since, until): (Field<Volume>, &str, &str)| {
+        let kind = if kind == Volume::STORAGEOS {
+            "storageOS"
+        } else {
+            kind.name()
+        };
+        format!("{path}.{kind}: deprecated in {since}, non-functional in {until}+")
+    };
     let used = DEPRECATED_VOLUMES
         .into_iter()
         .filter(|&(kind, ..)| volume.has(kind));
@@ -277,7 +317,10 @@ fn ports(spec: PodSpec<'_>, path: &FieldPath) -> Vec<String> {
     for (container, path) in all_containers(spec, path) {
         for (port, path) in items(container.ports(), &path.child("ports")) {
             if !port.host_ip().is_empty() && port.host_port() == 0 {
-                warnings.push(format!("{path}: hostIP set without hostPort: {}", tree_of(port)));
+                warnings.push(format!(
+                    "{path}: hostIP set without hostPort: {{Name:{} HostPort:0 ContainerPort:{} Protocol:{} HostIP:{}}}",
+                    port.name(), port.container_port(), port.protocol(), port.host_ip()
+                ));
             }
             for (other, other_path) in seen.iter().take(MAX_COMPARED) {
                 if warnings.len() >= MAX_PAIRS {
