@@ -1,7 +1,10 @@
 //! The strategies of the built-in resources, defined by per-resource flags and hooks.
 
+mod extensions;
 mod hooks;
+mod infrastructure;
 mod service;
+mod workloads;
 
 use std::sync::Arc;
 
@@ -10,16 +13,19 @@ use kubeview::meta_v1::ObjectMeta;
 use kubeview::{Object, View};
 use serde_json::Value;
 
-use crate::custom::conditions::{begin_deletion, remember_storage_version};
+use self::hooks::Hooks;
+use crate::area::Area;
+use crate::custom::conditions::begin_deletion;
 use crate::field_error::ErrorList;
 use crate::strategy::{DefaultPropagation, DeleteStyle, Strategy, count_generation, first_generation};
-use crate::{defaults, names, tree, validation, zero_values};
+use crate::{defaults, tree, validation, zero_values};
 
 /// The properties of a built-in resource.
 #[derive(Clone)]
 struct BuiltIn {
     group: String,
     plural: String,
+    hooks: &'static dyn Hooks,
     /// The schema of the first served version. Kinds that have a `metadata.generation` have only one version.
     schema: Option<ObjectRef<'static>>,
     /// Whether only the status subresource may write `status`. It is then cleared on create and preserved on update.
@@ -30,12 +36,18 @@ struct BuiltIn {
 
 /// The strategy of a built-in resource.
 pub fn built_in(group: &str, plural: &str) -> Arc<dyn Strategy> {
+    let hooks: &'static dyn Hooks = match Area::of(group, plural) {
+        Area::Workloads => &workloads::Workloads,
+        Area::Extensions => &extensions::Extensions,
+        Area::Infrastructure => &infrastructure::Infrastructure,
+    };
     Arc::new(BuiltIn {
+        hooks,
         group: group.to_owned(),
         plural: plural.to_owned(),
         schema: schema(group, plural),
-        status: has_status(group, plural),
-        generation: counts_generation(group, plural),
+        status: hooks.has_status((group, plural)),
+        generation: hooks.counts_generation((group, plural)),
     })
 }
 
@@ -48,56 +60,6 @@ fn schema(group: &str, plural: &str) -> Option<ObjectRef<'static>> {
     let (_, version, resource) =
         resources.find(|(known, _, found)| *known == group && found.name == plural)?;
     kubeschema::schema_for(group, version, &resource.kind)?.object()
-}
-
-/// Whether `status` is cleared on create. This is false for Nodes, because node agents register them with a status. An
-/// update of a Node still preserves its status.
-fn has_status(group: &str, plural: &str) -> bool {
-    matches!(
-        (group, plural),
-        (
-            "",
-            "namespaces" | "persistentvolumeclaims" | "persistentvolumes" | "pods" | "replicationcontrollers"
-        ) | ("", "resourcequotas" | "services")
-            | (
-                "apps",
-                "daemonsets" | "deployments" | "replicasets" | "statefulsets"
-            )
-            | ("autoscaling", "horizontalpodautoscalers")
-            | ("batch", "cronjobs" | "jobs")
-            | ("policy", "poddisruptionbudgets")
-            | ("networking.k8s.io", "ingresses" | "servicecidrs")
-            | ("certificates.k8s.io", "certificatesigningrequests")
-            | CRDS
-            | ("apiregistration.k8s.io", "apiservices")
-            | ("flowcontrol.apiserver.k8s.io", _)
-            | (ADMISSION, "validatingadmissionpolicies")
-            | ("storage.k8s.io", "volumeattachments")
-            | ("resource.k8s.io", "resourceclaims")
-    )
-}
-
-fn counts_generation(group: &str, plural: &str) -> bool {
-    matches!(
-        (group, plural),
-        ("", "pods" | "podtemplates" | "replicationcontrollers")
-            | (ADMISSION, _)
-            | (
-                "apps",
-                "daemonsets" | "deployments" | "replicasets" | "statefulsets"
-            )
-            | ("batch", "cronjobs" | "jobs")
-            | ("policy", "poddisruptionbudgets")
-            | (
-                "networking.k8s.io",
-                "ingresses" | "networkpolicies" | "ingressclasses"
-            )
-            | ("discovery.k8s.io", "endpointslices")
-            | ("storage.k8s.io", "csidrivers")
-            | CRDS
-            | ("flowcontrol.apiserver.k8s.io", _)
-            | ("resource.k8s.io", "resourceslices" | "deviceclasses")
-    )
 }
 
 impl BuiltIn {
@@ -137,24 +99,18 @@ impl Strategy for BuiltIn {
         if (self.generation && self.plural != "csidrivers") || self.plural == "priorityclasses" {
             first_generation(object);
         }
-        hooks::prepare_create(self.key(), object);
+        self.hooks.prepare_create(self.key(), object);
         zero_values::add_structs(object);
-        if self.key() == CRDS {
-            remember_storage_version(object);
-        }
     }
 
     fn prepare_for_update(&self, new: &mut Value, old: &Value) {
         if self.status || self.plural == "nodes" {
             tree::restore(new, old, &["status"]);
         }
-        hooks::prepare_update(self.key(), new, old);
+        self.hooks.prepare_update(self.key(), new, old);
         if self.generation {
             let changed = self.spec_changed(new, old);
             count_generation(new, old, changed);
-        }
-        if self.key() == CRDS {
-            remember_storage_version(new);
         }
     }
 
@@ -165,7 +121,12 @@ impl Strategy for BuiltIn {
     }
 
     fn prepare_for_subresource_update(&self, subresource: &str, new: &mut Value, old: &Value) {
-        hooks::prepare_subresource(self.key(), subresource, new, old);
+        self.hooks.prepare_subresource(self.key(), subresource, new, old);
+        for field in self.hooks.kept_metadata(self.key(), subresource) {
+            Object::edit(new)
+                .metadata()
+                .copy_from(Object::new(old).metadata(), *field);
+        }
         if self.generation {
             // Binding a pod sets `spec.nodeName`, but doesn't increment its generation.
             let changed = !matches!(subresource, "status" | "binding") && self.spec_changed(new, old);
@@ -175,7 +136,7 @@ impl Strategy for BuiltIn {
 
     fn set_timestamps(&self, new: &mut Value, old: Option<&Value>, now: &str) {
         match self.key() {
-            ("", "persistentvolumes") => hooks::set_phase_transition_time(new, old, now),
+            ("", "persistentvolumes") => infrastructure::set_phase_transition_time(new, old, now),
             ("resource.k8s.io", "resourceslices") => defaults::set_taint_times(new, now),
             _ => {}
         }
@@ -198,13 +159,7 @@ impl Strategy for BuiltIn {
     }
 
     fn validate_name(&self, name: &str, prefix: bool) -> Vec<String> {
-        match self.key() {
-            // A StatefulSet's name must be a DNS label, because it is the prefix of its pods' host names.
-            ("", "namespaces" | "services") | ("apps", "statefulsets") => names::dns1123_label(name, prefix),
-            ("networking.k8s.io", "ipaddresses") => names::ip(name),
-            ("apiregistration.k8s.io", "apiservices") | (RBAC, _) => names::path_segment(name, prefix),
-            _ => names::dns1123_subdomain(name, prefix),
-        }
+        self.hooks.validate_name(self.key(), name, prefix)
     }
 
     fn allow_create_on_update(&self) -> bool {

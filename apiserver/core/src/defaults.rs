@@ -5,6 +5,7 @@
 mod batch;
 mod devices;
 mod extension;
+mod flow_control;
 mod networking;
 mod pod;
 mod service;
@@ -14,8 +15,8 @@ mod workload;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use kubeview::core_v1::{
-    LimitRange, LimitRangeItem, Namespace, Node, NodeStatus, PersistentVolumeClaim, PodTemplate,
-    ResourceQuota, ResourceQuotaSpec, ResourceQuotaStatus, Secret,
+    LimitRange, LimitRangeItem, Namespace, Node, NodeStatus, PersistentVolumeClaim, ResourceQuota,
+    ResourceQuotaSpec, ResourceQuotaStatus, Secret,
 };
 use kubeview::meta_v1::ObjectMeta;
 use kubeview::rbac_v1::{RoleBinding, RoleRef, Subject};
@@ -25,6 +26,7 @@ use kubeview::{Edit, Field, Map, Object, View};
 use quantity::Quantity;
 use serde_json::Value;
 
+use crate::area::Area;
 use crate::{GroupVersionKind, zero_values};
 
 pub(crate) use devices::set_taint_times;
@@ -49,10 +51,16 @@ pub fn complete(object: &mut Value) -> bool {
 
 /// Fills in the defaults of a built-in resource, and the structs that always exist.
 pub fn apply(group: &str, plural: &str, object: &mut Value) {
+    match Area::of(group, plural) {
+        Area::Workloads => workload::apply(group, plural, object),
+        Area::Extensions => extension::apply(group, plural, object),
+        Area::Infrastructure => infrastructure(group, plural, object),
+    }
+    zero_values::add_structs(object);
+}
+
+fn infrastructure(group: &str, plural: &str, object: &mut Value) {
     match (group, plural) {
-        ("", "pods") => pod::pod(object),
-        ("", "podtemplates") => pod::template(PodTemplate::edit(object).template()),
-        ("", "replicationcontrollers") => workload::replication_controller(object),
         ("", "services") => service::service(object),
         ("", "endpoints") => service::endpoints(object),
         ("", "secrets") => secret(object),
@@ -62,13 +70,6 @@ pub fn apply(group: &str, plural: &str, object: &mut Value) {
         ("", "persistentvolumeclaims") => storage::claim(&mut PersistentVolumeClaim::edit(object)),
         ("", "limitranges") => limit_range(object),
         ("", "resourcequotas") => resource_quota(object),
-        ("apps", "deployments") => workload::deployment(object),
-        ("apps", "replicasets") => workload::replica_set(object),
-        ("apps", "statefulsets") => workload::stateful_set(object),
-        ("apps", "daemonsets") => workload::daemon_set(object),
-        ("batch", "jobs") => batch::job(object),
-        ("batch", "cronjobs") => batch::cron_job(object),
-        ("autoscaling", "horizontalpodautoscalers") => workload::autoscaler(object),
         ("discovery.k8s.io", "endpointslices") => service::endpoint_slice(object),
         ("networking.k8s.io", "networkpolicies") => networking::network_policy(object),
         ("networking.k8s.io", "ingressclasses") => networking::ingress_class(object),
@@ -82,14 +83,12 @@ pub fn apply(group: &str, plural: &str, object: &mut Value) {
         }
         ("storage.k8s.io", "storageclasses") => storage::class(object),
         ("storage.k8s.io", "csidrivers") => storage::csi_driver(object),
-        ("admissionregistration.k8s.io", _) => extension::admission(plural, object),
-        ("apiextensions.k8s.io", "customresourcedefinitions") => extension::crd(object),
-        ("apiregistration.k8s.io", "apiservices") => extension::api_service(object),
-        ("flowcontrol.apiserver.k8s.io", "flowschemas") => extension::flow_schema(object),
-        ("flowcontrol.apiserver.k8s.io", "prioritylevelconfigurations") => extension::priority_level(object),
+        ("flowcontrol.apiserver.k8s.io", "flowschemas") => flow_control::flow_schema(object),
+        ("flowcontrol.apiserver.k8s.io", "prioritylevelconfigurations") => {
+            flow_control::priority_level(object)
+        }
         _ => {}
     }
-    zero_values::add_structs(object);
 }
 
 /// Rewrites the quantities in `fields` in their canonical form (`0.5` → `500m`). A field holds one quantity or a map of

@@ -7,6 +7,7 @@
 pub mod admission;
 mod admission_env;
 pub mod apply;
+mod area;
 pub mod audit;
 pub mod authorization;
 mod built_in_strategy;

@@ -1,4 +1,4 @@
-//! Defaults of webhook configurations, admission policies, CRDs, APIServices and flow control
+//! Defaults of webhook configurations, admission policies, CRDs and APIServices
 //! (`pkg/apis/admissionregistration/v1/defaults.go` and siblings, 1.36).
 
 use kubeview::admissionregistration_v1::{
@@ -10,15 +10,20 @@ use kubeview::apiextensions_v1::{
     CustomResourceDefinition, CustomResourceDefinitionNames, CustomResourceDefinitionSpec,
 };
 use kubeview::apiregistration_v1::APIService;
-use kubeview::flowcontrol_v1::{
-    ExemptPriorityLevelConfiguration, FlowSchema, FlowSchemaSpec, LimitedPriorityLevelConfiguration,
-    PriorityLevelConfiguration, QueuingConfiguration,
-};
 use kubeview::{Edit, View};
 use serde_json::{Value, json};
 
+pub(super) fn apply(group: &str, plural: &str, object: &mut Value) {
+    match (group, plural) {
+        ("admissionregistration.k8s.io", _) => admission(plural, object),
+        ("apiextensions.k8s.io", "customresourcedefinitions") => crd(object),
+        ("apiregistration.k8s.io", "apiservices") => api_service(object),
+        _ => {}
+    }
+}
+
 /// Defaults a kind of `admissionregistration.k8s.io`. The mutating and validating kinds share the fields used here.
-pub(super) fn admission(plural: &str, object: &mut Value) {
+fn admission(plural: &str, object: &mut Value) {
     match plural {
         "mutatingwebhookconfigurations" | "validatingwebhookconfigurations" => {
             for mut webhook in MutatingWebhookConfiguration::edit(object).webhooks() {
@@ -71,7 +76,7 @@ fn service_port(service: Edit<'_, ServiceReference<'static>>) {
     }
 }
 
-pub(super) fn crd(object: &mut Value) {
+fn crd(object: &mut Value) {
     let mut crd = CustomResourceDefinition::edit(object);
     let mut spec = crd.spec();
     let mut names = spec.names();
@@ -87,29 +92,6 @@ pub(super) fn crd(object: &mut Value) {
     service_port(spec.conversion().webhook().client_config().service().cast());
 }
 
-pub(super) fn api_service(object: &mut Value) {
+fn api_service(object: &mut Value) {
     service_port(APIService::edit(object).spec().service().cast());
-}
-
-pub(super) fn flow_schema(object: &mut Value) {
-    let mut schema = FlowSchema::edit(object);
-    let mut spec = schema.spec();
-    spec.set_if_zero(FlowSchemaSpec::MATCHING_PRECEDENCE, 1000);
-}
-
-pub(super) fn priority_level(object: &mut Value) {
-    let mut level = PriorityLevelConfiguration::edit(object);
-    if let Some(mut exempt) = level.spec().exempt().present() {
-        exempt.set_default(ExemptPriorityLevelConfiguration::NOMINAL_CONCURRENCY_SHARES, 0);
-        exempt.set_default(ExemptPriorityLevelConfiguration::LENDABLE_PERCENT, 0);
-    }
-    if let Some(mut limited) = level.spec().limited().present() {
-        limited.set_default(LimitedPriorityLevelConfiguration::NOMINAL_CONCURRENCY_SHARES, 30);
-        limited.set_default(LimitedPriorityLevelConfiguration::LENDABLE_PERCENT, 0);
-        if let Some(mut queuing) = limited.limit_response().queuing().present() {
-            queuing.set_if_zero(QueuingConfiguration::HAND_SIZE, 8);
-            queuing.set_if_zero(QueuingConfiguration::QUEUES, 64);
-            queuing.set_if_zero(QueuingConfiguration::QUEUE_LENGTH_LIMIT, 50);
-        }
-    }
 }

@@ -8,14 +8,32 @@ use kubeview::apps_v1::{
     StatefulSetUpdateStrategy,
 };
 use kubeview::autoscaling_v2::{HPAScalingRules, HorizontalPodAutoscaler, HorizontalPodAutoscalerSpec};
-use kubeview::core_v1::{PersistentVolumeClaim, ReplicationController, ReplicationControllerSpec};
+use kubeview::core_v1::{
+    PersistentVolumeClaim, PodTemplate, ReplicationController, ReplicationControllerSpec,
+};
 use kubeview::meta_v1::ObjectMeta;
 use kubeview::{Edit, View};
 use serde_json::{Value, json};
 
-use super::{inherited, pod, storage};
+use super::{batch, inherited, pod, storage};
 
-pub(super) fn deployment(object: &mut Value) {
+pub(super) fn apply(group: &str, plural: &str, object: &mut Value) {
+    match (group, plural) {
+        ("", "pods") => pod::pod(object),
+        ("", "podtemplates") => pod::template(PodTemplate::edit(object).template()),
+        ("", "replicationcontrollers") => replication_controller(object),
+        ("apps", "deployments") => deployment(object),
+        ("apps", "replicasets") => replica_set(object),
+        ("apps", "statefulsets") => stateful_set(object),
+        ("apps", "daemonsets") => daemon_set(object),
+        ("batch", "jobs") => batch::job(object),
+        ("batch", "cronjobs") => batch::cron_job(object),
+        ("autoscaling", "horizontalpodautoscalers") => autoscaler(object),
+        _ => {}
+    }
+}
+
+fn deployment(object: &mut Value) {
     let mut deployment = Deployment::edit(object);
     let mut spec = deployment.spec();
     pod::template(spec.template());
@@ -31,14 +49,14 @@ pub(super) fn deployment(object: &mut Value) {
     }
 }
 
-pub(super) fn replica_set(object: &mut Value) {
+fn replica_set(object: &mut Value) {
     let mut set = ReplicaSet::edit(object);
     let mut spec = set.spec();
     pod::template(spec.template());
     spec.set_default(ReplicaSetSpec::REPLICAS, 1);
 }
 
-pub(super) fn replication_controller(object: &mut Value) {
+fn replication_controller(object: &mut Value) {
     let mut controller = ReplicationController::edit(object);
     let given = controller.view();
     let labels = given.spec().template().metadata().labels();
@@ -56,7 +74,7 @@ pub(super) fn replication_controller(object: &mut Value) {
     spec.set_default(ReplicationControllerSpec::REPLICAS, 1);
 }
 
-pub(super) fn stateful_set(object: &mut Value) {
+fn stateful_set(object: &mut Value) {
     let mut set = StatefulSet::edit(object);
     let mut spec = set.spec();
     pod::template(spec.template());
@@ -81,7 +99,7 @@ pub(super) fn stateful_set(object: &mut Value) {
     }
 }
 
-pub(super) fn daemon_set(object: &mut Value) {
+fn daemon_set(object: &mut Value) {
     let mut set = DaemonSet::edit(object);
     let mut spec = set.spec();
     pod::template(spec.template());
@@ -96,7 +114,7 @@ pub(super) fn daemon_set(object: &mut Value) {
 }
 
 /// Defaults an HPA in v1 or v2. Only v2 has metrics; conversion fills in v1's `targetCPUUtilizationPercentage`.
-pub(super) fn autoscaler(object: &mut Value) {
+fn autoscaler(object: &mut Value) {
     let mut autoscaler = HorizontalPodAutoscaler::edit(object);
     let is_v1 = autoscaler.view().api_version() == "autoscaling/v1";
     let mut spec = autoscaler.spec();

@@ -1,5 +1,4 @@
-//! Validates webhook configurations and RuntimeClasses (`pkg/apis/admissionregistration/validation`,
-//! `pkg/apis/node/validation`).
+//! Validates webhook configurations (`pkg/apis/admissionregistration/validation`).
 
 use std::collections::BTreeSet;
 
@@ -7,13 +6,11 @@ use kubeview::admissionregistration_v1::{
     MutatingWebhook as Webhook, MutatingWebhookConfiguration, RuleWithOperations, ServiceReference,
     WebhookClientConfig,
 };
-use kubeview::node_v1::{RuntimeClass, Scheduling};
 use kubeview::{List, View};
 use serde_json::Value;
 
-use super::{admission_policy, check, pod};
+use super::{admission_policy, check};
 use crate::field_error::{ErrorList, FieldError, FieldPath};
-use crate::metadata;
 
 /// Validates either kind of configuration. Validating webhooks have the same fields, except `reinvocationPolicy`.
 pub(super) fn webhooks(object: &Value) -> ErrorList {
@@ -173,19 +170,5 @@ fn service(service: ServiceReference<'_>, path: &FieldPath) -> ErrorList {
             "must start with a '/'",
         ));
     }
-    errors
-}
-
-pub(super) fn runtime_class(object: &Value) -> ErrorList {
-    let class = RuntimeClass::new(object);
-    let mut errors = check::label(class.handler(), &FieldPath::new("handler"));
-    let path = FieldPath::new("overhead.podFixed");
-    for name in class.overhead().pod_fixed().keys() {
-        errors.extend(pod::container_name(name, &path.key(name)));
-    }
-    errors.extend(pod::quantities(class.overhead().pod_fixed(), &path));
-    let path = FieldPath::new("scheduling.nodeSelector");
-    let selector = class.scheduling().get_as(Scheduling::NODE_SELECTOR);
-    errors.extend(metadata::validate_labels(selector, &path));
     errors
 }

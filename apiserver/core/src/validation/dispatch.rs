@@ -1,0 +1,34 @@
+//! Selects the validation of a resource. Each [`Area`](crate::area::Area) has its own file.
+
+pub(super) mod extensions;
+pub(super) mod infrastructure;
+pub(super) mod workloads;
+
+use kubeview::{Field, Object, View};
+use serde_json::Value;
+
+use super::check;
+use crate::field_error::{ErrorList, FieldError, FieldPath};
+
+/// Checks that top-level `fields` are unchanged.
+fn immutable<'a, V: View<'a>>(new: &'a Value, old: &'a Value, fields: &[Field<V>]) -> ErrorList {
+    check::immutable(V::new(new), V::new(old), fields, &FieldPath::default())
+}
+
+/// Checks that `fields` of the spec are unchanged.
+fn immutable_in_spec<'a, V: View<'a>>(new: &'a Value, old: &'a Value, fields: &[Field<V>]) -> ErrorList {
+    let [new, old] = [new, old].map(|object| V::read(object.get("spec")));
+    check::immutable(new, old, fields, &FieldPath::new("spec"))
+}
+
+fn finalizers(object: &Value) -> ErrorList {
+    let names = Object::new(object).metadata().finalizers();
+    check::each(names, &FieldPath::new("metadata.finalizers"), finalizer)
+}
+
+/// Checks that a finalizer is a standard one or has a domain prefix (`validateKubeFinalizerName`).
+fn finalizer(name: &str, path: &FieldPath) -> Option<FieldError> {
+    let is_valid = name.contains('/') || matches!(name, "kubernetes" | "orphan" | "foregroundDeletion");
+    let why = "name is neither a standard finalizer name nor is it fully qualified";
+    (!is_valid).then(|| FieldError::invalid(path, name, why))
+}
