@@ -33,6 +33,15 @@ impl FieldPath {
         Self(format!("{}[{key}]", self.0))
     }
 
+    /// Returns the path with `[]` in place of each list index.
+    pub(crate) fn without_indexes(&self) -> String {
+        let parts = self.0.split('[').map(|part| {
+            let rest = part.trim_start_matches(|c: char| c.is_ascii_digit());
+            if rest.starts_with(']') { rest } else { part }
+        });
+        Vec::from_iter(parts).join("[")
+    }
+
     pub fn as_str(&self) -> &str {
         // Upstream prints an empty path as `<nil>`.
         if self.0.is_empty() { "<nil>" } else { &self.0 }

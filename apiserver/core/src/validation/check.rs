@@ -1,15 +1,24 @@
 //! Validation of single fields that all kinds share, with upstream's messages.
 
-use std::collections::BTreeSet;
+mod address;
+mod conditions;
 
+use std::collections::{BTreeMap, BTreeSet};
+
+use kubeview::meta_v1::ObjectMeta;
 use kubeview::{Field, List, Read, View};
 use quantity::Quantity;
 use serde_json::Value;
 
 use crate::field_error::{ErrorList, FieldError, FieldPath};
-use crate::{label_selector, names, tree};
+use crate::{label_selector, metadata, names, tree};
 
 pub(super) use crate::field_error::invalid;
+pub(crate) use address::canonical_ip;
+pub(super) use address::{
+    canonical_cidr, cidr, cidr_warnings, interface_address, ip, ip_warning, sloppy_cidr, sloppy_ip,
+};
+pub(super) use conditions::conditions;
 
 pub(super) const IMMUTABLE: &str = "field is immutable";
 pub(super) const NEGATIVE: &str = "must be greater than or equal to 0";
@@ -135,18 +144,50 @@ pub(super) fn config_map_key(value: &str, path: &FieldPath) -> ErrorList {
     invalid(path, value, names::config_map_key(value))
 }
 
-pub(super) fn ip(value: &str, path: &FieldPath) -> ErrorList {
-    invalid(path, value, names::ip(value))
+pub(super) fn label_value(value: &str, path: &FieldPath) -> ErrorList {
+    invalid(path, value, names::label_value(value))
 }
 
-/// Validates a CIDR; host bits may be set.
-pub(super) fn cidr(value: &str, path: &FieldPath) -> ErrorList {
-    if value.parse::<ipnet::IpNet>().is_ok() {
-        ErrorList::new()
-    } else {
-        let why = "must be a valid CIDR value, (e.g. 10.9.8.0/24 or 2001:db8::/64)";
-        vec![FieldError::invalid(path, value, why)]
+/// Checks the length of a string.
+pub(super) fn max_bytes(value: &str, max: usize, path: &FieldPath) -> Option<FieldError> {
+    (value.len() > max).then(|| FieldError::too_long(path, max))
+}
+
+/// Validates the metadata of a template, which may only have labels and annotations (`ValidateTemplateObjectMeta`).
+pub(super) fn template_metadata(given: ObjectMeta<'_>, path: &FieldPath) -> ErrorList {
+    let mut errors = metadata::validate_annotations(given.annotations(), &path.child("annotations"));
+    errors.extend(metadata::validate_labels(given.labels(), &path.child("labels")));
+    for (name, value) in given.raw().and_then(Value::as_object).into_iter().flatten() {
+        let is_zero = value.is_null() || value == "" || (name == "generation" && value == 0);
+        if !is_zero && name != "labels" && name != "annotations" {
+            // Upstream derives the path from the name of the field in Go.
+            let name = if name == "uid" { "uID" } else { name };
+            errors.push(FieldError::forbidden(&path.child(name), "cannot be set"));
+        }
     }
+    errors
+}
+
+/// Validates `new`, and leaves out the errors that `old` has too, also at another index of a list. So an update may
+/// keep what an earlier release accepted. `old` is only validated if `new` has errors.
+pub(super) fn ratchet<T>(new: T, old: T, validate: impl Fn(T) -> ErrorList) -> ErrorList {
+    let mut errors = validate(new);
+    if errors.is_empty() {
+        return errors;
+    }
+    let key = |error: &FieldError| (error.field.without_indexes(), error.body());
+    let mut known = BTreeMap::<_, usize>::new();
+    for error in validate(old) {
+        *known.entry(key(&error)).or_default() += 1;
+    }
+    errors.retain(|error| match known.get_mut(&key(error)) {
+        Some(count @ 1..) => {
+            *count -= 1;
+            false
+        }
+        _ => true,
+    });
+    errors
 }
 
 /// Checks a port number. A missing one counts as 0, which is invalid.
