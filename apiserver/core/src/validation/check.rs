@@ -148,6 +148,27 @@ pub(super) fn label_value(value: &str, path: &FieldPath) -> ErrorList {
     invalid(path, value, names::label_value(value))
 }
 
+/// Validates a name such as `acme.io/foo` (`IsDomainPrefixedPath`).
+pub(super) fn domain_prefixed_path(value: &str, path: &FieldPath) -> ErrorList {
+    if value.is_empty() {
+        return vec![FieldError::required(path, "")];
+    }
+    let parts = value.split_once('/');
+    let Some((domain, rest)) = parts.filter(|(domain, rest)| !domain.is_empty() && !rest.is_empty()) else {
+        let why = "must be a domain-prefixed path (such as \"acme.io/foo\")";
+        return vec![FieldError::invalid(path, value, why)];
+    };
+    let mut errors = subdomain(domain, path);
+    if !rest
+        .chars()
+        .all(|c| c.is_ascii_alphanumeric() || "/-._~%!$&'()*+,;=:".contains(c))
+    {
+        let why = r"Invalid path (regex used for validation is '[A-Za-z0-9/\-._~%!$&'()*+,;=:]+')";
+        errors.push(FieldError::invalid(path, rest, why));
+    }
+    errors
+}
+
 /// Checks the length of a string.
 pub(super) fn max_bytes(value: &str, max: usize, path: &FieldPath) -> Option<FieldError> {
     (value.len() > max).then(|| FieldError::too_long(path, max))
