@@ -25,6 +25,7 @@ mod group_resource;
 pub mod label_selector;
 pub mod limits;
 pub mod metadata;
+mod object_meta;
 pub mod openapi;
 pub mod options;
 pub mod patch;

@@ -14,7 +14,8 @@ use crate::resource::Resource;
 use crate::status::ApiError;
 use crate::{FieldError, FieldPath, names, tree};
 
-pub use validation::{validate, validate_annotations, validate_labels, validate_update};
+pub use crate::object_meta::{validate_annotations, validate_labels};
+pub use validation::{validate, validate_update};
 
 /// The metadata that the server sets in a new object.
 #[derive(Clone, Debug)]
@@ -47,7 +48,6 @@ pub fn begin_create(
         ObjectMeta::DELETION_GRACE_PERIOD_SECONDS,
         ObjectMeta::SELF_LINK,
         ObjectMeta::RESOURCE_VERSION,
-        ObjectMeta::GENERATION,
     ] {
         metadata.remove(field);
     }
@@ -68,14 +68,14 @@ pub fn generate_name(object: &mut Value, random: [u8; 5]) -> bool {
     true
 }
 
-/// Sets the object's namespace to that of the request.
+/// Sets the object's namespace to that of the request, or removes it from a cluster-scoped object.
 ///
 /// # Errors
 /// Returns 400 if the object names another namespace.
 pub fn check_namespace(object: &mut Value, resource: &Resource, namespace: &str) -> Result<(), ApiError> {
     let given = tree::namespace(object);
     if !resource.namespaced {
-        // As in upstream, a namespace on a cluster-scoped object is left for validation, which rejects it with 422.
+        Object::edit(object).metadata().remove(ObjectMeta::NAMESPACE);
         return Ok(());
     }
     if !given.is_empty() && given != namespace {
@@ -152,15 +152,20 @@ pub fn begin_update(new: &mut Value, old: &Value, resource: &Resource) -> Result
     }
     let mut new = Object::edit(new);
     let mut metadata = new.metadata();
+    let old = Object::new(old).metadata();
     for field in [
         ObjectMeta::UID,
         ObjectMeta::CREATION_TIMESTAMP,
-        ObjectMeta::DELETION_TIMESTAMP,
-        ObjectMeta::DELETION_GRACE_PERIOD_SECONDS,
         ObjectMeta::GENERATION,
-        ObjectMeta::GENERATE_NAME,
     ] {
-        metadata.copy_from(Object::new(old).metadata(), field);
+        metadata.copy_from(old, field);
+    }
+    // An update may leave out the fields of a deletion. Validation rejects one that sets them.
+    if old.deletion_timestamp().is_some() {
+        metadata.copy_from(old, ObjectMeta::DELETION_TIMESTAMP);
+    }
+    if metadata.view().deletion_grace_period_seconds().is_none() {
+        metadata.copy_from(old, ObjectMeta::DELETION_GRACE_PERIOD_SECONDS);
     }
     metadata.remove(ObjectMeta::SELF_LINK);
     Ok(())

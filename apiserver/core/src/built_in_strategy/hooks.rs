@@ -17,6 +17,7 @@ pub(super) const ALL_METADATA: MetadataFields = &[
     ObjectMeta::ANNOTATIONS,
     ObjectMeta::FINALIZERS,
     ObjectMeta::OWNER_REFERENCES,
+    ObjectMeta::DELETION_TIMESTAMP,
 ];
 
 pub(super) trait Hooks: Sync {

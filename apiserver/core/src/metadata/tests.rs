@@ -40,8 +40,8 @@ fn bad_metadata_is_rejected_with_each_reason() {
             "metadata.name",
             "metadata.labels",
             "metadata.labels",
-            "metadata.ownerReferences[0].kind",
-            "metadata.finalizers[1]"
+            "metadata.ownerReferences.kind",
+            "metadata.finalizers"
         ]
     );
     let nameless = json!({"metadata": {"namespace": "default"}});

@@ -1,15 +1,13 @@
 //! Validates object metadata (`apimachinery/pkg/api/validation/objectmeta.go`, 1.36).
 
 use kubeview::meta_v1::ObjectMeta;
-use kubeview::{List, Map, Object, View};
+use kubeview::{Object, View};
 use serde_json::Value;
 
 use crate::field_error::{ErrorList, FieldError, FieldPath, invalid};
 use crate::names;
+use crate::object_meta::validate_common;
 use crate::resource::Resource;
-
-/// The maximum total size of all annotation keys and values, in bytes.
-const ANNOTATIONS_MAX: usize = 256 * 1024;
 
 /// Checks the metadata of an object that is going to be created.
 pub fn validate(object: &Value, resource: &Resource) -> ErrorList {
@@ -39,109 +37,6 @@ pub fn validate(object: &Value, resource: &Resource) -> ErrorList {
         (false, _) => errors.push(FieldError::forbidden(&at, "not allowed on this type")),
     }
     errors.extend(validate_common(metadata, &path));
-    errors
-}
-
-fn validate_common(metadata: ObjectMeta<'_>, path: &FieldPath) -> ErrorList {
-    let mut errors = ErrorList::new();
-    if metadata.generation() < 0 {
-        let why = "must be greater than or equal to 0";
-        errors.push(FieldError::invalid(
-            &path.child("generation"),
-            metadata.generation(),
-            why,
-        ));
-    }
-    errors.extend(validate_labels(metadata.labels(), &path.child("labels")));
-    errors.extend(validate_annotations(
-        metadata.annotations(),
-        &path.child("annotations"),
-    ));
-    errors.extend(validate_owners(metadata, &path.child("ownerReferences")));
-    errors.extend(validate_finalizers(
-        metadata.finalizers(),
-        &path.child("finalizers"),
-    ));
-    errors
-}
-
-/// Checks the keys and values of labels.
-pub fn validate_labels(labels: Map<'_, &str>, path: &FieldPath) -> ErrorList {
-    let mut errors = ErrorList::new();
-    for (key, value) in labels.iter() {
-        errors.extend(invalid(path, key, names::qualified_name(key)));
-        errors.extend(invalid(path, value, names::label_value(value)));
-    }
-    errors
-}
-
-/// Checks the keys and the total size of annotations.
-pub fn validate_annotations(annotations: Map<'_, &str>, path: &FieldPath) -> ErrorList {
-    let mut errors = ErrorList::new();
-    let mut size = 0;
-    for (key, value) in annotations.iter() {
-        // The case of annotation keys does not matter.
-        errors.extend(invalid(path, key, names::qualified_name(&key.to_lowercase())));
-        size += key.len() + value.len();
-    }
-    if size > ANNOTATIONS_MAX {
-        errors.push(FieldError::too_long(path, ANNOTATIONS_MAX));
-    }
-    errors
-}
-
-fn validate_owners(metadata: ObjectMeta<'_>, path: &FieldPath) -> ErrorList {
-    let mut errors = ErrorList::new();
-    let mut controller: Option<&str> = None;
-    for (i, owner) in metadata.owner_references().iter().enumerate() {
-        let path = path.index(i);
-        let (api_version, kind, name) = (owner.api_version(), owner.kind(), owner.name());
-        if api_version.is_empty() || api_version.matches('/').count() > 1 {
-            errors.push(FieldError::invalid(
-                &path.child("apiVersion"),
-                api_version,
-                "version must not be empty",
-            ));
-        }
-        for (field, text) in [("kind", kind), ("name", name), ("uid", owner.uid())] {
-            if text.is_empty() {
-                errors.push(FieldError::invalid(&path.child(field), text, "must not be empty"));
-            }
-        }
-        if api_version == "v1" && kind == "Event" {
-            errors.push(FieldError::invalid(
-                &path,
-                kind,
-                "v1, Kind=Event is disallowed from being an owner",
-            ));
-        }
-        if owner.controller() == Some(true) {
-            if let Some(first) = controller {
-                let text = format!(
-                    "Only one reference can have Controller set to true. Found \"true\" in references for {first} and {name}"
-                );
-                errors.push(FieldError::invalid(&path.child("controller"), true, text));
-            } else {
-                controller = Some(name);
-            }
-        }
-    }
-    errors
-}
-
-fn validate_finalizers(finalizers: List<'_, &str>, path: &FieldPath) -> ErrorList {
-    let mut errors = ErrorList::new();
-    for (i, finalizer) in finalizers.iter().enumerate() {
-        errors.extend(invalid(
-            &path.index(i),
-            finalizer,
-            names::qualified_name(finalizer),
-        ));
-    }
-    if finalizers.contains("orphan") && finalizers.contains("foregroundDeletion") {
-        let text = "finalizer orphan and foregroundDeletion cannot be both set";
-        errors.push(FieldError::invalid(path, finalizers.to_vec(), text));
-    }
     errors
 }
 
@@ -180,6 +75,10 @@ pub fn validate_update(new: &Value, old: &Value) -> ErrorList {
             );
             errors.push(FieldError::forbidden(&path.child("finalizers"), why));
         }
+    }
+    if new.generate_name() != old.generate_name() {
+        let (base, path) = (new.generate_name(), path.child("generateName"));
+        errors.extend(invalid(&path, base, names::path_segment(base, true)));
     }
     errors.extend(validate_common(new, &path));
     errors
