@@ -1,5 +1,7 @@
 //! The strategies of the built-in resources, defined by per-resource flags and hooks.
 
+mod certificates;
+mod disabled;
 mod extensions;
 mod hooks;
 mod infrastructure;
@@ -137,6 +139,9 @@ impl Strategy for BuiltIn {
     fn set_timestamps(&self, new: &mut Value, old: Option<&Value>, now: &str) {
         match self.key() {
             ("", "persistentvolumes") => infrastructure::set_phase_transition_time(new, old, now),
+            ("certificates.k8s.io", "certificatesigningrequests") => {
+                certificates::set_condition_times(new, old, now)
+            }
             ("resource.k8s.io", "resourceslices") => defaults::set_taint_times(new, now),
             _ => {}
         }

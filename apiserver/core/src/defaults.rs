@@ -15,12 +15,12 @@ mod workload;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use kubeview::core_v1::{
-    LimitRange, LimitRangeItem, Namespace, Node, NodeStatus, PersistentVolumeClaim, ResourceQuota,
+    LimitRange, LimitRangeItem, Namespace, NamespaceStatus, Node, NodeSpec, NodeStatus, ResourceQuota,
     ResourceQuotaSpec, ResourceQuotaStatus, Secret,
 };
 use kubeview::meta_v1::ObjectMeta;
 use kubeview::rbac_v1::{RoleBinding, RoleRef, Subject};
-use kubeview::resource_v1::{ResourceClaim, ResourceClaimTemplate};
+use kubeview::resource_v1::ResourceClaimTemplate;
 use kubeview::scheduling_v1::PriorityClass;
 use kubeview::{Edit, Field, Map, Object, View};
 use quantity::Quantity;
@@ -31,6 +31,7 @@ use crate::{GroupVersionKind, zero_values};
 
 pub(crate) use devices::set_taint_times;
 pub(crate) use service::is_externally_accessible;
+pub(crate) use storage::copy_data_source;
 
 /// Adds missing non-pointer structs to a stored built-in object, then applies defaults. Earlier releases stored objects
 /// without these structs. Returns whether the object changed.
@@ -67,7 +68,7 @@ fn infrastructure(group: &str, plural: &str, object: &mut Value) {
         ("", "namespaces") => namespace(object),
         ("", "nodes") => node(object),
         ("", "persistentvolumes") => storage::volume(object),
-        ("", "persistentvolumeclaims") => storage::claim(&mut PersistentVolumeClaim::edit(object)),
+        ("", "persistentvolumeclaims") => storage::claim_object(object),
         ("", "limitranges") => limit_range(object),
         ("", "resourcequotas") => resource_quota(object),
         ("discovery.k8s.io", "endpointslices") => service::endpoint_slice(object),
@@ -75,13 +76,14 @@ fn infrastructure(group: &str, plural: &str, object: &mut Value) {
         ("networking.k8s.io", "ingressclasses") => networking::ingress_class(object),
         ("rbac.authorization.k8s.io", "rolebindings" | "clusterrolebindings") => role_binding(object),
         ("scheduling.k8s.io", "priorityclasses") => {
-            PriorityClass::edit(object).set_if_zero(PriorityClass::PREEMPTION_POLICY, "PreemptLowerPriority");
+            PriorityClass::edit(object).set_default(PriorityClass::PREEMPTION_POLICY, "PreemptLowerPriority");
         }
-        ("resource.k8s.io", "resourceclaims") => devices::claim_spec(ResourceClaim::edit(object).spec()),
+        ("resource.k8s.io", "resourceclaims") => devices::claim(object),
         ("resource.k8s.io", "resourceclaimtemplates") => {
             devices::claim_spec(ResourceClaimTemplate::edit(object).spec().spec());
         }
         ("storage.k8s.io", "storageclasses") => storage::class(object),
+        ("storage.k8s.io", "volumeattachments") => storage::attachment(object),
         ("storage.k8s.io", "csidrivers") => storage::csi_driver(object),
         ("flowcontrol.apiserver.k8s.io", "flowschemas") => flow_control::flow_schema(object),
         ("flowcontrol.apiserver.k8s.io", "prioritylevelconfigurations") => {
@@ -145,6 +147,7 @@ fn secret(object: &mut Value) {
 
 fn namespace(object: &mut Value) {
     let mut namespace = Namespace::edit(object);
+    namespace.status().set_if_zero(NamespaceStatus::PHASE, "Active");
     let mut metadata = namespace.metadata();
     let name = metadata.view().name().to_owned();
     if !name.is_empty() {
@@ -156,10 +159,28 @@ fn namespace(object: &mut Value) {
 
 fn node(object: &mut Value) {
     let mut node = Node::edit(object);
+    pod_cidrs(node.spec());
     let mut status = node.status();
     canonicalize(&mut status, &[NodeStatus::CAPACITY, NodeStatus::ALLOCATABLE]);
     if !status.view().has(NodeStatus::ALLOCATABLE) {
         add_missing(&mut status, NodeStatus::ALLOCATABLE, NodeStatus::CAPACITY);
+    }
+}
+
+/// Makes `podCIDR` the first of `podCIDRs`. If they disagree, `podCIDR` wins, because old clients only know that field
+/// (`Convert_v1_NodeSpec_To_core_NodeSpec`).
+fn pod_cidrs(mut spec: Edit<'_, NodeSpec<'static>>) {
+    match (spec.view().pod_cidr(), spec.view().pod_cidrs().first()) {
+        ("", None) => {}
+        ("", Some(first)) => {
+            let first = first.to_owned();
+            spec.set(NodeSpec::POD_CIDR, first);
+        }
+        (single, first) if first != Some(single) => {
+            let single = single.to_owned();
+            spec.set(NodeSpec::POD_CIDRS, [single]);
+        }
+        _ => {}
     }
 }
 

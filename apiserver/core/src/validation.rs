@@ -3,8 +3,7 @@
 //! Runs after defaulting and admission. Follows `pkg/apis/*/validation/validation.go` (1.36): the same fields, kinds
 //! of error and texts. The shape (types, unknown fields) is checked earlier, by the schema.
 //!
-//! Upstream lets an existing object keep some values that newer checks reject; here, the updated object is validated as
-//! a whole. The exception is the rules in `pod/platform.rs`: an update may keep existing violations of those.
+//! An update may keep the invalid values that the stored object has, because an earlier release may have accepted them.
 
 mod admission_policy;
 mod autoscaling;
@@ -19,13 +18,16 @@ mod devices;
 mod dispatch;
 mod disruption;
 mod endpoints;
+mod event;
 mod extension;
 mod flow_control;
 mod limit_range;
 mod networking;
+mod node;
 mod pod;
 mod quota;
 mod rbac;
+mod review;
 mod scheduling;
 mod service;
 mod storage;
@@ -39,6 +41,11 @@ use serde_json::Value;
 use self::dispatch::{extensions, infrastructure, workloads};
 use crate::area::Area;
 use crate::field_error::ErrorList;
+
+pub(crate) use check::canonical_ip;
+pub(crate) use devices::device_id;
+pub use review::access_review;
+pub(crate) use service::cluster_ip_fields;
 
 /// Checks a new object of a built-in resource. [`crate::metadata::validate`] checks the metadata.
 pub fn validate(group: &str, plural: &str, object: &Value) -> ErrorList {

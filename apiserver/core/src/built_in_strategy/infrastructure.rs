@@ -1,15 +1,20 @@
 //! The strategy hooks of the kinds that are neither workloads nor API extensions.
 
-use kubeview::certificates_v1::{
-    CertificateSigningRequest as Csr, CertificateSigningRequestSpec as CsrSpec,
-    CertificateSigningRequestStatus as CsrStatus,
+use std::collections::BTreeSet;
+
+use kubeview::View;
+use kubeview::certificates_v1::CertificateSigningRequest as Csr;
+use kubeview::core_v1::{
+    Namespace, NamespaceSpec, Node, NodeStatus, PersistentVolume, PersistentVolumeClaim,
+    PersistentVolumeClaimSpec, PersistentVolumeStatus, Service, ServiceAccount,
 };
-use kubeview::core_v1::{Namespace, NamespaceSpec, PersistentVolume, PersistentVolumeStatus, Service};
-use kubeview::{Edit, View};
+use kubeview::resource_v1::{AllocatedDeviceStatus, ResourceClaim, ResourceClaimStatus};
 use serde_json::{Value, json};
 
+use super::disabled;
 use super::hooks::{ALL_METADATA, Hooks, MetadataFields, Resource, keep_all_but_status, reset};
-use crate::names;
+use crate::field_error::FieldPath;
+use crate::{defaults, names, validation};
 
 pub(super) struct Infrastructure;
 
@@ -44,17 +49,28 @@ impl Hooks for Infrastructure {
     }
 
     fn prepare_create(&self, resource: Resource<'_>, object: &mut Value) {
+        disabled::drop_fields(resource, object, None);
         match resource {
             ("", "namespaces") => create_namespace(object),
-            ("", "persistentvolumes" | "persistentvolumeclaims") => create_volume(object),
+            ("", "persistentvolumes") => create_volume(object),
+            ("", "persistentvolumeclaims") => {
+                create_volume(object);
+                data_sources(object, None);
+            }
+            ("", "serviceaccounts") => secret_names(object),
             ("", "services") => Service::edit(object).set(Service::STATUS, json!({"loadBalancer": {}})),
-            ("certificates.k8s.io", "certificatesigningrequests") => create_csr(object),
+            ("certificates.k8s.io", "certificatesigningrequests") => {
+                super::certificates::prepare_create(object)
+            }
             _ => {}
         }
     }
 
     fn prepare_update(&self, resource: Resource<'_>, new: &mut Value, old: &Value) {
+        disabled::drop_fields(resource, new, Some(old));
         match resource {
+            ("", "persistentvolumeclaims") => data_sources(new, Some(old)),
+            ("", "serviceaccounts") => secret_names(new),
             ("", "namespaces") => copy_namespace_finalizers(new, old),
             ("", "services") => super::service::prepare_update(new, old),
             ("certificates.k8s.io", "certificatesigningrequests") => {
@@ -73,17 +89,21 @@ impl Hooks for Infrastructure {
     ) {
         match (plural, subresource) {
             ("certificatesigningrequests", "approval" | "status") => {
-                let wanted = reset(new, old);
-                let (mut csr, wanted) = (Csr::edit(new), Csr::new(&wanted).status());
-                csr.status().copy_from(wanted, CsrStatus::CONDITIONS);
-                if subresource == "status" {
-                    csr.status().copy_from(wanted, CsrStatus::CERTIFICATE);
-                    keep_decisions(csr.status(), Csr::new(old).status());
-                }
+                super::certificates::prepare_subresource(subresource, new, old);
             }
             ("namespaces", "finalize") => {
                 let wanted = reset(new, old);
                 copy_namespace_finalizers(new, &wanted);
+            }
+            ("nodes", "status") => {
+                keep_all_but_status(new, old);
+                if !Node::new(old).status().config().is_set() {
+                    Node::edit(new).status().remove(NodeStatus::CONFIG);
+                }
+            }
+            ("resourceclaims", "status") => {
+                keep_all_but_status(new, old);
+                drop_deallocated_devices(new, old);
             }
             (_, "status") => keep_all_but_status(new, old),
             _ => {}
@@ -101,8 +121,13 @@ impl Hooks for Infrastructure {
     fn validate_name(&self, resource: Resource<'_>, name: &str, prefix: bool) -> Vec<String> {
         match resource {
             ("", "namespaces" | "services") => names::dns1123_label(name, prefix),
-            ("networking.k8s.io", "ipaddresses") => names::ip(name),
-            ("rbac.authorization.k8s.io", _) => names::path_segment(name, prefix),
+            ("networking.k8s.io", "ipaddresses") => {
+                let errors = validation::canonical_ip(name, &FieldPath::default());
+                errors.into_iter().map(|error| error.detail).collect()
+            }
+            ("rbac.authorization.k8s.io" | "certificates.k8s.io", _) | ("", "events") => {
+                names::path_segment(name, prefix)
+            }
             _ => names::dns1123_subdomain(name, prefix),
         }
     }
@@ -122,6 +147,8 @@ pub(super) fn set_phase_transition_time(new: &mut Value, old: Option<&Value>, no
     if status.view().phase() != old.phase() && (since.is_none() || since == old.last_phase_transition_time())
     {
         status.set(PersistentVolumeStatus::LAST_PHASE_TRANSITION_TIME, now);
+    } else if since.is_none() {
+        status.copy_from(old, PersistentVolumeStatus::LAST_PHASE_TRANSITION_TIME);
     }
 }
 
@@ -142,28 +169,62 @@ fn copy_namespace_finalizers(to: &mut Value, from: &Value) {
         .copy_from(from, NamespaceSpec::FINALIZERS);
 }
 
-/// Clears the requester's identity in a new CSR, so that it can't be forged. The server then fills in `username`,
-/// `uid`, `groups` and `extra` from the authenticated user.
-fn create_csr(csr: &mut Value) {
-    for field in [CsrSpec::USERNAME, CsrSpec::UID, CsrSpec::GROUPS, CsrSpec::EXTRA] {
-        Csr::edit(csr).spec().remove(field);
+/// Drops the data sources that a PVC can't have, and copies the remaining one to its twin field
+/// (`pkg/api/persistentvolumeclaim/util.go`).
+fn data_sources(claim: &mut Value, old: Option<&Value>) {
+    let old = old.map(PersistentVolumeClaim::new).unwrap_or_default().spec();
+    let mut claim = PersistentVolumeClaim::edit(claim);
+    let mut spec = claim.spec();
+    // The feature gate `CrossNamespaceVolumeDataSource` is off by default.
+    let is_foreign = spec
+        .view()
+        .data_source_ref()
+        .namespace()
+        .is_some_and(|name| !name.is_empty());
+    if is_foreign && !old.data_source_ref().is_set() {
+        spec.remove(PersistentVolumeClaimSpec::DATA_SOURCE_REF);
+    }
+    // Only `dataSourceRef` can introduce another kind of source.
+    let source = spec.view().data_source();
+    let is_known = matches!(
+        (source.api_group().unwrap_or(""), source.kind()),
+        ("", "PersistentVolumeClaim") | ("snapshot.storage.k8s.io", "VolumeSnapshot")
+    );
+    let was_set = old.data_source().is_set() || old.data_source_ref().is_set();
+    if !is_known && !was_set && !spec.view().data_source_ref().is_set() {
+        spec.remove(PersistentVolumeClaimSpec::DATA_SOURCE);
+    }
+    defaults::copy_data_source(spec);
+}
+
+/// Reduces the references to a ServiceAccount's Secrets to their names (`cleanSecretReferences`).
+fn secret_names(account: &mut Value) {
+    for mut secret in ServiceAccount::edit(account).secrets() {
+        secret.ensure().retain(|field, _| field == "name");
     }
 }
 
-/// Restores the `Approved` and `Denied` conditions, so that a signer can't edit them. Validation rejects adding or
-/// removing them.
-fn keep_decisions(mut new: Edit<'_, CsrStatus<'static>>, old: CsrStatus<'_>) {
-    for kind in ["Approved", "Denied"] {
-        let stored = old
-            .conditions()
-            .iter()
-            .filter(|condition| condition.type_() == kind);
-        let sent = new
-            .conditions()
-            .filter(|condition| condition.view().type_() == kind);
-        for (mut sent, stored) in sent.zip(stored.filter_map(|stored| stored.raw()?.as_object())) {
-            sent.ensure().clone_from(stored);
-        }
+/// Removes the status of the devices that an update deallocates (`dropDeallocatedStatusDevices`).
+fn drop_deallocated_devices(new: &mut Value, old: &Value) {
+    let allocated = |claim: &Value| -> BTreeSet<_> {
+        let results = ResourceClaim::new(claim)
+            .status()
+            .allocation()
+            .devices()
+            .results();
+        let ids = results.iter().map(|result| validation::device_id(result.cast()));
+        ids.map(|id| id.map(str::to_owned)).collect()
+    };
+    let released = &allocated(old) - &allocated(new);
+    let mut claim = ResourceClaim::edit(new);
+    let mut status = claim.status();
+    if let Some(Value::Array(devices)) = status.raw_mut(ResourceClaimStatus::DEVICES) {
+        let id =
+            |device: &Value| validation::device_id(AllocatedDeviceStatus::new(device)).map(str::to_owned);
+        devices.retain(|device| !released.contains(&id(device)));
+    }
+    if status.view().devices().is_empty() {
+        status.remove(ResourceClaimStatus::DEVICES);
     }
 }
 

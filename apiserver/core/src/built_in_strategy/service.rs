@@ -1,6 +1,8 @@
 //! Keeps the allocated addresses and ports in an update of a Service (`service/storage/alloc.go`,
 //! `patchAllocatedValues`, and `service/strategy.go`, `dropTypeDependentFields`, 1.36).
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use kubeview::core_v1::{Service, ServicePort, ServiceSpec, ServiceStatus};
 use kubeview::{Edit, Field, View};
 use serde_json::{Value, json};
@@ -13,7 +15,7 @@ pub(super) fn prepare_update(new: &mut Value, old: &Value) {
     let mut spec = service.spec();
     keep_addresses(&mut spec, old);
     keep_node_ports(&mut spec, old);
-    if spec.view().health_check_node_port() == 0 && has_health_port(spec.view()) {
+    if spec.view().health_check_node_port() == 0 && has_health_port(old) && has_health_port(spec.view()) {
         spec.copy_from(old, ServiceSpec::HEALTH_CHECK_NODE_PORT);
     }
     drop_type_dependent_fields(&mut spec, old);
@@ -70,38 +72,61 @@ fn remove_if_unchanged(
     }
 }
 
+/// Keeps `clusterIP` and `clusterIPs` in step, for clients that only know or change the first (`normalizeClusterIPs`).
 fn keep_addresses(spec: &mut Edit<'_, ServiceSpec<'static>>, old: ServiceSpec<'_>) {
-    let addresses = [ServiceSpec::CLUSTER_IP, ServiceSpec::CLUSTER_IPS];
-    let families = [ServiceSpec::IP_FAMILIES, ServiceSpec::IP_FAMILY_POLICY];
-    if has_cluster_ip(old) && has_cluster_ip(spec.view()) {
-        if spec.view().cluster_ip().is_empty() {
-            spec.copy_from(old, ServiceSpec::CLUSTER_IP);
+    let is_kept = has_cluster_ip(old) && has_cluster_ip(spec.view());
+    if is_kept && spec.view().cluster_ip().is_empty() {
+        spec.copy_from(old, ServiceSpec::CLUSTER_IP);
+    }
+    let is_same = spec.view().cluster_ip() == old.cluster_ip();
+    if spec.view().cluster_ips().is_empty() && (is_kept || is_same) {
+        spec.copy_from(old, ServiceSpec::CLUSTER_IPS);
+    }
+    let is_same_list = spec.view().cluster_ips().as_slice() == old.cluster_ips().as_slice();
+    if is_same_list && !is_same {
+        match spec.view().cluster_ip().to_owned() {
+            ip if ip.is_empty() => drop(spec.remove(ServiceSpec::CLUSTER_IPS)),
+            ip => spec.set(ServiceSpec::CLUSTER_IPS, [ip]),
         }
-        if spec.view().cluster_ips().is_empty() && spec.view().cluster_ip() == old.cluster_ip() {
-            spec.copy_from(old, ServiceSpec::CLUSTER_IPS);
+    }
+    if has_cluster_ip(old) && !has_cluster_ip(spec.view()) {
+        if is_same && is_same_list {
+            spec.remove(ServiceSpec::CLUSTER_IP);
+            spec.remove(ServiceSpec::CLUSTER_IPS);
         }
-        for field in families {
-            if !spec.view().has(field) {
-                spec.copy_from(old, field);
-            }
-        }
-    } else if has_cluster_ip(old) {
-        for field in addresses.into_iter().chain(families) {
-            remove_if_unchanged(spec, old, field);
-        }
+        remove_if_unchanged(spec, old, ServiceSpec::IP_FAMILIES);
+        remove_if_unchanged(spec, old, ServiceSpec::IP_FAMILY_POLICY);
     }
 }
 
+/// A port without a node port gets that of the old port with its name, unless another port requests that number.
 fn keep_node_ports(spec: &mut Edit<'_, ServiceSpec<'static>>, old: ServiceSpec<'_>) {
-    let still_has_them = has_node_port(spec.view());
-    for mut port in spec.ports().filter(|_| has_node_port(old)) {
-        let (new, mut before) = (port.view(), old.ports().iter());
-        if still_has_them && new.node_port() == 0 {
-            let known = before.find(|known| (known.port(), known.protocol()) == (new.port(), new.protocol()));
-            if let Some(known) = known.filter(|known| known.node_port() != 0) {
-                port.copy_from(known, ServicePort::NODE_PORT);
+    let numbers = |spec: ServiceSpec<'_>| -> BTreeSet<i64> {
+        spec.ports()
+            .iter()
+            .map(ServicePort::node_port)
+            .filter(|number| *number != 0)
+            .collect()
+    };
+    let allocates = |spec: ServiceSpec<'_>| {
+        has_node_port(spec)
+            && !(is_load_balancer(spec) && spec.allocate_load_balancer_node_ports() == Some(false))
+    };
+    let requested = numbers(spec.view());
+    if allocates(old) && allocates(spec.view()) {
+        let known: BTreeMap<_, _> = old
+            .ports()
+            .iter()
+            .map(|port| (port.name(), port.node_port()))
+            .collect();
+        for mut port in spec.ports() {
+            let number = known.get(port.view().name()).copied().unwrap_or(0);
+            if number != 0 && !requested.contains(&number) {
+                port.set_if_zero(ServicePort::NODE_PORT, number);
             }
-        } else if !still_has_them && before.any(|known| known.node_port() == new.node_port()) {
+        }
+    } else if has_node_port(old) && !has_node_port(spec.view()) && requested.is_subset(&numbers(old)) {
+        for mut port in spec.ports() {
             port.remove(ServicePort::NODE_PORT);
         }
     }

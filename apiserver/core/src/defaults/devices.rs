@@ -1,8 +1,24 @@
 //! Defaults of DRA ResourceClaims and ResourceSlices (`pkg/apis/resource/v1/defaults.go`, 1.36).
 
-use kubeview::resource_v1::{DeviceTaint, ExactDeviceRequest, ResourceClaimSpec, ResourceSlice};
-use kubeview::{Edit, View};
+use kubeview::resource_v1::{
+    DeviceTaint, DeviceToleration, ExactDeviceRequest, ResourceClaim, ResourceClaimSpec, ResourceSlice,
+};
+use kubeview::{Edit, Items, View};
 use serde_json::Value;
+
+pub(super) fn claim(object: &mut Value) {
+    let mut claim = ResourceClaim::edit(object);
+    claim_spec(claim.spec());
+    for mut result in claim.status().allocation().devices().results() {
+        tolerations(result.tolerations());
+    }
+}
+
+fn tolerations(list: Items<'_, DeviceToleration<'static>>) {
+    for mut toleration in list {
+        toleration.set_if_zero(DeviceToleration::OPERATOR, "Equal");
+    }
+}
 
 /// Defaults the spec of a ResourceClaim, which may be inside a template.
 pub(super) fn claim_spec(mut spec: Edit<'_, ResourceClaimSpec<'static>>) {
@@ -14,6 +30,7 @@ pub(super) fn claim_spec(mut spec: Edit<'_, ResourceClaimSpec<'static>>) {
 
 /// Defaults a device request to exactly one device.
 fn amount(mut request: Edit<'_, ExactDeviceRequest<'static>>) {
+    tolerations(request.tolerations());
     request.set_if_zero(ExactDeviceRequest::ALLOCATION_MODE, "ExactCount");
     if request.view().allocation_mode() == "ExactCount" {
         request.set_if_zero(ExactDeviceRequest::COUNT, 1);

@@ -11,12 +11,12 @@ pub(super) fn network_policy(object: &mut Value) {
     let mut spec = policy.spec();
     for mut rule in spec.ingress() {
         for mut port in rule.ports() {
-            port.set_if_zero(NetworkPolicyPort::PROTOCOL, "TCP");
+            port.set_default(NetworkPolicyPort::PROTOCOL, "TCP");
         }
     }
     for mut rule in spec.egress() {
         for mut port in rule.ports() {
-            port.set_if_zero(NetworkPolicyPort::PROTOCOL, "TCP");
+            port.set_default(NetworkPolicyPort::PROTOCOL, "TCP");
         }
     }
     if spec.view().policy_types().is_empty() {
@@ -28,6 +28,6 @@ pub(super) fn network_policy(object: &mut Value) {
 
 pub(super) fn ingress_class(object: &mut Value) {
     if let Some(mut parameters) = IngressClass::edit(object).spec().parameters().present() {
-        parameters.set_if_zero(IngressClassParametersReference::SCOPE, "Cluster");
+        parameters.set_default(IngressClassParametersReference::SCOPE, "Cluster");
     }
 }

@@ -1,7 +1,9 @@
 //! Defaults of Services and EndpointSlices (`pkg/apis/core/v1/defaults.go`, 1.36).
 
 use kubeview::View;
-use kubeview::core_v1::{ClientIPConfig, EndpointPort, Endpoints, Service, ServicePort, ServiceSpec};
+use kubeview::core_v1::{
+    ClientIPConfig, EndpointPort, Endpoints, LoadBalancerIngress, Service, ServicePort, ServiceSpec,
+};
 use kubeview::discovery_v1::{self, EndpointSlice};
 use serde_json::Value;
 
@@ -22,18 +24,26 @@ pub(super) fn service(object: &mut Value) {
     }
     for mut port in spec.ports() {
         port.set_if_zero(ServicePort::PROTOCOL, "TCP");
-        if let Some(number) = port.view().get(ServicePort::PORT).cloned() {
-            port.set_if_zero(ServicePort::TARGET_PORT, number);
-        }
+        let number = port.view().port();
+        port.set_if_zero(ServicePort::TARGET_PORT, number);
     }
     if is_externally_accessible(spec.view()) {
         spec.set_if_zero(ServiceSpec::EXTERNAL_TRAFFIC_POLICY, "Cluster");
     }
-    if spec.view().type_() != "ExternalName" {
-        spec.set_if_zero(ServiceSpec::INTERNAL_TRAFFIC_POLICY, "Cluster");
+    if matches!(spec.view().type_(), "ClusterIP" | "NodePort" | "LoadBalancer") {
+        spec.set_default(ServiceSpec::INTERNAL_TRAFFIC_POLICY, "Cluster");
+    }
+    if spec.view().type_() == "ExternalName" {
+        // Upstream hides the field whenever it reads such a Service (`defaultOnReadInternalTrafficPolicy`).
+        spec.remove(ServiceSpec::INTERNAL_TRAFFIC_POLICY);
     }
     if spec.view().type_() == "LoadBalancer" {
         spec.set_default(ServiceSpec::ALLOCATE_LOAD_BALANCER_NODE_PORTS, true);
+        for mut ingress in service.status().load_balancer().ingress() {
+            if !ingress.view().ip().is_empty() {
+                ingress.set_default(LoadBalancerIngress::IP_MODE, "VIP");
+            }
+        }
     }
 }
 
@@ -57,6 +67,6 @@ pub(super) fn endpoints(object: &mut Value) {
 pub(super) fn endpoint_slice(object: &mut Value) {
     for mut port in EndpointSlice::edit(object).ports() {
         port.set_default(discovery_v1::EndpointPort::NAME, "");
-        port.set_if_zero(discovery_v1::EndpointPort::PROTOCOL, "TCP");
+        port.set_default(discovery_v1::EndpointPort::PROTOCOL, "TCP");
     }
 }

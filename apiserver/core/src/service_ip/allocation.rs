@@ -1,5 +1,7 @@
 //! Allocates a Service's cluster IPs by IP family and policy, and its node ports by type.
 
+mod families;
+
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
@@ -11,6 +13,8 @@ use serde_json::Value;
 
 use super::{pick_ip, pick_port};
 use crate::field_error::{ErrorList, FieldError, FieldPath};
+
+const PORT_TAKEN: &str = "provided port is already allocated";
 
 /// Reports which cluster IPs and node ports other Services use.
 pub trait Taken {
@@ -97,11 +101,12 @@ impl ServiceAllocator {
             old.map(Service::new).unwrap_or_default().spec(),
         );
         let spec = &mut service.spec();
-        if spec.view().type_() == "ExternalName" {
-            spec.remove(ServiceSpec::IP_FAMILIES);
-            spec.remove(ServiceSpec::IP_FAMILY_POLICY);
-        } else {
-            self.families(spec, &mut errors);
+        if !spec.view().cluster_ip().is_empty() && spec.view().cluster_ips().is_empty() {
+            let ip = spec.view().cluster_ip().to_owned();
+            spec.set(ServiceSpec::CLUSTER_IPS, [ip]);
+        }
+        if spec.view().type_() != "ExternalName" {
+            errors = families::complete(spec, old, &self.networks);
             if errors.is_empty() {
                 allocated.ips = self.addresses(spec, old, taken, random, &mut errors);
             }
@@ -116,62 +121,6 @@ impl ServiceAllocator {
         }
     }
 
-    /// Defaults and checks `ipFamilyPolicy` and `ipFamilies` (`defaultOnReadService`, `initIPFamilyFields`).
-    fn families(&self, edit: &mut Edit<'_, ServiceSpec<'static>>, errors: &mut ErrorList) {
-        let spec = edit.view();
-        let cluster: Vec<&str> = self
-            .networks
-            .iter()
-            .map(|network| family(network.addr()))
-            .collect();
-        let headless = spec.cluster_ip() == "None" || spec.cluster_ips().first() == Some("None");
-        let unchecked = headless && spec.selector().is_empty();
-        let given = spec.ip_families();
-        let dual = (unchecked && given.is_empty()) || given.len() == 2 || spec.cluster_ips().len() == 2;
-        let default_policy = if dual { "RequireDualStack" } else { "SingleStack" };
-        let policy = spec.ip_family_policy().unwrap_or(default_policy);
-        let mut families = given.to_vec();
-        let family_of = |ip: &str| ip.parse().ok().map(family);
-        if families.is_empty() {
-            families.extend(spec.cluster_ips().iter().filter_map(family_of));
-        }
-        if families.is_empty() {
-            families.extend(family_of(spec.cluster_ip()));
-        }
-        let wanted = match policy {
-            "SingleStack" => 1,
-            "PreferDualStack" if !unchecked => cluster.len().min(2),
-            _ => 2,
-        };
-        let path = FieldPath::new("spec.ipFamilies");
-        for (i, family) in families.iter().enumerate() {
-            if !unchecked && !cluster.contains(family) {
-                let why = "not configured on this cluster";
-                errors.push(FieldError::invalid(&path.index(i), *family, why));
-            }
-        }
-        if policy == "RequireDualStack" && !unchecked && cluster.len() < 2 {
-            let why = "this cluster is not configured for dual-stack services";
-            errors.push(FieldError::invalid(
-                &FieldPath::new("spec.ipFamilyPolicy"),
-                policy,
-                why,
-            ));
-            return;
-        }
-        for family in cluster.iter().copied().chain(["IPv4", "IPv6"]) {
-            if families.len() < wanted && !families.contains(&family) {
-                families.push(family);
-            }
-        }
-        if policy == "SingleStack" && given.is_empty() {
-            families.truncate(1);
-        }
-        let families = Value::from(families);
-        edit.set(ServiceSpec::IP_FAMILIES, families);
-        edit.set_default(ServiceSpec::IP_FAMILY_POLICY, default_policy);
-    }
-
     fn addresses(
         &self,
         spec: &mut Edit<'_, ServiceSpec<'static>>,
@@ -181,27 +130,20 @@ impl ServiceAllocator {
         errors: &mut ErrorList,
     ) -> Vec<IpAddr> {
         let mut ips: Vec<String> = spec.view().cluster_ips().iter().map(str::to_owned).collect();
-        let primary = spec.view().cluster_ip().to_owned();
-        if !primary.is_empty() && ips.is_empty() {
-            ips.push(primary);
-        }
-        if ips.first().is_some_and(|ip| ip == "None") {
-            spec.set(ServiceSpec::CLUSTER_IP, "None");
-            spec.set(ServiceSpec::CLUSTER_IPS, ["None"]);
+        if spec.view().cluster_ip() == "None" {
             return Vec::new();
         }
-        let (had, families) = (ips_of(old), spec.view().ip_families());
-        ips.truncate(families.len());
+        // An update can only add addresses. Validation rejects a change of the existing ones.
+        let (kept, families) = (old.cluster_ips().len(), spec.view().ip_families());
         let path = FieldPath::new("spec.clusterIPs");
         let mut given = Vec::new();
-        for (i, wanted) in families.iter().enumerate() {
+        for (i, wanted) in families.iter().enumerate().skip(kept) {
             let is_wanted = |network: &&IpNet| family(network.addr()) == wanted;
             let Some(network) = self.networks.iter().find(is_wanted) else {
                 continue;
             };
             let mut ranges = std::iter::once(network).chain(self.more_networks.iter().filter(is_wanted));
             match ips.get(i).map(|ip| ip.parse::<IpAddr>()) {
-                Some(Ok(ip)) if had.contains(&ip) => {}
                 Some(Ok(ip)) => {
                     let why = if !ranges.any(|range| range.contains(&ip)) {
                         format!("provided IP is not in the valid range. The range of valid IPs is {network}")
@@ -214,7 +156,7 @@ impl ServiceAllocator {
                     let why = format!("failed to allocate IP {ip}: {why}");
                     errors.push(FieldError::invalid(&path, ips.clone(), why));
                 }
-                // Validation reports the malformed IP later.
+                // `families::complete` has rejected malformed IPs.
                 Some(Err(_)) => {}
                 None => match ranges
                     .find_map(|range| pick_ip(range, |ip| taken.ip(ip), random.wrapping_add(i as u64)))
@@ -249,39 +191,33 @@ impl ServiceAllocator {
         let wants = spec.view().type_() == "NodePort"
             || (load_balancer && spec.view().allocate_load_balancer_node_ports() != Some(false));
         let had = ports_of(old);
+        // Validation rejects the node ports of this type.
+        if spec.view().type_() == "ClusterIP" {
+            return Vec::new();
+        }
+        let requested = ports_of(spec.view());
         let mut given: Vec<u16> = Vec::new();
         let mut by_port: Vec<(i64, String, u16)> = Vec::new();
-        let range = format!("{}-{}", self.node_ports.start(), self.node_ports.end());
         let path = FieldPath::new("spec.ports");
         for (i, mut port) in spec.ports().enumerate() {
             let (number, protocol) = (port.view().port(), port.view().protocol().to_owned());
-            let asked = port_number(port.view().node_port());
+            let asked = port.view().node_port();
             let path = path.index(i).child("nodePort");
-            if let Some(asked) = asked {
-                if !had.contains(&asked) && !given.contains(&asked) {
-                    if !self.node_ports.contains(&asked) {
-                        let why = format!(
-                            "provided port is not in the valid range. The range of valid ports is {range}"
-                        );
-                        errors.push(FieldError::invalid(&path, asked, why));
-                    } else if taken.port(asked) {
-                        errors.push(FieldError::invalid(
-                            &path,
-                            asked,
-                            "provided port is already allocated",
-                        ));
-                    } else {
-                        given.push(asked);
-                    }
-                }
-                by_port.push((number, protocol, asked));
+            if asked != 0 {
+                errors.extend(self.request_port(asked, &path, &had, taken, &mut given));
+                by_port.extend(port_number(asked).map(|asked| (number, protocol, asked)));
             } else if wants {
                 // Entries with the same port number but different protocols share one node port.
                 let shared = by_port
                     .iter()
                     .find(|(known, other, _)| *known == number && *other != protocol)
                     .map(|(_, _, p)| *p);
-                let used = |port| taken.port(port) || had.contains(&port) || given.contains(&port);
+                let used = |port| {
+                    taken.port(port)
+                        || had.contains(&port)
+                        || requested.contains(&port)
+                        || given.contains(&port)
+                };
                 match shared.or_else(|| pick_port(&self.node_ports, used, random.wrapping_add(i as u64))) {
                     Some(picked) => {
                         if shared.is_none() {
@@ -297,10 +233,16 @@ impl ServiceAllocator {
                 }
             }
         }
-        if load_balancer
-            && spec.view().external_traffic_policy() == "Local"
-            && spec.view().health_check_node_port() == 0
-        {
+        let is_checked = load_balancer && spec.view().external_traffic_policy() == "Local";
+        let health = spec.view().health_check_node_port();
+        if is_checked && health != 0 && old.health_check_node_port() == 0 {
+            let path = FieldPath::new("spec.healthCheckNodePort");
+            if spec.view().ports().iter().any(|port| port.node_port() == health) {
+                errors.push(FieldError::invalid(&path, health, PORT_TAKEN));
+            } else {
+                errors.extend(self.request_port(health, &path, &had, taken, &mut given));
+            }
+        } else if is_checked && health == 0 {
             let used = |port| taken.port(port) || had.contains(&port) || given.contains(&port);
             if let Some(port) = pick_port(&self.node_ports, used, random.rotate_left(17)) {
                 given.push(port);
@@ -308,6 +250,30 @@ impl ServiceAllocator {
             }
         }
         given
+    }
+
+    /// Adds a node port that the user has chosen to `given`, unless the Service has it already.
+    fn request_port(
+        &self,
+        number: i64,
+        path: &FieldPath,
+        had: &BTreeSet<u16>,
+        taken: &dyn Taken,
+        given: &mut Vec<u16>,
+    ) -> Option<FieldError> {
+        let why = match port_number(number) {
+            Some(port) if had.contains(&port) || given.contains(&port) => return None,
+            Some(port) if self.node_ports.contains(&port) && taken.port(port) => PORT_TAKEN.to_owned(),
+            Some(port) if self.node_ports.contains(&port) => {
+                given.push(port);
+                return None;
+            }
+            _ => {
+                let (first, last) = (self.node_ports.start(), self.node_ports.end());
+                format!("provided port is not in the valid range. The range of valid ports is {first}-{last}")
+            }
+        };
+        Some(FieldError::invalid(path, number, why))
     }
 }
 
@@ -378,6 +344,18 @@ mod tests {
                 "The range of valid ports is 30000-32767",
             ),
             (
+                json!({"type": "NodePort", "ports": [{"port": 1, "nodePort": 70000}]}),
+                "The range of valid ports is 30000-32767",
+            ),
+            (
+                json!({"type": "LoadBalancer", "externalTrafficPolicy": "Local", "healthCheckNodePort": 30001}),
+                "spec.healthCheckNodePort: Invalid value: 30001: provided port is already allocated",
+            ),
+            (
+                json!({"ipFamilies": ["IPv4", "IPv6"]}),
+                "must be 'RequireDualStack' or 'PreferDualStack' when multiple IP families are specified",
+            ),
+            (
                 json!({"ipFamilyPolicy": "RequireDualStack"}),
                 "this cluster is not configured for dual-stack services",
             ),
@@ -412,6 +390,37 @@ mod tests {
         let mut asked = json!({"spec": {"type": "ClusterIP", "clusterIP": "10.97.0.9"}});
         let given = allocator.allocate(&mut asked, None, &Some1, 1).unwrap();
         assert_eq!(given.ips[0].to_string(), "10.97.0.9");
+    }
+
+    #[test]
+    fn a_chosen_health_check_port_is_reserved() {
+        let mut service = json!({"spec": {"type": "LoadBalancer", "externalTrafficPolicy": "Local",
+            "healthCheckNodePort": 30002}});
+        assert_eq!(
+            allocator().allocate(&mut service, None, &Some1, 1).unwrap().ports,
+            [30002]
+        );
+    }
+
+    #[test]
+    fn the_policy_alone_adds_and_releases_the_second_address() {
+        let mut allocator = allocator();
+        allocator.networks.push("fd00::/112".parse().unwrap());
+        let mut single = json!({"spec": {"type": "ClusterIP"}});
+        allocator.allocate(&mut single, None, &Some1, 1).unwrap();
+        let mut dual = single.clone();
+        dual["spec"]["ipFamilyPolicy"] = json!("PreferDualStack");
+        let added = allocator.allocate(&mut dual, Some(&single), &Some1, 2).unwrap();
+        assert_eq!(dual["spec"]["ipFamilies"], json!(["IPv4", "IPv6"]));
+        assert_eq!(
+            dual["spec"]["clusterIPs"],
+            json!([single["spec"]["clusterIP"], added.ips[0].to_string()])
+        );
+        let mut again = dual.clone();
+        again["spec"]["ipFamilyPolicy"] = json!("SingleStack");
+        allocator.allocate(&mut again, Some(&dual), &Some1, 3).unwrap();
+        assert_eq!(again, single);
+        assert_eq!(released(Some(&again), &dual), added);
     }
 
     #[test]

@@ -5,7 +5,8 @@ use kubeview::core_v1::{ConfigMap, Secret};
 use kubeview::{Field, View};
 use serde_json::Value;
 
-use super::{ErrorList, FieldError, FieldPath, check};
+use super::check;
+use crate::field_error::{ErrorList, FieldError, FieldPath};
 
 /// The maximum total size of an object's values in bytes. Keys don't count.
 const MAX_SIZE: usize = 1024 * 1024;
@@ -68,7 +69,8 @@ pub(super) fn secret(object: &Value) -> ErrorList {
         let path = path.key(key);
         match data.get(key) {
             None => errors.push(FieldError::required(&path, "")),
-            Some(value) if key.starts_with(".docker") && !is_json(value) => {
+            Some("") if *key == "ssh-privatekey" => errors.push(FieldError::required(&path, "")),
+            Some(value) if key.starts_with(".docker") && !is_json_object(value) => {
                 errors.push(FieldError::invalid(
                     &path,
                     "<secret contents redacted>",
@@ -81,9 +83,11 @@ pub(super) fn secret(object: &Value) -> ErrorList {
     errors
 }
 
-fn is_json(base64: &str) -> bool {
+fn is_json_object(base64: &str) -> bool {
     let decoded = base64::engine::general_purpose::STANDARD.decode(base64);
-    decoded.is_ok_and(|bytes| kubeschema::json::parse(&bytes).is_ok())
+    decoded.is_ok_and(|bytes| {
+        kubeschema::json::parse(&bytes).is_ok_and(|json| json.is_object() || json.is_null())
+    })
 }
 
 pub(super) fn config_map_update(new: &Value, old: &Value) -> ErrorList {

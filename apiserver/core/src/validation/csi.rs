@@ -1,13 +1,11 @@
 //! Validates the kinds through which CSI drivers work with the cluster (`pkg/apis/storage/validation`).
-//!
-//! The `inlineVolumeSpec` of a VolumeAttachment isn't checked.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use kubeview::View;
 use kubeview::storage_v1::{
-    CSIDriver, CSIDriverSpec, CSINode, CSIStorageCapacity, VolumeAttachment, VolumeAttributesClass,
-    VolumeNodeResources,
+    CSIDriver, CSIDriverSpec, CSINode, CSINodeDriver, CSIStorageCapacity, VolumeAttachment,
+    VolumeAttributesClass, VolumeNodeResources,
 };
 use quantity::Quantity;
 use serde_json::Value;
@@ -72,13 +70,21 @@ pub(super) fn driver(object: &Value) -> ErrorList {
 }
 
 pub(super) fn driver_update(new: &Value, old: &Value) -> ErrorList {
-    let changed = check::changed(CSIDriver::new(new), CSIDriver::new(old), CSIDriver::SPEC);
-    let mut errors = if changed { driver(new) } else { ErrorList::new() };
-    let fields = [
-        CSIDriverSpec::ATTACH_REQUIRED,
-        CSIDriverSpec::VOLUME_LIFECYCLE_MODES,
-    ];
-    errors.extend(super::immutable_in_spec(new, old, &fields));
+    let [new, old] = [new, old].map(|driver| CSIDriver::new(driver).spec());
+    let mut errors = check::immutable(
+        new,
+        old,
+        &[CSIDriverSpec::VOLUME_LIFECYCLE_MODES],
+        &FieldPath::new("spec"),
+    );
+    if new.attach_required() != old.attach_required() {
+        // The misspelt path is upstream's.
+        errors.push(FieldError::invalid(
+            &FieldPath::new("spec.attachedRequired"),
+            new.attach_required(),
+            check::IMMUTABLE,
+        ));
+    }
     errors
 }
 
@@ -108,10 +114,28 @@ pub(super) fn node(object: &Value) -> ErrorList {
         let mut keys = BTreeSet::new();
         for key in driver.topology_keys() {
             errors.extend(check::unique(&mut keys, key, &path));
-            errors.extend(check::non_empty(key, &path, check::qualified_name));
+            errors.extend(key.is_empty().then(|| FieldError::required(&path, "")));
+            errors.extend(check::qualified_name(key, &path));
         }
     }
     errors
+}
+
+/// A node's driver can only change its `allocatable`. It is removed and added again for other changes.
+pub(super) fn node_update(new: &Value, old: &Value) -> ErrorList {
+    let [new, old] = [new, old].map(|node| CSINode::new(node).spec().drivers());
+    let known: BTreeMap<_, _> = old.iter().map(|driver| (driver.name(), driver)).collect();
+    let is_changed = |driver: &CSINodeDriver<'_>| {
+        known.get(driver.name()).is_some_and(|old| {
+            old.node_id() != driver.node_id()
+                || old.topology_keys().as_slice() != driver.topology_keys().as_slice()
+        })
+    };
+    let path = FieldPath::new("spec.drivers");
+    new.iter()
+        .filter(is_changed)
+        .map(|driver| FieldError::invalid(&path, driver.raw().cloned(), check::IMMUTABLE))
+        .collect()
 }
 
 pub(super) fn attachment(object: &Value) -> ErrorList {
@@ -133,9 +157,48 @@ pub(super) fn attachment(object: &Value) -> ErrorList {
             _ => None,
         },
     );
+    if source.persistent_volume_name().is_none() && source.inline_volume_spec().is_set() {
+        errors.extend(storage::inline_volume(
+            source.inline_volume_spec(),
+            &at.child("inlineVolumeSpec"),
+        ));
+    }
     errors.extend(check::subdomain(spec.node_name(), &path.child("nodeName")));
     if let Some(name) = source.persistent_volume_name() {
         errors.extend(check::subdomain(name, &at.child("persistentVolumeName")));
+    }
+    errors
+}
+
+pub(super) fn attachment_status(object: &Value) -> ErrorList {
+    const MAX_METADATA: usize = 256 * 1024;
+    const MAX_MESSAGE: usize = 1024;
+    let (status, path) = (VolumeAttachment::new(object).status(), FieldPath::new("status"));
+    let mut errors = ErrorList::new();
+    let sizes = status
+        .attachment_metadata()
+        .iter()
+        .map(|(key, value)| key.len() + value.len());
+    if sizes.sum::<usize>() > MAX_METADATA {
+        errors.push(FieldError::too_long(
+            &path.child("attachmentMetadata"),
+            MAX_METADATA,
+        ));
+    }
+    for (error, path) in [
+        (status.attach_error(), path.child("attachError")),
+        (status.detach_error(), path.child("detachError")),
+    ] {
+        errors.extend(check::max_bytes(
+            error.message(),
+            MAX_MESSAGE,
+            &path.child("message"),
+        ));
+        errors.extend(
+            error
+                .error_code()
+                .and_then(|code| check::id_in_range(code, &path.child("errorCode"))),
+        );
     }
     errors
 }
@@ -171,4 +234,22 @@ pub(super) fn attributes_class(object: &Value) -> ErrorList {
         ));
     }
     errors
+}
+
+pub(super) fn attributes_class_update(new: &Value, old: &Value) -> ErrorList {
+    let [new, old] = [new, old].map(VolumeAttributesClass::new);
+    let fields = [
+        VolumeAttributesClass::DRIVER_NAME,
+        VolumeAttributesClass::PARAMETERS,
+    ]
+    .into_iter();
+    fields
+        .filter(|&field| check::changed(new, old, field))
+        .map(|field| {
+            FieldError::forbidden(
+                &FieldPath::new(field.name()),
+                format!("updates to {field} are forbidden."),
+            )
+        })
+        .collect()
 }

@@ -27,7 +27,7 @@ fn finalizers(object: &Value) -> ErrorList {
 }
 
 /// Checks that a finalizer is a standard one or has a domain prefix (`validateKubeFinalizerName`).
-fn finalizer(name: &str, path: &FieldPath) -> Option<FieldError> {
+pub(super) fn finalizer(name: &str, path: &FieldPath) -> Option<FieldError> {
     let is_valid = name.contains('/') || matches!(name, "kubernetes" | "orphan" | "foregroundDeletion");
     let why = "name is neither a standard finalizer name nor is it fully qualified";
     (!is_valid).then(|| FieldError::invalid(path, name, why))

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use kubeview::core_v1::{EndpointAddress, Endpoints};
-use kubeview::discovery_v1::{EndpointPort, EndpointSlice, ForZone};
+use kubeview::discovery_v1::{EndpointHints, EndpointPort, EndpointSlice, ForZone};
 use kubeview::{List, View};
 use serde_json::Value;
 
@@ -14,11 +14,11 @@ use crate::field_error::{ErrorList, FieldError, FieldPath};
 const MAX_ENDPOINTS: usize = 1000;
 const MAX_ADDRESSES: usize = 100;
 const MAX_PORTS: usize = 20_000;
-const MAX_ZONE_HINTS: usize = 8;
+const MAX_HINTS: usize = 8;
 
 /// Rejects addresses with a different meaning on each node, such as loopback (`ValidateNonSpecialIP`).
 pub(super) fn special_address(text: &str, path: &FieldPath) -> Option<FieldError> {
-    let why = match text.parse::<IpAddr>().ok()? {
+    let why = match check::sloppy_ip(text)?.to_canonical() {
         address if address.is_unspecified() => format!("may not be unspecified ({text})"),
         address if address.is_loopback() => {
             "may not be in the loopback range (127.0.0.0/8, ::1/128)".to_owned()
@@ -74,7 +74,13 @@ pub(super) fn endpoints(object: &Value) -> ErrorList {
 }
 
 fn port_protocols(port: EndpointPort<'_>, path: &FieldPath) -> ErrorList {
-    let mut errors = Vec::from_iter(check::protocol(port, EndpointPort::PROTOCOL, path));
+    let protocols = ["SCTP", "TCP", "UDP"];
+    let mut errors = Vec::from_iter(check::optional_one_of(
+        port,
+        EndpointPort::PROTOCOL,
+        path,
+        &protocols,
+    ));
     if let Some(protocol) = port.app_protocol() {
         errors.extend(check::qualified_name(protocol, &path.child("appProtocol")));
     }
@@ -111,48 +117,78 @@ pub(super) fn slice(object: &Value) -> ErrorList {
             errors.push(FieldError::required(&at, "must contain at least 1 address"));
         }
         errors.extend(check::at_most(addresses.len(), MAX_ADDRESSES, &at));
-        for (address, path) in check::items(addresses, &at) {
-            errors.extend(slice_address(address, slice.address_type(), &path));
-        }
+        errors.extend(check::each(addresses, &at, |address, path| {
+            slice_address(address, slice.address_type(), &at, path)
+        }));
         if let Some(node) = endpoint.node_name() {
             errors.extend(check::subdomain(node, &path.child("nodeName")));
         }
         if let Some(hostname) = endpoint.hostname() {
             errors.extend(check::label(hostname, &path.child("hostname")));
         }
-        errors.extend(zone_hints(
-            endpoint.hints().for_zones(),
-            &path.child("hints.forZones"),
-        ));
-    }
-    errors
-}
-
-fn zone_hints(zones: List<'_, ForZone<'_>>, path: &FieldPath) -> ErrorList {
-    if let Some(error) = check::at_most(zones.len(), MAX_ZONE_HINTS, path) {
-        return vec![error];
-    }
-    let mut errors = ErrorList::new();
-    let mut seen = BTreeSet::new();
-    for (zone, path) in check::items(zones, path) {
-        errors.extend(check::required(zone, ForZone::NAME, &path));
-        errors.extend(check::unique(&mut seen, zone.name(), &path.child("name")));
-    }
-    errors
-}
-
-fn slice_address(address: &str, kind: &str, path: &FieldPath) -> ErrorList {
-    let parsed = address.parse::<IpAddr>();
-    let why = match (kind, parsed) {
-        ("FQDN", _) => return check::subdomain(address, path),
-        ("IPv4", Ok(IpAddr::V4(_))) | ("IPv6", Ok(IpAddr::V6(_))) => {
-            return special_address(address, path).into_iter().collect();
+        if let Some(given) = endpoint.hints().present() {
+            errors.extend(hints(given, &path.child("hints")));
         }
-        ("IPv4", _) => "must be a valid IPv4 address",
-        ("IPv6", _) => "must be a valid IPv6 address",
+    }
+    errors
+}
+
+fn hints(hints: EndpointHints<'_>, path: &FieldPath) -> ErrorList {
+    let mut errors = ErrorList::new();
+    for (field, rule) in [
+        (EndpointHints::FOR_ZONES, check::label_value as check::Rule),
+        (EndpointHints::FOR_NODES, check::subdomain),
+    ] {
+        // Hints for zones and for nodes have the same field.
+        let (list, path): (List<'_, ForZone<'_>>, _) = (hints.get_as(field), path.child(field));
+        if let Some(error) = check::at_most(list.len(), MAX_HINTS, &path) {
+            errors.push(error);
+            break;
+        }
+        let mut seen = BTreeSet::new();
+        for (hint, path) in check::items(list, &path) {
+            errors.extend(check::unique(&mut seen, hint.name(), &path.child("name")));
+            errors.extend(rule(hint.name(), &path.child("name")));
+        }
+    }
+    errors
+}
+
+/// As in upstream, an address of the wrong family is reported at `list`, the path of all addresses.
+fn slice_address(address: &str, kind: &str, list: &FieldPath, path: &FieldPath) -> ErrorList {
+    let mut errors = match kind {
+        "IPv4" => check::ip(address, path),
+        "IPv6" => check::canonical_ip(address, path),
+        "FQDN" => return check::non_empty(address, path, domain_name),
         _ => return ErrorList::new(),
     };
-    vec![FieldError::invalid(path, address, why)]
+    if errors.is_empty() {
+        if address.contains(':') != (kind == "IPv6") {
+            errors.push(FieldError::invalid(
+                list,
+                address,
+                format!("must be an {kind} address"),
+            ));
+        }
+        errors.extend(special_address(address, path));
+    }
+    errors
+}
+
+/// Validates a fully qualified domain name (`IsFullyQualifiedDomainName`).
+fn domain_name(name: &str, path: &FieldPath) -> ErrorList {
+    let name = name.strip_suffix('.').unwrap_or(name);
+    match check::subdomain(name, path) {
+        errors if !errors.is_empty() => errors,
+        _ if name.contains('.') => name
+            .split('.')
+            .flat_map(|label| check::label(label, path))
+            .collect(),
+        _ => {
+            let why = "should be a domain with at least two segments separated by dots";
+            vec![FieldError::invalid(path, name, why)]
+        }
+    }
 }
 
 fn slice_ports(ports: List<'_, EndpointPort<'_>>, path: &FieldPath) -> ErrorList {
@@ -165,10 +201,6 @@ fn slice_ports(ports: List<'_, EndpointPort<'_>>, path: &FieldPath) -> ErrorList
         let name = port.name().unwrap_or("");
         errors.extend(check::unless_empty(name, &path.child("name"), check::label));
         errors.extend(check::unique(&mut names, name, &path.child("name")));
-        // A port without a number means all ports.
-        if let Some(number) = port.port() {
-            errors.extend(check::port_number(number, &path.child("port")));
-        }
         errors.extend(port_protocols(port, &path));
     }
     errors

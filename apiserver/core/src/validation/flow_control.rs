@@ -10,10 +10,11 @@ pub(super) use schema::schema;
 
 use super::check;
 use crate::field_error::{ErrorList, FieldError, FieldPath};
-use crate::tree;
+use crate::{tree, zero_values};
 use kubeview::View;
 use kubeview::flowcontrol_v1::{
-    FlowSchema, FlowSchemaCondition, PriorityLevelConfiguration, PriorityLevelConfigurationSpec,
+    FlowSchema, FlowSchemaCondition, FlowSchemaSpec, PriorityLevelConfiguration,
+    PriorityLevelConfigurationSpec,
 };
 use serde_json::Value;
 use std::collections::BTreeSet;
@@ -53,7 +54,11 @@ fn mandatory(plural: &str, object: &Value) -> Option<FieldError> {
             .copy_from(spec, PriorityLevelConfigurationSpec::EXEMPT);
         exception = " except the 'spec.exempt' field";
     }
+    let wanted = fixed.view().spec();
+    let is_same = match plural {
+        "flowschemas" => zero_values::same_as(wanted.cast::<FlowSchemaSpec<'_>>(), spec.raw()),
+        _ => zero_values::same_as(wanted, spec.raw()),
+    };
     let why = format!("spec of '{name}'{exception} must equal the fixed value");
-    (!tree::same(fixed.view().spec().raw(), spec.raw()))
-        .then(|| FieldError::invalid(&FieldPath::new("spec"), spec.raw().cloned(), why))
+    (!is_same).then(|| FieldError::invalid(&FieldPath::new("spec"), spec.raw().cloned(), why))
 }

@@ -1,17 +1,16 @@
 //! Validates Ingresses, IngressClasses, NetworkPolicies, IPAddresses and ServiceCIDRs
 //! (`pkg/apis/networking/validation`).
 
-use ipnet::IpNet;
 use kubeview::View;
 use kubeview::core_v1::TypedLocalObjectReference as Reference;
 use kubeview::networking_v1::{
     HTTPIngressPath, IPAddress, IPBlock, Ingress, IngressBackend, IngressClass,
     IngressClassParametersReference as Parameters, IngressServiceBackend, NetworkPolicy, NetworkPolicyPeer,
-    NetworkPolicyPort, NetworkPolicySpec, ServiceCIDR, ServiceCIDRSpec,
+    NetworkPolicyPort, NetworkPolicySpec, ServiceCIDR,
 };
 use serde_json::Value;
 
-use super::check;
+use super::{check, service};
 use crate::field_error::{ErrorList, FieldError, FieldPath};
 use crate::names;
 
@@ -42,35 +41,36 @@ pub(super) fn ingress(object: &Value) -> ErrorList {
             check::subdomain,
         ));
     }
-    let class = spec.ingress_class_name().unwrap_or("");
-    errors.extend(check::unless_empty(
-        class,
-        &path.child("ingressClassName"),
-        check::subdomain,
-    ));
+    if let Some(class) = spec.ingress_class_name() {
+        errors.extend(check::subdomain(class, &path.child("ingressClassName")));
+    }
     errors
 }
 
-/// Validates a new Ingress, which may not have both the class annotation and `ingressClassName`.
-pub(super) fn ingress_create(object: &Value) -> ErrorList {
-    let mut errors = ingress(object);
+/// Checks that the class annotation of a new Ingress agrees with its `ingressClassName`.
+pub(super) fn ingress_create(object: &Value) -> Option<FieldError> {
     let ingress = Ingress::new(object);
-    if let Some(annotation) = ingress.metadata().annotations().get(INGRESS_CLASS)
-        && ingress.spec().ingress_class_name().is_some()
-    {
-        let path = FieldPath::new("metadata.annotations").child(INGRESS_CLASS);
-        let why = "can not be set when the class field is also set";
-        errors.push(FieldError::invalid(&path, annotation, why));
-    }
-    errors
+    let annotation = ingress.metadata().annotations().get(INGRESS_CLASS)?;
+    let why = "must match `ingressClassName` when both are specified";
+    (annotation != ingress.spec().ingress_class_name()?).then(|| {
+        FieldError::invalid(
+            &FieldPath::new("annotations").child(INGRESS_CLASS),
+            annotation,
+            why,
+        )
+    })
+}
+
+pub(super) fn ingress_status(object: &Value) -> ErrorList {
+    let list = Ingress::new(object).status().load_balancer().ingress();
+    let path = FieldPath::new("status.loadBalancer.ingress");
+    check::each(list, &path, |ingress, path| {
+        service::ingress_point(ingress.cast(), path)
+    })
 }
 
 fn host(name: &str, path: &FieldPath) -> ErrorList {
-    let mut errors = ErrorList::new();
-    if names::ip(name).is_empty() {
-        let why = "must be a DNS name, not an IP address";
-        errors.push(FieldError::invalid(path, name, why));
-    }
+    let mut errors = Vec::from_iter(service::not_an_ip(name, path));
     errors.extend(host_name(name, path));
     errors
 }
@@ -95,12 +95,18 @@ fn host_name(name: &str, path: &FieldPath) -> ErrorList {
 }
 
 /// Sequences that are forbidden in Ingress paths, because servers may normalize them to another path.
-const BAD_SEQUENCES: [&str; 6] = ["//", "/./", "/../", "%2f", "%2F", "\\"];
+const BAD_SEQUENCES: [&str; 5] = ["//", "/./", "/../", "%2f", "%2F"];
 const BAD_SUFFIXES: [&str; 2] = ["/..", "/."];
 
 fn http_path(item: HTTPIngressPath<'_>, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
-    let (text, kind) = (item.path(), item.path_type().unwrap_or(""));
+    let Some(kind) = item.path_type() else {
+        return vec![FieldError::required(
+            &path.child("pathType"),
+            "pathType must be specified",
+        )];
+    };
+    let text = item.path();
     let is_strict = matches!(kind, "Exact" | "Prefix");
     let at = path.child("path");
     if (is_strict || (kind == "ImplementationSpecific" && !text.is_empty())) && !text.starts_with('/') {
@@ -118,11 +124,11 @@ fn http_path(item: HTTPIngressPath<'_>, path: &FieldPath) -> ErrorList {
             errors.push(FieldError::invalid(&at, text, format!("cannot end with '{bad}'")));
         }
     }
-    let at = path.child("pathType");
-    errors.extend(match kind {
-        "" => Some(FieldError::required(&at, "pathType must be specified")),
-        _ => check::supported(kind, &at, &["Exact", "ImplementationSpecific", "Prefix"]),
-    });
+    errors.extend(check::supported(
+        kind,
+        &path.child("pathType"),
+        &["Exact", "ImplementationSpecific", "Prefix"],
+    ));
     errors.extend(ingress_backend(item.backend(), &path.child("backend")));
     errors
 }
@@ -135,26 +141,35 @@ fn ingress_backend(backend: IngressBackend<'_>, path: &FieldPath) -> ErrorList {
         }
         (None, None) => {
             let why = "resource or service backend is required";
-            vec![FieldError::required(path, why)]
+            vec![FieldError::invalid(path, "", why)]
         }
-        (Some(service), None) => backend_service(service, &path.child("service")),
-        (None, Some(resource)) => check::all_required(
-            resource,
-            &[Reference::KIND, Reference::NAME],
-            &path.child("resource"),
-        ),
+        (Some(service), None) => backend_service(service, path),
+        (None, Some(resource)) => reference(resource, &path.child("resource")),
     }
 }
 
+fn reference(reference: Reference<'_>, path: &FieldPath) -> ErrorList {
+    let group = reference.api_group();
+    let mut errors = group.map_or_else(Vec::new, |group| check::subdomain(group, &path.child("apiGroup")));
+    for field in [Reference::KIND, Reference::NAME] {
+        errors.extend(check::non_empty(
+            reference.get_as(field),
+            &path.child(field),
+            check::path_segment,
+        ));
+    }
+    errors
+}
+
+/// `path` is that of the backend.
 fn backend_service(service: IngressServiceBackend<'_>, path: &FieldPath) -> ErrorList {
-    let mut errors = check::non_empty(service.name(), &path.child("name"), check::label);
-    let path = path.child("port");
+    let mut errors = check::non_empty(service.name(), &path.child("service.name"), check::label);
     errors.extend(match (service.port().name(), service.port().number()) {
-        ("", 0) => vec![FieldError::required(&path, "port name or number is required")],
-        ("", number) => check::port_number(number, &path.child("number")),
-        (name, 0) => check::invalid(&path.child("name"), name, names::port_name(name)),
+        ("", 0) => vec![FieldError::required(path, "port name or number is required")],
+        ("", number) => check::port_number(number, &path.child("service.port.number")),
+        (name, 0) => check::invalid(&path.child("service.port.name"), name, names::port_name(name)),
         _ => vec![FieldError::invalid(
-            &path,
+            path,
             "",
             "cannot set both port name & port number",
         )],
@@ -180,13 +195,13 @@ pub(super) fn network_policy(object: &Value) -> ErrorList {
         return errors;
     }
     for (kind, path) in check::items(kinds, &path) {
-        errors.extend(check::supported(kind, &path, &["Egress", "Ingress"]));
+        errors.extend(check::supported(kind, &path, &["Ingress", "Egress"]));
     }
     errors
 }
 
 fn policy_port(port: NetworkPolicyPort<'_>, path: &FieldPath) -> ErrorList {
-    let (field, protocols) = (NetworkPolicyPort::PROTOCOL, ["SCTP", "TCP", "UDP"]);
+    let (field, protocols) = (NetworkPolicyPort::PROTOCOL, ["TCP", "UDP", "SCTP"]);
     let mut errors = Vec::from_iter(check::optional_one_of(port, field, path, &protocols));
     let first = port.port();
     if first.is_some() {
@@ -208,7 +223,7 @@ fn policy_port(port: NetworkPolicyPort<'_>, path: &FieldPath) -> ErrorList {
         Some(first) => {
             if last < first.as_i64().unwrap_or(0) {
                 let why = "must be greater than or equal to `port`";
-                errors.push(FieldError::invalid(&at, last, why));
+                errors.push(FieldError::invalid(&at, first.clone(), why));
             }
             errors.extend(check::port_number(last, &at));
         }
@@ -220,84 +235,72 @@ fn policy_peer(peer: NetworkPolicyPeer<'_>, path: &FieldPath) -> ErrorList {
     let mut errors = check::selector(peer, NetworkPolicyPeer::POD_SELECTOR, path);
     errors.extend(check::selector(peer, NetworkPolicyPeer::NAMESPACE_SELECTOR, path));
     let selects = peer.pod_selector().is_set() || peer.namespace_selector().is_set();
-    match peer.ip_block().present() {
-        Some(_) if selects => {
-            let why = "may not specify both ipBlock and another peer";
-            errors.push(FieldError::forbidden(path, why));
+    if let Some(block) = peer.ip_block().present() {
+        errors.extend(ip_block(block, &path.child("ipBlock")));
+        if selects {
+            errors.push(FieldError::forbidden(
+                path,
+                "may not specify both ipBlock and another peer",
+            ));
         }
-        Some(block) => errors.extend(ip_block(block, &path.child("ipBlock"))),
-        None if !selects => errors.push(FieldError::required(path, "must specify a peer")),
-        None => {}
+    } else if !selects {
+        errors.push(FieldError::required(path, "must specify a peer"));
     }
     errors
 }
 
 fn ip_block(block: IPBlock<'_>, path: &FieldPath) -> ErrorList {
-    let Ok(whole) = block.cidr().parse::<IpNet>() else {
-        return check::non_empty(block.cidr(), &path.child("cidr"), check::cidr);
+    let mut errors = check::non_empty(block.cidr(), &path.child("cidr"), check::cidr);
+    let Some(whole) = check::sloppy_cidr(block.cidr()) else {
+        return errors;
     };
-    check::each(
-        block.except(),
-        &path.child("except"),
-        |except, path| match except.parse::<IpNet>() {
-            Ok(part) if !whole.contains(&part.network()) || part.prefix_len() <= whole.prefix_len() => {
-                vec![FieldError::invalid(
-                    path,
-                    except,
-                    "must be a strict subset of `cidr`",
-                )]
-            }
-            _ => check::cidr(except, path),
-        },
-    )
+    for (except, path) in check::items(block.except(), &path.child("except")) {
+        errors.extend(check::cidr(except, &path));
+        if let Some(part) = check::sloppy_cidr(except)
+            && (!whole.contains(&part.network()) || part.prefix_len() <= whole.prefix_len())
+        {
+            errors.push(FieldError::invalid(
+                &path,
+                except,
+                "must be a strict subset of `cidr`",
+            ));
+        }
+    }
+    errors
 }
 
 pub(super) fn ingress_class(object: &Value) -> ErrorList {
     const MAX_CONTROLLER: usize = 250;
-    let (spec, path) = (IngressClass::new(object).spec(), FieldPath::new("spec"));
-    let controller = spec.controller();
-    let at = path.child("controller");
-    let mut errors = ErrorList::new();
-    if controller.len() > MAX_CONTROLLER {
-        errors.push(FieldError::too_long(&at, MAX_CONTROLLER));
-    }
-    match controller.split_once('/') {
-        Some((domain, rest)) if !rest.is_empty() => errors.extend(check::subdomain(domain, &at)),
-        _ => {
-            let why = "must be a domain-prefixed path (such as \"acme.io/foo\")";
-            errors.push(FieldError::invalid(&at, controller, why));
-        }
-    }
+    let (spec, path) = (
+        IngressClass::new(object).spec(),
+        FieldPath::new("spec.controller"),
+    );
+    let mut errors = Vec::from_iter(check::max_bytes(spec.controller(), MAX_CONTROLLER, &path));
+    errors.extend(check::domain_prefixed_path(spec.controller(), &path));
     if let Some(parameters) = spec.parameters().present() {
-        let path = path.child("parameters");
-        errors.extend(check::all_required(
-            parameters,
-            &[Parameters::KIND, Parameters::NAME],
-            &path,
-        ));
-        errors.extend(check::one_of(
-            parameters,
-            Parameters::SCOPE,
-            &path,
+        errors.extend(class_parameters(parameters, &FieldPath::new("spec.parameters")));
+    }
+    errors
+}
+
+fn class_parameters(parameters: Parameters<'_>, path: &FieldPath) -> ErrorList {
+    let mut errors = reference(parameters.cast(), path);
+    let at = path.child("namespace");
+    match (parameters.scope().unwrap_or(""), parameters.namespace()) {
+        ("Namespace", Some(namespace)) => errors.extend(check::label(namespace, &at)),
+        ("Namespace", None) => errors.push(FieldError::required(
+            &at,
+            "`parameters.scope` is set to 'Namespace'",
+        )),
+        ("Cluster", Some(_)) => errors.push(FieldError::forbidden(
+            &at,
+            "`parameters.scope` is set to 'Cluster'",
+        )),
+        (scope, _) => errors.extend(check::supported(
+            scope,
+            &path.child("scope"),
             &["Cluster", "Namespace"],
-        ));
-        let path = path.child("namespace");
-        errors.extend(
-            match (
-                parameters.scope(),
-                parameters.namespace().unwrap_or("").is_empty(),
-            ) {
-                (Some("Namespace"), true) => Some(FieldError::required(
-                    &path,
-                    "`parameters.scope` is set to 'Namespace'",
-                )),
-                (Some("Cluster"), false) => Some(FieldError::forbidden(
-                    &path,
-                    "`parameters.scope` is set to 'Cluster'",
-                )),
-                _ => None,
-            },
-        );
+        )),
     }
     errors
 }
@@ -337,12 +340,12 @@ pub(super) fn service_cidr(object: &Value) -> ErrorList {
     let invalid = |why: &str| FieldError::invalid(&path, cidrs.as_slice(), why);
     let mut errors = match cidrs.len() {
         0 => return vec![FieldError::required(&path, "at least one CIDR required")],
-        1 | 2 => check::each(cidrs, &path, canonical_cidr),
+        1 | 2 => check::each(cidrs, &path, check::canonical_cidr),
         _ => return vec![invalid("may only hold up to 2 values")],
     };
     let families = cidrs
         .iter()
-        .flat_map(str::parse::<IpNet>)
+        .filter_map(check::sloppy_cidr)
         .map(|net| net.addr().is_ipv4());
     if matches!(Vec::from_iter(families)[..], [first, second] if first == second) {
         let why = "may specify no more than one IP for each IP family, i.e 192.168.0.0/24 and 2001:db8::/64";
@@ -351,23 +354,18 @@ pub(super) fn service_cidr(object: &Value) -> ErrorList {
     errors
 }
 
-fn canonical_cidr(text: &str, path: &FieldPath) -> ErrorList {
-    let why = match text.parse::<IpNet>() {
-        Ok(net) if net.addr() != net.addr().to_canonical() => {
-            "must not have an IPv4-mapped IPv6 address".to_owned()
-        }
-        Ok(net) if net != net.trunc() => "must not have bits set beyond the prefix length".to_owned(),
-        Ok(net) if net.to_string() != text => format!("must be in canonical form (\"{net}\")"),
-        _ => return check::cidr(text, path),
-    };
-    vec![FieldError::invalid(path, text, why)]
-}
-
 /// Validates an update of a ServiceCIDR. The only change allowed is adding a second CIDR to a single-stack ServiceCIDR.
 pub(super) fn service_cidr_update(object: &Value, old: &Value) -> ErrorList {
-    let (new, old) = (ServiceCIDR::new(object).spec(), ServiceCIDR::new(old).spec());
-    match (new.cidrs().as_slice(), old.cidrs().as_slice()) {
-        ([first, _], [only]) if first == only => service_cidr(object),
-        _ => check::immutable(new, old, &[ServiceCIDRSpec::CIDRS], &FieldPath::new("spec")),
-    }
+    let [new, old] = [object, old].map(|object| ServiceCIDR::new(object).spec().cidrs());
+    let path = FieldPath::new("spec.cidrs");
+    let mut errors = match (old.len(), new.len()) {
+        (1, 2) => service_cidr(object),
+        (before, now) if before == now => ErrorList::new(),
+        _ => return vec![FieldError::invalid(&path, new.as_slice(), check::IMMUTABLE)],
+    };
+    let changed = check::items(new, &path)
+        .zip(old)
+        .filter(|((now, _), before)| now != before);
+    errors.extend(changed.map(|((now, path), _)| FieldError::invalid(&path, now, check::IMMUTABLE)));
+    errors
 }

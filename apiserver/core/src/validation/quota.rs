@@ -9,12 +9,46 @@ use serde_json::Value;
 use super::{check, pod};
 use crate::field_error::{ErrorList, FieldError, FieldPath};
 
+/// The resources without a domain that a quota can limit, apart from huge pages.
+const RESOURCES: [&str; 19] = [
+    "configmaps",
+    "cpu",
+    "ephemeral-storage",
+    "limits.cpu",
+    "limits.ephemeral-storage",
+    "limits.memory",
+    "memory",
+    "persistentvolumeclaims",
+    "pods",
+    "replicationcontrollers",
+    "requests.cpu",
+    "requests.ephemeral-storage",
+    "requests.memory",
+    "requests.storage",
+    "resourcequotas",
+    "secrets",
+    "services",
+    "services.loadbalancers",
+    "services.nodeports",
+];
+
+fn is_standard(name: &str) -> bool {
+    RESOURCES.contains(&name) || name.starts_with("hugepages-") || name.starts_with("requests.hugepages-")
+}
+
 fn amounts(amounts: Map<'_, &Value>, path: &FieldPath) -> ErrorList {
-    let mut errors = Vec::from_iter(
-        amounts
-            .keys()
-            .flat_map(|name| pod::resource_name(name, &path.key(name))),
-    );
+    let mut errors = ErrorList::new();
+    for name in amounts.keys() {
+        let path = path.key(name);
+        errors.extend(pod::resource_name(name, &path));
+        if !name.contains('/') && !is_standard(name) {
+            errors.push(FieldError::invalid(
+                &path,
+                name,
+                "must be a standard resource for quota",
+            ));
+        }
+    }
     errors.extend(pod::quantities(amounts, path));
     errors
 }
@@ -26,6 +60,18 @@ pub(super) fn quota(object: &Value) -> ErrorList {
     let path = path.child("scopeSelector.matchExpressions");
     for expression in spec.scope_selector().match_expressions() {
         errors.extend(scope_expression(expression, spec, &path));
+    }
+    let expressions = spec.scope_selector().match_expressions();
+    if conflict(|scope| {
+        expressions
+            .iter()
+            .any(|expression| expression.scope_name() == scope)
+    }) {
+        errors.push(FieldError::invalid(
+            &path,
+            spec.scopes().raw().cloned(),
+            "conflicting scopes",
+        ));
     }
     errors
 }
@@ -50,23 +96,11 @@ const SCOPES: [&str; 7] = [
 /// Whether a quota with `scope` may limit `resource`. `BestEffort` allows only `pods`, `VolumeAttributesClass` allows
 /// PVC resources, and the other scopes allow pod resources.
 fn scope_fits(scope: &str, resource: &str) -> bool {
-    let of_claims = matches!(
-        resource,
-        "persistentvolumeclaims" | "requests.storage" | "storage"
-    );
+    let of_claims = matches!(resource, "persistentvolumeclaims" | "requests.storage");
     let of_pods = matches!(
         resource,
-        "pods"
-            | "cpu"
-            | "memory"
-            | "requests.cpu"
-            | "requests.memory"
-            | "limits.cpu"
-            | "limits.memory"
-            | "ephemeral-storage"
-            | "requests.ephemeral-storage"
-            | "limits.ephemeral-storage"
-    ) || resource.contains("hugepages-");
+        "pods" | "cpu" | "memory" | "requests.cpu" | "requests.memory" | "limits.cpu" | "limits.memory"
+    );
     match scope {
         "BestEffort" => resource == "pods",
         "VolumeAttributesClass" => of_claims,
@@ -78,7 +112,7 @@ fn scope_fits(scope: &str, resource: &str) -> bool {
 fn scope_fits_all(scope: &str, spec: ResourceQuotaSpec<'_>) -> bool {
     spec.hard()
         .keys()
-        .all(|name| name.contains('/') || scope_fits(scope, name))
+        .all(|name| !is_standard(name) || scope_fits(scope, name))
 }
 
 fn quota_scopes(spec: ResourceQuotaSpec<'_>, path: &FieldPath) -> ErrorList {
@@ -92,12 +126,15 @@ fn quota_scopes(spec: ResourceQuotaSpec<'_>, path: &FieldPath) -> ErrorList {
             fail("unsupported scope applied to resource");
         }
     }
-    for (one, other) in [("BestEffort", "NotBestEffort"), ("Terminating", "NotTerminating")] {
-        if scopes.contains(one) && scopes.contains(other) {
-            fail("conflicting scopes");
-        }
+    if conflict(|scope| scopes.contains(scope)) {
+        fail("conflicting scopes");
     }
     errors
+}
+
+/// Whether a quota has a scope and its opposite.
+fn conflict(has: impl Fn(&str) -> bool) -> bool {
+    (has("BestEffort") && has("NotBestEffort")) || (has("Terminating") && has("NotTerminating"))
 }
 
 fn scope_expression(
@@ -122,7 +159,10 @@ fn scope_expression(
             why,
         ));
     }
-    if !matches!(scope, "PriorityClass" | "VolumeAttributesClass") && operator != "Exists" {
+    if SCOPES.contains(&scope)
+        && !matches!(scope, "PriorityClass" | "VolumeAttributesClass")
+        && operator != "Exists"
+    {
         let why = "must be 'Exists' when scope is any of ResourceQuotaScopeTerminating, \
                    ResourceQuotaScopeNotTerminating, ResourceQuotaScopeBestEffort, ResourceQuotaScopeNotBestEffort \
                    or ResourceQuotaScopeCrossNamespacePodAffinity";

@@ -4,9 +4,11 @@ use kubeview::View;
 use kubeview::rbac_v1::{ClusterRole, PolicyRule, RoleBinding, Subject};
 use serde_json::Value;
 
-use super::{RBAC, check};
+use super::check;
 use crate::field_error::{ErrorList, FieldError, FieldPath};
 use crate::label_selector;
+
+const RBAC: &str = "rbac.authorization.k8s.io";
 
 pub(super) fn role(object: &Value, namespaced: bool) -> ErrorList {
     let role = ClusterRole::new(object);
@@ -21,7 +23,12 @@ pub(super) fn role(object: &Value, namespaced: bool) -> ErrorList {
             let why = "at least one clusterRoleSelector required if aggregationRule is non-nil";
             errors.push(FieldError::required(&path, why));
         }
-        errors.extend(check::each(selectors, &path, label_selector::validate));
+        for (selector, path) in check::items(selectors, &path) {
+            let problems = label_selector::validate(selector, &path);
+            let summary = (!problems.is_empty())
+                .then(|| FieldError::invalid(&path, Value::Null, "invalid label selector."));
+            errors.extend(problems.into_iter().chain(summary));
+        }
     }
     errors
 }

@@ -1,7 +1,9 @@
 //! Validates PriorityClasses and RuntimeClasses (`pkg/apis/{scheduling,node}/validation`).
 
+use std::collections::BTreeSet;
+
 use kubeview::View;
-use kubeview::node_v1::{RuntimeClass, Scheduling};
+use kubeview::node_v1::RuntimeClass;
 use kubeview::scheduling_v1::PriorityClass;
 use serde_json::Value;
 
@@ -42,7 +44,7 @@ pub(super) fn priority_class(object: &Value) -> ErrorList {
         errors.push(FieldError::forbidden(&FieldPath::new("value"), why));
     }
     let policies = ["PreemptLowerPriority", "Never"];
-    errors.extend(check::optional_one_of(
+    errors.extend(check::one_of(
         class,
         PriorityClass::PREEMPTION_POLICY,
         &root,
@@ -73,15 +75,24 @@ pub(super) fn priority_class_update(new: &Value, old: &Value) -> ErrorList {
 
 pub(super) fn runtime_class(object: &Value) -> ErrorList {
     let class = RuntimeClass::new(object);
-    let mut errors = check::label(class.handler(), &FieldPath::new("handler"));
-    let path = FieldPath::new("overhead.podFixed");
-    for name in class.overhead().pod_fixed().keys() {
-        errors.extend(pod::container_name(name, &path.key(name)));
+    let mut errors = check::non_empty(class.handler(), &FieldPath::new("handler"), check::label);
+    errors.extend(pod::overhead(
+        class.overhead().pod_fixed(),
+        &FieldPath::new("overhead"),
+    ));
+    let scheduling = class.scheduling();
+    errors.extend(metadata::validate_labels(
+        scheduling.node_selector(),
+        &FieldPath::new("scheduling.nodeSelector"),
+    ));
+    let path = FieldPath::new("scheduling.tolerations");
+    errors.extend(pod::tolerations(scheduling.tolerations(), &path));
+    let mut seen = BTreeSet::new();
+    for (one, path) in check::items(scheduling.tolerations(), &path) {
+        if !seen.insert([one.key(), one.operator(), one.value(), one.effect()]) {
+            errors.push(FieldError::duplicate(&path, one.raw().cloned()));
+        }
     }
-    errors.extend(pod::quantities(class.overhead().pod_fixed(), &path));
-    let path = FieldPath::new("scheduling.nodeSelector");
-    let selector = class.scheduling().get_as(Scheduling::NODE_SELECTOR);
-    errors.extend(metadata::validate_labels(selector, &path));
     errors
 }
 

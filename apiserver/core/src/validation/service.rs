@@ -7,16 +7,12 @@ use kubeview::{Field, List, View};
 use serde_json::{Value, json};
 
 use super::{check, endpoints};
+use crate::defaults::is_externally_accessible;
 use crate::field_error::{ErrorList, FieldError, FieldPath};
-use crate::{metadata, names, tree};
+use crate::metadata;
 
 fn is_headless(spec: Spec<'_>) -> bool {
     spec.cluster_ips().iter().eq(["None"])
-}
-
-fn is_externally_accessible(spec: Spec<'_>) -> bool {
-    matches!(spec.type_(), "LoadBalancer" | "NodePort")
-        || (spec.type_() == "ClusterIP" && !spec.external_ips().is_empty())
 }
 
 fn has_health_port(spec: Spec<'_>) -> bool {
@@ -26,7 +22,7 @@ fn has_health_port(spec: Spec<'_>) -> bool {
 pub(super) fn service(object: &Value) -> ErrorList {
     let service = Service::new(object);
     let (spec, path) = (service.spec(), FieldPath::new("spec"));
-    let mut errors = ErrorList::new();
+    let mut errors = Vec::from_iter(topology_mode(service));
     match spec.type_() {
         "ExternalName" => errors.extend(external_name(spec, &path)),
         kind @ ("LoadBalancer" | "NodePort") if is_headless(spec) => {
@@ -64,10 +60,24 @@ pub(super) fn service(object: &Value) -> ErrorList {
     errors
 }
 
+fn topology_mode(service: Service<'_>) -> Option<FieldError> {
+    const MODE: &str = "service.kubernetes.io/topology-mode";
+    const HINTS: &str = "service.kubernetes.io/topology-aware-hints";
+    let annotations = service.metadata().annotations();
+    let mode = annotations.get(MODE)?;
+    (mode != annotations.get(HINTS)?).then(|| {
+        let why = format!("must match annotations[{HINTS}] when both are specified");
+        FieldError::invalid(&FieldPath::new("metadata.annotations").key(MODE), mode, why)
+    })
+}
+
 fn external_name(spec: Spec<'_>, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
     for field in [Spec::CLUSTER_IPS, Spec::IP_FAMILIES, Spec::IP_FAMILY_POLICY] {
-        if !tree::is_empty(spec.get_as(field)) {
+        if spec
+            .get(field)
+            .is_some_and(|value| value.as_array().is_none_or(|list| !list.is_empty()))
+        {
             let why = "may not be set for ExternalName services";
             errors.push(FieldError::forbidden(&path.child(field), why));
         }
@@ -147,6 +157,12 @@ fn affinity(spec: Spec<'_>, path: &FieldPath) -> ErrorList {
     errors
 }
 
+/// Validates the fields that the allocation of cluster IPs reads. An update may keep the errors of `old`.
+pub(crate) fn cluster_ip_fields(new: Spec<'_>, old: Spec<'_>) -> ErrorList {
+    let path = FieldPath::new("spec");
+    check::ratchet(new, old, |spec| cluster_ips(spec, &path))
+}
+
 /// Checks that `clusterIP`, `clusterIPs`, `ipFamilies` and `ipFamilyPolicy` agree
 /// (`ValidateServiceClusterIPsRelatedFields`).
 fn cluster_ips(spec: Spec<'_>, path: &FieldPath) -> ErrorList {
@@ -191,7 +207,7 @@ fn cluster_ips(spec: Spec<'_>, path: &FieldPath) -> ErrorList {
         errors.push(invalid("may specify no more than one IP for each IP family"));
     }
     for (i, (address, family)) in ips.iter().zip(spec.ip_families()).enumerate() {
-        if address.contains(':') != (family == "IPv6") {
+        if family == if address.contains(':') { "IPv4" } else { "IPv6" } {
             let why = format!("expected an {family} value as indicated by `ipFamilies[{i}]`");
             errors.push(FieldError::invalid(&ips_path.index(i), address, why));
         }
@@ -261,11 +277,11 @@ fn traffic(spec: Spec<'_>, path: &FieldPath) -> ErrorList {
         (true, _) => errors.extend(check::port_number(health, &health_path)),
     }
     let field = Spec::INTERNAL_TRAFFIC_POLICY;
-    if spec.type_() != "ExternalName" && !spec.has(field) {
+    if matches!(spec.type_(), "ClusterIP" | "NodePort" | "LoadBalancer") && !spec.has(field) {
         errors.push(FieldError::required(&path.child(field), ""));
     }
     errors.extend(check::optional_one_of(spec, field, path, &policies));
-    let distributions = ["PreferClose", "PreferSameNode", "PreferSameZone"];
+    let distributions = ["PreferClose", "PreferSameZone", "PreferSameNode"];
     errors.extend(check::optional_one_of(
         spec,
         Spec::TRAFFIC_DISTRIBUTION,
@@ -324,7 +340,9 @@ fn list_update<'a>(
         .zip(before)
         .enumerate()
         .filter(|(_, (now, before))| now != before);
-    errors.extend(changed.map(|(i, _)| invalid(i, "may not change once set")));
+    // Upstream reports any change of the families at index 0.
+    let index = |i| if field == Spec::IP_FAMILIES { 0 } else { i };
+    errors.extend(changed.map(|(i, _)| invalid(index(i), "may not change once set")));
     if before.len() > 1 && now.len() == 1 && new.ip_family_policy() != Some("SingleStack") {
         let why = format!("must be set to 'SingleStack' when releasing the secondary {noun}");
         errors.push(FieldError::invalid(
@@ -338,32 +356,44 @@ fn list_update<'a>(
 
 /// Validates the load balancer addresses in a Service's status.
 pub(super) fn status(object: &Value) -> ErrorList {
-    let mut errors = ErrorList::new();
-    let list = Service::new(object).status().load_balancer().ingress();
-    for (ingress, path) in check::items(list, &FieldPath::new("status.loadBalancer.ingress")) {
-        if !ingress.ip().is_empty() {
-            errors.extend(check::ip(ingress.ip(), &path.child("ip")));
-        } else if ingress.ip_mode().is_some() {
-            let why = "may not be specified when `ip` is not set";
-            errors.push(FieldError::forbidden(&path.child("ipMode"), why));
-        }
-        errors.extend(check::optional_one_of(
-            ingress,
-            LoadBalancerIngress::IP_MODE,
+    let service = Service::new(object);
+    let (list, path) = (
+        service.status().load_balancer().ingress(),
+        FieldPath::new("status.loadBalancer.ingress"),
+    );
+    if service.spec().type_() != "LoadBalancer" && !list.is_empty() {
+        return vec![FieldError::forbidden(
             &path,
-            &["Proxy", "VIP"],
-        ));
-        let (name, path) = (ingress.hostname(), path.child("hostname"));
-        errors.extend(check::unless_empty(name, &path, check::subdomain));
-        if names::ip(name).is_empty() {
-            errors.push(FieldError::invalid(
-                &path,
-                name,
-                "must be a DNS name, not an IP address",
-            ));
-        }
+            "may only be used when `spec.type` is 'LoadBalancer'",
+        )];
     }
+    check::each(list, &path, |ingress, path| {
+        let mut errors = ingress_point(ingress, path);
+        let at = path.child("ipMode");
+        errors.extend(match (ingress.ip(), ingress.ip_mode()) {
+            ("", None) => None,
+            ("", Some(_)) => Some(FieldError::forbidden(
+                &at,
+                "may not be specified when `ip` is not set",
+            )),
+            (_, None) => Some(FieldError::required(&at, "must be specified when `ip` is set")),
+            (_, Some(mode)) => check::supported(mode, &at, &["Proxy", "VIP"]),
+        });
+        errors
+    })
+}
+
+/// Validates the IP and the host name of a load balancer, in the status of a Service or an Ingress.
+pub(super) fn ingress_point(ingress: LoadBalancerIngress<'_>, path: &FieldPath) -> ErrorList {
+    let mut errors = check::unless_empty(ingress.ip(), &path.child("ip"), check::ip);
+    let (name, path) = (ingress.hostname(), path.child("hostname"));
+    errors.extend(check::unless_empty(name, &path, check::subdomain));
+    errors.extend(not_an_ip(name, &path));
     errors
+}
+
+pub(super) fn not_an_ip(name: &str, path: &FieldPath) -> Option<FieldError> {
+    check::sloppy_ip(name).map(|_| FieldError::invalid(path, name, "must be a DNS name, not an IP address"))
 }
 
 #[cfg(test)]

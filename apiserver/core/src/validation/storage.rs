@@ -1,21 +1,25 @@
-//! Validates PersistentVolumes, PVCs and StorageClasses (`pkg/apis/core/validation`, `pkg/apis/storage/validation`).
+//! Validates PVCs, and has the checks that they share with PersistentVolumes (`pkg/apis/core/validation`).
 
-use std::collections::BTreeSet;
+mod class;
+mod volume;
 
 use kubeview::core_v1::{
-    CSIPersistentVolumeSource, PersistentVolume, PersistentVolumeClaim,
-    PersistentVolumeClaimSpec as ClaimSpec, PersistentVolumeSpec as VolumeSpec, TypedObjectReference,
+    PersistentVolumeClaim, PersistentVolumeClaimSpec as ClaimSpec, TypedObjectReference,
     VolumeResourceRequirements,
 };
-use kubeview::storage_v1::StorageClass;
-use kubeview::{Field, List, Map, View};
+use kubeview::{List, Map, View};
 use quantity::Quantity;
 use serde_json::Value;
 
-use super::{check, pod};
+use super::check;
 use crate::field_error::{ErrorList, FieldError, FieldPath};
-use crate::tree;
+use crate::zero_values;
 
+pub(super) use class::{class, class_update, parameters};
+pub(super) use volume::{inline_volume, volume, volume_update};
+
+/// The annotation that `storageClassName` has replaced.
+const CLASS_ANNOTATION: &str = "volume.beta.kubernetes.io/storage-class";
 const ACCESS_MODES: [&str; 4] = [
     "ReadOnlyMany",
     "ReadWriteMany",
@@ -24,38 +28,12 @@ const ACCESS_MODES: [&str; 4] = [
 ];
 const VOLUME_MODES: [&str; 2] = ["Block", "Filesystem"];
 
-/// The sources that a PersistentVolume may have.
-const SOURCES: [Field<VolumeSpec<'static>>; 22] = [
-    VolumeSpec::HOST_PATH,
-    VolumeSpec::GCE_PERSISTENT_DISK,
-    VolumeSpec::AWS_ELASTIC_BLOCK_STORE,
-    VolumeSpec::GLUSTERFS,
-    VolumeSpec::FLOCKER,
-    VolumeSpec::NFS,
-    VolumeSpec::RBD,
-    VolumeSpec::QUOBYTE,
-    VolumeSpec::CEPHFS,
-    VolumeSpec::ISCSI,
-    VolumeSpec::CINDER,
-    VolumeSpec::FC,
-    VolumeSpec::FLEX_VOLUME,
-    VolumeSpec::AZURE_FILE,
-    VolumeSpec::VSPHERE_VOLUME,
-    VolumeSpec::PHOTON_PERSISTENT_DISK,
-    VolumeSpec::PORTWORX_VOLUME,
-    VolumeSpec::AZURE_DISK,
-    VolumeSpec::SCALE_IO,
-    VolumeSpec::LOCAL,
-    VolumeSpec::STORAGEOS,
-    VolumeSpec::CSI,
-];
-
 /// Validates the name of a CSI or DRA driver, ignoring case.
 pub(super) fn driver_name(name: &str, path: &FieldPath) -> ErrorList {
     const MAX: usize = 63;
     let mut errors = ErrorList::new();
     if name.is_empty() {
-        errors.push(FieldError::required(path, ""));
+        return vec![FieldError::required(path, "")];
     }
     if name.len() > MAX {
         errors.push(FieldError::too_long(path, MAX));
@@ -116,6 +94,27 @@ pub(super) fn claim_spec(spec: &Value, path: &FieldPath) -> ErrorList {
             errors.extend(data_source(spec.get_as(field), &path.child(field)));
         }
     }
+    let (source, reference) = (
+        spec.data_source().cast::<TypedObjectReference<'_>>(),
+        spec.data_source_ref(),
+    );
+    if source.is_set() && reference.is_set() {
+        let shown = || path.child("dataSource").to_string();
+        let fields = [
+            TypedObjectReference::API_GROUP,
+            TypedObjectReference::KIND,
+            TypedObjectReference::NAME,
+        ];
+        if reference.namespace().is_some_and(|name| !name.is_empty()) {
+            let why = "may not be specified when dataSourceRef.namespace is specified";
+            errors.push(FieldError::invalid(path, shown(), why));
+        } else if fields
+            .into_iter()
+            .any(|field| check::changed(source, reference, field))
+        {
+            errors.push(FieldError::invalid(path, shown(), "must match dataSourceRef"));
+        }
+    }
     errors
 }
 
@@ -163,12 +162,9 @@ pub(super) fn claim(object: &Value) -> ErrorList {
 pub(super) fn claim_update(new: &Value, old: &Value) -> ErrorList {
     let (new, old) = (PersistentVolumeClaim::new(new), PersistentVolumeClaim::new(old));
     let path = FieldPath::new("spec");
-    let mut errors = ErrorList::new();
-    let (now, before) = (
-        without_allowed_changes(new, old.spec()),
-        check::tree_of(old.spec()),
-    );
-    if !tree::same(Some(&now), Some(before)) {
+    let mut errors = Vec::from_iter(class_annotation_update(new, old));
+    let (now, before) = (without_allowed_changes(new, old), check::tree_of(old.spec()));
+    if !zero_values::same_as(old.spec(), Some(&now)) {
         let changes = check::differences(before, &now, &path);
         let why = format!(
             "spec is immutable after creation except resources.requests and volumeAttributesClassName for bound \
@@ -191,10 +187,20 @@ pub(super) fn claim_update(new: &Value, old: &Value) -> ErrorList {
             why,
         ));
     }
-    let why = match [new, old].map(|claim| claim.spec().volume_attributes_class_name()) {
-        [None, Some(_)] => "update from non-nil value to nil is forbidden",
-        [Some(""), Some(_)] => "update from non-nil value to an empty string is forbidden",
-        _ => return errors,
+    errors.extend(check::immutable(
+        new.spec(),
+        old.spec(),
+        &[ClaimSpec::VOLUME_MODE],
+        &FieldPath::default(),
+    ));
+    let [now, before] = [new, old].map(|claim| claim.spec().volume_attributes_class_name());
+    let why = match now {
+        _ if now == before || old.status().current_volume_attributes_class_name().is_none() => return errors,
+        None => "update to nil is forbidden when status.currentVolumeAttributesClassName is not nil",
+        Some("") => {
+            "update to empty string is forbidden when status.currentVolumeAttributesClassName is not nil"
+        }
+        Some(_) => return errors,
     };
     errors.push(FieldError::forbidden(
         &path.child("volumeAttributesClassName"),
@@ -203,14 +209,40 @@ pub(super) fn claim_update(new: &Value, old: &Value) -> ErrorList {
     errors
 }
 
+fn class_annotation(claim: PersistentVolumeClaim<'_>) -> Option<&str> {
+    claim.metadata().annotations().get(CLASS_ANNOTATION)
+}
+
+/// The class annotation is immutable. It can only be removed by an update that moves its value to `storageClassName`.
+fn class_annotation_update(
+    new: PersistentVolumeClaim<'_>,
+    old: PersistentVolumeClaim<'_>,
+) -> Option<FieldError> {
+    let (now, before) = (class_annotation(new), class_annotation(old));
+    let is_moved = now.is_none()
+        && old.spec().storage_class_name().is_none()
+        && new.spec().storage_class_name() == before;
+    let now = now.unwrap_or("");
+    (!is_moved && now != before.unwrap_or("")).then(|| {
+        FieldError::invalid(
+            &FieldPath::new("metadata.annotations").child(CLASS_ANNOTATION),
+            now,
+            check::IMMUTABLE,
+        )
+    })
+}
+
 /// Returns the spec of `new`, with the values of `old` in the fields that an update may change.
-fn without_allowed_changes(new: PersistentVolumeClaim<'_>, old: ClaimSpec<'_>) -> Value {
+fn without_allowed_changes(new: PersistentVolumeClaim<'_>, old: PersistentVolumeClaim<'_>) -> Value {
+    let (annotation, old) = (class_annotation(old), old.spec());
     let mut tree = check::tree_of(new.spec()).clone();
     let mut spec = ClaimSpec::edit(&mut tree);
     if old.volume_name().is_empty() {
         spec.copy_from(old, ClaimSpec::VOLUME_NAME);
     }
-    if old.storage_class_name().is_none() {
+    if old.storage_class_name().is_none()
+        && (annotation.is_none() || annotation == new.spec().storage_class_name())
+    {
         spec.remove(ClaimSpec::STORAGE_CLASS_NAME);
     }
     if new.status().phase() == "Bound" {
@@ -219,217 +251,58 @@ fn without_allowed_changes(new: PersistentVolumeClaim<'_>, old: ClaimSpec<'_>) -
             let requests = resources.map_mut(VolumeResourceRequirements::REQUESTS);
             requests.insert("storage".to_owned(), size.clone());
         }
-        if new.spec().volume_attributes_class_name().is_some() {
-            spec.copy_from(old, ClaimSpec::VOLUME_ATTRIBUTES_CLASS_NAME);
-        }
+        spec.copy_from(old, ClaimSpec::VOLUME_ATTRIBUTES_CLASS_NAME);
     }
     tree
 }
 
-pub(super) fn volume(object: &Value) -> ErrorList {
-    let (spec, path) = (PersistentVolume::new(object).spec(), FieldPath::new("spec"));
-    let mut errors = ErrorList::new();
-    if spec.access_modes().is_empty() {
-        errors.push(FieldError::required(&path.child("accessModes"), ""));
-    }
-    errors.extend(access_modes(spec.access_modes(), &path));
-    errors.extend(capacity(spec.capacity(), &path.child("capacity")));
-    let policy = VolumeSpec::PERSISTENT_VOLUME_RECLAIM_POLICY;
-    errors.extend(check::optional_one_of(
-        spec,
-        policy,
-        &path,
-        &["Delete", "Recycle", "Retain"],
-    ));
-    if let Some(affinity) = spec.node_affinity().present() {
-        let path = path.child("nodeAffinity.required");
-        errors.extend(match affinity.required().raw() {
-            Some(selector) => pod::node_selector(selector, &path),
-            None => vec![FieldError::required(
-                &path,
-                "must specify required node constraints",
-            )],
-        });
-    }
-    errors.extend(volume_source(spec, &path));
-    let host_path = spec.host_path().path();
-    let is_root = !host_path.is_empty() && host_path.trim_matches('/').is_empty();
-    if is_root && spec.persistent_volume_reclaim_policy() == "Recycle" {
-        let why = "may not be 'recycle' for a hostPath mount of '/'";
-        errors.push(FieldError::forbidden(&path.child(policy), why));
-    }
-    let class = spec.storage_class_name();
-    errors.extend(check::unless_empty(
-        class,
-        &path.child("storageClassName"),
-        check::subdomain,
-    ));
-    errors.extend(check::optional_one_of(
-        spec,
-        VolumeSpec::VOLUME_MODE,
-        &path,
-        &VOLUME_MODES,
-    ));
-    errors
-}
+const RESIZE_STATES: [&str; 5] = [
+    "ControllerResizeInProgress",
+    "ControllerResizeInfeasible",
+    "NodeResizeInProgress",
+    "NodeResizeInfeasible",
+    "NodeResizePending",
+];
 
-fn capacity(amounts: Map<'_, &Value>, path: &FieldPath) -> ErrorList {
-    let mut errors = ErrorList::new();
-    if amounts.is_empty() {
-        errors.push(FieldError::required(path, ""));
-    }
-    if !amounts.keys().eq(["storage"]) {
-        errors.push(FieldError::not_supported(
-            path,
-            amounts.raw().cloned(),
-            &["storage"],
-        ));
-    }
-    errors.extend(
-        amounts
-            .iter()
-            .filter_map(|(name, value)| positive(value, &path.key(name))),
-    );
-    errors
-}
-
-fn volume_source(spec: VolumeSpec<'_>, path: &FieldPath) -> ErrorList {
-    let mut sources = SOURCES.into_iter().filter(|&field| spec.has(field));
-    let Some(first) = sources.next() else {
-        return vec![FieldError::required(path, "must specify a volume type")];
+pub(super) fn claim_status(object: &Value) -> ErrorList {
+    let status = PersistentVolumeClaim::new(object).status();
+    let not_negative = |value: &Value, path: FieldPath| {
+        let amount = Quantity::from_value(value).ok().filter(Quantity::is_negative)?;
+        Some(FieldError::invalid(
+            &path,
+            amount.value(),
+            "must be a valid resource quantity",
+        ))
     };
-    let at = path.child(first);
-    let mut errors = pod::plain_source(first.name(), spec.get_as(first), &at);
-    if first == VolumeSpec::CSI {
-        errors.extend(check::required(
-            spec.csi(),
-            CSIPersistentVolumeSource::VOLUME_HANDLE,
-            &at,
-        ));
-    }
-    if first == VolumeSpec::LOCAL && !spec.node_affinity().is_set() {
-        let why = "Local volume requires node affinity";
-        errors.push(FieldError::required(&path.child("nodeAffinity"), why));
-    }
-    let why = "may not specify more than 1 volume type";
-    errors.extend(sources.map(|other| FieldError::forbidden(&path.child(other), why)));
-    errors
-}
-
-/// Validates an update of a PersistentVolume. Its source, volume mode and, once set, node affinity are immutable.
-pub(super) fn volume_update(new: &Value, old: &Value) -> ErrorList {
-    let (new, old) = (
-        PersistentVolume::new(new).spec(),
-        PersistentVolume::new(old).spec(),
+    let path = FieldPath::new("status.capacity");
+    let mut errors = Vec::from_iter(
+        status
+            .capacity()
+            .iter()
+            .filter_map(|(name, value)| not_negative(value, path.key(name))),
     );
-    let mut errors = ErrorList::new();
-    let [mut now, before] = [new, old].map(|spec| {
-        let sources = SOURCES.into_iter();
-        Value::from_iter(sources.filter_map(|field| Some((field.name(), spec.get(field)?.clone()))))
-    });
-    // The secret for expansion may be added once.
-    if !old.csi().controller_expand_secret_ref().is_set() {
-        let field = CSIPersistentVolumeSource::CONTROLLER_EXPAND_SECRET_REF;
-        VolumeSpec::edit(&mut now).csi().remove(field);
+    let path = FieldPath::new("status.allocatedResourceStatuses");
+    for (name, state) in status.allocated_resource_statuses().iter() {
+        errors.extend(claim_resource(name, &path));
+        if !RESIZE_STATES.contains(&state) {
+            errors.push(FieldError::not_supported(&path, name, &RESIZE_STATES));
+        }
     }
-    if !tree::same(Some(&now), Some(&before)) {
-        let changes = check::differences(&before, &now, &FieldPath::new("spec"));
-        let why = format!("spec.persistentvolumesource is immutable after creation\n{changes}");
-        let path = FieldPath::new("spec.persistentvolumesource");
-        errors.push(FieldError::forbidden(&path, why));
-    }
-    errors.extend(check::immutable(
-        new,
-        old,
-        &[VolumeSpec::VOLUME_MODE],
-        &FieldPath::default(),
-    ));
-    if old.node_affinity().is_set() && check::changed(new, old, VolumeSpec::NODE_AFFINITY) {
-        let shown = new.node_affinity().raw().cloned();
-        let why = "field is immutable, except for updating from beta label to GA";
-        errors.push(FieldError::invalid(&FieldPath::new("nodeAffinity"), shown, why));
-    }
-    errors
-}
-
-const MAX_PARAMETERS: usize = 512;
-const MAX_PARAMETERS_BYTES: usize = 256 * 1024;
-
-pub(super) fn class(object: &Value) -> ErrorList {
-    let (class, root) = (StorageClass::new(object), FieldPath::default());
-    let provisioner = class.provisioner().to_lowercase();
-    let mut errors = check::non_empty(&provisioner, &root.child("provisioner"), check::qualified_name);
-    errors.extend(parameters(class.parameters(), &root.child("parameters")));
-    errors.extend(check::optional_one_of(
-        class,
-        StorageClass::RECLAIM_POLICY,
-        &root,
-        &["Delete", "Retain"],
-    ));
-    let (field, modes) = (
-        StorageClass::VOLUME_BINDING_MODE,
-        ["Immediate", "WaitForFirstConsumer"],
-    );
-    if !class.has(field) {
-        errors.push(FieldError::required(&root.child(field), ""));
-    }
-    errors.extend(check::optional_one_of(class, field, &root, &modes));
-    for (term, path) in check::items(class.allowed_topologies(), &root.child("allowedTopologies")) {
-        let mut keys = BTreeSet::new();
-        let path = path.child("matchLabelExpressions");
-        for (expression, path) in check::items(term.match_label_expressions(), &path) {
-            if expression.values().is_empty() {
-                errors.push(FieldError::required(&path.child("values"), ""));
-            }
-            errors.extend(check::qualified_name(expression.key(), &path.child("key")));
-            errors.extend(check::unique(&mut keys, expression.key(), &path.child("key")));
+    let path = FieldPath::new("status.allocatedResources");
+    for (name, value) in status.allocated_resources().iter() {
+        match claim_resource(name, &path) {
+            problems if problems.is_empty() => errors.extend(not_negative(value, path.key(name))),
+            problems => errors.extend(problems),
         }
     }
     errors
 }
 
-pub(super) fn parameters(parameters: Map<'_, &str>, path: &FieldPath) -> ErrorList {
-    if let Some(error) = check::at_most(
-        parameters.len(),
-        MAX_PARAMETERS,
-        &path.child("Provisioner Parameters"),
-    ) {
-        return vec![error];
+/// Of Kubernetes' own resources, a PVC only has `storage`.
+fn claim_resource(name: &str, path: &FieldPath) -> ErrorList {
+    let mut errors = check::qualified_name(name, path);
+    if errors.is_empty() && (!name.contains('/') || name.contains("kubernetes.io/")) {
+        errors.extend(check::supported(name, path, &["storage"]));
     }
-    let mut errors = ErrorList::new();
-    if parameters.contains_key("") {
-        errors.push(FieldError::invalid(path, "", "field can not be empty."));
-    }
-    let size: usize = parameters
-        .iter()
-        .map(|(key, value)| key.len() + value.len())
-        .sum();
-    if size > MAX_PARAMETERS_BYTES {
-        errors.push(FieldError::too_long(path, MAX_PARAMETERS_BYTES));
-    }
-    errors
-}
-
-/// Validates an update of a StorageClass. Its provisioner, parameters, reclaim policy and binding mode are immutable.
-pub(super) fn class_update(new: &Value, old: &Value) -> ErrorList {
-    let (new, old) = (StorageClass::new(new), StorageClass::new(old));
-    let mut errors = ErrorList::new();
-    let root = FieldPath::default();
-    for field in [
-        StorageClass::PARAMETERS,
-        StorageClass::PROVISIONER,
-        StorageClass::RECLAIM_POLICY,
-    ] {
-        if check::changed(new, old, field) {
-            let why = format!("updates to {field} are forbidden.");
-            errors.push(FieldError::forbidden(&root.child(field), why));
-        }
-    }
-    errors.extend(check::immutable(
-        new,
-        old,
-        &[StorageClass::VOLUME_BINDING_MODE],
-        &root,
-    ));
     errors
 }

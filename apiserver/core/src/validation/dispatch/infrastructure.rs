@@ -1,59 +1,67 @@
 //! Selects the validation of the kinds that are neither workloads nor API extensions.
 
+use kubeview::View;
+use kubeview::core_v1::PersistentVolumeClaim;
 use kubeview::discovery_v1::EndpointSlice;
 use kubeview::networking_v1::{IPAddressSpec, IngressClassSpec};
 use kubeview::node_v1::RuntimeClass;
-use kubeview::resource_v1::{ResourceClaim, ResourceSliceSpec};
+use kubeview::resource_v1::{ResourceClaim, ResourceClaimTemplate};
+use kubeview::storage_v1::{CSIStorageCapacity, VolumeAttachment};
 use serde_json::Value;
 
 use super::super::{
-    certificates, cluster, config, csi, devices, endpoints, flow_control, limit_range, networking, quota,
-    rbac, scheduling, service, storage,
+    certificates, check, cluster, config, csi, devices, endpoints, event, flow_control, limit_range,
+    networking, node, quota, rbac, scheduling, service, storage,
 };
 use super::{finalizers, immutable, immutable_in_spec};
+use crate::defaults;
 use crate::field_error::ErrorList;
 
+const CERTIFICATES: &str = "certificates.k8s.io";
+const EVENTS: &str = "events.k8s.io";
 const DEVICES: &str = "resource.k8s.io";
 const NETWORKING: &str = "networking.k8s.io";
 const RBAC: &str = "rbac.authorization.k8s.io";
 const STORAGE: &str = "storage.k8s.io";
 
 pub(in super::super) fn create(group: &str, plural: &str, object: &Value) -> ErrorList {
-    let mut errors = finalizer_names(group, plural, object);
+    let mut errors = common(group, plural, object);
     errors.extend(match (group, plural) {
-        (NETWORKING, "ingresses") => networking::ingress_create(object),
-        ("certificates.k8s.io", "certificatesigningrequests") => certificates::request(object),
+        ("", "namespaces") => cluster::namespace(object),
+        (CERTIFICATES, _) => certificates::request(object),
+        (DEVICES, "resourceclaims") => devices::claim(object),
+        (DEVICES, "resourceclaimtemplates") => devices::template(object),
+        (EVENTS, _) => event::create(object),
+        (NETWORKING, "ingresses") => Vec::from_iter(networking::ingress_create(object)),
         (NETWORKING, "ipaddresses") => networking::ip_address(object),
         (NETWORKING, "servicecidrs") => networking::service_cidr(object),
-        (STORAGE, "csidrivers") => csi::driver(object),
-        (STORAGE, "csistoragecapacities") => csi::capacity(object),
-        (STORAGE, "volumeattachments") => csi::attachment(object),
-        (STORAGE, "volumeattributesclasses") => csi::attributes_class(object),
-        _ => common(group, plural, object),
+        _ => ErrorList::new(),
     });
     errors
 }
 
 /// Runs the validation that applies to both creates and updates.
 fn common(group: &str, plural: &str, object: &Value) -> ErrorList {
-    match (group, plural) {
+    let mut errors = finalizer_names(group, plural, object);
+    errors.extend(match (group, plural) {
         ("", "configmaps") => config::config_map(object),
         ("", "secrets") => config::secret(object),
         ("", "persistentvolumes") => storage::volume(object),
         ("", "persistentvolumeclaims") => storage::claim(object),
         ("", "services") => service::service(object),
         ("", "endpoints") => endpoints::endpoints(object),
-        ("", "namespaces") => cluster::namespace(object),
-        ("", "nodes") => cluster::node(object),
-        ("" | "events.k8s.io", "events") => cluster::event(object),
+        ("", "nodes") => node::node(object),
+        ("" | EVENTS, "events") => event::event(group, object),
         ("", "resourcequotas") => quota::quota(object),
         ("", "limitranges") => limit_range::limit_range(object),
         (DEVICES, "deviceclasses") => devices::class(object),
-        (DEVICES, "resourceclaims") => devices::claim(object),
-        (DEVICES, "resourceclaimtemplates") => devices::template(object),
         (DEVICES, "resourceslices") => devices::slice(object),
         (STORAGE, "storageclasses") => storage::class(object),
+        (STORAGE, "csidrivers") => csi::driver(object),
         (STORAGE, "csinodes") => csi::node(object),
+        (STORAGE, "csistoragecapacities") => csi::capacity(object),
+        (STORAGE, "volumeattachments") => csi::attachment(object),
+        (STORAGE, "volumeattributesclasses") => csi::attributes_class(object),
         ("coordination.k8s.io", "leases") => cluster::lease(object),
         ("discovery.k8s.io", "endpointslices") => endpoints::slice(object),
         ("scheduling.k8s.io", "priorityclasses") => scheduling::priority_class(object),
@@ -68,43 +76,74 @@ fn common(group: &str, plural: &str, object: &Value) -> ErrorList {
         (flow_control::GROUP, "prioritylevelconfigurations") => flow_control::level(object),
         ("node.k8s.io", "runtimeclasses") => scheduling::runtime_class(object),
         _ => ErrorList::new(),
-    }
+    });
+    errors
 }
 
 pub(in super::super) fn update(group: &str, plural: &str, new: &Value, old: &Value) -> ErrorList {
-    let mut errors = finalizer_names(group, plural, new);
-    errors.extend(match (group, plural) {
+    with_current_defaults(group, plural, old, |old| {
+        let mut errors = changes(group, plural, new, old);
+        errors.extend(check::ratchet(new, old, |object| common(group, plural, object)));
+        errors
+    })
+}
+
+/// Calls `validate` with the stored object, and if that fails, again with the defaults that an earlier release may not
+/// have set. Otherwise a new default would count as a change of an immutable field.
+fn with_current_defaults(
+    group: &str,
+    plural: &str,
+    old: &Value,
+    validate: impl Fn(&Value) -> ErrorList,
+) -> ErrorList {
+    let errors = validate(old);
+    if errors.is_empty() {
+        return errors;
+    }
+    let mut old = old.clone();
+    defaults::apply(group, plural, &mut old);
+    if plural == "persistentvolumeclaims" {
+        defaults::copy_data_source(PersistentVolumeClaim::edit(&mut old).spec());
+    }
+    validate(&old)
+}
+
+/// Checks that an update only changes what it may.
+fn changes(group: &str, plural: &str, new: &Value, old: &Value) -> ErrorList {
+    match (group, plural) {
         ("", "configmaps") => config::config_map_update(new, old),
         ("", "secrets") => config::secret_update(new, old),
         ("", "persistentvolumes") => storage::volume_update(new, old),
         ("", "persistentvolumeclaims") => storage::claim_update(new, old),
         ("", "services") => service::update(new, old),
-        ("", "nodes") => cluster::node_update(new, old),
-        ("", "resourcequotas") => quota::quota_update(new, old).into_iter().collect(),
+        ("", "nodes") => node::update(new, old),
+        ("", "resourcequotas") => Vec::from_iter(quota::quota_update(new, old)),
         ("discovery.k8s.io", "endpointslices") => immutable(new, old, &[EndpointSlice::ADDRESS_TYPE]),
-        ("certificates.k8s.io", "certificatesigningrequests") => certificates::update(new, old),
         ("scheduling.k8s.io", "priorityclasses") => scheduling::priority_class_update(new, old),
-        (RBAC, "rolebindings" | "clusterrolebindings") => {
-            rbac::binding_update(new, old).into_iter().collect()
-        }
-        (NETWORKING, "ingressclasses") => immutable_in_spec(new, old, &[IngressClassSpec::CONTROLLER]),
         ("node.k8s.io", "runtimeclasses") => immutable(new, old, &[RuntimeClass::HANDLER]),
+        (EVENTS, _) => event::update(new, old),
+        (RBAC, "rolebindings" | "clusterrolebindings") => Vec::from_iter(rbac::binding_update(new, old)),
+        (DEVICES, "resourceclaims") => immutable(new, old, &[ResourceClaim::SPEC]),
+        (DEVICES, "resourceclaimtemplates") => immutable(new, old, &[ResourceClaimTemplate::SPEC]),
+        (DEVICES, "resourceslices") => devices::slice_update(new, old),
+        (NETWORKING, "ingressclasses") => immutable_in_spec(new, old, &[IngressClassSpec::CONTROLLER]),
+        (NETWORKING, "ipaddresses") => immutable_in_spec(new, old, &[IPAddressSpec::PARENT_REF]),
+        (NETWORKING, "servicecidrs") => networking::service_cidr_update(new, old),
         (STORAGE, "csidrivers") => csi::driver_update(new, old),
-        (STORAGE, "volumeattachments") | (DEVICES, "resourceclaims" | "resourceclaimtemplates") => {
-            immutable(new, old, &[ResourceClaim::SPEC])
-        }
-        (DEVICES, "resourceslices") => immutable_in_spec(
+        (STORAGE, "csinodes") => csi::node_update(new, old),
+        (STORAGE, "csistoragecapacities") => immutable(
             new,
             old,
-            &[ResourceSliceSpec::DRIVER, ResourceSliceSpec::NODE_NAME],
+            &[
+                CSIStorageCapacity::NODE_TOPOLOGY,
+                CSIStorageCapacity::STORAGE_CLASS_NAME,
+            ],
         ),
-        (NETWORKING, "servicecidrs") => networking::service_cidr_update(new, old),
-        (NETWORKING, "ipaddresses") => immutable_in_spec(new, old, &[IPAddressSpec::PARENT_REF]),
         (STORAGE, "storageclasses") => storage::class_update(new, old),
+        (STORAGE, "volumeattachments") => immutable(new, old, &[VolumeAttachment::SPEC]),
+        (STORAGE, "volumeattributesclasses") => csi::attributes_class_update(new, old),
         _ => ErrorList::new(),
-    });
-    errors.extend(common(group, plural, new));
-    errors
+    }
 }
 
 pub(in super::super) fn subresource(
@@ -114,20 +153,35 @@ pub(in super::super) fn subresource(
     new: &Value,
     old: &Value,
 ) -> ErrorList {
-    match (group, plural, subresource) {
-        (flow_control::GROUP, _, "status") => flow_control::status(new),
-        ("", "services", "status") => service::status(new),
-        ("", "namespaces", "status") => cluster::namespace_status(new).into_iter().collect(),
-        ("", "namespaces", "finalize") => cluster::namespace(new),
-        ("", "nodes", "status") => {
-            let mut errors = cluster::node_update(new, old);
-            errors.extend(cluster::node(new));
+    with_current_defaults(group, plural, old, |old| {
+        let mut errors = match (group, plural) {
+            (CERTIFICATES, _) => certificates::update(new, old, subresource),
+            (DEVICES, "resourceclaims") => devices::claim_status_update(new, old),
+            _ => ErrorList::new(),
+        };
+        errors.extend(check::ratchet(new, old, |object| {
+            let mut errors = finalizer_names(group, plural, object);
+            errors.extend(subresource_fields(group, plural, subresource, object));
             errors
-        }
-        ("", "resourcequotas", "status") => quota::quota_status(new),
-        (DEVICES, "resourceclaims", "status") => devices::claim_status(new, old),
-        ("certificates.k8s.io", "certificatesigningrequests", "approval") => certificates::approval(new, old),
-        ("certificates.k8s.io", "certificatesigningrequests", _) => certificates::update(new, old),
+        }));
+        errors
+    })
+}
+
+/// Validates the fields that a subresource writes.
+fn subresource_fields(group: &str, plural: &str, subresource: &str, object: &Value) -> ErrorList {
+    match (group, plural) {
+        ("", "namespaces") if subresource == "finalize" => cluster::namespace_finalize(object),
+        ("", "namespaces") => Vec::from_iter(cluster::namespace_status(object)),
+        ("", "nodes") => node::status(object),
+        ("", "persistentvolumeclaims") => storage::claim_status(object),
+        ("", "resourcequotas") => quota::quota_status(object),
+        ("", "services") => service::status(object),
+        (CERTIFICATES, _) => certificates::status(object),
+        (DEVICES, "resourceclaims") => devices::claim_status(object),
+        (NETWORKING, "ingresses") => networking::ingress_status(object),
+        (STORAGE, "volumeattachments") => csi::attachment_status(object),
+        (flow_control::GROUP, _) => flow_control::status(object),
         _ => ErrorList::new(),
     }
 }
