@@ -237,6 +237,16 @@ async fn update_csi_node(context: &Context) -> kube::Result<()> {
         .await?;
     match found {
         Some(mut found) => {
+            // The ID and the topology keys of a listed driver are immutable, so a changed driver is removed first.
+            let is_changed = |old: &CSINodeDriver| {
+                let keys = |driver: &CSINodeDriver| driver.topology_keys.clone().unwrap_or_default();
+                let mut same_name = listed.iter().filter(|new| new.name == old.name);
+                same_name.any(|new| new.node_id != old.node_id || keys(new) != keys(old))
+            };
+            if found.spec.drivers.iter().any(is_changed) {
+                found.spec.drivers.retain(|old| !is_changed(old));
+                found = all.replace(name, &PostParams::default(), &found).await?;
+            }
             found.spec.drivers = listed;
             all.replace(name, &PostParams::default(), &found).await?;
         }
