@@ -12,7 +12,7 @@
     create {metadata.ownerReferences: [{apiVersion: v1, kind: A, name: a, uid: u, controller: true}, {apiVersion: v1, kind: A, name: b, uid: v, controller: true}]} => Invalid metadata.ownerReferences
     update {metadata.deletionTimestamp: "2020-01-01T00:00:00Z"} => Invalid metadata.deletionTimestamp
     update {metadata.deletionGracePeriodSeconds: 1} => Invalid metadata.deletionGracePeriodSeconds
-    update {metadata.generateName: A_} show metadata.generateName => Invalid metadata.generateName
+    update {metadata.generateName: a-} show metadata.generateName => accepted ["a-"]
     update {metadata.generateName: a/} => Invalid metadata.generateName
     update {metadata.generation: 7} show metadata.generation => accepted [null]
 

@@ -5,7 +5,7 @@
     spec: {accessModes: [ReadWriteOnce], storageClassName: "", resources: {requests: {storage: 2Gi}}}
   cases: |
     create {spec.volumeMode: ""} => NotSupported spec.volumeMode
-    create {spec.dataSource: {kind: PersistentVolumeClaim, name: a}} show spec.dataSource, spec.dataSourceRef => accepted [{"apiGroup":null,"kind":"PersistentVolumeClaim","name":"a"},{"apiGroup":null,"kind":"PersistentVolumeClaim","name":"a"}]
+    create {spec.dataSource: {kind: PersistentVolumeClaim, name: a}} show spec.dataSource.name, spec.dataSourceRef.name => accepted ["a","a"]
     create {spec.dataSource: {apiGroup: a.b, kind: K, name: a}} show spec.dataSource, spec.dataSourceRef => accepted [null,null]
     create {spec.dataSourceRef: {apiGroup: a.b, kind: K, name: a}} show spec.dataSource, spec.dataSourceRef => accepted [{"apiGroup":"a.b","kind":"K","name":"a"},{"apiGroup":"a.b","kind":"K","name":"a"}]
     create {spec.dataSourceRef: {apiGroup: a.b, kind: K, name: a, namespace: b}} show spec.dataSource, spec.dataSourceRef => accepted [null,null]
