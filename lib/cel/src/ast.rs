@@ -1,6 +1,7 @@
 //! The syntax tree, which the parser builds, the checker annotates and the interpreter evaluates.
 
 use crate::library::Overload;
+use crate::pattern::Pattern;
 use crate::types::Type;
 
 /// An expression with its source position and its type.
@@ -80,7 +81,7 @@ pub(crate) struct Call {
     /// The overloads that match the argument types. There may be several if a type is only known at run time.
     pub overloads: Vec<&'static Overload>,
     /// The precompiled regular expression, if the pattern argument is a literal.
-    pub regex: Option<regex::Regex>,
+    pub regex: Option<Pattern>,
 }
 
 #[derive(Debug, Clone)]
@@ -141,6 +142,8 @@ pub(crate) enum FoldKind {
 /// Binds a name to a value within `body`. `cel.bind`, `optMap`, `optFlatMap` and `sortBy` expand to this.
 #[derive(Debug, Clone)]
 pub(crate) struct Bind {
+    /// Whether the source has `cel.bind`, and not one of the other macros.
+    pub is_written: bool,
     pub name: String,
     pub value: Node,
     pub body: Node,

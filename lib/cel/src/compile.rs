@@ -1,5 +1,7 @@
 //! Compiles an expression in an environment, and estimates its cost.
 
+mod strict;
+
 use crate::cost::{CostEstimate, estimate};
 use crate::env::Env;
 use crate::error::CompileError;
@@ -16,6 +18,21 @@ impl Env {
         let issues = checker::check(self, &mut root, source.len());
         if issues.is_empty() {
             Ok(Program { root })
+        } else {
+            Err(CompileError::new(source, issues))
+        }
+    }
+
+    /// Compiles an expression that is being written to the API. [`Env::compile`] also accepts a few things that upstream
+    /// rejects, because stored expressions and device selectors may have them.
+    ///
+    /// # Errors
+    /// Fails like [`Env::compile`], or with what only upstream rejects.
+    pub fn compile_new(&self, source: &str) -> Result<Program, CompileError> {
+        let program = self.compile(source)?;
+        let issues = strict::check(self, source, &program.root);
+        if issues.is_empty() {
+            Ok(program)
         } else {
             Err(CompileError::new(source, issues))
         }

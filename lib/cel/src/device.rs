@@ -6,8 +6,8 @@
 use crate::decl::Decl;
 use crate::env::Env;
 use crate::types::Type;
-use crate::value::{Key, MapValue, Text, Value};
-use quantity::{ParseQuantityError, Quantity};
+use crate::value::{Amount, Key, MapValue, Text, Value};
+use quantity::ParseQuantityError;
 use semver::Version;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -93,9 +93,7 @@ impl<'a> Device<'a> {
         }
         let mut capacity = Domains::new(self.driver);
         for (name, amount) in &self.capacity {
-            let amount: Quantity = amount
-                .trim()
-                .parse()
+            let amount = Amount::parse(amount.trim())
                 .map_err(|error| DeviceError::Capacity((*name).to_owned(), error))?;
             capacity.add(name, Value::Quantity(Arc::new(amount)));
         }

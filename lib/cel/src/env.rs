@@ -28,6 +28,13 @@ impl Env {
         self
     }
 
+    /// Removes the declaration of a variable.
+    #[must_use]
+    pub fn without(mut self, name: &str) -> Self {
+        self.variables.remove(name);
+        self
+    }
+
     /// Declares `variables.NAME`, whose value is another expression. The variables must later be passed to
     /// [`crate::Run::compute`] in the order in which they were declared.
     pub fn computed(&mut self, name: &str, ty: Type) {

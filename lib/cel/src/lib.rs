@@ -14,7 +14,8 @@
 //! [`Env`] declares variables and compiles: `lexer` → `parser` (which expands macros) → `checker` (types, overloads).
 //! [`Run`] holds the values of variables, evaluates programs and enforces cost limits. `library` has the functions.
 //! [`Decl`] declares the types and sizes of values, for example from a CRD's schema, and [`Env::estimate`] uses them to
-//! bound an expression's cost. [`Device`] is the input of DRA device selectors.
+//! bound an expression's cost. [`Device`] is the input of DRA device selectors. [`Pattern`] is a regular
+//! expression in Go's dialect, which CRD schemas use too.
 //!
 //! The workspace's `Cargo.toml` explains why no existing CEL crate is used. This crate reads no clock and does no I/O;
 //! the time zone database is compiled in.
@@ -30,6 +31,7 @@ mod error;
 mod lexer;
 mod library;
 mod parser;
+mod pattern;
 mod program;
 mod schema;
 mod time;
@@ -44,6 +46,9 @@ pub use decl::{Decl, DeclKind, ListKind, MAX_REQUEST_BYTES, escape};
 pub use device::{Attribute, Device, DeviceError, SELECTOR_BUDGET, device_env, is_version};
 pub use env::Env;
 pub use error::{CompileError, EvalError};
+pub use library::{UrlError, parse_url};
+pub use pattern::{OutOfSteps, Pattern, PatternError, Steps};
 pub use program::{Program, Run};
+pub use time::{Time, is_date, is_date_time, parse_duration};
 pub use types::Type;
-pub use value::{Authorizer, Check, Decision, Format, Key, List, MapValue, Object, Text, Url, Value};
+pub use value::{Amount, Authorizer, Check, Decision, Format, Key, List, MapValue, Object, Text, Url, Value};

@@ -20,8 +20,10 @@ mod times;
 mod urls;
 mod versions;
 
+pub(crate) use format_text::check as check_format;
 pub(crate) use maps::{insert, insert_all};
-pub(crate) use strings::{compile as compile_pattern, search};
+pub(crate) use strings::search;
+pub use urls::{UrlError, parse as parse_url};
 
 use crate::types::Type;
 use crate::value::{Outcome, Value};

@@ -27,6 +27,17 @@ impl Program {
     pub fn ty(&self) -> &Type {
         &self.root.ty
     }
+
+    /// Whether the expression refers to the variable `name`.
+    pub fn uses(&self, name: &str) -> bool {
+        fn uses(node: &Node, name: &str) -> bool {
+            match &node.kind {
+                Kind::Ident(ident) => ident.name == name && matches!(ident.resolution, Resolution::Variable),
+                kind => kind.parts().into_iter().any(|part| uses(part, name)),
+            }
+        }
+        uses(&self.root, name)
+    }
 }
 
 /// An evaluation context: the values of the variables, and the cost spent so far.
@@ -283,12 +294,16 @@ impl<'a> Run<'a> {
         if !is_lookup {
             self.allowance.call(&call.function, &args)?;
         }
-        if call.regex.is_none() && matches!(call.function.as_str(), "matches" | "find" | "findAll") {
-            self.allowance.compile_pattern()?;
-        }
         self.charge(cost::of_call(call, &args))?;
-        let result = match &call.regex {
-            Some(pattern) => search(&call.function, pattern, &args),
+        let is_search = matches!(call.function.as_str(), "matches" | "find" | "findAll");
+        let computed = match args.get(1) {
+            Some(Value::String(text)) if is_search && call.regex.is_none() => {
+                Some(self.allowance.compile_pattern(text)?)
+            }
+            _ => None,
+        };
+        let result = match call.regex.as_ref().or(computed.as_ref()) {
+            Some(pattern) => search(&call.function, pattern, &args, &mut self.allowance.steps),
             None => {
                 let overload = call.overloads.iter().find(|overload| overload.accepts(&args));
                 (overload.ok_or_else(EvalError::no_such_overload)?.call)(&args)

@@ -224,3 +224,50 @@ fn deep_expressions_run_on_a_small_stack() {
     });
     assert_eq!(running.unwrap().join().unwrap(), json!(241));
 }
+
+/// The expected values are those of kube-apiserver 1.36.
+#[test]
+fn numbers_times_and_quantities_behave_as_upstream() {
+    holds(&[
+        "string(1234567.891) == '1.234567891e+06' && string(123456.0) == '123456'",
+        "'%.2f %s'.format([1234567.891, [0.5]]) == '1,234,567.89 [0.500000]'",
+        "'%e'.format([1e-7]) == '1.000000\u{202f}×\u{202f}10⁻⁰⁷'",
+        "string(timestamp('2021-06-01T01:02:03.450+02:00') + duration('1h')) == '2021-06-01T02:02:03.45+02:00'",
+        "timestamp('2021-06-01T01:00:00+02:00') == timestamp('2021-05-31T23:00:00Z')",
+        "string(timestamp('9999-12-31T23:59:59Z')) == '9999-12-31T23:59:59Z'",
+        "timestamp('9999-12-31T23:59:59Z').getFullYear('Europe/Athens') == 10000",
+        "sign(quantity('-2k')) == -1 && quantity('2Gi').isInteger() && quantity('1.5k').asInteger() == 1500",
+        "!quantity('1.5Gi').isInteger() && !quantity('1000m').isInteger()",
+        "quantity('-2k').sub(quantity('100Ei')).asApproximateFloat() < -9.2e18",
+        "url('https://h/a b/ä').getEscapedPath() == '/a%20b/%C3%A4'",
+        "'a-ä'.findAll(r'[\\w-.]+') == ['a-'] && 'a.b'.matches('^' + r'\\Qa.\\E')",
+    ]);
+    let overflow = evaluate("timestamp('0001-01-01T00:00:00Z') - duration('1s')");
+    assert_eq!(overflow, Err("timestamp overflow".to_owned()));
+}
+
+#[test]
+fn what_upstream_rejects_compiles_only_in_a_stored_expression() {
+    let env = Env::new().variable("self", Type::Dyn);
+    for (source, message) in [
+        ("cel.bind(x, 1, x)", "undeclared reference to 'cel'"),
+        ("self.`a-b`", "unsupported syntax"),
+        ("jsonpatch.escapeKey('a')", "undeclared reference to 'jsonpatch'"),
+        ("quantity('1').sign()", "no matching overload"),
+        ("[self.a, 1]", "expected type 'dyn' but found 'int'"),
+        (
+            "'%d'.format(['a'])",
+            "decimal clause can only be used on integers",
+        ),
+        ("'%s'.format([1, 2])", "too many arguments"),
+        ("'%s %s'.format([1])", "index 1 out of range"),
+        ("int(string('a'))", "type conversion error"),
+        ("self.matches('(?x)a')", "invalid matches argument"),
+    ] {
+        env.compile(source).expect(source);
+        let error = env.compile_new(source).expect_err(source).to_string();
+        assert!(error.contains(message), "{source}: {error}");
+    }
+    let fine = "'%s %d'.format(['a', self.?n.optMap(n, n + int('1')).orValue(0)])";
+    env.compile_new(fine).unwrap();
+}

@@ -3,18 +3,19 @@
 //! Values from an API object are borrowed from its JSON and examined only as far as an expression needs: a policy
 //! that reads one label of a large object costs one look-up.
 
+mod amount;
 mod check;
 mod json;
 mod order;
 
+pub use amount::Amount;
 pub(crate) use check::CheckKind;
 pub use check::{Authorizer, Check, Decision};
 
 use crate::decl::{Decl, DeclKind, unescape};
 use crate::error::EvalError;
+use crate::time::Time;
 use crate::types::Type;
-use jiff::Timestamp;
-use quantity::Quantity;
 use semver::Version;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -35,7 +36,7 @@ pub enum Value<'a> {
     Bytes(Arc<[u8]>),
     /// A duration in nanoseconds.
     Duration(i64),
-    Timestamp(Timestamp),
+    Timestamp(Time),
     List(List<'a>),
     Map(MapValue<'a>),
     /// An object that an expression constructed, such as `Object{spec: ...}`.
@@ -46,7 +47,7 @@ pub enum Value<'a> {
     Ip(IpAddr),
     /// An IP address and a prefix length.
     Cidr(IpAddr, u8),
-    Quantity(Arc<Quantity>),
+    Quantity(Arc<Amount>),
     Semver(Arc<Version>),
     Format(&'static Format),
     Check(Arc<Check<'a>>),
@@ -108,6 +109,16 @@ pub struct Url {
     pub(crate) host: String,
     pub(crate) path: String,
     pub(crate) query: String,
+}
+
+impl Url {
+    pub fn scheme(&self) -> &str {
+        &self.scheme
+    }
+
+    pub fn host(&self) -> &str {
+        &self.host
+    }
 }
 
 /// A named string format with its validation function.
@@ -174,7 +185,8 @@ impl<'a> MapValue<'a> {
         match self {
             Self::Json(fields, Some(decl)) if matches!(decl.kind, DeclKind::Object { .. }) => {
                 let declared = decl.field(name)?;
-                let field = fields.get(&*unescape(name))?;
+                // A declared field that is null counts as absent.
+                let field = fields.get(&*unescape(name)).filter(|field| !field.is_null())?;
                 Some(Value::read(field, Some(declared)))
             }
             _ => self.get(&Key::String(Text::Owned(name.into()))),

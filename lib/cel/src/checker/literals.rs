@@ -2,11 +2,11 @@
 
 use crate::ast::{Call, Kind, Literal, Node};
 use crate::error::Issue;
-use crate::library::compile_pattern;
-use crate::time;
+use crate::pattern::Pattern;
+use crate::time::Time;
 use crate::types::Type;
 
-/// The maximum number of regexes that are precompiled for one CEL expression. Each takes up to 1 MiB. Further regexes
+/// The maximum number of regexes that are precompiled for one CEL expression. Each takes about 1 MiB at most. Further regexes
 /// are compiled when they are evaluated.
 const KEPT_PATTERNS: usize = 16;
 
@@ -84,9 +84,9 @@ fn argument(call: &mut Call, issues: &mut Vec<Issue>) {
     };
     let fine = match call.function.as_str() {
         "duration" => duration::parse(text).is_ok(),
-        "timestamp" => time::parse_timestamp(text).is_some(),
+        "timestamp" => Time::parse(text).is_some_and(Time::is_in_range),
         _ if pattern => {
-            call.regex = compile_pattern(text).ok();
+            call.regex = Pattern::stored(text).ok();
             call.regex.is_some()
         }
         _ => true,

@@ -2,9 +2,8 @@
 
 use super::Function;
 use crate::error::EvalError;
-use crate::time;
+use crate::time::Time;
 use crate::value::{Outcome, Value};
-use jiff::Timestamp;
 use std::sync::Arc;
 
 pub(super) const FUNCTIONS: &[Function] = &[
@@ -115,10 +114,11 @@ pub(super) const FUNCTIONS: &[Function] = &[
             "(string) -> timestamp",
         ],
         call: |args| match &args[0] {
-            Value::Int(seconds) => Timestamp::from_second(*seconds)
+            Value::Int(seconds) => Time::from_seconds(*seconds)
                 .map(Value::Timestamp)
-                .map_err(|_| EvalError::new("timestamp overflow")),
-            Value::String(text) => time::parse_timestamp(text)
+                .ok_or_else(|| out_of_range("timestamp")),
+            Value::String(text) => Time::parse(text)
+                .filter(|time| time.is_in_range())
                 .map(Value::Timestamp)
                 .ok_or_else(|| unreadable(text, "google.protobuf.Timestamp")),
             other => Ok(other.clone()),
@@ -160,7 +160,7 @@ fn to_int<'a>(args: &[Value<'a>]) -> Outcome<'a> {
     let converted = match &args[0] {
         Value::Int(value) => Some(*value),
         Value::Duration(nanos) => Some(*nanos),
-        Value::Timestamp(time) => Some(time.as_second()),
+        Value::Timestamp(time) => Some(time.seconds),
         Value::Uint(value) => i64::try_from(*value).ok(),
         Value::Double(value) if *value > i64::MIN as f64 && *value < i64::MAX as f64 => Some(*value as i64),
         Value::String(text) => return text.parse().map(Value::Int).map_err(|_| unreadable(text, "int")),
@@ -206,14 +206,14 @@ pub(super) fn plain(value: &Value<'_>) -> String {
         },
         Value::Ip(address) => address.to_string(),
         Value::Cidr(address, length) => format!("{address}/{length}"),
-        Value::Quantity(quantity) => quantity.to_string(),
+        Value::Quantity(amount) => amount.quantity.to_string(),
         Value::Semver(version) => version.to_string(),
         other => format!("{:?}", other.ty()),
     }
 }
 
-/// Formats a double as Go's `%v` does, in the shortest form that round-trips. Scientific notation is used if the
-/// magnitude is at least 1e21 or less than 1e-4.
+/// Formats a double as Go's `%g` does, in the shortest form that round-trips. Scientific notation is used if the
+/// magnitude is at least 1e6 or less than 1e-4.
 pub(super) fn double(value: f64) -> String {
     if value.is_nan() {
         return "NaN".to_owned();
@@ -222,14 +222,14 @@ pub(super) fn double(value: f64) -> String {
         return if value > 0.0 { "+Inf" } else { "-Inf" }.to_owned();
     }
     let size = value.abs();
-    if value == 0.0 || (1e-4..1e21).contains(&size) {
+    if value == 0.0 || (1e-4..1e6).contains(&size) {
         return value.to_string();
     }
     with_go_exponent(&format!("{value:e}"))
 }
 
 /// Rewrites a number in scientific notation as Go prints it: the exponent has a sign and at least two digits.
-pub(super) fn with_go_exponent(text: &str) -> String {
+fn with_go_exponent(text: &str) -> String {
     let (digits, exponent) = text.split_once('e').unwrap_or((text, "0"));
     let (sign, exponent) = match exponent.strip_prefix('-') {
         Some(exponent) => ('-', exponent),

@@ -45,11 +45,9 @@ static FORMATS: [Format; 13] = [
         let decoded = base64::engine::general_purpose::STANDARD.decode(text);
         unless(!text.is_empty() && decoded.is_ok(), "invalid base64")
     }),
-    format("date", 92, |text| {
-        unless(time::parse_date(text).is_some(), "invalid date")
-    }),
+    format("date", 92, |text| unless(time::is_date(text), "invalid date")),
     format("datetime", 92, |text| {
-        unless(time::parse_timestamp(text).is_some(), "invalid datetime")
+        unless(time::is_date_time(text), "invalid datetime")
     }),
 ];
 

@@ -1,7 +1,9 @@
 //! String formatting, as in `"%s".format([...])`. Follows `ext/formatting.go` of `cel-go`.
 
-use super::conversion::{double, plain, with_go_exponent};
+use super::conversion::{double, plain};
+use super::strings::quote as quoted;
 use crate::error::EvalError;
+use crate::types::Type;
 use crate::value::Value;
 
 /// The maximum precision of a formatted number. `DIGITS` is the default precision.
@@ -9,9 +11,44 @@ const MAX_DIGITS: usize = 1000;
 const DIGITS: usize = 6;
 
 pub(super) fn format(template: &str, values: &[Value<'_>]) -> Result<String, EvalError> {
-    let mut text = String::new();
-    let mut values_left = values.iter().enumerate();
-    let mut rest = template;
+    let filled = fill(template, values, |verb, precision, value| {
+        clause(verb, precision, value).ok_or_else(|| unfit(verb, &value.ty()))
+    });
+    filled.map(|(text, _)| text)
+}
+
+/// Checks a constant template against the types of its arguments.
+pub(crate) fn check(template: &str, types: &[&Type]) -> Result<(), EvalError> {
+    let (_, used) = fill(template, types, |verb, _, ty| {
+        let fits = match ty {
+            Type::Dyn => true,
+            Type::Optional(_) | Type::Object(_) | Type::Opaque(_) => false,
+            _ if verb == 's' => true,
+            Type::Int | Type::Uint => "dboxX".contains(verb),
+            Type::Bool => verb == 'b',
+            Type::Double => "fe".contains(verb),
+            Type::String => "fexX".contains(verb),
+            Type::Bytes => "xX".contains(verb),
+            _ => false,
+        };
+        fits.then(String::new).ok_or_else(|| unfit(verb, ty))
+    })?;
+    if used < types.len() {
+        return Err(EvalError::new(format!(
+            "too many arguments supplied to string.format (expected {used}, got {})",
+            types.len()
+        )));
+    }
+    Ok(())
+}
+
+/// Replaces each clause of `template` with what `show` makes of its argument. Also returns the number of clauses.
+fn fill<T>(
+    template: &str,
+    args: &[T],
+    show: impl Fn(char, usize, &T) -> Result<String, EvalError>,
+) -> Result<(String, usize), EvalError> {
+    let (mut text, mut used, mut rest) = (String::new(), 0, template);
     while let Some((before, after)) = rest.split_once('%') {
         text.push_str(before);
         if let Some(after) = after.strip_prefix('%') {
@@ -25,19 +62,35 @@ pub(super) fn format(template: &str, values: &[Value<'_>]) -> Result<String, Eva
             .next()
             .ok_or_else(|| EvalError::new("unexpected end of string"))?;
         rest = &after[verb.len_utf8()..];
-        let Some((index, value)) = values_left.next() else {
-            return Err(EvalError::new(format!("index {} out of range", values.len())));
-        };
-        let formatted = clause(verb, precision, value).ok_or_else(|| {
-            EvalError::new(format!(
-                "error during formatting: %{verb} cannot format argument {index} of type {}",
-                value.ty()
-            ))
-        })?;
-        text.push_str(&formatted);
+        let arg = args
+            .get(used)
+            .ok_or_else(|| EvalError::new(format!("index {used} out of range")))?;
+        if !"sdfeboxX".contains(verb) {
+            return Err(EvalError::new(format!(
+                "could not parse formatting clause: unrecognized formatting clause \"{verb}\""
+            )));
+        }
+        text.push_str(&show(verb, precision, arg)?);
+        used += 1;
     }
     text.push_str(rest);
-    Ok(text)
+    Ok((text, used))
+}
+
+fn unfit(verb: char, ty: &Type) -> EvalError {
+    let why = match verb {
+        'd' => "decimal clause can only be used on integers",
+        'f' => "fixed-point clause can only be used on doubles",
+        'e' => "scientific clause can only be used on doubles",
+        'b' => "only integers and bools can be formatted as binary",
+        'o' => "octal clause can only be used on integers",
+        'x' | 'X' => "only integers, byte buffers, and strings can be formatted as hex",
+        _ => {
+            "string clause can only be used on strings, bools, bytes, ints, doubles, maps, lists, types, durations, \
+              and timestamps"
+        }
+    };
+    EvalError::new(format!("error during formatting: {why}, was given {ty}"))
 }
 
 fn precision(text: &str) -> Result<(usize, &str), EvalError> {
@@ -55,22 +108,13 @@ fn clause(verb: char, precision: usize, value: &Value<'_>) -> Option<String> {
         Value::Int(value) => Some(*value as f64),
         Value::Uint(value) => Some(*value as f64),
         Value::Double(value) => Some(*value),
+        Value::String(text) if matches!(&**text, "NaN" | "Infinity" | "-Infinity") => text.parse().ok(),
         _ => None,
     };
     match (verb, value) {
         ('s', _) => shown(value, false),
         ('d', Value::Int(_) | Value::Uint(_)) => Some(plain(value)),
-        ('d', Value::Double(value)) if !value.is_finite() => Some(special(*value)),
-        ('f' | 'e', _) => {
-            let number = number?;
-            if !number.is_finite() {
-                return Some(special(number));
-            }
-            if verb == 'f' {
-                return Some(format!("{number:.precision$}"));
-            }
-            Some(with_go_exponent(&format!("{number:.precision$e}")))
-        }
+        ('f' | 'e', _) => number.map(|number| in_english(verb, precision, number)),
         ('b', Value::Bool(value)) => Some(u8::from(*value).to_string()),
         ('b', Value::Uint(value)) => Some(format!("{value:b}")),
         ('b', Value::Int(value)) => Some(signed(*value, format!("{:b}", value.unsigned_abs()))),
@@ -94,22 +138,45 @@ fn signed(value: i64, digits: String) -> String {
     if value < 0 { format!("-{digits}") } else { digits }
 }
 
-fn special(value: f64) -> String {
-    let name = if value.is_nan() {
-        "NaN"
-    } else if value > 0.0 {
-        "Infinity"
-    } else {
-        "-Infinity"
-    };
-    name.to_owned()
+/// Formats a number for `%f` or `%e` as `golang.org/x/text/message` does for English.
+fn in_english(verb: char, precision: usize, number: f64) -> String {
+    const SUPERSCRIPTS: [char; 10] = ['⁰', '¹', '²', '³', '⁴', '⁵', '⁶', '⁷', '⁸', '⁹'];
+    let (mut text, size) = (String::from(if number < 0.0 { "-" } else { "" }), number.abs());
+    if !size.is_finite() {
+        return text + if size.is_nan() { "NaN" } else { "∞" };
+    }
+    if verb == 'f' {
+        let plain = format!("{size:.precision$}");
+        let whole = plain.find('.').unwrap_or(plain.len());
+        for (at, c) in plain.char_indices() {
+            if (1..whole).contains(&at) && (whole - at) % 3 == 0 {
+                text.push(',');
+            }
+            text.push(c);
+        }
+        return text;
+    }
+    let plain = format!("{size:.DIGITS$e}");
+    let (mantissa, exponent) = plain.split_once('e').unwrap_or((&plain, "0"));
+    let sign = if exponent.starts_with('-') { "⁻" } else { "" };
+    text += &format!("{mantissa}\u{202f}×\u{202f}10{sign}");
+    let digits = format!("{:0>2}", exponent.trim_start_matches('-'));
+    text.extend(
+        digits
+            .bytes()
+            .map(|digit| SUPERSCRIPTS[usize::from(digit - b'0')]),
+    );
+    // Upstream uses the precision of `%e` as the width.
+    format!("{text:>precision$}")
 }
 
 /// Formats a value for `%s`. Strings inside lists and maps are quoted.
 fn shown(value: &Value<'_>, inner: bool) -> Option<String> {
     Some(match value {
-        Value::String(text) if inner => format!("\"{}\"", &**text),
-        Value::Double(value) if !value.is_finite() => special(*value),
+        Value::String(text) if inner => quoted(text),
+        Value::Bytes(_) if inner => format!("b{}", quoted(&plain(value))),
+        Value::Double(value) if inner && value.is_finite() => format!("{value:.DIGITS$}"),
+        Value::Double(value) if inner => quoted(&double(*value)),
         Value::Double(value) => double(*value),
         Value::Duration(_) if inner => format!("duration(\"{}\")", plain(value)),
         Value::Timestamp(_) if inner => format!("timestamp(\"{}\")", plain(value)),

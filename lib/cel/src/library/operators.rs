@@ -199,9 +199,9 @@ fn duration<'a>(value: Option<i64>) -> Outcome<'a> {
         .ok_or_else(|| EvalError::new("duration overflow"))
 }
 
-fn moved<'a>(time: jiff::Timestamp, nanos: Option<i64>) -> Outcome<'a> {
+fn moved<'a>(time: crate::time::Time, nanos: Option<i64>) -> Outcome<'a> {
     nanos
-        .and_then(|nanos| time.checked_add(jiff::SignedDuration::from_nanos(nanos)).ok())
+        .and_then(|nanos| time.moved(nanos))
         .map(Value::Timestamp)
         .ok_or_else(|| EvalError::new("timestamp overflow"))
 }
@@ -243,7 +243,7 @@ fn subtract<'a>(args: &[Value<'a>]) -> Outcome<'a> {
         [Value::Duration(a), Value::Duration(b)] => duration(a.checked_sub(*b)),
         [Value::Timestamp(time), Value::Duration(by)] => moved(*time, by.checked_neg()),
         [Value::Timestamp(a), Value::Timestamp(b)] => {
-            duration(i64::try_from(a.as_nanosecond() - b.as_nanosecond()).ok())
+            duration(i64::try_from(a.since_epoch() - b.since_epoch()).ok())
         }
         _ => Err(EvalError::no_such_overload()),
     }

@@ -3,7 +3,7 @@
 use super::Function;
 use super::strings::one;
 use crate::error::EvalError;
-use crate::value::{Outcome, Value};
+use crate::value::{Amount, Outcome, Value};
 use quantity::Quantity;
 use std::cmp::Ordering;
 use std::sync::Arc;
@@ -14,9 +14,9 @@ pub(super) const FUNCTIONS: &[Function] = &[
         signatures: &["(string) -> quantity"],
         call: |args| {
             one(args, |text| {
-                text.parse()
+                Amount::parse(text)
                     .map(made)
-                    .map_err(|error: quantity::ParseQuantityError| EvalError::new(error.to_string()))
+                    .map_err(|error| EvalError::new(error.to_string()))
             })
         },
     },
@@ -27,20 +27,22 @@ pub(super) const FUNCTIONS: &[Function] = &[
     },
     Function {
         name: "sign",
-        signatures: &["quantity.() -> int"],
-        call: |args| with(args, |quantity| Ok(Value::Int(quantity.value().signum()))),
+        // Only stored expressions may use the member function.
+        signatures: &["(quantity) -> int", "quantity.() -> int"],
+        call: |args| with(args, |amount| Ok(Value::Int(amount.quantity.value().signum()))),
     },
     Function {
         name: "isInteger",
         signatures: &["quantity.() -> bool"],
-        call: |args| with(args, |quantity| Ok(Value::Bool(whole(quantity).is_some()))),
+        call: |args| with(args, |amount| Ok(Value::Bool(amount.integer().is_some()))),
     },
     Function {
         name: "asInteger",
         signatures: &["quantity.() -> int"],
         call: |args| {
-            with(args, |quantity| {
-                whole(quantity)
+            with(args, |amount| {
+                amount
+                    .integer()
                     .map(Value::Int)
                     .ok_or_else(|| EvalError::new("cannot convert value to integer"))
             })
@@ -49,14 +51,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
     Function {
         name: "asApproximateFloat",
         signatures: &["quantity.() -> double"],
-        call: |args| {
-            with(args, |quantity| {
-                Ok(Value::Double(match whole(quantity) {
-                    Some(whole) => whole as f64,
-                    None => quantity.milli_value() as f64 / 1000.0,
-                }))
-            })
-        },
+        call: |args| with(args, |amount| Ok(Value::Double(amount.approximate()))),
     },
     Function {
         name: "isGreaterThan",
@@ -85,17 +80,11 @@ pub(super) const FUNCTIONS: &[Function] = &[
     },
 ];
 
-fn made<'a>(quantity: Quantity) -> Value<'a> {
-    Value::Quantity(Arc::new(quantity))
+fn made<'a>(amount: Amount) -> Value<'a> {
+    Value::Quantity(Arc::new(amount))
 }
 
-/// Returns the quantity as an integer, if it is a whole number that fits in an `i64`.
-fn whole(quantity: &Quantity) -> Option<i64> {
-    let value = quantity.value();
-    (quantity.is_integer() && Quantity::from_int(value) == *quantity).then_some(value)
-}
-
-fn with<'a>(args: &[Value<'a>], work: impl FnOnce(&Quantity) -> Outcome<'a>) -> Outcome<'a> {
+fn with<'a>(args: &[Value<'a>], work: impl FnOnce(&Amount) -> Outcome<'a>) -> Outcome<'a> {
     match args {
         [Value::Quantity(quantity)] => work(quantity),
         _ => Err(EvalError::no_such_overload()),
@@ -104,7 +93,7 @@ fn with<'a>(args: &[Value<'a>], work: impl FnOnce(&Quantity) -> Outcome<'a>) -> 
 
 fn compared<'a>(args: &[Value<'a>], result: fn(Ordering) -> Value<'a>) -> Outcome<'a> {
     match args {
-        [Value::Quantity(a), Value::Quantity(b)] => Ok(result(a.cmp(b))),
+        [Value::Quantity(a), Value::Quantity(b)] => Ok(result(a.quantity.cmp(&b.quantity))),
         [Value::Semver(a), Value::Semver(b)] => Ok(result(a.cmp_precedence(b))),
         _ => Err(EvalError::no_such_overload()),
     }
@@ -112,8 +101,8 @@ fn compared<'a>(args: &[Value<'a>], result: fn(Ordering) -> Value<'a>) -> Outcom
 
 fn joined<'a>(args: &[Value<'a>], join: fn(Quantity, Quantity) -> Quantity) -> Outcome<'a> {
     match args {
-        [Value::Quantity(a), Value::Quantity(b)] => Ok(made(join(**a, **b))),
-        [Value::Quantity(a), Value::Int(b)] => Ok(made(join(**a, Quantity::from_int(*b)))),
+        [Value::Quantity(a), Value::Quantity(b)] => Ok(made(a.joined(**b, join))),
+        [Value::Quantity(a), Value::Int(b)] => Ok(made(a.joined(Amount::from_int(*b), join))),
         _ => Err(EvalError::no_such_overload()),
     }
 }

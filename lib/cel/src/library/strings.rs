@@ -4,8 +4,8 @@
 
 use super::{Function, format_text};
 use crate::error::EvalError;
+use crate::pattern::{OutOfSteps, Pattern, Steps};
 use crate::value::{List, Outcome, Value};
-use regex::Regex;
 
 pub(super) const FUNCTIONS: &[Function] = &[
     Function {
@@ -26,12 +26,12 @@ pub(super) const FUNCTIONS: &[Function] = &[
     Function {
         name: "matches",
         signatures: &["(string, string) -> bool", "string.(string) -> bool"],
-        call: |args| search_dynamic("matches", args),
+        call: without_pattern,
     },
     Function {
         name: "find",
         signatures: &["string.(string) -> string"],
-        call: |args| search_dynamic("find", args),
+        call: without_pattern,
     },
     Function {
         name: "findAll",
@@ -39,7 +39,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
             "string.(string) -> list<string>",
             "string.(string, int) -> list<string>",
         ],
-        call: |args| search_dynamic("findAll", args),
+        call: without_pattern,
     },
     Function {
         name: "charAt",
@@ -143,38 +143,31 @@ pub(super) const FUNCTIONS: &[Function] = &[
     },
 ];
 
-/// The maximum size of a compiled regex in bytes, which bounds the memory that an expression can use.
-const PATTERN_SIZE: usize = 1 << 20;
-
-pub(crate) fn compile(pattern: &str) -> Result<Regex, EvalError> {
-    let built = regex::RegexBuilder::new(pattern).size_limit(PATTERN_SIZE).build();
-    built.map_err(|error| {
-        let message = error.to_string();
-        let last_line = message.lines().last().unwrap_or_default();
-        let why = last_line.trim_start_matches("error: ");
-        EvalError::new(format!("error parsing regexp: {why}: `{pattern}`"))
-    })
-}
-
-fn search_dynamic<'a>(function: &str, args: &[Value<'a>]) -> Outcome<'a> {
-    match args.get(1) {
-        Some(Value::String(pattern)) => search(function, &compile(pattern)?, args),
-        _ => Err(EvalError::no_such_overload()),
-    }
+/// The interpreter calls [`search`] itself if the pattern is a string, so only other arguments get here.
+fn without_pattern<'a>(_: &[Value<'a>]) -> Outcome<'a> {
+    Err(EvalError::no_such_overload())
 }
 
 /// Evaluates `matches`, `find` or `findAll` with a compiled regex.
-pub(crate) fn search<'a>(function: &str, pattern: &Regex, args: &[Value<'a>]) -> Outcome<'a> {
+pub(crate) fn search<'a>(
+    function: &str,
+    pattern: &Pattern,
+    args: &[Value<'a>],
+    steps: &mut Steps,
+) -> Outcome<'a> {
     let most = usize::try_from(number(args, 2).unwrap_or(-1)).unwrap_or(usize::MAX);
     one(args, |text| {
-        Ok(match function {
-            "matches" => Value::Bool(pattern.is_match(text)),
-            "find" => Value::text(pattern.find(text).map_or("", |found| found.as_str())),
+        let result = match function {
+            "matches" => pattern.is_match(text, steps).map(Value::Bool),
+            "find" => pattern
+                .find_all(text, 1, steps)
+                .map(|first| Value::text(first.concat())),
             _ => {
-                let found = pattern.find_iter(text).take(most);
-                Value::texts(found.map(|found| found.as_str().to_owned()))
+                let all = pattern.find_all(text, most, steps);
+                all.map(|all| Value::texts(all.into_iter().map(str::to_owned)))
             }
-        })
+        };
+        result.map_err(|OutOfSteps| EvalError::too_costly())
     })
 }
 
@@ -294,7 +287,7 @@ fn texts(list: &List<'_>) -> Result<Vec<String>, EvalError> {
 }
 
 /// Quotes and escapes `text` as a CEL string literal.
-fn quote(text: &str) -> String {
+pub(super) fn quote(text: &str) -> String {
     let mut quoted = String::from('"');
     for c in text.chars() {
         match c {

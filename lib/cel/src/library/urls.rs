@@ -4,13 +4,13 @@ use super::Function;
 use super::strings::one;
 use crate::error::EvalError;
 use crate::value::{Key, Outcome, Text, Url, Value};
-use percent_encoding::percent_decode_str;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, percent_encode};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// Why a text isn't a URL. The messages are Go's.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum UrlError {
+pub enum UrlError {
     #[error("empty url")]
     Empty,
     #[error("net/url: invalid control character in URL")]
@@ -75,7 +75,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
     Function {
         name: "getEscapedPath",
         signatures: &["url.() -> string"],
-        call: |args| part(args, |url| url.path.clone()),
+        call: |args| part(args, |url| escaped(&url.path)),
     },
     Function {
         name: "getQuery",
@@ -89,6 +89,31 @@ fn part<'a>(args: &[Value<'a>], of: fn(&Url) -> String) -> Outcome<'a> {
         [Value::Url(url)] => Ok(Value::text(of(url))),
         _ => Err(EvalError::no_such_overload()),
     }
+}
+
+/// Returns the path as it was written if that is a valid encoding, and otherwise encodes it anew.
+fn escaped(path: &str) -> String {
+    const UNSAFE: &AsciiSet = &NON_ALPHANUMERIC
+        .remove(b'-')
+        .remove(b'_')
+        .remove(b'.')
+        .remove(b'~')
+        .remove(b'$')
+        .remove(b'&')
+        .remove(b'+')
+        .remove(b',')
+        .remove(b'/')
+        .remove(b':')
+        .remove(b';')
+        .remove(b'=')
+        .remove(b'@');
+    if path
+        .bytes()
+        .all(|byte| byte.is_ascii_graphic() && !b"\"<>\\^`{|}".contains(&byte))
+    {
+        return path.to_owned();
+    }
+    percent_encode(&Vec::from_iter(percent_decode_str(path)), UNSAFE).to_string()
 }
 
 fn query<'a>(args: &[Value<'a>]) -> Outcome<'a> {
@@ -125,7 +150,10 @@ fn split_port(host: &str) -> (&str, Option<&str>) {
 }
 
 /// Parses a URL as Go's `ParseRequestURI` does, but strips the fragment as `Parse` does.
-pub(super) fn parse(text: &str) -> Result<Url, UrlError> {
+///
+/// # Errors
+/// Fails unless `text` is an absolute URL or an absolute path.
+pub fn parse(text: &str) -> Result<Url, UrlError> {
     if text.is_empty() {
         return Err(UrlError::Empty);
     }

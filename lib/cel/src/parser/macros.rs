@@ -23,7 +23,13 @@ pub(super) fn member(at: u32, name: &str, target: Node, mut args: Vec<Node>) -> 
         let body = args.remove(2);
         let value = args.remove(1);
         let name = simple_name(&args[0], "cel.bind() variable names must be simple identifiers")?;
-        return Ok(bind(at, &name, value, body));
+        let written = Bind {
+            is_written: true,
+            name,
+            value,
+            body,
+        };
+        return Ok(Node::new(at, Kind::Bind(Box::new(written))));
     }
     let kind = match (name, count) {
         ("all", 2 | 3) => FoldKind::All,
@@ -75,7 +81,15 @@ fn simple_name(node: &Node, otherwise: &str) -> Result<String, Issue> {
 
 fn bind(at: u32, name: &str, value: Node, body: Node) -> Node {
     let name = name.to_owned();
-    Node::new(at, Kind::Bind(Box::new(Bind { name, value, body })))
+    Node::new(
+        at,
+        Kind::Bind(Box::new(Bind {
+            is_written: false,
+            name,
+            value,
+            body,
+        })),
+    )
 }
 
 /// Expands `optMap` and `optFlatMap`. `optMap` becomes `target.hasValue() ? optional.of(body) : optional.none()`.

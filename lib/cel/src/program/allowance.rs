@@ -5,6 +5,7 @@
 //! limit is exceeded, the expression fails with the cost limit error.
 
 use crate::error::EvalError;
+use crate::pattern::{MAX_SIZE, OutOfSteps, Pattern, Steps};
 use crate::value::{Key, List, MapValue, Value};
 use serde_json::Value as Json;
 
@@ -17,8 +18,8 @@ const MAX_READ: usize = 2 << 30;
 const MAX_DEPTH: usize = 512;
 /// The number of bytes charged for each value, in addition to its contents.
 const VALUE: usize = 32;
-/// The charge for compiling a regex. Compiling takes about as long as reading this many bytes.
-const PATTERN: usize = 64 << 10;
+/// Compiling a regex takes about as long as this many steps of a search, for each unit of its size.
+const PATTERN: usize = 32;
 /// The length of the longest number that `format` can produce.
 const FORMATTED_NUMBER: usize = 1400;
 
@@ -27,12 +28,14 @@ const FORMATTED_NUMBER: usize = 1400;
 pub(super) struct Allowance {
     made: usize,
     read: usize,
+    pub steps: Steps,
 }
 
 impl Allowance {
     pub const FULL: Self = Self {
         made: MAX_MADE,
         read: MAX_READ,
+        steps: Steps::FULL,
     };
 
     /// Deducts the size of a newly created value from the allowance.
@@ -54,9 +57,14 @@ impl Allowance {
         Ok(())
     }
 
-    /// Charges for compiling a regex at run time.
-    pub fn compile_pattern(&mut self) -> Result<(), EvalError> {
-        take(PATTERN, &mut self.read)
+    /// Compiles a regex at run time, and charges for it.
+    pub fn compile_pattern(&mut self, text: &str) -> Result<Pattern, EvalError> {
+        let pattern = Pattern::new(text);
+        let size = pattern.as_ref().map_or(MAX_SIZE, Pattern::size);
+        self.steps
+            .take(size * PATTERN)
+            .map_err(|OutOfSteps| EvalError::too_costly())?;
+        pattern.map_err(|error| EvalError::new(error.to_string()))
     }
 }
 

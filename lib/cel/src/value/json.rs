@@ -3,7 +3,7 @@
 use super::{Key, List, MapValue, Text, Value};
 use crate::decl::{Decl, DeclKind, unescape};
 use crate::error::EvalError;
-use crate::time;
+use crate::time::{self, Time};
 use crate::types::Type;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -35,12 +35,12 @@ impl<'a> Value<'a> {
             },
             Json::String(text) => match simple {
                 Some(Type::Timestamp) => {
-                    let time = time::parse_timestamp(text).or_else(|| time::parse_date(text));
+                    let time = Time::parse(text).or_else(|| Time::parse_date(text));
                     Self::Timestamp(time.ok_or_else(|| EvalError::new(format!("Invalid date {text}")))?)
                 }
                 Some(Type::Duration) => {
-                    let nanos = duration::parse(text);
-                    Self::Duration(nanos.map_err(|_| EvalError::new(format!("Invalid duration {text}")))?)
+                    let nanos = time::parse_duration(text);
+                    Self::Duration(nanos.ok_or_else(|| EvalError::new(format!("Invalid duration {text}")))?)
                 }
                 Some(Type::Bytes) => {
                     let bytes = STANDARD.decode(text);
@@ -68,7 +68,7 @@ impl<'a> Value<'a> {
             Self::Bytes(bytes) => STANDARD.encode(bytes).into(),
             Self::Duration(nanos) => duration::format_seconds(*nanos).into(),
             Self::Timestamp(time) => time.to_string().into(),
-            Self::Quantity(quantity) => quantity.to_string().into(),
+            Self::Quantity(amount) => amount.quantity.to_string().into(),
             Self::Optional(Some(value)) => value.to_json()?,
             Self::List(List::Json(items, _)) => Json::Array(items.to_vec()),
             Self::Map(MapValue::Json(fields, _)) => Json::Object((*fields).clone()),

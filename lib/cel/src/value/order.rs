@@ -48,7 +48,7 @@ impl<'a> Value<'a> {
             (Self::String(a), Self::String(b)) => **a == **b,
             (Self::Bytes(a), Self::Bytes(b)) => a == b,
             (Self::Duration(a), Self::Duration(b)) => a == b,
-            (Self::Timestamp(a), Self::Timestamp(b)) => a == b,
+            (Self::Timestamp(a), Self::Timestamp(b)) => a.since_epoch() == b.since_epoch(),
             (Self::List(a), Self::List(b)) => same_list(a, b),
             (Self::Map(a), Self::Map(b)) => same_map(a, b),
             (Self::Object(a), Self::Object(b)) => {
@@ -64,7 +64,7 @@ impl<'a> Value<'a> {
             (Self::Url(a), Self::Url(b)) => a == b,
             (Self::Ip(a), Self::Ip(b)) => a == b,
             (Self::Cidr(a, length), Self::Cidr(b, other)) => a == b && length == other,
-            (Self::Quantity(a), Self::Quantity(b)) => a == b,
+            (Self::Quantity(a), Self::Quantity(b)) => a.quantity == b.quantity,
             // Build metadata is ignored, as in `blang/semver`.
             (Self::Semver(a), Self::Semver(b)) => a.cmp_precedence(b).is_eq(),
             (Self::Format(a), Self::Format(b)) => a.name == b.name,
@@ -92,7 +92,7 @@ impl<'a> Value<'a> {
             (Self::String(a), Value::String(b)) => Some((**a).cmp(&**b)),
             (Self::Bytes(a), Value::Bytes(b)) => Some(a.cmp(b)),
             (Self::Duration(a), Value::Duration(b)) => Some(a.cmp(b)),
-            (Self::Timestamp(a), Value::Timestamp(b)) => Some(a.cmp(b)),
+            (Self::Timestamp(a), Value::Timestamp(b)) => Some(a.since_epoch().cmp(&b.since_epoch())),
             _ => None,
         }
     }
