@@ -150,9 +150,11 @@ async fn patched(
     } else {
         subject.in_version(state, object, &matched.kind).await?
     };
+    let others = (matched.kind != own).then(|| subject.equivalents(state));
+    let other = others.iter().flatten().find(|other| other.gvk() == matched.kind);
     let target = Target {
         kind: &matched.kind,
-        schema: subject.schema().filter(|_| matched.kind == own),
+        schema: other.map_or_else(|| subject.schema(), |other| other.schema_of(&matched.kind)),
         validation: FieldValidation::Ignore,
     };
     let new = patch(PatchType::Json, change, &seen, target).map_err(|error| {
