@@ -11,6 +11,9 @@
 mod columns;
 pub mod conditions;
 mod crd;
+pub(crate) mod defaults;
+mod embedded;
+pub(crate) mod field_path;
 mod format;
 mod json_path;
 mod lists;
@@ -24,7 +27,9 @@ mod tests;
 mod validation;
 
 pub use crd::{Crd, CustomVersion, Source};
-pub(crate) use rules::check as check_rules;
+pub(crate) use format::is_known as is_known_format;
+pub(crate) use rules::environment as rule_environment;
 pub use scale::ScalePaths;
+pub(crate) use schema::{normal_schema, subschema};
 #[cfg(test)]
 pub(crate) use tests::toys_with;

@@ -97,22 +97,50 @@ pub(crate) fn is_protected(group: &str) -> bool {
         .any(|domain| group == *domain || group.ends_with(&format!(".{domain}")))
 }
 
+/// What the approval annotation of a CRD says (`GetAPIApprovalState`).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Approval {
+    Missing,
+    Invalid,
+    Bypassed,
+    Approved,
+}
+
+impl Approval {
+    /// Reads the annotation, and also returns the message for its state.
+    pub(crate) fn of(crd: &Value) -> (Self, String) {
+        let annotation = tree::annotation(crd, APPROVAL).unwrap_or_default();
+        let demand = |form: &str| {
+            format!(
+                "protected groups must have approval annotation {}{form}, see https://github.com/kubernetes/enhancements/pull/1111",
+                quote(APPROVAL)
+            )
+        };
+        if annotation.is_empty() {
+            (Self::Missing, demand(""))
+        } else if annotation.starts_with("unapproved") {
+            (Self::Bypassed, format!("not approved: {}", quote(annotation)))
+        } else if apiserver_cel::parse_url(annotation).is_ok_and(|url| !url.host().is_empty()) {
+            (Self::Approved, format!("approved in {annotation}"))
+        } else {
+            (
+                Self::Invalid,
+                demand(" with either a URL or a reason starting with \"unapproved\""),
+            )
+        }
+    }
+}
+
 fn approval(crd: &mut Value, now: &str) {
     if !is_protected(Crd::new(crd).spec().group()) {
         return;
     }
-    let annotation = tree::annotation(crd, APPROVAL).unwrap_or_default().to_owned();
-    let (status, reason, message) = if annotation.is_empty() {
-        let message = format!(
-            "protected groups must have approval annotation {}, see https://github.com/kubernetes/enhancements/pull/1111",
-            quote(APPROVAL)
-        );
-        ("False", "MissingAnnotation", message)
-    } else if annotation.starts_with("unapproved") {
-        let message = format!("not approved: {}", quote(&annotation));
-        ("False", "UnapprovedAnnotation", message)
-    } else {
-        ("True", "ApprovedAnnotation", format!("approved in {annotation}"))
+    let (state, message) = Approval::of(crd);
+    let (status, reason) = match state {
+        Approval::Missing => ("False", "MissingAnnotation"),
+        Approval::Invalid => ("False", "InvalidAnnotation"),
+        Approval::Bypassed => ("False", "UnapprovedAnnotation"),
+        Approval::Approved => ("True", "ApprovedAnnotation"),
     };
     let kind = "KubernetesAPIApprovalPolicyConformant";
     set_condition(crd, kind, status, reason, &message, now);

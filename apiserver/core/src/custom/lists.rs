@@ -1,5 +1,4 @@
-//! Validates that items of set and map lists are unique, and that embedded
-//! resources have a valid type (`pkg/apiserver/schema/{listtype,objectmeta}`, 1.36).
+//! Validates that items of set and map lists are unique (`pkg/apiserver/schema/listtype`, 1.36).
 
 use std::collections::BTreeMap;
 
@@ -7,7 +6,6 @@ use serde_json::{Map, Value};
 
 use super::schema::{ListType, Node};
 use crate::field_error::{ErrorList, FieldError, FieldPath};
-use crate::names;
 
 /// Reports duplicate items in lists of type `set` and `map`.
 pub(super) fn repeated_items(node: &Node, value: &Value, path: &FieldPath) -> ErrorList {
@@ -48,49 +46,6 @@ fn duplicates(values: impl Iterator<Item = Value>, path: &FieldPath, errors: &mu
         *times += 1;
         if *times == 2 {
             errors.push(FieldError::duplicate(&path.index(index), value));
-        }
-    }
-}
-
-/// Checks that embedded resources have a valid `apiVersion` and `kind`.
-pub(super) fn embedded(node: &Node, value: &Value, path: &FieldPath) -> ErrorList {
-    let mut errors = ErrorList::new();
-    if !node.below.embedded {
-        return errors;
-    }
-    if let Some(map) = value.as_object().filter(|_| node.embedded) {
-        embedded_type(map, path, &mut errors);
-    }
-    for (node, value, path) in node.children(value, path) {
-        errors.extend(embedded(node, value, &path));
-    }
-    errors
-}
-
-fn embedded_type(map: &Map<String, Value>, path: &FieldPath, errors: &mut ErrorList) {
-    for field in ["apiVersion", "kind"] {
-        let at = path.child(field);
-        match map.get(field) {
-            None => errors.push(FieldError::required(&at, "")),
-            Some(Value::String(text)) if text.is_empty() => {
-                errors.push(FieldError::invalid(&at, text.as_str(), "must not be empty"));
-            }
-            Some(Value::String(text)) if field == "kind" => {
-                let reasons = names::dns1035_label(&text.to_lowercase(), false);
-                if !reasons.is_empty() {
-                    let why = format!(
-                        "may have mixed case, but should otherwise match: {}",
-                        reasons.join(",")
-                    );
-                    errors.push(FieldError::invalid(&at, text.as_str(), why));
-                }
-            }
-            Some(Value::String(text)) if text.matches('/').count() > 1 => {
-                let why = format!("unexpected GroupVersion string: {text}");
-                errors.push(FieldError::invalid(&at, text.as_str(), why));
-            }
-            Some(Value::String(_)) => {}
-            Some(other) => errors.push(FieldError::invalid(&at, other.clone(), "must be a string")),
         }
     }
 }

@@ -35,7 +35,8 @@ pub(super) fn prune(value: &mut Value, schema: Schema<'_>) -> bool {
     }
 }
 
-/// Removes nulls from non-nullable fields that have no default (`PruneNonNullableNullsWithoutDefaults`).
+/// Removes nulls from non-nullable fields that have no default (`PruneNonNullableNullsWithoutDefaults`). Also turns
+/// `1.0` into `1` in integer fields, as Go's encoder does.
 pub(super) fn prune_nulls(value: &mut Value, node: Option<&Node>) -> bool {
     match value {
         Value::Object(map) => {
@@ -57,6 +58,12 @@ pub(super) fn prune_nulls(value: &mut Value, node: Option<&Node>) -> bool {
             let schema = node.and_then(|node| node.items.as_deref());
             list.iter_mut()
                 .fold(false, |changed, entry| prune_nulls(entry, schema) | changed)
+        }
+        Value::Number(number)
+            if number.is_f64() && node.is_some_and(|node| node.types.contains(&"integer")) =>
+        {
+            let whole = number.as_f64().and_then(super::validation::as_integer);
+            whole.map(|whole| *number = whole.into()).is_some()
         }
         _ => false,
     }

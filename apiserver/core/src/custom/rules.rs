@@ -1,17 +1,20 @@
 //! Compiles and evaluates the CEL validation rules of CRDs, `x-kubernetes-validations`
 //! (`pkg/apiserver/schema/cel/validation.go`, 1.36).
 
-use apiserver_cel::{CompileError, Decl, Env, Program, Run, Type, Value as CelValue};
+use apiserver_cel::{CompileError, Decl, Env, EvalError, Program, Run, Type, Value as CelValue};
 use kubeview::View;
 use kubeview::apiextensions_v1::{JSONSchemaProps as Props, ValidationRule};
 use serde_json::Value;
 
-use super::schema::{Node, subschema};
+use super::field_path;
+use super::schema::Node;
 use super::validation::same_item;
 use crate::field_error::{ErrorList, FieldError, FieldPath};
 
 /// The cost limit of all rules for one object (`celconfig.RuntimeCELCostBudget`).
-const BUDGET: u64 = 10_000_000;
+pub(super) const BUDGET: u64 = 10_000_000;
+/// The maximum length of the result of a `messageExpression`.
+const MAX_MESSAGE_BYTES: usize = 5 << 10;
 const EXHAUSTED: &str =
     "validation failed due to running out of cost budget, no further validation rules will be run";
 
@@ -19,8 +22,8 @@ const EXHAUSTED: &str =
 #[derive(Debug)]
 pub(super) struct Rules {
     decl: Decl,
-    /// Whether the node is a scalar. Errors include the invalid value only for scalars, not for objects and lists.
-    is_scalar: bool,
+    /// The node's type in the schema.
+    kind: String,
     rules: Vec<Rule>,
 }
 
@@ -31,7 +34,8 @@ struct Rule {
     message: String,
     message_expression: Option<Program>,
     reason: String,
-    field_path: String,
+    /// The field below the node for which a violation is reported.
+    field_path: Option<FieldPath>,
     /// The compiled rule, or its compile error.
     program: Result<Program, CompileError>,
     /// Whether this is a transition rule, which refers to `oldSelf`.
@@ -49,201 +53,134 @@ impl Rules {
         }
         let decl = Decl::from_schema(schema.raw()?, "selfType", resource)?;
         Some(Self {
-            rules: rules.iter().map(|rule| compile(rule, &decl)).collect(),
-            is_scalar: !matches!(schema.type_(), "object" | "array"),
+            rules: rules.iter().map(|rule| compile(rule, schema, &decl)).collect(),
+            kind: schema.type_().to_owned(),
             decl,
         })
     }
+
+    pub(super) fn has_transition(&self) -> bool {
+        self.rules.iter().any(|rule| rule.is_transition)
+    }
 }
 
-/// Returns the CEL environment of a rule, with `self` and optionally `oldSelf`.
-fn environment(decl: &Decl, with_old: bool, optional_old: bool) -> Env {
+/// Returns the CEL environment of a rule for values of type `decl`.
+pub(crate) fn environment(rule: ValidationRule<'_>, decl: &Decl) -> Env {
     let env = Env::new().variable("self", decl.clone());
-    match (with_old, optional_old) {
-        (false, _) => env,
-        (true, false) => env.variable("oldSelf", decl.clone()),
-        (true, true) => env.variable("oldSelf", Type::optional(decl.ty())),
+    match rule.optional_old_self() {
+        Some(true) => env.variable("oldSelf", Type::optional(decl.ty())),
+        _ => env.variable("oldSelf", decl.clone()),
     }
 }
 
-fn compile(rule: ValidationRule<'_>, decl: &Decl) -> Rule {
-    let optional_old = rule.optional_old_self() == Some(true);
-    let expression = rule.rule().trim();
-    let plain = environment(decl, false, false).compile(expression);
-    let with_old = environment(decl, true, optional_old);
-    let (program, is_transition) = match plain {
-        Ok(program) => (Ok(program), false),
-        Err(error) => match with_old.compile(expression) {
-            Ok(program) => (Ok(program), true),
-            Err(_) => (Err(error), false),
-        },
-    };
-    let message_env = environment(decl, is_transition, optional_old);
-    let message_expression = rule.message_expression().trim();
+fn compile(rule: ValidationRule<'_>, schema: Props<'_>, decl: &Decl) -> Rule {
+    let env = environment(rule, decl);
+    let program = env.compile(rule.rule());
+    let given = |text: &&str| !text.is_empty();
     Rule {
+        text: rule.rule().trim().to_owned(),
         message: rule.message().trim().to_owned(),
-        message_expression: (!message_expression.is_empty())
-            .then(|| message_env.compile(message_expression).ok())
-            .flatten(),
+        message_expression: Some(rule.message_expression())
+            .filter(given)
+            .and_then(|text| env.compile(text).ok()),
         reason: rule.reason().unwrap_or_default().trim().to_owned(),
-        field_path: rule.field_path().trim().trim_start_matches('.').to_owned(),
-        text: expression.to_owned(),
+        field_path: Some(rule.field_path())
+            .filter(given)
+            .and_then(|text| Some(field_path::resolve(text, schema, true).ok()?.0)),
+        is_transition: program.as_ref().is_ok_and(|program| program.uses("oldSelf")),
+        optional_old: rule.optional_old_self() == Some(true),
         program,
-        is_transition,
-        optional_old,
     }
 }
 
-/// Finds errors in the CEL rules of a schema and its nested schemas. The schema must already have passed validation.
-pub(crate) fn check(schema: &Value, path: &FieldPath) -> ErrorList {
-    let mut check = Check::default();
-    check.schema(Props::new(schema), true, 1, path);
-    if check.total > TOTAL_COST {
-        let why = too_costly(
-            "x-kubernetes-validations estimated rule cost total for entire OpenAPIv3 schema",
-            check.total,
-            TOTAL_COST,
-        );
-        check.errors.push(FieldError::forbidden(path, why));
-    }
-    check.errors
+/// Which rules are evaluated. An update may keep a value that violates a rule, unless that is a transition rule
+/// (`CRDValidationRatcheting`).
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Selection {
+    All,
+    /// The rules of changed values, and all transition rules.
+    Enforced,
+    /// The other rules.
+    Ratcheted,
 }
 
-/// The limit on the estimated cost of one CEL rule (`StaticEstimatedCostLimit`). The next constant limits the total of
-/// all rules in a schema.
-const RULE_COST: u64 = 10_000_000;
-const TOTAL_COST: u64 = 100_000_000;
-
-fn too_costly(what: &str, cost: u64, limit: u64) -> String {
-    #[allow(clippy::cast_precision_loss)]
-    let factor = cost as f64 / limit as f64;
-    let factor = if factor > 100.0 {
-        "more than 100x".to_owned()
-    } else if factor < 1.5 {
-        format!("{factor:.6}x")
-    } else {
-        format!("{factor:.1}x")
-    };
-    format!(
-        "{what} exceeds budget by factor of {factor} (try simplifying the rule, or adding maxItems, maxProperties, and \
-         maxLength where arrays, maps, and strings are declared)"
-    )
-}
-
-#[derive(Default)]
-struct Check {
-    errors: ErrorList,
-    total: u64,
-}
-
-impl Check {
-    /// Checks the rules of a schema node. `times` is the maximum number of times that the node can occur in an object.
-    fn schema(&mut self, schema: Props<'_>, resource: bool, times: u64, path: &FieldPath) {
-        let rules = schema.x_kubernetes_validations();
-        if !rules.is_empty()
-            && let Some(decl) = schema
-                .raw()
-                .and_then(|raw| Decl::from_schema(raw, "selfType", resource))
-        {
-            for (index, rule) in rules.iter().enumerate() {
-                self.rule(
-                    rule,
-                    &decl,
-                    times,
-                    &path.child("x-kubernetes-validations").index(index),
-                );
-            }
-        }
-        for (name, property) in schema.properties().iter() {
-            self.schema(property, false, times, &path.child("properties").key(name));
-        }
-        for (field, most) in [
-            (Props::ADDITIONAL_PROPERTIES, schema.max_properties()),
-            (Props::ITEMS, schema.max_items()),
-        ] {
-            if let Some(below) = subschema(schema, field) {
-                let most = most.unwrap_or(1).max(1).unsigned_abs();
-                self.schema(below, false, times.saturating_mul(most), &path.child(field));
-            }
-        }
-    }
-
-    fn rule(&mut self, rule: ValidationRule<'_>, decl: &Decl, times: u64, path: &FieldPath) {
-        let (text, message) = (rule.rule(), rule.message());
-        if text.trim().is_empty() {
-            let why = "rule is not specified";
-            return self.errors.push(FieldError::required(&path.child("rule"), why));
-        }
-        if message.trim().contains('\n') {
-            let why = "must not contain line breaks";
-            self.errors
-                .push(FieldError::invalid(&path.child("message"), message, why));
-        } else if text.trim().contains('\n') && message.trim().is_empty() {
-            let why = "message must be specified if rule contains line breaks";
-            self.errors
-                .push(FieldError::required(&path.child("message"), why));
-        }
-        let invalid = |field, why: String| FieldError::invalid(&path.child(field), rule.raw().cloned(), why);
-        let compiled = compile(rule, decl);
-        let env = environment(decl, compiled.is_transition, compiled.optional_old);
-        match &compiled.program {
-            Err(why) => self
-                .errors
-                .push(invalid("rule", format!("compilation failed: {why}"))),
-            Ok(program) if program.ty() != &Type::Bool => {
-                self.errors
-                    .push(invalid("rule", "must evaluate to a bool".to_owned()));
-            }
-            Ok(program) => {
-                let cost = env.estimate(program).max.saturating_mul(times);
-                if cost > RULE_COST {
-                    let why = too_costly("estimated rule cost", cost, RULE_COST);
-                    self.errors.push(FieldError::forbidden(&path.child("rule"), why));
-                }
-                self.total = self.total.saturating_add(cost);
-            }
-        }
-        let expression = rule.message_expression();
-        if !expression.is_empty() {
-            match env.compile(expression) {
-                Err(error) => self.errors.push(invalid("messageExpression", error.to_string())),
-                Ok(program) if program.ty() != &Type::String => {
-                    let why = "messageExpression must evaluate to a string";
-                    self.errors.push(invalid("messageExpression", why.to_owned()));
-                }
-                Ok(_) => {}
-            }
-        }
-    }
-}
-
-/// Evaluates all validation rules of the schema against an object.
+/// Evaluates the rules that an object must satisfy.
 pub(super) fn evaluate(node: &Node, new: &Value, old: Option<&Value>) -> ErrorList {
-    let mut evaluator = Evaluator {
-        budget: BUDGET,
-        exhausted: false,
-        errors: ErrorList::new(),
-    };
-    evaluator.value(node, new, old, &FieldPath::default());
+    Evaluator::run(Selection::Enforced, BUDGET, node, new, old, &FieldPath::default()).errors
+}
+
+/// Returns the violations that an update may keep. The client is warned of them.
+pub(super) fn ratcheted(node: &Node, new: &Value, old: &Value) -> ErrorList {
+    Evaluator::run(
+        Selection::Ratcheted,
+        BUDGET,
+        node,
+        new,
+        Some(old),
+        &FieldPath::default(),
+    )
+    .errors
+}
+
+/// Evaluates all rules for a default. The defaults of a schema share `budget`.
+pub(super) fn evaluate_default(
+    node: &Node,
+    new: &Value,
+    old: Option<&Value>,
+    path: &FieldPath,
+    budget: &mut u64,
+) -> ErrorList {
+    let evaluator = Evaluator::run(Selection::All, *budget, node, new, old, path);
+    *budget = evaluator.budget;
     evaluator.errors
 }
 
 struct Evaluator {
+    selection: Selection,
     budget: u64,
     exhausted: bool,
     errors: ErrorList,
 }
 
 impl Evaluator {
-    fn value(&mut self, node: &Node, new: &Value, old: Option<&Value>, path: &FieldPath) {
-        // Ratcheting: unchanged values are accepted even if they violate newer rules.
-        if !node.below.rules || self.exhausted || new.is_null() || old == Some(new) {
+    fn run(
+        selection: Selection,
+        budget: u64,
+        node: &Node,
+        new: &Value,
+        old: Option<&Value>,
+        path: &FieldPath,
+    ) -> Self {
+        let mut evaluator = Self {
+            selection,
+            budget,
+            exhausted: false,
+            errors: ErrorList::new(),
+        };
+        evaluator.value(node, new, old, false, path);
+        evaluator
+    }
+
+    /// `unchanged` is true if an enclosing value is unchanged.
+    fn value(&mut self, node: &Node, new: &Value, old: Option<&Value>, unchanged: bool, path: &FieldPath) {
+        if !node.below.rules || self.exhausted || new.is_null() {
+            return;
+        }
+        let unchanged = unchanged || old == Some(new);
+        if unchanged && self.selection == Selection::Enforced && !node.below.transitions {
             return;
         }
         let old = old.filter(|old| !old.is_null());
         if let Some(rules) = &node.rules {
             for rule in &rules.rules {
-                self.rule(rules, rule, new, old, path);
+                let own = if unchanged && !rule.is_transition {
+                    Selection::Ratcheted
+                } else {
+                    Selection::Enforced
+                };
+                if self.selection == own || self.selection == Selection::All {
+                    self.rule(rules, rule, new, old, path);
+                }
                 if self.exhausted {
                     return;
                 }
@@ -254,17 +191,17 @@ impl Evaluator {
                 for (key, value) in map {
                     let before = old.and_then(|old| old.get(key));
                     if let Some(property) = node.property(key) {
-                        self.value(property, value, before, &path.child(key));
+                        self.value(property, value, before, unchanged, &path.child(key));
                     } else if let Some(additional) = &node.additional {
-                        self.value(additional, value, before, &path.key(key));
+                        self.value(additional, value, before, unchanged, &path.key(key));
                     }
                 }
             }
             Value::Array(list) => {
                 let Some(items) = &node.items else { return };
                 for (index, item) in list.iter().enumerate() {
-                    let before = same_item(&node.list, item, old);
-                    self.value(items, item, before, &path.index(index));
+                    let before = same_item(&node.list, item, index, old);
+                    self.value(items, item, before, unchanged, &path.index(index));
                 }
             }
             _ => {}
@@ -272,86 +209,82 @@ impl Evaluator {
     }
 
     fn rule(&mut self, rules: &Rules, rule: &Rule, new: &Value, old: Option<&Value>, path: &FieldPath) {
+        let failure = |why: String| FieldError::invalid(path, rules.kind.as_str(), why);
         let program = match &rule.program {
             Ok(program) => program,
-            Err(why) => return self.fail(path, format!("rule compile error: compilation failed: {why}")),
+            Err(why) => {
+                return self
+                    .errors
+                    .push(failure(format!("rule compile error: compilation failed: {why}")));
+            }
         };
         if rule.is_transition && old.is_none() && !rule.optional_old {
             return;
         }
         let mut run = Run::with_budget(self.budget);
-        let typed = |value| CelValue::typed(value, &rules.decl);
-        let before = match old.map(typed).transpose() {
-            Ok(before) => before,
-            Err(error) => return self.fail(path, format!("{error} evaluating rule: {}", rule.text)),
-        };
-        match typed(new) {
-            Ok(value) => run.set("self", value),
-            Err(error) => return self.fail(path, format!("{error} evaluating rule: {}", rule.text)),
-        };
-        if rule.is_transition {
-            let before = if rule.optional_old {
-                CelValue::Optional(before.map(std::sync::Arc::new))
-            } else {
-                before.unwrap_or(CelValue::Null)
-            };
-            run.set("oldSelf", before);
-        }
-        let outcome = run.evaluate(program);
-        let message = match &outcome {
-            Ok(CelValue::Bool(true)) | Err(_) => None,
-            Ok(_) => Some(message(&mut run, rule)),
-        };
+        let outcome = bind(&mut run, &rules.decl, rule, new, old).and_then(|()| run.evaluate(program));
+        let outcome =
+            outcome.map(|value| (!matches!(value, CelValue::Bool(true))).then(|| message(&mut run, rule)));
         self.budget = self.budget.saturating_sub(run.spent());
-        match outcome {
-            Err(error) if error.is_cost() && self.budget == 0 => {
-                self.exhausted = true;
-                self.fail(path, EXHAUSTED.to_owned());
-            }
-            Err(error) if error.is_cost() => {
-                self.exhausted = true;
-                self.fail(
-                    path,
-                    format!(
-                        "'{error}': no further validation rules will be run due to call cost exceeds limit for rule: {}",
-                        rule.text
-                    ),
-                );
-            }
-            Err(error) => self.fail(path, format!("{error} evaluating rule: {}", rule.text)),
-            Ok(_) => {
-                if let Some(message) = message {
-                    self.report_violation(rules, rule, new, path, message);
-                }
-            }
-        }
-    }
-
-    fn fail(&mut self, path: &FieldPath, why: String) {
-        self.errors.push(FieldError::invalid_without_value(path, why));
-    }
-
-    /// Adds the error for a rule that evaluated to false.
-    fn report_violation(
-        &mut self,
-        rules: &Rules,
-        rule: &Rule,
-        value: &Value,
-        path: &FieldPath,
-        message: String,
-    ) {
-        let path = if rule.field_path.is_empty() {
-            path.clone()
-        } else {
-            path.child(&rule.field_path)
+        let error = match outcome {
+            Ok(None) => return,
+            Ok(Some(message)) => return self.errors.push(violation(rules, rule, new, path, message)),
+            Err(error) => error,
         };
-        self.errors.push(match rule.reason.as_str() {
-            "FieldValueForbidden" => FieldError::forbidden(&path, message),
-            "FieldValueRequired" => FieldError::required(&path, message),
-            "FieldValueDuplicate" => FieldError::duplicate(&path, value.clone()),
-            _ if rules.is_scalar => FieldError::invalid(&path, value.clone(), message),
-            _ => FieldError::invalid_without_value(&path, message),
-        });
+        self.exhausted = error.is_cost();
+        let name = if rule.message.is_empty() {
+            &rule.text
+        } else {
+            &rule.message
+        };
+        self.errors.push(failure(if error.is_cost() && self.budget == 0 {
+            EXHAUSTED.to_owned()
+        } else if error.is_cost() {
+            format!("'{error}': no further validation rules will be run due to call cost exceeds limit for rule: {name}")
+        } else if error.to_string().starts_with("no such overload") {
+            format!("'{error}': call arguments did not match a supported operator, function or macro signature for rule: {name}")
+        } else {
+            format!("{error} evaluating rule: {name}")
+        }));
+    }
+}
+
+/// Sets `self` and `oldSelf`.
+fn bind<'a>(
+    run: &mut Run<'a>,
+    decl: &'a Decl,
+    rule: &Rule,
+    new: &'a Value,
+    old: Option<&'a Value>,
+) -> Result<(), EvalError> {
+    run.set("self", CelValue::typed(new, decl)?);
+    let old = old.map(|old| CelValue::typed(old, decl)).transpose();
+    // An old value that doesn't fit its format matters only to a transition rule.
+    let old = if rule.is_transition {
+        old?
+    } else {
+        old.unwrap_or(None)
+    };
+    if rule.optional_old {
+        run.set("oldSelf", CelValue::Optional(old.map(std::sync::Arc::new)));
+    } else if let Some(old) = old {
+        run.set("oldSelf", old);
+    }
+    Ok(())
+}
+
+/// Returns the error for a rule that evaluated to false.
+fn violation(rules: &Rules, rule: &Rule, value: &Value, path: &FieldPath, message: String) -> FieldError {
+    let path = rule
+        .field_path
+        .as_ref()
+        .map_or_else(|| path.clone(), |field| path.child(field.as_str()));
+    match rule.reason.as_str() {
+        "FieldValueForbidden" => FieldError::forbidden(&path, message),
+        "FieldValueRequired" => FieldError::required(&path, message),
+        "FieldValueDuplicate" => FieldError::duplicate(&path, value.clone()),
+        _ if matches!(&*rules.kind, "object" | "array") => FieldError::invalid_without_value(&path, message),
+        _ => FieldError::invalid(&path, value.clone(), message),
     }
 }
 
@@ -360,7 +293,7 @@ fn message<'a>(run: &mut Run<'a>, rule: &'a Rule) -> String {
     let said = rule.message_expression.as_ref().and_then(|program| {
         let value = run.evaluate(program).ok()?.to_json().ok()?;
         let text = value.as_str()?.trim().to_owned();
-        (!text.is_empty() && !text.contains('\n')).then_some(text)
+        ((1..=MAX_MESSAGE_BYTES).contains(&text.len()) && !text.contains('\n')).then_some(text)
     });
     match said {
         Some(text) => text,

@@ -3,13 +3,15 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
+use apiserver_cel::{Pattern as Regex, PatternError};
+use kubeschema::{Schema, Shape};
 use kubeview::apiextensions_v1::JSONSchemaProps as Props;
 use kubeview::{Field, List, View};
-use regex::Regex;
 use serde_json::Value;
 
 use super::rules::Rules;
 use crate::field_error::FieldPath;
+use crate::field_validation::{TypeError, normalize};
 
 /// The schema of one value.
 #[derive(Debug, Default)]
@@ -25,6 +27,9 @@ pub(super) struct Node {
     pub properties: Vec<(String, Node)>,
     /// The schema of fields that aren't in `properties` (`additionalProperties`).
     pub additional: Option<Box<Node>>,
+    /// The value of `additionalProperties`, if it is a boolean.
+    pub allows_other_fields: Option<bool>,
+    pub preserves_unknown: bool,
     pub items: Option<Box<Node>>,
     pub list: ListType,
     pub checks: Option<Box<Checks>>,
@@ -40,6 +45,8 @@ pub(super) struct SubtreeFlags {
     pub keyed_lists: bool,
     pub embedded: bool,
     pub rules: bool,
+    /// Whether a rule refers to `oldSelf`.
+    pub transitions: bool,
 }
 
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -79,23 +86,26 @@ pub(super) struct Checks {
 #[derive(Debug)]
 pub(super) struct Pattern {
     pub text: String,
-    regex: OnceLock<Option<Regex>>,
+    regex: OnceLock<Result<Regex, PatternError>>,
 }
 
 impl Pattern {
-    /// Returns the compiled expression, or `None` if the pattern is invalid.
-    pub(super) fn regex(&self) -> Option<&Regex> {
-        self.regex.get_or_init(|| Regex::new(&self.text).ok()).as_ref()
+    pub(super) fn regex(&self) -> &Result<Regex, PatternError> {
+        self.regex.get_or_init(|| Regex::stored(&self.text))
     }
 }
 
 impl Node {
     /// Compiles an `openAPIV3Schema`.
     pub(super) fn compile(schema: &Value) -> Self {
-        let schema = Props::new(schema);
-        let mut node = Compiler::default().node(schema);
-        // Rules at the root can also access `apiVersion`, `kind` and the object's name.
-        node.rules = Rules::compile(schema, true).map(Box::new);
+        Compiler::default().node_of(Props::new(schema), true)
+    }
+
+    /// Compiles a part of a schema. If it `is_resource`, it is validated like an embedded resource.
+    pub(super) fn compile_part(schema: Props<'_>, is_resource: bool) -> Self {
+        let mut node = Compiler::default().node_of(schema, is_resource);
+        node.embedded = is_resource;
+        node.below.embedded |= is_resource;
         node
     }
 
@@ -135,6 +145,11 @@ struct Compiler {
 
 impl Compiler {
     fn node(&mut self, schema: Props<'_>) -> Node {
+        self.node_of(schema, false)
+    }
+
+    /// Rules at the root can also access `apiVersion`, `kind` and the object's name.
+    fn node_of(&mut self, schema: Props<'_>, is_root: bool) -> Node {
         let properties = schema.properties().iter();
         let properties = properties.map(|(name, property)| (name.to_owned(), self.node(property)));
         let properties = properties.collect();
@@ -160,10 +175,12 @@ impl Compiler {
             default: schema.get(Props::DEFAULT).cloned(),
             properties,
             additional,
+            allows_other_fields: schema.additional_properties().and_then(Value::as_bool),
+            preserves_unknown: schema.x_kubernetes_preserve_unknown_fields() == Some(true),
             items,
             list,
             checks: self.checks(schema),
-            rules: Rules::compile(schema, false).map(Box::new),
+            rules: Rules::compile(schema, is_root).map(Box::new),
             below: SubtreeFlags::default(),
         };
         let children = node
@@ -177,12 +194,14 @@ impl Compiler {
             keyed_lists: node.list != ListType::Atomic,
             embedded: node.embedded,
             rules: node.rules.is_some(),
+            transitions: node.rules.as_deref().is_some_and(Rules::has_transition),
         };
         for child in children {
             below.defaults |= child.below.defaults;
             below.keyed_lists |= child.below.keyed_lists;
             below.embedded |= child.below.embedded;
             below.rules |= child.below.rules;
+            below.transitions |= child.below.transitions;
         }
         node.below = below;
         node
@@ -213,7 +232,7 @@ impl Compiler {
         if !KEYWORDS.into_iter().any(|keyword| schema.has(keyword)) {
             return None;
         }
-        // Schemas below `items` aren't type-checked on decoding. Treat a non-numeric limit as absent, not as zero.
+        // Earlier releases didn't check the types below `items`. Treat a non-numeric limit as absent, not as zero.
         let number = |field| schema.get(field)?.as_f64();
         let size = |field| usize::try_from(schema.get(field)?.as_u64()?).ok();
         let pattern = schema.pattern();
@@ -251,11 +270,26 @@ impl Compiler {
 }
 
 /// Returns the schema in `items` or `additionalProperties`, which may also hold a list or a boolean.
-pub(super) fn subschema<'a>(schema: Props<'a>, field: Field<Props<'a>>) -> Option<Props<'a>> {
+pub(crate) fn subschema<'a>(schema: Props<'a>, field: Field<Props<'a>>) -> Option<Props<'a>> {
     schema
         .get(field)
         .filter(|value| value.is_object())
         .map(Props::new)
+}
+
+/// Returns a schema in the normal form of [`crate::field_validation`], or its first value of a wrong type.
+pub(crate) fn normal_schema(schema: &Value) -> Result<Value, TypeError> {
+    let mut normal = schema.clone();
+    let crd = kubeschema::builtin().schema_for("apiextensions.k8s.io", "v1", "CustomResourceDefinition");
+    let versions = crd.and_then(|crd| crd.field("spec")?.field("versions"));
+    if let Some(Shape::List { item, .. }) = versions.map(Schema::shape)
+        && let Some(props) = item
+            .field("schema")
+            .and_then(|schema| schema.field("openAPIV3Schema"))
+    {
+        normalize(&mut normal, props)?;
+    }
+    Ok(normal)
 }
 
 fn types(text: &str) -> &'static [&'static str] {

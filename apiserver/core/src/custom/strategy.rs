@@ -1,11 +1,13 @@
 //! The strategy of custom resources (`pkg/registry/customresource/strategy.go`, 1.36).
 
+use std::collections::BTreeSet;
+
 use kubeview::meta_v1::ObjectMeta;
 use kubeview::{Object, View};
 use serde_json::Value;
 
 use super::crd::CustomVersion;
-use super::{lists, rules, validation};
+use super::{embedded, lists, rules, validation};
 use crate::field_error::{ErrorList, FieldError, FieldErrorKind, FieldPath, quote};
 use crate::strategy::{Strategy, count_generation, first_generation};
 use crate::{names, tree};
@@ -29,7 +31,14 @@ impl CustomStrategy {
         if let Some(scale) = self.version.scale() {
             errors.extend(scale.validate(new, status_only));
         }
-        errors.extend(lists::embedded(root, new, &FieldPath::default()));
+        let mut of_embedded = embedded::validate(root, new, &FieldPath::default());
+        if let Some(old) = old.filter(|_| !of_embedded.is_empty()) {
+            // Earlier releases didn't check the metadata, so an object may keep these errors.
+            let known = embedded::validate(root, old, &FieldPath::default());
+            let known = BTreeSet::from_iter(known.iter().map(FieldError::to_string));
+            of_embedded.retain(|error| !known.contains(&error.to_string()));
+        }
+        errors.extend(of_embedded);
         let repeated = |object| lists::repeated_items(root, object, &FieldPath::default());
         // An object that already had duplicate items may keep them.
         if old.is_none_or(|old| repeated(old).is_empty()) {
@@ -127,9 +136,11 @@ impl Strategy for CustomStrategy {
     fn warnings(&self, new: &Value, old: Option<&Value>) -> Vec<String> {
         let before = old.map(Object::new).unwrap_or_default().metadata().finalizers();
         let finalizers = Object::new(new).metadata().finalizers().iter();
+        let kept = old.map(|old| rules::ratcheted(self.version.root(), new, old));
         finalizers
             .filter(|name| !before.contains(name))
             .flat_map(finalizer_warnings)
+            .chain(kept.iter().flatten().map(FieldError::to_string))
             .collect()
     }
 

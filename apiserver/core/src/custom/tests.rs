@@ -346,28 +346,6 @@ fn rules_compare_fields_and_the_value_before() {
 }
 
 #[test]
-fn a_definition_with_a_rule_that_cannot_be_read_is_rejected() {
-    let schema = json!({"type": "object", "properties": {
-        "a": {"type": "integer", "x-kubernetes-validations": [{"rule": "self.nonsense"}]},
-        "b": {"type": "integer", "x-kubernetes-validations": [{"rule": "self + 1"}]},
-        "c": {"type": "integer", "x-kubernetes-validations": [{"rule": "self > 1", "messageExpression": "1"}]},
-        "d": {"type": "integer", "x-kubernetes-validations": [{"rule": "self > 1"}]}}});
-    let path = crate::FieldPath::new("s");
-    let paths: Vec<String> = check_rules(&schema, &path)
-        .iter()
-        .map(|error| error.field.to_string())
-        .collect();
-    assert_eq!(
-        paths,
-        [
-            "s.properties[a].x-kubernetes-validations[0].rule",
-            "s.properties[b].x-kubernetes-validations[0].rule",
-            "s.properties[c].x-kubernetes-validations[0].messageExpression",
-        ]
-    );
-}
-
-#[test]
 fn adding_an_empty_object_raises_the_generation() {
     let old = json!({"metadata": {"generation": 1}, "spec": {}});
     let mut new = json!({"metadata": {"generation": 1}, "spec": {"tls": {}}});

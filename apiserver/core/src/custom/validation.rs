@@ -4,6 +4,7 @@
 //! On update, only changed values are validated, so an unchanged value may stay even if the schema has become stricter
 //! (`CRDValidationRatcheting`).
 
+use apiserver_cel::Steps;
 use serde_json::Value;
 
 use super::format;
@@ -14,6 +15,7 @@ use crate::field_error::{ErrorList, FieldError, FieldPath, quote};
 pub(super) fn validate(node: &Node, new: &Value, old: Option<&Value>, at: &str) -> ErrorList {
     let mut walk = Walk {
         at: FieldPath::new(at),
+        steps: Steps::FULL,
         errors: ErrorList::new(),
     };
     walk.value(node, new, old, "");
@@ -22,6 +24,7 @@ pub(super) fn validate(node: &Node, new: &Value, old: Option<&Value>, at: &str) 
 
 struct Walk {
     at: FieldPath,
+    steps: Steps,
     errors: ErrorList,
 }
 
@@ -30,12 +33,18 @@ fn type_of(value: &Value) -> &'static str {
     match value {
         Value::Null => "null",
         Value::Bool(_) => "boolean",
-        Value::Number(number) if number.is_f64() => "number",
+        Value::Number(number) if !number.is_i64() => "number",
         Value::Number(_) => "integer",
         Value::String(_) => "string",
         Value::Array(_) => "array",
         Value::Object(_) => "object",
     }
+}
+
+/// Returns a double as an integer, if it is whole and small enough to be exact.
+#[expect(clippy::cast_possible_truncation, reason = "the number is whole and in range")]
+pub(super) fn as_integer(number: f64) -> Option<i64> {
+    (number.fract() == 0.0 && number.abs() < 2_f64.powi(53)).then_some(number as i64)
 }
 
 /// Formats a number as Go's `%v` does.
@@ -120,6 +129,10 @@ impl Walk {
                     if let Some(schema) = schema {
                         let before = old.and_then(|old| old.get(key));
                         self.value(schema, value, before, &child(name, key));
+                    } else if node.allows_other_fields == Some(false) {
+                        let why = format!("{} in body is a forbidden property", child(name, key));
+                        self.errors
+                            .push(FieldError::invalid(&self.field(name), key.as_str(), why));
                     }
                 }
                 for field in node.checks.iter().flat_map(|checks| &checks.required) {
@@ -139,7 +152,7 @@ impl Walk {
     fn types(&mut self, node: &Node, value: &Value, name: &str) {
         let found = type_of(value);
         let allowed = |wanted: &str| node.types.contains(&wanted);
-        let whole = value.as_f64().is_some_and(|number| number.fract() == 0.0);
+        let whole = value.as_f64().and_then(as_integer).is_some();
         let fits = node.types.is_empty()
             || allowed(found)
             || (found == "number" && whole && allowed("integer"))
@@ -147,16 +160,25 @@ impl Walk {
         if !fits {
             self.wrong_type(name, &node.types.join(","), found);
         }
-        if let Value::Number(number) = value
-            && allowed("integer")
-            && node.format == "int32"
-            && number
-                .as_i64()
-                .is_none_or(|number| i32::try_from(number).is_err())
-        {
-            let why = format!("Checked value must be of type integer with format int32 in {name}");
-            self.errors.push(FieldError::invalid(&self.at, "", why));
-        }
+        let Value::Number(number) = value else { return };
+        let integer = number.as_i64().or_else(|| as_integer(number.as_f64()?));
+        let wanted = match (node.types, node.format.as_str()) {
+            (["integer"], "int32") if integer.is_none_or(|integer| i32::try_from(integer).is_err()) => {
+                "integer with format int32"
+            }
+            (["integer"], "int64") if integer.is_none() => "integer with format int64",
+            (["integer"], _) if integer.is_none() => "integer (default format)",
+            (["number"], "float")
+                if number
+                    .as_f64()
+                    .is_some_and(|number| number.abs() > f32::MAX.into()) =>
+            {
+                "number with format float"
+            }
+            _ => return,
+        };
+        let why = format!("Checked value must be of type {wanted} in {name}");
+        self.errors.push(FieldError::invalid(&self.at, "", why));
     }
 
     fn one_of_values(&mut self, checks: &Checks, value: &Value, name: &str) {
@@ -222,21 +244,24 @@ impl Walk {
         } else if let Some(min) = checks.min_length.filter(|min| length < *min) {
             self.invalid(name, text, &format!("should be at least {min} chars long"));
         } else if let Some(pattern) = &checks.pattern {
-            match pattern.regex() {
-                Some(regex) if regex.is_match(text) => {}
-                Some(_) => self.invalid(name, text, &format!("should match '{}'", pattern.text)),
-                None => {
-                    let why = format!("should match '{}, but pattern is invalid'", pattern.text);
-                    self.invalid(name, text, &why);
-                }
-            }
+            let why = match pattern
+                .regex()
+                .as_ref()
+                .map(|regex| regex.is_match(text, &mut self.steps))
+            {
+                Ok(Ok(true)) => return,
+                Ok(Ok(false)) => format!("should match '{}'", pattern.text),
+                Ok(Err(error)) => format!("should match '{}', but {error}", pattern.text),
+                Err(error) => format!("should match '{}, but pattern is invalid: {error}'", pattern.text),
+            };
+            self.invalid(name, text, &why);
         }
     }
 
     fn list(&mut self, node: &Node, list: &[Value], old: Option<&Value>, name: &str) {
         if let Some(items) = &node.items {
             for (index, value) in list.iter().enumerate() {
-                let before = same_item(&node.list, value, old);
+                let before = same_item(&node.list, value, index, old);
                 self.value(items, value, before, &format!("{name}[{index}]"));
             }
         }
@@ -265,16 +290,13 @@ impl Walk {
     }
 
     fn choices(&mut self, checks: &Checks, value: &Value, name: &str) {
-        let validate_alternative = |alternative: &Node| {
-            let mut own = Walk {
-                at: self.at.clone(),
-                errors: ErrorList::new(),
-            };
-            own.value(alternative, value, None, name);
-            own.errors
+        let mut validate_alternative = |alternative: &Node| {
+            let earlier = std::mem::take(&mut self.errors);
+            self.value(alternative, value, None, name);
+            std::mem::replace(&mut self.errors, earlier)
         };
-        let outcomes = |alternatives: &[Node]| -> Vec<ErrorList> {
-            alternatives.iter().map(&validate_alternative).collect()
+        let mut outcomes = |alternatives: &[Node]| -> Vec<ErrorList> {
+            alternatives.iter().map(&mut validate_alternative).collect()
         };
         let (any_of, one_of, all_of) = (
             outcomes(&checks.any_of),
@@ -323,10 +345,15 @@ impl Walk {
     }
 }
 
-/// Finds the item of the old list with the same keys as `item`. Only lists of type `map` have keys.
-pub(super) fn same_item<'a>(list: &ListType, item: &Value, old: Option<&'a Value>) -> Option<&'a Value> {
+/// Finds the item of the old list with the same keys as `item`, which is at `index`. Only lists of type `map` have keys.
+pub(super) fn same_item<'a>(
+    list: &ListType,
+    item: &Value,
+    index: usize,
+    old: Option<&'a Value>,
+) -> Option<&'a Value> {
     let ListType::Map(keys) = list else { return None };
-    old?.as_array()?
-        .iter()
-        .find(|before| keys.iter().all(|key| before.get(key) == item.get(key)))
+    let old = old?.as_array()?;
+    let mut candidates = old.get(index).into_iter().chain(old);
+    candidates.find(|before| keys.iter().all(|key| before.get(key) == item.get(key)))
 }

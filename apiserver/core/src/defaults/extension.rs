@@ -2,12 +2,13 @@
 //! (`pkg/apis/admissionregistration/v1/defaults.go` and siblings, 1.36).
 
 use kubeview::admissionregistration_v1::{
-    MatchResources, MutatingWebhook, MutatingWebhookConfiguration, NamedRuleWithOperations, ParamRef,
+    MatchResources, MutatingWebhook, MutatingWebhookConfiguration, NamedRuleWithOperations,
     RuleWithOperations, ServiceReference, ValidatingAdmissionPolicy, ValidatingAdmissionPolicyBinding,
     ValidatingAdmissionPolicySpec,
 };
 use kubeview::apiextensions_v1::{
     CustomResourceDefinition, CustomResourceDefinitionNames, CustomResourceDefinitionSpec,
+    CustomResourceValidation,
 };
 use kubeview::apiregistration_v1::APIService;
 use kubeview::{Edit, View};
@@ -27,13 +28,13 @@ fn admission(plural: &str, object: &mut Value) {
     match plural {
         "mutatingwebhookconfigurations" | "validatingwebhookconfigurations" => {
             for mut webhook in MutatingWebhookConfiguration::edit(object).webhooks() {
-                webhook.set_if_zero(MutatingWebhook::FAILURE_POLICY, "Fail");
+                webhook.set_default(MutatingWebhook::FAILURE_POLICY, "Fail");
                 webhook.set_default(MutatingWebhook::TIMEOUT_SECONDS, 10);
                 if plural.starts_with("mutating") {
-                    webhook.set_if_zero(MutatingWebhook::REINVOCATION_POLICY, "Never");
+                    webhook.set_default(MutatingWebhook::REINVOCATION_POLICY, "Never");
                 }
                 for mut rule in webhook.rules() {
-                    rule.set_if_zero(RuleWithOperations::SCOPE, "*");
+                    rule.set_default(RuleWithOperations::SCOPE, "*");
                 }
                 service_port(webhook.client_config().service());
                 match_resources(webhook.cast());
@@ -42,15 +43,12 @@ fn admission(plural: &str, object: &mut Value) {
         "validatingadmissionpolicies" | "mutatingadmissionpolicies" => {
             let mut policy = ValidatingAdmissionPolicy::edit(object);
             let mut spec = policy.spec();
-            spec.set_if_zero(ValidatingAdmissionPolicySpec::FAILURE_POLICY, "Fail");
+            spec.set_default(ValidatingAdmissionPolicySpec::FAILURE_POLICY, "Fail");
             match_resources(spec.match_constraints());
         }
         _ => {
             let mut binding = ValidatingAdmissionPolicyBinding::edit(object);
             match_resources(binding.spec().match_resources());
-            if let Some(mut param) = binding.spec().param_ref().present() {
-                param.set_if_zero(ParamRef::PARAMETER_NOT_FOUND_ACTION, "Deny");
-            }
         }
     }
 }
@@ -59,14 +57,14 @@ fn match_resources(resources: Edit<'_, MatchResources<'static>>) {
     let Some(mut resources) = resources.present() else {
         return;
     };
-    resources.set_if_zero(MatchResources::MATCH_POLICY, "Equivalent");
+    resources.set_default(MatchResources::MATCH_POLICY, "Equivalent");
     resources.namespace_selector().ensure();
     resources.object_selector().ensure();
     for mut rule in resources.resource_rules() {
-        rule.set_if_zero(NamedRuleWithOperations::SCOPE, "*");
+        rule.set_default(NamedRuleWithOperations::SCOPE, "*");
     }
     for mut rule in resources.exclude_resource_rules() {
-        rule.set_if_zero(NamedRuleWithOperations::SCOPE, "*");
+        rule.set_default(NamedRuleWithOperations::SCOPE, "*");
     }
 }
 
@@ -90,6 +88,33 @@ fn crd(object: &mut Value) {
         json!({"strategy": "None"}),
     );
     service_port(spec.conversion().webhook().client_config().service().cast());
+    for mut version in spec.versions() {
+        if let Some(schema) = version
+            .schema()
+            .raw_mut(CustomResourceValidation::OPEN_APIV3_SCHEMA)
+        {
+            subschemas(schema);
+        }
+    }
+}
+
+/// Normalizes the schemas in `items` and `additionalProperties`, which the decoder takes as any JSON. One with a value
+/// of the wrong type stays as it is, and validation reports it.
+fn subschemas(schema: &mut Value) {
+    for (keyword, value) in schema.as_object_mut().into_iter().flatten() {
+        match (keyword.as_str(), value) {
+            ("items" | "additionalProperties", value) if value.is_object() => {
+                if let Ok(normal) = crate::custom::normal_schema(value) {
+                    *value = normal;
+                }
+                subschemas(value);
+            }
+            ("properties", Value::Object(properties)) => properties.values_mut().for_each(subschemas),
+            ("allOf" | "anyOf" | "oneOf", Value::Array(parts)) => parts.iter_mut().for_each(subschemas),
+            ("not", part) => subschemas(part),
+            _ => {}
+        }
+    }
 }
 
 fn api_service(object: &mut Value) {

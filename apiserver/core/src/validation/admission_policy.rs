@@ -5,9 +5,10 @@ use std::collections::BTreeSet;
 
 use apiserver_cel::{Env, Type, escape};
 use kubeview::admissionregistration_v1::{
-    ApplyConfiguration, AuditAnnotation, MatchCondition, MatchResources, MutatingAdmissionPolicy,
-    MutatingAdmissionPolicySpec, Mutation, ParamKind, ParamRef, ValidatingAdmissionPolicy,
-    ValidatingAdmissionPolicyBinding, ValidatingAdmissionPolicySpec, Validation, Variable,
+    ApplyConfiguration, AuditAnnotation, ExpressionWarning, MatchCondition, MatchResources,
+    MutatingAdmissionPolicy, MutatingAdmissionPolicySpec, Mutation, ParamKind, ParamRef,
+    ValidatingAdmissionPolicy, ValidatingAdmissionPolicyBinding, ValidatingAdmissionPolicySpec, Validation,
+    Variable,
 };
 use kubeview::{Field, List, View};
 use serde_json::Value;
@@ -30,8 +31,12 @@ pub(super) fn validating(object: &Value) -> ErrorList {
         errors.push(FieldError::required(&path.child("validations"), why));
         errors.push(FieldError::required(&path.child("auditAnnotations"), why));
     }
+    let of_messages = env
+        .clone()
+        .without("authorizer")
+        .without("authorizer.requestResource");
     for (item, path) in check::items(spec.validations(), &path.child("validations")) {
-        errors.extend(validation(item, &env, &path));
+        errors.extend(validation(item, &env, &of_messages, &path));
     }
     let path = path.child("auditAnnotations");
     if annotations.len() > MAX_ANNOTATIONS {
@@ -41,7 +46,15 @@ pub(super) fn validating(object: &Value) -> ErrorList {
     let mut keys = BTreeSet::new();
     for (annotation, path) in check::items(annotations, &path) {
         let full = format!("{}/{}", policy.metadata().name(), annotation.key());
-        errors.extend(check::qualified_name(&full, &path.child("key")));
+        if policy.metadata().name().is_empty() {
+            errors.push(FieldError::invalid(
+                &path.child("key"),
+                annotation.key(),
+                "requires metadata.name be non-empty",
+            ));
+        } else {
+            errors.extend(check::qualified_name(&full, &path.child("key")));
+        }
         errors.extend(check::unique(&mut keys, annotation.key(), &path.child("key")));
         let field = AuditAnnotation::VALUE_EXPRESSION;
         if annotation.value_expression().trim().len() > MAX_ANNOTATION_BYTES {
@@ -66,11 +79,10 @@ pub(super) fn mutating(object: &Value) -> ErrorList {
         FieldPath::new("spec"),
     );
     let (mut errors, env) = common(spec.cast(), &path);
-    let rules = spec.match_constraints().resource_rules().iter();
-    for operation in rules.flat_map(|rule| rule.operations()) {
-        let path = path.child("matchConstraints.resourceRules.operations");
-        errors.extend(check::supported(operation, &path, &["CREATE", "UPDATE"]));
-    }
+    errors.extend(no_deletions(
+        spec.match_constraints(),
+        &path.child("matchConstraints"),
+    ));
     let env = env.mutations();
     if spec.mutations().is_empty() {
         let why = "mutations must contain at least one item";
@@ -81,6 +93,42 @@ pub(super) fn mutating(object: &Value) -> ErrorList {
     }
     let field = MutatingAdmissionPolicySpec::REINVOCATION_POLICY;
     errors.extend(check::one_of(spec, field, &path, &["IfNeeded", "Never"]));
+    errors
+}
+
+/// Checks the operations that a mutating policy or its binding matches.
+fn no_deletions(resources: MatchResources<'_>, path: &FieldPath) -> ErrorList {
+    let path = path.child("resourceRules.operations");
+    let operations = resources
+        .resource_rules()
+        .iter()
+        .flat_map(|rule| rule.operations());
+    operations
+        .filter_map(|operation| check::supported(operation, &path, &["*", "CONNECT", "CREATE", "UPDATE"]))
+        .collect()
+}
+
+pub(super) fn status(object: &Value) -> ErrorList {
+    let status = ValidatingAdmissionPolicy::new(object).status();
+    let path = FieldPath::new("status.typeChecking.expressionWarnings");
+    let mut errors = check::each(
+        status.type_checking().expression_warnings(),
+        &path,
+        |warning, path| {
+            let unnamed = warning
+                .field_ref()
+                .trim()
+                .is_empty()
+                .then(|| FieldError::required(&path.child("fieldRef"), ""));
+            check::required(warning, ExpressionWarning::WARNING, path)
+                .into_iter()
+                .chain(unnamed)
+        },
+    );
+    errors.extend(check::conditions(
+        status.conditions(),
+        &FieldPath::new("status.conditions"),
+    ));
     errors
 }
 
@@ -145,9 +193,22 @@ fn common(spec: ValidatingAdmissionPolicySpec<'_>, path: &FieldPath) -> (ErrorLi
         }
         errors.extend(expression(variable, Variable::EXPRESSION, &env, &[], &path));
         let compiled = env.compile(variable.expression());
-        env.computed(name, compiled.map_or(Type::Dyn, |program| program.ty().clone()));
+        env.computed(
+            name,
+            compiled.map_or(Type::Dyn, |program| declared_type(program.ty())),
+        );
     }
     (errors, env)
+}
+
+/// Returns the type with which upstream declares a variable. It only knows scalars, lists and maps.
+fn declared_type(ty: &Type) -> Type {
+    match ty {
+        Type::List(of) => Type::list(declared_type(of)),
+        Type::Map(of) => Type::map(declared_type(&of.0), declared_type(&of.1)),
+        Type::Object(_) | Type::Opaque(_) | Type::Optional(_) | Type::Type => Type::Dyn,
+        scalar => scalar.clone(),
+    }
 }
 
 fn is_identifier(name: &str) -> bool {
@@ -192,7 +253,7 @@ fn expression<'a, V: View<'a>>(
     if text.trim().is_empty() {
         return Some(FieldError::required(&path, format!("{field} is not specified")));
     }
-    let why = match (env.compile(text), types) {
+    let why = match (env.compile_new(text), types) {
         (Err(error), _) => format!("compilation failed: {error}"),
         (Ok(program), _) if types.is_empty() || types.contains(program.ty()) => return None,
         (Ok(program), [only]) => format!("must evaluate to {only} but got {}", program.ty()),
@@ -204,7 +265,7 @@ fn expression<'a, V: View<'a>>(
     Some(FieldError::invalid(&path, text, why))
 }
 
-fn validation(validation: Validation<'_>, env: &Env, path: &FieldPath) -> ErrorList {
+fn validation(validation: Validation<'_>, env: &Env, of_messages: &Env, path: &FieldPath) -> ErrorList {
     let mut errors = Vec::from_iter(expression(
         validation,
         Validation::EXPRESSION,
@@ -213,8 +274,15 @@ fn validation(validation: Validation<'_>, env: &Env, path: &FieldPath) -> ErrorL
         path,
     ));
     let field = Validation::MESSAGE_EXPRESSION;
-    if validation.has(field) {
-        errors.extend(expression(validation, field, env, &[Type::String], path));
+    let text = validation.message_expression();
+    if !text.is_empty() && text.trim().is_empty() {
+        errors.push(FieldError::invalid(
+            &path.child(field),
+            text,
+            "must be non-empty if specified",
+        ));
+    } else if !text.is_empty() {
+        errors.extend(expression(validation, field, of_messages, &[Type::String], path));
     }
     let (message, at) = (validation.message(), path.child("message"));
     if !message.is_empty() && message.trim().is_empty() {
@@ -223,10 +291,10 @@ fn validation(validation: Validation<'_>, env: &Env, path: &FieldPath) -> ErrorL
             message,
             "must be non-empty if specified",
         ));
-    } else if message.trim().contains('\n') {
+    } else if message.trim().contains(['\n', '\r']) {
         errors.push(FieldError::invalid(&at, message, "must not contain line breaks"));
     }
-    let reasons = ["Forbidden", "Invalid", "RequestEntityTooLarge", "Unauthorized"];
+    let reasons = ["Forbidden", "Invalid", "RequestEntityTooLarge"];
     errors.extend(check::optional_one_of(
         validation,
         Validation::REASON,
@@ -243,7 +311,11 @@ fn param_kind(kind: ParamKind<'_>, path: &FieldPath) -> ErrorList {
         errors.extend(check::dns1035_label(version, path));
         errors
     });
-    errors.extend(check::required(kind, ParamKind::KIND, path));
+    errors.extend(check::non_empty(
+        kind.kind(),
+        &path.child("kind"),
+        |kind, path| Vec::from_iter(super::crd::kind_name(kind, path)),
+    ));
     errors
 }
 
@@ -294,6 +366,11 @@ pub(super) fn binding(object: &Value, validating: bool) -> ErrorList {
             spec.validation_actions(),
             &path.child("validationActions"),
         ));
+    } else {
+        errors.extend(no_deletions(
+            spec.match_resources(),
+            &path.child("matchResources"),
+        ));
     }
     errors
 }
@@ -311,7 +388,7 @@ fn param_ref(reference: ParamRef<'_>, path: &FieldPath) -> ErrorList {
         errors.extend(["name", "selector"].map(|field| FieldError::forbidden(&path.child(field), why)));
     }
     let field = ParamRef::PARAMETER_NOT_FOUND_ACTION;
-    errors.extend(check::optional_one_of(reference, field, path, &["Deny", "Allow"]));
+    errors.extend(check::one_of(reference, field, path, &["Deny", "Allow"]));
     errors
 }
 

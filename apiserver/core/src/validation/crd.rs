@@ -1,46 +1,71 @@
-//! Validates CRDs and APIServices
-//! (`apiextensions-apiserver/pkg/apis/apiextensions/validation`, `kube-aggregator/pkg/apis/apiregistration/validation`).
+//! Validates CRDs (`apiextensions-apiserver/pkg/apis/apiextensions/validation`).
+//!
+//! Upstream validates its internal type. So some paths in errors aren't those of the API, such as `spec.validation`.
 
+pub(super) mod api_service;
+mod conversion;
+mod keywords;
 mod nested;
+mod rules;
 mod schema;
+mod structural;
+#[cfg(test)]
+mod tests;
+mod versions;
 
 use std::collections::BTreeSet;
 
 use kubeview::apiextensions_v1::{
-    CustomResourceColumnDefinition as Column, CustomResourceConversion, CustomResourceDefinition as Crd,
-    CustomResourceDefinitionNames as Names, CustomResourceDefinitionSpec as Spec,
-    CustomResourceDefinitionVersion as Version, CustomResourceSubresourceScale as Scale,
+    CustomResourceDefinition as Crd, CustomResourceDefinitionNames as Names,
+    CustomResourceDefinitionSpec as Spec,
 };
-use kubeview::apiregistration_v1::{APIService, APIServiceSpec, ServiceReference};
-use kubeview::{List, View};
+use kubeview::meta_v1::ObjectMeta;
+use kubeview::{Field, Object, View};
 use serde_json::Value;
 
+pub(super) use self::schema::unknown_formats;
+use self::schema::{Depth, Options};
 use super::{check, extension};
-use crate::custom::conditions::{APPROVAL, is_protected};
+use crate::custom::conditions::{APPROVAL, Approval, is_protected};
 use crate::field_error::{ErrorList, FieldError, FieldPath};
 use crate::names;
 
 /// Validates a new CRD.
 pub(super) fn create(object: &Value) -> ErrorList {
-    let mut errors = ErrorList::new();
-    let (metadata, spec) = (Crd::new(object).metadata(), Crd::new(object).spec());
-    let group = spec.group();
-    if metadata.name() != format!("{}.{group}", spec.names().plural()) {
-        let path = FieldPath::new("metadata.name");
-        let why = "must be spec.names.plural+\".\"+spec.group";
-        errors.push(FieldError::invalid(&path, metadata.name(), why));
-    }
-    let approval = metadata.annotations().get(APPROVAL).unwrap_or("");
-    if is_protected(group) && approval.is_empty() {
-        let path = FieldPath::new("metadata.annotations").key(APPROVAL);
-        let why = format!(
-            "protected groups must have approval annotation \"{APPROVAL}\", see \
-             https://github.com/kubernetes/enhancements/pull/1111"
-        );
-        errors.push(FieldError::required(&path, why));
-    }
-    errors.extend(validate(object));
+    let spec = Crd::new(object).spec();
+    let wanted = format!("{}.{}", spec.names().plural(), spec.group());
+    let mut errors = fixed_name(object, &wanted, "must be spec.names.plural+\".\"+spec.group");
+    errors.extend(validate(object, Options::default()));
+    errors.extend(approval(object));
     errors
+}
+
+/// Checks the name of a kind whose spec determines it.
+fn fixed_name(object: &Value, wanted: &str, why: &str) -> ErrorList {
+    let metadata = Object::new(object).metadata();
+    let wrong = [ObjectMeta::GENERATE_NAME, ObjectMeta::NAME]
+        .into_iter()
+        .filter_map(|field| {
+            let name: &str = metadata.get_as(field);
+            (!name.is_empty() && name != wanted)
+                .then(|| FieldError::invalid(&FieldPath::new("metadata").child(field), name, why))
+        });
+    wrong.collect()
+}
+
+fn approval(object: &Value) -> Option<FieldError> {
+    let (crd, (state, why)) = (Crd::new(object), Approval::of(object));
+    let path = FieldPath::new("metadata.annotations").key(APPROVAL);
+    match state {
+        _ if !is_protected(crd.spec().group()) => None,
+        Approval::Missing => Some(FieldError::required(&path, why)),
+        Approval::Invalid => Some(FieldError::invalid(
+            &path,
+            crd.metadata().annotations().get(APPROVAL),
+            why,
+        )),
+        Approval::Bypassed | Approval::Approved => None,
+    }
 }
 
 /// Joins all reasons into one error, as upstream does for CRDs.
@@ -52,7 +77,17 @@ fn dns1035_label(name: &str, path: &FieldPath) -> Option<FieldError> {
     joined(path, name, &names::dns1035_label(name, false), "")
 }
 
-pub(super) fn validate(object: &Value) -> ErrorList {
+pub(super) fn kind_name(kind: &str, path: &FieldPath) -> Option<FieldError> {
+    let reasons = names::dns1035_label(&kind.to_lowercase(), false);
+    joined(
+        path,
+        kind,
+        &reasons,
+        "may have mixed case, but should otherwise match: ",
+    )
+}
+
+fn validate(object: &Value, options: Options<'_>) -> ErrorList {
     let (spec, path) = (Crd::new(object).spec(), FieldPath::new("spec"));
     let mut errors = ErrorList::new();
     let group = spec.group();
@@ -74,109 +109,33 @@ pub(super) fn validate(object: &Value) -> ErrorList {
     ));
     if spec.preserve_unknown_fields() {
         let path = path.child("preserveUnknownFields");
-        let why = "must be false in order to use defaults in the schema";
+        let why = "cannot set to true, set x-kubernetes-preserve-unknown-fields to true in spec.versions[*].schema instead";
         errors.push(FieldError::invalid(&path, true, why));
     }
-    errors.extend(versions(spec.versions(), &path.child("versions")));
+    errors.extend(versions::validate(spec, options, &path));
+    errors.extend(check::all_required(spec.names(), &NAMES, &path.child("names")));
     errors.extend(resource_names(spec.names(), &path.child("names")));
-    if spec.conversion().is_set() {
-        errors.extend(conversion(spec.conversion(), &path.child("conversion")));
-    }
+    errors.extend(conversion::validate(spec, &path.child("conversion")));
+    errors.extend(status(object));
+    errors.extend(versions::stored(Crd::new(object)));
     errors
 }
 
-fn versions(versions: List<'_, Version<'_>>, path: &FieldPath) -> ErrorList {
-    let mut errors = check::each(versions, path, |version, path| {
-        dns1035_label(version.name(), &path.child("name"))
-    });
-    let mut fail = |why: &str| errors.push(FieldError::invalid(path, versions.as_slice(), why));
-    if BTreeSet::from_iter(versions.iter().map(Version::name)).len() != versions.len() {
-        fail("must contain unique version names");
-    }
-    if versions.iter().filter(|version| version.storage()).count() != 1 {
-        fail("must have exactly one version marked as storage version");
-    }
-    // If all versions have the same schema, upstream reports its errors once, under `spec.validation`.
-    let schemas = Vec::from_iter(
-        versions
-            .iter()
-            .map(|version| version.schema().open_apiv3_schema().raw()),
-    );
-    let shared = schemas.windows(2).all(|pair| pair[0] == pair[1]);
-    for (i, version) in versions.iter().enumerate() {
-        let path = path.index(i);
-        let at = path.child("schema.openAPIV3Schema");
-        match schemas[i] {
-            None => errors.push(FieldError::required(&at, "schemas are required")),
-            Some(schema) if !shared => errors.extend(schema::structural(schema, &at)),
-            Some(schema) if i == 0 => {
-                let path = FieldPath::new("spec.validation.openAPIV3Schema");
-                errors.extend(schema::structural(schema, &path));
-            }
-            Some(_) => {}
-        }
-        if let Some(paths) = version.subresources().scale().present() {
-            errors.extend(scale(paths, &path.child("subresources.scale")));
-        }
-        let path = path.child("additionalPrinterColumns");
-        errors.extend(check::each(
-            version.additional_printer_columns(),
-            &path,
-            printer_column,
-        ));
-    }
-    errors
+pub(super) fn status(object: &Value) -> ErrorList {
+    resource_names(
+        Crd::new(object).status().accepted_names(),
+        &FieldPath::new("status.acceptedNames"),
+    )
 }
 
-fn scale(scale: Scale<'_>, path: &FieldPath) -> ErrorList {
-    let mut errors = ErrorList::new();
-    let outside = |path: &FieldPath, text: &str, parent: &str| {
-        FieldError::invalid(path, text, format!("should be a json path under {parent}"))
-    };
-    for (field, prefix) in [
-        (Scale::SPEC_REPLICAS_PATH, ".spec."),
-        (Scale::STATUS_REPLICAS_PATH, ".status."),
-    ] {
-        match scale.get_as(field) {
-            "" => errors.push(FieldError::required(&path.child(field), "")),
-            text if text.starts_with(prefix) => {}
-            text => errors.push(outside(&path.child(field), text, prefix.trim_end_matches('.'))),
-        }
-    }
-    let text = scale.label_selector_path().unwrap_or("");
-    if !text.is_empty() && !text.starts_with(".spec.") && !text.starts_with(".status.") {
-        errors.push(outside(
-            &path.child("labelSelectorPath"),
-            text,
-            "either .status or .spec",
-        ));
-    }
-    errors
-}
-
-fn printer_column(column: Column<'_>, path: &FieldPath) -> ErrorList {
-    let mut errors = Vec::from_iter(check::required(column, Column::NAME, path));
-    let why = "must be one of boolean,date,integer,number,string";
-    match column.type_() {
-        "boolean" | "date" | "integer" | "number" | "string" => {}
-        "" => errors.push(FieldError::required(&path.child("type"), why)),
-        kind => errors.push(FieldError::invalid(&path.child("type"), kind, why)),
-    }
-    errors.extend(check::required(column, Column::JSON_PATH, path));
-    errors
-}
+const NAMES: [Field<Names<'static>>; 4] = [Names::PLURAL, Names::SINGULAR, Names::KIND, Names::LIST_KIND];
 
 fn resource_names(own: Names<'_>, path: &FieldPath) -> ErrorList {
-    let fields = [Names::PLURAL, Names::SINGULAR, Names::KIND, Names::LIST_KIND];
-    let mut errors = check::all_required(own, &fields, path);
-    for field in fields {
+    let mut errors = ErrorList::new();
+    for field in NAMES {
         errors.extend(match own.get_as(field) {
             "" => None,
-            kind if field == Names::KIND || field == Names::LIST_KIND => {
-                let reasons = names::dns1035_label(&kind.to_lowercase(), false);
-                let before = "may have mixed case, but should otherwise match: ";
-                joined(&path.child(field), kind, &reasons, before)
-            }
+            kind if field == Names::KIND || field == Names::LIST_KIND => kind_name(kind, &path.child(field)),
             name => dns1035_label(name, &path.child(field)),
         });
     }
@@ -197,202 +156,36 @@ fn resource_names(own: Names<'_>, path: &FieldPath) -> ErrorList {
     errors
 }
 
-fn conversion(conversion: CustomResourceConversion<'_>, path: &FieldPath) -> ErrorList {
-    let field = CustomResourceConversion::STRATEGY;
-    let mut errors = Vec::from_iter(check::one_of(conversion, field, path, &["None", "Webhook"]));
-    let path = path.child("webhook");
-    match (conversion.strategy(), conversion.webhook().present()) {
-        ("None", Some(_)) => {
-            let why = "should not be set when strategy is not set to Webhook";
-            errors.push(FieldError::forbidden(&path, why));
-        }
-        ("Webhook", None) => {
-            let why = "required when strategy is set to Webhook";
-            errors.push(FieldError::required(&path.child("clientConfig"), why));
-        }
-        ("Webhook", Some(webhook)) => {
-            let client = webhook.client_config().cast();
-            errors.extend(extension::client_config(client, &path.child("clientConfig")));
-            if webhook.conversion_review_versions().is_empty() {
-                errors.push(FieldError::required(&path.child("conversionReviewVersions"), ""));
-            }
-        }
-        _ => {}
-    }
-    errors
-}
-
-/// Validates an update of a CRD: names that are in use can't change, and stored versions can't be removed.
+/// Validates an update of a CRD. It may keep the errors of the old one, and can't change names that are in use.
 pub(super) fn update(new: &Value, old: &Value) -> ErrorList {
+    let options = |depth, known| Options { depth, known };
+    let known = Crd::new(old).spec().versions().as_slice();
+    let mut errors = validate(new, options(Depth::FirstErrors, known));
+    if !errors.is_empty() {
+        // An error that may stay must not hide a new one of a later stage.
+        let (new, old) = ((new, known), (old, Default::default()));
+        let added = check::ratchet(new, old, |(object, known)| {
+            validate(object, options(Depth::AllErrors, known))
+        });
+        let texts = BTreeSet::from_iter(added.iter().map(FieldError::to_string));
+        errors.retain(|error| texts.contains(&error.to_string()));
+        if errors.is_empty() {
+            errors = added;
+        }
+    }
+    if Approval::of(new).0 != Approval::of(old).0 {
+        errors.extend(approval(new));
+    }
     let (new, old) = (Crd::new(new), Crd::new(old));
     let (path, names_path) = (FieldPath::new("spec"), FieldPath::new("spec.names"));
     let (names, old_names) = (new.spec().names(), old.spec().names());
-    let mut errors = check::immutable(new.spec(), old.spec(), &[Spec::GROUP], &path);
+    errors.extend(check::immutable(new.spec(), old.spec(), &[Spec::GROUP], &path));
     errors.extend(check::immutable(names, old_names, &[Names::PLURAL], &names_path));
     let mut conditions = old.status().conditions().iter();
     if conditions.any(|c| c.type_() == "Established" && c.status() == "True") {
         errors.extend(check::immutable(new.spec(), old.spec(), &[Spec::SCOPE], &path));
         errors.extend(check::immutable(names, old_names, &[Names::KIND], &names_path));
-    }
-    let path = FieldPath::new("status.storedVersions");
-    for (stored, path) in check::items(new.status().stored_versions(), &path) {
-        if new
-            .spec()
-            .versions()
-            .iter()
-            .all(|version| version.name() != stored)
-        {
-            errors.push(FieldError::invalid(&path, stored, "must appear in spec.versions"));
-        }
+        errors.extend(conversion::ca_bundle_update(new.spec(), old.spec()));
     }
     errors
-}
-
-/// Validates an APIService, whose name must be `version.group`.
-pub(super) fn api_service(object: &Value) -> ErrorList {
-    let name = APIService::new(object).metadata().name();
-    let (spec, path) = (APIService::new(object).spec(), FieldPath::new("spec"));
-    let (group, version) = (spec.group(), spec.version());
-    let mut errors = ErrorList::new();
-    let wanted = format!("{version}.{group}");
-    if name != wanted {
-        let why = format!("must be `spec.version+\".\"+spec.group`: \"{wanted}\"");
-        errors.push(FieldError::invalid(&FieldPath::new("metadata.name"), name, why));
-    }
-    if !group.is_empty() {
-        let reasons = names::dns1123_subdomain(group, false);
-        errors.extend(joined(&path.child("group"), group, &reasons, ""));
-    } else if version != "v1" {
-        let why = "only v1 may have an empty group and it better be legacy kube";
-        errors.push(FieldError::required(&path.child("group"), why));
-    }
-    errors.extend(dns1035_label(version, &path.child("version")));
-    for (field, max) in [
-        (APIServiceSpec::GROUP_PRIORITY_MINIMUM, 20_000),
-        (APIServiceSpec::VERSION_PRIORITY, 1000),
-    ] {
-        let number: i64 = spec.get_as(field);
-        if !(1..=max).contains(&number) {
-            let why = format!("must be positive and less than {max}");
-            errors.push(FieldError::invalid(&path.child(field), number, why));
-        }
-    }
-    let (bundle, insecure) = (spec.ca_bundle(), path.child("insecureSkipTLSVerify"));
-    if let Some(service) = spec.service().present() {
-        let fields = [ServiceReference::NAMESPACE, ServiceReference::NAME];
-        errors.extend(check::all_required(service, &fields, &path.child("service")));
-        if spec.insecure_skip_tls_verify() && !bundle.is_empty() {
-            errors.push(FieldError::invalid(
-                &insecure,
-                true,
-                "may not be true if caBundle is present",
-            ));
-        }
-        return errors;
-    }
-    if !bundle.is_empty() {
-        let why = "local APIServices may not have a caBundle";
-        errors.push(FieldError::invalid(&path.child("caBundle"), bundle, why));
-    }
-    if spec.insecure_skip_tls_verify() {
-        let why = "local APIServices may not have insecureSkipTLSVerify";
-        errors.push(FieldError::invalid(&insecure, true, why));
-    }
-    errors
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use serde_json::json;
-
-    fn texts(errors: ErrorList) -> Vec<String> {
-        errors.into_iter().map(|error| error.to_string()).collect()
-    }
-
-    fn crontabs() -> Value {
-        let mut object = json!({"metadata": {"name": "crontabs.example.com"}, "spec": {
-            "group": "example.com", "scope": "Namespaced", "names": {"plural": "crontabs", "kind": "CronTab"},
-            "versions": [{"name": "v1", "served": true, "storage": true,
-                "subresources": {"scale": {"specReplicasPath": ".spec.replicas", "statusReplicasPath": ".status.replicas"}},
-                "schema": {"openAPIV3Schema": {"type": "object", "properties": {
-                    "spec": {"type": "object", "properties": {"list": {"type": "array", "items": {"type": "string"}},
-                        "any": {"x-kubernetes-preserve-unknown-fields": true},
-                        "map": {"type": "object", "additionalProperties": {"type": "integer"}},
-                        "port": {"x-kubernetes-int-or-string": true}}}}}}}]}});
-        crate::defaults::apply("apiextensions.k8s.io", "customresourcedefinitions", &mut object);
-        object
-    }
-
-    #[test]
-    fn problems_of_definitions_read_as_upstream() {
-        assert_eq!(texts(create(&crontabs())), Vec::<String>::new());
-        let schema = "/spec/versions/0/schema/openAPIV3Schema";
-        let cases = [
-            (
-                "/metadata/name".to_owned(),
-                json!("x"),
-                "metadata.name: Invalid value: \"x\": must be spec.names.plural+\".\"+spec.group",
-            ),
-            (
-                "/spec/scope".to_owned(),
-                json!("Everywhere"),
-                "spec.scope: Unsupported value: \"Everywhere\": supported values: \"Cluster\", \"Namespaced\"",
-            ),
-            (
-                "/spec/versions/0/storage".to_owned(),
-                json!(false),
-                "spec.versions: Invalid value: [{",
-            ),
-            (
-                "/spec/names/kind".to_owned(),
-                json!("Cron_Tab"),
-                "spec.names.kind: Invalid value: \"Cron_Tab\": may have mixed case, but should otherwise match: a DNS-1035 label",
-            ),
-            (
-                format!("{schema}/type"),
-                json!(""),
-                "spec.validation.openAPIV3Schema.type: Required value: must not be empty at the root",
-            ),
-            (
-                format!("{schema}/properties/spec/properties/list/items"),
-                json!(null),
-                "spec.validation.openAPIV3Schema.properties[spec].properties[list].items: Required value: must be specified",
-            ),
-            (
-                format!("{schema}/properties/spec/properties/list/items/type"),
-                json!(""),
-                "spec.validation.openAPIV3Schema.properties[spec].properties[list].items.type: Required value: must not be empty for specified array items",
-            ),
-            (
-                "/spec/versions/0/subresources/scale/specReplicasPath".to_owned(),
-                json!(".replicas"),
-                "spec.versions[0].subresources.scale.specReplicasPath: Invalid value: \".replicas\": should be a json path under .spec",
-            ),
-        ];
-        for (pointer, value, expected) in cases {
-            let mut object = crontabs();
-            *object.pointer_mut(&pointer).unwrap() = value;
-            let errors = texts(create(&object));
-            assert_eq!(errors.len(), 1, "{pointer}: {errors:?}");
-            assert!(errors[0].starts_with(expected), "{pointer}: {}", errors[0]);
-        }
-    }
-
-    #[test]
-    fn an_established_definition_keeps_what_its_objects_are_stored_by() {
-        let mut old = crontabs();
-        old["status"] = json!({"storedVersions": ["v1"],
-            "conditions": [{"type": "Established", "status": "True"}]});
-        let mut new = old.clone();
-        new["spec"]["scope"] = json!("Cluster");
-        new["spec"]["versions"][0]["name"] = json!("v2");
-        assert_eq!(
-            texts(update(&new, &old)),
-            [
-                "spec.scope: Invalid value: \"Cluster\": field is immutable",
-                "status.storedVersions[0]: Invalid value: \"v1\": must appear in spec.versions",
-            ]
-        );
-    }
 }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use apiserver_cel::{Url, UrlError, parse_url};
 use kubeview::admissionregistration_v1::{
     MutatingWebhook as Webhook, MutatingWebhookConfiguration, RuleWithOperations, ServiceReference,
     WebhookClientConfig,
@@ -10,7 +11,10 @@ use kubeview::{List, View};
 use serde_json::Value;
 
 use super::{admission_policy, check};
-use crate::field_error::{ErrorList, FieldError, FieldPath};
+use crate::field_error::{ErrorList, FieldError, FieldPath, quote};
+use crate::names;
+
+const MAX_PATH_ERRORS: usize = 8;
 
 /// Validates either kind of configuration. Validating webhooks have the same fields, except `reinvocationPolicy`.
 pub(super) fn webhooks(object: &Value) -> ErrorList {
@@ -29,10 +33,11 @@ pub(super) fn webhooks(object: &Value) -> ErrorList {
 fn webhook(hook: Webhook<'_>, path: &FieldPath) -> ErrorList {
     let one_of = |field, supported: [&str; 2]| check::optional_one_of(hook, field, path, &supported);
     let mut errors = check::non_empty(hook.name(), &path.child("name"), full_name);
-    errors.extend(review_versions(
+    let (versions, at) = (
         hook.admission_review_versions(),
-        &path.child("admissionReviewVersions"),
-    ));
+        path.child("admissionReviewVersions"),
+    );
+    errors.extend(review_versions(versions, "must specify one of v1, v1beta1", &at));
     errors.extend(check::each(hook.rules(), &path.child("rules"), webhook_rule));
     errors.extend(one_of(Webhook::FAILURE_POLICY, ["Fail", "Ignore"]));
     errors.extend(one_of(Webhook::MATCH_POLICY, ["Equivalent", "Exact"]));
@@ -64,9 +69,10 @@ fn full_name(name: &str, path: &FieldPath) -> ErrorList {
     errors
 }
 
-fn review_versions(versions: List<'_, &str>, path: &FieldPath) -> ErrorList {
+/// Validates the versions of a review that a webhook understands. `if_empty` is the message for an empty list.
+pub(super) fn review_versions(versions: List<'_, &str>, if_empty: &str, path: &FieldPath) -> ErrorList {
     if versions.is_empty() {
-        return vec![FieldError::required(path, "must specify one of v1, v1beta1")];
+        return vec![FieldError::required(path, if_empty)];
     }
     let mut seen = BTreeSet::new();
     let mut errors = check::each(versions, path, |version, path| match seen.insert(version) {
@@ -92,11 +98,10 @@ pub(super) fn webhook_rule(rule: RuleWithOperations<'_>, path: &FieldPath) -> Er
         if values.is_empty() {
             errors.push(FieldError::required(&path, ""));
         }
-        if field != RuleWithOperations::RESOURCES {
+        if field == RuleWithOperations::RESOURCES {
+            errors.extend(overlapping_resources(values, &path));
+        } else {
             errors.extend(check::lone_wildcard(values, &path, noun));
-        } else if values.contains("*") && values.iter().any(|value| value != "*" && !value.contains('/')) {
-            let why = "if '*' is present, must not specify other resources without subresources";
-            errors.push(FieldError::invalid(&path, values.as_slice(), why));
         }
         for (value, path) in check::items(values, &path) {
             if value.is_empty() && field != RuleWithOperations::API_GROUPS {
@@ -118,6 +123,39 @@ pub(super) fn webhook_rule(rule: RuleWithOperations<'_>, path: &FieldPath) -> Er
     errors
 }
 
+/// Reports resources that a wildcard in the same list covers. As in upstream, the order matters.
+fn overlapping_resources(resources: List<'_, &str>, path: &FieldPath) -> ErrorList {
+    let mut errors = ErrorList::new();
+    let mut earlier = BTreeSet::new();
+    for (text, path) in check::items(resources, path) {
+        let Some((resource, subresource)) = text.split_once('/') else {
+            continue;
+        };
+        for wildcard in [(resource, "*"), ("*", subresource)] {
+            if earlier.contains(&wildcard) {
+                let why = format!(
+                    "if '{}/{}' is present, must not specify {text}",
+                    wildcard.0, wildcard.1
+                );
+                errors.push(FieldError::invalid(&path, text, why));
+            }
+        }
+        earlier.insert((resource, subresource));
+    }
+    if resources.len() > 1 && resources.contains("*/*") {
+        let why = "if '*/*' is present, must not specify other resources";
+        errors.push(FieldError::invalid(path, resources.as_slice(), why));
+    }
+    let last_plain = resources
+        .iter()
+        .rfind(|text| !text.is_empty() && !text.contains('/'));
+    if resources.contains("*") && last_plain != Some("*") {
+        let why = "if '*' is present, must not specify other resources without subresources";
+        errors.push(FieldError::invalid(path, resources.as_slice(), why));
+    }
+    errors
+}
+
 pub(super) fn client_config(client: WebhookClientConfig<'_>, path: &FieldPath) -> ErrorList {
     match (client.url(), client.service().present()) {
         (Some(text), None) => url(text, &path.child("url")),
@@ -129,26 +167,42 @@ pub(super) fn client_config(client: WebhookClientConfig<'_>, path: &FieldPath) -
     }
 }
 
-fn url(url: &str, path: &FieldPath) -> ErrorList {
-    let invalid = |why: &str| FieldError::invalid(path, url, why);
-    let Some(rest) = url.strip_prefix("https://") else {
-        let why = "'https' is the only allowed URL scheme; desired format: https://host[/path]";
-        return vec![invalid(why)];
+fn url(text: &str, path: &FieldPath) -> ErrorList {
+    const FORM: &str = "; desired format: https://host[/path]";
+    let url = match parse_url(text) {
+        Ok(url) => url,
+        Err(UrlError::Empty | UrlError::Relative) => Url::default(),
+        Err(why) => {
+            let why = format!("url must be a valid URL: parse {}: {why}{FORM}", quote(text));
+            return vec![FieldError::required(path, why)];
+        }
     };
-    if rest.is_empty() || rest.starts_with(['/', '?', '#']) {
-        return vec![invalid(
-            "host must be specified; desired format: https://host[/path]",
-        )];
+    let mut errors = ErrorList::new();
+    let mut fail = |part: &str, why: &str| errors.push(FieldError::invalid(path, part, why));
+    if url.scheme() != "https" {
+        fail(
+            url.scheme(),
+            &format!("'https' is the only allowed URL scheme{FORM}"),
+        );
     }
-    let parts = [
-        ('@', "user information"),
-        ('#', "fragments"),
-        ('?', "query parameters"),
-    ];
-    let found = parts.into_iter().filter(|(mark, _)| rest.contains(*mark));
-    found
-        .map(|(_, part)| invalid(&format!("{part} are not permitted in the URL")))
-        .collect()
+    if url.host().is_empty() {
+        fail("", &format!("host must be specified{FORM}"));
+    }
+    let (rest, fragment) = text.split_once('#').unwrap_or((text, ""));
+    let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
+    let authority = rest
+        .split_once("://")
+        .and_then(|(_, rest)| rest.split('/').next());
+    if let Some((user, _)) = authority.and_then(|authority| authority.rsplit_once('@')) {
+        fail(user, "user information is not permitted in the URL");
+    }
+    if !fragment.is_empty() {
+        fail(fragment, "fragments are not permitted in the URL");
+    }
+    if !query.is_empty() {
+        fail(query, "query parameters are not permitted in the URL");
+    }
+    errors
 }
 
 fn service(service: ServiceReference<'_>, path: &FieldPath) -> ErrorList {
@@ -157,18 +211,35 @@ fn service(service: ServiceReference<'_>, path: &FieldPath) -> ErrorList {
         &[ServiceReference::NAME, ServiceReference::NAMESPACE],
         path,
     );
-    if let Some(port) = service.port() {
-        errors.extend(check::port_number(port, &path.child("port")));
+    errors.extend(service_port(service, path));
+    let (text, path) = (service.path().unwrap_or(""), path.child("path"));
+    if matches!(text, "" | "/") {
+        return errors;
     }
-    if let Some(text) = service
-        .path()
-        .filter(|text| !text.is_empty() && !text.starts_with('/'))
-    {
-        errors.push(FieldError::invalid(
-            &path.child("path"),
-            text,
-            "must start with a '/'",
-        ));
+    let mut reasons = Vec::from_iter((!text.starts_with('/')).then(|| "must start with a '/'".to_owned()));
+    let inner = text.get(1..).unwrap_or("");
+    for (i, segment) in inner.strip_suffix('/').unwrap_or(inner).split('/').enumerate() {
+        if segment.is_empty() {
+            reasons.push(format!("segment[{i}] may not be empty"));
+        } else {
+            let wrong = names::dns1123_subdomain(segment, false).into_iter();
+            reasons.extend(wrong.map(|why| format!("segment[{i}]: {why}")));
+        }
+        // Each error repeats the whole path.
+        if reasons.len() >= MAX_PATH_ERRORS {
+            break;
+        }
     }
+    errors.extend(check::invalid(&path, text, reasons));
     errors
+}
+
+pub(super) fn service_port(service: ServiceReference<'_>, path: &FieldPath) -> Option<FieldError> {
+    let port = service.port()?;
+    let why = names::port_number(port).into_iter().next()?;
+    Some(FieldError::invalid(
+        &path.child("port"),
+        port,
+        format!("port is not valid: {why}"),
+    ))
 }

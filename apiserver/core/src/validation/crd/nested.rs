@@ -5,7 +5,8 @@ use kubeview::apiextensions_v1::JSONSchemaProps as Schema;
 use kubeview::{Field, View};
 use serde_json::{Value, json};
 
-use super::check;
+use super::{check, structural};
+use crate::custom::subschema;
 use crate::field_error::{ErrorList, FieldError, FieldPath};
 
 /// The keywords that are forbidden in nested schemas, each with the word that its error uses for "not set".
@@ -42,7 +43,11 @@ fn is_int_or_string(schema: Schema<'_>) -> bool {
 }
 
 /// Returns the schemas in `anyOf`, `allOf`, `oneOf` and `not`, with their paths.
-fn alternatives<'a>(schema: Schema<'a>, skip_any_of: bool, path: &FieldPath) -> Vec<(Schema<'a>, FieldPath)> {
+pub(super) fn alternatives<'a>(
+    schema: Schema<'a>,
+    skip_any_of: bool,
+    path: &FieldPath,
+) -> Vec<(Schema<'a>, FieldPath)> {
     let mut all = Vec::new();
     if !skip_any_of {
         all.extend(check::items(schema.any_of(), &path.child("anyOf")));
@@ -54,11 +59,12 @@ fn alternatives<'a>(schema: Schema<'a>, skip_any_of: bool, path: &FieldPath) -> 
 }
 
 fn nested(schema: Schema<'_>, skip_any_of: bool, path: &FieldPath, errors: &mut ErrorList) {
+    errors.extend(structural::pattern(schema, path));
     for (alternative, path) in alternatives(schema, skip_any_of, path) {
         nested(alternative, false, &path, errors);
     }
-    if let Some(items) = schema.items() {
-        nested(Schema::new(items), false, &path.child("items"), errors);
+    if let Some(items) = subschema(schema, Schema::ITEMS) {
+        nested(items, false, &path.child("items"), errors);
     }
     for (name, property) in schema.properties().iter() {
         let path = path.child("properties").key(name);
@@ -70,10 +76,9 @@ fn nested(schema: Schema<'_>, skip_any_of: bool, path: &FieldPath, errors: &mut 
     }
     for (field, zero) in DESCRIBING {
         let is_zero = |value: &Value| *value == false || value == "" || *value == json!([]);
-        if schema
-            .get(field)
-            .is_some_and(|value| field == Schema::DEFAULT || !is_zero(value))
-        {
+        if schema.get(field).is_some_and(|value| {
+            (zero == "undefined" && field != Schema::ADDITIONAL_PROPERTIES) || !is_zero(value)
+        }) {
             let why = format!("must be {zero} to be structural");
             errors.push(FieldError::forbidden(&path.child(field), why));
         }
@@ -116,56 +121,5 @@ fn described(
         let below = |path: &FieldPath| path.child("properties").key(name);
         let known = schema.properties().get(name).unwrap_or_default();
         described(property, known, &below(path), &below(from), errors);
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::super::schema::structural;
-    use crate::field_error::FieldPath;
-    use serde_json::{Value, json};
-
-    fn faults(schema: &Value) -> Vec<String> {
-        let errors = structural(schema, &FieldPath::new("s"));
-        errors.iter().map(ToString::to_string).collect()
-    }
-
-    /// The CRDs of CSI volume snapshots use this pattern.
-    #[test]
-    fn a_number_or_text_may_have_a_type_as_well() {
-        let size = json!({"type": "string", "pattern": "^[0-9]+$", "x-kubernetes-int-or-string": true});
-        let schema = json!({"type": "object", "properties": {"restoreSize": size}});
-        assert_eq!(faults(&schema), Vec::<String>::new());
-    }
-
-    #[test]
-    fn alternatives_may_only_restrict_what_the_schema_describes() {
-        let schema = |alternative: Value| {
-            json!({"type": "object", "properties": {"a": {"type": "string"}, "port": {
-                "x-kubernetes-int-or-string": true, "anyOf": [{"type": "integer"}, {"type": "string"}]}},
-                "allOf": [alternative]})
-        };
-        assert_eq!(
-            faults(&schema(
-                json!({"properties": {"a": {"minLength": 1}}, "required": ["a"]})
-            )),
-            Vec::<String>::new()
-        );
-        for (alternative, fault) in [
-            (
-                json!({"x-kubernetes-validations": [{"rule": "true"}]}),
-                "s.allOf[0].x-kubernetes-validations: Forbidden: must be empty to be structural",
-            ),
-            (
-                json!({"anyOf": [{"properties": {"a": {"type": "string"}}}]}),
-                "s.allOf[0].anyOf[0].properties[a].type: Forbidden: must be empty to be structural",
-            ),
-            (
-                json!({"properties": {"b": {"minLength": 1}}}),
-                "s.properties[b]: Required value: because it is defined in s.allOf[0].properties[b]",
-            ),
-        ] {
-            assert_eq!(faults(&schema(alternative)), [fault]);
-        }
     }
 }

@@ -1,133 +1,163 @@
-//! Checks that a CRD's schema is structural: every field has a type (`pkg/apiserver/schema/validation.go`).
+//! Validates the schema of a CRD in stages: its structure, its defaults, its keywords and its CEL rules.
 
-use kubeview::View;
-use kubeview::apiextensions_v1::JSONSchemaProps as Schema;
+use std::collections::BTreeSet;
+
+use kubeview::apiextensions_v1::{
+    CustomResourceDefinition as Crd, CustomResourceDefinitionVersion as Version, JSONSchemaProps as Schema,
+};
+use kubeview::{Field, View};
 use serde_json::Value;
 
-use super::{check, nested};
+use super::{keywords, nested, rules, structural};
+use crate::custom::{defaults, is_known_format, subschema};
 use crate::field_error::{ErrorList, FieldError, FieldPath};
 
-/// Whether a schema describes the root object, a list item or a field.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Level {
-    Root,
-    Item,
-    Field,
+#[derive(Clone, Copy, Default)]
+pub(super) struct Options<'a> {
+    pub depth: Depth,
+    /// The stored versions. Their schemas aren't validated again.
+    pub known: &'a [Value],
 }
 
-pub(super) fn structural(tree: &Value, path: &FieldPath) -> ErrorList {
-    let schema = Schema::new(tree);
-    let mut errors = ErrorList::new();
-    validate_node(schema, Level::Root, path, &mut errors);
-    nested::complete(schema, path, &mut errors);
-    let metadata = schema.properties().get("metadata").unwrap_or_default();
-    if metadata
-        .properties()
-        .keys()
-        .any(|name| !matches!(name, "name" | "generateName"))
-    {
-        let why = "must not specify anything other than name and generateName, but metadata is implicitly specified";
-        let path = path.child("properties").key("metadata");
-        errors.push(FieldError::forbidden(&path, why));
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum Depth {
+    /// As in upstream, a stage with errors ends those that build on it.
+    #[default]
+    FirstErrors,
+    AllErrors,
+}
+
+/// The keywords that the root may have if there is a status subresource, which validates only a part of the object.
+const WITH_STATUS: [&str; 22] = [
+    "description",
+    "type",
+    "format",
+    "title",
+    "maximum",
+    "exclusiveMaximum",
+    "minimum",
+    "exclusiveMinimum",
+    "maxLength",
+    "minLength",
+    "pattern",
+    "maxItems",
+    "minItems",
+    "uniqueItems",
+    "multipleOf",
+    "required",
+    "items",
+    "properties",
+    "externalDocs",
+    "example",
+    "x-kubernetes-preserve-unknown-fields",
+    "x-kubernetes-validations",
+];
+
+pub(super) fn validate(
+    root: Schema<'_>,
+    has_status: bool,
+    options: Options<'_>,
+    path: &FieldPath,
+) -> ErrorList {
+    let mut errors = Vec::from_iter(has_status.then(|| with_status(root, path)).flatten());
+    let mut known = options
+        .known
+        .iter()
+        .map(|version| Version::new(version).schema().open_apiv3_schema());
+    if known.any(|known| known.raw() == root.raw()) {
+        return errors;
     }
-    // CEL rules can only be compiled against a valid structural schema.
-    if errors.is_empty() {
-        errors = crate::custom::check_rules(tree, path);
+    if root.nullable() {
+        errors.push(FieldError::forbidden(
+            &path.child("nullable"),
+            "nullable cannot be true at the root",
+        ));
+    }
+    let mut unsupported = None;
+    visit(root, &mut |schema| {
+        unsupported = unsupported.or_else(|| unsupported_keyword(schema))
+    });
+    let thorough = options.depth == Depth::AllErrors;
+    let mut is_sound = unsupported.is_none();
+    for stage in [structural::validate, defaults::check] {
+        if is_sound || thorough {
+            let found = stage(root, path);
+            is_sound &= found.is_empty();
+            errors.extend(found);
+        }
+    }
+    let mut walk = keywords::Walk {
+        errors: ErrorList::new(),
+        rules: (is_sound || thorough).then(rules::Compiled::default),
+        depth: options.depth,
+    };
+    walk.root(root, path);
+    errors.extend(walk.errors);
+    errors.extend(walk.rules.into_iter().flat_map(|rules| rules.finish(path)));
+    if let Some(keyword) = unsupported.filter(|_| errors.is_empty() || thorough) {
+        let why = format!(
+            "OpenAPIV3Schema '{}' is not supported",
+            keyword.as_ref().trim_start_matches('$')
+        );
+        errors.push(FieldError::invalid(path, "", why));
     }
     errors
 }
 
-fn validate_node(schema: Schema<'_>, level: Level, path: &FieldPath, errors: &mut ErrorList) {
-    let kind = schema.type_();
-    let int_or_string = schema.x_kubernetes_int_or_string();
-    let preserves = schema.x_kubernetes_preserve_unknown_fields() == Some(true);
-    let type_path = path.child("type");
-    let kinds = ["array", "boolean", "integer", "number", "object", "string"];
-    match (kind, level) {
-        ("", Level::Root) => errors.push(FieldError::required(&type_path, "must not be empty at the root")),
-        ("", _) if int_or_string || preserves => {}
-        ("", Level::Item) => {
-            let why = "must not be empty for specified array items";
-            errors.push(FieldError::required(&type_path, why));
-        }
-        ("", Level::Field) => {
-            let why = "must not be empty for specified object fields";
-            errors.push(FieldError::required(&type_path, why));
-        }
-        (kind, _) if !kinds.contains(&kind) => {
-            errors.push(FieldError::not_supported(&type_path, kind, &kinds));
-        }
-        (kind, Level::Root) if kind != "object" => {
-            let why = "must be object at the root";
-            errors.push(FieldError::invalid(&type_path, kind, why));
-        }
-        _ => {}
+fn with_status(root: Schema<'_>, path: &FieldPath) -> Option<FieldError> {
+    if !matches!(root.type_(), "" | "object") {
+        let why = "only \"object\" is allowed as the type at the root of the schema if the status subresource is enabled";
+        return Some(FieldError::invalid(&path.child("type"), root.type_(), why));
     }
-    if schema.unique_items() {
-        let why = "uniqueItems cannot be set to true since the runtime complexity becomes quadratic";
-        errors.push(FieldError::forbidden(&path.child("uniqueItems"), why));
+    let keyword = root
+        .raw()?
+        .as_object()?
+        .keys()
+        .find(|keyword| !WITH_STATUS.contains(&keyword.as_str()))?;
+    let why = format!(
+        "only [{}] fields are allowed at the root of the schema if the status subresource is enabled",
+        WITH_STATUS.join(" ")
+    );
+    Some(FieldError::invalid(path, keyword.as_str(), why))
+}
+
+/// Returns a keyword with which upstream can't convert the schema to a structural one.
+fn unsupported_keyword(schema: Schema<'_>) -> Option<Field<Schema<'_>>> {
+    if !schema.items().and_then(Value::as_array).is_none_or(Vec::is_empty) {
+        return Some(Schema::ITEMS);
     }
-    lists(schema, kind, path, errors);
-    nested::restrictions(schema, path, errors);
-    let (additional, at) = (schema.additional_properties(), path.child("additionalProperties"));
-    if !schema.properties().is_empty() && additional.is_some_and(|value| *value != true) {
-        let why = "additionalProperties and properties are mutual exclusive";
-        errors.push(FieldError::forbidden(&at, why));
+    if schema.x_kubernetes_preserve_unknown_fields() == Some(false) {
+        return Some(Schema::X_KUBERNETES_PRESERVE_UNKNOWN_FIELDS);
     }
-    for (name, field) in schema.properties().iter() {
-        validate_node(field, Level::Field, &path.child("properties").key(name), errors);
-    }
-    if let Some(additional) = additional.filter(|value| value.is_object()) {
-        validate_node(Schema::new(additional), Level::Field, &at, errors);
-    }
-    let path = path.child("items");
-    match schema.items() {
-        Some(items) if items.is_object() => validate_node(Schema::new(items), Level::Item, &path, errors),
-        Some(_) => {
-            let why = "items must be a schema object and not an array";
-            errors.push(FieldError::forbidden(&path, why));
-        }
-        None if kind == "array" && !preserves => {
-            errors.push(FieldError::required(&path, "must be specified"))
-        }
-        None => {}
+    let mut keywords = keywords::UNSUPPORTED.into_iter().chain([Schema::SCHEMA]);
+    keywords.find(|keyword| schema.get(*keyword).is_some_and(|value| value != ""))
+}
+
+/// Calls `each` with a schema and all schemas in it.
+fn visit<'a>(schema: Schema<'a>, each: &mut impl FnMut(Schema<'a>)) {
+    each(schema);
+    let single = [Schema::ITEMS, Schema::ADDITIONAL_PROPERTIES].map(|field| subschema(schema, field));
+    let properties = schema.properties().iter().map(|(_, property)| property);
+    let alternatives = nested::alternatives(schema, false, &FieldPath::default());
+    for part in single
+        .into_iter()
+        .flatten()
+        .chain(properties)
+        .chain(alternatives.into_iter().map(|(part, _)| part))
+    {
+        visit(part, each);
     }
 }
 
-/// Validates `x-kubernetes-list-type` and `x-kubernetes-list-map-keys`.
-fn lists(schema: Schema<'_>, kind: &str, path: &FieldPath, errors: &mut ErrorList) {
-    let keys = schema.x_kubernetes_list_map_keys();
-    let list_type = schema.x_kubernetes_list_type().unwrap_or("");
-    let type_path = path.child(Schema::X_KUBERNETES_LIST_TYPE);
-    if list_type.is_empty() {
-        let why = "must be map if x-kubernetes-list-map-keys is non-empty";
-        return errors.extend((!keys.is_empty()).then(|| FieldError::required(&type_path, why)));
+/// Returns the formats in a CRD that have no effect.
+pub(in super::super) fn unknown_formats(crd: &Value) -> BTreeSet<&str> {
+    let mut found = BTreeSet::new();
+    for version in Crd::new(crd).spec().versions() {
+        visit(version.schema().open_apiv3_schema(), &mut |schema| {
+            if !schema.format().is_empty() && !is_known_format(schema.type_(), schema.format()) {
+                found.insert(schema.format());
+            }
+        });
     }
-    if let Some(error) = check::supported(list_type, &type_path, &["atomic", "set", "map"]) {
-        return errors.push(error);
-    }
-    if kind != "array" {
-        let why = "must be array if x-kubernetes-list-type is specified";
-        let path = path.child("type");
-        if kind.is_empty() {
-            errors.push(FieldError::required(&path, why));
-        } else {
-            errors.push(FieldError::invalid(&path, kind, why));
-        }
-    }
-    if list_type != "map" {
-        return;
-    }
-    let path = path.child(Schema::X_KUBERNETES_LIST_MAP_KEYS);
-    if keys.is_empty() {
-        let why = "must not be empty if x-kubernetes-list-type is map";
-        errors.push(FieldError::required(&path, why));
-    }
-    let items: Schema<'_> = schema.get_as(Schema::ITEMS);
-    for (key, path) in check::items(keys, &path) {
-        if !items.properties().contains_key(key) {
-            let why = "entries must all be names of item properties";
-            errors.push(FieldError::invalid(&path, key, why));
-        }
-    }
+    found
 }

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use super::super::{admission_policy, crd, extension};
+use super::super::{admission_policy, check, crd, extension};
 use crate::field_error::ErrorList;
 
 const ADMISSION: &str = "admissionregistration.k8s.io";
@@ -25,27 +25,30 @@ fn common(group: &str, plural: &str, object: &Value) -> ErrorList {
         (ADMISSION, "mutatingadmissionpolicies") => admission_policy::mutating(object),
         (ADMISSION, "validatingadmissionpolicybindings") => admission_policy::binding(object, true),
         (ADMISSION, "mutatingadmissionpolicybindings") => admission_policy::binding(object, false),
-        (EXTENSIONS, "customresourcedefinitions") => crd::validate(object),
-        ("apiregistration.k8s.io", "apiservices") => crd::api_service(object),
+        ("apiregistration.k8s.io", "apiservices") => crd::api_service::validate(object),
         _ => ErrorList::new(),
     }
 }
 
 pub(in super::super) fn update(group: &str, plural: &str, new: &Value, old: &Value) -> ErrorList {
-    let mut errors = match (group, plural) {
+    match (group, plural) {
         (EXTENSIONS, "customresourcedefinitions") => crd::update(new, old),
-        _ => ErrorList::new(),
-    };
-    errors.extend(common(group, plural, new));
-    errors
+        _ => check::ratchet(new, old, |object| common(group, plural, object)),
+    }
 }
 
+/// Validates an update of the status, which is the only subresource of these kinds.
 pub(in super::super) fn subresource(
     _group: &str,
-    _plural: &str,
+    plural: &str,
     _subresource: &str,
-    _new: &Value,
-    _old: &Value,
+    new: &Value,
+    old: &Value,
 ) -> ErrorList {
-    ErrorList::new()
+    check::ratchet(new, old, |object| match plural {
+        "customresourcedefinitions" => crd::status(object),
+        "apiservices" => crd::api_service::status(object),
+        "validatingadmissionpolicies" => admission_policy::status(object),
+        _ => ErrorList::new(),
+    })
 }

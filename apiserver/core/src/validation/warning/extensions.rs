@@ -2,6 +2,16 @@
 
 use serde_json::Value;
 
-pub(super) fn for_object(_group: &str, _plural: &str, _new: &Value, _old: Option<&Value>) -> Vec<String> {
-    Vec::new()
+use super::super::crd::unknown_formats;
+use crate::field_error::quote;
+
+pub(super) fn for_object(_group: &str, plural: &str, new: &Value, old: Option<&Value>) -> Vec<String> {
+    if plural != "customresourcedefinitions" {
+        return Vec::new();
+    }
+    let before = old.map(unknown_formats).unwrap_or_default();
+    unknown_formats(new)
+        .difference(&before)
+        .map(|format| format!("unrecognized format {}", quote(format)))
+        .collect()
 }
