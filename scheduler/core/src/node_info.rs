@@ -5,11 +5,16 @@ use k8s_openapi::api::core::v1::{Node, Taint};
 use kuberules::selector::Labels;
 use std::collections::BTreeMap;
 
+/// The annotation with which our agent names the directory of its volumes. A kubelet's node has none.
+const VOLUMES_FOLDER: &str = "trireme.io/volumes-folder";
+
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct NodeInfo {
     pub labels: Labels,
     pub taints: Vec<Taint>,
     pub unschedulable: bool,
+    /// Whether the built-in provisioner can create volumes on the node.
+    pub has_volumes_folder: bool,
     pub allocatable: Amounts,
     pub scalars: Scalars,
     /// The sizes of the node's images in bytes, by image name.
@@ -35,6 +40,11 @@ impl NodeInfo {
             labels: node.metadata.labels.clone().unwrap_or_default(),
             taints: spec.and_then(|spec| spec.taints.clone()).unwrap_or_default(),
             unschedulable: spec.and_then(|spec| spec.unschedulable).unwrap_or(false),
+            has_volumes_folder: node
+                .metadata
+                .annotations
+                .as_ref()
+                .is_some_and(|all| all.contains_key(VOLUMES_FOLDER)),
             allocatable: resources.amounts,
             scalars: resources.scalars,
             images,

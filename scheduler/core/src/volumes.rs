@@ -247,6 +247,9 @@ impl Volume {
     }
 }
 
+/// The built-in provisioner, which creates directories on nodes.
+const FOLDER_PROVISIONER: &str = "trireme.io/folder";
+
 impl Class {
     pub fn new(class: &StorageClass) -> Self {
         Self {
@@ -267,10 +270,12 @@ impl Class {
         }
     }
 
-    /// Whether the class can provision a volume that a node with these labels can use.
-    fn provisions_for(&self, labels: &Labels) -> bool {
+    /// Whether the class can provision a volume that this node can use.
+    fn provisions_for(&self, node: &NodeInfo) -> bool {
         self.provisions
-            && (self.topologies.is_empty() || self.topologies.iter().any(|wanted| has_all(labels, wanted)))
+            && (node.has_volumes_folder || self.provisioner != FOLDER_PROVISIONER)
+            && (self.topologies.is_empty()
+                || self.topologies.iter().any(|wanted| has_all(&node.labels, wanted)))
     }
 }
 
@@ -457,7 +462,7 @@ impl VolumeNeeds<'_> {
                         volume: volume.clone(),
                     });
                 }
-                None if class.provisions_for(&node.labels) => {
+                None if class.provisions_for(node) => {
                     actions.push(VolumeAction::Provision { claim: key.clone() });
                 }
                 None => return None,

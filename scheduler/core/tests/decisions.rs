@@ -779,3 +779,27 @@ fn anti_affinity_applies_once_a_node_gets_its_topology_label() {
         );
     }
 }
+
+#[test]
+fn folders_are_provisioned_only_on_nodes_that_have_a_directory_for_them() {
+    let class = json!({"provisioner": "trireme.io/folder", "volumeBindingMode": "WaitForFirstConsumer"});
+    let mut volumes = Volumes::default();
+    volumes.classes.insert(
+        "standard".to_owned(),
+        Class::new(&serde_json::from_value(class).expect("a class")),
+    );
+    volumes.claims.insert(
+        "default/c".to_owned(),
+        claim(json!({"spec": {"storageClassName": "standard"}})),
+    );
+    let ours = json!({"metadata": {"annotations": {"trireme.io/volumes-folder": "/data"}}});
+    let mut cluster = cluster(vec![node("kubelet", json!({})), node("ours", ours)], vec![]);
+    let user = info(pod(
+        "new",
+        json!({"volumes": [{"name": "v", "persistentVolumeClaim": {"claimName": "c"}}]}),
+    ));
+    assert_eq!(
+        schedule(&mut cluster, &volumes, &user, None, |_| 0).expect("room"),
+        "ours"
+    );
+}
