@@ -17,6 +17,7 @@ use crate::counts::count_down;
 use crate::devices::Devices;
 use crate::node_info::NodeInfo;
 use crate::pod_info::PodInfo;
+use crate::profile::Profiles;
 use crate::resources::{Amounts, Total};
 use classes::ClassId;
 use kuberules::selector::Labels;
@@ -61,6 +62,7 @@ pub struct Cluster {
     claim_users: BTreeMap<String, usize>,
     pub namespaces: BTreeMap<String, Labels>,
     pub devices: Devices,
+    profiles: Profiles,
 }
 
 #[derive(Debug, Default)]
@@ -81,6 +83,18 @@ pub(crate) struct PlacedPod {
 }
 
 impl Cluster {
+    /// Creates an empty cluster whose nodes are scored by these profiles.
+    pub fn with_profiles(profiles: Profiles) -> Self {
+        Self {
+            profiles,
+            ..Self::default()
+        }
+    }
+
+    pub fn profiles(&self) -> &Profiles {
+        &self.profiles
+    }
+
     /// The number of known nodes.
     pub fn node_count(&self) -> usize {
         self.known_nodes

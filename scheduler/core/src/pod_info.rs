@@ -6,6 +6,7 @@ mod spread;
 pub use affinity::{AffinityTerm, PodAffinity};
 pub use spread::{NodePolicy, SpreadConstraint};
 
+use crate::profile::DEFAULT_SCHEDULER;
 use crate::resources::{Amounts, Scalars, pod_requests};
 use crate::taints::Tolerations;
 use k8s_openapi::api::core::v1::{Pod, PodSpec, PodStatus};
@@ -24,6 +25,7 @@ pub struct PodInfo {
     pub uid: String,
     /// The resourceVersion, or 0 if it isn't a number.
     pub resource_version: u64,
+    pub generation: i64,
     pub labels: Labels,
     pub priority: i32,
     /// Whether the pod has `preemptionPolicy: Never`.
@@ -124,6 +126,7 @@ impl PodInfo {
                 .as_deref()
                 .and_then(|version| version.parse().ok())
                 .unwrap_or(0),
+            generation: meta.generation.unwrap_or(0),
             terminating: meta.deletion_timestamp.is_some(),
             finished: matches!(phase, "Succeeded" | "Failed"),
             created_second: meta
@@ -161,7 +164,7 @@ impl PodInfo {
         self.scheduler_name = spec
             .scheduler_name
             .clone()
-            .unwrap_or_else(|| "default-scheduler".to_owned());
+            .unwrap_or_else(|| DEFAULT_SCHEDULER.to_owned());
         self.node_name = spec.node_name.clone().unwrap_or_default();
         self.gates = spec
             .scheduling_gates

@@ -1,4 +1,4 @@
-//! Scores: which of the nodes that may take a pod is best. Weights are those of upstream's default plugins.
+//! Scores: which of the nodes that may take a pod is best. The pod's profile has the weights.
 //!
 //! All nodes that passed the filters are scored; upstream samples them.
 
@@ -10,18 +10,10 @@ mod topology_spread;
 use crate::cluster::{Cluster, NodeSlot};
 use crate::devices::DeviceNeeds;
 use crate::pod_info::{PodInfo, SpreadConstraint};
+use crate::profile::Score;
 
 /// The highest score of a plugin before its weight is applied.
 pub(crate) const MAX_SCORE: i64 = 100;
-
-const TAINT_TOLERATION: i64 = 3;
-const NODE_AFFINITY: i64 = 2;
-const NODE_RESOURCES_FIT: i64 = 1;
-const NODE_RESOURCES_BALANCED: i64 = 1;
-const POD_TOPOLOGY_SPREAD: i64 = 2;
-const INTER_POD_AFFINITY: i64 = 2;
-const IMAGE_LOCALITY: i64 = 1;
-const DYNAMIC_RESOURCES: i64 = 2;
 
 /// Returns the total weighted score of each of `nodes`. `defaults` are the spread constraints for a pod without any.
 pub(crate) fn score(
@@ -30,27 +22,42 @@ pub(crate) fn score(
     defaults: &[SpreadConstraint],
     nodes: &[NodeSlot],
 ) -> Vec<i64> {
+    let profile = cluster.profiles().named(&pod.scheduler_name);
+    let [fit, balanced, locality] = [
+        Score::NodeResourcesFit,
+        Score::BalancedAllocation,
+        Score::ImageLocality,
+    ]
+    .map(|score| profile.weight(score));
     let mut totals: Vec<i64> = nodes
         .iter()
         .map(|&slot| {
-            NODE_RESOURCES_FIT * resources::least_allocated(cluster, slot, pod)
-                + NODE_RESOURCES_BALANCED * resources::balanced(cluster, slot, pod)
-                + IMAGE_LOCALITY * images::locality(cluster, slot, pod)
+            fit * resources::fit(cluster, slot, pod, profile)
+                + balanced * resources::balanced(cluster, slot, pod)
+                + locality * images::locality(cluster, slot, pod)
         })
         .collect();
-    add(&mut totals, TAINT_TOLERATION, &taints(cluster, pod, nodes));
-    if !pod.preferred_nodes.is_empty() {
-        add(&mut totals, NODE_AFFINITY, &preferred_nodes(cluster, pod, nodes));
-    }
-    if let Some(scores) = topology_spread::score(cluster, pod, defaults, nodes) {
-        add(&mut totals, POD_TOPOLOGY_SPREAD, &scores);
-    }
-    if let Some(scores) = inter_pod_affinity::score(cluster, pod, nodes) {
-        add(&mut totals, INTER_POD_AFFINITY, &scores);
-    }
-    if let Some(scores) = devices(cluster, pod, nodes) {
-        add(&mut totals, DYNAMIC_RESOURCES, &scores);
-    }
+    let mut add = |plugin: Score, scores: &dyn Fn() -> Option<Vec<i64>>| {
+        let weight = profile.weight(plugin);
+        if weight > 0
+            && let Some(scores) = scores()
+        {
+            for (total, score) in totals.iter_mut().zip(scores) {
+                *total += weight * score;
+            }
+        }
+    };
+    add(Score::TaintToleration, &|| Some(taints(cluster, pod, nodes)));
+    add(Score::NodeAffinity, &|| {
+        (!pod.preferred_nodes.is_empty()).then(|| preferred_nodes(cluster, pod, nodes))
+    });
+    add(Score::PodTopologySpread, &|| {
+        topology_spread::score(cluster, pod, defaults, nodes)
+    });
+    add(Score::InterPodAffinity, &|| {
+        inter_pod_affinity::score(cluster, pod, nodes)
+    });
+    add(Score::DynamicResources, &|| devices(cluster, pod, nodes));
     totals
 }
 
@@ -68,12 +75,6 @@ fn devices(cluster: &Cluster, pod: &PodInfo, nodes: &[NodeSlot]) -> Option<Vec<i
     let mut scores: Vec<i64> = nodes.iter().map(score).collect();
     normalize(&mut scores, false);
     Some(scores)
-}
-
-fn add(totals: &mut [i64], weight: i64, scores: &[i64]) {
-    for (total, score) in totals.iter_mut().zip(scores) {
-        *total += weight * score;
-    }
 }
 
 /// Scores nodes higher the fewer untolerated `PreferNoSchedule` taints they have.

@@ -1,22 +1,28 @@
 //! The scheduler's configuration.
 
+use scheduler_core::{Configuration, Profiles};
+
 /// The configuration of a scheduler.
 #[derive(Clone)]
 pub struct SchedulerConfig {
     pub client: kube::Client,
     /// This instance's identity in the leader election, such as its node's name.
     pub identity: String,
-    /// Only pods with this `spec.schedulerName` are scheduled.
-    pub scheduler_name: String,
+    /// Only pods whose `spec.schedulerName` is that of a profile are scheduled.
+    pub profiles: Profiles,
+    /// The name of the Lease for the leader election.
+    pub lease: String,
 }
 
 impl SchedulerConfig {
     /// Creates the configuration for `default-scheduler`.
     pub fn new(client: kube::Client, identity: &str) -> Self {
+        let Configuration { profiles, lease, .. } = Configuration::default();
         Self {
             client,
             identity: identity.to_owned(),
-            scheduler_name: "default-scheduler".to_owned(),
+            profiles,
+            lease,
         }
     }
 }

@@ -46,7 +46,6 @@ type Bound = (Arc<Binding>, Result<(Outcome, Written), Panicked>);
 
 pub(crate) struct Leading {
     client: kube::Client,
-    scheduler_name: String,
     env: Env,
     watches: Watches,
     events: EventRecorder,
@@ -85,13 +84,12 @@ impl Leading {
     ) -> Self {
         Self {
             client: config.client.clone(),
-            scheduler_name: config.scheduler_name.clone(),
             env: env.clone(),
             watches: watches.clone(),
             events,
             leadership,
             started: Instant::now(),
-            cluster: Cluster::default(),
+            cluster: Cluster::with_profiles(config.profiles.clone()),
             volumes: Volumes::default(),
             queue: SchedulingQueue::default(),
             nominated: BTreeMap::new(),

@@ -20,3 +20,4 @@ mod watches;
 
 pub use config::SchedulerConfig;
 pub use scheduler::Scheduler;
+pub use scheduler_core::Configuration;

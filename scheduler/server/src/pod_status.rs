@@ -35,6 +35,7 @@ impl StatusChange {
                 condition.status == "False"
                     && condition.reason.as_deref() == Some("Unschedulable")
                     && condition.message.as_ref() == Some(message)
+                    && condition.observed_generation.unwrap_or(0) == pod.metadata.generation.unwrap_or(0)
             })
         });
         let nominated = status.and_then(|status| status.nominated_node_name.as_deref());
@@ -57,6 +58,7 @@ pub(crate) async fn write(
     if let Some(message) = &change.message {
         let mut condition = json!({
             "type": "PodScheduled", "status": "False", "reason": "Unschedulable", "message": message,
+            "observedGeneration": pod.generation,
         });
         if !was_false {
             let now = jiff::Timestamp::from_second(env.clock.now().as_second()).unwrap_or_default();

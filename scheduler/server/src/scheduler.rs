@@ -46,10 +46,10 @@ impl Scheduler {
     async fn run_until_cancelled(self, cancel: CancellationToken) {
         let Self { config, env, metrics } = self;
         let watches = Watches::start(&config.client, &env);
-        let events = EventRecorder::new(config.client.clone(), &env, &config.scheduler_name, None);
+        let events = EventRecorder::new(config.client.clone(), &env, config.profiles.first_name(), None);
         let election = LeaderElection::new(
             config.client.clone(),
-            LeaderElectionConfig::new("kube-scheduler", &config.identity),
+            LeaderElectionConfig::new(&config.lease, &config.identity),
             &env,
         );
         let progress = Progress::default();

@@ -184,7 +184,9 @@ impl Leading {
             if self.cluster.remove_pod(&info.key).is_some() {
                 self.wake(freed_by_pod());
             }
-            if info.terminating || info.scheduler_name != self.scheduler_name || is_unreadable(&pod.metadata)
+            if info.terminating
+                || !self.cluster.profiles().serves(&info.scheduler_name)
+                || is_unreadable(&pod.metadata)
             {
                 self.queue.remove(&info.key);
                 self.withdraw(&info.key);

@@ -1,0 +1,358 @@
+//! Reads a `KubeSchedulerConfiguration`. A setting that would change decisions in a way that this scheduler can't
+//! follow is refused by name. Follows `pkg/scheduler/apis/config/{v1,validation}` (1.36).
+
+use super::{DEFAULT_SCHEDULER, Profile, Profiles, Resource, SCORES, Strategy};
+use serde::Deserialize;
+use serde::de::{DeserializeOwned, IgnoredAny};
+use serde_json::Value;
+
+const API_VERSION: &str = "kubescheduler.config.k8s.io/v1";
+const KIND: &str = "KubeSchedulerConfiguration";
+/// The plugins that do nothing but score, so that `multiPoint` may disable them.
+const ONLY_SCORES: [&str; 2] = ["NodeResourcesBalancedAllocation", "ImageLocality"];
+
+/// What a scheduler takes from a `KubeSchedulerConfiguration`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Configuration {
+    pub profiles: Profiles,
+    /// The name of the Lease in `kube-system`. Schedulers with different profiles need different Leases.
+    pub lease: String,
+    /// The settings that are given, but have no effect.
+    pub without_effect: Vec<&'static str>,
+}
+
+impl Default for Configuration {
+    fn default() -> Self {
+        Self {
+            profiles: Profiles::default(),
+            lease: "kube-scheduler".to_owned(),
+            without_effect: Vec::new(),
+        }
+    }
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum ConfigurationError {
+    #[error("this isn't a {KIND} of {API_VERSION}")]
+    Kind,
+    /// A field has the wrong type, or is unknown or unsupported.
+    #[error("{place}: {error}")]
+    Field { place: String, error: serde_json::Error },
+    #[error("{place}: {why}")]
+    Value { place: String, why: &'static str },
+}
+
+fn refused<T>(place: String, why: &'static str) -> Result<T, ConfigurationError> {
+    Err(ConfigurationError::Value { place, why })
+}
+
+fn parse<T: DeserializeOwned>(value: &Value, place: &str) -> Result<T, ConfigurationError> {
+    T::deserialize(value).map_err(|error| ConfigurationError::Field {
+        place: place.to_owned(),
+        error,
+    })
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase", deny_unknown_fields)]
+struct Document {
+    api_version: String,
+    kind: String,
+    profiles: Vec<Value>,
+    leader_election: LeaderElection,
+    client_connection: Option<IgnoredAny>,
+    parallelism: Option<IgnoredAny>,
+    percentage_of_nodes_to_score: Option<IgnoredAny>,
+    enable_profiling: Option<IgnoredAny>,
+    enable_contention_profiling: Option<IgnoredAny>,
+    delay_cache_until_active: Option<IgnoredAny>,
+    pod_initial_backoff_seconds: Option<IgnoredAny>,
+    pod_max_backoff_seconds: Option<IgnoredAny>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase", deny_unknown_fields)]
+struct LeaderElection {
+    resource_name: Option<String>,
+    resource_namespace: Option<String>,
+    resource_lock: Option<IgnoredAny>,
+    leader_elect: Option<bool>,
+    lease_duration: Option<IgnoredAny>,
+    renew_deadline: Option<IgnoredAny>,
+    retry_period: Option<IgnoredAny>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase", deny_unknown_fields)]
+struct GivenProfile {
+    scheduler_name: Option<String>,
+    percentage_of_nodes_to_score: Option<IgnoredAny>,
+    plugins: ExtensionPoints,
+    plugin_config: Vec<PluginConfig>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase", deny_unknown_fields)]
+struct ExtensionPoints {
+    multi_point: PluginSet,
+    pre_score: PluginSet,
+    score: PluginSet,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+struct PluginSet {
+    enabled: Vec<Weighted>,
+    disabled: Vec<Weighted>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Weighted {
+    name: String,
+    #[serde(default)]
+    weight: u32,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct PluginConfig {
+    name: String,
+    args: Value,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase", deny_unknown_fields)]
+struct FitArgs {
+    #[serde(rename = "apiVersion")]
+    _api_version: IgnoredAny,
+    #[serde(rename = "kind")]
+    _kind: IgnoredAny,
+    scoring_strategy: Option<ScoringStrategy>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+struct ScoringStrategy {
+    r#type: StrategyType,
+    #[serde(default)]
+    resources: Vec<Weighted>,
+    requested_to_capacity_ratio: Option<Ratio>,
+}
+
+#[derive(Deserialize)]
+enum StrategyType {
+    LeastAllocated,
+    MostAllocated,
+    RequestedToCapacityRatio,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Ratio {
+    shape: Vec<Point>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+struct Point {
+    utilization: u8,
+    score: u8,
+}
+
+impl Configuration {
+    /// # Errors
+    /// When the document is invalid, or has a setting that isn't supported. The error names the setting.
+    pub fn read(document: &Value) -> Result<Self, ConfigurationError> {
+        let given: Document = parse(document, KIND)?;
+        if given.api_version != API_VERSION || given.kind != KIND {
+            return Err(ConfigurationError::Kind);
+        }
+        let mut samples = given.percentage_of_nodes_to_score.is_some();
+        let mut profiles: Vec<Profile> = Vec::new();
+        for (index, value) in given.profiles.iter().enumerate() {
+            let place = format!("profiles[{index}]");
+            let read: GivenProfile = parse(value, &place)?;
+            if read
+                .scheduler_name
+                .as_ref()
+                .map_or(given.profiles.len() > 1, String::is_empty)
+            {
+                return refused(format!("{place}.schedulerName"), "a name is required");
+            }
+            samples |= read.percentage_of_nodes_to_score.is_some();
+            let profile = read.profile(&place)?;
+            if profiles.iter().any(|known| known.name == profile.name) {
+                return refused(format!("{place}.schedulerName"), "another profile has this name");
+            }
+            profiles.push(profile);
+        }
+        let (election, default) = (given.leader_election, Self::default());
+        if election
+            .resource_namespace
+            .is_some_and(|namespace| namespace != "kube-system")
+        {
+            return refused(
+                "leaderElection.resourceNamespace".to_owned(),
+                "only kube-system is supported",
+            );
+        }
+        if election.leader_elect == Some(false) {
+            let why = "the scheduler always elects a leader; a second scheduler needs its own resourceName";
+            return refused("leaderElection.leaderElect".to_owned(), why);
+        }
+        let idle = [
+            ("clientConnection", given.client_connection),
+            ("parallelism", given.parallelism),
+            ("percentageOfNodesToScore", samples.then_some(IgnoredAny)),
+            ("enableProfiling", given.enable_profiling),
+            ("enableContentionProfiling", given.enable_contention_profiling),
+            ("delayCacheUntilActive", given.delay_cache_until_active),
+            ("podInitialBackoffSeconds", given.pod_initial_backoff_seconds),
+            ("podMaxBackoffSeconds", given.pod_max_backoff_seconds),
+            ("leaderElection.resourceLock", election.resource_lock),
+            ("leaderElection.leaseDuration", election.lease_duration),
+            ("leaderElection.renewDeadline", election.renew_deadline),
+            ("leaderElection.retryPeriod", election.retry_period),
+        ];
+        Ok(Self {
+            profiles: if profiles.is_empty() {
+                default.profiles
+            } else {
+                Profiles(profiles.into())
+            },
+            lease: election
+                .resource_name
+                .filter(|name| !name.is_empty())
+                .unwrap_or(default.lease),
+            without_effect: idle
+                .into_iter()
+                .filter_map(|(name, given)| given.map(|_| name))
+                .collect(),
+        })
+    }
+}
+
+impl GivenProfile {
+    fn profile(self, place: &str) -> Result<Profile, ConfigurationError> {
+        let mut profile = Profile {
+            name: self
+                .scheduler_name
+                .unwrap_or_else(|| DEFAULT_SCHEDULER.to_owned()),
+            ..Profile::default()
+        };
+        let ExtensionPoints {
+            multi_point,
+            pre_score,
+            score,
+        } = self.plugins;
+        for plugin in &multi_point.disabled {
+            if !ONLY_SCORES.contains(&plugin.name.as_str()) {
+                let place = format!("{place}.plugins.multiPoint.disabled: {}", plugin.name);
+                return refused(
+                    place,
+                    "only scoring can be disabled; name the plugin under `score`",
+                );
+            }
+        }
+        multi_point.apply(&mut profile.weights, &format!("{place}.plugins.multiPoint"))?;
+        score.apply(&mut profile.weights, &format!("{place}.plugins.score"))?;
+        // PreScore only prepares Score, so it may be disabled together with it.
+        let mut prepared = profile.weights;
+        pre_score.apply(&mut prepared, &format!("{place}.plugins.preScore"))?;
+        for (((name, _), weight), prepared) in SCORES.iter().zip(profile.weights).zip(prepared) {
+            if weight > 0 && prepared == 0 {
+                return refused(
+                    format!("{place}.plugins.preScore.disabled: {name}"),
+                    "disable it under `score` too",
+                );
+            }
+        }
+        for (index, config) in self.plugin_config.iter().enumerate() {
+            let place = format!("{place}.pluginConfig: {}", config.name);
+            if config.name != "NodeResourcesFit" || index > 0 {
+                return refused(place, "only NodeResourcesFit can be configured, and only once");
+            }
+            if let Some(strategy) = parse::<FitArgs>(&config.args, &place)?.scoring_strategy {
+                strategy.apply(&mut profile, &format!("{place}: scoringStrategy"))?;
+            }
+        }
+        Ok(profile)
+    }
+}
+
+impl PluginSet {
+    fn apply(&self, weights: &mut [i64], place: &str) -> Result<(), ConfigurationError> {
+        let index = |plugin: &Weighted| match SCORES.iter().position(|(name, _)| *name == plugin.name) {
+            Some(index) => Ok(index),
+            None => refused(
+                format!("{place}: {}", plugin.name),
+                "this scheduler has no such score plugin",
+            ),
+        };
+        for plugin in &self.disabled {
+            match plugin.name.as_str() {
+                "*" => weights.fill(0),
+                // Upstream has a score for it, which is always 0 without a shape.
+                "VolumeBinding" => {}
+                _ => weights[index(plugin)?] = 0,
+            }
+        }
+        for plugin in &self.enabled {
+            weights[index(plugin)?] = plugin.weight.max(1).into();
+        }
+        Ok(())
+    }
+}
+
+impl ScoringStrategy {
+    fn apply(self, profile: &mut Profile, place: &str) -> Result<(), ConfigurationError> {
+        let of_ratio = || format!("{place}.requestedToCapacityRatio");
+        profile.strategy = match (self.r#type, self.requested_to_capacity_ratio) {
+            (StrategyType::LeastAllocated, None) => Strategy::LeastAllocated,
+            (StrategyType::MostAllocated, None) => Strategy::MostAllocated,
+            (StrategyType::RequestedToCapacityRatio, Some(Ratio { shape })) => {
+                let is_valid = !shape.is_empty()
+                    && shape.is_sorted_by(|a, b| a.utilization < b.utilization)
+                    && shape
+                        .iter()
+                        .all(|point| point.utilization <= 100 && point.score <= 10);
+                if !is_valid {
+                    return refused(
+                        of_ratio(),
+                        "the shape needs ascending utilizations up to 100, with scores up to 10",
+                    );
+                }
+                let points = shape
+                    .iter()
+                    .map(|point| (point.utilization.into(), i64::from(point.score) * 10));
+                Strategy::RequestedToCapacityRatio(points.collect())
+            }
+            _ => {
+                return refused(
+                    of_ratio(),
+                    "it is required for the type of that name, and only for it",
+                );
+            }
+        };
+        if !self.resources.is_empty() {
+            profile.resources.clear();
+        }
+        for Weighted { name, weight } in self.resources {
+            if weight > 100 {
+                return refused(
+                    format!("{place}.resources: {name}"),
+                    "the weight must be from 1 to 100",
+                );
+            }
+            let resource = match name.as_str() {
+                "cpu" => Resource::Cpu,
+                "memory" => Resource::Memory,
+                "ephemeral-storage" => Resource::EphemeralStorage,
+                _ => Resource::Scalar(name),
+            };
+            profile.resources.push((resource, weight.max(1).into()));
+        }
+        Ok(())
+    }
+}

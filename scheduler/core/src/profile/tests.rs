@@ -1,0 +1,121 @@
+use super::{Configuration, Score};
+use crate::{Cluster, NodeInfo, PodInfo, Volumes, schedule};
+use serde_json::{Value, from_value, json};
+use std::sync::Arc;
+
+fn read(profiles: &Value) -> Result<Configuration, String> {
+    let document = json!({"apiVersion": "kubescheduler.config.k8s.io/v1", "kind": "KubeSchedulerConfiguration", "profiles": profiles});
+    Configuration::read(&document).map_err(|error| error.to_string())
+}
+
+fn fit(name: &str, strategy: &Value) -> Value {
+    json!({"schedulerName": name, "pluginConfig": [{"name": "NodeResourcesFit", "args": {"scoringStrategy": strategy}}]})
+}
+
+/// A pod that requests `size` cores and as many GiB.
+fn pod(name: &str, scheduler: &str, node: &str, size: u8, gpus: u8) -> Arc<PodInfo> {
+    let requests =
+        json!({"cpu": size.to_string(), "memory": format!("{size}Gi"), "example.com/gpu": gpus.to_string()});
+    let spec = json!({"schedulerName": scheduler, "nodeName": node, "containers": [{"name": "c", "resources": {"requests": requests}}]});
+    Arc::new(PodInfo::new(
+        &from_value(json!({"metadata": {"name": name, "uid": name}, "spec": spec})).expect("a pod"),
+    ))
+}
+
+#[test]
+fn each_profile_places_its_pods_by_its_own_strategy() {
+    let shape = json!([{"utilization": 0, "score": 0}, {"utilization": 50, "score": 10}, {"utilization": 100, "score": 0}]);
+    let resources = json!([{"name": "cpu"}, {"name": "example.com/gpu", "weight": 5}]);
+    let profiles = json!([
+        {"schedulerName": "default-scheduler"},
+        fit("packing", &json!({"type": "MostAllocated"})),
+        fit("half", &json!({"type": "RequestedToCapacityRatio", "requestedToCapacityRatio": {"shape": shape}})),
+        fit("gpus", &json!({"type": "MostAllocated", "resources": resources})),
+    ]);
+    let mut cluster = Cluster::with_profiles(read(&profiles).expect("valid").profiles);
+    for (name, size, gpus) in [("low", 1, 3), ("middle", 4, 0), ("high", 8, 0)] {
+        let allocatable = json!({"cpu": "10", "memory": "10Gi", "pods": "9", "example.com/gpu": "4"});
+        let node = from_value(json!({"status": {"allocatable": allocatable}})).expect("a node");
+        cluster.set_node(name, NodeInfo::new(&node));
+        cluster.observe_pod(pod(name, "other", name, size, gpus));
+    }
+    for (scheduler, gpus, node) in [
+        ("default-scheduler", 0, "low"),
+        ("packing", 0, "high"),
+        ("half", 0, "middle"),
+        ("gpus", 1, "low"),
+        // A resource that the pod doesn't request isn't scored.
+        ("gpus", 0, "high"),
+    ] {
+        let pod = pod("new", scheduler, "", 1, gpus);
+        let chosen = schedule(&mut cluster, &Volumes::default(), &pod, None, |_| 0);
+        assert_eq!(chosen.expect("room"), node, "{scheduler}");
+    }
+    assert!(cluster.profiles().serves("half") && !cluster.profiles().serves("other"));
+}
+
+#[test]
+fn the_score_point_overrides_the_multi_point() {
+    let plugins = json!({
+        "multiPoint": {"enabled": [{"name": "NodeAffinity", "weight": 7}, {"name": "TaintToleration", "weight": 7}],
+            "disabled": [{"name": "ImageLocality"}]},
+        "score": {"enabled": [{"name": "TaintToleration"}], "disabled": [{"name": "PodTopologySpread"}]},
+    });
+    let profiles = read(&json!([{"plugins": plugins}])).expect("valid").profiles;
+    let scores = [
+        Score::NodeAffinity,
+        Score::TaintToleration,
+        Score::ImageLocality,
+        Score::PodTopologySpread,
+        Score::InterPodAffinity,
+    ];
+    assert_eq!(
+        scores.map(|score| profiles.named("default-scheduler").weight(score)),
+        [7, 1, 0, 0, 2]
+    );
+}
+
+#[test]
+fn what_cannot_be_honoured_is_refused_by_name() {
+    let shape = json!({"shape": [{"utilization": 5}, {"utilization": 5}]});
+    for (profiles, name) in [
+        (
+            json!([{"plugins": {"filter": {"disabled": [{"name": "NodePorts"}]}}}]),
+            "`filter`",
+        ),
+        (
+            json!([{"plugins": {"multiPoint": {"disabled": [{"name": "NodeAffinity"}]}}}]),
+            "NodeAffinity",
+        ),
+        (
+            json!([{"plugins": {"score": {"enabled": [{"name": "Coscheduling"}]}}}]),
+            "Coscheduling",
+        ),
+        (
+            json!([{"plugins": {"preScore": {"disabled": [{"name": "*"}]}}}]),
+            "preScore",
+        ),
+        (
+            json!([{"pluginConfig": [{"name": "PodTopologySpread", "args": {}}]}]),
+            "PodTopologySpread",
+        ),
+        (
+            json!([{"pluginConfig": [{"name": "NodeResourcesFit", "args": {"ignoredResources": []}}]}]),
+            "ignoredResources",
+        ),
+        (
+            json!([fit(
+                "a",
+                &json!({"type": "RequestedToCapacityRatio", "requestedToCapacityRatio": shape})
+            )]),
+            "ascending",
+        ),
+        (
+            json!([{"schedulerName": "a"}, {"schedulerName": "a"}]),
+            "profiles[1].schedulerName",
+        ),
+    ] {
+        let error = read(&profiles).expect_err(name);
+        assert!(error.contains(name), "{error}");
+    }
+}
