@@ -38,6 +38,12 @@ pub(crate) async fn handle(
     }
     let options = WriteOptions::from_query(call.query(), WriteKind::Create)?;
     let mut review = call.decode_object(&resource.gvk(), options.field_validation)?;
+    crate::ownership::update(
+        &mut review,
+        None,
+        resource,
+        &crate::writer::Writer::from_call(call, &options),
+    );
     // The three kinds of access reviews share these fields.
     let spec = SubjectAccessReview::new(&review).spec();
     let status = match resource.gvr.resource.as_str() {

@@ -38,8 +38,11 @@ pub(super) async fn create(
     let mut edit = TokenRequest::edit(&mut request);
     edit.metadata().set(ObjectMeta::NAME, name.as_str());
     edit.metadata().set(ObjectMeta::NAMESPACE, namespace.as_str());
+    edit.spec()
+        .set_default(TokenRequestSpec::EXPIRATION_SECONDS, DEFAULT_SECONDS);
     // The NodeRestriction plugin ensures that a node gets tokens only for its own pods.
     let mut writer = Writer::from_call(call, &options);
+    crate::ownership::update(&mut request, None, accounts, &writer);
     admission::admit_posted(state, accounts, &mut writer, &mut request).await?;
     admission::validate(
         state,
