@@ -74,7 +74,7 @@ async fn create_token(options: &CreateToken, local: LocalClient) -> anyhow::Resu
                 "the cluster's keys are being replaced: create a token when `trireme keys rotate` has finished"
             );
         }
-        permissions::publish(&client, &server.network, &server.own_store()?).await?;
+        permissions::publish(&client, &server).await?;
     }
     if right == TokenRole::Node {
         let token = Token::new(&env.random, hash, false);

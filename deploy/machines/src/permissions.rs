@@ -3,6 +3,8 @@
 //! The names and permissions for joining nodes follow kubeadm
 //! (`cmd/kubeadm/app/phases/bootstraptoken/node/tlsbootstrap.go`), so that its documentation and tools apply.
 
+mod kubeadm;
+
 use anyhow::{Context as _, bail};
 use clap::ValueEnum as _;
 use k8s_openapi::api::core::v1::ConfigMap;
@@ -11,7 +13,7 @@ use kube::api::{Api, Patch, PatchParams, PostParams};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use trireme_config::api::{is_status, patiently};
-use trireme_config::flags::{CLUSTER_DOMAIN, ClusterNetwork, Cni};
+use trireme_config::flags::{CLUSTER_DOMAIN, ClusterNetwork, Cni, Server};
 
 /// The group that a client belongs to when it authenticates with a node join token.
 pub const JOINERS: &str = "system:bootstrappers:kubeadm:default-node-token";
@@ -58,11 +60,8 @@ pub struct Settings {
 }
 
 /// Publishes the cluster's settings for joining machines.
-pub async fn publish(
-    client: &kube::Client,
-    network: &ClusterNetwork,
-    store: &[String],
-) -> anyhow::Result<()> {
+pub async fn publish(client: &kube::Client, server: &Server) -> anyhow::Result<()> {
+    let (network, store) = (&server.network, server.own_store()?);
     let settings = json!({
         "metadata": {"name": SETTINGS, "namespace": SYSTEM},
         "data": {
@@ -76,7 +75,8 @@ pub async fn publish(
     create::<ConfigMap>(&Api::namespaced(client.clone(), SYSTEM), settings).await?;
     let rules = json!([{"apiGroups": [""], "resources": ["configmaps"], "resourceNames": [SETTINGS], "verbs": ["get"]}]);
     let joiners = json!([{"apiGroup": RBAC, "kind": "Group", "name": "system:bootstrappers"}]);
-    let_read(client, SETTINGS, &Value::Null, &rules, &joiners).await
+    let_read(client, SETTINGS, &Value::Null, &rules, &joiners).await?;
+    kubeadm::publish(client, server).await
 }
 
 /// Publishes the addresses of the store if they have changed.
