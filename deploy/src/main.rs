@@ -13,6 +13,7 @@ use clap::CommandFactory as _;
 use cli::{Cli, Command};
 use std::path::PathBuf;
 use std::process::ExitCode;
+use trireme_config::kube_apiserver;
 use trireme_host::runtime::single_threaded;
 use trireme_host::{output, sudo};
 use trireme_local::cluster::Cluster;
@@ -30,16 +31,15 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 fn main() -> ExitCode {
     let mut arguments = std::env::args_os();
     let program = arguments.next().map(PathBuf::from).unwrap_or_default();
-    if program.file_name().is_some_and(|name| name == ETCD) {
-        let arguments: Vec<String> = arguments
-            .map(|argument| argument.to_string_lossy().into_owned())
-            .collect();
-        return member::run(ETCD, &arguments);
-    }
-    let done = foreground::follow_parent()
-        .and_then(|()| minikube::accept_leading_profile())
-        .and_then(|()| Cli::read(std::env::args_os()))
-        .and_then(|cli| run(cli.command));
+    let arguments = arguments.map(|argument| argument.to_string_lossy().into_owned());
+    let done = match program.file_name().and_then(|name| name.to_str()) {
+        Some(ETCD) => return member::run(ETCD, &Vec::from_iter(arguments)),
+        Some(kube_apiserver::PROGRAM) => daemon::kube_apiserver(&Vec::from_iter(arguments)),
+        _ => foreground::follow_parent()
+            .and_then(|()| minikube::accept_leading_profile())
+            .and_then(|()| Cli::read(std::env::args_os()))
+            .and_then(|cli| run(cli.command)),
+    };
     match done {
         Ok(code) => code,
         Err(error) => {

@@ -18,7 +18,7 @@ pub struct ApiServerConfig {
     /// The serving certificate. `None` serves plain TCP, which is only for simulations, where the traffic must be
     /// deterministic.
     pub serving: Option<Identity>,
-    /// The CA bundle that verifies client certificates.
+    /// The CA bundle that verifies client certificates. If it is empty, none is asked for.
     pub client_ca_pem: String,
     pub store: StoreConfig,
     pub service_account: ServiceAccountConfig,

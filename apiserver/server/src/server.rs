@@ -55,8 +55,9 @@ impl ApiServer {
             "no store endpoint is configured"
         );
         let serving = config.serving.as_ref();
+        let client_ca = Some(config.client_ca_pem.as_str()).filter(|pem| !pem.is_empty());
         let tls = serving
-            .map(|identity| ServerTls::new(identity, Some(&config.client_ca_pem), false))
+            .map(|identity| ServerTls::new(identity, client_ca, false))
             .transpose()
             .context("failed to load the serving certificate or client CA")?;
         let tokens = TokenKeys::new(&config.service_account)

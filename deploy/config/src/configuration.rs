@@ -2,7 +2,7 @@
 
 use crate::flags::{
     Agent, ApiClient, ApiServer, ClusterNetwork, Cni, ConfigFile, Controllers, ExternalStore, NodeMonitoring,
-    Server, StoreState, Tolerations,
+    Scheduler, Scheduling, Server, StoreState, Tolerations,
 };
 use crate::machine::{self, Part};
 use crate::members::{self, CLIENT_PORT, KnownMember, PEER_PORT};
@@ -16,7 +16,7 @@ use kubeclient::{ClientConfig, Credentials};
 use kvstore_cli::Surroundings;
 use kvstore_server::{InitialState, MemberConfig};
 use nodeagent_server::{NetworkPlugin, NodeAgentConfig, PodRoutesConfig};
-use scheduler_server::SchedulerConfig;
+use scheduler_server::{Configuration, SchedulerConfig};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
@@ -60,7 +60,7 @@ impl ClusterNetwork {
     }
 
     /// Returns the DNS server's cluster IP: the tenth address of the Service CIDR, as in kubeadm.
-    fn dns(&self) -> anyhow::Result<Ipv4Addr> {
+    pub fn dns(&self) -> anyhow::Result<Ipv4Addr> {
         self.service_cidr
             .v4
             .hosts()
@@ -188,6 +188,13 @@ impl Server {
         SocketAddr::new(self.address, port).to_string()
     }
 
+    pub fn scheduler(&self) -> Scheduler {
+        Scheduler {
+            client: self.api_client(),
+            scheduling: self.scheduling.clone(),
+        }
+    }
+
     pub fn controllers(&self) -> Controllers {
         Controllers {
             client: self.api_client(),
@@ -288,6 +295,21 @@ impl Tolerations {
             not_ready_seconds: self.default_not_ready_toleration_seconds,
             unreachable_seconds: self.default_unreachable_toleration_seconds,
         }
+    }
+}
+
+impl Scheduling {
+    /// Reads the scheduler's configuration.
+    ///
+    /// # Errors
+    /// Fails if the file is missing or invalid, or has a setting that isn't supported.
+    pub fn read(&self) -> anyhow::Result<Configuration> {
+        let Some(file) = &self.scheduler_config else {
+            return Ok(Configuration::default());
+        };
+        let text = files::read(file)?;
+        let read = || anyhow::Ok(Configuration::read(&yaml::from_slice(text.as_bytes())?)?);
+        read().with_context(|| format!("in {}", file.display()))
     }
 }
 
@@ -397,12 +419,18 @@ pub fn pod_routes(options: &ApiServer) -> anyhow::Result<Option<(ClientConfig, P
     Ok(Some((client, config)))
 }
 
-pub fn scheduler(options: &ApiClient, env: &Env) -> anyhow::Result<SchedulerConfig> {
+pub fn scheduler(options: &Scheduler, env: &Env) -> anyhow::Result<SchedulerConfig> {
+    let configuration = options.scheduling.read()?;
+    for setting in configuration.without_effect {
+        tracing::warn!(setting, "a setting of the scheduler has no effect");
+    }
+    let options = &options.client;
     let client = client(&Pki::new(&options.keys.pki), &options.servers, Holder::Scheduler)?;
-    Ok(SchedulerConfig::new(
-        kubeclient::client(env, &client)?,
-        &candidate(),
-    ))
+    Ok(SchedulerConfig {
+        profiles: configuration.profiles,
+        lease: configuration.lease,
+        ..SchedulerConfig::new(kubeclient::client(env, &client)?, &candidate())
+    })
 }
 
 pub fn controllers(options: &Controllers) -> anyhow::Result<controllers::Config> {

@@ -11,11 +11,11 @@ mod timers;
 
 pub use api::ApiSettings;
 pub use location::Location;
+pub use protection::Protection;
+pub use ranges::Ranges;
 pub use runtime::AgentRuntime;
 pub use timers::StoreTimers;
 
-use crate::flags::protection::Protection;
-use crate::flags::ranges::Ranges;
 use crate::machine::{AgentDirectories, Directories};
 use clap::{ArgMatches, Args, FromArgMatches, Parser, Subcommand, ValueEnum};
 use serde::{Deserialize, Serialize, Serializer};
@@ -43,7 +43,7 @@ pub enum Command {
     /// Run an API server
     Apiserver(Box<ApiServer>),
     /// Run a scheduler
-    Scheduler(ApiClient),
+    Scheduler(Scheduler),
     /// Run the controllers
     Controllers(Controllers),
     /// Run a node agent
@@ -167,6 +167,9 @@ pub struct Server {
     #[command(flatten)]
     #[serde(flatten)]
     pub api: ApiSettings,
+    #[command(flatten)]
+    #[serde(flatten)]
+    pub scheduling: Scheduling,
     #[command(flatten)]
     #[serde(flatten)]
     pub protection: Protection,
@@ -396,6 +399,25 @@ pub struct ApiClient {
     pub servers: Vec<String>,
     #[command(flatten)]
     pub network: ClusterNetwork,
+}
+
+/// How pods are scheduled; the same for every scheduler.
+#[derive(Debug, Clone, Default, Args, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct Scheduling {
+    /// Profiles of the scheduler: a file with a KubeSchedulerConfiguration, as for kube-scheduler's --config
+    #[arg(long, value_name = "FILE")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub scheduler_config: Option<PathBuf>,
+}
+
+/// A scheduler.
+#[derive(Debug, Clone, Args)]
+pub struct Scheduler {
+    #[command(flatten)]
+    pub client: ApiClient,
+    #[command(flatten)]
+    pub scheduling: Scheduling,
 }
 
 /// The controllers.

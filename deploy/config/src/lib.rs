@@ -5,6 +5,7 @@ pub mod api;
 pub mod config_file;
 pub mod configuration;
 pub mod flags;
+pub mod kube_apiserver;
 pub mod kubeconfig;
 pub mod machine;
 pub mod members;

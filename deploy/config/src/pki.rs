@@ -130,7 +130,7 @@ impl Holder {
         }
     }
 
-    fn request(self, called: &Names, validity: Duration) -> CertificateRequest {
+    pub(crate) fn request(self, called: &Names, validity: Duration) -> CertificateRequest {
         let (common_name, organization, usage) = match self {
             Self::ApiServer => ("kube-apiserver", None, Usage::Server),
             Self::KubeletClient => (

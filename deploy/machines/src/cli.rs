@@ -10,7 +10,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 use trireme_config::flags::{
     Agent, AgentPods, AgentRuntime, ApiSettings, ClusterNetwork, ConfigFile, ExternalStore, Location,
-    NodeMonitoring, StoreTimers, Tolerations, VirtualIp, duration,
+    NodeMonitoring, Scheduling, StoreTimers, Tolerations, VirtualIp, duration,
 };
 use trireme_config::machine::{Directories, check_name, host_name};
 
@@ -146,6 +146,8 @@ pub struct Init {
     pub monitoring: NodeMonitoring,
     #[command(flatten)]
     pub api: ApiSettings,
+    #[command(flatten)]
+    pub scheduling: Scheduling,
 }
 
 #[derive(Debug, Clone, Args)]

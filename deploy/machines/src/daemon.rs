@@ -15,6 +15,7 @@ use support::traces::TraceExport;
 use support::{Env, telemetry};
 use tokio_util::sync::CancellationToken;
 use trireme_config::flags::{Agent, Command, Server, ServerRole, StoreState};
+use trireme_config::kube_apiserver::KubeApiserver;
 use trireme_config::{configuration, machine, members};
 use trireme_host::output::explain;
 use trireme_host::runtime;
@@ -67,6 +68,17 @@ pub fn run(command: Command) -> anyhow::Result<ExitCode> {
     }
 }
 
+/// Runs an API server with the arguments of kube-apiserver, until it exits.
+pub fn kube_apiserver(arguments: &[String]) -> anyhow::Result<ExitCode> {
+    let options = match KubeApiserver::read(arguments) {
+        Ok(options) => options,
+        Err(error) => error.downcast::<clap::Error>()?.exit(),
+    };
+    let traces = traces::export("apiserver", options.protection.tracing_config_file.as_deref());
+    until_stopped(traces, |cancel| components::kube_apiserver(options, cancel))?;
+    Ok(ExitCode::SUCCESS)
+}
+
 /// Whether the error means that this machine's member was removed from the store.
 fn is_removed(error: &anyhow::Error) -> bool {
     matches!(error.downcast_ref(), Some(MemberError::Removed))
@@ -116,7 +128,7 @@ pub async fn server(options: Server, cancel: CancellationToken) -> anyhow::Resul
         supervisor.start("store", |stop| own_member(server, member, stop));
     }
     if !options.store_only {
-        let (client, controllers) = (options.api_client(), options.controllers());
+        let (scheduler, controllers) = (options.scheduler(), options.controllers());
         let api = options.apiserver(&known)?;
         // The API server also serves the metrics of the scheduler and the controllers.
         let metrics = Registry::new();
@@ -134,7 +146,7 @@ pub async fn server(options: Server, cancel: CancellationToken) -> anyhow::Resul
             once(
                 ready.clone(),
                 stop.clone(),
-                components::scheduler(client, metrics.clone(), stop),
+                components::scheduler(scheduler, metrics.clone(), stop),
             )
         });
         supervisor.start("controllers", |stop| {

@@ -11,7 +11,8 @@ use support::Env;
 use support::panics::supervise;
 use tokio_util::sync::CancellationToken;
 use trireme_config::configuration;
-use trireme_config::flags::{ApiClient, ApiServer, Controllers};
+use trireme_config::flags::{self, ApiServer, Controllers};
+use trireme_config::kube_apiserver::KubeApiserver;
 use trireme_config::pki::{Holder, Pki};
 
 /// Runs an API server, which also serves `metrics` and the output of `backup_metrics`. `store` is the cluster id of the
@@ -58,6 +59,19 @@ pub async fn apiserver(
     result
 }
 
+/// Runs an API server with the flags of kube-apiserver.
+pub async fn kube_apiserver(options: KubeApiserver, cancel: CancellationToken) -> anyhow::Result<()> {
+    for notice in &options.notices {
+        tracing::warn!("{notice}");
+    }
+    let server = options.server(Env::production())?;
+    let tls = server.tls().context("the API server has no certificate")?;
+    tokio::select! {
+        ended = server.run(cancel) => ended,
+        never = supervise("background task", || certificate::follow(tls.clone(), options.serving_files())) => never,
+    }
+}
+
 /// Returns a function that renders `metrics`, the certificate expiry metrics and the backup metrics.
 fn more_metrics(options: &ApiServer, metrics: Registry, backup_metrics: fn() -> String) -> MoreMetrics {
     let pki = Pki::new(&options.keys.pki);
@@ -88,7 +102,7 @@ fn pod_routes(options: &ApiServer, cancel: CancellationToken) -> anyhow::Result<
 
 /// Runs a scheduler until cancelled.
 pub async fn scheduler(
-    options: ApiClient,
+    options: flags::Scheduler,
     metrics: Registry,
     cancel: CancellationToken,
 ) -> anyhow::Result<()> {

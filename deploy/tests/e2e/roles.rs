@@ -188,6 +188,70 @@ fn the_api_server_runs_on_a_stock_etcd() {
     assert!(text(&gone.stderr).contains("NotFound"), "{}", text(&gone.stderr));
 }
 
+/// Starts both programs as controller-runtime's envtest does: with its flags, a certificate as the public key of tokens,
+/// and no capabilities.
+#[test]
+fn links_named_etcd_and_kube_apiserver_serve_envtest() {
+    let directory = tempfile::tempdir().expect("a folder");
+    let pki = make_keys(directory.path());
+    let (client, api) = (free_port(), free_port());
+    let command = |program: &str, arguments: &str| {
+        let mut command = Command::new("setpriv");
+        command.args(["--bounding-set=-all", "--inh-caps=-all", program]);
+        command
+            .args(arguments.split_whitespace())
+            .current_dir(&pki)
+            .env("HOME", directory.path());
+        command
+    };
+    let start = |name: &str, flags: &str| {
+        std::os::unix::fs::symlink(env!("CARGO_BIN_EXE_trireme"), pki.join(name)).expect("a link");
+        Running::start(command(&format!("./{name}"), flags), directory.path(), name)
+    };
+    let store = format!("http://127.0.0.1:{client}");
+    let _etcd = start(
+        "etcd",
+        &format!(
+            "--listen-peer-urls=http://localhost:0 --listen-client-urls={store} --advertise-client-urls={store} \
+         --data-dir=data --unsafe-no-fsync=true"
+        ),
+    );
+    let _server = start(
+        "kube-apiserver",
+        &format!(
+            "--allow-privileged=true --authorization-mode=RBAC --bind-address=127.0.0.1 --cert-dir=certs \
+         --client-ca-file=ca.crt --disable-admission-plugins=ServiceAccount --etcd-servers={store} --secure-port={api} \
+         --service-account-issuer=https://127.0.0.1:{api}/ --service-account-key-file=ca.crt \
+         --service-account-signing-key-file=ca.key --service-cluster-ip-range=10.0.0.0/24 \
+         --service-node-port-range=80-80"
+        ),
+    );
+    let connection = format!("--server=https://127.0.0.1:{api} --certificate-authority=certs/apiserver.crt");
+    let admin = |line: &str| {
+        command(
+            "kubectl",
+            &format!("{connection} --client-certificate=admin.crt --client-key=admin.key {line}"),
+        )
+    };
+    let ready = || {
+        admin("get --raw /readyz")
+            .output()
+            .expect("kubectl")
+            .status
+            .success()
+    };
+    assert!(wait(ready), "the API server is not ready");
+    succeed(admin("run without-account --image=none"));
+    let port = admin("create service nodeport web --tcp=1 -o jsonpath={.spec.ports[0].nodePort}");
+    assert_eq!(succeed(port), "80");
+    succeed(admin("create serviceaccount robot"));
+    let token = succeed(admin("create token robot"));
+    succeed(command(
+        "kubectl",
+        &format!("{connection} --token={token} get --raw /openid/v1/jwks"),
+    ));
+}
+
 pub fn trireme() -> Command {
     Command::new(env!("CARGO_BIN_EXE_trireme"))
 }

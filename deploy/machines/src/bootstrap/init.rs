@@ -42,6 +42,13 @@ pub async fn init(options: &Init, cancel: CancellationToken) -> anyhow::Result<(
     let machine = &options.machine;
     sudo::require_root()?;
     options.api.check()?;
+    if let Some(file) = &options.scheduling.scheduler_config {
+        ensure!(
+            file.is_absolute(),
+            "--scheduler-config needs an absolute path, because the server reads the file at each start"
+        );
+        options.scheduling.read()?;
+    }
     let env = Env::production();
     let directories = &machine.directories;
     unfinished::reject_if_restoring(&directories.pki)?;
@@ -133,6 +140,7 @@ pub fn plan(options: &Init) -> anyhow::Result<Server> {
         tolerations: options.tolerations.clone(),
         monitoring: options.monitoring.clone(),
         api: options.api.clone(),
+        scheduling: options.scheduling.clone(),
         protection: Default::default(),
     })
 }
@@ -267,7 +275,7 @@ async fn get_ready(
     let client = setup::wait_for_server(env, steps, server).await?;
     let directories = &options.machine.directories;
     let letting = async {
-        permissions::publish(&client, &server.network, &server.own_store()?).await?;
+        permissions::publish(&client, server).await?;
         upgrade::offer_to_nodes(&client).await?;
         if options.no_tokens {
             return Ok(None);
