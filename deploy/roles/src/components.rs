@@ -65,6 +65,7 @@ fn configured(options: &ApiServer) -> anyhow::Result<apiserver_server::ApiServer
 /// Checks that the components of a server accept its flags and keys, without running them.
 pub fn check(server: &Server) -> anyhow::Result<()> {
     configured(&server.apiserver(&[])?)?;
+    configuration::scheduler(&server.scheduler(), &Env::production())?;
     configuration::controllers(&server.controllers()).map(drop)
 }
 
