@@ -124,9 +124,10 @@ fn ranges(subject: &Subject, network: &ClusterNetwork, routes: Option<&[Route]>)
         let Some(to) = route.dst.parse().ok().or_else(host) else {
             continue;
         };
-        // Two kinds of overlapping routes are harmless: the cluster's own routes on a machine that is already set up,
-        // and a VPN's catch-all routes, which act like a default route.
-        let is_harmless = |range: &IpNet| subject.pki.is_some() && range.contains(&to) || to.prefix_len() < 8;
+        // Two kinds of overlapping routes are harmless: the cluster's own routes on a machine that is already set up or
+        // runs a network plugin, and a VPN's catch-all routes, which act like a default route.
+        let has_own_routes = subject.pki.is_some() || !network.cni.is_built_in();
+        let is_harmless = |range: &IpNet| has_own_routes && range.contains(&to) || to.prefix_len() < 8;
         if let Some((what, range)) = named
             .iter()
             .find(|(_, range)| overlap(range, &to) && !is_harmless(range))
