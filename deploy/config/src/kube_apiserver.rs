@@ -4,7 +4,7 @@
 //! kube-apiserver's, not those of `trireme apiserver`. Sources: `cmd/kube-apiserver/app/options` and
 //! `pkg/controlplane/apiserver/options` (1.36).
 
-mod catalogue;
+pub mod catalogue;
 mod command_line;
 #[cfg(test)]
 mod tests;

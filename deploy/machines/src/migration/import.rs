@@ -16,6 +16,7 @@ use anyhow::{Context as _, bail, ensure};
 use apiserver_server::{Codec, EncryptionProviders, Migration, Translation};
 use clap::Parser as _;
 use k8s_openapi::api::core::v1::ConfigMap;
+use std::collections::BTreeMap;
 use std::fs::{File, TryLockError};
 use std::path::Path;
 use support::Env;
@@ -41,6 +42,8 @@ pub(super) struct Translated {
     pub tally: Tally,
     /// One line for everything that can't be carried over.
     pub losses: Vec<String>,
+    /// The flags that Trireme doesn't need, by the reason.
+    pub without_effect: BTreeMap<&'static str, Vec<String>>,
 }
 
 /// Imports a cluster and starts its server, or only reports what would happen.
@@ -102,6 +105,9 @@ fn report(translated: &Translated) {
             "  keys of other programs: {}; they are copied, but their programs need certificates of the new store",
             tally.unrelated
         );
+    }
+    for (reason, flags) in &translated.without_effect {
+        println!("  without effect, because {reason}: {}", flags.join(" "));
     }
     for loss in losses {
         println!("  NOT CARRIED OVER: {loss}");
@@ -170,6 +176,7 @@ pub(super) fn translate(env: &Env, options: &Import) -> anyhow::Result<Translate
         snapshot,
         tally,
         losses,
+        without_effect: carried.without_effect,
     })
 }
 

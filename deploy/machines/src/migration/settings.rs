@@ -1,7 +1,7 @@
 //! Derives the keys and flags of `trireme server` from kubeadm's control plane.
 //!
-//! A flag is carried over if `trireme server` has one of the same name. Every other flag is either in a table here, or
-//! is reported as lost.
+//! A flag is carried over if `trireme server` has one of the same name. Every other flag is reported, unless a table here
+//! or the catalogue of kube-apiserver's flags says that Trireme behaves the same without it.
 
 use super::kubeadm::Component;
 use anyhow::{Context as _, ensure};
@@ -11,10 +11,12 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::Path;
 use trireme_config::configuration::API_PORT;
 use trireme_config::flags::Cli;
+use trireme_config::kube_apiserver::catalogue::{self, Support};
 use trireme_config::pki;
 
 /// The newest minor version of Kubernetes whose fields we know.
 const KNOWN_MINOR: u32 = 36;
+const API_SERVER: &str = "kube-apiserver";
 pub const ENCRYPTION_FLAG: &str = "encryption-provider-config";
 
 /// Flags that are read separately, or that only connect upstream's components with each other.
@@ -27,7 +29,6 @@ const REPLACED: &[&str] = &[
     "cluster-name",
     "cluster-signing-cert-file",
     "cluster-signing-key-file",
-    "enable-aggregator-routing",
     ENCRYPTION_FLAG,
     "etcd-cafile",
     "etcd-certfile",
@@ -38,17 +39,9 @@ const REPLACED: &[&str] = &[
     "kubelet-certificate-authority",
     "kubelet-client-certificate",
     "kubelet-client-key",
-    "kubelet-preferred-address-types",
     "leader-elect",
     "profiling",
-    "proxy-client-cert-file",
-    "proxy-client-key-file",
-    "requestheader-allowed-names",
     "requestheader-client-ca-file",
-    "requestheader-extra-headers-prefix",
-    "requestheader-group-headers",
-    "requestheader-uid-headers",
-    "requestheader-username-headers",
     "root-ca-file",
     "secure-port",
     "service-account-key-file",
@@ -59,16 +52,13 @@ const REPLACED: &[&str] = &[
     "use-service-account-credentials",
     "v",
 ];
-/// Flags and values that say what Trireme always does.
+/// Flags and values of kube-controller-manager that say what Trireme always does.
 const BUILT_IN: &[(&str, &str)] = &[
     ("allocate-node-cidrs", "true"),
-    ("allow-privileged", "true"),
     ("controllers", "*,bootstrapsigner,tokencleaner"),
-    ("enable-bootstrap-token-auth", "true"),
     ("node-cidr-mask-size", "24"),
     ("node-cidr-mask-size-ipv4", "24"),
     ("node-cidr-mask-size-ipv6", "64"),
-    ("service-account-lookup", "true"),
 ];
 /// Flags that we know by another name.
 const RENAMED: &[(&str, &str)] = &[
@@ -98,16 +88,22 @@ pub struct Carried {
     pub etcd_prefix: String,
     /// One line for each setting that can't be carried over.
     pub losses: Vec<String>,
+    /// The flags that Trireme doesn't need, by the reason.
+    pub without_effect: BTreeMap<&'static str, Vec<String>>,
 }
 
 impl Carried {
     /// Reads the manifests and keys in kubeadm's `directory`.
     pub fn read(directory: &Path) -> anyhow::Result<Self> {
-        let api = Component::read(directory, "kube-apiserver")?;
+        let api = Component::read(directory, API_SERVER)?;
         let controllers = Component::read(directory, "kube-controller-manager")?;
         let scheduler = Component::read(directory, "kube-scheduler")?;
         let keys = keys(&api, &controllers)?;
-        let (mut flags, mut losses) = same_named([&api, &controllers, &scheduler])?;
+        let Sorted {
+            mut flags,
+            mut losses,
+            without_effect,
+        } = Sorted::of([&api, &controllers, &scheduler])?;
         if let Some(minor) = api.minor_version().filter(|minor| *minor > KNOWN_MINOR) {
             losses.push(format!(
                 "the fields that Kubernetes 1.{minor} has added since 1.{KNOWN_MINOR}"
@@ -131,6 +127,7 @@ impl Carried {
             encryption: encryption.transpose()?,
             etcd_prefix: api.value("etcd-prefix").unwrap_or("/registry").to_owned(),
             losses,
+            without_effect,
         })
     }
 }
@@ -160,45 +157,71 @@ fn keys(api: &Component, controllers: &Component) -> anyhow::Result<BTreeMap<Str
         .collect())
 }
 
-/// Returns the flags of `trireme server` that stand for those of `components`, and a line for each flag without one.
-fn same_named(components: [&Component; 3]) -> anyhow::Result<(Vec<String>, Vec<String>)> {
-    let program = Cli::command();
-    let server = program.find_subcommand("server");
-    let server = server.context("internal error: no subcommand has the name of this role")?;
-    let (mut carried, mut losses) = (BTreeMap::<&str, Vec<String>>::new(), Vec::new());
-    for component in components {
-        for (name, value) in &component.flags {
-            if REPLACED.contains(&name.as_str()) || BUILT_IN.contains(&(name, value)) {
-                continue;
-            }
-            let renamed = RENAMED.iter().find(|(theirs, _)| theirs == name);
-            let ours = renamed.map_or(name.as_str(), |(_, ours)| ours);
-            let Some(flag) = server.get_arguments().find(|flag| flag.get_long() == Some(ours)) else {
-                // The value is left out, because it may be a secret.
-                losses.push(format!(
-                    "--{name} of {}: Trireme has no such setting",
-                    component.name
-                ));
-                continue;
-            };
-            let is_file = flag.get_value_names().is_some_and(|names| names == ["FILE"]);
-            let words = carried.entry(ours).or_default();
-            if !matches!(flag.get_action(), ArgAction::Append) {
-                words.clear();
-            }
-            match flag.get_action() {
-                ArgAction::SetTrue => words.extend((value == "true").then(|| format!("--{ours}"))),
-                _ if is_file => words.push(format!("--{ours}={}", component.host_path(value).display())),
-                _ => words.push(format!("--{ours}={value}")),
+/// The flags of kubeadm's components, sorted by what becomes of them.
+#[derive(Default)]
+struct Sorted {
+    /// Flags of `trireme server`.
+    flags: Vec<String>,
+    losses: Vec<String>,
+    without_effect: BTreeMap<&'static str, Vec<String>>,
+}
+
+impl Sorted {
+    fn of(components: [&Component; 3]) -> anyhow::Result<Self> {
+        let program = Cli::command();
+        let server = program.find_subcommand("server");
+        let server = server.context("internal error: no subcommand has the name of this role")?;
+        let (mut sorted, mut carried) = (Self::default(), BTreeMap::<&str, Vec<String>>::new());
+        for component in components {
+            for (name, value) in &component.flags {
+                if REPLACED.contains(&name.as_str()) || BUILT_IN.contains(&(name, value)) {
+                    continue;
+                }
+                let renamed = RENAMED.iter().find(|(theirs, _)| theirs == name);
+                let ours = renamed.map_or(name.as_str(), |(_, ours)| ours);
+                let Some(flag) = server.get_arguments().find(|flag| flag.get_long() == Some(ours)) else {
+                    sorted.leave_out(component, name, value);
+                    continue;
+                };
+                let is_file = flag.get_value_names().is_some_and(|names| names == ["FILE"]);
+                let words = carried.entry(ours).or_default();
+                if !matches!(flag.get_action(), ArgAction::Append) {
+                    words.clear();
+                }
+                match flag.get_action() {
+                    ArgAction::SetTrue => words.extend((value == "true").then(|| format!("--{ours}"))),
+                    _ if is_file => words.push(format!("--{ours}={}", component.host_path(value).display())),
+                    _ => words.push(format!("--{ours}={value}")),
+                }
             }
         }
+        for (name, value) in DEFAULTS {
+            carried
+                .entry(name)
+                .or_insert_with(|| vec![format!("--{name}={value}")]);
+        }
+        sorted.flags = carried.into_values().flatten().collect();
+        Ok(sorted)
     }
-    for (name, value) in DEFAULTS {
-        carried
-            .entry(name)
-            .or_insert_with(|| vec![format!("--{name}={value}")]);
+
+    /// Records a flag that `trireme server` doesn't have. Its value is never reported, because it may be a secret.
+    fn leave_out(&mut self, component: &Component, name: &str, value: &str) {
+        let group = catalogue::find(name).filter(|_| component.name == API_SERVER);
+        let reason = match group.map(|group| (group.support, group.reason)) {
+            Some((Support::Only(only), _)) if only == value => return,
+            Some((Support::NoEffect, reason)) => {
+                return self
+                    .without_effect
+                    .entry(reason)
+                    .or_default()
+                    .push(format!("--{name}"));
+            }
+            Some((_, reason)) => reason,
+            None => "Trireme has no such setting",
+        };
+        self.losses
+            .push(format!("--{name} of {}: {reason}", component.name));
     }
-    Ok((carried.into_values().flatten().collect(), losses))
 }
 
 fn listen(api: &Component) -> anyhow::Result<SocketAddr> {

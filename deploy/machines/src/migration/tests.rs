@@ -87,6 +87,8 @@ fn flags_are_carried_over_or_reported() {
         "--audit-log-path=/var/log/audit.log",
         "--token-auth-file=hunter2",
         "--allow-privileged=false",
+        "--unheard-of",
+        "--audit-log-maxage=30",
     ]);
     let policy = sample.path().join("kubernetes/enc/policy.yaml");
     let rules = "{apiVersion: audit.k8s.io/v1, kind: Policy, rules: [{level: Metadata}]}";
@@ -105,9 +107,14 @@ fn flags_are_carried_over_or_reported() {
     assert_eq!(settings["audit-policy-file"], json!(policy));
     assert_eq!(
         translated.losses,
-        ["token-auth-file", "allow-privileged"]
-            .map(|flag| format!("--{flag} of kube-apiserver: Trireme has no such setting"))
+        [
+            "--token-auth-file of kube-apiserver: this isn't implemented",
+            "--allow-privileged of kube-apiserver: this is always on",
+            "--unheard-of of kube-apiserver: Trireme has no such setting",
+        ]
     );
+    let mut unneeded = translated.without_effect.values().flatten();
+    assert!(unneeded.any(|flag| flag == "--audit-log-maxage"));
 }
 
 #[test]
