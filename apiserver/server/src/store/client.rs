@@ -50,7 +50,6 @@ pub(crate) struct Page {
 /// A client of the store that fails over between its members.
 pub(crate) struct StoreClient {
     pub(super) endpoints: Endpoints,
-    pub(super) codec: Codec,
     progress: OnceCell<bool>,
     /// The known compaction revision. The history before it is gone.
     compacted: AtomicI64,
@@ -62,8 +61,7 @@ impl StoreClient {
     pub(crate) fn new(config: &StoreConfig, more_keys: &[[u8; 32]], env: &Env) -> Self {
         let keys: Vec<[u8; 32]> = config.encryption_key.iter().chain(more_keys).copied().collect();
         Self {
-            endpoints: Endpoints::new(config, env),
-            codec: Codec::new(&keys, env.random.clone()),
+            endpoints: Endpoints::new(config, Codec::new(&keys, env.random.clone()), env),
             progress: OnceCell::new(),
             compacted: AtomicI64::new(0),
             injected_bug: env.injected_bug,
@@ -72,7 +70,7 @@ impl StoreClient {
 
     /// Encrypts values as an `EncryptionConfiguration` says.
     pub(crate) fn with_providers(mut self, providers: EncryptionProviders) -> Self {
-        self.codec = self.codec.with_providers(providers);
+        self.endpoints.codec = self.endpoints.codec.with_providers(providers);
         self
     }
 
@@ -133,7 +131,11 @@ impl StoreClient {
             })
             .await?;
         let revision = revision_of(response.header.as_ref());
-        let stored = response.kvs.into_iter().next().map(|kv| self.codec.read(kv));
+        let stored = response
+            .kvs
+            .into_iter()
+            .next()
+            .map(|kv| self.endpoints.codec.read(kv));
         Ok((stored, revision))
     }
 
@@ -164,7 +166,11 @@ impl StoreClient {
                 ..Default::default()
             })
             .await?;
-        let items = response.kvs.into_iter().map(|kv| self.codec.read(kv)).collect();
+        let items = response
+            .kvs
+            .into_iter()
+            .map(|kv| self.endpoints.codec.read(kv))
+            .collect();
         Ok(Page {
             items,
             revision: revision_of(response.header.as_ref()),

@@ -11,8 +11,8 @@ mod identification;
 
 pub(super) use calls::RetryPolicy;
 
-use super::Connectivity;
 use super::identity::Undecided;
+use super::{Codec, Connectivity};
 use crate::config::StoreConfig;
 use bytes::Bytes;
 use futures::StreamExt as _;
@@ -114,6 +114,8 @@ pub(crate) struct Endpoints {
     identifications: AtomicU64,
     /// The pinned cluster ID, if one was configured.
     pub(super) expected: Option<u64>,
+    /// Encrypts and decrypts values. It is needed to tell our data from that of another kind of API server.
+    pub(super) codec: Codec,
     /// How many consecutive attempts to identify the store have failed with an endpoint timing out.
     late_probes: AtomicU32,
     /// The highest revision in any response of the store in use.
@@ -146,7 +148,7 @@ enum Found {
 
 impl Endpoints {
     /// Creates lazy channels to the configured endpoints, of which there must be at least one.
-    pub(super) fn new(config: &StoreConfig, env: &Env) -> Self {
+    pub(super) fn new(config: &StoreConfig, codec: Codec, env: &Env) -> Self {
         let members: Members = config
             .endpoints
             .iter()
@@ -164,6 +166,7 @@ impl Endpoints {
             identifying: Mutex::new(None),
             identifications: AtomicU64::new(0),
             expected: None,
+            codec,
             late_probes: AtomicU32::new(0),
             newest_revision: AtomicI64::new(0),
             connectivity: Connectivity::new(),

@@ -4,7 +4,7 @@
 //! corrupt values, which must not stop the cluster. Such a store is rejected only if its first few Namespace objects
 //! are all unreadable.
 
-use super::{Defect, StoreError, cipher, client, codec, layout};
+use super::{Codec, Defect, StoreError, client, codec, layout};
 use bytes::Bytes;
 use proto::etcdserverpb::{RangeRequest, RangeResponse};
 use proto::mvccpb::KeyValue;
@@ -17,11 +17,11 @@ const PAGE_TIMEOUT: Duration = Duration::from_secs(5);
 const NAMESPACES: i64 = 4;
 
 /// Checks all objects of a store that has no identity record.
-pub(super) async fn check_all(channel: &Channel) -> Result<(), StoreError> {
+pub(super) async fn check_all(channel: &Channel, codec: &Codec) -> Result<(), StoreError> {
     let mut start = Bytes::from_static(b"/registry/");
     loop {
         let page = read(channel, start, "/registry0", PAGE).await?;
-        page.kvs.iter().try_for_each(check)?;
+        page.kvs.iter().try_for_each(|kv| check(kv, codec))?;
         match page.kvs.last() {
             Some(last) if page.more => start = [&last.key[..], b"\0"].concat().into(),
             _ => return Ok(()),
@@ -31,7 +31,7 @@ pub(super) async fn check_all(channel: &Channel) -> Result<(), StoreError> {
 
 /// Checks the first few Namespace objects of a store that has an identity record. The record alone proves nothing,
 /// because earlier releases also wrote it into stores with another API server's data.
-pub(super) async fn check_namespaces(channel: &Channel) -> Result<(), StoreError> {
+pub(super) async fn check_namespaces(channel: &Channel, codec: &Codec) -> Result<(), StoreError> {
     let page = read(
         channel,
         "/registry/namespaces/".into(),
@@ -39,22 +39,21 @@ pub(super) async fn check_namespaces(channel: &Channel) -> Result<(), StoreError
         NAMESPACES,
     )
     .await?;
-    // An `EncryptionConfiguration` may cover namespaces. Whether its keys fit shows when they are listed.
-    let plain = page
-        .kvs
-        .iter()
-        .filter(|kv| !kv.value.starts_with(cipher::ENCRYPTED));
-    plain.map(check).reduce(Result::or).unwrap_or(Ok(()))
+    let checked = page.kvs.iter().map(|kv| check(kv, codec));
+    checked.reduce(Result::or).unwrap_or(Ok(()))
 }
 
-fn check(kv: &KeyValue) -> Result<(), StoreError> {
-    let is_ours = kv.value.starts_with(b"{")
-        || kv.value.starts_with(codec::PREFIX)
+fn check(kv: &KeyValue, codec: &Codec) -> Result<(), StoreError> {
+    let value = codec
+        .open(&kv.key, &kv.value)
+        .unwrap_or_else(|_| kv.value.clone());
+    let is_ours = value.starts_with(b"{")
+        || value.starts_with(codec::PREFIX)
         || layout::resource_of(&String::from_utf8_lossy(&kv.key)).is_none();
     if is_ours {
         Ok(())
     } else {
-        Err(StoreError::ForeignData(Defect::classify(&kv.value).at(&kv.key)))
+        Err(StoreError::ForeignData(Defect::classify(&value).at(&kv.key)))
     }
 }
 

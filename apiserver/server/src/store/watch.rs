@@ -148,7 +148,7 @@ impl StoreWatch {
                 }
             } else {
                 StoreEvent::Put {
-                    stored: store.codec.read(kv),
+                    stored: store.endpoints.codec.read(kv),
                 }
             });
         }

@@ -71,7 +71,7 @@ impl StoreClient {
         guard: impl Into<Guard<'a>>,
         lease: i64,
     ) -> Result<Put, StoreError> {
-        let (guard, sealed) = (guard.into(), self.codec.seal(key, value));
+        let (guard, sealed) = (guard.into(), self.endpoints.codec.seal(key, value));
         let mut request = guarded(key, guard.revision, put_of(key, sealed, lease));
         if self.injected_bug.is(Bug::UnguardedWrite) {
             request.compare.clear();
@@ -150,7 +150,9 @@ impl StoreClient {
     ) -> Result<Put, StoreError> {
         let (found, in_doubt) = match result {
             TxnResult::Done(revision) => return Ok(Put::Done { revision }),
-            TxnResult::Failed { found, in_doubt } => (found.map(|kv| self.codec.read(kv)), in_doubt),
+            TxnResult::Failed { found, in_doubt } => {
+                (found.map(|kv| self.endpoints.codec.read(kv)), in_doubt)
+            }
         };
         if in_doubt && self.injected_bug.is(Bug::UnknownWriteRepeated) {
             let same = found.as_ref().filter(|found| Some(&found.value[..]) == value);

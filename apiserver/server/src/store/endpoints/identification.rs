@@ -70,8 +70,8 @@ impl Endpoints {
         let endpoint = &members[ours.endpoint];
         if known.is_none() && ours.used {
             match record {
-                Some(_) => foreign::check_namespaces(&endpoint.channel).await?,
-                None => foreign::check_all(&endpoint.channel).await?,
+                Some(_) => foreign::check_namespaces(&endpoint.channel, &self.codec).await?,
+                None => foreign::check_all(&endpoint.channel, &self.codec).await?,
             }
         }
         let record = write_record(endpoint, ours, record.as_ref()).await?;
