@@ -286,3 +286,36 @@ async fn a_node_with_a_self_signed_certificate_is_refused_unless_the_client_acce
         .await;
     assert_eq!(log, (200, "/containerLogs/default/p/c".to_owned()));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn websockets_are_translated_only_for_nodes_that_lack_them() {
+    let cluster = Cluster::start().await;
+    with_running_pod(&cluster).await;
+    let client = cluster.client();
+    for (features, is_translated) in [(json!([]), true), (json!(["ExtendWebSocketsToKubelet"]), false)] {
+        let (path, merge) = ("/api/v1/nodes/n1/status", "application/merge-patch+json");
+        let status = json!({"status": {"declaredFeatures": features}});
+        assert_eq!(client.typed(Method::PATCH, path, merge, &status).await.0, 200);
+        for (subresource, protocol) in [
+            ("exec?command=ls&stdout=true", "v5.channel.k8s.io"),
+            ("portforward", "SPDY/3.1+portforward.k8s.io"),
+        ] {
+            let headers = [
+                ("connection", "Upgrade"),
+                ("upgrade", "websocket"),
+                ("sec-websocket-key", "a2V5"),
+                ("sec-websocket-protocol", protocol),
+            ];
+            let path = format!("{PODS}/p/{subresource}");
+            let response = client.open(Method::GET, &path, &headers, Bytes::new()).await;
+            assert_eq!(response.status(), StatusCode::SWITCHING_PROTOCOLS);
+            // The test's agent never confirms a subprotocol.
+            let confirmed = response.headers().get("sec-websocket-protocol");
+            assert_eq!(
+                confirmed.is_some_and(|name| name == protocol),
+                is_translated,
+                "{path}"
+            );
+        }
+    }
+}
