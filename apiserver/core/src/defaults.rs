@@ -5,6 +5,7 @@
 mod batch;
 mod devices;
 mod extension;
+mod flow_control;
 mod networking;
 mod pod;
 mod service;
@@ -14,21 +15,23 @@ mod workload;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use kubeview::core_v1::{
-    LimitRange, LimitRangeItem, Namespace, Node, NodeStatus, PersistentVolumeClaim, PodTemplate,
-    ResourceQuota, ResourceQuotaSpec, ResourceQuotaStatus, Secret,
+    LimitRange, LimitRangeItem, Namespace, NamespaceStatus, Node, NodeSpec, NodeStatus, ResourceQuota,
+    ResourceQuotaSpec, ResourceQuotaStatus, Secret,
 };
 use kubeview::meta_v1::ObjectMeta;
 use kubeview::rbac_v1::{RoleBinding, RoleRef, Subject};
-use kubeview::resource_v1::{ResourceClaim, ResourceClaimTemplate};
+use kubeview::resource_v1::ResourceClaimTemplate;
 use kubeview::scheduling_v1::PriorityClass;
 use kubeview::{Edit, Field, Map, Object, View};
 use quantity::Quantity;
 use serde_json::Value;
 
+use crate::area::Area;
 use crate::{GroupVersionKind, zero_values};
 
 pub(crate) use devices::set_taint_times;
 pub(crate) use service::is_externally_accessible;
+pub(crate) use storage::copy_data_source;
 
 /// Adds missing non-pointer structs to a stored built-in object, then applies defaults. Earlier releases stored objects
 /// without these structs. Returns whether the object changed.
@@ -49,47 +52,45 @@ pub fn complete(object: &mut Value) -> bool {
 
 /// Fills in the defaults of a built-in resource, and the structs that always exist.
 pub fn apply(group: &str, plural: &str, object: &mut Value) {
+    match Area::of(group, plural) {
+        Area::Workloads => workload::apply(group, plural, object),
+        Area::Extensions => extension::apply(group, plural, object),
+        Area::Infrastructure => infrastructure(group, plural, object),
+    }
+    zero_values::add_structs(object);
+}
+
+fn infrastructure(group: &str, plural: &str, object: &mut Value) {
     match (group, plural) {
-        ("", "pods") => pod::pod(object),
-        ("", "podtemplates") => pod::template(PodTemplate::edit(object).template()),
-        ("", "replicationcontrollers") => workload::replication_controller(object),
         ("", "services") => service::service(object),
         ("", "endpoints") => service::endpoints(object),
         ("", "secrets") => secret(object),
         ("", "namespaces") => namespace(object),
         ("", "nodes") => node(object),
         ("", "persistentvolumes") => storage::volume(object),
-        ("", "persistentvolumeclaims") => storage::claim(&mut PersistentVolumeClaim::edit(object)),
+        ("", "persistentvolumeclaims") => storage::claim_object(object),
         ("", "limitranges") => limit_range(object),
         ("", "resourcequotas") => resource_quota(object),
-        ("apps", "deployments") => workload::deployment(object),
-        ("apps", "replicasets") => workload::replica_set(object),
-        ("apps", "statefulsets") => workload::stateful_set(object),
-        ("apps", "daemonsets") => workload::daemon_set(object),
-        ("batch", "jobs") => batch::job(object),
-        ("batch", "cronjobs") => batch::cron_job(object),
-        ("autoscaling", "horizontalpodautoscalers") => workload::autoscaler(object),
         ("discovery.k8s.io", "endpointslices") => service::endpoint_slice(object),
         ("networking.k8s.io", "networkpolicies") => networking::network_policy(object),
         ("networking.k8s.io", "ingressclasses") => networking::ingress_class(object),
         ("rbac.authorization.k8s.io", "rolebindings" | "clusterrolebindings") => role_binding(object),
         ("scheduling.k8s.io", "priorityclasses") => {
-            PriorityClass::edit(object).set_if_zero(PriorityClass::PREEMPTION_POLICY, "PreemptLowerPriority");
+            PriorityClass::edit(object).set_default(PriorityClass::PREEMPTION_POLICY, "PreemptLowerPriority");
         }
-        ("resource.k8s.io", "resourceclaims") => devices::claim_spec(ResourceClaim::edit(object).spec()),
+        ("resource.k8s.io", "resourceclaims") => devices::claim(object),
         ("resource.k8s.io", "resourceclaimtemplates") => {
             devices::claim_spec(ResourceClaimTemplate::edit(object).spec().spec());
         }
         ("storage.k8s.io", "storageclasses") => storage::class(object),
+        ("storage.k8s.io", "volumeattachments") => storage::attachment(object),
         ("storage.k8s.io", "csidrivers") => storage::csi_driver(object),
-        ("admissionregistration.k8s.io", _) => extension::admission(plural, object),
-        ("apiextensions.k8s.io", "customresourcedefinitions") => extension::crd(object),
-        ("apiregistration.k8s.io", "apiservices") => extension::api_service(object),
-        ("flowcontrol.apiserver.k8s.io", "flowschemas") => extension::flow_schema(object),
-        ("flowcontrol.apiserver.k8s.io", "prioritylevelconfigurations") => extension::priority_level(object),
+        ("flowcontrol.apiserver.k8s.io", "flowschemas") => flow_control::flow_schema(object),
+        ("flowcontrol.apiserver.k8s.io", "prioritylevelconfigurations") => {
+            flow_control::priority_level(object)
+        }
         _ => {}
     }
-    zero_values::add_structs(object);
 }
 
 /// Rewrites the quantities in `fields` in their canonical form (`0.5` → `500m`). A field holds one quantity or a map of
@@ -146,6 +147,7 @@ fn secret(object: &mut Value) {
 
 fn namespace(object: &mut Value) {
     let mut namespace = Namespace::edit(object);
+    namespace.status().set_if_zero(NamespaceStatus::PHASE, "Active");
     let mut metadata = namespace.metadata();
     let name = metadata.view().name().to_owned();
     if !name.is_empty() {
@@ -157,10 +159,28 @@ fn namespace(object: &mut Value) {
 
 fn node(object: &mut Value) {
     let mut node = Node::edit(object);
+    pod_cidrs(node.spec());
     let mut status = node.status();
     canonicalize(&mut status, &[NodeStatus::CAPACITY, NodeStatus::ALLOCATABLE]);
     if !status.view().has(NodeStatus::ALLOCATABLE) {
         add_missing(&mut status, NodeStatus::ALLOCATABLE, NodeStatus::CAPACITY);
+    }
+}
+
+/// Makes `podCIDR` the first of `podCIDRs`. If they disagree, `podCIDR` wins, because old clients only know that field
+/// (`Convert_v1_NodeSpec_To_core_NodeSpec`).
+fn pod_cidrs(mut spec: Edit<'_, NodeSpec<'static>>) {
+    match (spec.view().pod_cidr(), spec.view().pod_cidrs().first()) {
+        ("", None) => {}
+        ("", Some(first)) => {
+            let first = first.to_owned();
+            spec.set(NodeSpec::POD_CIDR, first);
+        }
+        (single, first) if first != Some(single) => {
+            let single = single.to_owned();
+            spec.set(NodeSpec::POD_CIDRS, [single]);
+        }
+        _ => {}
     }
 }
 

@@ -6,15 +6,15 @@ use crate::authenticators::{
 };
 use crate::authz::{AuthorizerConfig, Authorizers};
 use crate::background::Background;
-use crate::config::ApiServerConfig;
+use crate::config::{AdmissionSettings, ApiServerConfig, TokenSettings};
 use crate::handler_chain::HandlerChain;
 use crate::health::Health;
 use crate::http::serve;
 use crate::metrics::MoreMetrics;
 use crate::state::State;
-use crate::store::{StoreClient, run_compaction, sync_members};
+use crate::store::{EncryptionProviders, StoreClient, run_compaction, sync_members};
 use anyhow::Context as _;
-use apiserver_core::admission::DefaultTolerations;
+use apiserver_core::admission::{DefaultTolerations, Plugins};
 use futures::future::BoxFuture;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -30,12 +30,13 @@ pub struct ApiServer {
     env: Env,
     tls: Option<ServerTls>,
     tokens: TokenKeys,
-    tolerations: DefaultTolerations,
+    admission: AdmissionSettings,
     more_metrics: Option<MoreMetrics>,
     audit: Option<Arc<AuditLog>>,
     syncs_members: bool,
     store_cluster: Option<u64>,
     more_encryption_keys: Vec<[u8; 32]>,
+    encryption_providers: EncryptionProviders,
     authenticators: Authenticators,
     authorizers: Authorizers,
 }
@@ -55,8 +56,9 @@ impl ApiServer {
             "no store endpoint is configured"
         );
         let serving = config.serving.as_ref();
+        let client_ca = Some(config.client_ca_pem.as_str()).filter(|pem| !pem.is_empty());
         let tls = serving
-            .map(|identity| ServerTls::new(identity, Some(&config.client_ca_pem), false))
+            .map(|identity| ServerTls::new(identity, client_ca, false))
             .transpose()
             .context("failed to load the serving certificate or client CA")?;
         let tokens = TokenKeys::new(&config.service_account)
@@ -66,12 +68,13 @@ impl ApiServer {
             env,
             tls,
             tokens,
-            tolerations: DefaultTolerations::default(),
+            admission: AdmissionSettings::default(),
             more_metrics: None,
             audit: None,
             syncs_members: false,
             store_cluster: None,
             more_encryption_keys: Vec::new(),
+            encryption_providers: EncryptionProviders::default(),
             authenticators: Authenticators::default(),
             authorizers: Authorizers::default(),
         })
@@ -80,15 +83,30 @@ impl ApiServer {
     /// Sets the default tolerations that pods get for not-ready and unreachable nodes. All replicas of a cluster should
     /// use the same.
     #[must_use]
-    pub fn with_tolerations(self, tolerations: DefaultTolerations) -> Self {
-        Self { tolerations, ..self }
+    pub fn with_tolerations(mut self, tolerations: DefaultTolerations) -> Self {
+        self.admission.tolerations = tolerations;
+        self
+    }
+
+    /// Chooses the admission plugins. All replicas of a cluster should use the same.
+    #[must_use]
+    pub fn with_plugins(mut self, plugins: Plugins) -> Self {
+        self.admission.plugins = plugins;
+        self
+    }
+
+    /// Sets further issuers of service account tokens, and the audiences of the API.
+    #[must_use]
+    pub fn with_token_settings(mut self, settings: TokenSettings) -> Self {
+        self.tokens.configure(settings);
+        self
     }
 
     /// Adds public keys in PEM that verify service account tokens. During a key rotation, replicas sign with different
     /// keys.
     ///
     /// # Errors
-    /// When a key isn't a P-256 key.
+    /// When a key isn't an RSA, P-256 or P-384 key.
     pub fn with_account_keys(mut self, public_keys_pem: &str) -> anyhow::Result<Self> {
         self.tokens
             .trust(public_keys_pem)
@@ -137,6 +155,15 @@ impl ApiServer {
     pub fn with_encryption_keys(self, more: &[[u8; 32]]) -> Self {
         Self {
             more_encryption_keys: more.to_vec(),
+            ..self
+        }
+    }
+
+    /// Encrypts stored objects as an `EncryptionConfiguration` says.
+    #[must_use]
+    pub fn with_encryption_providers(self, encryption_providers: EncryptionProviders) -> Self {
+        Self {
+            encryption_providers,
             ..self
         }
     }
@@ -259,13 +286,14 @@ impl BoundApiServer {
         // Watches and background work end when the listeners stop accepting.
         let work = CancellationToken::new();
         let store = StoreClient::new(&server.config.store, &server.more_encryption_keys, &server.env)
+            .with_providers(server.encryption_providers)
             .expecting(server.store_cluster);
         let state = Arc::new(State::new(
             server.config,
             server.env,
             Arc::new(store),
             server.tokens,
-            server.tolerations,
+            server.admission,
             (server.authenticators, server.authorizers),
             work.clone(),
         ));
@@ -314,6 +342,9 @@ impl BoundApiServer {
         }
         crate::access::start_indexers(&state, &background);
         background.run("CRD loop", &state, crate::custom::run);
+        background.run("FlowSchema condition loop", &state, |state| async move {
+            crate::dangling_schemas::run(&state).await;
+        });
         background.run("policy type checker", &state, crate::type_checking::check_types);
         background.run("aggregation loop", &state, crate::aggregation::run);
         background.run("token Secret loop", &state, |state| async move {

@@ -55,6 +55,12 @@ pub fn addresses(pod: &Pod) -> Vec<&str> {
     Vec::from_iter(status.pod_ip.as_deref().filter(|ip| !ip.is_empty()))
 }
 
+/// The form of an address that an EndpointSlice requires, such as `fd00::1` for `FD00:0::1`.
+pub fn canonical(address: &str) -> String {
+    let parsed = address.parse::<std::net::IpAddr>();
+    parsed.map_or_else(|_| address.to_owned(), |address| address.to_string())
+}
+
 pub fn is_ipv6(address: &str) -> bool {
     address.contains(':')
 }
@@ -99,8 +105,10 @@ fn named_ports(pod: &Pod) -> BTreeMap<(&str, &str), i32> {
         .iter()
         .flatten()
         .filter(|container| container.restart_policy.as_deref() == Some("Always"));
-    for port in sidecars
-        .chain(&spec.containers)
+    for port in spec
+        .containers
+        .iter()
+        .chain(sidecars)
         .flat_map(|container| container.ports.iter().flatten())
     {
         if let Some(name) = port.name.as_deref() {

@@ -38,8 +38,11 @@ pub(super) async fn create(
     let mut edit = TokenRequest::edit(&mut request);
     edit.metadata().set(ObjectMeta::NAME, name.as_str());
     edit.metadata().set(ObjectMeta::NAMESPACE, namespace.as_str());
+    edit.spec()
+        .set_default(TokenRequestSpec::EXPIRATION_SECONDS, DEFAULT_SECONDS);
     // The NodeRestriction plugin ensures that a node gets tokens only for its own pods.
     let mut writer = Writer::from_call(call, &options);
+    crate::ownership::update(&mut request, None, accounts, &writer);
     admission::admit_posted(state, accounts, &mut writer, &mut request).await?;
     admission::validate(
         state,
@@ -78,7 +81,7 @@ pub(super) async fn create(
     }
     let mut audiences = crate::user::owned(spec.audiences());
     if audiences.is_empty() {
-        audiences.push(state.tokens.issuer().to_owned());
+        audiences.extend_from_slice(state.tokens.audiences());
     }
     let mut private = PrivateClaims {
         namespace: namespace.clone(),
@@ -90,7 +93,9 @@ pub(super) async fn create(
     };
     bind(state, &request, &namespace, &name, &mut private).await?;
     let now = state.now().as_second();
-    let for_us = audiences.iter().any(|audience| audience == state.tokens.issuer());
+    let for_us = audiences
+        .iter()
+        .all(|audience| state.tokens.audiences().contains(audience));
     let lives = if seconds == WARN_ONLY_SECONDS && private.pod.is_some() && for_us {
         private.warnafter = Some(now + seconds);
         EXTENDED_SECONDS
