@@ -6,6 +6,7 @@ mod webhook;
 pub(crate) use service::{connect_to_service, pod_backend};
 pub(crate) use webhook::call_webhook;
 
+use crate::config::KubeletConfig;
 use crate::state::State;
 use apiserver_core::ApiError;
 use kubeview::View;
@@ -104,7 +105,7 @@ impl Backend {
     pub(crate) async fn connect(&self, state: &State) -> Result<BoxedIo, ApiError> {
         let connecting = async {
             let stream = state.env.net.connect(&self.address).await?;
-            match self.tls(state)? {
+            match self.tls(state.config.kubelet.as_ref())? {
                 Some(tls) => tls.connect(&self.address, stream).await,
                 None => Ok(stream),
             }
@@ -126,14 +127,14 @@ impl Backend {
         })
     }
 
-    fn tls(&self, state: &State) -> std::io::Result<Option<ClientTls>> {
-        let tls = match (self.protocol, &state.config.kubelet) {
+    fn tls(&self, agent: Option<&KubeletConfig>) -> std::io::Result<Option<ClientTls>> {
+        let tls = match (self.protocol, agent) {
             (Protocol::Plain, _) => return Ok(None),
             (Protocol::Tls, _) => ClientTls::without_verification(None, &[]),
-            (Protocol::Agent, Some(agent)) => {
+            (Protocol::Agent, Some(agent)) if !agent.insecure_tls => {
                 ClientTls::with_alpn(&agent.ca_pem, Some(&agent.identity()?), AGENT_ALPN)
             }
-            (Protocol::UnverifiedAgent, Some(agent)) => {
+            (Protocol::Agent | Protocol::UnverifiedAgent, Some(agent)) => {
                 ClientTls::without_verification(Some(&agent.identity()?), AGENT_ALPN)
             }
             (Protocol::Agent | Protocol::UnverifiedAgent, None) => {
@@ -165,7 +166,50 @@ fn join(host: &str, port: i64) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::Backend;
+    use super::{Backend, KubeletConfig, Protocol};
+    use support::tls::{CertificateAuthority, CertificateRequest, ServerTls, Usage};
+
+    #[tokio::test]
+    async fn a_self_signed_node_is_accepted_only_if_the_server_or_the_request_says_so() {
+        let now = jiff::Timestamp::now();
+        let [cluster, own] =
+            ["cluster", "node"].map(|name| CertificateAuthority::generate(name, now).expect("a CA"));
+        let request = |usage| CertificateRequest {
+            common_name: "test".to_owned(),
+            organizations: Vec::new(),
+            subject_alt_names: vec!["127.0.0.1".to_owned()],
+            usage,
+            validity: std::time::Duration::from_secs(3600),
+        };
+        let serving = own.issue(&request(Usage::Server), now).expect("a certificate");
+        let node = ServerTls::new(&serving, Some(cluster.cert_pem()), false).expect("TLS");
+        // The result is `None` if the handshake fails, and otherwise whether the node has got our certificate.
+        for (protocol, insecure_tls, expected) in [
+            (Protocol::Agent, false, None),
+            (Protocol::Agent, true, Some(true)),
+            (Protocol::UnverifiedAgent, false, Some(true)),
+            (Protocol::Tls, false, Some(false)),
+        ] {
+            let config = KubeletConfig {
+                client: cluster
+                    .issue(&request(Usage::Client), now)
+                    .expect("a certificate"),
+                client_files: None,
+                ca_pem: cluster.cert_pem().to_owned(),
+                insecure_tls,
+            };
+            let address = "127.0.0.1:10250".to_owned();
+            let backend = Backend { address, protocol };
+            let tls = backend.tls(Some(&config)).expect("valid").expect("TLS");
+            let (near, far) = tokio::io::duplex(64 << 10);
+            let (_connected, accepted) = tokio::join!(
+                tls.connect(&backend.address, Box::new(near)),
+                node.accept(Box::new(far))
+            );
+            let result = accepted.ok().map(|(_, client)| client.is_some());
+            assert_eq!(result, expected, "{protocol:?} {insecure_tls}");
+        }
+    }
 
     #[test]
     fn a_pod_that_claims_our_own_address_is_not_connected_to() {
