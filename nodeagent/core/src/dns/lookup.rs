@@ -60,7 +60,10 @@ impl DnsZone {
                 let addresses = self.server.iter().flat_map(|server| &server.addresses);
                 hosts(labels, addresses.copied().map(without_ports).collect())
             }
-            [address, _, "pod"] => hosts(labels, Vec::from_iter(undashed(address).map(without_ports))),
+            // CoreDNS ignores one or two labels before a pod's name.
+            [rest @ .., address, _, "pod"] if rest.len() <= 2 => {
+                hosts(labels, Vec::from_iter(undashed(address).map(without_ports)))
+            }
             [rest @ .., service, namespace, "svc"] => match self.service(namespace, service) {
                 Some(ServiceRecords {
                     external_name: Some(target),

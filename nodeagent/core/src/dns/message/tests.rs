@@ -207,6 +207,7 @@ out.~ SRV -
 out.~ MX -
 x.out.~ A NXDomain
 other.pod.cluster.local. A -
+x.10-244-9-9.default.pod.cluster.local. A 10.244.9.9
 cluster.local. SOA ns.dns.cluster.local. hostmaster.cluster.local. 1 7200 1800 86400 5
 cluster.local. NS kube-dns.kube-system.svc.cluster.local.
 cluster.local. AXFR Refused
