@@ -335,9 +335,7 @@ impl<'a> Run<'a> {
                     let Some(value) = self.element(&entry.value, entry.optional)? else {
                         continue;
                     };
-                    if made.insert(key, value).is_some() {
-                        return Err(EvalError::new("Failed with repeated key"));
-                    }
+                    made.insert(key, value);
                 }
                 self.charge(if constant { 0 } else { cost::MAP })?;
                 Ok(Value::map(made))

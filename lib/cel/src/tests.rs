@@ -231,11 +231,12 @@ fn numbers_times_and_quantities_behave_as_upstream() {
     holds(&[
         "string(1234567.891) == '1.234567891e+06' && string(123456.0) == '123456'",
         "'%.2f %s'.format([1234567.891, [0.5]]) == '1,234,567.89 [0.500000]'",
-        "'%e'.format([1e-7]) == '1.000000\u{202f}×\u{202f}10⁻⁰⁷'",
+        "'%e'.format([1e-7]) == '1.000000×10⁻⁰⁷'",
         "string(timestamp('2021-06-01T01:02:03.450+02:00') + duration('1h')) == '2021-06-01T02:02:03.45+02:00'",
         "timestamp('2021-06-01T01:00:00+02:00') == timestamp('2021-05-31T23:00:00Z')",
         "string(timestamp('9999-12-31T23:59:59Z')) == '9999-12-31T23:59:59Z'",
         "timestamp('9999-12-31T23:59:59Z').getFullYear('Europe/Athens') == 10000",
+        "{'a': 0, 'a': 1} == {'a': 1}",
         "sign(quantity('-2k')) == -1 && quantity('2Gi').isInteger() && quantity('1.5k').asInteger() == 1500",
         "!quantity('1.5Gi').isInteger() && !quantity('1000m').isInteger()",
         "quantity('-2k').sub(quantity('100Ei')).asApproximateFloat() < -9.2e18",

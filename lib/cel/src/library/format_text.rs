@@ -159,7 +159,7 @@ fn in_english(verb: char, precision: usize, number: f64) -> String {
     let plain = format!("{size:.DIGITS$e}");
     let (mantissa, exponent) = plain.split_once('e').unwrap_or((&plain, "0"));
     let sign = if exponent.starts_with('-') { "⁻" } else { "" };
-    text += &format!("{mantissa}\u{202f}×\u{202f}10{sign}");
+    text += &format!("{mantissa}×10{sign}");
     let digits = format!("{:0>2}", exponent.trim_start_matches('-'));
     text.extend(
         digits
