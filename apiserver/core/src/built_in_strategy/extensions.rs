@@ -1,8 +1,10 @@
 //! The strategy hooks of CRDs, APIServices, webhook configurations and admission policies.
 
+use kubeview::View;
+use kubeview::apiextensions_v1::CustomResourceDefinition;
 use serde_json::Value;
 
-use super::hooks::{ALL_METADATA, Hooks, MetadataFields, Resource};
+use super::hooks::{ALL_METADATA, Hooks, MetadataFields, Resource, keep_all_but_status};
 use crate::custom::conditions::remember_storage_version;
 use crate::names;
 
@@ -32,8 +34,26 @@ impl Hooks for Extensions {
         }
     }
 
-    fn kept_metadata(&self, _resource: Resource<'_>, subresource: &str) -> MetadataFields {
-        if subresource == "status" {
+    fn prepare_subresource(
+        &self,
+        (_, plural): Resource<'_>,
+        _subresource: &str,
+        new: &mut Value,
+        old: &Value,
+    ) {
+        keep_all_but_status(new, old);
+        if plural == CRDS
+            && CustomResourceDefinition::new(new)
+                .status()
+                .stored_versions()
+                .is_empty()
+        {
+            remember_storage_version(new);
+        }
+    }
+
+    fn kept_metadata(&self, (_, plural): Resource<'_>, subresource: &str) -> MetadataFields {
+        if subresource == "status" && plural != CRDS {
             ALL_METADATA
         } else {
             &[]
@@ -44,6 +64,22 @@ impl Hooks for Extensions {
         match plural {
             "apiservices" => names::path_segment(name, prefix),
             _ => names::dns1123_subdomain(name, prefix),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn a_status_without_stored_versions_gets_the_storage_version() {
+        let old = json!({"metadata": {}, "spec": {"versions": [{"name": "v2", "storage": true}]}});
+        for (sent, stored) in [(json!({}), "v2"), (json!({"storedVersions": ["v1"]}), "v1")] {
+            let mut new = json!({"metadata": {}, "status": sent});
+            Extensions.prepare_subresource(("apiextensions.k8s.io", CRDS), "status", &mut new, &old);
+            assert_eq!(new["status"]["storedVersions"], json!([stored]));
         }
     }
 }

@@ -1,7 +1,7 @@
 //! The JSONPath of printer columns and selectable fields: `.spec.ports[0].name`, `.metadata.labels['a\.b/c']`,
 //! `.status.conditions[?(@.type=="Ready")].status`.
 //!
-//! Follows `client-go/util/jsonpath` (1.36) for simple paths. Unions, slices and recursive descent aren't supported.
+//! Follows `client-go/util/jsonpath` (1.36) for simple paths. Unions, steps in slices and recursive descent aren't supported.
 
 use serde_json::Value;
 
@@ -14,6 +14,8 @@ enum Step {
     Field(String),
     /// A list index. Negative values count from the end.
     Index(i64),
+    /// The items from a start index up to an end index, either of which may be missing.
+    Slice(Option<i64>, Option<i64>),
     All,
     Filter(Filter),
 }
@@ -73,13 +75,17 @@ impl Step {
         match (self, value) {
             (Self::Field(name), value) => value.get(name).into_iter().collect(),
             (Self::Index(index), Value::Array(list)) => {
-                let length = i64::try_from(list.len()).unwrap_or(i64::MAX);
-                let at = if *index < 0 { length + index } else { *index };
-                usize::try_from(at)
-                    .ok()
-                    .and_then(|at| list.get(at))
-                    .into_iter()
-                    .collect()
+                Vec::from_iter(offset(*index, list).and_then(|at| list.get(at)))
+            }
+            (Self::Slice(start, end), Value::Array(list)) => {
+                let start = offset(start.unwrap_or(0), list);
+                let end = end.map_or(Some(list.len()), |end| offset(end, list));
+                Vec::from_iter(
+                    start
+                        .zip(end)
+                        .and_then(|(start, end)| list.get(start..end))
+                        .unwrap_or_default(),
+                )
             }
             (Self::All, Value::Array(list)) => list.iter().collect(),
             (Self::All, Value::Object(map)) => map.values().collect(),
@@ -88,6 +94,16 @@ impl Step {
             }
             _ => Vec::new(),
         }
+    }
+}
+
+/// Converts an index, which counts from the end if it is negative.
+fn offset(index: i64, list: &[Value]) -> Option<usize> {
+    let size = usize::try_from(index.unsigned_abs()).ok()?;
+    if index < 0 {
+        list.len().checked_sub(size)
+    } else {
+        Some(size)
     }
 }
 
@@ -161,6 +177,19 @@ fn bracket(inner: &str) -> Option<Step> {
     }
     if let Some(condition) = inner.strip_prefix("?(").and_then(|text| text.strip_suffix(')')) {
         return filter(condition).map(Step::Filter);
+    }
+    let bound = |text: &str| {
+        if text.is_empty() {
+            Some(None)
+        } else {
+            text.parse().ok().map(Some)
+        }
+    };
+    if let Some((start, end)) = inner
+        .split_once(':')
+        .and_then(|(start, end)| bound(start).zip(bound(end)))
+    {
+        return Some(Step::Slice(start, end));
     }
     match literal(inner)? {
         Value::String(name) => Some(Step::Field(name)),

@@ -285,6 +285,8 @@ fn json_paths_lead_where_kubectl_thinks() {
     let cases = [
         (".list[0].n", json!([1])),
         ("{.list[-1].n}", json!([2])),
+        (".list[-1:].n", json!([2])),
+        (".list[:1].n", json!([1])),
         (".list[*].n", json!([1, 2])),
         (".list[?(@.n>1)].n", json!([2])),
         (".metadata.labels.app\\.kubernetes\\.io/name", json!(["x"])),
@@ -351,4 +353,44 @@ fn adding_an_empty_object_raises_the_generation() {
     let mut new = json!({"metadata": {"generation": 1}, "spec": {"tls": {}}});
     toys().resources()[0].strategy.prepare_for_update(&mut new, &old);
     assert_eq!(new["metadata"]["generation"], 2);
+}
+
+#[test]
+fn an_update_is_warned_of_kept_violations_but_never_keeps_those_of_transition_rules() {
+    let with_rule = |rule: &str| {
+        let crd = toys_with(|crd| {
+            let spec = &mut crd["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"]["spec"];
+            spec["properties"]["tags"]["x-kubernetes-validations"] = json!([{"rule": rule, "message": "no"}]);
+        });
+        crd.resources().remove(0).strategy
+    };
+    let (old, new) = (
+        toy(json!({"size": 1, "tags": ["a"]})),
+        toy(json!({"size": 2, "tags": ["a"]})),
+    );
+    let violation = ["spec.tags: Invalid value: no"];
+    let plain = with_rule("size(self) > 1");
+    assert_eq!(plain.validate_update(&new, &old), []);
+    assert_eq!(plain.warnings(&new, Some(&old)), violation);
+    let transition = with_rule("self != oldSelf");
+    assert_eq!(texts(transition.validate_update(&new, &old)), violation);
+}
+
+#[test]
+fn an_embedded_resource_may_keep_invalid_metadata() {
+    let strategy = toy_resource().strategy;
+    let named = |name: &str| {
+        toy(json!({"size": 1, "template": {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name}}}))
+    };
+    assert_eq!(strategy.validate_update(&named("a/b"), &named("a/b")), []);
+    assert_eq!(strategy.validate_update(&named("a/b"), &named("a")).len(), 1);
+}
+
+#[test]
+fn an_object_without_additional_properties_has_no_fields() {
+    let node = schema::Node::compile(&json!({"type": "object", "additionalProperties": false}));
+    assert_eq!(
+        texts(validation::validate(&node, &json!({"a": 1}), None, "spec")),
+        ["spec: Invalid value: \"a\": a in body is a forbidden property"]
+    );
 }

@@ -101,7 +101,12 @@ fn crd(object: &mut Value) {
 /// Normalizes the schemas in `items` and `additionalProperties`, which the decoder takes as any JSON. One with a value
 /// of the wrong type stays as it is, and validation reports it.
 fn subschemas(schema: &mut Value) {
-    for (keyword, value) in schema.as_object_mut().into_iter().flatten() {
+    let Some(keywords) = schema.as_object_mut() else {
+        return;
+    };
+    // Upstream ignores an `items` that has no schema.
+    keywords.retain(|keyword, value| keyword != "items" || value.is_object() || value.get(0).is_some());
+    for (keyword, value) in keywords {
         match (keyword.as_str(), value) {
             ("items" | "additionalProperties", value) if value.is_object() => {
                 if let Ok(normal) = crate::custom::normal_schema(value) {

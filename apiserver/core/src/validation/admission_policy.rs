@@ -192,6 +192,9 @@ fn common(spec: ValidatingAdmissionPolicySpec<'_>, path: &FieldPath) -> (ErrorLi
             errors.push(FieldError::invalid(&path.child("name"), name, why));
         }
         errors.extend(expression(variable, Variable::EXPRESSION, &env, &[], &path));
+        if variable.expression().trim().is_empty() {
+            continue;
+        }
         let compiled = env.compile(variable.expression());
         env.computed(
             name,

@@ -38,6 +38,7 @@
     create {p.a: {type: array, items: {}}} => Required spec.validation.openAPIV3Schema.properties[a].items.type
     create {p.a: {type: array, items: [{type: string}]}} => Forbidden spec.validation.openAPIV3Schema.properties[a].items
     create {p.a: {type: array, items: {type: string, nullable: false, unknown: 1}}} show p.a => accepted [{"items":{"type":"string"},"type":"array"}]
+    create {p.a.items: []} => accepted
     create {p.a.$ref: b} => Forbidden spec.validation.openAPIV3Schema.properties[a].$ref
     create {p.a.$schema: b} => Invalid spec.validation.openAPIV3Schema
     create {p.a.pattern: '^[\w-.]{1,253}$'} => accepted
