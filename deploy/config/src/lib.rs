@@ -4,7 +4,9 @@
 pub mod api;
 pub mod config_file;
 pub mod configuration;
+pub mod encryption;
 pub mod flags;
+pub mod kube_apiserver;
 pub mod kubeconfig;
 pub mod machine;
 pub mod members;
