@@ -237,6 +237,7 @@ fn numbers_times_and_quantities_behave_as_upstream() {
         "string(timestamp('9999-12-31T23:59:59Z')) == '9999-12-31T23:59:59Z'",
         "timestamp('9999-12-31T23:59:59Z').getFullYear('Europe/Athens') == 10000",
         "{'a': 0, 'a': 1} == {'a': 1}",
+        "format.qualifiedName().validate('').value()[0] == 'name part must be non-empty'",
         "sign(quantity('-2k')) == -1 && quantity('2Gi').isInteger() && quantity('1.5k').asInteger() == 1500",
         "!quantity('1.5Gi').isInteger() && !quantity('1000m').isInteger()",
         "quantity('-2k').sub(quantity('100Ei')).asApproximateFloat() < -9.2e18",

@@ -123,7 +123,7 @@ fn whole(prefix: &str) -> String {
 
 fn qualified(text: &str) -> Vec<String> {
     let (prefix, part) = match text.split_once('/') {
-        None => return name(text, &NAME_PART),
+        None => return name_part(text),
         Some((_, part)) if part.contains('/') => {
             return vec!["a qualified name must contain at most one '/'".to_owned()];
         }
@@ -134,7 +134,13 @@ fn qualified(text: &str) -> Vec<String> {
         _ => name(prefix, &SUBDOMAIN),
     };
     let wrong = wrong.into_iter().map(|why| format!("prefix part {why}"));
-    wrong.chain(name(part, &NAME_PART)).collect()
+    wrong.chain(name_part(part)).collect()
+}
+
+fn name_part(text: &str) -> Vec<String> {
+    let mut wrong = unless(!text.is_empty(), "name part must be non-empty");
+    wrong.extend(name(text, &NAME_PART));
+    wrong
 }
 
 fn unless(right: bool, message: &str) -> Vec<String> {
