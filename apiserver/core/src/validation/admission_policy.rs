@@ -484,7 +484,7 @@ mod tests {
         );
         assert_eq!(errors(json!({"policyName": "p", "validationActions": []})), 1);
         assert_eq!(
-            errors(json!({"policyName": "p", "validationActions": ["Deny"], "paramRef": {}})),
+            errors(json!({"policyName": "p", "validationActions": ["Deny"], "paramRef": {"name": "a"}})),
             1
         );
     }
