@@ -2,9 +2,9 @@
 
 use super::{Context, Operation, Request};
 use crate::status::ApiError;
-use kubeview::View;
 use kubeview::core_v1::{Pod, PodSpec};
 use kubeview::scheduling_v1::PriorityClass;
+use kubeview::{Edit, View};
 use serde_json::Value;
 
 const GROUP: &str = "scheduling.k8s.io";
@@ -15,11 +15,15 @@ pub(super) fn mutate(
     pod: &mut Value,
     context: &mut Context<'_>,
 ) -> Result<(), ApiError> {
-    if !request.creates("", "pods") {
+    if !request.is("", "pods") {
         return Ok(());
     }
     let mut pod = Pod::edit(pod);
     let mut spec = pod.spec();
+    if let Some(old) = request.old {
+        keep_omitted(spec, Pod::new(old).spec());
+        return Ok(());
+    }
     let named = spec.view().priority_class_name().to_owned();
     let class = if named.is_empty() {
         default_class(context)
@@ -46,9 +50,9 @@ pub(super) fn mutate(
     spec.set(PodSpec::PRIORITY, value);
     let policy = class.preemption_policy().filter(|policy| !policy.is_empty());
     let policy = policy.unwrap_or("PreemptLowerPriority");
-    match spec.view().preemption_policy().unwrap_or_default() {
-        "" => spec.set(PodSpec::PREEMPTION_POLICY, policy),
-        given if given != policy => {
+    match spec.view().preemption_policy() {
+        None => spec.set(PodSpec::PREEMPTION_POLICY, policy),
+        Some(given) if given != policy => {
             return Err(request.forbidden(format!(
                 "the string value of PreemptionPolicy ({given}) must not be provided in pod spec; priority \
                  admission controller computed {policy} from the given PriorityClass name"
@@ -57,6 +61,15 @@ pub(super) fn mutate(
         _ => {}
     }
     Ok(())
+}
+
+/// Keeps the fields that this plugin has set, if an update omits them. A manifest usually does.
+fn keep_omitted(mut spec: Edit<'_, PodSpec<'static>>, old: PodSpec<'_>) {
+    for field in [PodSpec::PRIORITY, PodSpec::PREEMPTION_POLICY] {
+        if spec.raw_mut(field).is_none() {
+            spec.copy_from(old, field);
+        }
+    }
 }
 
 pub(super) fn validate(
@@ -93,4 +106,19 @@ fn default_class(context: &Context<'_>) -> Option<std::sync::Arc<Value>> {
         .into_iter()
         .filter(|class| PriorityClass::new(class).global_default())
         .min_by_key(|class| PriorityClass::new(class).value())
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn an_update_keeps_the_priority_only_if_it_omits_it() {
+        let old = json!({"priority": 5, "preemptionPolicy": "Never"});
+        let mut new = json!({"priority": 6});
+        keep_omitted(PodSpec::edit(&mut new), PodSpec::new(&old));
+        assert_eq!(new, json!({"priority": 6, "preemptionPolicy": "Never"}));
+    }
 }

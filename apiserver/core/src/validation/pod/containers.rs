@@ -60,7 +60,13 @@ fn init(context: &PodContext<'_>, list_path: &FieldPath) -> ErrorList {
     let mut names: BTreeSet<_> = context.spec.containers().iter().map(Container::name).collect();
     for (container, path) in items(context.spec.init_containers(), list_path) {
         errors.extend(common(container, context, &path));
-        errors.extend(restart_policy(container, &path));
+        // As in upstream, the rules of an init container without a policy aren't looked at.
+        let problems = restart_policy(container, &path).into_iter();
+        errors.extend(problems.take(if container.restart_policy().is_some() {
+            usize::MAX
+        } else {
+            1
+        }));
         let name = container.name();
         if !name.is_empty() && !names.insert(name) {
             errors.push(FieldError::duplicate(&path.child("name"), name));
