@@ -1,6 +1,7 @@
 //! Command-line flags of the components ("roles"): server, store member, API server, scheduler, controllers, agent and
 //! balancer.
 
+mod api;
 pub mod location;
 mod protection;
 mod ranges;
@@ -8,12 +9,13 @@ mod reviewers;
 mod runtime;
 mod timers;
 
+pub use api::ApiSettings;
 pub use location::Location;
+pub use protection::Protection;
+pub use ranges::Ranges;
 pub use runtime::AgentRuntime;
 pub use timers::StoreTimers;
 
-use crate::flags::protection::Protection;
-use crate::flags::ranges::Ranges;
 use crate::machine::{AgentDirectories, Directories};
 use clap::{ArgMatches, Args, FromArgMatches, Parser, Subcommand, ValueEnum};
 use serde::{Deserialize, Serialize, Serializer};
@@ -41,7 +43,7 @@ pub enum Command {
     /// Run an API server
     Apiserver(Box<ApiServer>),
     /// Run a scheduler
-    Scheduler(ApiClient),
+    Scheduler(Scheduler),
     /// Run the controllers
     Controllers(Controllers),
     /// Run a node agent
@@ -164,6 +166,12 @@ pub struct Server {
     pub monitoring: NodeMonitoring,
     #[command(flatten)]
     #[serde(flatten)]
+    pub api: ApiSettings,
+    #[command(flatten)]
+    #[serde(flatten)]
+    pub scheduling: Scheduling,
+    #[command(flatten)]
+    #[serde(flatten)]
     pub protection: Protection,
 }
 
@@ -217,6 +225,26 @@ pub struct ClusterNetwork {
     #[arg(long, value_enum, default_value_t)]
     #[serde(skip_serializing_if = "Cni::is_default")]
     pub cni: Cni,
+    /// DNS domain of Services and pods
+    #[arg(long, value_name = "DOMAIN", default_value = CLUSTER_DOMAIN, value_parser = domain)]
+    #[serde(skip_serializing_if = "is_default_domain")]
+    pub cluster_domain: String,
+}
+
+/// The default DNS domain of a cluster.
+pub const CLUSTER_DOMAIN: &str = "cluster.local";
+
+fn is_default_domain(domain: &str) -> bool {
+    domain == CLUSTER_DOMAIN
+}
+
+fn domain(text: &str) -> anyhow::Result<String> {
+    let domain = text.strip_suffix('.').unwrap_or(text);
+    anyhow::ensure!(
+        crate::machine::check_name(domain).is_ok(),
+        "expected a DNS name in lower case, such as {CLUSTER_DOMAIN}"
+    );
+    Ok(domain.to_owned())
 }
 
 /// The pod network.
@@ -330,6 +358,8 @@ pub struct ApiServer {
     #[command(flatten)]
     pub tolerations: Tolerations,
     #[command(flatten)]
+    pub api: ApiSettings,
+    #[command(flatten)]
     pub protection: Protection,
 }
 
@@ -343,6 +373,7 @@ impl Default for ClusterNetwork {
             service_cidr: net(10, 96, 16),
             pod_cidr: net(10, 244, 16),
             cni: Cni::default(),
+            cluster_domain: CLUSTER_DOMAIN.to_owned(),
         }
     }
 }
@@ -368,6 +399,25 @@ pub struct ApiClient {
     pub servers: Vec<String>,
     #[command(flatten)]
     pub network: ClusterNetwork,
+}
+
+/// How pods are scheduled; the same for every scheduler.
+#[derive(Debug, Clone, Default, Args, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct Scheduling {
+    /// Profiles of the scheduler: a file with a KubeSchedulerConfiguration, as for kube-scheduler's --config
+    #[arg(long, value_name = "FILE")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub scheduler_config: Option<PathBuf>,
+}
+
+/// A scheduler.
+#[derive(Debug, Clone, Args)]
+pub struct Scheduler {
+    #[command(flatten)]
+    pub client: ApiClient,
+    #[command(flatten)]
+    pub scheduling: Scheduling,
 }
 
 /// The controllers.

@@ -11,7 +11,8 @@ use support::Env;
 use support::panics::supervise;
 use tokio_util::sync::CancellationToken;
 use trireme_config::configuration;
-use trireme_config::flags::{ApiClient, ApiServer, Controllers};
+use trireme_config::flags::{self, ApiServer, Controllers, Server};
+use trireme_config::kube_apiserver::KubeApiserver;
 use trireme_config::pki::{Holder, Pki};
 
 /// Runs an API server, which also serves `metrics` and the output of `backup_metrics`. `store` is the cluster id of the
@@ -23,12 +24,8 @@ pub async fn apiserver(
     backup_metrics: fn() -> String,
     cancel: CancellationToken,
 ) -> anyhow::Result<()> {
-    let config = configuration::apiserver(&options)?;
     let files = Pki::new(&options.keys.pki).identity_files(Holder::ApiServer);
-    let mut server = apiserver_server::ApiServer::new(config, Env::production())?
-        .with_tolerations(options.tolerations.defaults())
-        .with_metrics(more_metrics(&options, metrics, backup_metrics))
-        .with_encryption_keys(&Pki::new(&options.keys.pki).encryption_keys()?);
+    let mut server = configured(&options)?.with_metrics(more_metrics(&options, metrics, backup_metrics));
     // Discover further store endpoints only from Trireme's own store: an external etcd may advertise addresses that are
     // unreachable from here.
     if !options.plain_store && options.store_ca.is_none() {
@@ -37,8 +34,6 @@ pub async fn apiserver(
     if let Some(store) = store {
         server = server.with_store_cluster(store);
     }
-    let accounts = Pki::new(&options.keys.pki).account_public_keys()?;
-    let server = options.protection.apply(server.with_account_keys(&accounts)?)?;
     let tls = server.tls().context("the API server has no certificate")?;
     // The API server needs routes to pods, such as webhooks, even on machines without an agent.
     let stop = cancel.child_token();
@@ -57,11 +52,43 @@ pub async fn apiserver(
     result
 }
 
+/// Builds an API server from its flags and keys. No socket is opened yet.
+fn configured(options: &ApiServer) -> anyhow::Result<apiserver_server::ApiServer> {
+    let pki = Pki::new(&options.keys.pki);
+    let server = apiserver_server::ApiServer::new(configuration::apiserver(options)?, Env::production())?
+        .with_tolerations(options.tolerations.defaults())
+        .with_encryption_keys(&pki.encryption_keys()?)
+        .with_account_keys(&pki.account_public_keys()?)?;
+    options.protection.apply(options.api.apply(server)?)
+}
+
+/// Checks that the components of a server accept its flags and keys, without running them.
+pub fn check(server: &Server) -> anyhow::Result<()> {
+    configured(&server.apiserver(&[])?)?;
+    configuration::scheduler(&server.scheduler(), &Env::production())?;
+    configuration::controllers(&server.controllers()).map(drop)
+}
+
+/// Runs an API server with the flags of kube-apiserver.
+pub async fn kube_apiserver(options: KubeApiserver, cancel: CancellationToken) -> anyhow::Result<()> {
+    for notice in &options.notices {
+        tracing::warn!("{notice}");
+    }
+    let server = options.server(Env::production())?;
+    let tls = server.tls().context("the API server has no certificate")?;
+    tokio::select! {
+        ended = server.run(cancel) => ended,
+        never = supervise("background task", || certificate::follow(tls.clone(), options.serving_files())) => never,
+    }
+}
+
 /// Returns a function that renders `metrics`, the certificate expiry metrics and the backup metrics.
 fn more_metrics(options: &ApiServer, metrics: Registry, backup_metrics: fn() -> String) -> MoreMetrics {
     let pki = Pki::new(&options.keys.pki);
     Arc::new(move || {
-        let text = TextEncoder::new().encode_to_string(&metrics.gather());
+        // The default registry has the metrics of the process and of its API clients.
+        let families = [metrics.gather(), prometheus::gather()].concat();
+        let text = TextEncoder::new().encode_to_string(&families);
         certificate::ends(&pki) + &backup_metrics() + &text.unwrap_or_default()
     })
 }
@@ -85,7 +112,7 @@ fn pod_routes(options: &ApiServer, cancel: CancellationToken) -> anyhow::Result<
 
 /// Runs a scheduler until cancelled.
 pub async fn scheduler(
-    options: ApiClient,
+    options: flags::Scheduler,
     metrics: Registry,
     cancel: CancellationToken,
 ) -> anyhow::Result<()> {
