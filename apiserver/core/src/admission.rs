@@ -18,6 +18,7 @@ mod node_restriction;
 mod owner_references;
 mod placement;
 mod plugins;
+mod pod_resize;
 mod pod_security;
 pub mod policy;
 mod priority;
@@ -151,6 +152,7 @@ const VALIDATIONS: &[(Plugin, Validation)] = &[
         certificates::validate_subject,
     ),
     (Plugin::DenyServiceExternalIPs, external_ips::validate),
+    (Plugin::PodResizeValidator, pod_resize::validate),
 ];
 
 /// Runs the mutating plugins on an object that is to be created or updated.

@@ -66,7 +66,7 @@ plugins! {
     PodGroupWorkloadExists: Idle,
     NodeDeclaredFeatureValidator: Missing,
     JobValidation: Idle,
-    PodResizeValidator: Missing,
+    PodResizeValidator: On,
     MutatingAdmissionPolicy: On,
     MutatingAdmissionWebhook: On,
     ValidatingAdmissionPolicy: On,
