@@ -188,7 +188,15 @@ fn set_propagation_finalizers(object: &mut Value, resource: &Resource, options: 
     true
 }
 
-fn check_preconditions(object: &Value, resource: &Resource, options: &DeleteOptions) -> Result<(), ApiError> {
+/// Checks the UID and the resource version that a deletion asks for.
+///
+/// # Errors
+/// 409 when one of them differs.
+pub fn check_preconditions(
+    object: &Value,
+    resource: &Resource,
+    options: &DeleteOptions,
+) -> Result<(), ApiError> {
     let (uid, version) = (&options.precondition_uid, &options.precondition_resource_version);
     for (what, wanted, found) in [
         ("UID", uid, tree::uid(object)),

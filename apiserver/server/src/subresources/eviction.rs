@@ -12,18 +12,21 @@ use crate::verbs::{Next, Ownership, change_existing_as, change_object, delete_ob
 use crate::writer::Writer;
 use apiserver_core::label_selector::LabelSelector;
 use apiserver_core::options::{DeleteOptions, WriteKind, WriteOptions};
-use apiserver_core::{ApiError, GroupVersionKind, Resource, status, tree};
+use apiserver_core::{
+    ApiError, FieldError, FieldPath, GroupResource, GroupVersionKind, Resource, deletion, status, tree,
+};
 use bytes::Bytes;
 use kubeschema::protobuf;
 use kubeview::View;
 use kubeview::core_v1::{Pod, PodCondition, PodStatus};
-use kubeview::meta_v1::{ObjectMeta, TypeMeta};
+use kubeview::meta_v1::{Condition, ObjectMeta, TypeMeta};
 use kubeview::policy_v1::{Eviction, PodDisruptionBudget, PodDisruptionBudgetStatus};
 use serde_json::{Value, json};
 
 /// The maximum size of `disruptedPods`. More entries mean that the controller is behind (upstream:
 /// MaxDisruptedPodSize).
 const MAX_DISRUPTED: usize = 2000;
+const DISRUPTION_ALLOWED: &str = "DisruptionAllowed";
 
 pub(super) async fn create(state: &State, pods: &Resource, call: &mut Call) -> Result<Response, ApiError> {
     let options = WriteOptions::from_query(call.query(), WriteKind::Create)?;
@@ -37,6 +40,19 @@ pub(super) async fn create(state: &State, pods: &Resource, call: &mut Call) -> R
             "name in URL does not match name in Eviction object",
         ));
     }
+    if Eviction::new(&eviction)
+        .delete_options()
+        .ignore_store_read_error_with_cluster_breaking_potential()
+        == Some(true)
+    {
+        let path = FieldPath::new("deleteOptions.ignoreStoreReadErrorWithClusterBreakingPotential");
+        let error = FieldError::invalid(
+            &path,
+            true,
+            "can not be set for pod eviction, try after removing the option",
+        );
+        return Err(ApiError::invalid(&kind.group, &kind.kind, &name, &[error]));
+    }
     let mut delete_options = DeleteOptions::read("", Eviction::new(&eviction).delete_options().raw())?;
     delete_options.dry_run |= options.dry_run;
     let mut writer = Writer::from_call(call, &options);
@@ -48,6 +64,8 @@ pub(super) async fn create(state: &State, pods: &Resource, call: &mut Call) -> R
     admission::admit_posted(state, pods, &mut writer, &mut eviction).await?;
     // The NodeRestriction plugin ensures that a node evicts only its own pods.
     admission::validate(state, pods, &mut writer, Operation::Create, Some(&eviction), None).await?;
+    // An eviction that is meant for another pod, or another state of it, must neither spend the budget nor mark the pod.
+    deletion::check_preconditions(&pod, pods, &delete_options)?;
     if !ignores_budget(&pod) {
         spend_budget(state, &pod, &mut writer).await?;
     }
@@ -56,7 +74,10 @@ pub(super) async fn create(state: &State, pods: &Resource, call: &mut Call) -> R
         .precondition_uid
         .get_or_insert_with(|| tree::uid(&pod).to_owned());
     if !delete_options.dry_run {
-        mark_disrupted(state, pods, &pod, &writer).await?;
+        let marked = mark_disrupted(state, pods, &pod, &writer, &delete_options).await?;
+        if let Some(version) = &mut delete_options.precondition_resource_version {
+            *version = marked;
+        }
     }
     writer.subresource.clear();
     delete_object(state, pods, &mut writer, &namespace, &name, &delete_options).await?;
@@ -85,13 +106,15 @@ fn newest_version(body: &Bytes, kind: &GroupVersionKind) -> Bytes {
     }
 }
 
-/// Sets the pod's `DisruptionTarget` condition, so that its Job can tell the eviction from a failure.
+/// Sets the pod's `DisruptionTarget` condition, so that its Job can tell the eviction from a failure. Returns the
+/// new resource version.
 async fn mark_disrupted(
     state: &State,
     pods: &Resource,
     pod: &Value,
     writer: &Writer,
-) -> Result<(), ApiError> {
+    options: &DeleteOptions,
+) -> Result<String, ApiError> {
     let mut writer = writer.clone_without_warnings();
     writer.subresource = "status".to_owned();
     let (now, name, uid) = (writer.now_text(), tree::name(pod), tree::uid(pod));
@@ -99,6 +122,7 @@ async fn mark_disrupted(
         if tree::uid(current) != uid {
             return Err(ApiError::not_found(&pods.group_resource(), name));
         }
+        deletion::check_preconditions(current, pods, options)?;
         Ok(disrupted(current, &now))
     };
     change_existing_as(
@@ -109,8 +133,8 @@ async fn mark_disrupted(
         Ownership::Done,
         change,
     )
-    .await?;
-    Ok(())
+    .await
+    .map(|marked| tree::resource_version(marked.object()).to_owned())
 }
 
 fn disrupted(pod: &Value, now: &str) -> Value {
@@ -201,24 +225,25 @@ fn spent(budget: &Value, pod: &str, ready: bool, now: &str) -> Result<Value, Api
     }
     if status.observed_generation() < view.metadata().generation() {
         return Err(ApiError::disruption_budget(format!(
-            "Cannot evict pod as it would violate the pod's disruption budget. The disruption budget {name} is \
-             still being processed by the server."
+            "The disruption budget {name} is still being processed by the server."
         ))
         .with_retry_after(10));
     }
     let allowed = status.disruptions_allowed();
+    let forbidden =
+        |why| ApiError::forbidden(&GroupResource::new("policy", "poddisruptionbudget"), name, why);
     if allowed < 0 {
-        return Err(ApiError::internal("pdb disruptions allowed is negative"));
+        return Err(forbidden("pdb disruptions allowed is negative"));
     }
     if status.disrupted_pods().len() > MAX_DISRUPTED {
-        return Err(ApiError::internal(
+        return Err(forbidden(
             "DisruptedPods map too big - too many evictions not confirmed by PDB controller",
         ));
     }
     if allowed == 0 {
+        let why = why_exhausted(status);
         return Err(ApiError::disruption_budget(format!(
-            "Cannot evict pod as it would violate the pod's disruption budget. The disruption budget {name} needs \
-             {desired} healthy pods and has {current} currently"
+            "The disruption budget {name} {why}"
         )));
     }
     let mut new = budget.clone();
@@ -228,7 +253,31 @@ fn spent(budget: &Value, pod: &str, ready: bool, now: &str) -> Result<Value, Api
     status
         .map_mut(PodDisruptionBudgetStatus::DISRUPTED_PODS)
         .insert(pod.to_owned(), now.into());
+    for mut condition in status.conditions().filter(|_| allowed == 1) {
+        if condition.view().type_() == DISRUPTION_ALLOWED && condition.view().status() != "False" {
+            condition.set(Condition::STATUS, "False");
+            condition.set(Condition::REASON, "InsufficientPods");
+            condition.set(Condition::LAST_TRANSITION_TIME, now);
+        }
+    }
     Ok(new)
+}
+
+/// Explains why a budget allows no disruption.
+fn why_exhausted(status: PodDisruptionBudgetStatus<'_>) -> String {
+    const REFUSES: &str = "does not allow evicting pods currently";
+    let (current, desired) = (status.current_healthy(), status.desired_healthy());
+    let explanation = status.conditions().iter().find(|condition| {
+        condition.type_() == DISRUPTION_ALLOWED
+            && condition.status() == "False"
+            && !condition.message().is_empty()
+    });
+    match explanation.map(|condition| (condition.reason(), condition.message())) {
+        Some(("SyncFailed", message)) => format!("{REFUSES} because it failed sync: {message}"),
+        _ if current <= desired => format!("needs {desired} healthy pods and has {current} currently"),
+        Some((reason, message)) => format!("{REFUSES} ({reason}): {message}"),
+        None => REFUSES.to_owned(),
+    }
 }
 
 #[cfg(test)]
@@ -260,10 +309,12 @@ mod tests {
     #[test]
     fn a_budget_is_spent_once_a_disruption_and_rejects_beyond() {
         let budget = json!({"metadata": {"name": "b", "generation": 1}, "status": {"observedGeneration": 1,
-            "disruptionsAllowed": 1, "currentHealthy": 2, "desiredHealthy": 1}});
+            "disruptionsAllowed": 1, "currentHealthy": 2, "desiredHealthy": 1,
+            "conditions": [{"type": "DisruptionAllowed", "status": "True", "reason": "SufficientPods"}]}});
         let once = spent(&budget, "p", true, "2026-01-01T00:00:00Z").expect("allowed");
         assert_eq!(once["status"]["disruptionsAllowed"], 0);
         assert_eq!(once["status"]["disruptedPods"]["p"], "2026-01-01T00:00:00Z");
+        assert_eq!(once["status"]["conditions"][0]["reason"], "InsufficientPods");
         let error = spent(&once, "q", true, "2026-01-01T00:00:00Z").expect_err("refused");
         assert_eq!(error.code, 429);
         assert!(spent(&once, "q", false, "2026-01-01T00:00:00Z").is_ok());
