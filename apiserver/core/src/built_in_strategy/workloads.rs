@@ -14,6 +14,8 @@ use crate::conversion::autoscaler::{SPEC_ANNOTATIONS, STATUS_ANNOTATIONS};
 use crate::zero_values::same_as;
 use crate::{names, tree};
 
+pub(super) use pod::set_condition_times;
+
 pub(super) struct Workloads;
 
 impl Hooks for Workloads {

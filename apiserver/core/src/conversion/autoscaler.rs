@@ -274,7 +274,8 @@ fn metrics_to_v2(metrics: &mut Value, sources: &Sources) {
 fn set_target_types(metrics: &mut Value) {
     for metric in tree::list_mut(metrics, &[]) {
         for (kind, _) in SPEC_SOURCES {
-            let target = metric.get_mut(kind).and_then(|source| source.get_mut("target"));
+            let source = metric.get_mut(kind).and_then(Value::as_object_mut);
+            let target = source.map(|source| source.entry("target").or_insert_with(|| json!({})));
             let Some(Value::Object(target)) = target.filter(|target| target.get("type").is_none()) else {
                 continue;
             };

@@ -43,6 +43,13 @@ pub(super) fn create(pod: &mut Value) {
     affinity_terms(spec.affinity().pod_anti_affinity().cast());
 }
 
+/// Sets the time of the condition that a new pod with scheduling gates has.
+pub(in super::super) fn set_condition_times(pod: &mut Value, now: &str) {
+    for mut condition in Pod::edit(pod).status().conditions() {
+        condition.set_default(PodCondition::LAST_TRANSITION_TIME, now);
+    }
+}
+
 /// Merges the label keys of an affinity term or spread constraint into its selector, with the pod's own label values
 /// (`applyMatchLabelKeysAndMismatchLabelKeys`). A missing selector stays missing, and matches no pod.
 fn label_keys(mut term: Edit<'_, PodAffinityTerm<'static>>, labels: Map<'_, &str>) {

@@ -202,7 +202,7 @@ fn volumes(spec: PodSpec<'_>, path: &FieldPath) -> Vec<String> {
     for (volume, path) in items(spec.volumes(), &path.child("volumes")) {
         warnings.extend(deprecated_sources(volume, &path));
         if volume.git_repo().is_set() {
-            let why = "deprecated in v1.11";
+            let why = "deprecated in v1.11, and disabled by default in v1.33+";
             warnings.push(format!("{path}.gitRepo: {why}"));
         }
         if let Some(claim) = volume.ephemeral().volume_claim_template().spec().present() {
