@@ -32,7 +32,9 @@ pub(super) async fn create(state: &State, pods: &Resource, call: &mut Call) -> R
     let options = WriteOptions::from_query(call.query(), WriteKind::Create)?;
     let kind = GroupVersionKind::new("policy", "v1", "Eviction");
     let body = newest_version(&call.body, &kind);
-    let mut eviction = decode_body(&call.content_type(), &body, &kind, options.field_validation)?.value;
+    let decoded = decode_body(&call.content_type(), &body, &kind, options.field_validation)?;
+    call.warnings.extend(decoded.warnings);
+    let mut eviction = decoded.value;
     let (namespace, name) = (call.info.namespace.clone(), call.info.name.clone());
     let given = tree::name(&eviction);
     if !given.is_empty() && given != name {
@@ -53,6 +55,11 @@ pub(super) async fn create(state: &State, pods: &Resource, call: &mut Call) -> R
         );
         return Err(ApiError::invalid(&kind.group, &kind.kind, &name, &[error]));
     }
+    // The options are a field here, so their `kind` means nothing.
+    Eviction::edit(&mut eviction)
+        .delete_options()
+        .cast()
+        .remove(TypeMeta::KIND);
     let mut delete_options = DeleteOptions::read("", Eviction::new(&eviction).delete_options().raw())?;
     delete_options.dry_run |= options.dry_run;
     let mut writer = Writer::from_call(call, &options);

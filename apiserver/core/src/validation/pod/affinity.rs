@@ -241,8 +241,9 @@ fn label_keys(term: PodAffinityTerm<'_>, path: &FieldPath) -> ErrorList {
     let expressions = selector.match_expressions().iter().map(|item| item.key());
     let repeated: BTreeSet<&str> = expressions.filter(|key| !selected.insert(key)).collect();
     let mismatched: BTreeSet<&str> = term.mismatch_label_keys().iter().collect();
+    let last: BTreeMap<&str, usize> = term.match_label_keys().iter().zip(0..).collect();
     for (i, key) in term.match_label_keys().iter().enumerate() {
-        if repeated.contains(key) {
+        if repeated.contains(key) && last.get(key) == Some(&i) {
             // As in upstream, this path lacks `matchLabelKeys`.
             let why = "exists in both matchLabelKeys and labelSelector";
             errors.push(FieldError::invalid(&path.index(i), key, why));
