@@ -359,7 +359,7 @@ pub(super) fn controller_revision(object: &Value) -> ErrorList {
 }
 
 /// Validates a workload's status: no counter is negative or greater than `status.replicas`.
-pub(super) fn status(new: &Value, old: &Value) -> ErrorList {
+pub(super) fn status(plural: &str, new: &Value, old: &Value) -> ErrorList {
     // Read every workload's status as a StatefulSet's, which has all compared counters but `fullyLabeledReplicas`. A
     // counter that a kind lacks reads as 0.
     let (status, path) = (StatefulSet::new(new).status(), FieldPath::new("status"));
@@ -372,15 +372,25 @@ pub(super) fn status(new: &Value, old: &Value) -> ErrorList {
             errors.push(FieldError::invalid(&path.child(field), number, check::NEGATIVE));
         }
     }
-    let labeled = status.cast::<ReplicaSetStatus>().fully_labeled_replicas();
-    let available = status.available_replicas();
-    for (field, count) in [
-        ("fullyLabeledReplicas", labeled),
+    let labeled = (
+        "fullyLabeledReplicas",
+        status.cast::<ReplicaSetStatus>().fully_labeled_replicas(),
+    );
+    let (updated, current) = (
         ("updatedReplicas", status.updated_replicas()),
-        ("readyReplicas", status.ready_replicas()),
         ("currentReplicas", status.current_replicas()),
+    );
+    let own: &[(&str, i64)] = match plural {
+        "deployments" => &[updated],
+        "statefulsets" => &[updated, current],
+        _ => &[labeled],
+    };
+    let available = status.available_replicas();
+    let shared = [
+        ("readyReplicas", status.ready_replicas()),
         ("availableReplicas", available),
-    ] {
+    ];
+    for &(field, count) in own.iter().chain(&shared) {
         if count > status.replicas() {
             let why = "cannot be greater than status.replicas";
             errors.push(FieldError::invalid(&path.child(field), count, why));

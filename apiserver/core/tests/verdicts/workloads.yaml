@@ -27,6 +27,7 @@
     create {pod.imagePullSecrets: [{}]} then update {spec.replicas: 2} show warnings => accepted [["spec.template.spec.imagePullSecrets[0].name: invalid empty name \"\""]]
     create {pod.imagePullSecrets: [{}]} then update {metadata.labels: {a: b}} show warnings => accepted [[]]
     status {status: {replicas: 1, readyReplicas: 2, availableReplicas: 3, terminatingReplicas: -1}} => Invalid status.availableReplicas, Invalid status.readyReplicas, Invalid status.terminatingReplicas
+    status {status.replicas: -1} => Invalid status.availableReplicas, Invalid status.readyReplicas, Invalid status.replicas, Invalid status.updatedReplicas
     status {status.collisionCount: 1} then status {status.collisionCount: null} => Invalid status.collisionCount
 
 - object:
@@ -72,6 +73,7 @@
     update {spec.serviceName: a.b} => Forbidden spec
     update {claim.spec.accessModes: null} => Forbidden spec
     update {spec.ordinals.start: 1, spec.replicas: 3} show metadata.generation => accepted [2]
+    status {status.replicas: -1} => Invalid status.availableReplicas, Invalid status.currentReplicas, Invalid status.readyReplicas, Invalid status.replicas, Invalid status.updatedReplicas
     status {status: {replicas: 1, currentReplicas: 2}} => Invalid status.currentReplicas
 
 - object:

@@ -102,7 +102,7 @@ pub(in super::super) fn subresource(
         ("", "pods", "ephemeralcontainers") => (pod_spec(), pod::ephemeral_containers(new, old)),
         ("", "pods", "resize") => (pod_spec(), pod_changes(new, old, pod::resize)),
         ("", "replicationcontrollers", "status") | ("apps", _, "status") => {
-            return workload::status(new, old);
+            return workload::status(plural, new, old);
         }
         ("batch", "jobs", "status") => return batch::job_status(new, old),
         ("policy", "poddisruptionbudgets", "status") => {
