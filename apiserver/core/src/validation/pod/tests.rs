@@ -365,7 +365,8 @@ fn subresources_of_a_pod_are_held_to_their_purpose() {
     assert!(errors.iter().any(|error| error == removed), "{errors:?}");
 
     let mut whole = old.clone();
-    whole["spec"]["resources"] = json!({"limits": {"cpu": "4", "memory": "1Gi"}, "requests": {"cpu": "1"}});
+    whole["spec"]["resources"] =
+        json!({"limits": {"cpu": "4", "memory": "1Gi"}, "requests": {"cpu": "1", "memory": "1Gi"}});
     let mut resized = whole.clone();
     resized["spec"]["resources"]["limits"]["memory"] = json!("2Gi");
     assert_eq!(texts(resize(&resized, &whole)), Vec::<String>::new());
