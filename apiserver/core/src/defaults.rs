@@ -79,6 +79,7 @@ fn infrastructure(group: &str, plural: &str, object: &mut Value) {
             PriorityClass::edit(object).set_default(PriorityClass::PREEMPTION_POLICY, "PreemptLowerPriority");
         }
         ("resource.k8s.io", "resourceclaims") => devices::claim(object),
+        ("resource.k8s.io", "resourceslices") => devices::slice(object),
         ("resource.k8s.io", "resourceclaimtemplates") => {
             devices::claim_spec(ResourceClaimTemplate::edit(object).spec().spec());
         }

@@ -44,7 +44,7 @@ use crate::field_error::ErrorList;
 
 pub(crate) use check::canonical_ip;
 pub(crate) use devices::device_id;
-pub use review::access_review;
+pub use review::{access_review, ignored_selectors};
 pub(crate) use service::cluster_ip_fields;
 
 /// Checks a new object of a built-in resource. [`crate::metadata::validate`] checks the metadata.

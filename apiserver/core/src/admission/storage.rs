@@ -52,6 +52,8 @@ pub(super) fn protect_in_use(
         "kubernetes.io/pvc-protection"
     } else if request.creates("", "persistentvolumes") {
         "kubernetes.io/pv-protection"
+    } else if request.creates(GROUP, "volumeattributesclasses") {
+        "kubernetes.io/vac-protection"
     } else {
         return Ok(());
     };

@@ -2,19 +2,20 @@
 
 use std::collections::BTreeSet;
 
-use kubeview::View;
 use kubeview::certificates_v1::CertificateSigningRequest as Csr;
 use kubeview::core_v1::{
     Namespace, NamespaceSpec, Node, NodeStatus, PersistentVolume, PersistentVolumeClaim,
     PersistentVolumeClaimSpec, PersistentVolumeStatus, Service, ServiceAccount,
 };
+use kubeview::meta_v1::ObjectMeta;
 use kubeview::resource_v1::{AllocatedDeviceStatus, ResourceClaim, ResourceClaimStatus};
+use kubeview::{Object, View};
 use serde_json::{Value, json};
 
 use super::disabled;
 use super::hooks::{ALL_METADATA, Hooks, MetadataFields, Resource, keep_all_but_status, reset};
 use crate::field_error::FieldPath;
-use crate::{defaults, names, validation};
+use crate::{defaults, names, tree, validation};
 
 pub(super) struct Infrastructure;
 
@@ -56,6 +57,11 @@ impl Hooks for Infrastructure {
             ("", "persistentvolumeclaims") => {
                 create_volume(object);
                 data_sources(object, None);
+            }
+            // A LimitRange needs no name.
+            ("", "limitranges") if tree::name(object).is_empty() => {
+                let name = tree::uid(object).to_owned();
+                Object::edit(object).metadata().set(ObjectMeta::NAME, name);
             }
             ("", "serviceaccounts") => secret_names(object),
             ("", "services") => Service::edit(object).set(Service::STATUS, json!({"loadBalancer": {}})),

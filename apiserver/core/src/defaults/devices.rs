@@ -1,7 +1,8 @@
 //! Defaults of DRA ResourceClaims and ResourceSlices (`pkg/apis/resource/v1/defaults.go`, 1.36).
 
 use kubeview::resource_v1::{
-    DeviceTaint, DeviceToleration, ExactDeviceRequest, ResourceClaim, ResourceClaimSpec, ResourceSlice,
+    Counter, CounterSet, Device, DeviceCounterConsumption, DeviceTaint, DeviceToleration, ExactDeviceRequest,
+    ResourceClaim, ResourceClaimSpec, ResourceSlice,
 };
 use kubeview::{Edit, Items, View};
 use serde_json::Value;
@@ -34,6 +35,31 @@ fn amount(mut request: Edit<'_, ExactDeviceRequest<'static>>) {
     request.set_if_zero(ExactDeviceRequest::ALLOCATION_MODE, "ExactCount");
     if request.view().allocation_mode() == "ExactCount" {
         request.set_if_zero(ExactDeviceRequest::COUNT, 1);
+    }
+}
+
+/// Sets missing capacities and counters to zero, as Go does when it decodes them.
+pub(super) fn slice(object: &mut Value) {
+    // A capacity has the field of a counter.
+    let fill = |amounts: Option<&mut Value>| {
+        for amount in amounts
+            .and_then(Value::as_object_mut)
+            .into_iter()
+            .flat_map(|amounts| amounts.values_mut())
+        {
+            Counter::edit(amount).set_default(Counter::VALUE, "0");
+        }
+    };
+    let mut slice = ResourceSlice::edit(object);
+    let mut spec = slice.spec();
+    for mut set in spec.shared_counters() {
+        fill(set.raw_mut(CounterSet::COUNTERS));
+    }
+    for mut device in spec.devices() {
+        fill(device.raw_mut(Device::CAPACITY));
+        for mut used in device.consumes_counters() {
+            fill(used.raw_mut(DeviceCounterConsumption::COUNTERS));
+        }
     }
 }
 

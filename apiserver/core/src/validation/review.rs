@@ -1,7 +1,7 @@
 //! Validates access reviews (`pkg/apis/authorization/validation`).
 
 use kubeview::View;
-use kubeview::authorization_v1::{LabelSelectorAttributes, SubjectAccessReview};
+use kubeview::authorization_v1::{LabelSelectorAttributes, ResourceAttributes, SubjectAccessReview};
 use kubeview::meta_v1::LabelSelectorRequirement;
 use serde_json::Value;
 
@@ -145,4 +145,78 @@ fn label_requirement(requirement: LabelSelectorRequirement<'_>, path: &FieldPath
         check::label_value,
     ));
     errors
+}
+
+/// Returns the messages for `status.evaluationError` about the requirements of selectors that authorizers can't use
+/// (`BuildEvaluationError` in `pkg/registry/authorization/util`).
+pub fn ignored_selectors(attributes: ResourceAttributes<'_>) -> Vec<String> {
+    let fields = attributes.field_selector().requirements().iter();
+    let fields = fields.map(|field| matches!(field.operator(), "In" | "NotIn") && field.values().len() == 1);
+    let labels = attributes.label_selector().requirements().iter();
+    let labels = labels.map(|label| matches!(label.operator(), "In" | "NotIn" | "Exists" | "DoesNotExist"));
+    let message = |(name, usable): (&str, Vec<bool>)| {
+        let extent = if usable.contains(&true) {
+            "partially ignored"
+        } else {
+            "ignored"
+        };
+        usable
+            .contains(&false)
+            .then(|| format!("spec.resourceAttributes.{name} {extent} due to parse error"))
+    };
+    [
+        ("fieldSelector", fields.collect()),
+        ("labelSelector", labels.collect()),
+    ]
+    .into_iter()
+    .filter_map(message)
+    .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    fn fields(plural: &str, review: &Value) -> Vec<String> {
+        access_review(plural, "own", review)
+            .iter()
+            .map(|error| error.field.to_string())
+            .collect()
+    }
+
+    #[test]
+    fn a_review_asks_one_question_and_has_no_name() {
+        let review = json!({"metadata": {"name": "a"}, "spec": {"nonResourceAttributes": {}, "resourceAttributes": {
+            "fieldSelector": {}, "labelSelector": {"requirements": [{"key": "a", "operator": "In"}]}}}});
+        assert_eq!(
+            fields("subjectaccessreviews", &review),
+            [
+                "spec.nonResourceAttributes",
+                "spec.user",
+                "metadata",
+                "spec.resourceAttributes.fieldSelector.requirements",
+                "spec.resourceAttributes.labelSelector.requirements[0].values",
+            ]
+        );
+        let review = json!({"metadata": {"creationTimestamp": null}, "spec": {"resourceAttributes": {}}});
+        assert_eq!(fields("selfsubjectaccessreviews", &review), [""; 0]);
+        assert_eq!(
+            fields("localsubjectaccessreviews", &review),
+            ["spec.user", "spec.resourceAttributes.namespace"]
+        );
+    }
+
+    #[test]
+    fn unknown_operators_are_ignored_with_a_message() {
+        let requirements = json!([{"key": "a", "operator": "Exists"}, {"key": "a", "operator": "Other"}]);
+        let attributes = json!({"fieldSelector": {"requirements": requirements}, "labelSelector": {"requirements": requirements}});
+        assert_eq!(
+            ignored_selectors(ResourceAttributes::new(&attributes)),
+            [
+                "spec.resourceAttributes.fieldSelector ignored due to parse error",
+                "spec.resourceAttributes.labelSelector partially ignored due to parse error",
+            ]
+        );
+    }
 }

@@ -181,3 +181,12 @@
     status {c: [{type: Approved, status: "True"}]} => Forbidden status.conditions
     status {status.certificate: YQ==} => Invalid status.certificate
     status {status.certificate: LS0tLS1CRUdJTiBDRVJUSUZJQ0FURS0tLS0tCk1JSUJMRENCMDZBREFnRUNBaFFmald6QjR6V0MxZXJtS01sR24vYWV6dlVKTVRBS0JnZ3Foa2pPUFFRREFqQU0KTVFvd0NBWURWUVFEREFGaE1CNFhEVEkyTVRJeU5qQTVNVEl6TjFvWERUSTJNVEl5TnpBNU1USXpOMW93RERFSwpNQWdHQTFVRUF3d0JZVEJaTUJNR0J5cUdTTTQ5QWdFR0NDcUdTTTQ5QXdFSEEwSUFCTlRHVmFKKzQ1bWtWYXNnCmFyNGNkbmdncEZ5ejNDRlgwY0F1T2FvYVNJd1JIeHVFc05VSlZtYWoydXhSbW93bVZCY0hkemViMzRSN0hHT3UKS3dsdHhJV2pFekFSTUE4R0ExVWRFd0VCL3dRRk1BTUJBZjh3Q2dZSUtvWkl6ajBFQXdJRFNBQXdSUUloQVBUNwpPRkxQMXJ2VGliNWo0NjZMZU16dWUyR05NckFycFluaHd2T21wNy9rQWlCRlhIcnZOSDFLWm11UHg4TVNZNkttCmZwSUNubDNVYktWWi9Nb1dkVWMwY1E9PQotLS0tLUVORCBDRVJUSUZJQ0FURS0tLS0tCg==} then status {status.certificate: null} => Forbidden status.certificate
+
+- object:
+    apiVersion: v1
+    kind: LimitRange
+    metadata: {name: verdicts}
+    spec: {limits: [{type: Container, max: {cpu: "2"}}]}
+  cases: |
+    create {} show spec => accepted [{"limits":[{"default":{"cpu":"2"},"defaultRequest":{"cpu":"2"},"max":{"cpu":"2"},"type":"Container"}]}]
+    create {metadata.name: null} => accepted

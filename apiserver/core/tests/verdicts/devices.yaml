@@ -15,6 +15,7 @@
     spec: {spec: {}}
   cases: |
     create {spec.metadata: {labels: {a: b c}, name: a, uid: u}} => Forbidden spec.metadata.name, Forbidden spec.metadata.uID, Invalid spec.metadata.labels
+    update {spec.metadata.name: a} => Forbidden spec.metadata.name, Invalid spec
     update {spec.metadata.labels: {a: b}} => Invalid spec
 
 - object:
@@ -46,6 +47,7 @@
     create {spec.driver: A.b} show warnings => accepted [["spec.driver: driver names should be lowercase; \"A.b\" contains uppercase characters"]]
     create {d.attributes: {a: {int: 1, ints: [1]}}, d.nodeAllocatableResourceMappings: {cpu: {}}} show d => accepted [{"attributes":{"a":{"int":1}},"name":"d"}]
     create {d.attributes: {a: {ints: [1]}}} => Invalid spec.devices[0].attributes[a]
+    create {d.capacity: {a: {}}} show d.capacity => accepted [{"a":{"value":"0"}}]
     create {d.taints: [{key: a, value: b c}]} => Invalid spec.devices[0].taints[0].value, Required spec.devices[0].taints[0].effect
     create {d.consumesCounters: [{counterSet: ""}, {counterSet: a, counters: {A: {value: "1"}}}]} => Invalid spec.devices[0].consumesCounters[1].counters, Required spec.devices[0].consumesCounters[0].counterSet, Required spec.devices[0].consumesCounters[0].counters
     create {spec.devices: null, spec.sharedCounters: [{name: a}, {name: a, counters: {a: {value: "1"}}}]} => Duplicate spec.sharedCounters[1], Required spec.sharedCounters[0].counters

@@ -127,6 +127,7 @@
     create {metadata.name: "2001:DB8::1"} => Invalid metadata.name
     create {metadata.name: "::ffff:1.2.3.4"} => Invalid metadata.name
     create {spec.parentRef.name: a/b} => Invalid spec.parentRef.name
+    update {spec.parentRef.name: a/b} => Invalid spec.parentRef, Invalid spec.parentRef.name
     update {spec.parentRef.name: t} => Invalid spec.parentRef
 
 - object:
