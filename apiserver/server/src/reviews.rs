@@ -38,6 +38,12 @@ pub(crate) async fn handle(
     }
     let options = WriteOptions::from_query(call.query(), WriteKind::Create)?;
     let mut review = call.decode_object(&resource.gvk(), options.field_validation)?;
+    crate::ownership::update(
+        &mut review,
+        None,
+        resource,
+        &crate::writer::Writer::from_call(call, &options),
+    );
     // The three kinds of access reviews share these fields.
     let spec = SubjectAccessReview::new(&review).spec();
     let status = match resource.gvr.resource.as_str() {
@@ -198,7 +204,7 @@ async fn token(state: &State, review: &Value) -> Result<Value, ApiError> {
     let spec = TokenReview::new(review).spec();
     let mut audiences = owned(spec.audiences());
     if audiences.is_empty() {
-        audiences.push(state.tokens.issuer().to_owned());
+        audiences.extend_from_slice(state.tokens.audiences());
     }
     let token = spec.token();
     if token.is_empty() {
