@@ -10,7 +10,7 @@ use crate::state::State;
 use crate::user::{UserInfo, owned};
 use apiserver_core::authorization::RuleSet;
 use apiserver_core::options::{WriteKind, WriteOptions};
-use apiserver_core::{ApiError, FieldError, FieldPath, Resource};
+use apiserver_core::{ApiError, Resource, metadata, validation};
 use kubeview::View;
 use kubeview::authentication_v1::TokenReview;
 use kubeview::authorization_v1::{
@@ -44,28 +44,17 @@ pub(crate) async fn handle(
         resource,
         &crate::writer::Writer::from_call(call, &options),
     );
+    metadata::check_namespace(&mut review, resource, &call.info.namespace)?;
+    let errors = validation::access_review(&resource.gvr.resource, &call.info.namespace, &review);
+    if !errors.is_empty() {
+        return Err(resource.invalid("", &errors));
+    }
     // The three kinds of access reviews share these fields.
     let spec = SubjectAccessReview::new(&review).spec();
     let status = match resource.gvr.resource.as_str() {
         "selfsubjectaccessreviews" => review_access(state, spec, &call.user).await?,
-        "subjectaccessreviews" => review_access(state, spec, &subject(spec)?).await?,
-        "localsubjectaccessreviews" => {
-            let namespace = spec.resource_attributes().namespace();
-            if namespace != call.info.namespace {
-                let path = FieldPath::new("spec.resourceAttributes.namespace");
-                let error = FieldError::invalid(
-                    &path,
-                    namespace,
-                    format!("must match metadata.namespace: {}", call.info.namespace),
-                );
-                return Err(ApiError::invalid(
-                    &resource.gvr.group,
-                    &resource.kind,
-                    "",
-                    &[error],
-                ));
-            }
-            review_access(state, spec, &subject(spec)?).await?
+        "subjectaccessreviews" | "localsubjectaccessreviews" => {
+            review_access(state, spec, &subject(spec)).await?
         }
         "selfsubjectrulesreviews" => rules(state, &review, &call.user)?,
         "selfsubjectreviews" => json!({"userInfo": call.user.to_json()}),
@@ -73,6 +62,16 @@ pub(crate) async fn handle(
         _ => return Err(resource.unsupported(&call.info.verb)),
     };
     let mut edit = SubjectAccessReview::edit(&mut review);
+    // Upstream answers these two with a new object.
+    if matches!(
+        resource.gvr.resource.as_str(),
+        "selfsubjectreviews" | "selfsubjectrulesreviews"
+    ) {
+        edit.remove(SubjectAccessReview::METADATA);
+    }
+    if resource.gvr.resource == "selfsubjectrulesreviews" {
+        edit.set(SubjectAccessReview::SPEC, json!({}));
+    }
     if resource.gvr.resource == "selfsubjectreviews" {
         edit.metadata()
             .set(ObjectMeta::CREATION_TIMESTAMP, call.now_text());
@@ -87,11 +86,8 @@ async fn review_access(
     spec: SubjectAccessReviewSpec<'_>,
     user: &UserInfo,
 ) -> Result<Value, ApiError> {
-    let access = match (
-        spec.resource_attributes().present(),
-        spec.non_resource_attributes().present(),
-    ) {
-        (Some(attributes), None) => {
+    let access = match spec.resource_attributes().present() {
+        Some(attributes) => {
             let fields = attributes.field_selector().requirements();
             let field_equals = fields
                 .iter()
@@ -112,24 +108,11 @@ async fn review_access(
                 label_selector: attributes.label_selector().requirements().as_slice().to_vec(),
             }
         }
-        (None, Some(plain)) => AccessRequest {
-            verb: plain.verb().to_owned(),
-            path: plain.path().to_owned(),
+        None => AccessRequest {
+            verb: spec.non_resource_attributes().verb().to_owned(),
+            path: spec.non_resource_attributes().path().to_owned(),
             ..AccessRequest::default()
         },
-        _ => {
-            let error = FieldError::invalid(
-                &FieldPath::new("spec.resourceAttributes"),
-                Value::Null,
-                "exactly one of nonResourceAttributes or resourceAttributes must be specified",
-            );
-            return Err(ApiError::invalid(
-                "authorization.k8s.io",
-                "SubjectAccessReview",
-                "",
-                &[error],
-            ));
-        }
     };
     let AccessDecision {
         allowed,
@@ -145,36 +128,25 @@ async fn review_access(
     if !reason.is_empty() {
         edit.set(SubjectAccessReviewStatus::REASON, reason);
     }
-    if !error.is_empty() {
-        edit.set(SubjectAccessReviewStatus::EVALUATION_ERROR, error);
+    let mut errors = Vec::from_iter(Some(error).filter(|error| !error.is_empty()));
+    errors.extend(validation::ignored_selectors(spec.resource_attributes()));
+    if !errors.is_empty() {
+        edit.set(SubjectAccessReviewStatus::EVALUATION_ERROR, errors.join("; "));
     }
     Ok(status)
 }
 
 /// Returns the user in the `spec` of a `SubjectAccessReview`.
-fn subject(spec: SubjectAccessReviewSpec<'_>) -> Result<UserInfo, ApiError> {
-    if spec.user().is_empty() && spec.groups().is_empty() {
-        let error = FieldError::invalid(
-            &FieldPath::new("spec.user"),
-            "",
-            "at least one of user or group must be specified",
-        );
-        return Err(ApiError::invalid(
-            "authorization.k8s.io",
-            "SubjectAccessReview",
-            "",
-            &[error],
-        ));
-    }
+fn subject(spec: SubjectAccessReviewSpec<'_>) -> UserInfo {
     let extra = spec.extra().iter();
-    Ok(UserInfo {
+    UserInfo {
         username: spec.user().to_owned(),
         uid: spec.uid().to_owned(),
         groups: owned(spec.groups()),
         extra: extra
             .map(|(key, values)| (key.to_owned(), owned(values)))
             .collect(),
-    })
+    }
 }
 
 fn rules(state: &State, review: &Value, user: &UserInfo) -> Result<Value, ApiError> {
