@@ -33,7 +33,8 @@ pub(super) fn service(object: &mut Value) {
     if matches!(spec.view().type_(), "ClusterIP" | "NodePort" | "LoadBalancer") {
         spec.set_default(ServiceSpec::INTERNAL_TRAFFIC_POLICY, "Cluster");
     }
-    if spec.view().type_() == "ExternalName" {
+    let is_valid = matches!(spec.view().internal_traffic_policy(), Some("Cluster" | "Local"));
+    if spec.view().type_() == "ExternalName" && is_valid {
         // Upstream hides the field whenever it reads such a Service (`defaultOnReadInternalTrafficPolicy`).
         spec.remove(ServiceSpec::INTERNAL_TRAFFIC_POLICY);
     }

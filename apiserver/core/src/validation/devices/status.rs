@@ -43,14 +43,7 @@ pub(in crate::validation) fn claim_status(object: &Value) -> ErrorList {
         Consumer::uid,
         |user, path| check::all_required(user, &[Consumer::RESOURCE, Consumer::NAME, Consumer::UID], path),
     );
-    if let Some(allocation) = status.allocation().present() {
-        let names = request_names(claim.spec().devices());
-        errors.extend(allocation_errors(
-            allocation,
-            &names,
-            &FieldPath::new("status.allocation"),
-        ));
-    } else if !status.reserved_for().is_empty() {
+    if !status.allocation().is_set() && !status.reserved_for().is_empty() {
         errors.push(FieldError::forbidden(
             &path,
             "may not be specified when `allocated` is not set",
@@ -76,9 +69,11 @@ pub(in crate::validation) fn claim_status(object: &Value) -> ErrorList {
     errors
 }
 
-/// An allocation can't be modified, and a claim that is being deleted can't get new reservations.
+/// Validates a new allocation. An existing one can't be modified, and a claim that is being deleted can't get new
+/// reservations.
 pub(in crate::validation) fn claim_status_update(new: &Value, old: &Value) -> ErrorList {
-    let is_deleted = ResourceClaim::new(new).metadata().deletion_timestamp().is_some();
+    let claim = ResourceClaim::new(new);
+    let is_deleted = claim.metadata().deletion_timestamp().is_some();
     let [new, old] = [new, old].map(|claim| ResourceClaim::new(claim).status());
     let (mut errors, path) = (ErrorList::new(), FieldPath::new("status"));
     if !new.allocation().is_set() {
@@ -101,6 +96,13 @@ pub(in crate::validation) fn claim_status_update(new: &Value, old: &Value) -> Er
             old,
             &[ResourceClaimStatus::ALLOCATION],
             &path,
+        ));
+    } else {
+        let names = request_names(claim.spec().devices());
+        errors.extend(allocation_errors(
+            new.allocation(),
+            &names,
+            &path.child("allocation"),
         ));
     }
     errors
