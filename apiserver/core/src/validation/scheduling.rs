@@ -109,7 +109,7 @@ mod tests {
     fn names_and_values_of_the_system_are_reserved() {
         let class = |name: &str, value: i64| {
             texts(priority_class(
-                &json!({"metadata": {"name": name}, "value": value}),
+                &json!({"metadata": {"name": name}, "value": value, "preemptionPolicy": "Never"}),
             ))
         };
         assert_eq!(class("high", 1_000_000_000), Vec::<String>::new());

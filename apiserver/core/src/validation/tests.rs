@@ -398,7 +398,7 @@ fn kinds() -> Vec<Kind> {
                 (
                     "/webhooks/0/clientConfig",
                     json!({"url": "http://a"}),
-                    "webhooks[0].clientConfig.url: Invalid value: \"http://a\": 'https' is the only allowed URL scheme",
+                    "webhooks[0].clientConfig.url: Invalid value: \"http\": 'https' is the only allowed URL scheme",
                 ),
             ],
         },

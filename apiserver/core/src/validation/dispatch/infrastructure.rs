@@ -84,6 +84,17 @@ pub(in super::super) fn update(group: &str, plural: &str, new: &Value, old: &Val
     with_current_defaults(group, plural, old, |old| {
         let mut errors = changes(group, plural, new, old);
         errors.extend(check::ratchet(new, old, |object| common(group, plural, object)));
+        // Upstream doesn't check unchanged endpoints, even against a changed address type.
+        if plural == "endpointslices"
+            && !errors.is_empty()
+            && !check::changed(
+                EndpointSlice::new(new),
+                EndpointSlice::new(old),
+                EndpointSlice::ENDPOINTS,
+            )
+        {
+            errors.retain(|error| !error.field.as_str().starts_with("endpoints"));
+        }
         errors
     })
 }
