@@ -47,7 +47,12 @@ pub(crate) async fn handle(
     metadata::check_namespace(&mut review, resource, &call.info.namespace)?;
     let errors = validation::access_review(&resource.gvr.resource, &call.info.namespace, &review);
     if !errors.is_empty() {
-        return Err(resource.invalid("", &errors));
+        return Err(ApiError::invalid(
+            &resource.gvr.group,
+            &resource.kind,
+            "",
+            &errors,
+        ));
     }
     // The three kinds of access reviews share these fields.
     let spec = SubjectAccessReview::new(&review).spec();
