@@ -30,10 +30,8 @@ pub(in super::super) fn create(group: &str, plural: &str, object: &Value) -> Err
         ("", "namespaces") => cluster::namespace(object),
         (CERTIFICATES, _) => certificates::request(object),
         (DEVICES, "resourceclaims") => devices::claim(object),
-        (DEVICES, "resourceclaimtemplates") => devices::template(object),
         (EVENTS, _) => event::create(object),
         (NETWORKING, "ingresses") => Vec::from_iter(networking::ingress_create(object)),
-        (NETWORKING, "ipaddresses") => networking::ip_address(object),
         (NETWORKING, "servicecidrs") => networking::service_cidr(object),
         _ => ErrorList::new(),
     });
@@ -55,6 +53,7 @@ fn common(group: &str, plural: &str, object: &Value) -> ErrorList {
         ("", "resourcequotas") => quota::quota(object),
         ("", "limitranges") => limit_range::limit_range(object),
         (DEVICES, "deviceclasses") => devices::class(object),
+        (DEVICES, "resourceclaimtemplates") => devices::template(object),
         (DEVICES, "resourceslices") => devices::slice(object),
         (STORAGE, "storageclasses") => storage::class(object),
         (STORAGE, "csidrivers") => csi::driver(object),
@@ -67,6 +66,7 @@ fn common(group: &str, plural: &str, object: &Value) -> ErrorList {
         ("scheduling.k8s.io", "priorityclasses") => scheduling::priority_class(object),
         (NETWORKING, "ingresses") => networking::ingress(object),
         (NETWORKING, "ingressclasses") => networking::ingress_class(object),
+        (NETWORKING, "ipaddresses") => networking::ip_address(object),
         (NETWORKING, "networkpolicies") => networking::network_policy(object),
         (RBAC, "roles") => rbac::role(object, true),
         (RBAC, "clusterroles") => rbac::role(object, false),
@@ -84,6 +84,17 @@ pub(in super::super) fn update(group: &str, plural: &str, new: &Value, old: &Val
     with_current_defaults(group, plural, old, |old| {
         let mut errors = changes(group, plural, new, old);
         errors.extend(check::ratchet(new, old, |object| common(group, plural, object)));
+        // Upstream doesn't check unchanged endpoints, even against a changed address type.
+        if plural == "endpointslices"
+            && !errors.is_empty()
+            && !check::changed(
+                EndpointSlice::new(new),
+                EndpointSlice::new(old),
+                EndpointSlice::ENDPOINTS,
+            )
+        {
+            errors.retain(|error| !error.field.as_str().starts_with("endpoints"));
+        }
         errors
     })
 }
