@@ -3,51 +3,13 @@
 //! A struct that isn't a pointer always exists in Go, so upstream sends it even when it is empty, and `{}` is the same
 //! as leaving it out. For a pointer, `{}` and absent differ.
 
+mod missing_structs;
+
 use kubeschema::{Field, ObjectRef, Presence, Scalar, Schema, Shape, Type};
-use kubeview::{Object, View};
+use kubeview::View;
 use serde_json::{Map, Value};
 
-use crate::GroupVersionKind;
-
-/// Returns the schema of the built-in kind that `object` names.
-fn schema_of(object: &Value) -> Option<ObjectRef<'static>> {
-    let object = Object::new(object);
-    let kind = GroupVersionKind::from_api_version(object.api_version(), object.kind());
-    kubeschema::schema_for(&kind.group, &kind.version, &kind.kind)?.object()
-}
-
-/// Adds the missing non-pointer structs to an object of a built-in kind. Returns whether any were added.
-pub(crate) fn add_structs(object: &mut Value) -> bool {
-    schema_of(object).is_some_and(|schema| add_below(object, schema))
-}
-
-fn add_below(value: &mut Value, object: ObjectRef<'_>) -> bool {
-    let Value::Object(fields) = value else {
-        return false;
-    };
-    let mut added = false;
-    // Iterate over the object's fields, which is cheaper than looking up every field of the schema.
-    for (name, value) in fields
-        .iter_mut()
-        .filter(|(_, value)| value.is_object() || value.is_array())
-    {
-        let schema = object.field(name).map(|(_, schema)| schema);
-        let Some(inner) = schema.and_then(|schema| schema.item().unwrap_or(schema).object()) else {
-            continue;
-        };
-        match value {
-            Value::Array(items) => items.iter_mut().for_each(|item| added |= add_below(item, inner)),
-            _ => added |= add_below(value, inner),
-        }
-    }
-    for (field, schema) in object.fields().filter(|(field, _)| is_plain_struct(field)) {
-        if fields.get(field.json.as_ref()).is_none_or(Value::is_null) {
-            fields.extend(zero(schema).map(|zero| (field.json.to_string(), zero)));
-            added = true;
-        }
-    }
-    added
-}
+pub(crate) use missing_structs::add_structs;
 
 fn is_plain_struct(field: &Field) -> bool {
     field.presence == Presence::Always && matches!(field.ty, Type::Object { .. })
