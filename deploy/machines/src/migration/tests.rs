@@ -54,8 +54,8 @@ fn settings(translated: &Translated) -> Value {
     serde_json::to_value(&translated.settings.server).expect("settings")
 }
 
-#[test]
-fn nothing_of_a_cluster_with_kubeadms_defaults_is_lost() {
+#[tokio::test]
+async fn nothing_of_a_cluster_with_kubeadms_defaults_is_lost() {
     let translated = import(&sample()).expect("imported");
     assert_eq!(translated.losses, [""; 0]);
     let settings = settings(&translated);
@@ -76,8 +76,8 @@ fn nothing_of_a_cluster_with_kubeadms_defaults_is_lost() {
     }
 }
 
-#[test]
-fn flags_are_carried_over_or_reported() {
+#[tokio::test]
+async fn flags_are_carried_over_or_reported() {
     let sample = with_flags(&[
         "--service-node-port-range",
         "80-32767",
@@ -117,8 +117,8 @@ fn flags_are_carried_over_or_reported() {
     assert!(unneeded.any(|flag| flag == "--audit-log-maxage"));
 }
 
-#[test]
-fn objects_that_no_key_decrypts_are_named() {
+#[tokio::test]
+async fn objects_that_no_key_decrypts_are_named() {
     let sample = sample();
     edit(
         &sample.path().join("kubernetes/enc/enc.yaml"),
@@ -132,8 +132,8 @@ fn objects_that_no_key_decrypts_are_named() {
     );
 }
 
-#[test]
-fn what_would_keep_the_server_from_working_is_found_beforehand() {
+#[tokio::test]
+async fn what_would_keep_the_server_from_working_is_found_beforehand() {
     let refusal = |sample: &TempDir| import(sample).err().expect("refused");
     let with_damaged = |file: &str| {
         let sample = sample();
