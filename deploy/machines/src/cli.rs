@@ -37,6 +37,7 @@ pub enum AnyCommand {
 }
 
 #[derive(Debug, Subcommand)]
+#[expect(clippy::large_enum_variant, reason = "a process has one")]
 pub enum Command {
     /// Make this machine the first server of a new cluster
     Init(Init),

@@ -790,7 +790,9 @@ fn folders_are_provisioned_only_on_nodes_that_have_a_directory_for_them() {
     );
     volumes.claims.insert(
         "default/c".to_owned(),
-        claim(json!({"spec": {"storageClassName": "standard"}})),
+        Claim::new(
+            &serde_json::from_value(json!({"spec": {"storageClassName": "standard"}})).expect("a claim"),
+        ),
     );
     let ours = json!({"metadata": {"annotations": {"trireme.io/volumes-folder": "/data"}}});
     let mut cluster = cluster(vec![node("kubelet", json!({})), node("ours", ours)], vec![]);
