@@ -80,6 +80,11 @@ pub struct Names {
 }
 
 impl Names {
+    /// Returns the full DNS name of the Service `default/kubernetes`.
+    fn of_service(&self) -> String {
+        format!("kubernetes.default.svc.{}", self.domain)
+    }
+
     pub fn of(addresses: &[IpAddr]) -> Self {
         Self {
             own: addresses.iter().map(IpAddr::to_string).collect(),
@@ -149,7 +154,7 @@ impl Holder {
                 "kubernetes",
                 "kubernetes.default",
                 "kubernetes.default.svc",
-                &format!("kubernetes.default.svc.{}", called.domain),
+                &called.of_service(),
             ]
             .map(str::to_owned)
             .into_iter()
@@ -273,7 +278,7 @@ impl Pki {
     }
 
     /// Renews existing certificates that expire soon. Also renews the API server's certificate if it lacks one of
-    /// `endpoints`.
+    /// `endpoints`, or the name in the cluster's domain.
     ///
     /// # Errors
     /// Fails in the same cases as [`Pki::issue`].
@@ -288,7 +293,8 @@ impl Pki {
             let text = files::read(&self.identity_files(**holder).cert).unwrap_or_default();
             Certificate::parse(&text).is_ok_and(|present| {
                 let lacks = |endpoint: &String| !present.names.contains(endpoint);
-                present.is_due(now) || **holder == Holder::ApiServer && endpoints.iter().any(lacks)
+                let is_incomplete = lacks(&names.of_service()) || endpoints.iter().any(lacks);
+                present.is_due(now) || **holder == Holder::ApiServer && is_incomplete
             })
         };
         if !holders.iter().any(|holder| needs(&holder)) {
@@ -693,6 +699,22 @@ mod tests {
         assert_eq!(renew(&[], now + hours.hours()).len(), OF_SERVERS.len());
         let names = names(&pki, Holder::ApiServer);
         assert!(names.iter().any(|name| name == "10.0.0.9"), "{names:?}");
+    }
+
+    #[test]
+    fn a_running_server_adds_the_name_in_its_cluster_domain() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let (pki, now) = (Pki::new(directory.path()), Timestamp::now());
+        pki.ensure(&[], &Random::from_os(), now).expect("made");
+        let wanted = Names {
+            domain: "example.test".to_owned(),
+            ..Names::of(&[])
+        };
+        assert_eq!(
+            pki.renew(&OF_SERVERS, &wanted, &[], now).expect("renewed"),
+            ["apiserver"]
+        );
+        assert!(names(&pki, Holder::ApiServer).contains(&"kubernetes.default.svc.example.test".to_owned()));
     }
 
     #[test]
