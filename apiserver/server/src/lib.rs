@@ -30,6 +30,7 @@ mod component_statuses;
 mod config;
 mod console;
 mod custom;
+mod dangling_schemas;
 mod discovery;
 mod escalation;
 mod flow_control;
@@ -39,6 +40,7 @@ mod http;
 mod in_flight;
 mod leaders;
 mod metrics;
+mod migration;
 mod objects;
 mod openapi;
 mod ownership;
@@ -73,6 +75,7 @@ pub use config::{
     TokenSettings,
 };
 pub use metrics::MoreMetrics;
+pub use migration::{Migration, Translation, Untranslatable};
 pub use private_key::{KeyError, private_key};
 pub use server::{ApiServer, BoundApiServer};
-pub use store::{SEALED_PREFIXES, reseal, store_record};
+pub use store::{Codec, EncryptionProviders, ProvidersError, SEALED_PREFIXES, Undecryptable, store_record};
