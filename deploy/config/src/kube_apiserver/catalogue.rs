@@ -119,8 +119,8 @@ pub const GROUPS: &[Group] = &[
         "admission-control admission-control-config-file aggregator-reject-forwarding-redirect audit-webhook-* \
          authorization-policy-file coordinated-leadership-* cors-allowed-origins egress-selector-config-file \
          etcd-servers-overrides oidc-signing-algs peer-* service-account-max-token-expiration \
-         service-account-signing-endpoint strict-transport-security-directives tls-cipher-suites tls-sni-cert-key \
-         token-auth-file",
+         service-account-signing-endpoint strict-transport-security-directives tls-cipher-suites tls-curve-preferences \
+         tls-sni-cert-key token-auth-file",
         "this isn't implemented",
     ),
 ];
