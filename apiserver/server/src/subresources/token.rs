@@ -10,7 +10,9 @@ use crate::objects::{fetch, fetch_core};
 use crate::state::State;
 use crate::writer::Writer;
 use apiserver_core::options::{WriteKind, WriteOptions};
-use apiserver_core::{ApiError, FieldError, FieldPath, GroupVersionKind, Resource, deletion, tree};
+use apiserver_core::{
+    ApiError, FieldError, FieldPath, GroupResource, GroupVersionKind, Resource, deletion, tree,
+};
 use kubeview::View;
 use kubeview::authentication_v1::{TokenRequest, TokenRequestSpec};
 use kubeview::core_v1::Pod;
@@ -35,7 +37,19 @@ pub(super) async fn create(
     let mut request = call.decode_object(&kind, options.field_validation)?;
     let (namespace, name) = (call.info.namespace.clone(), call.info.name.clone());
     let account = fetch(state, accounts, &namespace, &name).await?;
+    let (wanted, uid) = (tree::uid(&request), tree::uid(&account));
+    if !wanted.is_empty() && wanted != uid {
+        let why = format!(
+            "the UID in the token request ({wanted}) does not match the UID of the service account ({uid})"
+        );
+        return Err(ApiError::conflict(
+            &GroupResource::new(&kind.group, &kind.kind),
+            &name,
+            &why,
+        ));
+    }
     let mut edit = TokenRequest::edit(&mut request);
+    edit.metadata().set(ObjectMeta::UID, uid);
     edit.metadata().set(ObjectMeta::NAME, name.as_str());
     edit.metadata().set(ObjectMeta::NAMESPACE, namespace.as_str());
     edit.spec()
@@ -75,7 +89,7 @@ pub(super) async fn create(
         return Err(ApiError::invalid(
             "authentication.k8s.io",
             "TokenRequest",
-            &name,
+            "",
             &errors,
         ));
     }
@@ -143,8 +157,9 @@ async fn bind(
         ("v1", "Secret") => ("secrets", namespace),
         ("v1", "Node") => ("nodes", ""),
         (version, kind) => {
+            let GroupVersionKind { group, version, .. } = GroupVersionKind::from_api_version(version, kind);
             return Err(ApiError::bad_request(format!(
-                "cannot bind token to object of type {version}, Kind={kind}"
+                "cannot bind token to object of type {group}/{version}, Kind={kind}"
             )));
         }
     };
