@@ -133,7 +133,7 @@ fn drivers_publish_devices_that_can_be_understood() {
         (slice(json!({})), 0),
         (slice(json!({"nodeName": null})), 1),
         (slice(json!({"allNodes": true})), 1),
-        (slice(json!({"driver": ""})), 2),
+        (slice(json!({"driver": ""})), 1),
         (slice(json!({"devices": [{"name": "d"}, {"name": "d"}]})), 1),
         (device(json!({"name": "D"})), 1),
         (
