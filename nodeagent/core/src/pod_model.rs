@@ -45,6 +45,9 @@ pub struct PodContainer {
 #[derive(Debug, Clone)]
 pub struct PodModel {
     pub pod: Arc<Pod>,
+    /// The pod with the resources that the node has granted. It differs from `pod` only while a resize is pending.
+    /// Containers and cgroups follow this one.
+    pub allocated: Arc<Pod>,
     pub namespace: String,
     pub name: String,
     pub uid: String,
@@ -115,7 +118,35 @@ impl PodContainer {
 
 impl PodModel {
     pub fn new(pod: Arc<Pod>) -> Self {
-        let spec = pod.spec.as_ref();
+        Self::build(Arc::clone(&pod), pod)
+    }
+
+    /// Creates the model of a pod whose resize is pending. It keeps the resources of its earlier version `granted`
+    /// (`UpdatePodFromAllocation` in `pkg/kubelet/allocation`).
+    pub fn with_resources_of(pod: Arc<Pod>, granted: &Pod) -> Self {
+        let mut allocated = Pod::clone(&pod);
+        if let (Some(spec), Some(granted)) = (&mut allocated.spec, &granted.spec) {
+            spec.resources.clone_from(&granted.resources);
+            // Containers of these two kinds can't be added, removed or reordered.
+            let all = spec
+                .init_containers
+                .iter_mut()
+                .flatten()
+                .chain(&mut spec.containers);
+            let granted = granted
+                .init_containers
+                .iter()
+                .flatten()
+                .chain(&granted.containers);
+            for (container, granted) in all.zip(granted) {
+                container.resources.clone_from(&granted.resources);
+            }
+        }
+        Self::build(pod, Arc::new(allocated))
+    }
+
+    fn build(pod: Arc<Pod>, allocated: Arc<Pod>) -> Self {
+        let spec = allocated.spec.as_ref();
         let limits = spec.and_then(|spec| spec.resources.as_ref()?.limits.as_ref());
         let mut containers = Vec::new();
         let mut add = |kind, mut spec, target| {
@@ -149,17 +180,18 @@ impl PodModel {
             restart_policy,
             containers,
             pod,
+            allocated,
         }
     }
 
     /// Returns the pod-level resources (`spec.resources`).
     pub fn own_resources(&self) -> Option<&ResourceRequirements> {
-        self.pod.spec.as_ref()?.resources.as_ref()
+        self.allocated.spec.as_ref()?.resources.as_ref()
     }
 
     /// Returns a container's resources as the pod states them, without the limits that it inherits.
     pub fn declared_resources(&self, name: &str) -> Option<&ResourceRequirements> {
-        let spec = self.pod.spec.as_ref()?;
+        let spec = self.allocated.spec.as_ref()?;
         let mut all = spec.init_containers.iter().flatten().chain(&spec.containers);
         all.find(|container| container.name == name)?.resources.as_ref()
     }

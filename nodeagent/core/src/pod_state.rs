@@ -213,7 +213,7 @@ impl PodState {
         self.hooks.retain(|id, _| alive.contains(id.as_str()));
         if observed.containers.iter().any(ObservedContainer::is_running) {
             self.pod_resources
-                .get_or_insert_with(|| pod_resources(&model.pod));
+                .get_or_insert_with(|| pod_resources(&model.allocated));
         } else {
             // No container runs. The pod's cgroup gets the current resources when a sandbox or container next starts.
             self.pod_resources = None;

@@ -97,7 +97,6 @@ pub(crate) fn pod_status(
     // (`mergePodStatus` in `pkg/kubelet/status/status_manager.go`).
     let has_ended = matches!(phase, "Succeeded" | "Failed");
     let (phase, cause) = match has_ended && still && !model.api_phase_is_terminal() {
-        true if cause.is_none() && phase == "Succeeded" => ("Running", None),
         true => (model.api_phase(), None),
         false => (phase, cause),
     };
@@ -107,13 +106,8 @@ pub(crate) fn pod_status(
     for list in [&mut regular, &mut ephemeral] {
         list.sort_by(|a, b| a.name.cmp(&b.name));
     }
-    let wanted = pod_resources(&model.pod);
+    let wanted = pod_resources(&model.allocated);
     let actual = state.pod_resources.as_ref().unwrap_or(&wanted);
-    let allocated = if state.resize_pending.is_some() {
-        actual
-    } else {
-        &wanted
-    };
     PodStatus {
         phase: Some(phase.to_owned()),
         reason: cause.map(|c| c.reason.clone()).or(api.reason),
@@ -139,7 +133,7 @@ pub(crate) fn pod_status(
         start_time: state.start_time.map(Time),
         observed_generation: model.pod.metadata.generation,
         resources: was_admitted.then(|| reported_resources(model, actual, phase)),
-        allocated_resources: allocated.requests.clone().filter(|_| was_admitted),
+        allocated_resources: wanted.requests.clone().filter(|_| was_admitted),
         ..api
     }
 }
@@ -160,7 +154,7 @@ fn reported_resources(model: &PodModel, actual: &ResourceRequirements, phase: &s
                 .for_each(|list| list.retain(|name, _| is_of_cgroup(name)));
         }
         if let Some(limits) = &mut resources.limits {
-            limits.retain(|name, _| has_cgroup_limit(&model.pod, name));
+            limits.retain(|name, _| has_cgroup_limit(&model.allocated, name));
         }
     }
     resources.requests.take_if(|list| list.is_empty());
@@ -180,7 +174,7 @@ fn resizing(model: &PodModel, observed: &PodObservation, state: &PodState) -> Op
     let problem = |id: &String| state.resize_waiting.get(id).map(|w| w.message.clone());
     let whole_pod = || {
         let has = state.pod_resources.as_ref()?;
-        (*has != pod_resources(&model.pod)).then(|| problem(&WHOLE_POD.to_owned()))
+        (*has != pod_resources(&model.allocated)).then(|| problem(&WHOLE_POD.to_owned()))
     };
     behind
         .next()

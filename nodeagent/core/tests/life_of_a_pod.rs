@@ -13,6 +13,8 @@ use std::sync::Arc;
 /// One pod on a node whose runtime executes actions at once, so that scenarios test only the plan.
 struct Story {
     pod: Value,
+    /// The pod before a resize that is pending.
+    granted: Option<Pod>,
     observed: PodObservation,
     state: PodState,
     now: Timestamp,
@@ -26,6 +28,7 @@ impl Story {
                 "metadata": {"name": "p", "namespace": "d", "uid": "u", "generation": 1},
                 "spec": spec,
             }),
+            granted: None,
             observed: PodObservation::default(),
             state: PodState::default(),
             now: "2026-01-01T00:00:00Z".parse().expect("a time"),
@@ -36,7 +39,10 @@ impl Story {
     fn model(&self) -> PodModel {
         let mut pod: Pod = serde_json::from_value(self.pod.clone()).expect("a pod");
         pod.status = Some(self.status.clone());
-        PodModel::new(Arc::new(pod))
+        match &self.granted {
+            Some(granted) => PodModel::with_resources_of(Arc::new(pod), granted),
+            None => PodModel::new(Arc::new(pod)),
+        }
     }
 
     fn pass(&mut self, seconds: i64) {
@@ -580,6 +586,7 @@ fn a_pod_is_resized_as_a_whole_after_the_containers_that_follow_it() {
 fn a_resize_without_room_waits() {
     let mut story = Story::new(one(json!({})));
     story.settle();
+    story.granted = Some(Pod::clone(&story.model().pod));
     story.pod["spec"]["containers"][0]["resources"] = json!({"requests": {"cpu": "8"}});
     story.state.resize_pending = Some(ResizePending {
         infeasible: false,
@@ -588,8 +595,13 @@ fn a_resize_without_room_waits() {
     assert!(story.settle().is_empty());
     assert_eq!(story.condition("PodResizePending"), "True");
     assert_eq!(story.condition("PodResizeInProgress"), "absent");
-    story.state.resize_pending = None;
-    assert_eq!(story.settle(), ["resize c-0", "resize pod"]);
+    // A crash doesn't get the container what the node hasn't granted.
+    story.exit("c-0", 1);
+    assert_eq!(story.settle(), ["start c 1"]);
+    assert_eq!(story.reported("/containerStatuses/0/resources"), json!({}));
+    assert_eq!(story.reported("/allocatedResources"), Value::Null);
+    (story.state.resize_pending, story.granted) = (None, None);
+    assert_eq!(story.settle(), ["resize c-1", "resize pod"]);
     assert_eq!(story.condition("PodResizePending"), "absent");
 }
 

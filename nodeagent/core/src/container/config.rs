@@ -195,7 +195,13 @@ pub fn linux_resources(model: &PodModel, container: &PodContainer, facts: &NodeI
     LinuxResources {
         // cgroup v1 has no `memory.oom.group`, and the runtime rejects the setting there.
         oom_kills_all: facts.has_cgroup_v2,
-        ..container_resources(&model.pod, &container.spec, class, critical, facts.memory_bytes)
+        ..container_resources(
+            &model.allocated,
+            &container.spec,
+            class,
+            critical,
+            facts.memory_bytes,
+        )
     }
 }
 

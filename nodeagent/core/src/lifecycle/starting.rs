@@ -258,7 +258,9 @@ impl Step<'_> {
     /// Resizes the pod's cgroup. This comes last, because its limits must never be below those of a container.
     fn resize_pod(&mut self) {
         let has = self.state.pod_resources.as_ref();
-        if has.is_none_or(|has| *has == pod_resources(&self.model.pod)) || !self.state.resizing.is_empty() {
+        if has.is_none_or(|has| *has == pod_resources(&self.model.allocated))
+            || !self.state.resizing.is_empty()
+        {
             return;
         }
         if let Some(waiting) = self.state.resize_waiting.get(WHOLE_POD)

@@ -70,7 +70,7 @@ pub fn is_own_condition(type_: &str) -> bool {
 }
 
 pub(super) fn conditions(inputs: &Inputs<'_>, api: &[PodCondition], now: Timestamp) -> Vec<PodCondition> {
-    let initialized = initialized(inputs);
+    let initialized = initialized(inputs, api);
     let containers_ready = containers_ready(inputs);
     let ready = ready(inputs, &containers_ready, api);
     let sandbox = ConditionValue::plain(inputs.sandbox_ready);
@@ -159,7 +159,7 @@ fn restarting(inputs: &Inputs<'_>) -> ConditionValue {
     }
 }
 
-fn initialized(inputs: &Inputs<'_>) -> ConditionValue {
+fn initialized(inputs: &Inputs<'_>, api: &[PodCondition]) -> ConditionValue {
     if inputs.phase == "Succeeded" {
         return ConditionValue::because(true, "PodCompleted");
     }
@@ -181,7 +181,9 @@ fn initialized(inputs: &Inputs<'_>) -> ConditionValue {
         })
         .map(|(container, _)| container.name())
         .collect();
-    if past || incomplete.is_empty() {
+    // A pod stays initialized while its init containers run again.
+    let was_initialized = api.iter().any(|c| c.type_ == "Initialized" && c.status == "True");
+    if past || was_initialized || incomplete.is_empty() {
         return ConditionValue::plain(true);
     }
     ConditionValue {

@@ -80,8 +80,10 @@ impl Builder<'_> {
                 ..ContainerState::default()
             }),
             resources: Some(self.resources(name, latest)),
-            allocated_resources: self
-                .allocated(container, latest)
+            allocated_resources: container
+                .spec
+                .resources
+                .as_ref()
                 .and_then(|resources| resources.requests.clone()),
             user: latest
                 .user
@@ -154,19 +156,6 @@ impl Builder<'_> {
                 .can_restart_all()
                 .then(|| killed(RESTARTING_ALL, REMOVED_FOR_RESTART))
         })
-    }
-
-    /// Returns the resources that the node reserves for the container. These are the resources in its spec, or its
-    /// current resources while a resize is pending because the node lacks capacity.
-    fn allocated<'a>(
-        &'a self,
-        container: &'a PodContainer,
-        latest: &ObservedContainer,
-    ) -> Option<&'a ResourceRequirements> {
-        if self.state.resize_pending.is_none() {
-            return container.spec.resources.as_ref();
-        }
-        self.state.resources.get(&latest.id)?.as_ref()
     }
 
     fn never_observed(&self, container: &PodContainer, old: Option<ContainerStatus>) -> ContainerStatus {

@@ -64,7 +64,8 @@ pub(super) fn phase(
     if tally.running > 0 || tally.stopped == 0 {
         return if tally.running > 0 { "Running" } else { "Pending" };
     }
-    if tally.restarting > 0 {
+    // Any init container that runs by now is a sidecar, which is stopped after the others.
+    if tally.restarting > 0 || init.iter().any(is_running) {
         "Running"
     } else if tally.stopped == tally.succeeded {
         "Succeeded"

@@ -178,9 +178,14 @@ impl PodManager {
                     message: panic.to_string(),
                 })
             });
+        let granted = self
+            .workers
+            .lock()
+            .get(&uid)
+            .map(|handle| Arc::clone(&handle.pod));
         let command = Command::Pod {
             pod: Arc::clone(&pod),
-            resize_pending,
+            resize_pending: resize_pending.zip(granted),
         };
         if self.send(&uid, command).await {
             return;
@@ -210,6 +215,7 @@ impl PodManager {
         let handle = workers.get_mut(uid)?;
         if has_same_requests(&handle.pod, pod) {
             handle.resize_pending = false;
+            handle.pod = Arc::clone(pod);
             return None;
         }
         let others = others.iter().map(AsRef::as_ref);

@@ -104,7 +104,7 @@ impl Step {
             }
             Action::ResizePod => ActionResult::Resized {
                 result: steps::resize_pod(&context, &model).await,
-                resources: Some(pod_resources(&model.pod)),
+                resources: Some(pod_resources(&model.allocated)),
                 id: WHOLE_POD.to_owned(),
             },
             Action::StopSandbox { id } => {

@@ -224,7 +224,7 @@ pub(super) async fn create_sandbox(
     let cgroups = PodCgroups::new(&context.config.cgroup_root, qos_class(&model.pod), &model.uid);
     let made = async {
         host.create_directory(&context.log_dir(model)).await?;
-        host.create_pod_cgroup(&cgroups, &cgroup_resources(&model.pod))
+        host.create_pod_cgroup(&cgroups, &cgroup_resources(&model.allocated))
             .await
     };
     if let Err(error) = made.await {
@@ -348,7 +348,7 @@ pub(super) async fn resize_pod(context: &Context, model: &PodModel) -> Result<()
 
 /// Applies the spec to the pod's cgroup. Fails if the pod uses more memory than its new limit.
 pub(super) async fn limit_pod(context: &Context, model: &PodModel) -> anyhow::Result<()> {
-    let limits = cgroup_resources(&model.pod);
+    let limits = cgroup_resources(&model.allocated);
     let cgroups = PodCgroups::new(&context.config.cgroup_root, qos_class(&model.pod), &model.uid);
     let used = context.host.group_usage(&cgroups.pod).await.working_set_bytes;
     let limit = limits.memory_limit_bytes;

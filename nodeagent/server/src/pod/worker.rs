@@ -39,8 +39,8 @@ const UNIT: &str = "pod worker";
 pub(crate) enum Command {
     Pod {
         pod: Arc<Pod>,
-        /// Set if the pod's new resource requests don't fit on the node.
-        resize_pending: Option<ResizePending>,
+        /// Set if the pod's new resource requests don't fit on the node, with the last version that did.
+        resize_pending: Option<(ResizePending, Arc<Pod>)>,
     },
     /// The object is gone from the API server.
     Gone,
@@ -86,6 +86,8 @@ impl PodView {
 pub(crate) struct Worker {
     context: Arc<Context>,
     model: Arc<PodModel>,
+    /// While a resize is pending, the version of the pod whose resources apply.
+    granted: Option<Arc<Pod>>,
     observed: PodObservation,
     state: PodState,
     shared: Arc<ActionState>,
@@ -121,6 +123,7 @@ impl Worker {
             probers: Probers::new(Arc::clone(&context), commands.clone()),
             commands,
             model: Arc::new(PodModel::new(pod)),
+            granted: None,
             observed: PodObservation::default(),
             state: PodState::default(),
             shared: Arc::new(ActionState::default()),
@@ -201,8 +204,8 @@ impl Worker {
     pub fn handle_command(&mut self, command: Command) {
         match command {
             Command::Pod { pod, resize_pending } => {
+                (self.state.resize_pending, self.granted) = resize_pending.unzip();
                 self.set_pod(pod);
-                self.state.resize_pending = resize_pending;
             }
             Command::Gone => self.state.removed = true,
             Command::Observe => self.stale = true,
@@ -241,11 +244,15 @@ impl Worker {
             let text = pod.metadata.resource_version.as_deref();
             text.and_then(|v| v.parse().ok()).unwrap_or(u64::MAX)
         };
-        if version(&pod) >= version(&self.model.pod) || self.model.pod.metadata.resource_version.is_none() {
-            let model = Arc::new(PodModel::new(pod));
-            self.state.respecify(&self.model, &model);
-            self.model = model;
-        }
+        let known = &self.model.pod;
+        let is_current = version(&pod) >= version(known) || known.metadata.resource_version.is_none();
+        let pod = if is_current { pod } else { Arc::clone(known) };
+        let model = match &self.granted {
+            Some(granted) => PodModel::with_resources_of(pod, granted),
+            None => PodModel::new(pod),
+        };
+        self.state.respecify(&self.model, &model);
+        self.model = Arc::new(model);
     }
 
     async fn observe(&mut self) {
