@@ -18,7 +18,7 @@ spec:
   volumes: [{name: data, persistentVolumeClaim: {claimName: measured}}]
   containers:
     - name: c
-      image: trireme/hello
+      image: trireme/hello:1
       resources: {limits: {cpu: 100m}}
       volumeMounts: [{name: data, mountPath: /data}]
 ";
