@@ -109,14 +109,23 @@ impl Machine<'_> {
                 ..CgroupStatistics::default()
             }
         } else {
-            let operations = file("blkio", "blkio.throttle.io_serviced_recursive");
-            let bytes = file("blkio", "blkio.throttle.io_service_bytes_recursive");
+            // Newer kernels fill the files of the throttling policy only for devices that have a throttling rule.
+            let policies = ["bfq", "throttle"].map(|policy| {
+                let operations = file("blkio", &format!("blkio.{policy}.io_serviced_recursive"));
+                (
+                    operations,
+                    file("blkio", &format!("blkio.{policy}.io_service_bytes_recursive")),
+                )
+            });
+            let devices = policies
+                .iter()
+                .flat_map(|(operations, bytes)| devices_v1(operations, bytes));
             CgroupStatistics {
                 throttling: throttling("cpu.cfs_quota_us", field(&cpu, "throttled_time")),
                 cache_bytes: field(&memory, "total_cache"),
                 swap_bytes: field(&memory, "total_swap"),
                 oom_kills: field(&file("memory", "memory.oom_control"), "oom_kill"),
-                devices: self.name_devices(devices_v1(&operations, &bytes)),
+                devices: self.name_devices(devices.collect()),
                 ..CgroupStatistics::default()
             }
         };
