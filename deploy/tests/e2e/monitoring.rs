@@ -13,8 +13,13 @@ const OF_PROMETHEUS: &str = "up";
 /// Served only while there is an alarm (`kvstore/server/src/metrics/snapshot.rs`).
 const OF_ALARMS: &str = "etcd_debugging_server_alarms";
 
-/// The cluster must have several members of the store, a topology, and a pod.
+/// The cluster must have several members of the store, a topology, and a node.
 pub fn every_named_metric_is_served(world: &World) {
+    let node = format!("{}-1", world.profile);
+    mixin::its_metrics_are_served(world, &node, || our_own_files_name_served_metrics(world));
+}
+
+fn our_own_files_name_served_metrics(world: &World) {
     let served = served(world);
     let directory =
         Path::new(&std::env::var_os("CARGO_MANIFEST_DIR").expect("set by cargo")).join("monitoring");
@@ -31,7 +36,6 @@ pub fn every_named_metric_is_served(world: &World) {
             assert!(known, "nobody serves {name}, which is in {expression}");
         }
     }
-    mixin::its_metrics_are_served(world);
 }
 
 /// Names of all series that the components serve.

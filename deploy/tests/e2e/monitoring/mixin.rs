@@ -15,6 +15,7 @@ kind: Pod
 metadata: {name: measured}
 spec:
   terminationGracePeriodSeconds: 1
+  nodeSelector: {kubernetes.io/hostname: NODE}
   volumes: [{name: data, persistentVolumeClaim: {claimName: measured}}]
   containers:
     - name: c
@@ -23,16 +24,17 @@ spec:
       volumeMounts: [{name: data, mountPath: /data}]
 ";
 
-pub fn its_metrics_are_served(world: &World) {
-    world.apply(WORKLOAD, &[]);
+/// Runs a pod on `node`, and checks the metrics while it runs. So does `also`.
+pub fn its_metrics_are_served(world: &World, node: &str, also: impl FnOnce()) {
+    world.apply(&WORKLOAD.replace("NODE", node), &[]);
     world.kubectl(&["wait", "--for=condition=Ready", "pod/measured", "--timeout=120s"]);
-    let node = world.kubectl(&["get", "pod", "measured", "-o", "jsonpath={.spec.nodeName}"]);
     let mut absent = Vec::new();
     let complete = wait(|| {
-        absent = missing(world, node.trim());
+        absent = missing(world, node);
         absent.is_empty()
     });
     assert!(complete, "these metrics have no samples: {absent:?}");
+    also();
     world.kubectl(&["delete", "pod/measured", "pvc/measured"]);
 }
 
