@@ -30,6 +30,7 @@ mod component_statuses;
 mod config;
 mod console;
 mod custom;
+mod dangling_schemas;
 mod discovery;
 mod escalation;
 mod flow_control;
@@ -39,10 +40,12 @@ mod http;
 mod in_flight;
 mod leaders;
 mod metrics;
+mod migration;
 mod objects;
 mod openapi;
 mod ownership;
 mod patching;
+mod private_key;
 mod prometheus;
 mod reviews;
 mod scale;
@@ -63,13 +66,16 @@ mod writer;
 pub mod store_health;
 
 pub use aggregation::FrontProxyCa;
-pub use apiserver_core::admission::DefaultTolerations;
+pub use apiserver_core::admission::{DefaultTolerations, Plugin, Plugins};
 pub use audit::AuditLog;
 pub use authenticators::{Anonymous, OidcConfig, TokenWebhookConfig};
 pub use authz::{AuthorizationWebhookConfig, AuthorizerConfig};
 pub use config::{
     ApiServerConfig, KubeletConfig, ServiceAccountConfig, ServingLimits, StaticUser, StoreConfig,
+    TokenSettings,
 };
 pub use metrics::MoreMetrics;
+pub use migration::{Migration, Translation, Untranslatable};
+pub use private_key::{KeyError, private_key};
 pub use server::{ApiServer, BoundApiServer};
-pub use store::{SEALED_PREFIXES, reseal, store_record};
+pub use store::{Codec, EncryptionProviders, ProvidersError, SEALED_PREFIXES, Undecryptable, store_record};

@@ -15,7 +15,6 @@ mod remote_command;
 mod response;
 mod router;
 mod statistics;
-mod subprotocol;
 mod upgrade;
 
 use crate::context::Context;

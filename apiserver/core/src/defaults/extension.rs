@@ -1,34 +1,40 @@
-//! Defaults of webhook configurations, admission policies, CRDs, APIServices and flow control
+//! Defaults of webhook configurations, admission policies, CRDs and APIServices
 //! (`pkg/apis/admissionregistration/v1/defaults.go` and siblings, 1.36).
 
 use kubeview::admissionregistration_v1::{
-    MatchResources, MutatingWebhook, MutatingWebhookConfiguration, NamedRuleWithOperations, ParamRef,
+    MatchResources, MutatingWebhook, MutatingWebhookConfiguration, NamedRuleWithOperations,
     RuleWithOperations, ServiceReference, ValidatingAdmissionPolicy, ValidatingAdmissionPolicyBinding,
     ValidatingAdmissionPolicySpec,
 };
 use kubeview::apiextensions_v1::{
     CustomResourceDefinition, CustomResourceDefinitionNames, CustomResourceDefinitionSpec,
+    CustomResourceValidation,
 };
 use kubeview::apiregistration_v1::APIService;
-use kubeview::flowcontrol_v1::{
-    ExemptPriorityLevelConfiguration, FlowSchema, FlowSchemaSpec, LimitedPriorityLevelConfiguration,
-    PriorityLevelConfiguration, QueuingConfiguration,
-};
 use kubeview::{Edit, View};
 use serde_json::{Value, json};
 
+pub(super) fn apply(group: &str, plural: &str, object: &mut Value) {
+    match (group, plural) {
+        ("admissionregistration.k8s.io", _) => admission(plural, object),
+        ("apiextensions.k8s.io", "customresourcedefinitions") => crd(object),
+        ("apiregistration.k8s.io", "apiservices") => api_service(object),
+        _ => {}
+    }
+}
+
 /// Defaults a kind of `admissionregistration.k8s.io`. The mutating and validating kinds share the fields used here.
-pub(super) fn admission(plural: &str, object: &mut Value) {
+fn admission(plural: &str, object: &mut Value) {
     match plural {
         "mutatingwebhookconfigurations" | "validatingwebhookconfigurations" => {
             for mut webhook in MutatingWebhookConfiguration::edit(object).webhooks() {
-                webhook.set_if_zero(MutatingWebhook::FAILURE_POLICY, "Fail");
+                webhook.set_default(MutatingWebhook::FAILURE_POLICY, "Fail");
                 webhook.set_default(MutatingWebhook::TIMEOUT_SECONDS, 10);
                 if plural.starts_with("mutating") {
-                    webhook.set_if_zero(MutatingWebhook::REINVOCATION_POLICY, "Never");
+                    webhook.set_default(MutatingWebhook::REINVOCATION_POLICY, "Never");
                 }
                 for mut rule in webhook.rules() {
-                    rule.set_if_zero(RuleWithOperations::SCOPE, "*");
+                    rule.set_default(RuleWithOperations::SCOPE, "*");
                 }
                 service_port(webhook.client_config().service());
                 match_resources(webhook.cast());
@@ -37,15 +43,12 @@ pub(super) fn admission(plural: &str, object: &mut Value) {
         "validatingadmissionpolicies" | "mutatingadmissionpolicies" => {
             let mut policy = ValidatingAdmissionPolicy::edit(object);
             let mut spec = policy.spec();
-            spec.set_if_zero(ValidatingAdmissionPolicySpec::FAILURE_POLICY, "Fail");
+            spec.set_default(ValidatingAdmissionPolicySpec::FAILURE_POLICY, "Fail");
             match_resources(spec.match_constraints());
         }
         _ => {
             let mut binding = ValidatingAdmissionPolicyBinding::edit(object);
             match_resources(binding.spec().match_resources());
-            if let Some(mut param) = binding.spec().param_ref().present() {
-                param.set_if_zero(ParamRef::PARAMETER_NOT_FOUND_ACTION, "Deny");
-            }
         }
     }
 }
@@ -54,14 +57,14 @@ fn match_resources(resources: Edit<'_, MatchResources<'static>>) {
     let Some(mut resources) = resources.present() else {
         return;
     };
-    resources.set_if_zero(MatchResources::MATCH_POLICY, "Equivalent");
+    resources.set_default(MatchResources::MATCH_POLICY, "Equivalent");
     resources.namespace_selector().ensure();
     resources.object_selector().ensure();
     for mut rule in resources.resource_rules() {
-        rule.set_if_zero(NamedRuleWithOperations::SCOPE, "*");
+        rule.set_default(NamedRuleWithOperations::SCOPE, "*");
     }
     for mut rule in resources.exclude_resource_rules() {
-        rule.set_if_zero(NamedRuleWithOperations::SCOPE, "*");
+        rule.set_default(NamedRuleWithOperations::SCOPE, "*");
     }
 }
 
@@ -71,7 +74,7 @@ fn service_port(service: Edit<'_, ServiceReference<'static>>) {
     }
 }
 
-pub(super) fn crd(object: &mut Value) {
+fn crd(object: &mut Value) {
     let mut crd = CustomResourceDefinition::edit(object);
     let mut spec = crd.spec();
     let mut names = spec.names();
@@ -85,31 +88,35 @@ pub(super) fn crd(object: &mut Value) {
         json!({"strategy": "None"}),
     );
     service_port(spec.conversion().webhook().client_config().service().cast());
-}
-
-pub(super) fn api_service(object: &mut Value) {
-    service_port(APIService::edit(object).spec().service().cast());
-}
-
-pub(super) fn flow_schema(object: &mut Value) {
-    let mut schema = FlowSchema::edit(object);
-    let mut spec = schema.spec();
-    spec.set_if_zero(FlowSchemaSpec::MATCHING_PRECEDENCE, 1000);
-}
-
-pub(super) fn priority_level(object: &mut Value) {
-    let mut level = PriorityLevelConfiguration::edit(object);
-    if let Some(mut exempt) = level.spec().exempt().present() {
-        exempt.set_default(ExemptPriorityLevelConfiguration::NOMINAL_CONCURRENCY_SHARES, 0);
-        exempt.set_default(ExemptPriorityLevelConfiguration::LENDABLE_PERCENT, 0);
-    }
-    if let Some(mut limited) = level.spec().limited().present() {
-        limited.set_default(LimitedPriorityLevelConfiguration::NOMINAL_CONCURRENCY_SHARES, 30);
-        limited.set_default(LimitedPriorityLevelConfiguration::LENDABLE_PERCENT, 0);
-        if let Some(mut queuing) = limited.limit_response().queuing().present() {
-            queuing.set_if_zero(QueuingConfiguration::HAND_SIZE, 8);
-            queuing.set_if_zero(QueuingConfiguration::QUEUES, 64);
-            queuing.set_if_zero(QueuingConfiguration::QUEUE_LENGTH_LIMIT, 50);
+    for mut version in spec.versions() {
+        if let Some(schema) = version
+            .schema()
+            .raw_mut(CustomResourceValidation::OPEN_APIV3_SCHEMA)
+        {
+            subschemas(schema);
         }
     }
+}
+
+/// Normalizes the schemas in `items` and `additionalProperties`, which the decoder takes as any JSON. One with a value
+/// of the wrong type stays as it is, and validation reports it.
+fn subschemas(schema: &mut Value) {
+    for (keyword, value) in schema.as_object_mut().into_iter().flatten() {
+        match (keyword.as_str(), value) {
+            ("items" | "additionalProperties", value) if value.is_object() => {
+                if let Ok(normal) = crate::custom::normal_schema(value) {
+                    *value = normal;
+                }
+                subschemas(value);
+            }
+            ("properties", Value::Object(properties)) => properties.values_mut().for_each(subschemas),
+            ("allOf" | "anyOf" | "oneOf", Value::Array(parts)) => parts.iter_mut().for_each(subschemas),
+            ("not", part) => subschemas(part),
+            _ => {}
+        }
+    }
+}
+
+fn api_service(object: &mut Value) {
+    service_port(APIService::edit(object).spec().service().cast());
 }
