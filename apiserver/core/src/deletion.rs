@@ -55,7 +55,11 @@ pub fn delete(
     if !deleting {
         resource.strategy.prepare_for_deletion(&mut new, &rfc3339(now));
     }
-    let finalizers_changed = set_propagation_finalizers(&mut new, resource, options);
+    let is_crd = resource.kind == "CustomResourceDefinition" && !resource.custom;
+    // The garbage collector ignores Events, and upstream ignores the policy in the first deletion of a CRD.
+    let is_event = resource.kind == "Event" && !resource.custom;
+    let propagates = !is_event && (deleting || !is_crd);
+    let finalizers_changed = propagates && set_propagation_finalizers(&mut new, resource, options);
     let grace = match style {
         DeleteStyle::Pod => pod_grace(Pod::new(object), options),
         DeleteStyle::Immediate | DeleteStyle::Namespace => 0,
@@ -81,7 +85,7 @@ pub fn delete(
     if is_free {
         return Ok(DeletionOutcome::Remove(new));
     }
-    if style == DeleteStyle::Namespace || (resource.kind == "CustomResourceDefinition" && !resource.custom) {
+    if style == DeleteStyle::Namespace || is_crd {
         // Upstream marks these two kinds in their own storage, which sets no grace period.
         Object::edit(&mut new)
             .metadata()
@@ -283,6 +287,16 @@ mod tests {
             outcome(&orphaned, "deployments", background),
             DeletionOutcome::Remove(_)
         ));
+    }
+
+    #[test]
+    fn events_get_no_finalizers_for_the_garbage_collector() {
+        let event = json!({"metadata": {"name": "a"}});
+        let options = DeleteOptions {
+            propagation_policy: Some(PropagationPolicy::Foreground),
+            ..DeleteOptions::default()
+        };
+        assert_eq!(outcome(&event, "events", options), DeletionOutcome::Remove(event));
     }
 
     #[test]
