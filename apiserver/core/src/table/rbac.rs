@@ -1,7 +1,7 @@
 //! The table printer for RoleBindings and ClusterRoleBindings. Roles use the default printer.
 
 use super::age::age;
-use super::cell::{cells, name, namespaced};
+use super::cell::{cells, name};
 use super::{AGE, NAME, Printer, column, wide};
 use kubeview::View;
 use kubeview::rbac_v1::RoleBinding;
@@ -19,7 +19,11 @@ pub const BINDINGS: Printer = Printer {
         let binding = RoleBinding::new(object);
         let subjects = |kind: &str| {
             let subjects = binding.subjects().iter().filter(|s| s.kind() == kind);
-            Vec::from_iter(subjects.map(|s| namespaced(s.namespace(), s.name()))).join(", ")
+            Vec::from_iter(subjects.map(|s| match kind {
+                "ServiceAccount" => format!("{}/{}", s.namespace(), s.name()),
+                _ => s.name().to_owned(),
+            }))
+            .join(", ")
         };
         cells![
             name(object),

@@ -43,6 +43,16 @@ fn an_autoscaler_shows_its_first_two_targets() {
 }
 
 #[test]
+fn an_autoscaler_has_the_same_targets_in_the_old_version() {
+    let old = json!({"apiVersion": "autoscaling/v1", "kind": "HorizontalPodAutoscaler",
+        "spec": {"targetCPUUtilizationPercentage": 60}});
+    assert_eq!(
+        cell("autoscaling", "horizontalpodautoscalers", "Targets", old),
+        "cpu: <unknown>/60%"
+    );
+}
+
+#[test]
 fn a_failed_container_is_not_hidden_by_a_completed_one() {
     let ended =
         |reason: &str, code: i32| json!({"state": {"terminated": {"reason": reason, "exitCode": code}}});

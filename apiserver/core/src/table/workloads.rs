@@ -5,6 +5,7 @@ use super::cell::{
     NONE, UNKNOWN, UNSET, cells, containers, images, label_selector, labels, name, or, scalar,
 };
 use super::{AGE, NAME, Printer, column, integer, wide};
+use crate::{GroupVersionKind, conversion};
 use jiff::Timestamp;
 use kubeview::View;
 use kubeview::apps_v1::{ControllerRevision, DaemonSet, Deployment, ReplicaSet, StatefulSet};
@@ -200,7 +201,12 @@ fn controller_name(owner: OwnerReference<'_>) -> String {
 }
 
 fn autoscaler(object: &Value, now: Timestamp) -> Vec<Value> {
-    let autoscaler = HorizontalPodAutoscaler::new(object);
+    let mut newest = object.clone();
+    conversion::convert(
+        &mut newest,
+        &GroupVersionKind::new("autoscaling", "v2", "HorizontalPodAutoscaler"),
+    );
+    let autoscaler = HorizontalPodAutoscaler::new(&newest);
     let (spec, status) = (autoscaler.spec(), autoscaler.status());
     let metrics = spec.metrics().iter().enumerate();
     let targets =
