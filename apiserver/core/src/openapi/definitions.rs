@@ -19,6 +19,7 @@ pub(super) const OBJECT_META: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.Objec
 pub(super) const STATUS: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.Status";
 pub(super) const DELETE_OPTIONS: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.DeleteOptions";
 pub(super) const PATCH: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.Patch";
+const SELECTABLE: &str = "x-kubernetes-selectable-fields";
 const QUANTITY: &str = "io.k8s.apimachinery.pkg.api.resource.Quantity";
 const INT_OR_STRING: &str = "io.k8s.apimachinery.pkg.util.intstr.IntOrString";
 
@@ -138,18 +139,57 @@ impl Definitions {
         let free = json!({"type": "object", "x-kubernetes-preserve-unknown-fields": true});
         let mut definition = schema.filter(Value::is_object).unwrap_or(free);
         definition["x-kubernetes-group-version-kind"] = json!([gvk_value(&resource.gvk())]);
-        if definition.get("properties").is_none_or(|p| !p.is_object()) {
-            definition["properties"] = json!({});
+        let selectable = resource.field_rule.fields().into_iter();
+        let selectable = selectable.filter(|field| !field.starts_with("metadata."));
+        let selectable: Vec<Value> = selectable.map(|field| json!({"fieldPath": field})).collect();
+        if !selectable.is_empty() {
+            definition[SELECTABLE] = selectable.clone().into();
+        }
+        each_schema(&mut definition, &|schema| self.unfold(schema));
+        if let Value::Object(root) = &mut definition {
+            self.add_object_fields(root);
+        }
+        self.map.insert(name.clone(), definition);
+        self.add_list(&name, resource);
+        if !selectable.is_empty() {
+            self.map[&format!("{name}List")][SELECTABLE] = selectable.into();
+        }
+    }
+
+    /// Spells out what the extensions for embedded resources and for integers or strings imply
+    /// (`controller/openapi/builder`).
+    fn unfold(&self, schema: &mut Map<String, Value>) {
+        let is_on = |name: &str| schema.get(name).is_some_and(|flag| flag == true);
+        let is_embedded = is_on("x-kubernetes-embedded-resource");
+        if is_on("x-kubernetes-int-or-string") && !schema.contains_key("allOf") {
+            let types = || json!([{"type": "integer"}, {"type": "string"}]);
+            schema.entry("anyOf").or_insert_with(types);
+        }
+        if is_embedded {
+            self.add_object_fields(schema);
+            if let Value::Array(required) = schema.entry("required").or_insert_with(|| json!([])) {
+                for name in ["kind", "apiVersion"].map(Value::from) {
+                    if !required.contains(&name) {
+                        required.push(name);
+                    }
+                }
+            }
+        }
+    }
+
+    /// Adds the properties `apiVersion`, `kind` and `metadata`.
+    fn add_object_fields(&self, schema: &mut Map<String, Value>) {
+        let properties = schema.entry("properties").or_insert(Value::Null);
+        if !properties.is_object() {
+            *properties = json!({});
         }
         for field in ["apiVersion", "kind"] {
-            definition["properties"][field] = self.common_field(field);
+            properties[field] = self.common_field(field);
         }
-        definition["properties"]["metadata"] = json!({
+        properties["metadata"] = json!({
             "allOf": [{"$ref": format!("{REF}{OBJECT_META}")}],
             "description": "Standard object's metadata",
         });
-        self.map.insert(name.clone(), definition);
-        self.add_list(&name, resource);
     }
 
     /// Returns the schema of `apiVersion` or `kind`, copied from a built-in type.
@@ -202,6 +242,11 @@ fn complete(name: &str, definition: &mut Value) {
         QUANTITY => {
             *definition =
                 json!({"description": description, "oneOf": [{"type": "string"}, {"type": "number"}]});
+            return;
+        }
+        // These types have several JSON forms, which upstream doesn't describe.
+        _ if name.ends_with(".v1.JSON") || name.contains(".v1.JSONSchemaPropsOr") => {
+            *definition = json!({"description": description});
             return;
         }
         _ => {}

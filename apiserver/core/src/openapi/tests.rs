@@ -185,6 +185,30 @@ fn definitions_have_upstreams_required_fields_defaults_and_enums() {
     assert_eq!(protocol.get("default"), None);
 }
 
+#[test]
+fn extensions_of_custom_resources_are_spelt_out() {
+    let toys = crate::custom::toys_with(|definition| {
+        let properties = &mut definition["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"];
+        properties["port"] = json!({"x-kubernetes-int-or-string": true});
+        properties["inner"] = json!({"type": "object", "x-kubernetes-embedded-resource": true,
+            "x-kubernetes-preserve-unknown-fields": true});
+    });
+    let mut registry = Registry::built_in();
+    toys.resources().into_iter().for_each(|toy| registry.insert(toy));
+    let documents = OpenApi::new(Catalog::new(&registry));
+    let v3 = json_of(&documents.v3("apis/example.com/v1").unwrap());
+    let toy = &v3["components"]["schemas"]["com.example.v1.Toy"]["properties"];
+    assert_eq!(
+        toy["port"]["anyOf"],
+        json!([{"type": "integer"}, {"type": "string"}])
+    );
+    assert_eq!(toy["inner"]["required"], json!(["kind", "apiVersion"]));
+    assert_eq!(toy["inner"]["properties"]["kind"]["type"], "string");
+    let v2 = json_of(&documents.v2());
+    let inner = &v2["definitions"]["com.example.v1.Toy"]["properties"]["inner"];
+    assert_eq!(inner.get("properties"), None, "kubectl would refuse other fields");
+}
+
 /// Go drops these values when it writes a document again.
 #[test]
 fn v3_documents_have_no_nulls_and_no_empty_lists() {
