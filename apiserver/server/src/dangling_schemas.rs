@@ -4,16 +4,18 @@
 
 use crate::cache::{Filter, Start};
 use crate::state::State;
-use crate::verbs::change_existing;
+use crate::verbs::{Ownership, change_existing_as};
 use crate::writer::Writer;
 use apiserver_core::custom::conditions::set_condition;
 use apiserver_core::{ApiError, tree};
 use kubeview::View;
 use kubeview::flowcontrol_v1::FlowSchema;
-use serde_json::Value;
+use serde_json::{Value, json};
 use std::time::Duration;
 
 const GROUP: &str = "flowcontrol.apiserver.k8s.io";
+/// The field manager with which upstream applies the condition.
+const MANAGER: &str = "api-priority-and-fairness-config-consumer-v1";
 /// The pause before each round. It batches changes, and delays the retry after an error.
 const PAUSE: Duration = Duration::from_millis(500);
 
@@ -38,13 +40,23 @@ async fn sync_until_change(state: &State) -> Result<(), ApiError> {
     for entry in schemas.list(&Filter::default()).0.iter() {
         let mut writer = Writer::loopback(state.now());
         writer.subresource = "status".to_owned();
+        writer.manager = MANAGER.to_owned();
         let now = writer.now_text();
         let wanted = |schema: &Value| with_condition(schema, |level| levels.get(level).is_some(), &now);
         let schema = entry.shared();
         if wanted(&schema) != *schema {
-            let change = |current: &Value| Ok(wanted(current));
+            let applier = writer.clone_without_warnings();
+            let change = |current: &Value| {
+                let wanted = wanted(current);
+                let mut conditions = FlowSchema::new(&wanted).status().conditions().iter();
+                let condition = conditions.find(|condition| condition.type_() == "Dangling");
+                let config = json!({"apiVersion": resource.api_version(), "kind": resource.kind,
+                    "status": {"conditions": [condition.and_then(|condition| condition.raw())]}});
+                crate::ownership::force(&config, current, &resource, &applier)
+            };
+            let name = ("", tree::name(&schema));
             let written =
-                change_existing(state, &resource, &mut writer, "", tree::name(&schema), change).await;
+                change_existing_as(state, &resource, &mut writer, name, Ownership::Done, change).await;
             result = result.and(written.map(drop));
         }
     }

@@ -44,6 +44,18 @@ pub(crate) fn apply(
     })
 }
 
+/// Applies a configuration of the server's own, and takes over conflicting fields.
+pub(crate) fn force(
+    config: &Value,
+    current: &Value,
+    resource: &Resource,
+    writer: &Writer,
+) -> Result<Value, ApiError> {
+    with_writer(resource, writer, |who| {
+        apply::apply(resource.schema(), Some(current), config, who, true)
+    })
+}
+
 /// Returns the kind whose fields have owners. That is the resource's own, except for a `TokenRequest`.
 fn tracked_kind(resource: &Resource, writer: &Writer) -> GroupVersionKind {
     match resource.subresource(&writer.subresource) {
