@@ -245,8 +245,8 @@ impl FieldRule {
         match field {
             "metadata.name" => return tree::name(object).to_owned(),
             "metadata.namespace" => return tree::namespace(object).to_owned(),
-            // Upstream exposes the first pod IP as both `status.podIP` and `status.podIPs`.
-            "status.podIPs" => return Pod::new(object).status().pod_ip().to_owned(),
+            // Upstream accepts this field, but gives it no value.
+            "status.podIPs" => return String::new(),
             "status.successful" => return Job::new(object).status().succeeded().to_string(),
             "status.replicas" => return ReplicationController::new(object).status().replicas().to_string(),
             "source" => {

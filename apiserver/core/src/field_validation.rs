@@ -19,7 +19,7 @@ use serde_json::Value;
 
 use self::parse::YAML_ERRORS;
 use crate::GroupVersionKind;
-use crate::field_error::quote;
+use crate::field_error::{FieldError, FieldPath, quote};
 use crate::options::FieldValidation;
 use crate::status::ApiError;
 use crate::tree;
@@ -78,12 +78,17 @@ pub fn decode(body: &[u8], format: BodyFormat, target: Target<'_>) -> Result<Dec
         BodyFormat::Protobuf => return decode_protobuf(body, target),
     };
     let mut parsed = parsed.map_err(|e| unrecognized(body, target, &e.to_string()))?;
+    // Go decodes `null` to an empty object.
+    if parsed.value.is_null() && format == BodyFormat::Json {
+        parsed.value = serde_json::Map::new().into();
+    }
     if !parsed.value.is_object() {
         let why = "couldn't get version/kind; json parse error: json: cannot unmarshal into Go value of type struct \
                    { APIVersion string \"json:\\\"apiVersion,omitempty\\\"\"; Kind string \
                    \"json:\\\"kind,omitempty\\\"\" }";
         return Err(unrecognized(body, target, why));
     }
+    check_custom_kind(&parsed.value, target.kind)?;
     complete_kind(&mut parsed.value, target.kind)?;
     finish(parsed.value, &parsed.problems, target)
 }
@@ -130,6 +135,26 @@ fn warnings(problem: &str) -> Vec<String> {
         Some(lines) => lines.lines().map(|line| line.trim().to_owned()).collect(),
         None => vec![problem.to_owned()],
     }
+}
+
+/// Rejects a custom resource of another kind. Upstream can decode it, so this is a validation error.
+fn check_custom_kind(value: &Value, expected: &GroupVersionKind) -> Result<(), ApiError> {
+    let given = tree::text(value, &["kind"]);
+    let is_built_in = || kubeschema::schema_for(&expected.group, &expected.version, &expected.kind).is_some();
+    if given.is_empty() || given == expected.kind || is_built_in() || expected.kind == "DeleteOptions" {
+        return Ok(());
+    }
+    let error = FieldError::invalid(
+        &FieldPath::new("kind"),
+        given,
+        format!("must be {}", expected.kind),
+    );
+    Err(ApiError::invalid(
+        &expected.group,
+        given,
+        tree::name(value),
+        &[error],
+    ))
 }
 
 /// Fills in a missing `apiVersion` and `kind`, and rejects unexpected ones.

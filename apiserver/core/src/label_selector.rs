@@ -72,7 +72,7 @@ pub fn validate(selector: meta_v1::LabelSelector<'_>, path: &FieldPath) -> Error
     let labels = path.child("matchLabels");
     for (key, value) in selector.match_labels().iter() {
         errors.extend(invalid(&labels, key, names::qualified_name(key)));
-        errors.extend(invalid(&labels.key(key), value, names::label_value(value)));
+        errors.extend(invalid(&labels, value, names::label_value(value)));
     }
     for (i, expression) in selector.match_expressions().iter().enumerate() {
         let path = path.child("matchExpressions").index(i);

@@ -89,7 +89,9 @@ pub fn patch(
             };
             let parsed = parse_json(patch, None).map_err(|e| ApiError::bad_request(e.to_string()))?;
             problems = parsed.problems;
-            strategic::apply(current, parsed.value, schema)?
+            let mut patch = parsed.value;
+            whole_numbers(&mut patch);
+            strategic::apply(current, patch, schema)?
         }
         PatchType::Apply => {
             return Err(unsupported(&[
@@ -115,6 +117,20 @@ pub fn patch(
         value: patched,
         warnings,
     })
+}
+
+/// Rewrites numbers such as `2.0` as integers, which upstream accepts for integer fields in a strategic patch.
+fn whole_numbers(value: &mut Value) {
+    match value {
+        Value::Number(number) if number.is_f64() => {
+            if let Some(Ok(whole)) = number.to_string().strip_suffix(".0").map(str::parse::<i64>) {
+                *value = whole.into();
+            }
+        }
+        Value::Array(list) => list.iter_mut().for_each(whole_numbers),
+        Value::Object(map) => map.values_mut().for_each(whole_numbers),
+        _ => {}
+    }
 }
 
 /// Applies a JSON patch with an empty `spec` and `status` filled in. Go's typed objects always have both, so a patch

@@ -1,5 +1,5 @@
 //! JSON patch (RFC 6902), with the limits and quirks of upstream's library, `evanphx/json-patch` 4: indices may be
-//! negative, a missing field passes a `test` for `null`, and `replace` adds a missing field.
+//! negative, a missing field passes a `test` for `null`, `replace` adds a missing field, and a missing value is `null`.
 
 use serde_json::Value;
 
@@ -68,8 +68,7 @@ pub(super) fn apply(patch: &[u8], current: &Value) -> Result<Value, ApiError> {
 fn step(document: &mut Value, operation: &Value, budget: &mut Budget) -> Option<()> {
     let path = pointer(operation.get("path")?.as_str()?)?;
     let value = || {
-        operation
-            .get("value")
+        Some(&operation["value"])
             .filter(|value| fitting(value, &path).is_some())
             .cloned()
     };

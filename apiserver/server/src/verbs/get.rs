@@ -6,13 +6,18 @@ use crate::http::{Encoding, Response, View, bytes_response};
 use crate::objects::{parse, to_served_version};
 use crate::state::State;
 use crate::store::check_object;
+use apiserver_core::request_info::{query_value, truthy};
 use apiserver_core::resource_version::{ReadAt, for_get};
 use apiserver_core::{ApiError, Resource};
 use http::StatusCode;
 
 pub(crate) async fn get(state: &State, resource: &Resource, call: &Call) -> Result<Response, ApiError> {
-    let wanted =
-        apiserver_core::request_info::query_value(call.query(), "resourceVersion").unwrap_or_default();
+    if query_value(call.query(), "export").is_some_and(|value| truthy(&value)) {
+        return Err(ApiError::bad_request(
+            "the export parameter, deprecated since v1.14, is no longer supported",
+        ));
+    }
+    let wanted = query_value(call.query(), "resourceVersion").unwrap_or_default();
     let (namespace, name) = (&call.info.namespace, &call.info.name);
     let missing = || ApiError::not_found(&resource.group_resource(), name);
     let at_least = match for_get(&wanted)? {
