@@ -7,6 +7,7 @@
 pub mod admission;
 mod admission_env;
 pub mod apply;
+mod area;
 pub mod audit;
 pub mod authorization;
 mod built_in_strategy;
@@ -24,6 +25,7 @@ mod group_resource;
 pub mod label_selector;
 pub mod limits;
 pub mod metadata;
+mod object_meta;
 pub mod openapi;
 pub mod options;
 pub mod owner_references;

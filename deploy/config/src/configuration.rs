@@ -2,7 +2,7 @@
 
 use crate::flags::{
     Agent, ApiClient, ApiServer, ClusterNetwork, Cni, ConfigFile, Controllers, ExternalStore, NodeMonitoring,
-    Server, StoreState, Tolerations,
+    Scheduler, Scheduling, Server, StoreState, Tolerations,
 };
 use crate::machine::{self, Part};
 use crate::members::{self, CLIENT_PORT, KnownMember, PEER_PORT};
@@ -16,7 +16,7 @@ use kubeclient::{ClientConfig, Credentials};
 use kvstore_cli::Surroundings;
 use kvstore_server::{InitialState, MemberConfig};
 use nodeagent_server::{NetworkPlugin, NodeAgentConfig, PodRoutesConfig};
-use scheduler_server::SchedulerConfig;
+use scheduler_server::{Configuration, SchedulerConfig};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
@@ -26,8 +26,6 @@ use trireme_host::files;
 
 /// Default port of the API server.
 pub const API_PORT: u16 = 6443;
-/// Upstream's default for `--service-node-port-range`.
-const NODE_PORTS: std::ops::RangeInclusive<u16> = 30_000..=32_767;
 /// Upstream's default for `--cluster-signing-duration`.
 const SIGNING_DURATION: Duration = Duration::from_secs(365 * 24 * 3600);
 /// How many times a node renews its lease per lease duration, as in upstream.
@@ -38,7 +36,6 @@ const LEARNED: &str = "servers";
 const SERVER_MEMORY_BYTES: i64 = 256 << 20;
 /// The node agent's port, which is the same as the kubelet's.
 pub const AGENT_PORT: u16 = 10250;
-const ISSUER: &str = "https://kubernetes.default.svc.cluster.local";
 
 impl ClusterNetwork {
     /// Checks that pods and Services use the same IP families, and that IPv6 is only used with the built-in pod
@@ -63,7 +60,7 @@ impl ClusterNetwork {
     }
 
     /// Returns the DNS server's cluster IP: the tenth address of the Service CIDR, as in kubeadm.
-    fn dns(&self) -> anyhow::Result<Ipv4Addr> {
+    pub fn dns(&self) -> anyhow::Result<Ipv4Addr> {
         self.service_cidr
             .v4
             .hosts()
@@ -169,6 +166,7 @@ impl Server {
             store_key: external.store_key.clone(),
             network: self.network.clone(),
             tolerations: self.tolerations.clone(),
+            api: self.api.clone(),
             protection: self.protection.clone(),
         })
     }
@@ -188,6 +186,13 @@ impl Server {
         let port = self.listen.first().and_then(|listen| listen.rsplit_once(':'));
         let port = port.and_then(|(_, port)| port.parse().ok()).unwrap_or(API_PORT);
         SocketAddr::new(self.address, port).to_string()
+    }
+
+    pub fn scheduler(&self) -> Scheduler {
+        Scheduler {
+            client: self.api_client(),
+            scheduling: self.scheduling.clone(),
+        }
     }
 
     pub fn controllers(&self) -> Controllers {
@@ -212,6 +217,7 @@ impl Server {
                 .chain(self.shared_endpoints())
                 .collect(),
             service: self.network.api()?,
+            domain: self.network.cluster_domain.clone(),
         })
     }
 
@@ -292,6 +298,21 @@ impl Tolerations {
     }
 }
 
+impl Scheduling {
+    /// Reads the scheduler's configuration.
+    ///
+    /// # Errors
+    /// Fails if the file is missing or invalid, or has a setting that isn't supported.
+    pub fn read(&self) -> anyhow::Result<Configuration> {
+        let Some(file) = &self.scheduler_config else {
+            return Ok(Configuration::default());
+        };
+        let text = files::read(file)?;
+        let read = || anyhow::Ok(Configuration::read(&yaml::from_slice(text.as_bytes())?)?);
+        read().with_context(|| format!("in {}", file.display()))
+    }
+}
+
 impl NodeMonitoring {
     fn config(&self) -> anyhow::Result<NodeConfig> {
         Ok(NodeConfig {
@@ -355,15 +376,16 @@ pub fn apiserver(options: &ApiServer) -> anyhow::Result<ApiServerConfig> {
         },
         service_account: ServiceAccountConfig {
             signing_key_pem: pki.account_key()?,
-            issuer: ISSUER.to_owned(),
+            issuer: options.api.issuer(&options.network.cluster_domain),
         },
         service_cidr: options.network.service_cidr.v4,
         service_cidr_v6: options.network.service_cidr.v6,
-        node_ports: NODE_PORTS,
+        node_ports: options.api.node_ports(),
         kubelet: Some(KubeletConfig {
             client: pki.identity(Holder::KubeletClient)?,
             client_files: Some(pki.identity_files(Holder::KubeletClient)),
             ca_pem,
+            insecure_tls: options.api.kubelet_insecure_tls,
         }),
         limits: ServingLimits::default(),
     })
@@ -397,12 +419,18 @@ pub fn pod_routes(options: &ApiServer) -> anyhow::Result<Option<(ClientConfig, P
     Ok(Some((client, config)))
 }
 
-pub fn scheduler(options: &ApiClient, env: &Env) -> anyhow::Result<SchedulerConfig> {
+pub fn scheduler(options: &Scheduler, env: &Env) -> anyhow::Result<SchedulerConfig> {
+    let configuration = options.scheduling.read()?;
+    for setting in configuration.without_effect {
+        tracing::warn!(setting, "a setting of the scheduler has no effect");
+    }
+    let options = &options.client;
     let client = client(&Pki::new(&options.keys.pki), &options.servers, Holder::Scheduler)?;
-    Ok(SchedulerConfig::new(
-        kubeclient::client(env, &client)?,
-        &candidate(),
-    ))
+    Ok(SchedulerConfig {
+        profiles: configuration.profiles,
+        lease: configuration.lease,
+        ..SchedulerConfig::new(kubeclient::client(env, &client)?, &candidate())
+    })
 }
 
 pub fn controllers(options: &Controllers) -> anyhow::Result<controllers::Config> {
@@ -454,6 +482,7 @@ pub fn agent(options: &Agent) -> anyhow::Result<NodeAgentConfig> {
     }
     config.lease_renewal = Duration::from_secs(options.node_lease_duration_seconds.into()) / LEASE_RENEWALS;
     config.status_interval = options.node_status_update_frequency;
+    config.cluster_domain.clone_from(&options.network.cluster_domain);
     config.own_dns = vec![options.network.dns()?.to_string()];
     config.cluster_dns = match options.pods.cluster_dns.as_slice() {
         [] => config.own_dns.clone(),
@@ -606,7 +635,10 @@ mod tests {
     fn what_a_configuration_file_of_a_server_says_is_what_it_was_made_of() {
         let line = "trireme server --pki /p --address 10.0.0.2 --name b --endpoint api.example.com --store-state existing \
                     --store https://10.0.0.9:2379 --node-monitor-period 1500ms --service-cidr 10.43.0.0/16 \
-                    --region no --zone 010 --heartbeat-interval 200 --election-timeout 2000";
+                    --region no --zone 010 --heartbeat-interval 200 --election-timeout 2000 --cluster-domain example.test \
+                    --service-account-issuer https://a --service-account-issuer b --api-audiences c,d \
+                    --service-node-port-range 80+9 --enable-admission-plugins AlwaysPullImages,PodNodeSelector \
+                    --disable-admission-plugins Priority";
         let server = server(&line.split_whitespace().collect::<Vec<_>>().join(" "));
         let text = yaml::to_string(&server).expect("text");
         let read = crate::saved::server_of(&text).expect("good");
@@ -620,7 +652,17 @@ mod tests {
         let plain = server(line);
         let written =
             yaml::to_string(&plain).expect("text") + &plain.store_flags(&[]).expect("good").concat();
-        for key in ["region", "zone:", "heartbeat", "election"] {
+        for key in [
+            "region",
+            "zone:",
+            "heartbeat",
+            "election",
+            "domain",
+            "issuer",
+            "audiences",
+            "admission",
+            "port-range",
+        ] {
             assert!(!written.contains(key), "{written}");
         }
         let tuned = server(&format!("{line} --election-timeout 2500"));

@@ -8,14 +8,34 @@ use kubeview::apps_v1::{
     StatefulSetUpdateStrategy,
 };
 use kubeview::autoscaling_v2::{HPAScalingRules, HorizontalPodAutoscaler, HorizontalPodAutoscalerSpec};
-use kubeview::core_v1::{PersistentVolumeClaim, ReplicationController, ReplicationControllerSpec};
+use kubeview::core_v1::{
+    PersistentVolumeClaim, PersistentVolumeClaimStatus, PodTemplate, ReplicationController,
+    ReplicationControllerSpec,
+};
 use kubeview::meta_v1::ObjectMeta;
 use kubeview::{Edit, View};
 use serde_json::{Value, json};
 
-use super::{inherited, pod, storage};
+use super::{batch, inherited, pod, storage};
+use crate::{GroupVersionKind, conversion};
 
-pub(super) fn deployment(object: &mut Value) {
+pub(super) fn apply(group: &str, plural: &str, object: &mut Value) {
+    match (group, plural) {
+        ("", "pods") => pod::pod(object),
+        ("", "podtemplates") => pod::template(PodTemplate::edit(object).template()),
+        ("", "replicationcontrollers") => replication_controller(object),
+        ("apps", "deployments") => deployment(object),
+        ("apps", "replicasets") => replica_set(object),
+        ("apps", "statefulsets") => stateful_set(object),
+        ("apps", "daemonsets") => daemon_set(object),
+        ("batch", "jobs") => batch::job(object),
+        ("batch", "cronjobs") => batch::cron_job(object),
+        ("autoscaling", "horizontalpodautoscalers") => autoscaler(object),
+        _ => {}
+    }
+}
+
+fn deployment(object: &mut Value) {
     let mut deployment = Deployment::edit(object);
     let mut spec = deployment.spec();
     pod::template(spec.template());
@@ -31,14 +51,14 @@ pub(super) fn deployment(object: &mut Value) {
     }
 }
 
-pub(super) fn replica_set(object: &mut Value) {
+fn replica_set(object: &mut Value) {
     let mut set = ReplicaSet::edit(object);
     let mut spec = set.spec();
     pod::template(spec.template());
     spec.set_default(ReplicaSetSpec::REPLICAS, 1);
 }
 
-pub(super) fn replication_controller(object: &mut Value) {
+fn replication_controller(object: &mut Value) {
     let mut controller = ReplicationController::edit(object);
     let given = controller.view();
     let labels = given.spec().template().metadata().labels();
@@ -56,7 +76,7 @@ pub(super) fn replication_controller(object: &mut Value) {
     spec.set_default(ReplicationControllerSpec::REPLICAS, 1);
 }
 
-pub(super) fn stateful_set(object: &mut Value) {
+fn stateful_set(object: &mut Value) {
     let mut set = StatefulSet::edit(object);
     let mut spec = set.spec();
     pod::template(spec.template());
@@ -64,9 +84,13 @@ pub(super) fn stateful_set(object: &mut Value) {
     spec.set_default(StatefulSetSpec::REVISION_HISTORY_LIMIT, 10);
     spec.set_if_zero(StatefulSetSpec::POD_MANAGEMENT_POLICY, "OrderedReady");
     let mut strategy = spec.update_strategy();
-    strategy.set_if_zero(StatefulSetUpdateStrategy::TYPE, "RollingUpdate");
-    if strategy.view().type_() == "RollingUpdate" {
-        let mut rolling = strategy.rolling_update();
+    if strategy.view().type_().is_empty() {
+        strategy.set(StatefulSetUpdateStrategy::TYPE, "RollingUpdate");
+        strategy.rolling_update().ensure();
+    }
+    if strategy.view().type_() == "RollingUpdate"
+        && let Some(mut rolling) = strategy.rolling_update().present()
+    {
         rolling.set_default(RollingUpdateStatefulSetStrategy::PARTITION, 0);
     }
     let mut retention = spec.persistent_volume_claim_retention_policy();
@@ -75,13 +99,15 @@ pub(super) fn stateful_set(object: &mut Value) {
     for mut claim in spec.volume_claim_templates() {
         storage::claim(&mut claim);
         // As in upstream, stored claim templates have a `kind` and an `apiVersion`.
-        claim.set_if_zero(PersistentVolumeClaim::KIND, "PersistentVolumeClaim");
-        claim.set_if_zero(PersistentVolumeClaim::API_VERSION, "v1");
-        claim.set_default(PersistentVolumeClaim::STATUS, json!({"phase": "Pending"}));
+        claim.set(PersistentVolumeClaim::KIND, "PersistentVolumeClaim");
+        claim.set(PersistentVolumeClaim::API_VERSION, "v1");
+        claim
+            .status()
+            .set_if_zero(PersistentVolumeClaimStatus::PHASE, "Pending");
     }
 }
 
-pub(super) fn daemon_set(object: &mut Value) {
+fn daemon_set(object: &mut Value) {
     let mut set = DaemonSet::edit(object);
     let mut spec = set.spec();
     pod::template(spec.template());
@@ -95,15 +121,17 @@ pub(super) fn daemon_set(object: &mut Value) {
     }
 }
 
-/// Defaults an HPA in v1 or v2. Only v2 has metrics; conversion fills in v1's `targetCPUUtilizationPercentage`.
-pub(super) fn autoscaler(object: &mut Value) {
+/// Defaults an HPA. Most fields of v2 are annotations in v1, so a v1 object is converted and back.
+fn autoscaler(object: &mut Value) {
+    if HorizontalPodAutoscaler::new(object).api_version() == "autoscaling/v1" {
+        let version = |name| GroupVersionKind::new("autoscaling", name, "HorizontalPodAutoscaler");
+        conversion::convert(object, &version("v2"));
+        autoscaler(object);
+        return conversion::convert(object, &version("v1"));
+    }
     let mut autoscaler = HorizontalPodAutoscaler::edit(object);
-    let is_v1 = autoscaler.view().api_version() == "autoscaling/v1";
     let mut spec = autoscaler.spec();
     spec.set_default(HorizontalPodAutoscalerSpec::MIN_REPLICAS, 1);
-    if is_v1 {
-        return;
-    }
     if spec.view().metrics().is_empty() {
         let target = json!({"type": "Utilization", "averageUtilization": 80});
         let metrics = json!([{"type": "Resource", "resource": {"name": "cpu", "target": target}}]);
@@ -119,7 +147,7 @@ pub(super) fn autoscaler(object: &mut Value) {
 
 /// Defaults one direction of an HPA's behavior. `policies` has the type and value of each default policy.
 fn scaling_rules(mut rules: Edit<'_, HPAScalingRules<'static>>, policies: &[(&str, i32)]) {
-    rules.set_if_zero(HPAScalingRules::SELECT_POLICY, "Max");
+    rules.set_default(HPAScalingRules::SELECT_POLICY, "Max");
     if rules.view().policies().is_empty() {
         let policy = |(kind, value): &(&str, i32)| json!({"type": kind, "value": value, "periodSeconds": 15});
         rules.set(

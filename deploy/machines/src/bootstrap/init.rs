@@ -29,7 +29,7 @@ use trireme_config::saved;
 use trireme_host::ip::{self, ELSEWHERE};
 use trireme_host::steps::Steps;
 use trireme_host::{files, sudo};
-use trireme_roles::member::bootstrap_store;
+use trireme_roles::member::{Nodes, bootstrap_store};
 use trireme_roles::virtual_ip;
 
 /// Timeout for one request to an external store.
@@ -41,6 +41,14 @@ const SERVER_HOURS: u32 = 1;
 pub async fn init(options: &Init, cancel: CancellationToken) -> anyhow::Result<()> {
     let machine = &options.machine;
     sudo::require_root()?;
+    options.api.check()?;
+    if let Some(file) = &options.scheduling.scheduler_config {
+        ensure!(
+            file.is_absolute(),
+            "--scheduler-config needs an absolute path, because the server reads the file at each start"
+        );
+        options.scheduling.read()?;
+    }
     let env = Env::production();
     let directories = &machine.directories;
     unfinished::reject_if_restoring(&directories.pki)?;
@@ -131,6 +139,8 @@ pub fn plan(options: &Init) -> anyhow::Result<Server> {
         network: options.network.clone(),
         tolerations: options.tolerations.clone(),
         monitoring: options.monitoring.clone(),
+        api: options.api.clone(),
+        scheduling: options.scheduling.clone(),
         protection: Default::default(),
     })
 }
@@ -155,7 +165,10 @@ async fn found(env: &Env, steps: &Steps, options: &Init, server: &Server) -> any
     steps.step("creating keys and certificates", keys).await?;
     if server.external.urls.is_empty() {
         steps
-            .step("bootstrapping the store", bootstrap_store(&server))
+            .step(
+                "bootstrapping the store",
+                bootstrap_store(&server, Nodes::Current),
+            )
             .await?;
     } else {
         steps
@@ -265,7 +278,7 @@ async fn get_ready(
     let client = setup::wait_for_server(env, steps, server).await?;
     let directories = &options.machine.directories;
     let letting = async {
-        permissions::publish(&client, &server.network, &server.own_store()?).await?;
+        permissions::publish(&client, server).await?;
         upgrade::offer_to_nodes(&client).await?;
         if options.no_tokens {
             return Ok(None);
