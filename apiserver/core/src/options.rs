@@ -281,19 +281,13 @@ impl DeleteOptions {
     /// Parses the options from the body if there is one, and otherwise from the query.
     ///
     /// # Errors
-    /// Returns 400 if the body isn't a `DeleteOptions`, and 422 for invalid values.
+    /// Returns 400 for a malformed number in the query, and 422 for invalid values.
     pub fn read(query: &str, body: Option<&Value>) -> Result<Self, ApiError> {
         let mut options = Self::default();
         let mut policy = String::new();
         let mut dry_run = Vec::new();
         if let Some(body) = body.filter(|body| !body.is_null()) {
             let body = Body::new(body);
-            let kind = body.kind();
-            if !kind.is_empty() && kind != "DeleteOptions" {
-                return Err(ApiError::bad_request(format!(
-                    "decoded object cannot be converted to DeleteOptions: unexpected kind {kind:?}"
-                )));
-            }
             // The body isn't type-checked. Treat a non-numeric grace period as absent, not as zero.
             options.grace_period_seconds = body.get(Body::GRACE_PERIOD_SECONDS).and_then(Value::as_i64);
             options.orphan_dependents = body.get(Body::ORPHAN_DEPENDENTS).and_then(Value::as_bool);

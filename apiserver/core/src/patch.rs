@@ -17,6 +17,7 @@ use crate::field_error::{FieldError, FieldPath};
 use crate::field_validation::{Decoded, Target, normalize, parse_json, report_problems};
 use crate::resource::Resource;
 use crate::status::{ApiError, Reason};
+use crate::tree;
 
 /// The kind of a patch, from its content type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -103,6 +104,14 @@ pub fn patch(
     };
     if !patched.is_object() {
         return Err(not_valid(&patched, "json: cannot unmarshal into an object"));
+    }
+    // No patch changes an object's type. As upstream, a strategic patch ignores the attempt.
+    for field in ["apiVersion", "kind"] {
+        let (given, expected) = (tree::text(&patched, &[field]), tree::text(current, &[field]));
+        if kind != PatchType::Strategic && !given.is_empty() && !expected.is_empty() && given != expected {
+            return Err(not_valid(&patched, &format!("{field} must be {expected}")));
+        }
+        tree::restore(&mut patched, current, &[field]);
     }
     if let Some(schema) = target.schema {
         unknown_fields(&patched, schema, &mut String::new(), &mut problems);

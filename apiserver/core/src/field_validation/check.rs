@@ -2,7 +2,7 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use kubeschema::{ObjectRef, Presence, Scalar, Schema, Shape, time};
+use kubeschema::{AnyKind, ObjectRef, Presence, Scalar, Schema, Shape, time};
 use quantity::Quantity;
 use serde_json::{Map, Number, Value};
 
@@ -233,6 +233,7 @@ fn zero_of(schema: Schema<'_>) -> Value {
 fn is_zero(value: &Value, schema: Schema<'_>, presence: Presence) -> bool {
     match (schema.shape(), value) {
         (_, Value::Null) => true,
+        (Shape::Any(AnyKind::SchemaOrArray), value) => !value.is_object() && !value.is_array(),
         (Shape::Scalar(Scalar::IntOrString | Scalar::Quantity), _) => false,
         (Shape::Scalar(_), Value::String(text)) => presence == Presence::NonZero && text.is_empty(),
         (Shape::Scalar(_), Value::Bool(flag)) => presence == Presence::NonZero && !flag,

@@ -293,3 +293,31 @@ fn a_json_patch_is_rejected_at_the_operation_that_makes_it_too_deep_or_too_large
         assert_eq!(error.code, 422);
     }
 }
+
+#[test]
+fn a_patch_keeps_the_type_of_its_object() {
+    let current = json!({"apiVersion": "apps/v1", "kind": "Deployment"});
+    let target = Target {
+        kind: &crate::GroupVersionKind::new("apps", "v1", "Deployment"),
+        schema: kubeschema::schema_for("apps", "v1", "Deployment"),
+        validation: crate::options::FieldValidation::Warn,
+    };
+    let body = br#"{"kind": "Secret", "spec": {"replicas": 2.0}}"#;
+    let patched = patch(PatchType::Strategic, body, &current, target).unwrap().value;
+    assert_eq!(
+        patched,
+        json!({"apiVersion": "apps/v1", "kind": "Deployment", "spec": {"replicas": 2}})
+    );
+    assert_eq!(
+        patch(PatchType::Merge, br#"{"kind": "Secret"}"#, &current, target)
+            .unwrap_err()
+            .code,
+        422
+    );
+    assert_eq!(
+        patch(PatchType::Merge, br#"{"kind": null}"#, &current, target)
+            .unwrap()
+            .value,
+        current
+    );
+}

@@ -1,7 +1,7 @@
 //! Table printers for Endpoints and EndpointSlices.
 
 use super::age::age;
-use super::cell::{NONE, UNSET, cells, name, shortened};
+use super::cell::{NONE, UNSET, cells, name, or, shortened};
 use super::{AGE, NAME, Printer, column};
 use kubeview::View;
 use kubeview::core_v1::Endpoints;
@@ -30,7 +30,7 @@ pub const ENDPOINT_SLICES: Printer = Printer {
         cells![
             name(object),
             slice.address_type(),
-            shortened(ports, UNSET),
+            or(&*shortened(ports, ""), UNSET),
             shortened(addresses, UNSET),
             age(object, now),
         ]
