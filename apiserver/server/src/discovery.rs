@@ -1,7 +1,7 @@
 //! Serves discovery, `/version`, and the public keys of service account tokens.
 
 use crate::call::{Call, document_response, value_response};
-use crate::http::{MEDIA_TYPES, Offer, Response, View, bytes_response, negotiate, negotiate_any};
+use crate::http::{MEDIA_TYPES, Offer, Protobuf, Response, View, bytes_response, negotiate, negotiate_any};
 use crate::state::State;
 use apiserver_core::ApiError;
 use apiserver_core::discovery::{AggregatedVersion, Catalog, Document};
@@ -64,13 +64,16 @@ pub(crate) async fn handle(state: &State, call: &Call) -> Result<Response, ApiEr
 }
 
 fn wants_aggregated(call: &Call) -> Option<AggregatedVersion> {
-    let accepted = negotiate_any(&call.parts.headers, None, false, |wanted, group, version| match (
-        wanted, group, version,
-    ) {
-        ("APIGroupDiscoveryList", "apidiscovery.k8s.io", "v2") => Some(View::Discovery("v2")),
-        ("APIGroupDiscoveryList", "apidiscovery.k8s.io", "v2beta1") => Some(View::Discovery("v2beta1")),
-        _ => None,
-    })?;
+    let accepted = negotiate_any(
+        &call.parts.headers,
+        None,
+        Protobuf::Never,
+        |wanted, group, version| match (wanted, group, version) {
+            ("APIGroupDiscoveryList", "apidiscovery.k8s.io", "v2") => Some(View::Discovery("v2")),
+            ("APIGroupDiscoveryList", "apidiscovery.k8s.io", "v2beta1") => Some(View::Discovery("v2beta1")),
+            _ => None,
+        },
+    )?;
     match accepted.view {
         View::Discovery("v2") => Some(AggregatedVersion::V2),
         View::Discovery(_) => Some(AggregatedVersion::V2beta1),

@@ -10,7 +10,9 @@ mod websocket;
 pub(crate) use body::read_body;
 pub(crate) use gzip::{Compressible, compress};
 pub(crate) use listener::{Handler, Peer, serve};
-pub(crate) use negotiation::{Accepted, Encoding, MEDIA_TYPES, Offer, View, negotiate, negotiate_any};
+pub(crate) use negotiation::{
+    Accepted, Encoding, MEDIA_TYPES, Offer, Protobuf, View, negotiate, negotiate_any,
+};
 pub(crate) use response::{
     Body, Response, buffered_size, bytes_response, empty, encode, full, redirect, stream_body, text_response,
 };

@@ -3,7 +3,7 @@
 use super::handler::HandlerChain;
 use super::warnings::add_warnings;
 use crate::call::{Call, error_response};
-use crate::http::{MEDIA_TYPES, Offer, Response, negotiate, websocket_upgrade};
+use crate::http::{MEDIA_TYPES, Offer, Protobuf, Response, negotiate, websocket_upgrade};
 use crate::state::State;
 use crate::verbs;
 use apiserver_core::routes::{Route, Verb, route};
@@ -43,7 +43,7 @@ pub(super) async fn dispatch(
     let pretty = if verb == Verb::Watch { Some(false) } else { pretty };
     let offer = offer(&resource, &call.info.subresource, verb);
     call.accepted = negotiate(&call.parts.headers, offer, pretty).ok_or_else(|| {
-        let count = if offer.protobuf { 3 } else { 2 };
+        let count = if offer.protobuf == Protobuf::Never { 2 } else { 3 };
         ApiError::not_acceptable(&MEDIA_TYPES[..count])
     })?;
     let response = if call.info.subresource.is_empty() {
@@ -66,7 +66,12 @@ fn offer(resource: &Resource, subresource: &str, verb: Verb) -> Offer {
         None => resource.has_verb("get"),
     };
     Offer {
-        protobuf: !resource.custom || subresource == "scale",
+        protobuf: match (resource.custom, resource.kind.as_str()) {
+            (true, _) if subresource != "scale" => Protobuf::Never,
+            // kube-controller-manager compares a revision's data byte for byte, and only protobuf has Go's escapes.
+            (false, "ControllerRevision") => Protobuf::IfPreferred,
+            _ => Protobuf::LastResort,
+        },
         table: is_readable && matches!(subresource, "" | "status" | "scale"),
         metadata: match verb {
             _ if !is_readable => &[],

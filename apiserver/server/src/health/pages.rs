@@ -5,7 +5,7 @@
 use super::Health;
 use crate::call::{Call, value_response};
 use crate::config::ApiServerConfig;
-use crate::http::{Response, View, negotiate_any, text_response};
+use crate::http::{Protobuf, Response, View, negotiate_any, text_response};
 use apiserver_core::ApiError;
 use apiserver_core::deletion::rfc3339;
 use http::header::CONTENT_TYPE;
@@ -79,9 +79,15 @@ fn flags(config: &ApiServerConfig) -> BTreeMap<&'static str, String> {
 
 /// Responds with `object` if the client asks for `kind` by name, and otherwise with `text`.
 fn respond(call: &Call, kind: &str, text: &str, mut object: Value) -> Result<Response, ApiError> {
-    let accepted = negotiate_any(&call.parts.headers, None, false, |wanted, group, version| {
-        ((wanted, group, version) == (kind, "config.k8s.io", "v1beta1")).then_some(View::Discovery("v1beta1"))
-    });
+    let accepted = negotiate_any(
+        &call.parts.headers,
+        None,
+        Protobuf::Never,
+        |wanted, group, version| {
+            ((wanted, group, version) == (kind, "config.k8s.io", "v1beta1"))
+                .then_some(View::Discovery("v1beta1"))
+        },
+    );
     if let Some(accepted) = accepted.filter(|accepted| accepted.view != View::Object) {
         object["kind"] = kind.into();
         object["apiVersion"] = "config.k8s.io/v1beta1".into();

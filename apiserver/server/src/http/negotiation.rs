@@ -63,10 +63,20 @@ impl Clause<'_> {
     }
 }
 
+/// When objects are sent as protobuf.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Protobuf {
+    Never,
+    /// Only if the client accepts nothing else. Objects are stored as JSON, which is therefore cheaper.
+    LastResort,
+    /// Whenever the client prefers it.
+    IfPreferred,
+}
+
 /// The forms in which an endpoint can respond, besides the object itself in JSON and YAML.
-#[derive(Debug, Clone, Copy, Default)]
+#[derive(Debug, Clone, Copy)]
 pub(crate) struct Offer {
-    pub protobuf: bool,
+    pub protobuf: Protobuf,
     pub table: bool,
     /// The kinds of partial metadata.
     pub metadata: &'static [&'static str],
@@ -75,7 +85,7 @@ pub(crate) struct Offer {
 impl Offer {
     /// The offer for errors and discovery documents.
     pub(crate) const PLAIN: Self = Self {
-        protobuf: true,
+        protobuf: Protobuf::LastResort,
         table: false,
         metadata: &[],
     };
@@ -97,7 +107,7 @@ pub(crate) fn negotiate(headers: &HeaderMap, offer: Offer, pretty: Option<bool>)
 pub(crate) fn negotiate_any(
     headers: &HeaderMap,
     pretty: Option<bool>,
-    has_protobuf: bool,
+    offered: Protobuf,
     view_of: impl Fn(&str, &str, &str) -> Option<View>,
 ) -> Option<Accepted> {
     let joined = headers
@@ -139,8 +149,11 @@ pub(crate) fn negotiate_any(
         };
         let accepted = Accepted { encoding, view };
         match (encoding, view) {
-            // Objects are stored as JSON, so they are sent as protobuf only if the client accepts nothing else.
-            (Encoding::Protobuf, View::Object) if has_protobuf => protobuf = Some(accepted),
+            (Encoding::Protobuf, View::Object) => match offered {
+                Protobuf::Never => {}
+                Protobuf::LastResort => protobuf = Some(accepted),
+                Protobuf::IfPreferred => return Some(accepted),
+            },
             (Encoding::Protobuf, View::PartialMetadata("v1")) => return Some(accepted),
             (Encoding::Protobuf, _) => {}
             _ => return Some(accepted),
@@ -181,14 +194,18 @@ fn parse_clause(text: &str) -> Option<Clause<'_>> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Accepted, Encoding, Offer, View, negotiate};
+    use super::{Accepted, Encoding, Offer, Protobuf, View, negotiate};
     use http::{HeaderMap, HeaderValue};
 
     fn accept(text: &'static str, views: bool) -> Option<Accepted> {
         let mut headers = HeaderMap::new();
         headers.insert("accept", HeaderValue::from_static(text));
         let offer = Offer {
-            protobuf: views,
+            protobuf: if views {
+                Protobuf::LastResort
+            } else {
+                Protobuf::Never
+            },
             table: views,
             metadata: &["PartialObjectMetadata"],
         };

@@ -153,3 +153,20 @@ async fn a_flow_schema_says_whether_its_priority_level_exists() {
         .await;
     until("the level is found", async || is_missing("False").await).await;
 }
+
+/// Otherwise, kube-controller-manager finds no revision that equals its own, and creates new ones without end.
+#[tokio::test(flavor = "multi_thread")]
+async fn go_clients_get_the_data_of_a_revision_with_the_escapes_of_go() {
+    let cluster = Cluster::start().await;
+    let client = cluster.client();
+    let revisions = "/apis/apps/v1/namespaces/default/controllerrevisions";
+    let revision = json!({"metadata": {"name": "r"}, "revision": 1, "data": {"a": "b && c"}});
+    client.create(revisions, revision).await;
+    let accept = [("accept", "application/vnd.kubernetes.protobuf,application/json")];
+    for target in ["/r", "", "?watch=1&timeoutSeconds=1"] {
+        let path = format!("{revisions}{target}");
+        let (_, _, body) = client.send(Method::GET, &path, &accept, Bytes::new()).await;
+        let text = String::from_utf8_lossy(&body);
+        assert!(text.contains(r#"{"a":"b \u0026\u0026 c"}"#), "{path}: {text}");
+    }
+}
