@@ -17,6 +17,7 @@ use crate::field_error::{FieldError, FieldPath};
 use crate::field_validation::{Decoded, Target, normalize, parse_json, report_problems};
 use crate::resource::Resource;
 use crate::status::{ApiError, Reason};
+use crate::tree;
 
 /// The kind of a patch, from its content type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -89,7 +90,9 @@ pub fn patch(
             };
             let parsed = parse_json(patch, None).map_err(|e| ApiError::bad_request(e.to_string()))?;
             problems = parsed.problems;
-            strategic::apply(current, parsed.value, schema)?
+            let mut patch = parsed.value;
+            whole_numbers(&mut patch);
+            strategic::apply(current, patch, schema)?
         }
         PatchType::Apply => {
             return Err(unsupported(&[
@@ -101,6 +104,14 @@ pub fn patch(
     };
     if !patched.is_object() {
         return Err(not_valid(&patched, "json: cannot unmarshal into an object"));
+    }
+    // No patch changes an object's type. As upstream, a strategic patch ignores the attempt.
+    for field in ["apiVersion", "kind"] {
+        let (given, expected) = (tree::text(&patched, &[field]), tree::text(current, &[field]));
+        if kind != PatchType::Strategic && !given.is_empty() && !expected.is_empty() && given != expected {
+            return Err(not_valid(&patched, &format!("{field} must be {expected}")));
+        }
+        tree::restore(&mut patched, current, &[field]);
     }
     if let Some(schema) = target.schema {
         unknown_fields(&patched, schema, &mut String::new(), &mut problems);
@@ -115,6 +126,20 @@ pub fn patch(
         value: patched,
         warnings,
     })
+}
+
+/// Rewrites numbers such as `2.0` as integers, which upstream accepts for integer fields in a strategic patch.
+fn whole_numbers(value: &mut Value) {
+    match value {
+        Value::Number(number) if number.is_f64() => {
+            if let Some(Ok(whole)) = number.to_string().strip_suffix(".0").map(str::parse::<i64>) {
+                *value = whole.into();
+            }
+        }
+        Value::Array(list) => list.iter_mut().for_each(whole_numbers),
+        Value::Object(map) => map.values_mut().for_each(whole_numbers),
+        _ => {}
+    }
 }
 
 /// Applies a JSON patch with an empty `spec` and `status` filled in. Go's typed objects always have both, so a patch
