@@ -7,6 +7,7 @@ mod service_slices;
 mod slices;
 #[cfg(test)]
 mod tests;
+mod topology;
 
 pub use legacy::EndpointsController;
 pub use mirror::EndpointSliceMirroringController;

@@ -6,7 +6,7 @@ use super::pods::{
     ports, reference, selects,
 };
 use super::slices::{Group, SliceTemplate, reconcile};
-use super::watch_pods;
+use super::{topology, watch_pods};
 use crate::action::{Action, Plan};
 use crate::object::{Key, MetaView, controller_reference};
 use crate::pod_state;
@@ -21,7 +21,7 @@ use std::sync::Arc;
 pub const SERVICE_NAME: &str = "kubernetes.io/service-name";
 pub const MANAGED_BY: &str = "endpointslice.kubernetes.io/managed-by";
 const MANAGER: &str = "endpointslice-controller.k8s.io";
-const ZONE: &str = "topology.kubernetes.io/zone";
+pub const ZONE: &str = "topology.kubernetes.io/zone";
 
 pub struct Observed {
     pub service: Arc<Service>,
@@ -31,6 +31,8 @@ pub struct Observed {
     pub slices: Vec<Arc<EndpointSlice>>,
     /// The zone of each node that has one, by node name.
     pub zones: BTreeMap<String, String>,
+    /// Each zone's fraction of all CPUs, if the Service asks for topology aware routing.
+    pub shares: Option<BTreeMap<String, f64>>,
 }
 
 pub fn plan(observed: &Observed) -> Plan {
@@ -62,7 +64,20 @@ pub fn plan(observed: &Observed) -> Plan {
             }
         }
     }
+    let mut assigned = Vec::new();
     for address_type in families {
+        if let Some(shares) = &observed.shares {
+            let of_type = groups
+                .iter_mut()
+                .filter(|(group, _)| group.address_type == address_type);
+            let ready = of_type.flat_map(|(_, endpoints)| endpoints).filter(|endpoint| {
+                endpoint
+                    .conditions
+                    .as_ref()
+                    .is_some_and(|conditions| conditions.ready == Some(true))
+            });
+            assigned.push((address_type, topology::assign(shares, ready.collect())));
+        }
         if !groups.keys().any(|group| group.address_type == address_type) {
             // An empty slice distinguishes a Service without endpoints from one that wasn't processed yet.
             let ports = Vec::new();
@@ -80,12 +95,39 @@ pub fn plan(observed: &Observed) -> Plan {
         .cloned()
         .collect();
     let mut actions = reconcile(&slice_template(service), groups, &mine);
+    if !actions.is_empty() {
+        let event = |(address_type, outcome)| topology_event(service, &mine, address_type, outcome);
+        actions.extend(assigned.into_iter().filter_map(event));
+    }
     if listed_ports > MAX_LISTED_PORTS {
         let message =
             format!("Some pods are left out: their slices would list more than {MAX_LISTED_PORTS} ports");
         actions.prepend([Action::record(service, true, "TooManyPorts", message)]);
     }
     actions.into()
+}
+
+/// Tells why the endpoints of an address type get no hints, or that they get them for the first time.
+fn topology_event(
+    service: &Service,
+    slices: &[Arc<EndpointSlice>],
+    address_type: &str,
+    outcome: Result<(), topology::NoHints>,
+) -> Option<Action> {
+    if let Err(why) = outcome {
+        let message = format!("{why}, addressType: {address_type}");
+        return Some(Action::record(
+            service,
+            true,
+            "TopologyAwareHintsDisabled",
+            message,
+        ));
+    }
+    let mut endpoints = slices.iter().flat_map(|slice| slice.endpoints.iter().flatten());
+    endpoints.all(|endpoint| endpoint.hints.is_none()).then(|| {
+        let message = format!("Topology Aware Hints has been enabled, addressType: {address_type}");
+        Action::record(service, false, "TopologyAwareHintsEnabled", message)
+    })
 }
 
 /// The key of the Service that a slice belongs to.
@@ -139,7 +181,7 @@ fn endpoint(observed: &Observed, pod: &Pod, address_type: &str) -> Option<Endpoi
     let node = Some(pod_state::node(pod)).filter(|node| !node.is_empty());
     let zone = node.and_then(|node| observed.zones.get(node)).cloned();
     Some(Endpoint {
-        hints: if ready {
+        hints: if ready && observed.shares.is_none() {
             hints(service, node, zone.as_ref())
         } else {
             None
@@ -202,6 +244,15 @@ impl Controller for EndpointSliceController {
     fn watch(&self, watches: &mut Watches<'_>) {
         watches.objects(&self.services);
         watch_pods(watches, &self.pods, &self.services);
+        let services = self.services.clone();
+        watches.on(&self.nodes, move |change| {
+            let [old, new] =
+                [&change.old, &change.new].map(|node| node.as_deref().and_then(topology::capacity));
+            if old == new {
+                return Vec::new();
+            }
+            services.keys_where(topology::is_wanted)
+        });
         watches.related(&self.slices, |slice| {
             service_of(slice).filter(|_| slice.metadata.label(MANAGED_BY) == Some(MANAGER))
         });
@@ -216,6 +267,7 @@ impl Controller for EndpointSliceController {
             Some((node.metadata.name().to_owned(), zone))
         });
         plan(&Observed {
+            shares: topology::is_wanted(&service).then(|| topology::shares(&self.nodes.list())),
             service,
             pods: self.pods.list_namespace(&key.namespace),
             slices: self.slices.list_namespace(&key.namespace),

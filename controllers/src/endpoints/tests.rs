@@ -32,6 +32,7 @@ fn slices_of(service: &Arc<Service>, pods: &[Arc<Pod>], slices: &[Arc<EndpointSl
         service: Arc::clone(service),
         pods: pods.to_vec(),
         slices: slices.to_vec(),
+        shares: None,
         zones: BTreeMap::from([("n1".into(), "z1".into())]),
     })
     .actions
