@@ -4,6 +4,7 @@ mod observed;
 mod plan;
 mod recreate;
 mod revision;
+mod rollback;
 mod rolling;
 mod scaling;
 mod status;

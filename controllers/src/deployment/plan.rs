@@ -2,7 +2,7 @@
 //! Source: `pkg/controller/deployment/deployment_controller.go` `syncDeployment`, `sync.go` (1.36).
 
 use super::observed::{Desired, Observed, Revisions, actual, spec_replicas};
-use super::{recreate, revision, rolling, scaling, status};
+use super::{recreate, revision, rollback, rolling, scaling, status};
 use crate::action::{Action, Plan};
 use crate::adoption;
 use crate::object::{MetaView, controller_reference};
@@ -32,6 +32,12 @@ pub fn plan(observed: &Observed) -> Plan {
     }
     let desired = Desired::from_spec(spec);
     let revisions = Revisions::sort(spec, claimed.owned);
+    if !desired.paused
+        && !deployment.metadata.is_terminating()
+        && let Some(actions) = rollback::roll_back(deployment, &revisions)
+    {
+        return actions.into();
+    }
     let mut plan = Plan::nothing().with_event_owner(deployment);
     status::write(&mut plan, observed, &desired, &revisions);
     if !deployment.metadata.is_terminating() {

@@ -417,3 +417,28 @@ mod properties {
         }
     }
 }
+
+#[test]
+fn an_annotation_rolls_back_to_a_revision() {
+    let mut world = World::new(deployment(1, "v1", json!({})));
+    world.settle();
+    world.set_image("v2");
+    world.settle();
+    for (revision, image, reason) in [
+        ("0", "v1", "DeploymentRollback:"),
+        ("1", "v1", "DeploymentRollback:"),
+        ("2", "v2", "DeploymentRollbackTemplateUnchanged:"),
+        ("9", "v2", "DeploymentRollbackRevisionNotFound:"),
+    ] {
+        world.deployment.metadata.annotations =
+            Some(labels([("deprecated.deployment.rollback.to", revision)]));
+        let plan = world.plan();
+        let Action::Update(body) = &plan.actions[0] else {
+            panic!("an update")
+        };
+        let expected = serde_json::to_value(deployment(1, image, json!({}))).unwrap();
+        assert_eq!(body.value["spec"], expected["spec"]);
+        assert_eq!(body.value["metadata"]["annotations"], json!({}));
+        assert!(story(&plan)[1].contains(reason), "{revision}");
+    }
+}
