@@ -17,6 +17,7 @@ parser.add_argument("reference", help="the kubeconfig of a cluster with kube-con
 parser.add_argument("candidate", nargs="?", help="the kubeconfig of a cluster with Trireme's controllers; without it, tests a handover")
 parser.add_argument("--seed", type=int, default=1)
 parser.add_argument("--only", default="", help="a regular expression for the names of scenarios")
+parser.add_argument("--jobs", type=int, default=32, help="how many scenarios run at once; controllers that lag show as differences")
 args = parser.parse_args()
 
 clusters = [Cluster(path) for path in (args.reference, args.candidate) if path]
@@ -41,7 +42,7 @@ if not args.candidate:
     sys.exit("\n".join(handover(stage("handover"))) or None)
 
 chosen = [scenario for scenario in SCENARIOS if re.search(args.only, scenario.__name__)]
-with concurrent.futures.ThreadPoolExecutor(len(chosen)) as pool:
+with concurrent.futures.ThreadPoolExecutor(args.jobs) as pool:
     results = list(pool.map(play, chosen))
 for name, s in results:
     print(f"{name}: {s.alike}/{s.comparisons} steps without a new difference")

@@ -98,6 +98,6 @@ class Cluster:
             except Refused as error:
                 if error.code != 409:
                     raise
-            ready = {"status": {"conditions": [{"type": "Ready", "status": "True"}]}}
+            ready = {"status": {"allocatable": {"cpu": "2"}, "conditions": [{"type": "Ready", "status": "True"}]}}
             self.request("PATCH", f"/api/v1/nodes/{name}/status", ready)
             self.request("PATCH", f"/api/v1/nodes/{name}", {"spec": {"taints": None}})

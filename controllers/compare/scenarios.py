@@ -105,6 +105,15 @@ def deployment_stuck(s):
 
 
 @scenario
+def deployment_rollback(s):
+    s.create("deployments", workload(replicas=1))
+    s.patch("deployments", "web", {"metadata": {"annotations": {"note": "second"}}, **image("v2")})
+    for revision in ("0", "3", "9"):
+        s.run()
+        s.patch("deployments", "web", {"metadata": {"annotations": {"deprecated.deployment.rollback.to": revision}}})
+
+
+@scenario
 def replicaset(s):
     s.create("pods", bare_pod("early"))
     s.create("replicasets", workload(replicas=3))
@@ -319,6 +328,18 @@ def endpoints(s):
     s.run()
     s.end_pod(0, lambda _: "c")
     s.delete("services", "named")
+
+
+@scenario
+def topology(s):
+    body = service("web")
+    body["metadata"]["annotations"] = {"service.kubernetes.io/topology-mode": "Auto"}
+    s.create("replicasets", workload(replicas=2))
+    s.run()
+    s.create("services", body)
+    for replicas in (3, 4):
+        change(s, "replicasets", replicas=replicas)
+        s.run()
 
 
 @scenario

@@ -40,7 +40,7 @@ pub fn plan(observed: &Observed) -> Plan {
     let Some(spec) = &set.spec else {
         return Plan::nothing();
     };
-    if selector::is_empty(&spec.selector) {
+    if selector::is_empty(&spec.selector) || set.metadata.is_terminating() {
         return Plan::nothing();
     }
     let reference = controller_reference::<DaemonSet>(&set.metadata);
@@ -68,9 +68,6 @@ pub fn plan(observed: &Observed) -> Plan {
     let mut plan = Plan::nothing().with_event_owner(set);
     let min_ready = spec.min_ready_seconds.unwrap_or(0);
     status(&mut plan, observed, &here, &version, min_ready);
-    if set.metadata.is_terminating() {
-        return plan;
-    }
     if let Some(action) = history.action.clone() {
         // Write the ControllerRevision first, because new pods refer to it.
         plan.push(action);
@@ -217,11 +214,7 @@ fn status(plan: &mut Plan, observed: &Observed, here: &[OnNode<'_>], version: &V
     };
     let (mut available, mut updated) = (0, 0);
     for on_node in here {
-        let first = on_node
-            .pods
-            .iter()
-            .find(|pod| !pod.metadata.is_terminating())
-            .or(on_node.pods.first());
+        let first = on_node.pods.first();
         if !on_node.placement.starts {
             after.number_misscheduled += i32::from(first.is_some());
             continue;

@@ -328,3 +328,19 @@ fn no_surge_pod_is_made_for_a_node_where_it_cannot_start() {
     ];
     assert_eq!(world.moves(&pods), ["create on n2"]);
 }
+
+#[test]
+fn a_node_is_not_updated_until_its_old_pod_is_gone_and_a_deleted_set_rests() {
+    let mut world = World::new(set(json!({})), vec![node("n1", json!([]))]);
+    let leaving = json!({"metadata": {"deletionTimestamp": now().to_string()}});
+    let pods = [
+        daemon("a", "n1", "old", leaving.clone()),
+        daemon("b", "n1", &world.hash(), json!({})),
+    ];
+    let Action::UpdateStatus(body) = &world.plan(&pods).actions[0] else {
+        panic!("a status")
+    };
+    assert_eq!(body.value["status"]["updatedNumberScheduled"], Value::Null);
+    world.set = set(leaving);
+    assert!(world.plan(&pods).actions.is_empty());
+}

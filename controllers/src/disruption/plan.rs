@@ -72,7 +72,9 @@ pub fn plan(observed: &Observed) -> Plan {
                 "InsufficientPods"
             };
             set_condition(&mut after, reason, String::new(), observed.now);
-            events.extend(selection_event(observed, spec));
+            events.extend(
+                selection_event(observed, spec).filter(|_| before != after || !observed.pods.is_empty()),
+            );
         }
         Err(error) => {
             // Without the expected number of pods, no eviction is safe.
@@ -91,8 +93,8 @@ pub fn plan(observed: &Observed) -> Plan {
         let mut updated = budget.clone();
         updated.status = Some(after);
         plan.push(Action::update_status(&updated));
-        plan.actions.extend(events);
     }
+    plan.actions.extend(events);
     plan
 }
 
