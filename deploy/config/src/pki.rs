@@ -9,6 +9,7 @@
 //!   names.
 
 use anyhow::{Context as _, bail, ensure};
+use apiserver_server::private_key;
 use jiff::Timestamp;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::{Path, PathBuf};
@@ -74,6 +75,8 @@ pub struct Names {
     pub own: Vec<String>,
     /// Address of the Service `default/kubernetes`.
     pub service: Ipv4Addr,
+    /// The cluster's DNS domain.
+    pub domain: String,
 }
 
 impl Names {
@@ -81,6 +84,7 @@ impl Names {
         Self {
             own: addresses.iter().map(IpAddr::to_string).collect(),
             service: KUBERNETES_SERVICE,
+            domain: crate::flags::CLUSTER_DOMAIN.to_owned(),
         }
     }
 }
@@ -126,7 +130,7 @@ impl Holder {
         }
     }
 
-    fn request(self, called: &Names, validity: Duration) -> CertificateRequest {
+    pub(crate) fn request(self, called: &Names, validity: Duration) -> CertificateRequest {
         let (common_name, organization, usage) = match self {
             Self::ApiServer => ("kube-apiserver", None, Usage::Server),
             Self::KubeletClient => (
@@ -145,7 +149,7 @@ impl Holder {
                 "kubernetes",
                 "kubernetes.default",
                 "kubernetes.default.svc",
-                "kubernetes.default.svc.cluster.local",
+                &format!("kubernetes.default.svc.{}", called.domain),
             ]
             .map(str::to_owned)
             .into_iter()
@@ -340,8 +344,9 @@ impl Pki {
         files::read(&self.path("ca.crt"))
     }
 
+    /// Reads the key of the API's CA, and returns it in PKCS#8.
     pub fn ca_key(&self) -> anyhow::Result<String> {
-        files::read(&self.path("ca.key"))
+        Ok(read_key(&self.path("ca.key"))?.serialize_pem())
     }
 
     /// Returns the path of the store's CA certificate.
@@ -364,13 +369,10 @@ impl Pki {
         if !path.try_exists()? {
             return Ok(Vec::new());
         }
-        let certificate = Certificate::parse(&files::read(&path)?);
-        Ok(certificate
-            .with_context(|| format!("{} is damaged", path.display()))?
-            .names)
+        names_in(&files::read(&path)?).with_context(|| format!("{} is damaged", path.display()))
     }
 
-    /// Reads the private key (PKCS#8, P-256) that signs service account tokens.
+    /// Reads the private key that signs service account tokens.
     pub fn account_key(&self) -> anyhow::Result<String> {
         files::read(&self.path("sa.key"))
     }
@@ -393,13 +395,7 @@ impl Pki {
     /// Fails if the file is missing or corrupt.
     pub fn encryption_keys(&self) -> anyhow::Result<Vec<[u8; ENCRYPTION_KEY_BYTES]>> {
         let path = self.path(ENCRYPTION_KEY);
-        let key = |line: &str| {
-            let mut key = [0; ENCRYPTION_KEY_BYTES];
-            hex::decode_to_slice(line, &mut key)?;
-            anyhow::Ok(key)
-        };
-        let text = files::read(&path)?;
-        let keys: anyhow::Result<Vec<_>> = text.split_whitespace().map(key).collect();
+        let keys = parse_encryption_keys(&files::read(&path)?);
         let keys = keys.with_context(|| format!("{} is damaged", path.display()))?;
         ensure!(!keys.is_empty(), "{} is empty", path.display());
         Ok(keys)
@@ -419,8 +415,8 @@ impl Pki {
 
     fn authority(&self, file: &str) -> anyhow::Result<CertificateAuthority> {
         let IdentityFiles { cert, key } = self.pair(file);
-        CertificateAuthority::from_pem(&files::read(&cert)?, &files::read(&key)?)
-            .with_context(|| format!("{} or its key is damaged", cert.display()))
+        CertificateAuthority::from_pem(&files::read(&cert)?, &read_key(&key)?.serialize_pem())
+            .with_context(|| format!("{} is damaged", cert.display()))
     }
 
     fn ensure_authority(&self, file: &str, name: &str, now: Timestamp) -> anyhow::Result<()> {
@@ -465,6 +461,8 @@ impl Pki {
                 .subject_alt_names
                 .iter()
                 .all(|name| present.names.contains(name))
+                // kubeadm's client certificate for kubelets has a group that has no permissions in a new cluster.
+                && request.organizations.iter().all(|group| present.organizations.contains(group))
                 && shown.is_none_or(|authority| text.contains(authority.trim()));
             if complete && !anew && !present.is_due(now) {
                 return Ok(false);
@@ -501,8 +499,7 @@ impl Pki {
             let key = rcgen::KeyPair::generate()?;
             files::write(&file, key.serialize_pem().as_bytes(), files::SECRET)?;
         }
-        let key = rcgen::KeyPair::from_pem(&files::read(&file)?)
-            .with_context(|| format!("failed to derive the missing sa.pub from {}", file.display()))?;
+        let key = read_key(&file).context("failed to derive the missing sa.pub")?;
         files::write(
             &self.path("sa.pub"),
             key.public_key_pem().as_bytes(),
@@ -523,6 +520,10 @@ impl Pki {
     }
 }
 
+fn read_key(path: &Path) -> anyhow::Result<rcgen::KeyPair> {
+    private_key(&files::read(path)?).with_context(|| format!("failed to read the key {}", path.display()))
+}
+
 /// Returns the mode of a file in the PKI directory. Only certificates and public keys are readable by everyone.
 pub fn mode_of(name: &str) -> u32 {
     if name.ends_with(".crt") || name.ends_with(".pub") {
@@ -530,6 +531,16 @@ pub fn mode_of(name: &str) -> u32 {
     } else {
         files::SECRET
     }
+}
+
+/// Parses the text of an [`ENCRYPTION_KEY`] file.
+pub fn parse_encryption_keys(text: &str) -> anyhow::Result<Vec<[u8; ENCRYPTION_KEY_BYTES]>> {
+    let key = |line: &str| {
+        let mut key = [0; ENCRYPTION_KEY_BYTES];
+        hex::decode_to_slice(line, &mut key)?;
+        Ok(key)
+    };
+    text.split_whitespace().map(key).collect()
 }
 
 /// Generates a random key in the format of the [`ENCRYPTION_KEY`] file.
@@ -545,9 +556,15 @@ struct Certificate {
     from: i64,
     until: i64,
     names: Vec<String>,
+    organizations: Vec<String>,
     /// The DER-encoded subject name.
     subject: Vec<u8>,
     issuer: Vec<u8>,
+}
+
+/// Returns the subject alternative names of the first certificate in a PEM text.
+pub fn names_in(certificate_pem: &str) -> anyhow::Result<Vec<String>> {
+    Ok(Certificate::parse(certificate_pem)?.names)
 }
 
 /// Whether the first CA in `authority_pem` issued the first certificate in `certificate_pem`. Compares names only, not
@@ -572,6 +589,11 @@ impl Certificate {
             from,
             until,
             names: names.filter_map(name).collect(),
+            organizations: certificate
+                .subject()
+                .iter_organization()
+                .filter_map(|name| Some(name.as_str().ok()?.to_owned()))
+                .collect(),
             subject: certificate.subject().as_raw().to_vec(),
             issuer: certificate.issuer().as_raw().to_vec(),
         })

@@ -3,6 +3,8 @@
 //! The names and permissions for joining nodes follow kubeadm
 //! (`cmd/kubeadm/app/phases/bootstraptoken/node/tlsbootstrap.go`), so that its documentation and tools apply.
 
+mod kubeadm;
+
 use anyhow::{Context as _, bail};
 use clap::ValueEnum as _;
 use k8s_openapi::api::core::v1::ConfigMap;
@@ -11,7 +13,7 @@ use kube::api::{Api, Patch, PatchParams, PostParams};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use trireme_config::api::{is_status, patiently};
-use trireme_config::flags::{ClusterNetwork, Cni};
+use trireme_config::flags::{CLUSTER_DOMAIN, ClusterNetwork, Cni, Server};
 
 /// The group that a client belongs to when it authenticates with a node join token.
 pub const JOINERS: &str = "system:bootstrappers:kubeadm:default-node-token";
@@ -34,6 +36,7 @@ pub const SYSTEM: &str = "kube-system";
 /// Name of the settings ConfigMap, and of the Role and RoleBinding that let joining nodes read it.
 const SETTINGS: &str = "trireme-settings";
 const STORE: &str = "store";
+const DOMAIN: &str = "cluster-domain";
 const RBAC: &str = "rbac.authorization.k8s.io";
 
 /// Allows joining nodes to request certificates, which are approved automatically.
@@ -57,24 +60,23 @@ pub struct Settings {
 }
 
 /// Publishes the cluster's settings for joining machines.
-pub async fn publish(
-    client: &kube::Client,
-    network: &ClusterNetwork,
-    store: &[String],
-) -> anyhow::Result<()> {
+pub async fn publish(client: &kube::Client, server: &Server) -> anyhow::Result<()> {
+    let (network, store) = (&server.network, server.own_store()?);
     let settings = json!({
         "metadata": {"name": SETTINGS, "namespace": SYSTEM},
         "data": {
             "service-cidr": network.service_cidr.to_string(),
             "pod-cidr": network.pod_cidr.to_string(),
             "cni": network.cni.name(),
+            DOMAIN: network.cluster_domain,
             STORE: store.join(","),
         },
     });
     create::<ConfigMap>(&Api::namespaced(client.clone(), SYSTEM), settings).await?;
     let rules = json!([{"apiGroups": [""], "resources": ["configmaps"], "resourceNames": [SETTINGS], "verbs": ["get"]}]);
     let joiners = json!([{"apiGroup": RBAC, "kind": "Group", "name": "system:bootstrappers"}]);
-    let_read(client, SETTINGS, &Value::Null, &rules, &joiners).await
+    let_read(client, SETTINGS, &Value::Null, &rules, &joiners).await?;
+    kubeadm::publish(client, server).await
 }
 
 /// Publishes the addresses of the store if they have changed.
@@ -121,11 +123,12 @@ pub async fn settings(client: &kube::Client) -> anyhow::Result<Settings> {
         network: ClusterNetwork {
             service_cidr: text("service-cidr")?.parse()?,
             pod_cidr: text("pod-cidr")?.parse()?,
-            // Earlier releases don't publish this key.
+            // Earlier releases don't publish these keys.
             cni: match data.get("cni") {
                 Some(name) => Cni::from_str(name, false).map_err(anyhow::Error::msg)?,
                 None => Cni::default(),
             },
+            cluster_domain: data.get(DOMAIN).map_or(CLUSTER_DOMAIN, String::as_str).to_owned(),
         },
         store: store
             .split(',')
