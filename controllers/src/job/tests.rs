@@ -434,11 +434,7 @@ fn the_finalizer_comes_with_adoption_and_goes_with_release() {
 fn pods_are_released_without_their_job() {
     let pods = [
         worker("owned", "Running", json!({})),
-        worker(
-            "orphan",
-            "Running",
-            json!({"metadata": {"ownerReferences": null}}),
-        ),
+        worker("orphan", "Running", json!({"metadata": {"ownerReferences": []}})),
     ];
     let released = |name, uid| story(&release_abandoned(name, uid, &pods));
     assert_eq!(released("", None), ["patch Pod default/orphan"]);
@@ -455,7 +451,7 @@ fn a_deleted_pod_delays_its_replacement_even_when_it_is_gone() {
         let plan = look_after(&mut backoff, &job, pods);
         plan.requeue_after.map(|wait| wait.as_secs())
     };
-    let stopped = merged(deleted(3), json!({"metadata": {"finalizers": null}}));
+    let stopped = merged(deleted(3), json!({"metadata": {"finalizers": []}}));
     assert_eq!(wait(&[worker("stopped", "Failed", stopped)]), None);
     assert_eq!(wait(&[worker("a", "Running", deleted(3))]), Some(7));
     assert_eq!(wait(&[worker("a", "Failed", deleted(3))]), Some(7));

@@ -121,7 +121,13 @@ fn finished_and_terminating_pods_do_not_count() {
         mine("leaving", json!({"metadata": {"deletionTimestamp": ago(1)}})),
     ];
     assert_eq!(
-        story(&plan(&observed(set(1, settled(0)), pods))),
+        story(&plan(&observed(
+            set(
+                1,
+                merged(settled(0), json!({"status": {"terminatingReplicas": 1}}))
+            ),
+            pods
+        ))),
         ["create Pod default/web-*"]
     );
 }

@@ -156,7 +156,9 @@ impl Api {
         let mut state = self.state();
         let next = state.log.len() + 1;
         admit(&state, kind, namespace)?;
-        if let Some(prefix) = object["metadata"]["generateName"].as_str() {
+        if let Some(prefix) = object["metadata"]["generateName"].as_str()
+            && object["metadata"]["name"].as_str().is_none_or(str::is_empty)
+        {
             object["metadata"]["name"] = json!(format!("{prefix}{next}"));
         }
         let name = object["metadata"]["name"].as_str().unwrap_or_default().to_owned();
