@@ -119,8 +119,7 @@ impl Migration {
             Ok(below) => below,
             Err(other) => return Ok(other),
         };
-        let value = self.codec.open(key, value)?;
-        let object = decode(&value)?;
+        let object = decode(&self.codec.open(key, value)?)?;
         let resource = layout::resource_of(&format!("{REGISTRY}{below}")).ok_or(Untranslatable::Malformed)?;
         let built_in = self.registry.by_kind(&kind_of(&object));
         let key = match built_in.filter(|built_in| !KEYED_BY_GROUP.contains(&built_in.gvr.group.as_str())) {
@@ -131,9 +130,8 @@ impl Migration {
             }
             None => format!("{}{below}", self.prefix),
         };
-        let value = self
-            .codec
-            .seal_as_upstream(&resource, &key, &escaped_as_go(&value));
+        let json = kubeschema::json::to_go_string(&object);
+        let value = self.codec.seal_as_upstream(&resource, &key, json.as_bytes());
         Ok(Translation::Object { resource, key, value })
     }
 }
@@ -158,21 +156,6 @@ fn upstream_directory(resource: &Resource) -> &str {
         "ingresses" => "ingress",
         plural => plural,
     }
-}
-
-/// Escapes the characters that Go's JSON encoder escapes. kube-controller-manager compares the data of a
-/// ControllerRevision byte for byte, and would otherwise replace the pods of a template that contains `&&`.
-fn escaped_as_go(json: &[u8]) -> Vec<u8> {
-    let mut escaped = String::with_capacity(json.len());
-    for character in String::from_utf8_lossy(json).chars() {
-        match character {
-            '<' | '>' | '&' | '\u{2028}' | '\u{2029}' => {
-                escaped += &format!("\\u{:04x}", u32::from(character))
-            }
-            other => escaped.push(other),
-        }
-    }
-    escaped.into_bytes()
 }
 
 fn decode(value: &[u8]) -> Result<Value, Untranslatable> {
@@ -269,7 +252,7 @@ mod tests {
             assert_eq!(value.starts_with(b"k8s:enc:"), kind == "Secret");
             let (key, value) = object(migration.export(key.as_bytes(), &value));
             assert_eq!(key, theirs);
-            assert!(value.starts_with(format!("{{\"kind\":\"{kind}\"").as_bytes()));
+            assert_eq!(kubeschema::json::parse(&value).expect("plain JSON")["kind"], kind);
         }
     }
 

@@ -26,7 +26,7 @@ pub fn parse(text: &[u8]) -> Result<Value, serde_json::Error> {
 
 /// Serializes a value with the escapes of Go's `json.Marshal`. kube-controller-manager compares the data of
 /// ControllerRevisions byte for byte with what it has serialized itself.
-pub(crate) fn to_go_string(value: &Value) -> String {
+pub fn to_go_string(value: &Value) -> String {
     let mut text = String::new();
     for c in value.to_string().chars() {
         match c {
