@@ -120,13 +120,10 @@ impl Body {
     /// The object as JSON. A ControllerRevision gets Go's escapes: kube-apiserver keeps the bytes of its `data`, and
     /// rejects every later patch as a change of that immutable field unless Go encodes it to the same bytes.
     pub fn to_bytes(&self) -> Vec<u8> {
-        let mut text = self.value.to_string();
-        if self.resource.kind == "ControllerRevision" {
-            for special in ['<', '>', '&', '\u{2028}', '\u{2029}'] {
-                text = text.replace(special, &format!("\\u{:04x}", u32::from(special)));
-            }
+        match self.resource.kind.as_str() {
+            "ControllerRevision" => kubeschema::json::to_go_string(&self.value).into_bytes(),
+            _ => self.value.to_string().into_bytes(),
         }
-        text.into_bytes()
     }
 }
 
