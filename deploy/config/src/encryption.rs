@@ -1,26 +1,15 @@
 //! Loads what encrypts the values in the store: the cluster's keys, and an optional `EncryptionConfiguration`.
 
-use crate::flags::Server;
+use crate::flags::{Server, encryption_providers};
 use crate::pki::Pki;
-use anyhow::Context as _;
-use apiserver_server::{Codec, EncryptionProviders};
+use apiserver_server::Codec;
 use std::path::Path;
 use support::Random;
-use trireme_host::files;
-
-/// Reads the file that `--encryption-provider-config` names. Without a file, there are no providers.
-pub fn providers(file: Option<&Path>) -> anyhow::Result<EncryptionProviders> {
-    let Some(file) = file else {
-        return Ok(EncryptionProviders::default());
-    };
-    let providers = EncryptionProviders::parse(&files::read(file)?);
-    providers.with_context(|| format!("failed to use the encryption configuration {}", file.display()))
-}
 
 /// Returns the codec of the API servers that have the keys in `pki` and the `EncryptionConfiguration` in `file`.
 pub fn codec(pki: &Path, file: Option<&Path>, random: &Random) -> anyhow::Result<Codec> {
     let codec = Codec::new(&Pki::new(pki).encryption_keys()?, random.clone());
-    Ok(codec.with_providers(providers(file)?))
+    Ok(codec.with_providers(encryption_providers(file)?))
 }
 
 impl Server {

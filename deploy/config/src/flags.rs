@@ -12,6 +12,7 @@ mod timers;
 pub use api::ApiSettings;
 pub use location::Location;
 pub use protection::Protection;
+pub(crate) use protection::encryption_providers;
 pub use ranges::Ranges;
 pub use runtime::AgentRuntime;
 pub use timers::StoreTimers;

@@ -1,12 +1,11 @@
 //! Flags of the API server for authentication, encryption, the audit log and traces, with upstream's names.
 
 use super::reviewers::Reviewers;
-use crate::encryption;
 use anyhow::Context as _;
-use apiserver_server::{ApiServer, AuditLog, OidcConfig};
+use apiserver_server::{ApiServer, AuditLog, EncryptionProviders, OidcConfig};
 use clap::Args;
 use serde::Serialize;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use trireme_host::files::read;
 
 /// Paths of the system CA bundle on Debian, Red Hat and other distributions.
@@ -90,7 +89,7 @@ impl Protection {
                 audit.with_context(|| format!("failed to apply the audit policy {}", policy.display()))?,
             );
         }
-        let providers = encryption::providers(self.encryption_provider_config.as_deref())?;
+        let providers = encryption_providers(self.encryption_provider_config.as_deref())?;
         server = self
             .reviewers
             .apply(server.with_encryption_providers(providers))?;
@@ -121,6 +120,15 @@ impl Protection {
             required_claims: claims.collect::<anyhow::Result<_>>()?,
         })
     }
+}
+
+/// Reads the file that `--encryption-provider-config` names. Without a file, there are no providers.
+pub(crate) fn encryption_providers(file: Option<&Path>) -> anyhow::Result<EncryptionProviders> {
+    let Some(file) = file else {
+        return Ok(EncryptionProviders::default());
+    };
+    let providers = EncryptionProviders::parse(&read(file)?);
+    providers.with_context(|| format!("failed to use the encryption configuration {}", file.display()))
 }
 
 fn authorities() -> anyhow::Result<String> {
