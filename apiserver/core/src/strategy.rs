@@ -102,7 +102,9 @@ pub(crate) fn first_generation(object: &mut Value) {
 
 /// Adds one to the generation if `changed`.
 pub(crate) fn count_generation(new: &mut Value, old: &Value, changed: bool) {
-    let generation = Object::new(old).metadata().generation() + i64::from(changed);
+    // A client chooses the first generation of a CSIDriver.
+    let before = Object::new(old).metadata().generation();
+    let generation = before.saturating_add(i64::from(changed));
     if changed || generation > 0 {
         Object::edit(new)
             .metadata()
