@@ -26,6 +26,11 @@ fn holds(sources: &[&str]) {
 }
 
 #[test]
+fn a_quantity_with_the_largest_exponent_can_be_approximated() {
+    holds(&["quantity('1000000000000000000e2147483628').asApproximateFloat() > 1.0"]);
+}
+
+#[test]
 fn operators_and_macros() {
     holds(&[
         "!!true && -(-3) == 3",

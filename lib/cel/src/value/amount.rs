@@ -87,7 +87,10 @@ impl Amount {
         let text = self.quantity.to_string();
         let (number, factor) = split(&text);
         let scale = self.scale.unwrap_or(-9).min(308);
-        let digits = |power: i32| format!("{number}e{}", power - scale).parse().unwrap_or(f64::NAN);
+        let digits = |power: i32| {
+            let exponent = power.saturating_sub(scale);
+            format!("{number}e{exponent}").parse().unwrap_or(f64::NAN)
+        };
         let digits = match factor {
             Factor::PowerOfTen(power) => digits(power),
             Factor::PowerOf1024(power) => digits(0) * 1024_f64.powi(power),
