@@ -7,18 +7,19 @@ use crate::status::ApiError;
 use kubeview::core_v1::{Container, EphemeralContainer, ImageVolumeSource, Pod, PodSpec};
 use kubeview::{List, View};
 use serde_json::Value;
+use std::collections::BTreeSet;
 
 const ALWAYS: &str = "Always";
 
 /// Whether the request creates a pod or gives it a new image. Other updates must leave the policy as it is.
 fn applies(request: &Request<'_>, pod: &Value) -> bool {
-    let is_new = |container: Container<'_>| {
-        request.old.is_none_or(|old| {
-            let mut known = Pod::new(old).spec().all_containers();
-            known.all(|known| known.image() != container.image())
-        })
-    };
-    request.is("", "pods") && Pod::new(pod).spec().all_containers().any(is_new)
+    if !request.is("", "pods") {
+        return false;
+    }
+    let old = request.old.map(Pod::new).unwrap_or_default().spec();
+    let known: BTreeSet<&str> = old.all_containers().map(|container| container.image()).collect();
+    let mut containers = Pod::new(pod).spec().all_containers();
+    containers.any(|container| !known.contains(container.image()))
 }
 
 pub(super) fn mutate(request: &Request<'_>, pod: &mut Value, _: &mut Context<'_>) -> Result<(), ApiError> {

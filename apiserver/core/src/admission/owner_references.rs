@@ -8,6 +8,7 @@ use crate::status::ApiError;
 use kubeview::meta_v1::OwnerReference;
 use kubeview::{Object, View};
 use serde_json::Value;
+use std::collections::BTreeSet;
 
 pub(super) fn validate(
     request: &Request<'_>,
@@ -51,9 +52,9 @@ pub(super) fn validate(
         })
     };
     let blocks = |owner: &OwnerReference<'_>| owner.block_owner_deletion() == Some(true);
+    let blocked_before: BTreeSet<&str> = old.iter().filter(blocks).map(|known| known.uid()).collect();
     for owner in new.iter().filter(blocks) {
-        let blocked_before = old.iter().filter(blocks).any(|known| known.uid() == owner.uid());
-        if blocked_before || may_finalize("*", "*", "", "*") {
+        if blocked_before.contains(owner.uid()) || may_finalize("*", "*", "", "*") {
             continue;
         }
         let (api_version, kind) = (owner.api_version(), owner.kind());

@@ -89,15 +89,19 @@ pub(super) fn tolerate_extended_resources(
         .filter(|name| name.contains('/') && !name.contains("kubernetes.io/"))
         .map(str::to_owned)
         .collect();
-    for name in extended {
-        let mut tolerations = Pod::new(pod).spec().tolerations().iter();
-        if !tolerations.any(|it| (it.key(), it.operator(), it.effect()) == (&*name, "Exists", "NoSchedule")) {
-            let toleration = json!({"key": name, "operator": "Exists", "effect": "NoSchedule"});
-            Pod::edit(pod)
-                .spec()
-                .list_mut(PodSpec::TOLERATIONS)
-                .push(toleration);
-        }
+    let tolerated: BTreeSet<String> = Pod::new(pod)
+        .spec()
+        .tolerations()
+        .iter()
+        .filter(|it| (it.operator(), it.effect()) == ("Exists", "NoSchedule"))
+        .map(|it| it.key().to_owned())
+        .collect();
+    for name in extended.difference(&tolerated) {
+        let toleration = json!({"key": name, "operator": "Exists", "effect": "NoSchedule"});
+        Pod::edit(pod)
+            .spec()
+            .list_mut(PodSpec::TOLERATIONS)
+            .push(toleration);
     }
     Ok(())
 }
