@@ -192,7 +192,13 @@ fn connect_options(kind: &GroupVersionKind, query: &str, info: &RequestInfo) -> 
     }
     if info.subresource == "proxy" {
         let (_, path) = info.split_after_subresource();
-        options["path"] = json!(percent_encoding::percent_decode_str(path).decode_utf8_lossy());
+        // Policies must see the path that the backend gets, or `/allowed/../other` would pass them.
+        let path = if path.is_empty() {
+            String::new()
+        } else {
+            crate::backend::backend_path(path)
+        };
+        options["path"] = json!(percent_encoding::percent_decode_str(&path).decode_utf8_lossy());
     }
     options
 }

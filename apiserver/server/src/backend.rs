@@ -1,8 +1,10 @@
 //! Connections to node agents, pods and services.
 
+mod path;
 mod service;
 mod webhook;
 
+pub(crate) use path::backend_path;
 pub(crate) use service::{connect_to_service, pod_backend};
 pub(crate) use webhook::call_webhook;
 
