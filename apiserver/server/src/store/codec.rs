@@ -101,6 +101,10 @@ impl Codec {
         if self.providers.is_empty() {
             return None;
         }
+        // Without a key of the cluster, the server's own keys are encrypted like Secrets.
+        if self.cluster_keys.is_empty() && is_always_sealed(key) {
+            return self.providers.writing(&GroupResource::new("", "secrets"));
+        }
         // Leases stay plain, because the store compares their values to fence a leader's writes.
         let resource = layout::resource_of(key).filter(|of| of.group != "coordination.k8s.io")?;
         self.providers.writing(&resource)
@@ -195,6 +199,14 @@ mod tests {
             }
             assert!(opens(&codec, SECRET, &own.seal(SECRET, VALUE)));
         }
+    }
+
+    #[test]
+    fn without_a_key_of_the_cluster_its_ca_is_encrypted_like_secrets() {
+        let codec = codec(&[]).with_providers(providers("secrets", "aesgcm"));
+        let key = "/registry/trireme/keys/front-proxy-ca";
+        let sealed = codec.seal(key, VALUE);
+        assert!(sealed != VALUE && opens(&codec, key, &sealed));
     }
 
     #[test]

@@ -67,7 +67,7 @@ pub struct Protection {
     )]
     #[serde(rename = "oidc-required-claim", skip_serializing_if = "Vec::is_empty")]
     pub oidc_required_claims: Vec<String>,
-    /// Keys that encrypt objects in the store: a file with an EncryptionConfiguration. Secrets are encrypted without it too
+    /// Keys that encrypt objects in the store: a file with an EncryptionConfiguration
     #[arg(long, value_name = "FILE")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub encryption_provider_config: Option<PathBuf>,

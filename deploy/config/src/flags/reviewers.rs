@@ -90,13 +90,13 @@ fn version_or_default(given: Option<&String>) -> String {
 impl Reviewers {
     /// Configures the server according to these flags.
     pub fn apply(&self, mut server: ApiServer) -> anyhow::Result<ApiServer> {
-        if self.anonymous_auth == Some(false) {
-            server = server.with_anonymous(Anonymous::Nowhere);
-        }
         if let Some(file) = &self.authentication_config {
             server = server
                 .with_authentication(&read(file)?)
                 .with_context(|| file.display().to_string())?;
+        }
+        if self.anonymous_auth == Some(false) {
+            server = server.with_anonymous(Anonymous::Nowhere);
         }
         if let Some(file) = &self.authentication_token_webhook_config_file {
             let ttl = self.authentication_token_webhook_cache_ttl.as_ref();
