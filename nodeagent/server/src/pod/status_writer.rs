@@ -74,6 +74,10 @@ fn keep_foreign(base: Option<&PodStatus>, next: &mut PodStatus) {
     next.nominated_node_name.clone_from(&base.nominated_node_name);
     next.resource_claim_statuses
         .clone_from(&base.resource_claim_statuses);
+    // The class is immutable. Admission can give a mirror pod another one than its static pod has.
+    if base.qos_class.is_some() {
+        next.qos_class.clone_from(&base.qos_class);
+    }
 }
 
 #[cfg(test)]
