@@ -4,10 +4,12 @@ pub(super) mod extensions;
 pub(super) mod infrastructure;
 pub(super) mod workloads;
 
+use kubeview::core_v1::PersistentVolumeClaim;
 use kubeview::{Field, Object, View};
 use serde_json::Value;
 
 use super::check;
+use crate::defaults;
 use crate::field_error::{ErrorList, FieldError, FieldPath};
 
 /// Checks that top-level `fields` are unchanged.
@@ -19,6 +21,26 @@ fn immutable<'a, V: View<'a>>(new: &'a Value, old: &'a Value, fields: &[Field<V>
 fn immutable_in_spec<'a, V: View<'a>>(new: &'a Value, old: &'a Value, fields: &[Field<V>]) -> ErrorList {
     let [new, old] = [new, old].map(|object| V::read(object.get("spec")));
     check::immutable(new, old, fields, &FieldPath::new("spec"))
+}
+
+/// Calls `validate` with the stored object, and if that fails, again with the defaults that an earlier release may not
+/// have set. Otherwise a new default would count as a change of an immutable field.
+fn with_current_defaults(
+    group: &str,
+    plural: &str,
+    old: &Value,
+    validate: impl Fn(&Value) -> ErrorList,
+) -> ErrorList {
+    let errors = validate(old);
+    if errors.is_empty() {
+        return errors;
+    }
+    let mut old = old.clone();
+    defaults::apply(group, plural, &mut old);
+    if plural == "persistentvolumeclaims" {
+        defaults::copy_data_source(PersistentVolumeClaim::edit(&mut old).spec());
+    }
+    validate(&old)
 }
 
 fn finalizers(object: &Value) -> ErrorList {

@@ -110,3 +110,17 @@ fn a_stored_workload_keeps_disabled_fields_and_so_do_its_replica_sets() {
     updated["metadata"]["ownerReferences"] = json!([{"kind": "Deployment", "controller": true}]);
     assert_eq!(created(updated), container);
 }
+
+#[test]
+fn a_stateful_set_whose_stored_claim_template_has_no_phase_can_be_scaled() {
+    let strategy = built_in("apps", "statefulsets");
+    let claim = json!({"metadata": {"name": "data"}, "spec": {}});
+    let mut stored = json!({"metadata": {"name": "a"}, "spec": {"template": {"spec": {}}, "volumeClaimTemplates": [claim]}});
+    strategy.default(&mut stored);
+    stored["spec"]["volumeClaimTemplates"][0]["status"] = json!({});
+    let mut scaled = stored.clone();
+    scaled["spec"]["replicas"] = json!(2);
+    strategy.default(&mut scaled);
+    let errors = strategy.validate_update(&scaled, &stored);
+    assert!(errors.is_empty(), "{errors:?}");
+}

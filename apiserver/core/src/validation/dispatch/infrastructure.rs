@@ -1,7 +1,6 @@
 //! Selects the validation of the kinds that are neither workloads nor API extensions.
 
 use kubeview::View;
-use kubeview::core_v1::PersistentVolumeClaim;
 use kubeview::discovery_v1::EndpointSlice;
 use kubeview::networking_v1::{IPAddressSpec, IngressClassSpec};
 use kubeview::node_v1::RuntimeClass;
@@ -13,8 +12,7 @@ use super::super::{
     certificates, check, cluster, config, csi, devices, endpoints, event, flow_control, limit_range,
     networking, node, quota, rbac, scheduling, service, storage,
 };
-use super::{finalizers, immutable, immutable_in_spec};
-use crate::defaults;
+use super::{finalizers, immutable, immutable_in_spec, with_current_defaults};
 use crate::field_error::ErrorList;
 
 const CERTIFICATES: &str = "certificates.k8s.io";
@@ -97,26 +95,6 @@ pub(in super::super) fn update(group: &str, plural: &str, new: &Value, old: &Val
         }
         errors
     })
-}
-
-/// Calls `validate` with the stored object, and if that fails, again with the defaults that an earlier release may not
-/// have set. Otherwise a new default would count as a change of an immutable field.
-fn with_current_defaults(
-    group: &str,
-    plural: &str,
-    old: &Value,
-    validate: impl Fn(&Value) -> ErrorList,
-) -> ErrorList {
-    let errors = validate(old);
-    if errors.is_empty() {
-        return errors;
-    }
-    let mut old = old.clone();
-    defaults::apply(group, plural, &mut old);
-    if plural == "persistentvolumeclaims" {
-        defaults::copy_data_source(PersistentVolumeClaim::edit(&mut old).spec());
-    }
-    validate(&old)
 }
 
 /// Checks that an update only changes what it may.

@@ -10,8 +10,7 @@ use kubeview::core_v1::{Pod, PodTemplate};
 use serde_json::Value;
 
 use super::super::{autoscaling, batch, check, disruption, pod, workload};
-use super::{finalizers, immutable, immutable_in_spec};
-use crate::defaults;
+use super::{finalizers, immutable, immutable_in_spec, with_current_defaults};
 use crate::field_error::{ErrorList, FieldPath};
 
 pub(in super::super) fn create(group: &str, plural: &str, object: &Value) -> ErrorList {
@@ -54,7 +53,7 @@ fn contents(group: &str, plural: &str, object: &Value) -> ErrorList {
 pub(in super::super) fn update(group: &str, plural: &str, new: &Value, old: &Value) -> ErrorList {
     let mut errors = check::ratchet(new, old, |object| contents(group, plural, object));
     let changes = match plural {
-        "pods" => pod_changes(new, old, pod::update),
+        "pods" => with_current_defaults(group, plural, old, |old| pod::update(new, old)),
         "deployments" | "replicasets" | "daemonsets" => {
             immutable_in_spec(new, old, &[DeploymentSpec::SELECTOR])
         }
@@ -62,7 +61,7 @@ pub(in super::super) fn update(group: &str, plural: &str, new: &Value, old: &Val
             // As in upstream, a change of the immutable parts is reported only as such.
             let fixed = ["spec.volumeClaimTemplates", "spec.serviceName"];
             errors.retain(|error| !fixed.iter().any(|field| error.field.as_str().starts_with(field)));
-            workload::stateful_set_update(new, old)
+            with_current_defaults(group, plural, old, |old| workload::stateful_set_update(new, old))
         }
         "controllerrevisions" => {
             errors.retain(|error| error.field.as_str() != "data");
@@ -73,17 +72,6 @@ pub(in super::super) fn update(group: &str, plural: &str, new: &Value, old: &Val
     };
     errors.extend(changes);
     errors
-}
-
-/// Compares a pod with the stored one. That may lack defaults of later releases, and gaining them isn't a change.
-fn pod_changes(new: &Value, old: &Value, compare: fn(&Value, &Value) -> ErrorList) -> ErrorList {
-    let errors = compare(new, old);
-    if errors.is_empty() {
-        return errors;
-    }
-    let mut defaulted = old.clone();
-    defaults::apply("", "pods", &mut defaulted);
-    compare(new, &defaulted)
 }
 
 pub(in super::super) fn subresource(
@@ -100,7 +88,10 @@ pub(in super::super) fn subresource(
             pod::status(new, old),
         ),
         ("", "pods", "ephemeralcontainers") => (pod_spec(), pod::ephemeral_containers(new, old)),
-        ("", "pods", "resize") => (pod_spec(), pod_changes(new, old, pod::resize)),
+        ("", "pods", "resize") => (
+            pod_spec(),
+            with_current_defaults(group, plural, old, |old| pod::resize(new, old)),
+        ),
         ("", "replicationcontrollers", "status") | ("apps", _, "status") => {
             return workload::status(plural, new, old);
         }
