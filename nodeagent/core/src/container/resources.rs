@@ -40,13 +40,10 @@ impl PodCgroups {
     }
 }
 
-/// Returns the class in the pod's status, which never changes, or else computes it.
+/// Computes the class that determines the pod's cgroup. The status may name another one, because earlier releases
+/// recorded it before LimitRanges and webhooks had added their resources.
 pub fn qos_class(pod: &Pod) -> QosClass {
-    let recorded = pod.status.as_ref().and_then(|status| status.qos_class.as_deref());
-    let recorded = QosClass::ALL
-        .into_iter()
-        .find(|class| Some(class.as_str()) == recorded);
-    recorded.unwrap_or_else(|| kuberules::qos::qos_class(pod))
+    kuberules::qos::qos_class(pod)
 }
 
 /// Computes the cgroup limits of one container. `node_memory_bytes` scales the OOM score of Burstable pods.
