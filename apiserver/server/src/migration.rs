@@ -4,10 +4,13 @@
 //! |---|---|---|
 //! | key of a built-in object | without the group; five resources have other names | with the group |
 //! | value of a built-in object | protobuf; it also reads JSON | JSON with `metadata` first |
+//! | CRDs | JSON in `v1beta1`; it also reads `v1` | JSON in `v1` |
 //! | custom resources | JSON below the group | the same, with `metadata` first |
 //!
 //! The state of the API servers themselves isn't translated. Each side rebuilds it at start-up: the servers' addresses,
 //! and the reservations of cluster IPs and node ports.
+
+mod crd;
 
 use crate::cache::stored_bytes;
 use crate::store::layout::{self, REGISTRY};
@@ -20,11 +23,13 @@ use serde_json::Value;
 
 /// The key with which API servers agree on compactions. It is outside of their prefix.
 const COMPACTION_KEY: &[u8] = b"compact_rev_key";
+const CRD_GROUP: &str = "apiextensions.k8s.io";
 /// The groups whose keys upstream stores with the group, as it does for custom resources.
-const KEYED_BY_GROUP: [&str; 2] = ["apiextensions.k8s.io", "apiregistration.k8s.io"];
+const KEYED_BY_GROUP: [&str; 2] = [CRD_GROUP, "apiregistration.k8s.io"];
 /// Beta versions that kube-apiserver 1.29 to 1.36 stores, and that have the fields and protobuf numbers of `v1`.
-const SAME_AS_V1: [(&str, &str); 5] = [
+const SAME_AS_V1: [(&str, &str); 6] = [
     ("admissionregistration.k8s.io", "v1beta1"),
+    ("apiregistration.k8s.io", "v1beta1"),
     ("flowcontrol.apiserver.k8s.io", "v1beta3"),
     ("networking.k8s.io", "v1beta1"),
     ("resource.k8s.io", "v1beta2"),
@@ -89,8 +94,7 @@ impl Migration {
             Err(other) => return Ok(other),
         };
         let mut object = decode(&self.codec.open(key, value)?)?;
-        let kind = kind_of(&object);
-        let built_in = self.registry.by_kind(&kind);
+        let built_in = self.registry.by_kind(&upgrade(&mut object));
         let (resource, key) = match built_in.and_then(|served| self.registry.storage_of(served)) {
             Some(resource) => {
                 conversion::convert(&mut object, &resource.storage_kind);
@@ -101,8 +105,13 @@ impl Migration {
             }
             None => {
                 let key = format!("{REGISTRY}{below}");
-                let custom =
-                    layout::resource_of(&key).filter(|of| of.group.contains('.') && of.group == kind.group);
+                let kind = kind_of(&object);
+                // A built-in resource in an unknown version must not pass as a custom one.
+                let custom = layout::resource_of(&key).filter(|of| {
+                    of.group.contains('.')
+                        && of.group == kind.group
+                        && self.registry.versions_of(of).is_empty()
+                });
                 (custom.ok_or_else(|| not_served(&kind))?, key)
             }
         };
@@ -164,17 +173,33 @@ fn decode(value: &[u8]) -> Result<Value, Untranslatable> {
     }
     let envelope = protobuf::open(value).map_err(|_| Untranslatable::Malformed)?;
     let stored = envelope.gvk();
-    let decoded = if SAME_AS_V1.contains(&(stored.group.as_str(), stored.version.as_str())) {
-        let stable = GroupVersionKind::new(&stored.group, "v1", &stored.kind);
-        protobuf::decode(&protobuf::seal(&stable, envelope.raw))
-    } else {
-        protobuf::decode(value)
+    let decoded = match stable_twin(&stored) {
+        Some(stable) => protobuf::decode(&protobuf::seal(&stable, envelope.raw)),
+        None => protobuf::decode(value),
     };
     match decoded {
         Ok((_, object)) if !tree::name(&object).is_empty() => Ok(object),
         Err(protobuf::ProtobufError::UnknownKind { .. }) => Err(not_served(&stored)),
         _ => Err(Untranslatable::Malformed),
     }
+}
+
+/// Returns the kind in `v1` if `kind` is a beta version with the same fields.
+fn stable_twin(kind: &GroupVersionKind) -> Option<GroupVersionKind> {
+    let is_same = SAME_AS_V1.contains(&(kind.group.as_str(), kind.version.as_str()));
+    is_same.then(|| GroupVersionKind::new(&kind.group, "v1", &kind.kind))
+}
+
+/// Returns the served kind that an object of kube-apiserver belongs to, and converts the spec of a CRD to it.
+fn upgrade(object: &mut Value) -> GroupVersionKind {
+    let kind = kind_of(object);
+    if (kind.group.as_str(), kind.version.as_str()) != (CRD_GROUP, "v1beta1") {
+        return stable_twin(&kind).unwrap_or(kind);
+    }
+    if let Some(Value::Object(spec)) = object.get_mut("spec") {
+        crd::spec_to_v1(spec);
+    }
+    GroupVersionKind::new(CRD_GROUP, "v1", kind.kind)
 }
 
 fn kind_of(object: &Value) -> GroupVersionKind {
@@ -289,6 +314,9 @@ mod tests {
             import("/registry/masterleases/10.0.0.1", ""),
             Ok(Translation::Rebuilt)
         );
+        let crd = r#"{"apiVersion": "apiextensions.k8s.io/v2", "kind": "CustomResourceDefinition", "metadata": {"name": "b"}}"#;
+        let unknown = import("/registry/apiextensions.k8s.io/customresourcedefinitions/b", crd);
+        assert!(matches!(unknown, Err(Untranslatable::NotServed { .. })));
         assert_eq!(import("compact_rev_key", "7"), Ok(Translation::Rebuilt));
         assert_eq!(import("/calico/ipam", "x"), Ok(Translation::Unrelated));
         assert_eq!(

@@ -38,14 +38,10 @@ const SERVER_MEMORY_BYTES: i64 = 256 << 20;
 pub const AGENT_PORT: u16 = 10250;
 
 impl ClusterNetwork {
-    /// Checks that pods and Services use the same IP families, and that IPv6 is only used with the built-in pod
-    /// network.
+    /// Checks that pods and Services use the same IP families.
     fn check(&self) -> anyhow::Result<()> {
         if self.service_cidr.v6.is_some() != self.pod_cidr.v6.is_some() {
             bail!("--service-cidr and --pod-cidr need an IPv6 range each, or neither may have one");
-        }
-        if self.pod_cidr.v6.is_some() && !self.cni.is_built_in() {
-            bail!("IPv6 ranges need the built-in pod network; omit --cni");
         }
         Ok(())
     }
@@ -496,6 +492,9 @@ pub fn agent(options: &Agent) -> anyhow::Result<NodeAgentConfig> {
     config.shutdown_grace = options.pods.shutdown_grace_period;
     config.shutdown_grace_of_critical = options.pods.shutdown_grace_period_critical_pods;
     options.network.check()?;
+    if options.network.pod_cidr.v6.is_some() && !options.network.cni.is_built_in() {
+        bail!("IPv6 ranges need the built-in pod network; omit --cni");
+    }
     config.cluster_cidr = options.network.pod_cidr.v4.to_string();
     config.cluster_cidr_v6 = options.network.pod_cidr.v6;
     // Log collectors expect pod logs below this directory.

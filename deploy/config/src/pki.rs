@@ -566,11 +566,17 @@ struct Certificate {
     /// The DER-encoded subject name.
     subject: Vec<u8>,
     issuer: Vec<u8>,
+    public_key: Vec<u8>,
 }
 
 /// Returns the subject alternative names of the first certificate in a PEM text.
 pub fn names_in(certificate_pem: &str) -> anyhow::Result<Vec<String>> {
     Ok(Certificate::parse(certificate_pem)?.names)
+}
+
+/// Whether a private key belongs to the first certificate in a PEM text.
+pub fn is_key_of(key_pem: &str, certificate_pem: &str) -> anyhow::Result<bool> {
+    Ok(private_key(key_pem)?.public_key_raw() == Certificate::parse(certificate_pem)?.public_key)
 }
 
 /// Whether the first CA in `authority_pem` issued the first certificate in `certificate_pem`. Compares names only, not
@@ -602,6 +608,7 @@ impl Certificate {
                 .collect(),
             subject: certificate.subject().as_raw().to_vec(),
             issuer: certificate.issuer().as_raw().to_vec(),
+            public_key: certificate.public_key().subject_public_key.data.to_vec(),
         })
     }
 

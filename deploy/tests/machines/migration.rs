@@ -61,7 +61,7 @@ fn a_kubeadm_cluster_moves_in_and_back() {
         |pods| !pods.is_empty(),
     );
     let kinds = "nodes,pods,deployments,replicasets,statefulsets,daemonsets,controllerrevisions,jobs,services,\
-                 persistentvolumeclaims,secrets,configmaps,ingresses,poddisruptionbudgets,boats";
+                 persistentvolumeclaims,secrets,configmaps,ingresses,poddisruptionbudgets,boats,customresourcedefinitions";
     let ours = objects(&server.kubectl(&format!("--namespace shop get {kinds} --output json")));
     let theirs = objects(&server.run("cat", &[&format!("{SAMPLE}/objects.json")]));
     assert_eq!(ours.len(), theirs.len() + 1);

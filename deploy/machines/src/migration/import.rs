@@ -160,9 +160,10 @@ pub(super) fn translate(env: &Env, options: &Import) -> anyhow::Result<Translate
     let losses: Vec<String> = carried.losses.into_iter().chain(tally.losses()).collect();
     ensure!(
         tally.objects.contains_key("namespaces"),
-        "{} has no readable namespaces below {}",
+        "{} has no readable namespaces below {}{}",
         options.snapshot.display(),
-        carried.etcd_prefix
+        carried.etcd_prefix,
+        tally.losses().map(|loss| format!("; {loss}")).collect::<String>()
     );
     let published = published.and_then(|map| map.data?.remove("ca.crt"));
     ensure!(

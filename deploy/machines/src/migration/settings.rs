@@ -140,6 +140,11 @@ fn keys(api: &Component, controllers: &Component) -> anyhow::Result<BTreeMap<Str
         controllers.file("cluster-signing-cert-file")?.trim() == ca.trim(),
         "kube-controller-manager signs with another CA than the one in --client-ca-file; Trireme has one CA for both"
     );
+    let is_pair = pki::is_key_of(&ca_key, &ca).context("failed to read the CA and its key")?;
+    ensure!(
+        is_pair,
+        "--cluster-signing-key-file of kube-controller-manager isn't the key of the CA"
+    );
     let mut public = String::new();
     for path in api.values("service-account-key-file") {
         public += trireme_host::files::read(&api.host_path(path))?.trim_end();
@@ -237,8 +242,10 @@ fn listen(api: &Component) -> anyhow::Result<SocketAddr> {
 
 /// Returns the flags that keep the names of the API server's certificate, by which clients know it.
 fn endpoints(api: &Component) -> anyhow::Result<Vec<String>> {
-    let names =
+    let mut names =
         pki::names_in(&api.file("tls-cert-file")?).context("failed to read kube-apiserver's certificate")?;
+    // The first endpoint is the one that `trireme join` is told to use.
+    names.sort_by_key(|name| name.starts_with('*'));
     let service_range = api
         .value("service-cluster-ip-range")
         .and_then(|ranges| ranges.split(',').next());

@@ -118,6 +118,20 @@ async fn flags_are_carried_over_or_reported() {
 }
 
 #[tokio::test]
+async fn a_dual_stack_cluster_keeps_its_ranges() {
+    let sample = sample();
+    let controllers = sample
+        .path()
+        .join("kubernetes/manifests/kube-controller-manager.yaml");
+    edit(&controllers, "10.200.0.0/16", "10.200.0.0/16,fd00:200::/56");
+    for file in [controllers, sample.path().join(API)] {
+        edit(&file, "10.96.0.0/12", "10.96.0.0/12,fd00:96::/112");
+    }
+    let settings = settings(&import(&sample).expect("imported"));
+    assert_eq!(settings["service-cidr"], "10.96.0.0/12,fd00:96::/112");
+}
+
+#[tokio::test]
 async fn objects_that_no_key_decrypts_are_named() {
     let sample = sample();
     edit(
@@ -141,7 +155,7 @@ async fn what_would_keep_the_server_from_working_is_found_beforehand() {
         refusal(&sample)
     };
     assert!(with_damaged("db").contains("not a bbolt database"));
-    assert!(with_damaged("kubernetes/pki/ca.key").contains("can't run with the cluster's keys"));
+    assert!(with_damaged("kubernetes/pki/ca.key").contains("failed to read the CA and its key"));
     assert!(with_damaged("kubernetes/pki/sa.key").contains("can't run with the cluster's keys"));
     assert!(refusal(&with_flags(&["--etcd-prefix=/other"])).contains("no readable namespaces below /other"));
     assert!(refusal(&with_flags(&["--enable-admission-plugins=Nonsense"])).contains("Nonsense"));
@@ -152,12 +166,12 @@ async fn what_would_keep_the_server_from_working_is_found_beforehand() {
     running.lock().expect("locked");
     assert!(refusal(&sample).contains("etcd is still using"));
     drop(running);
-    for end in ["crt", "key"] {
+    for (end, expected) in [("key", "isn't the key of the CA"), ("crt", "of another cluster")] {
         std::fs::copy(
             pki.join(format!("front-proxy-ca.{end}")),
             pki.join(format!("ca.{end}")),
         )
         .expect("copied");
+        assert!(refusal(&sample).contains(expected), "{expected}");
     }
-    assert!(refusal(&sample).contains("of another cluster"));
 }

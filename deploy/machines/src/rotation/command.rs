@@ -102,6 +102,7 @@ pub fn rotate(options: &Rotate) -> anyhow::Result<()> {
 }
 
 async fn begin(env: &Env, board: &Board, pki: &std::path::Path) -> anyhow::Result<Record> {
+    refuse_kubelets(pki).await?;
     let front_proxy = front_proxy::read(env, board.store(), pki).await?;
     let id = env.random.characters(b"abcdefghijklmnopqrstuvwxyz0123456789", 12);
     let keys = Keys::make(pki, front_proxy, &env.random, env.clock.now())?;
@@ -111,6 +112,24 @@ async fn begin(env: &Env, board: &Board, pki: &std::path::Path) -> anyhow::Resul
         step: Step::Trust,
         turn: None,
     })
+}
+
+/// Fails if a node has no agent of ours. A kubelet doesn't follow a change of the CA, so the rotation would never finish.
+async fn refuse_kubelets(pki: &std::path::Path) -> anyhow::Result<()> {
+    let nodes: Api<Node> = Api::all(access(pki)?.client);
+    let nodes = patiently(|| async { nodes.list(&ListParams::default()).await }).await?;
+    let has_agent = |node: &&Node| {
+        node.annotations()
+            .keys()
+            .any(|key| key.starts_with("trireme.io/"))
+    };
+    match nodes.items.iter().find(|node| !has_agent(node)) {
+        Some(node) => anyhow::bail!(
+            "node {} has no Trireme agent, so it can't follow a change of the CA",
+            node.name_any()
+        ),
+        None => Ok(()),
+    }
 }
 
 /// Opens a new client for each use, because the administrator's certificate changes during the rotation.
