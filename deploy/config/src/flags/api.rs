@@ -15,7 +15,7 @@ const NODE_PORTS: RangeInclusive<u16> = 30_000..=32_767;
 #[derive(Debug, Clone, Default, Args, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct ApiSettings {
-    /// Issuer of service account tokens; repeatable: the first one issues, and all are accepted [default: https://kubernetes.default.svc.CLUSTER-DOMAIN]
+    /// Issuer of service account tokens; repeatable: the first one issues, and all are accepted [default: `https://kubernetes.default.svc.CLUSTER-DOMAIN`]
     #[arg(long, value_name = "URL", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub service_account_issuer: Vec<String>,
