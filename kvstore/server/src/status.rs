@@ -1,6 +1,7 @@
 //! The single table that maps errors to what etcd's clients see.
 
 use kvstore_core::{Code, Error, ReadError, Rejection};
+use std::error::Error as _;
 use tonic::Status;
 
 /// Converts a rejection to the gRPC status that etcd returns for it.
@@ -34,10 +35,12 @@ pub fn unreadable(error: ReadError) -> Status {
 
 /// Whether a member couldn't be reached, or the connection broke during the call. gRPC has no single code for that.
 pub fn is_transport_error(status: &Status) -> bool {
-    matches!(
-        status.code(),
-        tonic::Code::Unavailable | tonic::Code::Unknown | tonic::Code::Cancelled
-    )
+    match status.code() {
+        tonic::Code::Unavailable | tonic::Code::Unknown | tonic::Code::Cancelled => true,
+        // A call that crosses the GOAWAY of a stopping member. A status that the member sent has no source.
+        tonic::Code::Internal => status.source().is_some(),
+        _ => false,
+    }
 }
 
 /// Formats a status as grpc-go does (`status.Error`). etcd uses this form as the reason of a rejected watch, and the
@@ -133,4 +136,46 @@ pub fn too_large() -> Status {
 
 pub fn too_many_requests() -> Status {
     Status::resource_exhausted("etcdserver: too many requests")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proto::etcdserverpb::{RangeRequest, kv_client::KvClient};
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
+    /// Responds to the first request as a stopping server does that has not seen it.
+    async fn go_away(listener: tokio::net::TcpListener) {
+        const HEADERS: u8 = 1;
+        const SETTINGS: [u8; 9] = [0, 0, 0, 4, 0, 0, 0, 0, 0];
+        const GOAWAY: [u8; 17] = [0, 0, 8, 7, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0];
+        let (mut stream, _) = listener.accept().await.unwrap();
+        stream.write_all(&SETTINGS).await.unwrap();
+        stream.read_exact(&mut [0; 24]).await.unwrap();
+        let mut head = [0; 9];
+        while stream.read_exact(&mut head).await.is_ok() {
+            let length = u32::from_be_bytes([0, head[0], head[1], head[2]]);
+            stream.read_exact(&mut vec![0; length as usize]).await.unwrap();
+            if head[3] == HEADERS {
+                stream.write_all(&GOAWAY).await.unwrap();
+            }
+        }
+    }
+
+    #[tokio::test]
+    async fn a_call_that_crosses_a_goaway_is_a_transport_error() {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("http://{}", listener.local_addr().unwrap());
+        tokio::spawn(go_away(listener));
+        let channel = tonic::transport::Channel::from_shared(url)
+            .unwrap()
+            .connect_lazy();
+        let status = KvClient::new(channel)
+            .range(RangeRequest::default())
+            .await
+            .unwrap_err();
+        assert_eq!(status.code(), tonic::Code::Internal);
+        assert!(is_transport_error(&status));
+        assert!(!is_transport_error(&Status::internal("failed to read a key")));
+    }
 }

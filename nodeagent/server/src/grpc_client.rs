@@ -21,9 +21,16 @@ impl From<Status> for DriverError {
     fn from(status: Status) -> Self {
         match status.code() {
             Code::Unavailable => Self::Unavailable(status),
+            _ if is_connection_broken(&status) => Self::Unavailable(status),
             _ => Self::Rejected(status),
         }
     }
+}
+
+/// Whether the connection broke during a call. grpc-go reports that as `Unavailable`, tonic as `Unknown` or `Internal`.
+/// A status that the server sent has no source.
+pub(crate) fn is_connection_broken(status: &Status) -> bool {
+    matches!(status.code(), Code::Unknown | Code::Internal) && std::error::Error::source(status).is_some()
 }
 
 /// Creates a channel that connects at the first request, and reconnects after a failure.

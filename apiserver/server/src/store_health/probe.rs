@@ -142,6 +142,9 @@ async fn query_member((address, channel): &(String, Channel)) -> Endpoint {
     };
     let report = match timeout(STEP_TIMEOUT, query).await {
         Ok(report) => report.map_err(|status| match status.code() {
+            Code::Internal if std::error::Error::source(&status).is_some() => {
+                format!("unreachable: {}", root_cause(&status))
+            }
             Code::Unavailable | Code::Unknown | Code::Cancelled
                 if !status.message().starts_with("etcdserver") =>
             {

@@ -196,7 +196,7 @@ impl From<tonic::Status> for RuntimeError {
             tonic::Code::NotFound => Self::NotFound(message),
             tonic::Code::Unavailable => Self::Unavailable(message),
             tonic::Code::DeadlineExceeded => Self::TimedOut,
-            tonic::Code::Unknown if message.contains("transport error") => Self::Unavailable(message),
+            _ if crate::grpc_client::is_connection_broken(&status) => Self::Unavailable(message),
             _ => Self::Failed(message),
         }
     }

@@ -211,11 +211,14 @@ impl Writer {
                     let Err(status) = clients[at].put(request).await else {
                         break;
                     };
-                    // Broken connections have other codes here than in Go.
-                    assert!(
-                        matches!(status.code(), Code::Unavailable | Code::Unknown | Code::Cancelled),
-                        "{status}"
-                    );
+                    // grpc-go reports every broken connection as Unavailable. tonic uses several codes, and Internal
+                    // with a source for a call that crosses the GOAWAY of a stopping member.
+                    let may_fail_over = match status.code() {
+                        Code::Unavailable | Code::Unknown | Code::Cancelled => true,
+                        Code::Internal => std::error::Error::source(&status).is_some(),
+                        _ => false,
+                    };
+                    assert!(may_fail_over, "{status}");
                     assert!(since.elapsed() < PATIENCE, "writes don't go on: {status}");
                     at = (at + 1) % clients.len();
                     tokio::time::sleep(Duration::from_millis(10)).await;
