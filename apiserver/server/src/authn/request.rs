@@ -7,6 +7,9 @@ use crate::user::UserInfo;
 use apiserver_core::ApiError;
 use http::header::AUTHORIZATION;
 use http::request::Parts;
+use support::tls::PeerIdentity;
+
+const CREDENTIAL_ID: &str = "authentication.kubernetes.io/credential-id";
 
 /// Returns the user of a request. A request without credentials is `system:anonymous`.
 ///
@@ -14,13 +17,7 @@ use http::request::Parts;
 /// 401 for invalid credentials, and for missing ones where anonymous requests are disabled.
 pub(crate) async fn authenticate(state: &State, peer: &Peer, parts: &Parts) -> Result<UserInfo, ApiError> {
     if let Some(identity) = &peer.identity {
-        let mut groups = identity.organizations.clone();
-        groups.push("system:authenticated".to_owned());
-        return Ok(UserInfo {
-            username: identity.common_name.clone(),
-            groups,
-            ..UserInfo::default()
-        });
+        return certificate_user(identity).ok_or_else(ApiError::unauthorized);
     }
     if let Some(token) = bearer_token(parts) {
         return match authenticate_token(state, &token, state.tokens.audiences()).await? {
@@ -36,6 +33,26 @@ pub(crate) async fn authenticate(state: &State, peer: &Peer, parts: &Parts) -> R
     } else {
         Err(ApiError::unauthorized())
     }
+}
+
+/// Returns the user of a client certificate, or `None` if it has an empty user ID or several of them
+/// (`CommonNameUserConversion` in `apiserver/pkg/authentication/request/x509/x509.go`, 1.36).
+fn certificate_user(identity: &PeerIdentity) -> Option<UserInfo> {
+    let uid = match identity.uids.as_slice() {
+        [] => String::new(),
+        [uid] if !uid.is_empty() => uid.clone(),
+        _ => return None,
+    };
+    let groups = identity.organizations.iter().cloned();
+    let credential = ["X509SHA256=", identity.fingerprint.as_str()].concat();
+    let mut user = UserInfo {
+        username: identity.common_name.clone(),
+        uid,
+        groups: groups.chain(["system:authenticated".to_owned()]).collect(),
+        ..UserInfo::default()
+    };
+    user.extra.insert(CREDENTIAL_ID.to_owned(), vec![credential]);
+    Some(user)
 }
 
 /// Returns the token from `Authorization: Bearer`, or from the WebSocket subprotocol in which browsers send it.
@@ -109,5 +126,34 @@ pub(crate) async fn authenticate_token(
             .authenticate(token, audiences, state.tokens.audiences())
             .await),
         None => Ok(None),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn user_with(uids: &[&str]) -> Option<UserInfo> {
+        certificate_user(&PeerIdentity {
+            common_name: "ann".to_owned(),
+            organizations: vec!["dev".to_owned()],
+            uids: uids.iter().map(|&uid| uid.to_owned()).collect(),
+            fingerprint: "00ff".to_owned(),
+            expires_at: jiff::Timestamp::MAX,
+        })
+    }
+
+    #[test]
+    fn the_user_of_a_certificate_has_its_fingerprint_and_its_id() {
+        let expected = serde_json::json!({"username": "ann", "uid": "7", "groups": ["dev", "system:authenticated"],
+            "extra": {"authentication.kubernetes.io/credential-id": ["X509SHA256=00ff"]}});
+        assert_eq!(user_with(&["7"]).unwrap().to_json(), expected);
+        assert_eq!(user_with(&[]).unwrap().uid, "");
+    }
+
+    #[test]
+    fn a_certificate_with_an_unclear_user_id_names_no_user() {
+        assert_eq!(user_with(&[""]), None);
+        assert_eq!(user_with(&["7", "8"]), None);
     }
 }

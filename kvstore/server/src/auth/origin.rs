@@ -59,6 +59,8 @@ mod tests {
         request.extensions_mut().insert(Arc::new(PeerIdentity {
             common_name: "alice".to_owned(),
             organizations: Vec::new(),
+            uids: Vec::new(),
+            fingerprint: String::new(),
             expires_at: jiff::Timestamp::MAX,
         }));
         assert!(Origin::from_request(&request).certificate.is_some());

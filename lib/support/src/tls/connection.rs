@@ -22,11 +22,15 @@ use std::sync::Arc;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 use x509_parser::prelude::{FromDer as _, X509Certificate};
 
-/// The subject of a verified client certificate, and when it expires.
+/// The subject of a verified client certificate, its fingerprint, and when it expires.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PeerIdentity {
     pub common_name: String,
     pub organizations: Vec<String>,
+    /// The user IDs in the subject. Kubernetes allows at most one.
+    pub uids: Vec<String>,
+    /// The SHA-256 hash of the certificate, in lower-case hexadecimal digits.
+    pub fingerprint: String,
     pub expires_at: Timestamp,
 }
 
@@ -183,7 +187,13 @@ pub fn peer_identity(der: &[u8]) -> Option<PeerIdentity> {
     let (_, certificate) = X509Certificate::from_der(der).ok()?;
     let subject = Subject::read(certificate.subject())?;
     let not_after = certificate.validity().not_after.timestamp();
+    let hash = ring::digest::digest(&ring::digest::SHA256, der);
+    let digits = hash.as_ref().iter().flat_map(|byte| [byte >> 4, byte & 15]);
     Some(PeerIdentity {
+        uids: super::subject::uids(certificate.subject()),
+        fingerprint: digits
+            .filter_map(|digit| char::from_digit(digit.into(), 16))
+            .collect(),
         common_name: subject.common_name()?.to_owned(),
         organizations: subject.organizations().into_iter().map(str::to_owned).collect(),
         // The last day of 9999 means "never" (RFC 5280), and is beyond the range of a timestamp.

@@ -13,6 +13,8 @@ const ORGANIZATION: u8 = 10;
 /// The attribute types that are kept: those of Go's `pkix.Name`. The bare numbers are locality, province, street,
 /// organizational unit and postal code.
 const KNOWN: [u8; 9] = [COMMON_NAME, SERIAL_NUMBER, COUNTRY, 7, 8, 9, ORGANIZATION, 11, 17];
+/// The encoded OID 1.3.6.1.4.1.57683.2, which Kubernetes has assigned to a user's ID.
+const UID: [u8; 9] = [0x2b, 6, 1, 4, 1, 0x83, 0xc2, 0x53, 2];
 
 /// The supported attributes of an X.509 distinguished name, in their original order.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -64,6 +66,14 @@ impl Subject {
         let attributes: Vec<Vec<u8>> = self.0.iter().map(|(kind, value)| encode(*kind, value)).collect();
         sequence(&attributes)
     }
+}
+
+/// Returns the user IDs in a distinguished name. One that isn't text is returned as an empty string.
+pub(super) fn uids(name: &X509Name<'_>) -> Vec<String> {
+    name.iter_attributes()
+        .filter(|attribute| attribute.attr_type().as_bytes() == UID)
+        .map(|attribute| text(attribute).unwrap_or_default())
+        .collect()
 }
 
 fn text(attribute: &AttributeTypeAndValue<'_>) -> Option<String> {

@@ -191,6 +191,21 @@ fn a_subject_is_read_as_go_reads_it() {
 }
 
 #[test]
+fn an_identity_has_the_user_id_and_the_fingerprint_of_its_certificate() {
+    let directory = TempDir::new("fingerprint");
+    let config =
+        "oid_section=oids\n[oids]\nuser=1.3.6.1.4.1.57683.2\n[req]\ndistinguished_name=name\n[name]\n";
+    directory.write("config", config.to_owned());
+    let made = directory.ca("ann", "/CN=ann/user=7", "-config config");
+    let identity = peer_identity(&der(&made)).expect("an identity");
+    assert_eq!(identity.uids, ["7"]);
+    directory.openssl("x509 -in ann.crt -outform der -out ann.der");
+    directory.openssl("dgst -sha256 -r -out hash ann.der");
+    let hash = std::fs::read_to_string(directory.0.join("hash")).expect("a file");
+    assert_eq!(identity.fingerprint, hash[..64]);
+}
+
+#[test]
 fn a_ca_with_repeated_attributes_issues_certificates_that_openssl_verifies() {
     let directory = TempDir::new("issuer");
     let ca = directory.ca("ca", "/DC=com/DC=example/CN=ca", "");
