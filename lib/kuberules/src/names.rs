@@ -14,6 +14,12 @@ const LABEL_1035: &str = "a DNS-1035 label must consist of lower case alphanumer
 const QUALIFIED: &str = "must consist of alphanumeric characters, '-', '_' or '.', and must start and end with an alphanumeric character";
 const LABEL_VALUE: &str = "a valid label must be an empty string or consist of alphanumeric characters, '-', '_' or '.', and must start and end with an alphanumeric character";
 
+/// Upstream's message for DNS names and keys of ConfigMaps (`util/validation`).
+fn max_characters(max: usize) -> String {
+    format!("must be no more than {max} characters")
+}
+
+/// Upstream's message for the keys and values of labels (`api/validate/content`).
 fn max_len(max: usize) -> String {
     format!("must be no more than {max} bytes")
 }
@@ -64,7 +70,7 @@ pub fn dns1123_subdomain(name: &str, prefix: bool) -> Vec<String> {
     let name = masked(name, prefix);
     let mut why = Vec::new();
     if name.len() > SUBDOMAIN_MAX {
-        why.push(max_len(SUBDOMAIN_MAX));
+        why.push(max_characters(SUBDOMAIN_MAX));
     }
     if !name.split('.').all(is_label) {
         why.push(with_example(
@@ -81,7 +87,7 @@ pub fn dns1123_label(name: &str, prefix: bool) -> Vec<String> {
     let name = masked(name, prefix);
     let mut why = Vec::new();
     if name.len() > LABEL_MAX {
-        why.push(max_len(LABEL_MAX));
+        why.push(max_characters(LABEL_MAX));
     }
     if !is_label(&name) {
         if name.split('.').all(is_label) {
@@ -102,7 +108,7 @@ pub fn dns1035_label(name: &str, prefix: bool) -> Vec<String> {
     let name = masked(name, prefix);
     let mut why = Vec::new();
     if name.len() > LABEL_MAX {
-        why.push(max_len(LABEL_MAX));
+        why.push(max_characters(LABEL_MAX));
     }
     if !(is_label(&name) && name.as_bytes()[0].is_ascii_lowercase()) {
         why.push(with_example(
@@ -146,9 +152,9 @@ pub fn qualified_name(text: &str) -> Vec<String> {
                 why.push("prefix part must be non-empty".to_owned());
             } else {
                 why.extend(
-                    dns1123_subdomain(prefix, false)
-                        .into_iter()
-                        .map(|reason| format!("prefix part {reason}")),
+                    dns1123_subdomain(prefix, false).into_iter().map(|reason| {
+                        format!("prefix part {}", reason.replace("253 characters", "253 bytes"))
+                    }),
                 );
             }
             *name
@@ -192,7 +198,7 @@ pub fn label_value(text: &str) -> Vec<String> {
 pub fn config_map_key(text: &str) -> Vec<String> {
     let mut why = Vec::new();
     if text.len() > SUBDOMAIN_MAX {
-        why.push(max_len(SUBDOMAIN_MAX));
+        why.push(max_characters(SUBDOMAIN_MAX));
     }
     if text.is_empty()
         || !text
@@ -234,7 +240,7 @@ pub fn env_var_name(text: &str) -> Vec<String> {
 pub fn port_name(text: &str) -> Vec<String> {
     let mut why = Vec::new();
     if text.len() > 15 {
-        why.push("must be no more than 15 characters".to_owned());
+        why.push(max_characters(15));
     }
     if !text.bytes().all(|c| lower_alnum(c) || c == b'-') {
         why.push("must contain only alpha-numeric characters (a-z, 0-9), and hyphens (-)".to_owned());
