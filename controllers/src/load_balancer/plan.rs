@@ -197,7 +197,12 @@ fn holder<'a>(observed: &'a Observed, ports: &BTreeSet<Port>) -> Option<(Port, &
     let mut others = others.filter(|other: &&Service| other.metadata.uid() != own.uid());
     let own_rank = rank(&observed.service);
     others.find_map(|other| {
-        let theirs = other.spec.iter().flat_map(|spec| spec.ports.iter().flatten());
+        // The node ports of an ExternalName Service are neither allocated nor served.
+        let spec = other
+            .spec
+            .iter()
+            .filter(|spec| spec.type_.as_deref() != Some("ExternalName"));
+        let theirs = spec.flat_map(|spec| spec.ports.iter().flatten());
         let node_ports = theirs.filter_map(|theirs| {
             let number = theirs.node_port?;
             Some((

@@ -57,7 +57,11 @@ fn port_number(number: i64) -> Option<u16> {
     u16::try_from(number).ok().filter(|port| *port != 0)
 }
 
+/// Returns the node ports that a Service holds. An ExternalName Service may name some, but they have no effect.
 fn ports_of(spec: ServiceSpec<'_>) -> BTreeSet<u16> {
+    if spec.type_() == "ExternalName" {
+        return BTreeSet::new();
+    }
     let ports = spec.ports().iter().map(ServicePort::node_port);
     ports
         .chain([spec.health_check_node_port()])
@@ -191,8 +195,8 @@ impl ServiceAllocator {
         let wants = spec.view().type_() == "NodePort"
             || (load_balancer && spec.view().allocate_load_balancer_node_ports() != Some(false));
         let had = ports_of(old);
-        // Validation rejects the node ports of this type.
-        if spec.view().type_() == "ClusterIP" {
+        // Validation rejects the node ports of the first type, and those of the second have no effect.
+        if matches!(spec.view().type_(), "ClusterIP" | "ExternalName") {
             return Vec::new();
         }
         let requested = ports_of(spec.view());
@@ -322,6 +326,19 @@ mod tests {
         );
         assert_eq!(service, old);
         assert_eq!(released(None, &old), given);
+    }
+
+    #[test]
+    fn an_external_name_holds_no_node_port() {
+        let alias = json!({"spec": {"type": "ExternalName", "ports": [
+            {"port": 1, "nodePort": 1}, {"port": 2, "nodePort": 30001}]}});
+        let given = allocator().allocate(&mut alias.clone(), None, &Some1, 5);
+        assert_eq!(given.unwrap(), Allocated::default());
+        assert_eq!(released(None, &alias), Allocated::default());
+        let mut exposed = alias.clone();
+        exposed["spec"]["type"] = json!("NodePort");
+        let refused = allocator().allocate(&mut exposed, Some(&alias), &Some1, 5);
+        assert_eq!(refused.unwrap_err().len(), 2);
     }
 
     #[test]
