@@ -18,7 +18,7 @@ use serde_json::Value;
 use self::hooks::Hooks;
 use crate::area::Area;
 use crate::custom::conditions::begin_deletion;
-use crate::field_error::ErrorList;
+use crate::field_error::{ErrorList, FieldPath, invalid};
 use crate::strategy::{DefaultPropagation, DeleteStyle, Strategy, count_generation, first_generation};
 use crate::{defaults, tree, validation, zero_values};
 
@@ -69,6 +69,24 @@ impl BuiltIn {
         (&self.group, &self.plural)
     }
 
+    /// Whether an update applies the kind's rule for names to `generateName`. Upstream does so for the kinds whose
+    /// validation of an update repeats that of a new object.
+    fn checks_generate_name_on_update(&self) -> bool {
+        match self.key() {
+            ("", plural) => !matches!(
+                plural,
+                "events" | "podtemplates" | "replicationcontrollers" | "resourcequotas" | "services"
+            ),
+            ("storage.k8s.io", plural) => plural != "csidrivers",
+            ("apps", "controllerrevisions")
+            | ("batch", "jobs")
+            | ("discovery.k8s.io" | "flowcontrol.apiserver.k8s.io" | "node.k8s.io", _)
+            | ("networking.k8s.io", "ingressclasses" | "ingresses" | "ipaddresses")
+            | ("resource.k8s.io", "resourceclaims" | "resourceclaimtemplates") => true,
+            _ => false,
+        }
+    }
+
     /// Whether anything besides metadata and status changed. A change of a Deployment's annotations
     /// (`deployment/strategy.go`) or of an EndpointSlice's labels also counts.
     fn spec_changed(&self, new: &Value, old: &Value) -> bool {
@@ -109,9 +127,12 @@ impl Strategy for BuiltIn {
         if self.status || self.plural == "nodes" {
             tree::restore(new, old, &["status"]);
         }
+        // As in upstream, these two also count a change of a field that is then dropped.
+        let counts_first = matches!(self.plural.as_str(), "endpointslices" | "resourceslices");
+        let changed = counts_first.then(|| self.spec_changed(new, old));
         self.hooks.prepare_update(self.key(), new, old);
         if self.generation {
-            let changed = self.spec_changed(new, old);
+            let changed = changed.unwrap_or_else(|| self.spec_changed(new, old));
             count_generation(new, old, changed);
         }
     }
@@ -153,7 +174,13 @@ impl Strategy for BuiltIn {
     }
 
     fn validate_update(&self, new: &Value, old: &Value) -> ErrorList {
-        validation::validate_update(&self.group, &self.plural, new, old)
+        let mut errors = validation::validate_update(&self.group, &self.plural, new, old);
+        let [base, before] = [new, old].map(|object| Object::new(object).metadata().generate_name());
+        if base != before && !base.is_empty() && self.checks_generate_name_on_update() {
+            let path = FieldPath::new("metadata.generateName");
+            errors.extend(invalid(&path, base, self.validate_name(base, true)));
+        }
+        errors
     }
 
     fn validate_subresource_update(&self, subresource: &str, new: &Value, old: &Value) -> ErrorList {
@@ -162,6 +189,10 @@ impl Strategy for BuiltIn {
 
     fn warnings(&self, new: &Value, old: Option<&Value>) -> Vec<String> {
         validation::warnings(&self.group, &self.plural, new, old)
+    }
+
+    fn status_warnings(&self, new: &Value, _old: &Value) -> Vec<String> {
+        validation::status_warnings(&self.group, &self.plural, new)
     }
 
     fn validate_name(&self, name: &str, prefix: bool) -> Vec<String> {

@@ -284,7 +284,7 @@ impl DeleteOptions {
     /// Returns 400 for a malformed number in the query, and 422 for invalid values.
     pub fn read(query: &str, body: Option<&Value>) -> Result<Self, ApiError> {
         let mut options = Self::default();
-        let mut policy = String::new();
+        let mut policy = None;
         let mut dry_run = Vec::new();
         if let Some(body) = body.filter(|body| !body.is_null()) {
             let body = Body::new(body);
@@ -293,7 +293,7 @@ impl DeleteOptions {
             options.orphan_dependents = body.get(Body::ORPHAN_DEPENDENTS).and_then(Value::as_bool);
             options.ignore_read_errors =
                 body.ignore_store_read_error_with_cluster_breaking_potential() == Some(true);
-            policy = body.propagation_policy().unwrap_or_default().to_owned();
+            policy = body.propagation_policy().map(str::to_owned);
             dry_run = body.dry_run().iter().map(str::to_owned).collect();
             let precondition = |field| Some(body.preconditions().get(field)?.as_str()?.to_owned());
             options.precondition_uid = precondition(Preconditions::UID);
@@ -303,7 +303,7 @@ impl DeleteOptions {
                 match key.as_str() {
                     "gracePeriodSeconds" => options.grace_period_seconds = Some(integer(&value)?),
                     "orphanDependents" => options.orphan_dependents = Some(truthy(&value)),
-                    "propagationPolicy" => policy = value,
+                    "propagationPolicy" => policy = Some(value),
                     IGNORE_READ_ERRORS => options.ignore_read_errors = truthy(&value),
                     "dryRun" => dry_run.push(value),
                     _ => {}
@@ -312,12 +312,12 @@ impl DeleteOptions {
         }
         let mut errors = ErrorList::new();
         let path = FieldPath::new("propagationPolicy");
-        options.propagation_policy = match policy.as_str() {
-            "" => None,
-            "Orphan" => Some(PropagationPolicy::Orphan),
-            "Background" => Some(PropagationPolicy::Background),
-            "Foreground" => Some(PropagationPolicy::Foreground),
-            other => {
+        options.propagation_policy = match policy.as_deref() {
+            None => None,
+            Some("Orphan") => Some(PropagationPolicy::Orphan),
+            Some("Background") => Some(PropagationPolicy::Background),
+            Some("Foreground") => Some(PropagationPolicy::Foreground),
+            Some(other) => {
                 errors.push(FieldError::not_supported(
                     &path,
                     other,
@@ -410,5 +410,6 @@ mod tests {
         let options = DeleteOptions::read("gracePeriodSeconds=9&dryRun=All", None).unwrap();
         assert!(options.dry_run && options.grace_period_seconds == Some(9));
         assert!(DeleteOptions::read("propagationPolicy=Never", None).is_err());
+        assert!(DeleteOptions::read("", Some(&json!({"propagationPolicy": ""}))).is_err());
     }
 }

@@ -84,3 +84,8 @@ pub fn validate_subresource_update(
 pub fn warnings(group: &str, plural: &str, new: &Value, old: Option<&Value>) -> Vec<String> {
     warning::for_object(group, plural, new, old)
 }
+
+/// Returns the messages for `Warning` headers about an update of the `status` subresource.
+pub fn status_warnings(group: &str, plural: &str, new: &Value) -> Vec<String> {
+    warning::for_status(group, plural, new)
+}

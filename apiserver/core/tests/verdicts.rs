@@ -217,8 +217,9 @@ fn update(resource: &Resource, subresource: &str, sent: &Value, old: &Value) -> 
     resource.strategy.set_timestamps(new, Some(old), NOW);
     limits::check(new, Some(old), resource)?;
     metadata::validate_change(new, old, resource, subresource)?;
-    written
-        .warnings
-        .extend(resource.strategy.warnings(new, Some(old)));
+    written.warnings.extend(match subresource {
+        "status" => resource.strategy.status_warnings(new, old),
+        _ => resource.strategy.warnings(new, Some(old)),
+    });
     Ok(written)
 }

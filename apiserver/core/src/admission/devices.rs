@@ -20,14 +20,14 @@ pub(super) fn validate(
     let Some(object) = object.filter(|_| gvr.group == "resource.k8s.io") else {
         return Ok(());
     };
-    let (spec, spec_path) = match gvr.resource.as_str() {
-        "resourceclaims" => (ResourceClaim::new(object).spec(), "spec"),
-        "resourceclaimtemplates" => (ResourceClaimTemplate::new(object).spec().spec(), "spec.spec"),
+    let spec = match gvr.resource.as_str() {
+        "resourceclaims" => ResourceClaim::new(object).spec(),
+        "resourceclaimtemplates" => ResourceClaimTemplate::new(object).spec().spec(),
         _ => return Ok(()),
     };
     // Check only a new claim or a new allocation: the spec is immutable, and an allocation is only added or removed.
     let requested = match request.subresource {
-        "" if request.old.is_none() => admin_request(spec, spec_path),
+        "" if request.old.is_none() => admin_request(spec),
         "status"
             if request
                 .old
@@ -53,11 +53,11 @@ pub(super) fn validate(
     Err(request.resource.invalid(request.name, &[error]))
 }
 
-/// Returns the path of the first device request with admin access.
-fn admin_request(spec: ResourceClaimSpec<'_>, path: &str) -> Option<FieldPath> {
+/// Returns the path of the first device request with admin access. As in upstream, it is a claim's path for a template too.
+fn admin_request(spec: ResourceClaimSpec<'_>) -> Option<FieldPath> {
     let mut requests = spec.devices().requests().iter();
     let index = requests.position(|request| request.exactly().admin_access() == Some(true))?;
-    Some(FieldPath::new(path).child("devices.requests").index(index))
+    Some(FieldPath::new("spec.devices.requests").index(index))
 }
 
 /// Returns the path of the first allocated device with admin access.

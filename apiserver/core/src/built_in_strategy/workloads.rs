@@ -1,6 +1,7 @@
 //! The strategy hooks of pods, and of the kinds that create, scale and protect them.
 
 mod disabled_fields;
+mod file_keys;
 mod pod;
 
 use kubeview::apps_v1::DaemonSet;
@@ -32,8 +33,13 @@ impl Hooks for Workloads {
         match resource.1 {
             "pods" => pod::create(object),
             "jobs" => {
+                let template = Job::new(object).spec().template();
+                let had_labels = !template.metadata().labels().is_empty();
                 generate_selector(object);
-                inherit_labels(object);
+                // Upstream validates the inherited labels only if the request had some.
+                if had_labels || names::label_value(tree::name(object)).is_empty() {
+                    inherit_labels(object);
+                }
             }
             "daemonsets" => set_template_generation(object, template_generation(object)),
             "horizontalpodautoscalers" => keep_annotations(object, &Value::Null, STATUS_ANNOTATIONS),
@@ -43,6 +49,7 @@ impl Hooks for Workloads {
 
     fn prepare_update(&self, resource: Resource<'_>, new: &mut Value, old: &Value) {
         disabled_fields::remove(resource, new, Some(old));
+        file_keys::keep_spelling(resource, new, old);
         match resource.1 {
             "jobs" => inherit_labels(new),
             "horizontalpodautoscalers" => keep_annotations(new, old, STATUS_ANNOTATIONS),
@@ -60,6 +67,9 @@ impl Hooks for Workloads {
             ("pods", _) => {
                 pod::update_subresource(subresource, new, old);
                 disabled_fields::remove(resource, new, Some(old));
+                if subresource == "ephemeralcontainers" {
+                    file_keys::keep_spelling(resource, new, old);
+                }
             }
             ("daemonsets", "status") => {
                 keep_all_but_status(new, old);

@@ -148,7 +148,7 @@ fn autoscaler(object: &mut Value) {
 /// Defaults one direction of an HPA's behavior. `policies` has the type and value of each default policy.
 fn scaling_rules(mut rules: Edit<'_, HPAScalingRules<'static>>, policies: &[(&str, i32)]) {
     rules.set_default(HPAScalingRules::SELECT_POLICY, "Max");
-    if rules.view().policies().is_empty() {
+    if !rules.view().has(HPAScalingRules::POLICIES) {
         let policy = |(kind, value): &(&str, i32)| json!({"type": kind, "value": value, "periodSeconds": 15});
         rules.set(
             HPAScalingRules::POLICIES,

@@ -77,6 +77,18 @@ fn generated_selector(job: Job<'_>) -> ErrorList {
     errors
 }
 
+/// Whether `error` demands a prefixed label in an update of a Job that lacked one (`RequirePrefixedLabels`).
+pub(super) fn is_waived(error: &FieldError, old: &Value) -> bool {
+    let labels = Job::new(old).spec().template().metadata().labels();
+    let keys = [
+        "batch.kubernetes.io/controller-uid",
+        "batch.kubernetes.io/job-name",
+    ];
+    let field = error.field.as_str();
+    field.starts_with("spec.template.metadata.labels[batch.kubernetes.io/")
+        && !keys.into_iter().all(|key| labels.contains_key(key))
+}
+
 fn job_with_selector(spec: JobSpec<'_>, path: &FieldPath) -> ErrorList {
     let mut errors = job_spec(spec, path);
     if !spec.selector().is_set() {

@@ -64,6 +64,9 @@ pub(super) fn any(pod: Pod<'_>) -> ErrorList {
     let (spec, path) = (pod.spec(), FieldPath::new("spec"));
     let mut errors = annotations(pod.cast(), &FieldPath::new("metadata.annotations"));
     errors.extend(pod_spec(spec, Some(pod.metadata().name()), &path));
+    if pod.metadata().annotations().contains_key(MIRROR) && !spec.resource_claims().is_empty() {
+        errors.push(whole_pod("static pods do not support resource claims"));
+    }
     if spec.service_account_name().is_empty() {
         for (volume, path) in items(spec.volumes(), &path.child("volumes")) {
             for (source, path) in items(volume.projected().sources(), &path.child("projected.sources")) {

@@ -246,7 +246,9 @@ fn without_allowed_changes(new: PersistentVolumeClaim<'_>, old: PersistentVolume
         spec.remove(ClaimSpec::STORAGE_CLASS_NAME);
     }
     if new.status().phase() == "Bound" {
-        if let Some(size) = old.resources().requests().get("storage") {
+        if let Some(size) = old.resources().requests().get("storage")
+            && !new.spec().resources().requests().is_empty()
+        {
             let mut resources = spec.resources();
             let requests = resources.map_mut(VolumeResourceRequirements::REQUESTS);
             requests.insert("storage".to_owned(), size.clone());

@@ -6,8 +6,8 @@ mod infrastructure;
 mod pod;
 mod workloads;
 
-use kubeview::Map;
 use kubeview::core_v1::{NodeSelectorTerm, PersistentVolumeClaimSpec};
+use kubeview::{Map, View};
 use quantity::Quantity;
 use serde_json::Value;
 
@@ -21,6 +21,18 @@ pub(super) fn for_object(group: &str, plural: &str, new: &Value, old: Option<&Va
         Area::Workloads => workloads::for_object(group, plural, new, old),
         Area::Extensions => extensions::for_object(group, plural, new, old),
         Area::Infrastructure => infrastructure::for_object(group, plural, new, old),
+    }
+}
+
+/// Returns the warnings for an update of the `status` subresource, which are all about IP addresses.
+pub(super) fn for_status(group: &str, plural: &str, new: &Value) -> Vec<String> {
+    match (group, plural) {
+        // The addresses of an Ingress have the same fields as those of a Service.
+        ("", "services") | ("networking.k8s.io", "ingresses") => {
+            infrastructure::load_balancer(View::new(new))
+        }
+        ("", "pods") => infrastructure::pod_addresses(View::new(new)),
+        _ => Vec::new(),
     }
 }
 

@@ -4,6 +4,7 @@
     metadata: {name: verdicts}
     data: {a: b}
   cases: |
+    update {metadata.generateName: Upper} => Invalid metadata.generateName
     create {metadata.finalizers: [a.b/c, a b]} => Invalid metadata.finalizers, Invalid metadata.finalizers[1]
     create {metadata.generation: 5} show metadata.generation => accepted [5]
     create {metadata.generation: -1} => Invalid metadata.generation
@@ -22,6 +23,7 @@
     metadata: {name: verdicts}
     type: Opaque
   cases: |
+    update {metadata.generateName: Upper} => Invalid metadata.generateName
     create {type: kubernetes.io/ssh-auth, data: {ssh-privatekey: ""}} => Required data[ssh-privatekey]
     create {type: kubernetes.io/dockerconfigjson, stringData: {.dockerconfigjson: "[]"}} => Invalid data[.dockerconfigjson]
     create {type: kubernetes.io/tls, data: {tls.crt: "", tls.key: ""}} show warnings => accepted [["tls: failed to find any PEM data in certificate input"]]
@@ -33,6 +35,7 @@
     metadata: {name: verdicts}
     secrets: [{name: a, namespace: b, kind: Secret}]
   cases: |
+    update {metadata.generateName: Upper} => Invalid metadata.generateName
     create {} show secrets => accepted [[{"name":"a"}]]
     create {metadata.annotations: {kubernetes.io/enforce-mountable-secrets: "true"}} show warnings => accepted [["metadata.annotations[kubernetes.io/enforce-mountable-secrets]: deprecated in v1.32+; prefer separate namespaces to isolate access to mounted secrets"]]
     create {metadata.annotations: {kubernetes.io/enforce-mountable-secrets: "true"}} then update {} show warnings => accepted [[]]
@@ -43,6 +46,7 @@
     metadata: {name: verdicts-namespace}
     spec: {}
   cases: |
+    update {metadata.generateName: Upper} => Invalid metadata.generateName
     create {metadata.namespace: a} show metadata.namespace => accepted [null]
     create {spec.finalizers: [other]} => Invalid spec.finalizers
     finalize {spec.finalizers: [other]} => Invalid spec.finalizers[0]
@@ -55,6 +59,7 @@
     metadata: {name: verdicts}
     spec: {}
   cases: |
+    update {metadata.generateName: Upper} => Invalid metadata.generateName
     create {spec.podCIDR: 10.0.0.0/24} show spec.podCIDRs => accepted [["10.0.0.0/24"]]
     create {spec.podCIDRs: [10.0.0.0/24, "FD00::/64"]} show spec.podCIDR, warnings => accepted ["10.0.0.0/24",["spec.podCIDRs[1]: IPv6 CIDR value \"FD00::/64\" should be in RFC 5952 canonical format (\"fd00::/64\")"]]
     create {spec.podCIDR: 10.1.0.0/24, spec.podCIDRs: [10.0.0.0/24]} show spec.podCIDRs => accepted [["10.1.0.0/24"]]
@@ -80,6 +85,7 @@
     metadata: {name: verdicts}
     involvedObject: {namespace: verdicts-cluster}
   cases: |
+    update {metadata.generateName: Upper} => accepted
     create {metadata.name: "A_b:c"} => accepted
     create {involvedObject.namespace: null} => Invalid involvedObject.namespace
     create {eventTime: "2020-01-01T00:00:00.000000Z"} => Invalid reportingComponent, Required action, Required reason, Required reportingComponent, Required reportingInstance
@@ -98,6 +104,7 @@
     reason: a
     type: Normal
   cases: |
+    update {metadata.generateName: Upper} => accepted
     create {} => accepted
     create {metadata.name: A} => Invalid metadata.name
     create {metadata.finalizers: [other]} => Invalid metadata.finalizers[0]
@@ -115,6 +122,7 @@
     metadata: {name: verdicts}
     spec: {}
   cases: |
+    update {metadata.generateName: Upper} => accepted
     create {spec: {strategy: other, preferredHolder: a}} show spec => accepted [{}]
     update {spec.strategy: OldestEmulationVersion} show spec => accepted [{}]
 
@@ -124,6 +132,7 @@
     metadata: {name: verdicts}
     spec: {hard: {pods: "100"}}
   cases: |
+    update {metadata.generateName: Upper} => accepted
     create {spec.hard: {storage: 1Gi}} => Invalid spec.hard[storage]
     create {spec.hard: {cpu: "2", limits.cpu: "1"}} show warnings => accepted [["ResourceQuota cpu (2) should be less than limits.cpu (1)"]]
     create {spec.hard: {ephemeral-storage: 1Gi}, spec.scopes: [Terminating]} => Invalid spec.scopes
@@ -138,6 +147,7 @@
     metadata: {name: verdicts}
     handler: runc
   cases: |
+    update {metadata.generateName: Upper} => Invalid metadata.generateName
     create {handler: ""} => Required handler
     create {overhead.podFixed: {other: "1", cpu: "-1"}} => Invalid overhead.limits[cpu], Invalid overhead.limits[other]
     create {scheduling.tolerations: [{key: a}, {key: a}, {operator: Equal}]} => Duplicate scheduling.tolerations[1], Invalid scheduling.tolerations[2].operator
@@ -149,6 +159,7 @@
     metadata: {name: verdicts}
     value: 1
   cases: |
+    update {metadata.generateName: Upper} => accepted
     create {preemptionPolicy: ""} => Required preemptionPolicy
     update {description: a} show metadata.generation => accepted [1]
 
@@ -158,6 +169,7 @@
     metadata: {name: verdicts}
     rules: []
   cases: |
+    update {metadata.generateName: Upper} => accepted
     create {aggregationRule.clusterRoleSelectors: [{matchExpressions: [{key: a, operator: In}]}]} => Invalid aggregationRule.clusterRoleSelectors[0], Required aggregationRule.clusterRoleSelectors[0].matchExpressions[0].values
 
 - object:
@@ -170,6 +182,7 @@
       request: LS0tLS1CRUdJTiBDRVJUSUZJQ0FURSBSRVFVRVNULS0tLS0KTUlISE1HNENBUUF3RERFS01BZ0dBMVVFQXd3QllUQlpNQk1HQnlxR1NNNDlBZ0VHQ0NxR1NNNDlBd0VIQTBJQQpCTlRHVmFKKzQ1bWtWYXNnYXI0Y2RuZ2dwRnl6M0NGWDBjQXVPYW9hU0l3Ukh4dUVzTlVKVm1hajJ1eFJtb3dtClZCY0hkemViMzRSN0hHT3VLd2x0eElXZ0FEQUtCZ2dxaGtqT1BRUURBZ05KQURCR0FpRUE3dTFmT1VvWUFvV2gKZUhrd2F0ek9jOVF5eCtvRU1HODJ6WGNzVGZYU29Eb0NJUURmZXk5VnBQMyt3c3RXRUtLalJvRDJlUW1HaTA2awpKSjUzdHdaRElRNFVSdz09Ci0tLS0tRU5EIENFUlRJRklDQVRFIFJFUVVFU1QtLS0tLQo=
   paths: {c: status.conditions}
   cases: |
+    update {metadata.generateName: Upper} => accepted
     create {metadata.name: node-csr-A_b} => accepted
     create {spec.request: LS0tLS1CRUdJTiBDRVJUSUZJQ0FURSBSRVFVRVNULS0tLS0KTUlISE1HNENBUUF3RERFS01BZ0dBMVVFQXd3QllUQlpNQk1HQnlxR1NNNDlBZ0VHQ0NxR1NNNDlBd0VIQTBJQUJOVEdWYUorNDVtawpWYXNnYXI0Y2RuZ2dwRnl6M0NGWDBjQXVPYW9hU0l3Ukh4dUVzTlVKVm1hajJ1eFJtb3dtVkJjSGR6ZWIzNFI3SEdPdUt3bHR4SVdnCkFEQUtCZ2dxaGtqT1BRUURBZ05KQURCR0FpRUE3dTFmT1VvWUFvV2hlSGt3YXR6T2M5UXl4K29FTUc4MnpYY3NUZlhTb0RvQ0lRRGYKZXk5VnBQMyt3c3RXRUtLalJvRDJlUW1HaTA2a0pKNTN0d1pESVE0VVJnPT0KLS0tLS1FTkQgQ0VSVElGSUNBVEUgUkVRVUVTVC0tLS0tCg==} => Invalid spec.request
     create {spec.usages: [other]} => NotSupported spec.usages[0]
@@ -188,5 +201,6 @@
     metadata: {name: verdicts}
     spec: {limits: [{type: Container, max: {cpu: "2"}}]}
   cases: |
+    update {metadata.generateName: Upper} => Invalid metadata.generateName
     create {} show spec => accepted [{"limits":[{"default":{"cpu":"2"},"defaultRequest":{"cpu":"2"},"max":{"cpu":"2"},"type":"Container"}]}]
     create {metadata.name: null} => accepted

@@ -4,6 +4,7 @@
     metadata: {name: verdicts}
     spec: {}
   cases: |
+    update {metadata.generateName: Upper} => accepted
     create {spec.extendedResourceName: a.b/c} => accepted
     create {spec.extendedResourceName: kubernetes.io/c} => Invalid spec.extendedResourceName
     create {spec.config: [{opaque: {driver: "", parameters: 1}}]} => Invalid spec.config[0].opaque.parameters, Required spec.config[0].opaque.driver
@@ -14,6 +15,7 @@
     metadata: {name: verdicts}
     spec: {spec: {}}
   cases: |
+    update {metadata.generateName: Upper} => Invalid metadata.generateName
     create {spec.metadata: {labels: {a: b c}, name: a, uid: u}} => Forbidden spec.metadata.name, Forbidden spec.metadata.uID, Invalid spec.metadata.labels
     update {spec.metadata.name: a} => Forbidden spec.metadata.name, Invalid spec
     update {spec.metadata.labels: {a: b}} => Invalid spec
@@ -25,6 +27,7 @@
     spec: {devices: {requests: [{name: r, exactly: {deviceClassName: c}}]}}
   paths: {r: spec.devices.requests.0.exactly, results: status.allocation.devices.results}
   cases: |
+    update {metadata.generateName: Upper} => Invalid metadata.generateName
     create {r.tolerations: [{key: a}]} show r.tolerations => accepted [[{"key":"a","operator":"Equal"}]]
     create {r.tolerations: [{key: a b, operator: Exists, value: a, effect: Other}, {operator: Other}]} => Invalid spec.devices.requests[0].exactly.tolerations[0].key, Invalid spec.devices.requests[0].exactly.tolerations[0].value, NotSupported spec.devices.requests[0].exactly.tolerations[0].effect, NotSupported spec.devices.requests[0].exactly.tolerations[1].operator
     create {spec.devices.constraints: [{matchAttribute: a.b/c, distinctAttribute: a.b/c}]} => accepted
@@ -44,6 +47,7 @@
     spec: {driver: a.b, allNodes: true, pool: {name: p, resourceSliceCount: 1}, devices: [{name: d}]}
   paths: {d: spec.devices.0}
   cases: |
+    update {metadata.generateName: Upper} => accepted
     create {spec.driver: A.b} show warnings => accepted [["spec.driver: driver names should be lowercase; \"A.b\" contains uppercase characters"]]
     create {d.attributes: {a: {int: 1, ints: [1]}}, d.nodeAllocatableResourceMappings: {cpu: {}}} show d => accepted [{"attributes":{"a":{"int":1}},"name":"d"}]
     create {d.attributes: {a: {ints: [1]}}} => Invalid spec.devices[0].attributes[a]
@@ -60,3 +64,4 @@
     create {d.allowMultipleAllocations: true, d.capacity: {a: {value: "4", requestPolicy: {default: "3", validRange: {min: "1", step: "2"}}}}} => accepted
     update {spec.pool.name: q, spec.driver: a.c} => Invalid spec.driver, Invalid spec.pool.name
     update {spec.pool.generation: 2} show metadata.generation => accepted [2]
+    create {d.attributes: {a: {int: 1}}} then update {d.attributes.a.ints: [1]} show metadata.generation, d.attributes => accepted [2,{"a":{"int":1}}]

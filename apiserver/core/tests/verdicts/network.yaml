@@ -4,6 +4,7 @@
     metadata: {name: verdicts}
     spec: {clusterIP: None, clusterIPs: [None], ipFamilies: [IPv4], ipFamilyPolicy: SingleStack, selector: {a: b}, ports: [{port: 80}]}
   cases: |
+    update {metadata.generateName: Upper} => accepted
     create {} show spec.ports, spec.internalTrafficPolicy, status => accepted [[{"port":80,"protocol":"TCP","targetPort":80}],"Cluster",{"loadBalancer":{}}]
     create {metadata.name: 1a} => accepted
     create {spec.ports.0.port: null} => Invalid spec.ports[0].port, Invalid spec.ports[0].targetPort
@@ -32,6 +33,7 @@
     status {lb: [{ip: 01.2.3.4}, {hostname: 1.2.3.4}, {ipMode: VIP}, {ip: 1.2.3.4, ipMode: Other}]} => Forbidden status.loadBalancer.ingress[2].ipMode, Invalid status.loadBalancer.ingress[0].ip, Invalid status.loadBalancer.ingress[1].hostname, NotSupported status.loadBalancer.ingress[3].ipMode
     create {spec.loadBalancerSourceRanges: [" 10.0.0.0/8 ", "2001:DB8::/32"]} show warnings => accepted [["spec.loadBalancerSourceRanges[1]: IPv6 CIDR value \"2001:DB8::/32\" should be in RFC 5952 canonical format (\"2001:db8::/32\")"]]
     create {spec.loadBalancerSourceRanges: [10.0.0.1/8, 10.0.0.0/08, "::ffff:1.2.3.0/120"]} => Invalid spec.LoadBalancerSourceRanges[0], Invalid spec.LoadBalancerSourceRanges[1], Invalid spec.LoadBalancerSourceRanges[2]
+    create {spec.externalIPs: [192.0.2.1]} then status {} show warnings => accepted [[]]
 
 - object:
     apiVersion: v1
@@ -40,6 +42,7 @@
     subsets: [{addresses: [{ip: 10.0.0.1}], ports: [{port: 80}]}]
   paths: {a: subsets.0.addresses.0}
   cases: |
+    update {metadata.generateName: Upper} => Invalid metadata.generateName
     create {a.ip: "::ffff:10.0.0.1"} => Invalid subsets[0].addresses[0].ip
     create {a.ip: 010.0.0.1} => Invalid subsets[0].addresses[0].ip
     create {a.ip: "fe80::1"} => Invalid subsets[0].addresses[0].ip
@@ -55,6 +58,7 @@
     ports: [{port: 80}]
   paths: {e: endpoints.0}
   cases: |
+    update {metadata.generateName: Upper} => Invalid metadata.generateName
     create {ports.0.port: 0} => accepted
     create {ports.0.protocol: ""} => NotSupported ports[0].protocol
     create {e.addresses: ["fd00::1"]} => Invalid endpoints[0].addresses
@@ -67,6 +71,7 @@
     create {e.deprecatedTopology: {a: b}} show e.deprecatedTopology => accepted [null]
     update {metadata.labels: {a: b}} show metadata.generation => accepted [2]
     update {addressType: IPv6} => Invalid addressType
+    update {e.deprecatedTopology: {a: b}} show metadata.generation, e.deprecatedTopology => accepted [2,null]
 
 - object:
     apiVersion: networking.k8s.io/v1
@@ -75,6 +80,7 @@
     spec: {rules: [{http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: s, port: {number: 80}}}}]}}]}
   paths: {p: spec.rules.0.http.paths.0}
   cases: |
+    update {metadata.generateName: Upper} => Invalid metadata.generateName
     create {p.path: "/a\\b"} => accepted
     create {p.pathType: null, p.backend: {}} => Required spec.rules[0].http.paths[0].pathType
     create {p.pathType: ""} => NotSupported spec.rules[0].http.paths[0].pathType
@@ -96,6 +102,7 @@
     metadata: {name: verdicts}
     spec: {controller: a.b/c, parameters: {kind: K, name: a}}
   cases: |
+    update {metadata.generateName: Upper} => Invalid metadata.generateName
     create {spec.controller: ""} => Required spec.controller
     create {spec.controller: a.b/c d} => Invalid spec.controller
     create {spec.parameters.scope: ""} => NotSupported spec.parameters.scope
@@ -111,6 +118,7 @@
     spec: {podSelector: {}, ingress: [{from: [{ipBlock: {cidr: 10.0.0.0/8}}], ports: [{port: 80}]}]}
   paths: {b: spec.ingress.0.from.0.ipBlock}
   cases: |
+    update {metadata.generateName: Upper} => accepted
     create {b.cidr: 10.0.0.1/8} => Invalid spec.ingress[0].from[0].ipBlock.cidr
     create {b.except: [10.1.0.1/16, 11.0.0.0/16, other]} => Invalid spec.ingress[0].from[0].ipBlock.except[0], Invalid spec.ingress[0].from[0].ipBlock.except[1], Invalid spec.ingress[0].from[0].ipBlock.except[2]
     create {b.cidr: "FD00::/8"} show warnings => accepted [["spec.ingress[0].from[0].ipBlock.cidr: IPv6 CIDR value \"FD00::/8\" should be in RFC 5952 canonical format (\"fd00::/8\")"]]
@@ -124,6 +132,7 @@
     metadata: {name: 192.0.2.77}
     spec: {parentRef: {resource: services, name: s}}
   cases: |
+    update {metadata.generateName: Upper} => Invalid metadata.generateName
     create {metadata.name: "2001:DB8::1"} => Invalid metadata.name
     create {metadata.name: "::ffff:1.2.3.4"} => Invalid metadata.name
     create {spec.parentRef.name: a/b} => Invalid spec.parentRef.name
@@ -136,6 +145,7 @@
     metadata: {name: verdicts}
     spec: {cidrs: [198.51.100.0/24]}
   cases: |
+    update {metadata.generateName: Upper} => accepted
     create {spec.cidrs: [198.51.100.0/024]} => Invalid spec.cidrs[0]
     update {spec.cidrs: [198.51.101.0/24]} => Invalid spec.cidrs[0]
     update {spec.cidrs: [198.51.100.0/24, "fd77::/112"]} => accepted

@@ -5,6 +5,7 @@
     spec: {automountServiceAccountToken: false, containers: [{name: app, image: "web:1"}]}
   paths: {c: spec.containers.0, sc: spec.securityContext, csc: spec.containers.0.securityContext, notes: metadata.annotations}
   cases: |
+    update {metadata.generateName: Upper} => Invalid metadata.generateName
     # Defaults
     create {} show c, status, metadata.generation, warnings => accepted [{"image":"web:1","imagePullPolicy":"IfNotPresent","name":"app","resources":{},"terminationMessagePath":"/dev/termination-log","terminationMessagePolicy":"File"},{"phase":"Pending","qosClass":"BestEffort"},1,[]]
     create {c.image: web} show c.imagePullPolicy => accepted ["Always"]
@@ -113,6 +114,13 @@
     ephemeralcontainers {spec.ephemeralContainers: [{name: e, image: e, lifecycle: {}}]} => Forbidden spec.ephemeralContainers[0].lifecycle
     ephemeralcontainers {spec.ephemeralContainers: [{name: app, image: e, targetContainerName: x}]} => Duplicate spec.ephemeralContainers[0].name, NotFound spec.ephemeralContainers[0].targetContainerName
     create {spec.nodeName: node, notes: {kubernetes.io/config.mirror: m}} then ephemeralcontainers {spec.ephemeralContainers: [{name: e, image: e}]} => Forbidden []
+    create {metadata.name: xxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxx} show warnings => accepted [["metadata.name: this is used in the Pod's hostname, which can result in surprising behavior; a DNS label is recommended: [must be no more than 63 characters]"]]
+    update {spec.schedulingGates: [{name: a}, {name: a}]} => Duplicate spec.schedulingGates[1], Forbidden spec.schedulingGates[1].name
+    create {spec.volumes: [{name: v}], c.env: [{name: F, valueFrom: {fileKeyRef: {volumeName: v, path: p, key: K}}}]} then update {c.env.0.valueFrom.fileKeyRef.optional: false} show metadata.generation => accepted [1]
+    create {spec.volumes: [{name: v}], c.env: [{name: F, valueFrom: {fileKeyRef: {volumeName: v, path: p, key: K}}}]} then update {c.env.0.valueFrom.fileKeyRef.optional: true} => Forbidden spec
+    create {notes: {kubernetes.io/config.mirror: a}, spec.nodeName: node} then update {spec.resourceClaims: [{name: a, resourceClaimName: a}]} => Forbidden [], Forbidden spec
+    status {status.podIP: "2001:DB8::1", status.podIPs: [{ip: "2001:DB8::1"}]} show warnings => accepted [["status.podIPs[0].ip: IPv6 address \"2001:DB8::1\" should be in RFC 5952 canonical format (\"2001:db8::1\")"]]
+    status {status.startTime: "2020-01-01t00:00:00z"} => 400
 
 - object:
     apiVersion: v1

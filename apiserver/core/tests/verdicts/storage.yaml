@@ -4,6 +4,7 @@
     metadata: {name: verdicts}
     spec: {accessModes: [ReadWriteOnce], storageClassName: "", resources: {requests: {storage: 2Gi}}}
   cases: |
+    update {metadata.generateName: Upper} => Invalid metadata.generateName
     create {spec.volumeMode: ""} => NotSupported spec.volumeMode
     create {spec.dataSource: {kind: PersistentVolumeClaim, name: a}} show spec.dataSource.name, spec.dataSourceRef.name => accepted ["a","a"]
     create {spec.dataSource: {apiGroup: a.b, kind: K, name: a}} show spec.dataSource, spec.dataSourceRef => accepted [null,null]
@@ -23,6 +24,7 @@
     status {status.capacity: {storage: "-1"}} => Invalid status.capacity[storage]
     status {status.allocatedResources: {cpu: "1", a.b/c: "-1"}} => Invalid status.allocatedResources[a.b/c], NotSupported status.allocatedResources
     status {status.allocatedResourceStatuses: {storage: Other}} => NotSupported status.allocatedResourceStatuses
+    status {status.phase: Bound} then update {spec.resources.requests: null} => Forbidden spec, Forbidden spec.resources.requests.storage, Required spec.resources[storage]
 
 - object:
     apiVersion: v1
@@ -31,6 +33,7 @@
     spec: {accessModes: [ReadWriteOnce], capacity: {storage: 1Gi}, csi: {driver: a.b, volumeHandle: h}}
   paths: {terms: spec.nodeAffinity.required.nodeSelectorTerms}
   cases: |
+    update {metadata.generateName: Upper} => Invalid metadata.generateName
     create {spec.volumeMode: ""} => NotSupported spec.volumeMode
     create {spec.csi.driver: ""} => Required spec.csi.driver
     create {spec.csi.nodePublishSecretRef: {name: A}, spec.csi.nodeStageSecretRef: {}} => Invalid spec.csi.nodePublishSecretRef.name, Required spec.csi.nodePublishSecretRef.namespace
@@ -51,6 +54,7 @@
     create {terms: [{matchExpressions: [{key: beta.kubernetes.io/os, operator: Exists}]}]} then update {terms.0.matchExpressions.0.key: kubernetes.io/os} => accepted
     create {terms: [{matchExpressions: [{key: kubernetes.io/os, operator: Exists}]}]} then update {terms.0.matchExpressions.0.key: beta.kubernetes.io/os} => Invalid nodeAffinity
     status {status.phase: null} show status.phase => accepted ["Pending"]
+    create {spec.local: {path: /a}} => Forbidden spec.csi, Required spec.nodeAffinity
 
 - object:
     apiVersion: storage.k8s.io/v1
@@ -58,6 +62,7 @@
     metadata: {name: verdicts}
     provisioner: a.b/c
   cases: |
+    update {metadata.generateName: Upper} => Invalid metadata.generateName
     create {reclaimPolicy: ""} => accepted
     create {volumeBindingMode: ""} => NotSupported volumeBindingMode
     create {allowedTopologies: [{}]} => Duplicate allowedTopologies[0].matchLabelExpressions
@@ -72,6 +77,7 @@
     metadata: {name: verdicts}
     spec: {}
   cases: |
+    update {metadata.generateName: Upper} => accepted
     create {spec.preventPodSchedulingIfMissing: true} show spec, metadata.generation => accepted [{"attachRequired":true,"fsGroupPolicy":"ReadWriteOnceWithFSType","podInfoOnMount":false,"requiresRepublish":false,"seLinuxMount":false,"storageCapacity":false,"volumeLifecycleModes":["Persistent"]},null]
     create {spec.fsGroupPolicy: ""} => NotSupported spec.fsGroupPolicy
     create {spec.tokenRequests: [{audience: a}]} show warnings => accepted [["spec.serviceAccountTokenInSecrets is unset; if supported by this CSI driver, set to true to prevent possible logging of tokens in volume attributes"]]
@@ -85,6 +91,7 @@
     spec: {drivers: [{name: a.b, nodeID: a}]}
   paths: {d: spec.drivers.0}
   cases: |
+    update {metadata.generateName: Upper} => Invalid metadata.generateName
     create {d.name: "", d.topologyKeys: [""]} => Invalid spec.drivers[0], Required spec.drivers[0], Required spec.drivers[0].name
     update {d.nodeID: b} => Invalid spec.drivers
     update {d.allocatable: {count: 3}} => accepted
@@ -95,6 +102,7 @@
     metadata: {name: verdicts}
     storageClassName: a
   cases: |
+    update {metadata.generateName: Upper} => Invalid metadata.generateName
     create {nodeTopology.matchLabels: {beta.kubernetes.io/os: a}} show warnings => accepted [["nodeTopology.matchLabels.beta.kubernetes.io/os: deprecated since v1.14; use \"kubernetes.io/os\" instead"]]
     update {nodeTopology: {}, storageClassName: b} => Invalid nodeTopology, Invalid storageClassName
 
@@ -104,6 +112,7 @@
     metadata: {name: verdicts}
     spec: {attacher: a.b, nodeName: a, source: {persistentVolumeName: v}}
   cases: |
+    update {metadata.generateName: Upper} => Invalid metadata.generateName
     create {spec.source: {inlineVolumeSpec: {accessModes: [ReadWriteOnce], csi: {driver: a.b, volumeHandle: h}}}} => accepted
     create {spec.source: {inlineVolumeSpec: {capacity: {storage: 1Gi}, volumeMode: Block, persistentVolumeReclaimPolicy: Delete}}} => Forbidden spec.source.inlineVolumeSpec.capacity, Forbidden spec.source.inlineVolumeSpec.persistentVolumeReclaimPolicy, Forbidden spec.source.inlineVolumeSpec.volumeMode, Required spec.source.inlineVolumeSpec, Required spec.source.inlineVolumeSpec.accessModes, Required spec.source.inlineVolumeSpec.csi
     update {spec.nodeName: b} => Invalid spec
@@ -117,5 +126,6 @@
     driverName: a.b
     parameters: {a: b}
   cases: |
+    update {metadata.generateName: Upper} => Invalid metadata.generateName
     update {driverName: a.c, parameters: {a: c}} => Forbidden driverName, Forbidden parameters
     update {parameters: null} => Forbidden parameters, Required parameters

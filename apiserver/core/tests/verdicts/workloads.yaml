@@ -7,6 +7,7 @@
       template: &template {metadata: {labels: {app: web}}, spec: {containers: [{name: app, image: "web:1"}]}}
   paths: {pod: spec.template.spec, notes: spec.template.metadata.annotations}
   cases: |
+    update {metadata.generateName: Upper} => accepted
     create {} show spec.strategy, spec.replicas, metadata.generation => accepted [{"rollingUpdate":{"maxSurge":"25%","maxUnavailable":"25%"},"type":"RollingUpdate"},1,1]
     create {spec.selector: null} => Invalid spec.template.metadata.labels, Required spec.selector
     create {spec.selector: {}} => Invalid spec.selector
@@ -29,6 +30,7 @@
     status {status: {replicas: 1, readyReplicas: 2, availableReplicas: 3, terminatingReplicas: -1}} => Invalid status.availableReplicas, Invalid status.readyReplicas, Invalid status.terminatingReplicas
     status {status.replicas: -1} => Invalid status.availableReplicas, Invalid status.readyReplicas, Invalid status.replicas, Invalid status.updatedReplicas
     status {status.collisionCount: 1} then status {status.collisionCount: null} => Invalid status.collisionCount
+    create {pod.volumes: [{name: v}], pod.containers.0.env: [{name: F, valueFrom: {fileKeyRef: {volumeName: v, path: p, key: K}}}]} then update {pod.containers.0.env.0.valueFrom.fileKeyRef.optional: false} show metadata.generation => accepted [1]
 
 - object:
     apiVersion: apps/v1
@@ -37,6 +39,7 @@
     spec: {selector: {matchLabels: {app: web}}, template: *template}
   paths: {pod: spec.template.spec, notes: metadata.annotations}
   cases: |
+    update {metadata.generateName: Upper} => accepted
     create {} show notes, spec.updateStrategy => accepted [{"deprecated.daemonset.template.generation":"1"},{"rollingUpdate":{"maxSurge":0,"maxUnavailable":1},"type":"RollingUpdate"}]
     create {notes: {deprecated.daemonset.template.generation: "7"}} show notes => accepted [{"deprecated.daemonset.template.generation":"7"}]
     create {spec.selector: null} => Invalid spec.template.metadata.labels
@@ -57,6 +60,7 @@
       volumeClaimTemplates: [{metadata: {name: data}, spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}}]
   paths: {pod: spec.template.spec, claim: spec.volumeClaimTemplates.0}
   cases: |
+    update {metadata.generateName: Upper} => accepted
     create {} show spec.updateStrategy, claim.kind, claim.status => accepted [{"rollingUpdate":{"partition":0},"type":"RollingUpdate"},"PersistentVolumeClaim",{"phase":"Pending"}]
     create {spec.updateStrategy.type: RollingUpdate} show spec.updateStrategy => accepted [{"type":"RollingUpdate"}]
     create {spec.updateStrategy.rollingUpdate.maxUnavailable: 0} show spec.updateStrategy => accepted [{"rollingUpdate":{"partition":0},"type":"RollingUpdate"}]
@@ -82,24 +86,29 @@
     metadata: {name: web}
     spec: {selector: {matchLabels: {app: web}}, template: *template}
   cases: |
+    update {metadata.generateName: Upper} => accepted
     create {spec.replicas: -1, spec.template: null} => Invalid spec.replicas, Invalid spec.template.metadata.labels, Required spec.template.spec.containers
     create {spec.template.spec.containers.0.lifecycle.stopSignal: SIGINT} show spec.template.spec.containers.0.lifecycle => accepted [null]
     status {status: {replicas: 1, fullyLabeledReplicas: 2}} => Invalid status.fullyLabeledReplicas
 
 - object: {apiVersion: v1, kind: ReplicationController, metadata: {name: web}, spec: {template: *template}}
   cases: |
+    update {metadata.generateName: Upper} => accepted
     create {} show metadata.labels, spec.selector, spec.replicas => accepted [{"app":"web"},{"app":"web"},1]
     create {spec.template: null, spec.selector: {app: web}} => Required spec.template
     create {spec.template.metadata: null} => Required spec.selector
     update {spec.selector.app: other} => Invalid spec.template.metadata.labels
+    update {spec.template.spec.terminationGracePeriodSeconds: -1} show warnings => accepted [[]]
 
 - object: {apiVersion: v1, kind: PodTemplate, metadata: {name: web}, template: *template}
   cases: |
+    update {metadata.generateName: Upper} => accepted
     create {template.spec.ephemeralContainers: [{name: e, image: e}]} => Forbidden template.spec.ephemeralContainers
     update {template.spec.restartPolicy: Never} show metadata.generation => accepted [2]
 
 - object: {apiVersion: apps/v1, kind: ControllerRevision, metadata: {name: web}, revision: 1, data: {a: 1}}
   cases: |
+    update {metadata.generateName: Upper} => Invalid metadata.generateName
     create {data: null, revision: -1} => Invalid revision, Required data
     create {data: [1]} => Required data
     update {data: null} => Invalid data
@@ -113,6 +122,7 @@
       template: &job-template {spec: {restartPolicy: Never, containers: [{name: app, image: "work:1"}]}}
   paths: {pod: spec.template.spec, rules: spec.podFailurePolicy.rules}
   cases: |
+    update {metadata.generateName: Upper} => Invalid metadata.generateName
     create {} show metadata.labels.job-name, spec.completions, spec.podReplacementPolicy => accepted ["work",1,"TerminatingOrFailed"]
     create {spec.template.metadata.labels: {a: b}} show metadata.labels.job-name, metadata.labels.a => accepted ["work","b"]
     create {spec.template.metadata.labels: {a: b}, metadata.labels: {a: b}} show metadata.labels => accepted [{"a":"b"}]
@@ -149,6 +159,9 @@
     status {status.startTime: "2026-01-01T00:00:00Z"} then status {status.startTime: null} => Invalid status.startTime
     create {spec.suspend: true} then status {status.startTime: "2026-01-01T00:00:00Z"} then status {status.startTime: null} => accepted
     status {status: {startTime: "2026-01-01T00:00:00Z", conditions: [{type: Suspended, status: "True"}]}} then status {status.startTime: "2026-01-02T00:00:00Z", status.conditions.0.status: "False"} => accepted
+    create {metadata.name: xxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxx} => Invalid spec.template.labels
+    create {metadata.name: xxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxx, spec.template.metadata.labels: {a: b}} => Invalid metadata.labels, Invalid spec.template.labels
+    create {spec.manualSelector: true, spec.selector: {matchLabels: {a: b}}, spec.template.metadata.labels: {a: b}} then update {spec.manualSelector: false} => Invalid spec.selector, Required spec.template.metadata.labels[controller-uid], Required spec.template.metadata.labels[job-name]
 
 - object:
     apiVersion: batch/v1
@@ -181,6 +194,7 @@
     spec: {schedule: "0 3 * * *", jobTemplate: {spec: {template: *job-template}}}
   paths: {job: spec.jobTemplate.spec}
   cases: |
+    update {metadata.generateName: Upper} => accepted
     create {spec.timeZone: Asia/Kathmandu} => accepted
     create {spec.timeZone: Asia/Katmandoo} => Invalid spec.timeZone
     create {spec.timeZone: europe/athens} => Invalid spec.timeZone
@@ -197,6 +211,7 @@
     spec: {maxReplicas: 3, scaleTargetRef: {apiVersion: apps/v1, kind: Deployment, name: web}}
   paths: {target: spec.scaleTargetRef, metrics: spec.metrics}
   cases: |
+    update {metadata.generateName: Upper} => accepted
     create {} show metrics, spec.minReplicas => accepted [[{"resource":{"name":"cpu","target":{"averageUtilization":80,"type":"Utilization"}},"type":"Resource"}],1]
     create {spec.maxReplicas: 0} => Invalid spec.maxReplicas, Required spec.maxReplicas
     create {spec.minReplicas: 0} => Forbidden spec.metrics, Invalid spec.minReplicas
@@ -213,6 +228,7 @@
     create {spec.behavior.scaleUp: {tolerance: -1, selectPolicy: ""}} => Invalid spec.behavior.scaleUp.tolerance, NotSupported spec.behavior.scaleUp.selectPolicy
     update {target.apiVersion: v1} => Invalid spec.scaleTargetRef.apiVersion
     status {status: {desiredReplicas: -1, currentReplicas: -1}} => Invalid status.currentReplicas, Invalid status.desiredReplicas
+    create {spec.behavior: {scaleDown: {policies: []}}} => Required spec.behavior.scaleDown.policies
 
 - object:
     apiVersion: autoscaling/v1
@@ -221,6 +237,7 @@
     spec: {maxReplicas: 3, scaleTargetRef: {apiVersion: apps/v1, kind: Deployment, name: web}}
   paths: {notes: metadata.annotations}
   cases: |
+    update {metadata.generateName: Upper} => accepted
     create {} show spec.targetCPUUtilizationPercentage => accepted [80]
     create {spec.targetCPUUtilizationPercentage: 0} => Invalid spec.metrics[0].resource.target.averageUtilization
     create {notes: {autoscaling.alpha.kubernetes.io/metrics: '[{"type":"Pods","pods":{"targetAverageValue":"1000m","metricName":"m"}}]'}} show notes, spec.targetCPUUtilizationPercentage => accepted [{"autoscaling.alpha.kubernetes.io/metrics":"[{\"type\":\"Pods\",\"pods\":{\"metricName\":\"m\",\"targetAverageValue\":\"1\"}}]"},null]
@@ -236,6 +253,7 @@
     metadata: {name: web}
     spec: {minAvailable: 1, selector: {matchLabels: {app: web}}}
   cases: |
+    update {metadata.generateName: Upper} => accepted
     create {metadata.name: "Web_1:a", metadata.finalizers: [keep]} => accepted
     create {spec.maxUnavailable: "101%"} => Invalid spec, Invalid spec.maxUnavailable
     create {spec.unhealthyPodEvictionPolicy: ""} => NotSupported spec.unhealthyPodEvictionPolicy

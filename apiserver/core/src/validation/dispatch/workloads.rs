@@ -67,7 +67,10 @@ pub(in super::super) fn update(group: &str, plural: &str, new: &Value, old: &Val
             errors.retain(|error| error.field.as_str() != "data");
             immutable(new, old, &[ControllerRevision::DATA])
         }
-        "jobs" => batch::job_update(new, old),
+        "jobs" => {
+            errors.retain(|error| !batch::is_waived(error, old));
+            batch::job_update(new, old)
+        }
         _ => ErrorList::new(),
     };
     errors.extend(changes);

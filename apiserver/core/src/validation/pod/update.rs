@@ -1,7 +1,7 @@
 //! Checks what updates of a pod and of its ephemeral containers may change (`ValidatePodUpdate`,
 //! `ValidatePodEphemeralContainersUpdate`).
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use kubeview::core_v1::{Affinity, Container, Pod, PodSpec, Toleration};
 use kubeview::{Edit, List, View};
@@ -12,7 +12,7 @@ use super::{MIRROR, affinity};
 use crate::field_error::{ErrorList, FieldError, FieldPath};
 use crate::pod::app_armor::ANNOTATION as APP_ARMOR;
 use crate::tree;
-use crate::validation::check::{items, tree_of};
+use crate::validation::check::tree_of;
 
 const MAY_CHANGE: &str = "pod updates may not change fields other than `spec.containers[*].image`,\
                           `spec.initContainers[*].image`,`spec.activeDeadlineSeconds`,\
@@ -105,16 +105,17 @@ fn only_added_tolerations<'a>(new: PodSpec<'a>, old: PodSpec<'a>, path: &FieldPa
 }
 
 fn only_removed_gates(new: PodSpec<'_>, old: PodSpec<'_>, path: &FieldPath) -> ErrorList {
-    let before: BTreeSet<&str> = old.scheduling_gates().iter().map(|gate| gate.name()).collect();
-    let mut errors = ErrorList::new();
-    for (gate, path) in items(new.scheduling_gates(), path) {
-        let name = gate.name();
-        if !before.contains(name) {
-            let why = format!("only deletion is allowed, but found new scheduling gate '{name}'");
-            errors.push(FieldError::forbidden(&path.child("name"), why));
-        }
+    // A name that is added twice is reported at its last place.
+    let names = new.scheduling_gates().iter().map(|gate| gate.name());
+    let mut added: BTreeMap<&str, usize> = names.zip(0..).collect();
+    for gate in old.scheduling_gates() {
+        added.remove(gate.name());
     }
-    errors
+    let rejection = |(name, i): (&str, usize)| {
+        let why = format!("only deletion is allowed, but found new scheduling gate '{name}'");
+        FieldError::forbidden(&path.index(i).child("name"), why)
+    };
+    added.into_iter().map(rejection).collect()
 }
 
 /// Checks that a pod with scheduling gates only narrows its node selection. Then resets the node selection in `spec` to

@@ -188,9 +188,10 @@ fn access_and_source(spec: VolumeSpec<'_>, name: &str, path: &FieldPath) -> Erro
             ));
         }
     }
-    if count == 0 {
+    let first = SOURCES.into_iter().find(|&field| spec.has(field));
+    if first.is_none() {
         errors.push(FieldError::required(path, "must specify a volume type"));
-    } else if count == 1 && spec.local().is_set() && !spec.node_affinity().is_set() {
+    } else if first == Some(VolumeSpec::LOCAL) && !spec.node_affinity().is_set() {
         errors.push(FieldError::required(
             &path.child("nodeAffinity"),
             "Local volume requires node affinity",

@@ -19,16 +19,10 @@ use super::{deprecated_label, deprecated_labels_in_term, fractional_storage};
 use crate::field_error::FieldPath;
 use crate::validation::check::{changed, items};
 
+pub(super) use network::{load_balancer, pod_addresses};
+
 pub(super) fn for_object(group: &str, plural: &str, new: &Value, old: Option<&Value>) -> Vec<String> {
-    // A write that changes only the status went to the `status` subresource, which doesn't warn about the spec.
-    let is_status =
-        old.is_some_and(|old| old.get("status") != new.get("status") && old.get("spec") == new.get("spec"));
     match (group, plural) {
-        // The addresses of an Ingress have the same fields as those of a Service.
-        ("", "services") | ("networking.k8s.io", "ingresses") if is_status => {
-            network::load_balancer(View::new(new))
-        }
-        _ if is_status => Vec::new(),
         ("", "endpoints") => network::endpoints(View::new(new)),
         ("", "nodes") => network::node(View::new(new)),
         ("", "persistentvolumeclaims") => claim(View::new(new)),

@@ -32,6 +32,11 @@ pub(super) fn for_object(group: &str, plural: &str, new: &Value, old: Option<&Va
         if let ("batch", [spec @ .., _]) = (group, at) {
             warnings.extend(many_indexes(JobSpec::read(tree::at(new, spec)), spec));
         }
+        // Upstream warns about the template that an update of a ReplicationController replaces.
+        let template = match old {
+            Some(old) if plural == "replicationcontrollers" => PodTemplateSpec::read(tree::at(old, at)),
+            _ => template,
+        };
         warnings.extend(pod::for_pod(template, &FieldPath::new(&at.join("."))));
     }
     if plural == "statefulsets" {

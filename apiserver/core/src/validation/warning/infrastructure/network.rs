@@ -1,6 +1,6 @@
 //! Warnings about the kinds that hold IP addresses (`pkg/api/service/warnings.go`, and the strategies).
 
-use kubeview::core_v1::{Endpoints, Node, Service};
+use kubeview::core_v1::{Endpoints, Node, Pod, Service};
 use kubeview::discovery_v1::EndpointSlice;
 use kubeview::networking_v1::{Ingress, NetworkPolicy};
 use kubeview::{List, View};
@@ -79,7 +79,16 @@ pub(super) fn service(service: Service<'_>) -> Vec<String> {
     warnings
 }
 
-pub(super) fn load_balancer(service: Service<'_>) -> Vec<String> {
+pub(in super::super) fn pod_addresses(pod: Pod<'_>) -> Vec<String> {
+    let path = |list: &str, i| FieldPath::new("status").child(list).index(i).child("ip");
+    let own = pod.status().pod_ips().iter().enumerate();
+    let own = own.filter_map(|(i, address)| ip_warning(address.ip(), || path("podIPs", i)));
+    let host = pod.status().host_ips().iter().enumerate();
+    let host = host.filter_map(|(i, address)| ip_warning(address.ip(), || path("hostIPs", i)));
+    own.chain(host).collect()
+}
+
+pub(in super::super) fn load_balancer(service: Service<'_>) -> Vec<String> {
     let list = service.status().load_balancer().ingress().iter().enumerate();
     let path = |i| FieldPath::new("status.loadBalancer.ingress").index(i);
     list.filter_map(|(i, ingress)| ip_warning(ingress.ip(), || path(i)))
