@@ -65,6 +65,11 @@ pub trait Strategy: Send + Sync {
         Vec::new()
     }
 
+    /// Returns the messages for `Warning` headers about an update of the `status` subresource.
+    fn status_warnings(&self, new: &Value, old: &Value) -> Vec<String> {
+        self.warnings(new, Some(old))
+    }
+
     /// Returns the reasons why `name` is invalid, if any. `prefix` is true for a `generateName`.
     fn validate_name(&self, name: &str, prefix: bool) -> Vec<String> {
         crate::names::dns1123_subdomain(name, prefix)

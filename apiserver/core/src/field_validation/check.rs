@@ -97,9 +97,7 @@ impl Normalizer {
             self.path.push(key.clone());
             failed = self.value(value, schema).err();
             self.path.pop();
-            // Validation forbids this keyword even if it is empty.
-            let is_forbidden = key == "dependencies" && self.owner == "JSONSchemaProps";
-            custom || is_forbidden || !is_zero(value, schema, field.presence)
+            custom || !is_zero(value, schema, field.presence) || is_invalid_if_empty(object, key)
         });
         self.owner = outer;
         failed.map_or(Ok(()), Err)
@@ -147,10 +145,10 @@ impl Normalizer {
         } else {
             "2006-01-02T15:04:05Z07:00"
         };
-        // Go's layout for a micro-time demands exactly six digits.
+        // Go's layout for a micro-time demands exactly six digits. Both layouts demand upper-case letters.
         let fraction = text.split_once('.').map_or("", |(_, fraction)| fraction);
         let fits = !micros || fraction.bytes().take_while(u8::is_ascii_digit).count() == 6;
-        let parsed = time::parse_rfc3339(text).filter(|_| fits);
+        let parsed = time::parse_rfc3339(text).filter(|_| fits && !text.contains(['t', 'z']));
         if parsed == Some((ZERO_TIME, 0)) {
             *value = Value::Null;
             return Ok(());
@@ -200,6 +198,14 @@ fn describe(found: &Value, expected: &str) -> String {
         Value::Array(_) => "array".to_owned(),
         Value::Object(_) => "object".to_owned(),
     }
+}
+
+/// Whether validation rejects a list or map that is empty, but not one that is absent. It stays, so that it is reported.
+fn is_invalid_if_empty(object: ObjectRef<'_>, field: &str) -> bool {
+    matches!(
+        (object.def.name.as_ref(), field),
+        ("autoscaling.v2.HPAScalingRules", "policies") | ("apiextensions.v1.JSONSchemaProps", "dependencies")
+    )
 }
 
 fn is_custom(schema: Schema<'_>) -> bool {
