@@ -326,7 +326,7 @@ impl DeleteOptions {
                 None
             }
         };
-        if options.orphan_dependents.is_some() && !policy.is_empty() {
+        if options.orphan_dependents.is_some() && policy.is_some() {
             errors.push(FieldError::invalid(
                 &path,
                 policy,
