@@ -14,7 +14,7 @@ const ZERO_TIME: i64 = -62_135_596_800;
 /// A value has the wrong type for its field. The message matches that of upstream's JSON decoder.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
-pub struct TypeError(String);
+pub struct TypeError(pub(super) String);
 
 /// Converts an object to the normal form that [`crate::field_validation`] describes.
 ///
@@ -85,13 +85,19 @@ impl Normalizer {
             let Some((field, schema)) = object.field(key) else {
                 return object.def.preserve_unknown;
             };
+            let is_embedded = custom && object.def.resource && !self.path.is_empty();
+            if is_embedded && matches!(key.as_str(), "apiVersion" | "kind") && !value.is_string() {
+                let path = self.path.join(".");
+                let why = format!("{path}.{key}: Invalid value: {value}: must be a string");
+                failed.get_or_insert(TypeError(why));
+            }
             if value.is_null() || failed.is_some() {
                 return custom;
             }
             self.path.push(key.clone());
             failed = self.value(value, schema).err();
             self.path.pop();
-            custom || !is_zero(value, schema, field.presence)
+            custom || !is_zero(value, schema, field.presence) || is_invalid_if_empty(object, key)
         });
         self.owner = outer;
         failed.map_or(Ok(()), Err)
@@ -139,10 +145,10 @@ impl Normalizer {
         } else {
             "2006-01-02T15:04:05Z07:00"
         };
-        // Go's layout for a micro-time demands exactly six digits.
+        // Go's layout for a micro-time demands exactly six digits. Both layouts demand upper-case letters.
         let fraction = text.split_once('.').map_or("", |(_, fraction)| fraction);
         let fits = !micros || fraction.bytes().take_while(u8::is_ascii_digit).count() == 6;
-        let parsed = time::parse_rfc3339(text).filter(|_| fits);
+        let parsed = time::parse_rfc3339(text).filter(|_| fits && !text.contains(['t', 'z']));
         if parsed == Some((ZERO_TIME, 0)) {
             *value = Value::Null;
             return Ok(());
@@ -192,6 +198,14 @@ fn describe(found: &Value, expected: &str) -> String {
         Value::Array(_) => "array".to_owned(),
         Value::Object(_) => "object".to_owned(),
     }
+}
+
+/// Whether validation rejects a list or map that is empty, but not one that is absent. It stays, so that it is reported.
+fn is_invalid_if_empty(object: ObjectRef<'_>, field: &str) -> bool {
+    matches!(
+        (object.def.name.as_ref(), field),
+        ("autoscaling.v2.HPAScalingRules", "policies") | ("apiextensions.v1.JSONSchemaProps", "dependencies")
+    )
 }
 
 fn is_custom(schema: Schema<'_>) -> bool {
