@@ -12,6 +12,7 @@
 
 mod check;
 mod parse;
+mod subschemas;
 
 use kubeschema::Schema;
 use kubeschema::protobuf::{self, ProtobufError};
@@ -27,6 +28,7 @@ use crate::tree;
 pub use check::{TypeError, normalize};
 pub(crate) use parse::with_valid_unicode;
 pub use parse::{Parsed, SyntaxError, parse_json, parse_yaml};
+pub(crate) use subschemas::check_subschemas;
 
 /// The encoding of a request body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -182,7 +184,7 @@ fn complete_kind(value: &mut Value, expected: &GroupVersionKind) -> Result<(), A
     Ok(())
 }
 
-fn cannot_be_handled(kind: &GroupVersionKind, why: impl std::fmt::Display) -> ApiError {
+pub(crate) fn cannot_be_handled(kind: &GroupVersionKind, why: impl std::fmt::Display) -> ApiError {
     ApiError::bad_request(format!(
         "{} in version {} cannot be handled as a {}: {why}",
         kind.kind,

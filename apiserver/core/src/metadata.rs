@@ -10,6 +10,7 @@ use kubeview::{Object, View};
 use serde_json::Value;
 
 use crate::field_error::ErrorList;
+use crate::field_validation::{cannot_be_handled, check_subschemas};
 use crate::resource::Resource;
 use crate::status::ApiError;
 use crate::{FieldError, FieldPath, names, tree};
@@ -92,8 +93,9 @@ pub fn check_namespace(object: &mut Value, resource: &Resource, namespace: &str)
 /// Validates a new object's metadata, and runs its strategy's validation.
 ///
 /// # Errors
-/// Returns 422 with all validation errors.
+/// Returns 422 with all validation errors, or 400 for a wrong type in a CRD's schema.
 pub fn validate_create(object: &Value, resource: &Resource) -> Result<(), ApiError> {
+    check_subschemas(object, None).map_err(|why| cannot_be_handled(&resource.gvk(), why))?;
     let mut errors = validate(object, resource);
     errors.extend(resource.strategy.validate(object));
     fail_if_any(object, resource, errors)
@@ -174,13 +176,14 @@ pub fn begin_update(new: &mut Value, old: &Value, resource: &Resource) -> Result
 /// Validates an updated object's metadata, and runs its strategy's validation.
 ///
 /// # Errors
-/// Returns 422 with all validation errors.
+/// Returns 422 with all validation errors, or 400 for a wrong type in a CRD's schema.
 pub fn validate_change(
     new: &Value,
     old: &Value,
     resource: &Resource,
     subresource: &str,
 ) -> Result<(), ApiError> {
+    check_subschemas(new, Some(old)).map_err(|why| cannot_be_handled(&resource.gvk(), why))?;
     let mut errors = validate_update(new, old);
     if subresource.is_empty() {
         errors.extend(resource.strategy.validate_update(new, old));

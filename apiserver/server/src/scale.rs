@@ -66,7 +66,8 @@ pub(crate) fn scaled(
         )));
     }
     let replicas = Scale::new(scale).spec().replicas();
-    if replicas < 0 {
+    // The validation of a custom resource reports the field that holds its count.
+    if replicas < 0 && !resource.custom {
         let error = FieldError::invalid(
             &FieldPath::new("spec.replicas"),
             replicas,

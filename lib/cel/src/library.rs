@@ -20,7 +20,7 @@ mod times;
 mod urls;
 mod versions;
 
-pub(crate) use format_text::check as check_format;
+pub(crate) use format_text::{check as check_format, is_printable};
 pub(crate) use maps::{insert, insert_all};
 pub(crate) use strings::search;
 pub use urls::{UrlError, parse as parse_url};

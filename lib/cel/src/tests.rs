@@ -84,6 +84,7 @@ fn kubernetes_own_types() {
         "url('https://a.example:80/p?x=1&x=2#f').getHost() == 'a.example:80' && url('https://[::1]:80/').getHostname() == '::1'",
         "url('https://h/p%20q?x=1&x=2').getQuery() == {'x': ['1', '2']} && url('https://h/p%20q').getEscapedPath() == '/p%20q' && !isURL('a b')",
         "semver('1.2.3').isLessThan(semver('1.10.0')) && semver('v1.2', true).minor() == 2 && !isSemver('v1')",
+        "format.dns1123Label().validate('a-b.c').value() == ['must not contain dots']",
         "!format.dns1123Label().validate('a-b').hasValue() && format.dns1123Label().validate('A').value()[0].contains('RFC 1123 label')",
         "format.named('uuid').hasValue() && !format.named('x').hasValue() && !format.date().validate('2021-01-02').hasValue()",
         "duration('90m').getHours() == 1 && string(duration('90m')) == '5400s' && duration('1h') > duration('59m')",
@@ -116,6 +117,7 @@ fn failures_are_worded_as_upstream() {
     ] {
         assert_eq!(evaluate(source), Err(message.to_owned()), "{source}");
     }
+    assert!(evaluate("uint('+3') == 3u").is_err());
     let error = Env::new().compile("1 +\n  foo").unwrap_err();
     assert_eq!(
         error.to_string(),

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::schema::{Node, subschema};
 use super::{embedded, rules, validation};
-use crate::field_error::{ErrorList, FieldError, FieldPath, aggregate};
+use crate::field_error::{ErrorList, FieldError, FieldPath, aggregate, quote};
 
 /// The fields that every resource has.
 pub(crate) const OWN_FIELDS: [&str; 3] = ["apiVersion", "kind", "metadata"];
@@ -32,12 +32,15 @@ impl Walk {
         let is_resource = is_root || schema.x_kubernetes_embedded_resource();
         let steps = if is_resource { &[] } else { steps };
         if let Some(default) = schema.get(Props::DEFAULT) {
-            self.default(
-                default,
-                &Node::compile_part(schema, is_resource),
-                steps,
-                &path.child("default"),
-            );
+            let (node, path) = (Node::compile_part(schema, is_resource), path.child("default"));
+            if node.types.is_empty() && !schema.type_().is_empty() {
+                // No value is of an unknown type.
+                let found = validation::type_of(default);
+                let why = format!(" in body must be of type {}: {}", schema.type_(), quote(found));
+                self.errors.push(FieldError::type_invalid(&path, found, why));
+            } else {
+                self.default(default, &node, steps, &path);
+            }
         }
         let below = |step, is_own| Vec::from_iter(steps.iter().copied().chain([step]).filter(|_| is_own));
         if let Some(items) = subschema(schema, Props::ITEMS) {

@@ -1,7 +1,7 @@
 //! Validates the type and the metadata of embedded resources (`pkg/apiserver/schema/objectmeta`, 1.36).
 
 use kubeview::View;
-use kubeview::meta_v1::ObjectMeta;
+use kubeview::meta_v1::{ManagedFieldsEntry, ObjectMeta};
 use serde_json::{Map, Value};
 
 use super::schema::Node;
@@ -60,7 +60,38 @@ fn metadata(given: ObjectMeta<'_>, path: &FieldPath) -> ErrorList {
         ));
     }
     errors.extend(object_meta::validate_common(given, path));
+    for (i, entry) in given.managed_fields().iter().enumerate() {
+        managed_fields(entry, &path.child("managedFields").index(i), &mut errors);
+    }
     errors
+}
+
+/// Follows `ValidateManagedFields`. The entries of the outer object need no check, because the server rewrites them.
+fn managed_fields(entry: ManagedFieldsEntry<'_>, path: &FieldPath, errors: &mut ErrorList) {
+    const MAX_MANAGER: usize = 128;
+    const MAX_SUBRESOURCE: usize = 256;
+    let mut fail = |field: &str, value: &str, why: &str| {
+        errors.push(FieldError::invalid(&path.child(field), value, why));
+    };
+    if !matches!(entry.operation(), "Apply" | "Update") {
+        fail("operation", entry.operation(), "must be `Apply` or `Update`");
+    }
+    if !matches!(entry.fields_type(), "" | "FieldsV1") {
+        fail("fieldsType", entry.fields_type(), "must be `FieldsV1`");
+    }
+    let manager = entry.manager();
+    if let Some((at, c)) = manager.char_indices().find(|(_, c)| c.is_control()) {
+        let why = format!("invalid character U+{:04X} (at position {at})", u32::from(c));
+        fail("manager", manager, &why);
+    }
+    for (field, text, max) in [
+        ("manager", manager, MAX_MANAGER),
+        ("subresource", entry.subresource(), MAX_SUBRESOURCE),
+    ] {
+        if text.len() > max {
+            errors.push(FieldError::too_long(&path.child(field), max));
+        }
+    }
 }
 
 fn embedded_type(map: &Map<String, Value>, path: &FieldPath, errors: &mut ErrorList) {

@@ -10,7 +10,7 @@ use super::crd::CustomVersion;
 use super::{embedded, lists, rules, validation};
 use crate::field_error::{ErrorList, FieldError, FieldErrorKind, FieldPath, quote};
 use crate::strategy::{Strategy, count_generation, first_generation};
-use crate::{names, tree};
+use crate::{names, object_meta, tree};
 
 /// The strategy for one version of a custom resource.
 pub(super) struct CustomStrategy {
@@ -47,7 +47,7 @@ impl CustomStrategy {
         if !root.below.rules {
             return errors;
         }
-        if has_blocking_error(&errors) {
+        if has_blocking_error(&errors) || (old.is_none() && has_blocking_metadata(new)) {
             let why = "some validation rules were not checked because the object was invalid; correct the existing \
                        errors to complete validation";
             errors.push(FieldError::invalid(&FieldPath::default(), Value::Null, why));
@@ -67,6 +67,13 @@ fn has_blocking_error(errors: &[FieldError]) -> bool {
             Kind::NotSupported | Kind::Required | Kind::TooLong | Kind::TooMany | Kind::TypeInvalid
         )
     })
+}
+
+/// Whether the metadata of a new object, which the caller validates, has such an error.
+fn has_blocking_metadata(object: &Value) -> bool {
+    let metadata = Object::new(object).metadata();
+    metadata.name().is_empty()
+        || has_blocking_error(&object_meta::validate_common(metadata, &FieldPath::default()))
 }
 
 /// Returns the fields of an object other than its metadata.

@@ -29,7 +29,7 @@ struct Walk {
 }
 
 /// Returns the OpenAPI name of a value's JSON type.
-fn type_of(value: &Value) -> &'static str {
+pub(super) fn type_of(value: &Value) -> &'static str {
     match value {
         Value::Null => "null",
         Value::Bool(_) => "boolean",
@@ -45,6 +45,15 @@ fn type_of(value: &Value) -> &'static str {
 #[expect(clippy::cast_possible_truncation, reason = "the number is whole and in range")]
 pub(super) fn as_integer(number: f64) -> Option<i64> {
     (number.fract() == 0.0 && number.abs() < 2_f64.powi(53)).then_some(number as i64)
+}
+
+/// Whether a number is a multiple of `factor`: exactly for integers, and otherwise within a relative error.
+fn is_multiple(value: &Value, factor: f64) -> bool {
+    if let (Some(value), Some(factor)) = (value.as_i64(), as_integer(factor)) {
+        return value.checked_rem(factor) == Some(0);
+    }
+    let times = value.as_f64().unwrap_or_default() / factor;
+    times.abs() < 2_f64.powi(53) && (times - times.round()).abs() <= 1e-9 * times.round().abs()
 }
 
 /// Formats a number as Go's `%v` does.
@@ -111,7 +120,7 @@ impl Walk {
         self.types(node, new, name);
         if let Some(checks) = &node.checks {
             self.choices(checks, new, name);
-            self.scalars(checks, new, name);
+            self.scalars(node, checks, new, name);
         }
         if let Value::String(text) = new
             && !format::is_valid(&node.format, text)
@@ -200,14 +209,18 @@ impl Walk {
             .push(FieldError::not_supported(&path, value.clone(), &supported));
     }
 
-    fn scalars(&mut self, checks: &Checks, value: &Value, name: &str) {
+    fn scalars(&mut self, node: &Node, checks: &Checks, value: &Value, name: &str) {
         match value {
             Value::String(text) => self.text(checks, text, name),
             Value::Number(found) => {
+                // Upstream compares an integer with the whole part of a limit. A value passes if it meets the limit
+                // in either form, so that this doesn't refuse what the schema allows.
+                let truncates = found.is_i64() && node.types != ["integer"];
+                let forms = |limit: f64| [limit, if truncates { limit.trunc() } else { limit }].into_iter();
                 let found = found.as_f64().unwrap_or_default();
                 if let Some(maximum) = checks.maximum {
                     let exclusive = checks.exclusive_maximum;
-                    if found > maximum || (exclusive && found >= maximum) {
+                    if forms(maximum).all(|maximum| found > maximum || (exclusive && found >= maximum)) {
                         let or_equal = if exclusive { "" } else { " or equal to" };
                         let why = format!("should be less than{or_equal} {}", number(maximum));
                         self.invalid(name, value.clone(), &why);
@@ -215,7 +228,7 @@ impl Walk {
                 }
                 if let Some(minimum) = checks.minimum {
                     let exclusive = checks.exclusive_minimum;
-                    if found < minimum || (exclusive && found <= minimum) {
+                    if forms(minimum).all(|minimum| found < minimum || (exclusive && found <= minimum)) {
                         let or_equal = if exclusive { "" } else { " or equal to" };
                         let why = format!("should be greater than{or_equal} {}", number(minimum));
                         self.invalid(name, value.clone(), &why);
@@ -223,12 +236,10 @@ impl Walk {
                 }
                 if let Some(factor) = checks.multiple_of
                     && factor > 0.0
+                    && !forms(factor).any(|factor| is_multiple(value, factor))
                 {
-                    let times = found / factor;
-                    if (times - times.round()).abs() > 1e-9 {
-                        let why = format!("should be a multiple of {}", number(factor));
-                        self.invalid(name, value.clone(), &why);
-                    }
+                    let why = format!("should be a multiple of {}", number(factor));
+                    self.invalid(name, value.clone(), &why);
                 }
             }
             _ => {}

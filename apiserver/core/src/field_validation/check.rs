@@ -14,7 +14,7 @@ const ZERO_TIME: i64 = -62_135_596_800;
 /// A value has the wrong type for its field. The message matches that of upstream's JSON decoder.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
-pub struct TypeError(String);
+pub struct TypeError(pub(super) String);
 
 /// Converts an object to the normal form that [`crate::field_validation`] describes.
 ///
@@ -85,13 +85,21 @@ impl Normalizer {
             let Some((field, schema)) = object.field(key) else {
                 return object.def.preserve_unknown;
             };
+            let is_embedded = custom && object.def.resource && !self.path.is_empty();
+            if is_embedded && matches!(key.as_str(), "apiVersion" | "kind") && !value.is_string() {
+                let path = self.path.join(".");
+                let why = format!("{path}.{key}: Invalid value: {value}: must be a string");
+                failed.get_or_insert(TypeError(why));
+            }
             if value.is_null() || failed.is_some() {
                 return custom;
             }
             self.path.push(key.clone());
             failed = self.value(value, schema).err();
             self.path.pop();
-            custom || !is_zero(value, schema, field.presence)
+            // Validation forbids this keyword even if it is empty.
+            let is_forbidden = key == "dependencies" && self.owner == "JSONSchemaProps";
+            custom || is_forbidden || !is_zero(value, schema, field.presence)
         });
         self.owner = outer;
         failed.map_or(Ok(()), Err)

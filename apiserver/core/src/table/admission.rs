@@ -1,13 +1,14 @@
 //! Table printers for webhook configurations and admission policies.
 
 use super::age::age;
-use super::cell::{UNSET, cells, label_selector, name, or};
+use super::cell::{UNSET, cells, name, or};
 use super::{AGE, NAME, Printer, column, integer};
 use kubeview::View;
 use kubeview::admissionregistration_v1::{
     MutatingAdmissionPolicy, ParamKind, ValidatingAdmissionPolicy, ValidatingAdmissionPolicyBinding,
     ValidatingWebhookConfiguration,
 };
+use kubeview::meta_v1::LabelSelector;
 
 /// Prints both mutating and validating configurations.
 pub const WEBHOOKS: Printer = Printer {
@@ -43,7 +44,7 @@ pub const POLICY_BINDINGS: Printer = Printer {
         let spec = ValidatingAdmissionPolicyBinding::new(object).spec();
         let reference = spec.param_ref();
         let parameter = match reference.name() {
-            "" if reference.selector().is_set() => label_selector(reference.selector()),
+            "" if reference.selector().is_set() => go_selector(reference.selector()),
             "" => UNSET.to_owned(),
             name => format!("{}/{name}", or(reference.namespace(), "*")),
         };
@@ -51,9 +52,43 @@ pub const POLICY_BINDINGS: Printer = Printer {
     },
 };
 
+/// Formats a selector as its generated `String` method in Go does.
+fn go_selector(selector: LabelSelector<'_>) -> String {
+    let labels = selector.match_labels().iter();
+    let labels = Vec::from_iter(labels.map(|(key, value)| format!("{key}: {value},"))).concat();
+    let expressions = selector.match_expressions().iter().map(|expression| {
+        let (key, operator) = (expression.key(), expression.operator());
+        let values = Vec::from_iter(expression.values()).join(" ");
+        format!("LabelSelectorRequirement{{Key:{key},Operator:{operator},Values:[{values}],}},")
+    });
+    let expressions = Vec::from_iter(expressions).concat();
+    format!(
+        "&LabelSelector{{MatchLabels:map[string]string{{{labels}}},\
+         MatchExpressions:[]LabelSelectorRequirement{{{expressions}}},}}"
+    )
+}
+
 fn param_kind(parameter: ParamKind<'_>) -> String {
     match parameter.kind() {
         "" => UNSET.to_owned(),
         kind => format!("{}/{kind}", parameter.api_version()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn the_selector_of_a_binding_is_printed_as_in_go() {
+        let selector = json!({"matchLabels": {"a": "b"},
+            "matchExpressions": [{"key": "c", "operator": "In", "values": ["d", "e"]}]});
+        assert_eq!(
+            go_selector(LabelSelector::new(&selector)),
+            "&LabelSelector{MatchLabels:map[string]string{a: b,},MatchExpressions:[]LabelSelectorRequirement{\
+             LabelSelectorRequirement{Key:c,Operator:In,Values:[d e],},},}"
+        );
     }
 }

@@ -57,7 +57,19 @@
     create {p.a: {type: array, x-kubernetes-list-type: set, items: {type: string, nullable: true}}} => Forbidden spec.validation.openAPIV3Schema.properties[a].items.nullable
     create {p.a: {type: array, x-kubernetes-list-type: map, x-kubernetes-list-map-keys: [k], items: {type: object, properties: {k: {type: string}}}}} => Required spec.validation.openAPIV3Schema.properties[a].items.properties[k].default
     create {p.a: {type: array, x-kubernetes-list-type: map, x-kubernetes-list-map-keys: [k], items: {type: object}}} => Invalid spec.validation.openAPIV3Schema.properties[a].x-kubernetes-list-map-keys
+    create {p.a: {type: array, items: {type: 1}}} => 400
+    create {p.a: {type: array, items: {type: object, properties: {b: {type: array, items: {required: [1]}}}}}} => 400
+    create {p.a: {type: array, items: [1]}} => 400
+    create {p.a: {type: object, additionalProperties: []}} => 400
+    update {p.a.additionalItems: text} => 400
+    create {p.a.additionalItems: {}} => Forbidden spec.validation.openAPIV3Schema.properties[a].additionalItems
+    create {p.a.dependencies: {}} => Forbidden spec.validation.openAPIV3Schema.properties[a].dependencies
+    create {p.a: {x-kubernetes-int-or-string: true, anyOf: [{type: integer, example: 1}, {type: string, externalDocs: {url: a}}]}} => Forbidden spec.validation.openAPIV3Schema.properties[a].anyOf[0].type, Forbidden spec.validation.openAPIV3Schema.properties[a].anyOf[1].type
+    create {p.a: {x-kubernetes-int-or-string: true, anyOf: [{type: integer, $ref: ""}, {type: string}]}} => Forbidden spec.validation.openAPIV3Schema.properties[a].anyOf[0].$ref
+    create {p.a: {x-kubernetes-int-or-string: true, anyOf: [{type: integer, minimum: 1}, {type: string}]}} => Forbidden spec.validation.openAPIV3Schema.properties[a].anyOf[0].type, Forbidden spec.validation.openAPIV3Schema.properties[a].anyOf[1].type
+    create {p.metadata: {type: object, example: {name: a}}} => Forbidden spec.validation.openAPIV3Schema.properties[metadata]
     # Defaults.
+    create {p.a: {type: INTEGER, default: 1}} => NotSupported spec.validation.openAPIV3Schema.properties[a].type, TypeInvalid spec.validation.openAPIV3Schema.properties[a].default
     create {p.a.default: 1} => TypeInvalid spec.validation.openAPIV3Schema.properties[a].default
     create {p.a.default: a, p.a.minLength: 2} => Invalid spec.validation.openAPIV3Schema.properties[a].default
     create {p.a: {type: object, default: {unknown: 1}}} => Invalid spec.validation.openAPIV3Schema.properties[a].default
@@ -97,6 +109,9 @@
             properties:
               word: {type: string, pattern: '^[\w.-]{1,253}$'}
               count: {type: integer}
+              tenths: {type: number, multipleOf: 0.1}
+              even: {type: integer, multipleOf: 2}
+              share: {type: number, minimum: 0.5}
               pause: {type: string, format: duration, x-kubernetes-validations: [{rule: "self > duration('23h')"}]}
               day: {type: string, format: date, x-kubernetes-validations: [{rule: self.getFullYear() > 2000}]}
               rising: {type: integer, x-kubernetes-validations: [{rule: self > oldSelf}]}
@@ -121,6 +136,16 @@
     create {word: ä} => Invalid word
     create {count: 1.0} show count => accepted [1]
     create {count: 1.5} => Invalid <nil>, TypeInvalid count
+    create {tenths: 123456789.1} => accepted
+    create {tenths: 0.15} => Invalid tenths
+    create {tenths: 1.0e+30} => Invalid tenths
+    create {even: 9007199254740993} => Invalid even
+    create {share: 0} => accepted
+    create {share: 0.4} => Invalid share
+    create {metadata.name: ""} => Invalid <nil>, Required metadata.name
+    create {inner: {apiVersion: 1, kind: Pod}} => 400
+    create {inner: {apiVersion: v1, kind: null}} => 400
+    create {inner: {apiVersion: v1, kind: Pod, metadata: {managedFields: [{operation: Update}, {fieldsType: other}]}}} => Invalid inner.metadata.managedFields[1].fieldsType, Invalid inner.metadata.managedFields[1].operation
     create {pause: 1d, day: "9999-12-31"} => accepted
     create {pause: 22 hours} => Invalid pause
     create {rising: 1} then update {rising: 2} => accepted
@@ -180,6 +205,8 @@
       validations: [{expression: "true"}]
   paths: {v: spec.validations.0}
   cases: |
+    create {v.expression: "'%s'.format([[optional.of(1)]]) == ''"} => Invalid spec.validations[0].expression
+    create {v.expression: "'%s'.format([{'a': [1]}]) == ''"} => accepted
     create {v.reason: Unauthorized} => NotSupported spec.validations[0].reason
     create {v.messageExpression: "authorizer.path('/').check('get').reason()"} => Invalid spec.validations[0].messageExpression
     create {v.expression: "cel.bind(x, true, x)"} => Invalid spec.validations[0].expression

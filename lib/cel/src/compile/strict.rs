@@ -4,7 +4,7 @@ use crate::ast::{Call, Kind, Literal, Node};
 use crate::env::Env;
 use crate::error::Issue;
 use crate::lexer::{Token, lex};
-use crate::library::check_format;
+use crate::library::{check_format, is_printable};
 use crate::pattern::Pattern;
 use crate::program::{Program, Run};
 use crate::types::Type;
@@ -85,7 +85,8 @@ fn of_call(env: &Env, node: &Node, call: &Call) -> Option<Issue> {
             let Kind::List(items) = &call.args.first()?.kind else {
                 return None;
             };
-            let types = Vec::from_iter(items.iter().map(|item| &item.value.ty));
+            let arguments = items.iter().map(|item| &item.value);
+            let types = Vec::from_iter(arguments.map(|node| unprintable(node).unwrap_or(&node.ty)));
             check_format(text(call.target.as_ref()?)?, &types)
                 .err()?
                 .to_string()
@@ -97,6 +98,17 @@ fn of_call(env: &Env, node: &Node, call: &Call) -> Option<Issue> {
         _ => return None,
     };
     Some(Issue::new(node.at, message))
+}
+
+/// Finds a type that `format` can't print, also inside literals of lists and maps.
+fn unprintable(node: &Node) -> Option<&Type> {
+    match &node.kind {
+        Kind::List(items) => items.iter().find_map(|item| unprintable(&item.value)),
+        Kind::Map(entries) => entries
+            .iter()
+            .find_map(|entry| unprintable(&entry.key).or_else(|| unprintable(&entry.value))),
+        _ => (!is_printable(&node.ty)).then_some(&node.ty),
+    }
 }
 
 /// Whether the node is a literal in any number of type conversions. Upstream evaluates those when it compiles.

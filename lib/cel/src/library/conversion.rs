@@ -174,6 +174,7 @@ fn to_uint<'a>(args: &[Value<'a>]) -> Outcome<'a> {
         Value::Uint(value) => Some(*value),
         Value::Int(value) => u64::try_from(*value).ok(),
         Value::Double(value) if *value >= 0.0 && *value < u64::MAX as f64 => Some(*value as u64),
+        Value::String(text) if text.starts_with('+') => return Err(unreadable(text, "uint")),
         Value::String(text) => {
             return text
                 .parse()

@@ -17,10 +17,10 @@ const fn format(name: &'static str, pattern_size: u64, check: fn(&str) -> Vec<St
 }
 
 static FORMATS: [Format; 13] = [
-    format("dns1123Label", 30, |text| name(text, &LABEL)),
+    format("dns1123Label", 30, label),
     format("dns1123Subdomain", 60, |text| name(text, &SUBDOMAIN)),
     format("dns1035Label", 30, |text| name(text, &DNS1035_LABEL)),
-    format("dns1123LabelPrefix", 30, |text| name(&whole(text), &LABEL)),
+    format("dns1123LabelPrefix", 30, |text| label(&whole(text))),
     format("dns1123SubdomainPrefix", 60, |text| {
         name(&whole(text), &SUBDOMAIN)
     }),
@@ -99,15 +99,30 @@ static NAME_PART: Rule = rule(
      character (e.g. 'MyName',  or 'my.name',  or '123-abc', regex used for validation is '{}')",
 );
 
+impl Rule {
+    fn matches(&self, text: &str) -> bool {
+        let pattern = self.compiled.get_or_init(|| {
+            Regex::new(&format!("^(?:{})$", self.pattern)).expect("the built-in patterns are valid")
+        });
+        pattern.is_match(text)
+    }
+}
+
+fn label(text: &str) -> Vec<String> {
+    let mut wrong = name(text, &LABEL);
+    if text.contains('.') && SUBDOMAIN.matches(text) {
+        wrong.pop();
+        wrong.push("must not contain dots".to_owned());
+    }
+    wrong
+}
+
 fn name(text: &str, rule: &'static Rule) -> Vec<String> {
-    let pattern = rule.compiled.get_or_init(|| {
-        Regex::new(&format!("^(?:{})$", rule.pattern)).expect("the built-in patterns are valid")
-    });
     let mut wrong = Vec::new();
     if text.len() > rule.longest {
         wrong.push(format!("must be no more than {} characters", rule.longest));
     }
-    if !pattern.is_match(text) {
+    if !rule.matches(text) {
         wrong.push(rule.message.replace("{}", rule.pattern));
     }
     wrong
@@ -125,7 +140,9 @@ fn qualified(text: &str) -> Vec<String> {
     let (prefix, part) = match text.split_once('/') {
         None => return name_part(text),
         Some((_, part)) if part.contains('/') => {
-            return vec!["a qualified name must contain at most one '/'".to_owned()];
+            let why = NAME_PART.message.replace("{}", NAME_PART.pattern);
+            let why = why.replace("name part", "a valid label key");
+            return vec![why + " with an optional DNS subdomain prefix and '/' (e.g. 'example.com/MyName')"];
         }
         Some(parts) => parts,
     };

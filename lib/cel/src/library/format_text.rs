@@ -17,13 +17,17 @@ pub(super) fn format(template: &str, values: &[Value<'_>]) -> Result<String, Eva
     filled.map(|(text, _)| text)
 }
 
+/// Whether `%s` takes a value of this type.
+pub(crate) fn is_printable(ty: &Type) -> bool {
+    !matches!(ty, Type::Optional(_) | Type::Object(_) | Type::Opaque(_))
+}
+
 /// Checks a constant template against the types of its arguments.
 pub(crate) fn check(template: &str, types: &[&Type]) -> Result<(), EvalError> {
     let (_, used) = fill(template, types, |verb, _, ty| {
         let fits = match ty {
             Type::Dyn => true,
-            Type::Optional(_) | Type::Object(_) | Type::Opaque(_) => false,
-            _ if verb == 's' => true,
+            _ if verb == 's' => is_printable(ty),
             Type::Int | Type::Uint => "dboxX".contains(verb),
             Type::Bool => verb == 'b',
             Type::Double => "fe".contains(verb),

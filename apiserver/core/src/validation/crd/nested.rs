@@ -38,8 +38,9 @@ pub(super) fn restrictions(schema: Schema<'_>, path: &FieldPath, errors: &mut Er
 }
 
 fn is_int_or_string(schema: Schema<'_>) -> bool {
-    let any_of = schema.any_of().raw();
-    any_of.is_some_and(|any_of| *any_of == json!([{"type": "integer"}, {"type": "string"}]))
+    let parts = || schema.any_of().iter();
+    parts().map(|part| part.type_()).eq(["integer", "string"])
+        && !parts().any(|part| structural::has_other_keywords(part, &["type"]))
 }
 
 /// Returns the schemas in `anyOf`, `allOf`, `oneOf` and `not`, with their paths.

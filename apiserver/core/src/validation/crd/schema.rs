@@ -130,7 +130,12 @@ fn unsupported_keyword(schema: Schema<'_>) -> Option<Field<Schema<'_>>> {
         return Some(Schema::X_KUBERNETES_PRESERVE_UNKNOWN_FIELDS);
     }
     let mut keywords = keywords::UNSUPPORTED.into_iter().chain([Schema::SCHEMA]);
-    keywords.find(|keyword| schema.get(*keyword).is_some_and(|value| value != ""))
+    keywords.find(|keyword| {
+        schema.get(*keyword).is_some_and(|value| match value {
+            Value::Object(parts) => !parts.is_empty() || *keyword == Schema::ADDITIONAL_ITEMS,
+            other => other != "",
+        })
+    })
 }
 
 /// Calls `each` with a schema and all schemas in it.

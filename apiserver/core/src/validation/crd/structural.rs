@@ -35,13 +35,15 @@ pub(super) fn validate(schema: Schema<'_>, path: &FieldPath) -> ErrorList {
     errors
 }
 
+/// Whether a schema has keywords besides `allowed` and those that a structural schema drops (`convert.go`).
+pub(super) fn has_other_keywords(schema: Schema<'_>, allowed: &[&str]) -> bool {
+    const DROPPED: [&str; 2] = ["$ref", "dependencies"];
+    let mut keywords = schema.raw().and_then(|raw| raw.as_object()).into_iter().flatten();
+    keywords.any(|(keyword, _)| !allowed.contains(&keyword.as_str()) && !DROPPED.contains(&keyword.as_str()))
+}
+
 fn restricts_metadata(metadata: Schema<'_>) -> bool {
-    let mut keywords = metadata
-        .raw()
-        .and_then(|raw| raw.as_object())
-        .into_iter()
-        .flatten();
-    keywords.any(|(keyword, _)| !matches!(keyword.as_str(), "type" | "default" | "properties"))
+    has_other_keywords(metadata, &["type", "default", "properties"])
         || metadata
             .properties()
             .keys()
