@@ -13,6 +13,7 @@ mod aggregated;
 mod constraints;
 mod definitions;
 mod gnostic;
+mod pages;
 mod parameters;
 mod rest;
 mod v2;
@@ -67,10 +68,17 @@ impl Compressed {
     }
 }
 
-/// The lazily built v3 document of one group version.
+/// What a v3 document describes.
+#[derive(Debug)]
+enum Subject {
+    Version(CatalogVersion),
+    Page(pages::Page),
+}
+
+/// A lazily built v3 document.
 #[derive(Debug)]
 struct Entry {
-    version: CatalogVersion,
+    subject: Subject,
     hash: String,
     document: OnceLock<Arc<Compressed>>,
 }
@@ -95,12 +103,21 @@ impl OpenApi {
                 entries.insert(
                     path_of(&group.name, &version.version),
                     Entry {
-                        version: version.clone(),
+                        subject: Subject::Version(version.clone()),
                         hash: hash_of(&group.name, version),
                         document: OnceLock::new(),
                     },
                 );
             }
+        }
+        for page in pages::all(&catalog) {
+            let path = page.path.clone();
+            let entry = Entry {
+                subject: Subject::Page(page),
+                hash: hex::encode_upper(Sha256::digest(format!("{}\n{path}", env!("CARGO_PKG_VERSION")))),
+                document: OnceLock::new(),
+            };
+            entries.insert(path, entry);
         }
         Self {
             catalog,
@@ -150,11 +167,14 @@ impl OpenApi {
         self.entries.get(path).map(|entry| entry.hash.as_str())
     }
 
-    /// Returns the JSON document for `GET /openapi/v3/PATH`, where PATH is `api/v1` or `apis/GROUP/VERSION`.
+    /// Returns the JSON document for `GET /openapi/v3/PATH`, where PATH is a key of the index.
     pub fn v3(&self, path: &str) -> Option<Arc<Compressed>> {
         let entry = self.entries.get(path)?;
         let document = entry.document.get_or_init(|| {
-            let value = v3::document(&entry.version);
+            let value = match &entry.subject {
+                Subject::Version(version) => v3::document(version),
+                Subject::Page(page) => page.document(),
+            };
             Arc::new(Compressed::new(value.to_string().as_bytes()))
         });
         Some(document.clone())

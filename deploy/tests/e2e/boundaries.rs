@@ -82,7 +82,9 @@ async fn no_boundary_value_stops_the_cluster() {
 async fn documents(api: &Api) -> Vec<Document> {
     let index: Value = api.get("/openapi/v3").await;
     let mut documents = Vec::new();
-    for name in index["paths"].as_object().expect("a map of documents").keys() {
+    let names = index["paths"].as_object().expect("a map of documents").keys();
+    // Only the documents of group versions describe resources.
+    for name in names.filter(|name| *name == "api/v1" || name.starts_with("apis/") && name.contains("/v")) {
         documents.push(api.get(&format!("/openapi/v3/{name}")).await);
     }
     documents

@@ -19,11 +19,13 @@ pub(super) const OBJECT_META: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.Objec
 pub(super) const STATUS: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.Status";
 pub(super) const DELETE_OPTIONS: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.DeleteOptions";
 pub(super) const PATCH: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.Patch";
+pub(super) const WATCH_EVENT: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.WatchEvent";
+pub(super) const KINDS: &str = "x-kubernetes-group-version-kind";
 const SELECTABLE: &str = "x-kubernetes-selectable-fields";
 const QUANTITY: &str = "io.k8s.apimachinery.pkg.api.resource.Quantity";
 const INT_OR_STRING: &str = "io.k8s.apimachinery.pkg.util.intstr.IntOrString";
 
-type Definer = fn(&mut SchemaGenerator) -> Schema;
+pub(super) type Definer = fn(&mut SchemaGenerator) -> Schema;
 
 /// Registers the top-level types of requests and responses. The types that they reference are included automatically.
 macro_rules! roots {
@@ -42,7 +44,7 @@ macro_rules! roots {
     };
 }
 
-fn define<T: JsonSchema>(generator: &mut SchemaGenerator) -> Schema {
+pub(super) fn define<T: JsonSchema>(generator: &mut SchemaGenerator) -> Schema {
     generator.subschema_for::<T>()
 }
 
@@ -54,15 +56,35 @@ pub(super) struct Definitions {
     pub map: Map<String, Value>,
 }
 
-/// Collects the definitions for `resources`: their kinds, lists and subresources, and the common meta types.
-pub(super) fn for_resources(resources: &[&Resource]) -> Definitions {
-    let roots = roots();
+fn generator() -> SchemaGenerator {
     let settings = SchemaSettings::draft2020_12().with(|settings| {
         settings.definitions_path = "/components/schemas".into();
         settings.transforms.clear();
         settings.meta_schema = None;
     });
-    let mut generator = settings.into_generator();
+    settings.into_generator()
+}
+
+/// Returns a reference to one type, and the definitions that it needs.
+pub(super) fn for_type(define: Definer) -> (Value, Map<String, Value>) {
+    let mut generator = generator();
+    let reference = define(&mut generator).to_value();
+    let mut definitions = generator.take_definitions(false);
+    for (name, definition) in &mut definitions {
+        // The table of constraints covers only the types of resources.
+        let required = definition.get("required").cloned();
+        complete(name, definition);
+        if let Some(required) = required {
+            definition["required"] = required;
+        }
+    }
+    (reference, definitions)
+}
+
+/// Collects the definitions for `resources`: their kinds, lists and subresources, and the common meta types.
+pub(super) fn for_resources(resources: &[&Resource]) -> Definitions {
+    let roots = roots();
+    let mut generator = generator();
     let mut wanted = vec![
         "meta.v1.Status".to_owned(),
         "meta.v1.DeleteOptions".into(),
@@ -86,6 +108,13 @@ pub(super) fn for_resources(resources: &[&Resource]) -> Definitions {
         }
     }
     let mut out = Definitions::default();
+    if resources
+        .iter()
+        .any(|resource| !resource.custom && resource.has_verb("watch"))
+    {
+        let object = define::<k8s_openapi::apimachinery::pkg::runtime::RawExtension>(&mut generator);
+        out.map.insert(WATCH_EVENT.to_owned(), watch_event(&object));
+    }
     for (name, mut definition) in generator.take_definitions(false) {
         complete(&name, &mut definition);
         out.map.insert(name, definition);
@@ -107,6 +136,28 @@ pub(super) fn for_resources(resources: &[&Resource]) -> Definitions {
         }
     }
     out
+}
+
+/// Returns the definition of a watch's events. `k8s-openapi` has only a generic type for them.
+fn watch_event(object: &Schema) -> Value {
+    let groups = kubeschema::discovery().groups.iter();
+    let kinds = groups.flat_map(|group| {
+        let versions = group.versions.iter();
+        versions.map(move |version| {
+            gvk_value(&GroupVersionKind::new(
+                &group.name,
+                &version.version,
+                "WatchEvent",
+            ))
+        })
+    });
+    json!({
+        "type": "object",
+        "description": "Event represents a single event to a watched resource.",
+        "required": ["type", "object"],
+        "properties": {"type": {"type": "string", "default": ""}, "object": object},
+        KINDS: Value::from_iter(kinds),
+    })
 }
 
 impl Definitions {
@@ -278,6 +329,10 @@ fn complete(name: &str, definition: &mut Value) {
                 }
             }
         }
+    }
+    // The only bytes that upstream declares as a list.
+    if short == "apiregistration.v1.APIServiceSpec" {
+        definition["properties"]["caBundle"]["x-kubernetes-list-type"] = "atomic".into();
     }
     constraints::add(&short, definition);
     each_schema(definition, &wrap_reference);

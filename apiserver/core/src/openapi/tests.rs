@@ -34,7 +34,7 @@ fn the_index_names_every_group_version_with_its_hash() {
     let documents = documents();
     let index: Value = serde_json::from_slice(&documents.v3_index().body).unwrap();
     let paths = index["paths"].as_object().unwrap();
-    assert_eq!(paths.len(), 22);
+    assert_eq!(paths.len(), 47);
     let hash = documents.v3_hash("apis/apps/v1").unwrap();
     assert_eq!(
         paths["apis/apps/v1"]["serverRelativeURL"],
@@ -228,5 +228,40 @@ fn v3_documents_have_no_nulls_and_no_empty_lists() {
     let documents = documents();
     for path in documents.entries.keys() {
         check(&json_of(&documents.v3(path).unwrap()), path);
+    }
+}
+
+#[test]
+fn paths_without_resources_have_documents_too() {
+    let documents = documents();
+    for (path, id, response) in [
+        ("api", "getCoreAPIVersions", "apis.meta.v1.APIVersions"),
+        ("apis", "getAPIVersions", "apis.meta.v1.APIGroupList"),
+        ("apis/apps", "getAppsAPIGroup", "apis.meta.v1.APIGroup"),
+        (
+            "apis/rbac.authorization.k8s.io",
+            "getRbacAuthorizationAPIGroup",
+            "apis.meta.v1.APIGroup",
+        ),
+        ("version", "getCodeVersion", "version.Info"),
+    ] {
+        let document = json_of(&documents.v3(path).unwrap());
+        let get = &document["paths"][format!("/{path}/")]["get"];
+        assert_eq!(get["operationId"], id);
+        let name = format!("io.k8s.apimachinery.pkg.{response}");
+        let schema = &get["responses"]["200"]["content"]["application/json"]["schema"];
+        assert_eq!(schema["$ref"], format!("#/components/schemas/{name}"));
+        assert!(document["components"]["schemas"][name]["required"].is_array());
+    }
+}
+
+#[test]
+fn shared_types_name_only_the_core_version_and_that_of_their_document() {
+    let document = json_of(&documents().v3("apis/apps/v1").unwrap());
+    for kind in ["DeleteOptions", "WatchEvent"] {
+        let schema =
+            &document["components"]["schemas"][format!("io.k8s.apimachinery.pkg.apis.meta.v1.{kind}")];
+        let kinds = ["", "apps"].map(|group| json!({"group": group, "version": "v1", "kind": kind}));
+        assert_eq!(schema["x-kubernetes-group-version-kind"], json!(kinds));
     }
 }

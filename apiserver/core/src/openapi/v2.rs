@@ -2,7 +2,7 @@
 
 use serde_json::{Map, Value, json};
 
-use super::definitions::{REF, definition_name, each_schema, for_resources, gvk_value};
+use super::definitions::{KINDS, REF, definition_name, each_schema, for_resources, gvk_value};
 use super::parameters::Parameter;
 use super::rest::{Operation, path_items};
 use crate::discovery::Catalog;
@@ -10,7 +10,6 @@ use crate::resource::Resource;
 
 pub(super) const VERSION: &str = "v1.36.0";
 const OPEN: &str = "x-kubernetes-preserve-unknown-fields";
-const KINDS: &str = "x-kubernetes-group-version-kind";
 
 pub(super) fn document(catalog: &Catalog) -> Value {
     let resources: Vec<&Resource> = catalog

@@ -2,13 +2,13 @@
 
 use serde_json::{Map, Value, json};
 
-use super::definitions::{REF, for_resources, gvk_value};
+use super::definitions::{DELETE_OPTIONS, KINDS, REF, WATCH_EVENT, for_resources, gvk_value};
 use super::parameters::Parameter;
 use super::rest::{Operation, path_items};
 use crate::discovery::CatalogVersion;
 use crate::resource::Resource;
 
-const MEDIA_TYPES: [&str; 3] = [
+pub(super) const MEDIA_TYPES: [&str; 3] = [
     "application/json",
     "application/yaml",
     "application/vnd.kubernetes.protobuf",
@@ -17,16 +17,36 @@ const MEDIA_TYPES: [&str; 3] = [
 pub(super) fn document(version: &CatalogVersion) -> Value {
     let resources: Vec<&Resource> = version.resources.iter().map(|r| r.as_ref()).collect();
     let path_map = path_items(&resources, placeholder, query, operation_value);
-    json!({
+    let mut definitions = for_resources(&resources).map;
+    // These types are registered in every group version, but a document names only its own and the core one.
+    let is_own = |kind: &Value| {
+        let is_of = |resource: &&Resource| {
+            kind["group"] == resource.gvr.group && kind["version"] == resource.gvr.version
+        };
+        kind["group"] == "" || resources.first().is_some_and(is_of)
+    };
+    for name in [DELETE_OPTIONS, WATCH_EVENT] {
+        if let Some(Value::Array(kinds)) = definitions.get_mut(name).and_then(|found| found.get_mut(KINDS)) {
+            kinds.retain(is_own);
+        }
+    }
+    with_parts(path_map, definitions)
+}
+
+pub(super) fn with_parts(paths: Map<String, Value>, definitions: Map<String, Value>) -> Value {
+    let mut document = json!({
         "openapi": "3.0.0",
         "info": {"title": "Kubernetes", "version": super::v2::VERSION},
-        "paths": path_map,
         "components": {
-            "schemas": for_resources(&resources).map,
             "securitySchemes": {"BearerToken": {"type": "apiKey", "in": "header", "name": "authorization",
                 "description": "Bearer Token authentication"}},
         },
-    })
+    });
+    document["paths"] = paths.into();
+    if !definitions.is_empty() {
+        document["components"]["schemas"] = definitions.into();
+    }
+    document
 }
 
 fn placeholder(name: &str, description: &str) -> Value {
