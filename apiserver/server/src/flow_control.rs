@@ -3,6 +3,8 @@
 //! The cluster's FlowSchemas determine a request's priority level. Until they have been read, upstream's defaults
 //! apply. `apiserver_core::flow_control` makes the decisions.
 
+mod dump;
+
 use crate::cache::{Filter, Start, Subscription};
 use crate::config::ServingLimits;
 use crate::prometheus::{declare, sample};
@@ -90,20 +92,22 @@ impl Drop for Seat {
 /// A queued request. Dropping it removes it from the queue, or releases its seat if it has just got one.
 struct Waiting<'a> {
     flow_controller: &'a FlowController,
-    level: &'a str,
+    flow: &'a Flow,
     ticket: u64,
-    served: bool,
+    /// The outcome that is counted when the wait ends.
+    outcome: &'static str,
 }
 
 impl Drop for Waiting<'_> {
     fn drop(&mut self) {
-        if self.served {
+        let mut queues = self.flow_controller.queues.lock();
+        queues.count(self.flow, self.outcome);
+        if self.outcome == "dispatched" {
             return;
         }
-        let mut queues = self.flow_controller.queues.lock();
         queues.waiting.remove(&self.ticket);
-        if !queues.levels.cancel(self.level, self.ticket) {
-            queues.leave(self.level);
+        if !queues.levels.cancel(&self.flow.level, self.ticket) {
+            queues.leave(&self.flow.level);
         }
     }
 }
@@ -166,20 +170,17 @@ impl FlowController {
                     queues.waiting.insert(ticket, wake);
                     let waiting = Waiting {
                         flow_controller: self,
-                        level: &flow.level,
+                        flow: &flow,
                         ticket,
-                        served: false,
+                        outcome: "cancelled",
                     };
                     (waiting, turn)
                 }
             }
         };
-        waiting.served = matches!(tokio::time::timeout(self.max_wait, turn).await, Ok(Ok(())));
-        let served = waiting.served;
+        let served = matches!(tokio::time::timeout(self.max_wait, turn).await, Ok(Ok(())));
+        waiting.outcome = if served { "dispatched" } else { "time-out" };
         drop(waiting);
-        self.queues
-            .lock()
-            .count(&flow, if served { "dispatched" } else { "time-out" });
         if served {
             Ok(seat(flow, true))
         } else {
@@ -306,6 +307,17 @@ mod tests {
             .map(drop)
             .expect_err("nobody leaves");
         assert_eq!(rejected.code, 429);
+        let dump = flow_controller.dump_priority_levels();
+        let header = "PriorityLevelName, ActiveQueues, IsIdle, IsQuiescing, WaitingRequests, ExecutingRequests, \
+                      DispatchedRequests, RejectedRequests, TimedoutRequests, CancelledRequests\n";
+        assert!(dump.starts_with(header), "{dump}");
+        let row = dump.lines().find(|row| row.starts_with("global-default,    0,"));
+        let row = row.expect("a row for each level").replace(' ', "");
+        let (running, dispatched) = (held.len(), held.len() + 2);
+        assert_eq!(
+            row,
+            format!("global-default,0,false,false,0,{running},{dispatched},2,1,1")
+        );
         drop(held);
         let mut text = String::new();
         flow_controller.write_metrics(&mut text);

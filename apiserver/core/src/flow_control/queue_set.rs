@@ -39,6 +39,8 @@ struct Queue {
 #[derive(Debug, Clone, Default)]
 struct Level {
     exempt: bool,
+    /// Whether the level has been removed, and only finishes its requests.
+    draining: bool,
     /// The priority level's nominal number of seats.
     nominal: usize,
     /// How many of this level's seats other levels may borrow while the seats are free.
@@ -92,7 +94,7 @@ impl PriorityLevels {
         for (name, mut level) in before {
             if level.running > 0 || level.waiting() > 0 {
                 (level.nominal, level.lendable, level.borrows) = (1, 0, Some(0));
-                level.queue_limit = 0;
+                (level.queue_limit, level.draining) = (0, true);
                 self.levels.insert(name, level);
             }
         }
@@ -168,6 +170,17 @@ impl PriorityLevels {
             .map(|(name, level)| (name.as_str(), level.running, level.waiting(), level.nominal))
     }
 
+    /// Returns the number of a level's queues in which requests wait.
+    pub fn active_queues(&self, name: &str) -> usize {
+        let queues = self.levels.get(name).into_iter().flat_map(|level| &level.queues);
+        queues.filter(|queue| !queue.waiting.is_empty()).count()
+    }
+
+    /// Whether the level has been removed from the configuration.
+    pub fn is_draining(&self, name: &str) -> bool {
+        self.levels.get(name).is_some_and(|level| level.draining)
+    }
+
     fn start(&mut self, name: &str) -> Vec<u64> {
         let mut next = Vec::new();
         while self.has_seat(name) {
@@ -222,6 +235,7 @@ impl Level {
         };
         let mut level = Self {
             exempt: spec.type_() == "Exempt",
+            draining: false,
             nominal,
             lendable: percent(spec.limited().lendable_percent()).unwrap_or(0),
             borrows: percent(spec.limited().borrowing_limit_percent()),

@@ -8,7 +8,9 @@ use crate::authn::{authenticate, impersonated};
 use crate::call::{Call, PLAIN, api_error_response, error_response};
 use crate::flow_control::{FlowController, Seat};
 use crate::health::Health;
-use crate::http::{Handler, Peer, Response, bytes_response, compress, read_body};
+use crate::http::{
+    Compressible, Handler, Peer, Response, bytes_response, compress, read_body, text_response,
+};
 use crate::in_flight::{InFlight, Kind, Transfer};
 use crate::metrics::{Label, Metrics, MoreMetrics, delays, write_build_info};
 use crate::state::State;
@@ -341,8 +343,14 @@ impl HandlerChain {
                 text.push_str(&panics::metrics());
                 text.extend(self.more_metrics.as_ref().map(|more| more()));
                 let kind = "text/plain; version=0.0.4; charset=utf-8";
-                Some(bytes_response(StatusCode::OK, kind, text))
+                let mut response = bytes_response(StatusCode::OK, kind, text);
+                response.extensions_mut().insert(Compressible);
+                Some(response)
             }
+            "/debug/api_priority_and_fairness/dump_priority_levels" => Some(text_response(
+                StatusCode::OK,
+                self.flow_controller.dump_priority_levels(),
+            )),
             path => self.health.handle(path, query).await,
         }
     }
