@@ -203,15 +203,15 @@ impl WatchCache {
             }
             let revision = if at == 0 { state.revision } else { at };
             let before = state.before_changes_since(revision);
-            let mut matching = state
-                .objects_at(&before, filter, start)
-                .filter(|entry| filter.matches(entry));
+            let mut objects = state.objects_at(&before, filter, start);
             let limit = if limit == 0 { usize::MAX } else { limit };
-            let entries = matching.by_ref().take(limit).cloned().collect();
+            let matching = objects.by_ref().filter(|entry| filter.matches(entry));
+            let entries = matching.take(limit).cloned().collect();
             let remaining = if filter.selects() {
-                usize::from(matching.next().is_some())
+                // As upstream, the selectors aren't evaluated beyond the page, so the last page may be empty.
+                usize::from(objects.any(|entry| filter.could_match(&entry.key)))
             } else {
-                matching.count()
+                objects.filter(|entry| filter.matches(entry)).count()
             };
             Ok(Page {
                 entries,
