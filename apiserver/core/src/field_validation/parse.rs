@@ -13,7 +13,8 @@ const MAX_PROBLEMS: usize = 100;
 /// A parsed document, and the unknown and duplicate fields that it had.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Parsed {
-    /// The document without unknown fields. For a duplicate field, the last value wins.
+    /// The document without unknown fields. For a duplicate field, the last value wins, except that the structs and
+    /// maps of built-in types are merged.
     pub value: Value,
     /// Messages such as `unknown field "spec.foo"` and `duplicate field "spec.bar"`. All duplicate keys of a YAML
     /// document form one multi-line message that starts with [`YAML_ERRORS`].
@@ -163,6 +164,24 @@ fn field_schema<'s>(schema: Option<Schema<'s>>, field: &str) -> FieldSchema<'s> 
     }
 }
 
+/// Sets a field of `map`, whose schema is `holder`. Go decodes a repeated field of a struct into its earlier value.
+fn set_field(map: &mut Map<String, Value>, key: String, value: Value, holder: Option<Schema<'_>>) {
+    let mergeable = || {
+        let holder = holder.filter(|holder| std::ptr::eq(holder.table(), kubeschema::builtin()))?;
+        let (_, schema) = holder.object()?.field(&key)?;
+        matches!(schema.shape(), Shape::Object(_) | Shape::Map { .. }).then_some(schema)
+    };
+    match (map.get_mut(&key), value) {
+        (Some(Value::Object(earlier)), Value::Object(later)) if mergeable().is_some() => {
+            let schema = mergeable();
+            for (key, value) in later {
+                set_field(earlier, key, value, schema);
+            }
+        }
+        (_, value) => drop(map.insert(key, value)),
+    }
+}
+
 impl<'de> Visitor<'de> for Seed<'_, '_> {
     type Value = Value;
 
@@ -196,7 +215,7 @@ impl<'de> Visitor<'de> for Seed<'_, '_> {
             };
             let value = access.next_value_seed(seed)?;
             self.problems.path.truncate(length);
-            map.insert(key, value);
+            set_field(&mut map, key, value, self.schema);
         }
         Ok(Value::Object(map))
     }

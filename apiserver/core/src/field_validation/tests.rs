@@ -228,3 +228,13 @@ fn micro_times_have_six_digits_and_the_zero_time_is_absent() {
         assert_eq!(spec(time), Err(400), "{time}");
     }
 }
+
+#[test]
+fn a_repeated_struct_or_map_is_merged() {
+    let body = r#"{"metadata":{"name":"n","labels":{"a":"1","b":"1"}},"metadata":{"labels":{"b":"2"}}}"#;
+    let decoded = read(&deployment(), body, BodyFormat::Json, FieldValidation::Warn).unwrap();
+    assert_eq!(
+        decoded.value["metadata"],
+        json!({"name": "n", "labels": {"a": "1", "b": "2"}})
+    );
+}

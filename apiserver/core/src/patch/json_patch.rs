@@ -1,5 +1,6 @@
 //! JSON patch (RFC 6902), with the limits and quirks of upstream's library, `evanphx/json-patch` 4: indices may be
 //! negative, a missing field passes a `test` for `null`, `replace` adds a missing field, and a missing value is `null`.
+//! Whatever precedes the first slash of a path is ignored.
 
 use serde_json::Value;
 
@@ -106,7 +107,7 @@ fn pointer(text: &str) -> Option<Vec<String>> {
     if text.is_empty() {
         return Some(Vec::new());
     }
-    let parts = text.strip_prefix('/')?.split('/');
+    let parts = text.split_once('/')?.1.split('/');
     Some(
         parts
             .map(|part| part.replace("~1", "/").replace("~0", "~"))

@@ -1,4 +1,5 @@
-//! JSON merge patch (RFC 7386).
+//! JSON merge patch (RFC 7386). As in upstream's library, `evanphx/json-patch` 4, objects within a list lose their
+//! `null` fields too, unless the list replaces an object.
 
 use serde_json::{Map, Value};
 
@@ -12,7 +13,21 @@ pub(crate) fn apply(document: &mut Value, patch: Value) -> Result<(), ApiError> 
     Ok(())
 }
 
-fn merge(document: &mut Value, patch: Value) {
+fn remove_null_fields(value: &mut Value) {
+    match value {
+        Value::Object(map) => {
+            map.retain(|_, value| !value.is_null());
+            map.values_mut().for_each(remove_null_fields);
+        }
+        Value::Array(list) => list.iter_mut().for_each(remove_null_fields),
+        _ => {}
+    }
+}
+
+fn merge(document: &mut Value, mut patch: Value) {
+    if patch.is_array() && !document.is_object() {
+        remove_null_fields(&mut patch);
+    }
     let Value::Object(patch) = patch else {
         *document = patch;
         return;

@@ -87,7 +87,8 @@ fn merge_map(
                 Value::Object(merge_map(old, new, rule.schema)?)
             }
             (Some(Value::Array(old)), Value::Array(new)) => Value::Array(merge_list(old, new, rule)?),
-            (_, new) => clean(new),
+            (_, new) if new.get(PATCH).is_some() => continue,
+            (_, new) => clean(without_patched_maps(new)),
         };
         original.insert(key, merged);
     }
@@ -96,6 +97,19 @@ fn merge_map(
 
 fn shown(value: &Value) -> String {
     value.as_str().map_or_else(|| value.to_string(), str::to_owned)
+}
+
+/// Drops the maps that have a `$patch` from the value of a field that the object lacks (`removeDirectives`).
+fn without_patched_maps(value: Value) -> Value {
+    let kept = |value: Value| value.get(PATCH).is_none().then(|| without_patched_maps(value));
+    match value {
+        Value::Object(map) => map
+            .into_iter()
+            .filter_map(|(key, value)| Some((key, kept(value)?)))
+            .collect(),
+        Value::Array(list) => list.into_iter().filter_map(kept).collect(),
+        other => other,
+    }
 }
 
 /// Strips null fields and patch directives from a value that has nothing to be merged with.
@@ -110,7 +124,6 @@ fn clean(value: Value) -> Value {
             .into_iter()
             .filter(|item| item.get(PATCH).is_none_or(|d| d != "delete" && d != "replace"))
             .map(clean)
-            .filter(|item| !item.is_null())
             .collect(),
         other => other,
     }
@@ -189,7 +202,7 @@ fn merge_ordered_lists(
         let merged = match (old.clone(), new) {
             (None, None) => continue,
             (Some(old), None) => old,
-            (None, Some(new)) => match clean(Value::Array(new)) {
+            (None, Some(new)) => match clean(without_patched_maps(Value::Array(new))) {
                 Value::Array(list) => list,
                 _ => Vec::new(),
             },

@@ -321,3 +321,40 @@ fn a_patch_keeps_the_type_of_its_object() {
         current
     );
 }
+
+#[test]
+fn json_patch_ignores_what_precedes_the_first_slash() {
+    let add = |path: &str| {
+        let patch = json!([{"op": "add", "path": path, "value": {"b": "2"}}]).to_string();
+        run(
+            PatchType::Json,
+            &config_kind(),
+            &config(json!({"a": "1"})),
+            &patch,
+        )
+    };
+    assert_eq!(add("metadata/data").unwrap().value["data"], json!({"b": "2"}));
+    assert_eq!(add("data").unwrap_err().code, 422);
+}
+
+#[test]
+fn merge_patch_drops_null_fields_within_a_list_unless_it_replaces_an_object() {
+    let mut document = json!({"list": [1], "object": {}});
+    let list = json!([{"a": null, "b": [{"c": null}]}, null]);
+    merge_patch::apply(&mut document, json!({"list": list, "new": list, "object": list})).unwrap();
+    let pruned = json!([{"b": [{}]}, null]);
+    assert_eq!(document, json!({"list": pruned, "new": pruned, "object": list}));
+}
+
+#[test]
+fn a_map_with_a_directive_is_dropped_if_the_object_lacks_it() {
+    let spec = json!({"containers": [{"name": "a"}]});
+    let patch = json!({"nodeSelector": {"$patch": "replace", "z": "3"}});
+    assert_eq!(strategic(spec.clone(), patch), spec);
+}
+
+#[test]
+fn a_null_item_of_a_new_list_is_an_empty_struct() {
+    let out = strategic(json!({}), json!({"ephemeralContainers": [null]}));
+    assert_eq!(out["ephemeralContainers"], json!([{}]));
+}
