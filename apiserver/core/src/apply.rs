@@ -10,7 +10,9 @@
 //! Follows `apimachinery/pkg/util/managedfields/internal` and `sigs.k8s.io/structured-merge-diff/v6` (1.36).
 
 mod atomic;
+mod blanks;
 mod compare;
+mod decoded;
 mod field_set;
 mod last_applied;
 mod managed_fields;
@@ -32,6 +34,7 @@ use crate::options::FieldValidation;
 use crate::status::ApiError;
 use crate::{tree, zero_values};
 
+pub use blanks::Blanks;
 pub use field_set::{FieldSet, PathElement};
 use managed_fields::{ManagedFields, ManagerKey};
 pub use reset::reset_fields;
@@ -57,7 +60,22 @@ pub struct Writer<'a> {
 /// and in normal form, and `new` must not have passed admission or the strategy, whose changes nobody owns. Existing
 /// managed fields that can't be parsed are dropped.
 pub fn track_update(schema: Option<Schema<'_>>, live: Option<&Value>, new: &mut Value, writer: &Writer<'_>) {
-    let mut managed = decode_live_or_new(live, new, writer);
+    track_request(schema, live, new, &Blanks::default(), writer);
+}
+
+/// Like [`track_update`], for an object from whose request normalization has dropped `blanks`.
+pub fn track_request(
+    schema: Option<Schema<'_>>,
+    live: Option<&Value>,
+    new: &mut Value,
+    blanks: &Blanks,
+    writer: &Writer<'_>,
+) {
+    let mut managed = if blanks.clears_owners() && writer.subresource.is_empty() {
+        ManagedFields::default()
+    } else {
+        decode_live_or_new(live, new, writer)
+    };
     take_managed_fields(new);
     // If an existing object has no managed fields, or a client cleared them, tracking starts with the next apply.
     if managed.is_empty() && live.is_some_and(|live| !tree::uid(live).is_empty()) {
@@ -66,7 +84,18 @@ pub fn track_update(schema: Option<Schema<'_>>, live: Option<&Value>, new: &mut 
     managed.reconcile(typed::Node::new(schema));
     let mut old = live.cloned().unwrap_or_else(|| empty_object(new));
     take_managed_fields(&mut old);
-    updater::update(schema, &old, new, &mut managed, writer);
+    let mut written = filled(new, schema);
+    blanks.restore(&mut written);
+    let has_go_type = schema.is_some_and(is_built_in);
+    if has_go_type {
+        decoded::adjust(&mut written, live.is_none());
+    }
+    let changes = compare::compare(&filled(&old, schema), &written, typed::Node::new(schema));
+    // Upstream can't compare a list item that lacks its key, and then drops the managed fields (`UpdateNoErrors`).
+    if has_go_type && changes.has_item_without_key {
+        return;
+    }
+    updater::update(changes, &mut managed, writer);
     managed.cap_update_managers();
     managed.write(new);
 }
@@ -122,6 +151,21 @@ fn decode_live_or_new(live: Option<&Value>, new: &Value, writer: &Writer<'_>) ->
     }
 }
 
+fn is_built_in(schema: Schema<'_>) -> bool {
+    std::ptr::eq(schema.table(), kubeschema::builtin())
+}
+
+/// Removes the malformed times from the metadata of an applied custom resource. Upstream reads them as absent
+/// (`Unstructured.GetDeletionTimestamp`).
+fn remove_malformed_times(object: &mut Value) {
+    for name in ["creationTimestamp", "deletionTimestamp"] {
+        let text = tree::at(object, &["metadata", name]).and_then(Value::as_str);
+        if text.is_some_and(|text| kubeschema::time::parse_rfc3339(text).is_none()) {
+            tree::remove(object, &["metadata", name]);
+        }
+    }
+}
+
 fn take_managed_fields(object: &mut Value) -> Option<Value> {
     Object::edit(object).metadata().remove(ObjectMeta::MANAGED_FIELDS)
 }
@@ -164,6 +208,7 @@ pub fn decode_configuration(body: &[u8], target: Target<'_>) -> Result<Decoded, 
     Ok(Decoded {
         value: parsed.value,
         warnings,
+        blanks: Blanks::default(),
     })
 }
 
@@ -199,8 +244,9 @@ pub fn apply(
             manager: "before-first-apply",
             ..*writer
         };
-        let empty = empty_object(&live_object);
-        updater::update(schema, &empty, &live_object, &mut managed, &before);
+        let [empty, whole] = [&empty_object(&live_object), &live_object].map(|value| filled(value, schema));
+        let changes = compare::compare(&empty, &whole, typed::Node::new(schema));
+        updater::update(changes, &mut managed, &before);
     }
     let mut outcome = updater::apply(schema, &live_object, config, &managed, writer, force);
     if let Err(Conflicting(conflicts)) = &outcome
@@ -222,6 +268,9 @@ pub fn apply(
         last_applied::refresh(&mut object, &live_object, config);
     }
     if let Some(schema) = schema {
+        if !is_built_in(schema) {
+            remove_malformed_times(&mut object);
+        }
         normalize(&mut object, schema).map_err(|e| {
             ApiError::bad_request(format!(
                 "failed to convert new object ({}) to proper version: {e}",
@@ -266,8 +315,8 @@ fn canonicalize(value: &mut Value, schema: Schema<'_>) {
                 return true;
             };
             canonicalize(value, schema);
-            let time = matches!(schema.shape(), Shape::Scalar(Scalar::Time | Scalar::MicroTime));
-            !(time && value.is_null())
+            let is_time = matches!(schema.shape(), Shape::Scalar(Scalar::Time));
+            !(is_time && key == "creationTimestamp" && value.is_null())
         }),
         (Shape::List { item, .. }, Value::Array(list)) => {
             list.iter_mut().for_each(|entry| canonicalize(entry, item));
@@ -348,5 +397,7 @@ fn describe_manager(key: &ManagerKey) -> String {
     text
 }
 
+#[cfg(test)]
+mod request_tests;
 #[cfg(test)]
 mod tests;

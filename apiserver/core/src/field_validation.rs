@@ -20,6 +20,7 @@ use serde_json::Value;
 
 use self::parse::YAML_ERRORS;
 use crate::GroupVersionKind;
+use crate::apply::Blanks;
 use crate::field_error::{FieldError, FieldPath, quote};
 use crate::options::FieldValidation;
 use crate::status::ApiError;
@@ -66,6 +67,8 @@ pub struct Decoded {
     pub value: Value,
     /// Texts for `Warning` headers.
     pub warnings: Vec<String>,
+    /// The dropped values that count for field ownership.
+    pub blanks: Blanks,
 }
 
 /// Decodes and normalizes a request body.
@@ -109,12 +112,17 @@ fn decode_protobuf(body: &[u8], target: Target<'_>) -> Result<Decoded, ApiError>
 
 /// Normalizes the object, and reports the parser's `problems` according to `fieldValidation`.
 fn finish(mut value: Value, problems: &[String], target: Target<'_>) -> Result<Decoded, ApiError> {
+    let blanks = Blanks::of(&value, target.schema);
     if let Some(schema) = target.schema {
         normalize(&mut value, schema).map_err(|e| cannot_be_handled(target.kind, e))?;
     }
     let warnings =
         report_problems(problems, target.validation).map_err(|why| cannot_be_handled(target.kind, why))?;
-    Ok(Decoded { value, warnings })
+    Ok(Decoded {
+        value,
+        warnings,
+        blanks,
+    })
 }
 
 /// An object has unknown or duplicate fields, and field validation is strict.

@@ -13,8 +13,9 @@ mod strategic_order;
 use kubeschema::{Schema, Shape};
 use serde_json::{Map, Value};
 
+use crate::apply::Blanks;
 use crate::field_error::{FieldError, FieldPath};
-use crate::field_validation::{Decoded, Target, normalize, parse_json, report_problems};
+use crate::field_validation::{Decoded, Target, check_subschemas, normalize, parse_json, report_problems};
 use crate::resource::Resource;
 use crate::status::{ApiError, Reason};
 use crate::tree;
@@ -116,15 +117,18 @@ pub fn patch(
     if let Some(schema) = target.schema {
         unknown_fields(&patched, schema, &mut String::new(), &mut problems);
     }
+    let blanks = Blanks::of(&patched, target.schema);
     let shown = patched.clone();
     if let Some(schema) = target.schema {
         normalize(&mut patched, schema).map_err(|e| not_valid(&shown, &e.to_string()))?;
     }
+    check_subschemas(&patched, Some(current)).map_err(|e| not_valid(&shown, &e.to_string()))?;
     let warnings =
         report_problems(&problems, target.validation).map_err(|why| not_valid(&shown, &why.to_string()))?;
     Ok(Decoded {
         value: patched,
         warnings,
+        blanks,
     })
 }
 

@@ -13,6 +13,7 @@ pub(crate) use tables::{table, table_of_one, table_options};
 
 use crate::http::{Accepted, Peer};
 use crate::user::UserInfo;
+use apiserver_core::apply::Blanks;
 use apiserver_core::options::{FieldValidation, field_manager};
 use apiserver_core::{ApiError, GroupVersionKind, RequestInfo, Resource};
 use bytes::Bytes;
@@ -74,6 +75,15 @@ impl Call {
         expected: &GroupVersionKind,
         validation: FieldValidation,
     ) -> Result<Value, ApiError> {
+        Ok(self.decode_with_blanks(expected, validation)?.0)
+    }
+
+    /// Like [`Self::decode_object`], but also returns the dropped values that count for field ownership.
+    pub(crate) fn decode_with_blanks(
+        &mut self,
+        expected: &GroupVersionKind,
+        validation: FieldValidation,
+    ) -> Result<(Value, Blanks), ApiError> {
         let resource = self.resource.clone();
         let schema = match &resource {
             Some(resource) => resource.schema_of(expected),
@@ -83,7 +93,7 @@ impl Call {
         for warning in decoded.warnings {
             self.warn(warning);
         }
-        Ok(decoded.value)
+        Ok((decoded.value, decoded.blanks))
     }
 
     /// Moves the request out of `self`, so that a watch can keep it after the handler has returned. The warnings stay

@@ -1,15 +1,27 @@
 //! Field ownership (`managedFields`) of plain writes, and server-side apply.
 
 use crate::writer::Writer;
-use apiserver_core::apply::{self, decode_configuration, reset_fields, track_update};
+use apiserver_core::apply::{self, Blanks, decode_configuration, reset_fields, track_request};
 use apiserver_core::field_validation::Target;
 use apiserver_core::{ApiError, GroupVersionKind, Resource};
 use serde_json::Value;
 
 /// Records the writer's field manager as the owner of the fields that it changed.
 pub(crate) fn update(new: &mut Value, old: Option<&Value>, resource: &Resource, writer: &Writer) {
+    request(new, old, &Blanks::default(), resource, writer);
+}
+
+/// Like [`update`], for an object from whose request `blanks` were dropped.
+pub(crate) fn request(
+    new: &mut Value,
+    old: Option<&Value>,
+    blanks: &Blanks,
+    resource: &Resource,
+    writer: &Writer,
+) {
+    let schema = resource.schema_of(&tracked_kind(resource, writer));
     with_writer(resource, writer, |who| {
-        track_update(resource.schema_of(&tracked_kind(resource, writer)), old, new, who)
+        track_request(schema, old, new, blanks, who)
     });
 }
 

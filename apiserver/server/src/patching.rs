@@ -1,5 +1,6 @@
 //! Applies JSON, merge, strategic merge and apply patches.
 
+use crate::verbs::{Next, Ownership};
 use crate::writer::Writer;
 use apiserver_core::field_validation::Target;
 use apiserver_core::options::WriteOptions;
@@ -48,9 +49,20 @@ impl Patcher {
         writer: &Writer,
         warnings: &mut Vec<String>,
     ) -> Result<Value, ApiError> {
+        Ok(self.next(current, resource, writer, warnings)?.object)
+    }
+
+    /// Like [`Self::change`], but also says how to update the object's `managedFields`.
+    pub(crate) fn next(
+        &self,
+        current: Option<&Value>,
+        resource: &Resource,
+        writer: &Writer,
+        warnings: &mut Vec<String>,
+    ) -> Result<Next, ApiError> {
         let decoded = match (self.kind, current) {
             (PatchType::Apply, current) => {
-                return crate::ownership::apply(
+                let object = crate::ownership::apply(
                     &self.body,
                     self.target(resource),
                     current,
@@ -58,12 +70,19 @@ impl Patcher {
                     writer,
                     self.options.force,
                     warnings,
-                );
+                )?;
+                return Ok(Next {
+                    object,
+                    ownership: Ownership::Done,
+                });
             }
             (kind, Some(current)) => patch(kind, &self.body, current, self.target(resource))?,
             (_, None) => return Err(ApiError::internal("a patch needs an object")),
         };
         warnings.extend(decoded.warnings);
-        Ok(decoded.value)
+        Ok(Next {
+            object: decoded.value,
+            ownership: Ownership::Request(decoded.blanks),
+        })
     }
 }

@@ -15,6 +15,8 @@ pub(super) struct Comparison {
     pub removed: FieldSet,
     pub modified: FieldSet,
     pub added: FieldSet,
+    /// Whether either object has a list item that can't be identified. Such items aren't compared.
+    pub has_item_without_key: bool,
 }
 
 impl Comparison {
@@ -24,6 +26,7 @@ impl Comparison {
             removed: self.removed.recursive_difference(fields),
             modified: self.modified.recursive_difference(fields),
             added: self.added.recursive_difference(fields),
+            ..self
         }
     }
 }
@@ -45,7 +48,12 @@ fn visit(
         (None, None) => return,
         (Some(one), None) | (None, Some(one)) => node.atom(one),
         (Some(old), Some(new)) => match (node.atom(old), node.atom(new)) {
-            (Atom::Map(_), Atom::Leaf) | (Atom::List(_), Atom::Leaf) => Atom::Leaf,
+            // A `null` takes the form of the other value.
+            (atom, Atom::Leaf) if new.is_null() => atom,
+            (Atom::Map(node), Atom::Leaf) => {
+                visit_map(Some(old), None, node, path, out);
+                Atom::Leaf
+            }
             (_, atom) => atom,
         },
     };
@@ -95,7 +103,7 @@ fn visit_list(
     path: &mut Vec<PathElement>,
     out: &mut Comparison,
 ) {
-    let (old, new) = (by_element(old, rule), by_element(new, rule));
+    let (old, new) = (by_element(old, rule, out), by_element(new, rule, out));
     let elements: BTreeSet<&PathElement> = old.keys().chain(new.keys()).collect();
     for element in elements {
         let none = Vec::new();
@@ -128,11 +136,16 @@ fn visit_list(
     }
 }
 
-fn by_element<'v>(list: Option<&'v Value>, rule: ListRule<'_>) -> BTreeMap<PathElement, Vec<&'v Value>> {
+fn by_element<'v>(
+    list: Option<&'v Value>,
+    rule: ListRule<'_>,
+    comparison: &mut Comparison,
+) -> BTreeMap<PathElement, Vec<&'v Value>> {
     let mut out: BTreeMap<PathElement, Vec<&Value>> = BTreeMap::new();
     for item in list.and_then(Value::as_array).into_iter().flatten() {
-        if let Ok(element) = rule.element(item) {
-            out.entry(element).or_default().push(item);
+        match rule.element(item) {
+            Ok(element) => out.entry(element).or_default().push(item),
+            Err(_) => comparison.has_item_without_key = true,
         }
     }
     out

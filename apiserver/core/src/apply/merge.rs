@@ -19,7 +19,10 @@ pub(super) fn merge(old: Option<&Value>, new: Option<&Value>, node: Node<'_>) ->
         (None, None) => return None,
     };
     match (node.atom(old_value), node.atom(new_value)) {
-        (Atom::Map(_), Atom::Map(node)) => {
+        // A `null` takes the form of the old value, even without a schema.
+        (Atom::Map(_), Atom::Map(node)) | (Atom::Map(node), Atom::Leaf)
+            if new_value.is_object() || new_value.is_null() =>
+        {
             let empty = Map::new();
             let old_map = old_value.as_object().unwrap_or(&empty);
             let new_map = new_value.as_object().unwrap_or(&empty);

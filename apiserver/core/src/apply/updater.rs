@@ -45,15 +45,9 @@ pub(super) struct Outcome {
 }
 
 /// Records an update: the writer becomes the owner of the fields that it changed, and other managers lose them.
-pub(super) fn update(
-    schema: Option<Schema<'_>>,
-    old: &Value,
-    new: &Value,
-    managed: &mut ManagedFields,
-    writer: &Writer<'_>,
-) {
+pub(super) fn update(changes: Comparison, managed: &mut ManagedFields, writer: &Writer<'_>) {
     let reset = FieldSet::from_fields(writer.reset);
-    let changes = compare(&filled(old, schema), &filled(new, schema), Node::new(schema)).without(&reset);
+    let changes = changes.without(&reset);
     take_over(managed, &changes, None);
     let taken = changes
         .modified

@@ -34,7 +34,7 @@ pub(super) async fn create(
 ) -> Result<Response, ApiError> {
     let options = WriteOptions::from_query(call.query(), WriteKind::Create)?;
     let kind = GroupVersionKind::new("authentication.k8s.io", "v1", "TokenRequest");
-    let mut request = call.decode_object(&kind, options.field_validation)?;
+    let (mut request, blanks) = call.decode_with_blanks(&kind, options.field_validation)?;
     let (namespace, name) = (call.info.namespace.clone(), call.info.name.clone());
     let account = fetch(state, accounts, &namespace, &name).await?;
     let (wanted, uid) = (tree::uid(&request), tree::uid(&account));
@@ -56,7 +56,7 @@ pub(super) async fn create(
         .set_default(TokenRequestSpec::EXPIRATION_SECONDS, DEFAULT_SECONDS);
     // The NodeRestriction plugin ensures that a node gets tokens only for its own pods.
     let mut writer = Writer::from_call(call, &options);
-    crate::ownership::update(&mut request, None, accounts, &writer);
+    crate::ownership::request(&mut request, None, &blanks, accounts, &writer);
     admission::admit_posted(state, accounts, &mut writer, &mut request).await?;
     admission::validate(
         state,

@@ -24,7 +24,7 @@ pub(crate) async fn create(
     call: &mut Call,
 ) -> Result<Response, ApiError> {
     let options = WriteOptions::from_query(call.query(), WriteKind::Create)?;
-    let object = call.decode_object(&resource.gvk(), options.field_validation)?;
+    let (object, blanks) = call.decode_with_blanks(&resource.gvk(), options.field_validation)?;
     let mut writer = Writer::from_call(call, &options);
     let namespace = call.info.namespace.clone();
     let created = create_object(
@@ -33,7 +33,7 @@ pub(crate) async fn create(
         &mut writer,
         &namespace,
         object,
-        Ownership::Update,
+        Ownership::Request(blanks),
     )
     .await;
     call.warnings.append(&mut writer.warnings);
@@ -63,7 +63,7 @@ pub(crate) async fn create_object(
         };
         let mut new = object.clone();
         metadata::begin_create(&mut new, resource, &creation)?;
-        mutate(state, resource, writer, &mut new, None, ownership).await?;
+        mutate(state, resource, writer, &mut new, None, &ownership).await?;
         resource.strategy.prepare_for_create(&mut new);
         resource.strategy.set_timestamps(&mut new, None, &now);
         if resource.gvr.resource == "certificatesigningrequests" {

@@ -1,6 +1,6 @@
 //! Patches an object (PATCH), including server-side apply.
 
-use super::write::{Next, Ownership, change_object};
+use super::write::change_object;
 use crate::call::{Call, object_response};
 use crate::http::Response;
 use crate::patching::Patcher;
@@ -34,16 +34,11 @@ pub(crate) async fn patch(state: &State, resource: &Resource, call: &mut Call) -
         if current.is_none() && !(kind == PatchType::Apply && main) {
             return Err(ApiError::not_found(&group_resource, &name));
         }
-        let mut object = patcher.change(current, resource, &view, &mut warnings)?;
+        let mut next = patcher.next(current, resource, &view, &mut warnings)?;
         if current.is_none() {
-            set_name(&mut object, &name)?;
+            set_name(&mut next.object, &name)?;
         }
-        let ownership = if kind == PatchType::Apply {
-            Ownership::Done
-        } else {
-            Ownership::Update
-        };
-        Ok(Next { object, ownership })
+        Ok(next)
     };
     let changed = change_object(state, resource, &mut writer, &namespace, &name, &mut change).await;
     for warning in warnings.into_iter().chain(writer.warnings) {

@@ -5,6 +5,7 @@ use crate::call::{Call, object_response};
 use crate::http::Response;
 use crate::state::State;
 use crate::writer::Writer;
+use apiserver_core::apply::Blanks;
 use apiserver_core::options::{WriteKind, WriteOptions};
 use apiserver_core::{ApiError, Resource, tree};
 use kubeview::{Object, View};
@@ -16,23 +17,24 @@ pub(crate) async fn update(
     call: &mut Call,
 ) -> Result<Response, ApiError> {
     let options = WriteOptions::from_query(call.query(), WriteKind::Update)?;
-    let object = call.decode_object(&resource.gvk(), options.field_validation)?;
+    let (object, blanks) = call.decode_with_blanks(&resource.gvk(), options.field_validation)?;
     let mut writer = Writer::from_call(call, &options);
     let (namespace, name) = (call.info.namespace.clone(), call.info.name.clone());
-    let changed = update_object(state, resource, &mut writer, &namespace, &name, object).await;
+    let changed = update_object(state, resource, &mut writer, &namespace, &name, object, blanks).await;
     call.warnings.append(&mut writer.warnings);
     let changed = changed?;
     object_response(call, resource, changed.code(), changed.object())
 }
 
 /// Replaces an object; creates it where the resource allows that.
-pub(crate) async fn update_object(
+async fn update_object(
     state: &State,
     resource: &Resource,
     writer: &mut Writer,
     namespace: &str,
     name: &str,
     object: Value,
+    blanks: Blanks,
 ) -> Result<Changed, ApiError> {
     if tree::name(&object).is_empty() && Object::new(&object).metadata().generate_name().is_empty() {
         return Err(ApiError::bad_request("name must be provided"));
@@ -57,7 +59,7 @@ pub(crate) async fn update_object(
         }
         Ok(Next {
             object,
-            ownership: Ownership::Update,
+            ownership: Ownership::Request(blanks.clone()),
         })
     };
     change_object(state, resource, writer, namespace, name, &mut change).await

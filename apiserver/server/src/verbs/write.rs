@@ -11,6 +11,7 @@ use crate::services::{self, Reserved};
 use crate::state::State;
 use crate::store::Put;
 use crate::writer::Writer;
+use apiserver_core::apply::Blanks;
 use apiserver_core::{ApiError, Resource, deletion, limits, metadata, owner_references, resource_lists};
 use serde_json::Value;
 use std::time::Duration;
@@ -28,10 +29,12 @@ pub(crate) struct Next {
     pub ownership: Ownership,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone)]
 pub(crate) enum Ownership {
     /// The writer becomes the owner of the changed fields.
     Update,
+    /// Like `Update`, for a client's request, whose blanks count as changes too.
+    Request(Blanks),
     /// `managedFields` are left as they are, for example because server-side apply has computed them.
     Done,
 }
@@ -143,7 +146,7 @@ pub(crate) async fn change_existing_as(
         let current = current.ok_or_else(|| ApiError::not_found(&resource.group_resource(), name))?;
         Ok(Next {
             object: change(current)?,
-            ownership,
+            ownership: ownership.clone(),
         })
     };
     change_object(state, resource, writer, namespace, name, &mut next).await
@@ -218,7 +221,7 @@ async fn prepare(
         ownership,
     } = next;
     metadata::begin_update(&mut new, old, resource)?;
-    mutate(state, resource, writer, &mut new, Some(old), ownership).await?;
+    mutate(state, resource, writer, &mut new, Some(old), &ownership).await?;
     if writer.subresource.is_empty() {
         resource.strategy.prepare_for_update(&mut new, old);
     } else {
@@ -248,13 +251,15 @@ pub(super) async fn mutate(
     writer: &mut Writer,
     new: &mut Value,
     old: Option<&Value>,
-    ownership: Ownership,
+    ownership: &Ownership,
 ) -> Result<(), ApiError> {
     resource_lists::round(new, old, resource);
     resource.strategy.default(new);
     writer.warnings.extend(owner_references::deduplicate(new, false));
-    if ownership == Ownership::Update {
-        crate::ownership::update(new, old, resource, writer);
+    match ownership {
+        Ownership::Update => crate::ownership::update(new, old, resource, writer),
+        Ownership::Request(blanks) => crate::ownership::request(new, old, blanks, resource, writer),
+        Ownership::Done => {}
     }
     let operation = if old.is_some() {
         Operation::Update

@@ -1,0 +1,46 @@
+//! The labels and annotations that upstream's field manager sees in a written object, where they differ from ours at
+//! that step of a write.
+
+use kubeview::batch_v1::Job;
+use kubeview::meta_v1::ObjectMeta;
+use kubeview::{Object, View};
+use serde_json::Value;
+
+/// The length of the random part of a generated name.
+const GENERATED: usize = 5;
+
+/// Adjusts a copy of a built-in object, which is only used to find the changed fields.
+pub(super) fn adjust(object: &mut Value, is_new: bool) {
+    let given = Object::new(object);
+    match given.kind() {
+        // The conversion always writes this annotation (`pkg/apis/apps/v1/conversion.go`).
+        "DaemonSet" => {
+            Object::edit(object)
+                .metadata()
+                .map_mut(ObjectMeta::ANNOTATIONS)
+                .entry("deprecated.daemonset.template.generation")
+                .or_insert_with(|| "0".into());
+        }
+        // The labels are a default (`pkg/apis/batch/v1/defaults.go`).
+        "Job" if given.metadata().labels().is_empty() => {
+            let labels = Job::new(object).spec().template().metadata().labels().raw();
+            if let Some(labels) = labels.cloned() {
+                Object::edit(object).metadata().set(ObjectMeta::LABELS, labels);
+            }
+        }
+        // Defaulting sets the label before a name is generated (`pkg/apis/core/v1/defaults.go`).
+        "Namespace" if is_new && has_generated_name(given.metadata()) => {
+            crate::tree::remove(object, &["metadata", "labels", "kubernetes.io/metadata.name"]);
+            if Object::new(object).metadata().labels().is_empty() {
+                Object::edit(object).metadata().remove(ObjectMeta::LABELS);
+            }
+        }
+        _ => {}
+    }
+}
+
+fn has_generated_name(metadata: ObjectMeta<'_>) -> bool {
+    let prefix = metadata.generate_name();
+    let suffix = metadata.name().strip_prefix(prefix);
+    !prefix.is_empty() && suffix.is_some_and(|suffix| suffix.len() == GENERATED)
+}
