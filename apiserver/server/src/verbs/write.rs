@@ -237,9 +237,11 @@ async fn prepare(
         reserved.release(state).await;
         return Err(error);
     }
-    writer
-        .warnings
-        .extend(resource.strategy.warnings(&new, Some(old)));
+    let warnings = match writer.subresource.as_str() {
+        "status" => resource.strategy.status_warnings(&new, old),
+        _ => resource.strategy.warnings(&new, Some(old)),
+    };
+    writer.warnings.extend(warnings);
     Ok((new, reserved))
 }
 
