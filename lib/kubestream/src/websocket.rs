@@ -1,11 +1,14 @@
 //! The server's side of a WebSocket, with directions that end separately.
 
+mod reader;
+
+use self::reader::{Payload, Reader, Received};
 use crate::linger::linger;
+use futures::SinkExt as _;
 use futures::future::join3;
-use futures::{SinkExt as _, StreamExt as _};
 use support::{BoxedIo, panics};
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::sync::mpsc;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, Empty, Join, ReadHalf, WriteHalf};
+use tokio::sync::{Semaphore, mpsc};
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::Message;
 use tokio_tungstenite::tungstenite::protocol::frame::coding::CloseCode;
@@ -14,17 +17,21 @@ use tokio_util::sync::CancellationToken;
 
 /// The size of the buffer between a WebSocket and the protocol that it tunnels.
 const TUNNEL_BUFFER: usize = 64 << 10;
-/// The largest message, as in `golang.org/x/net/websocket`. Some clients send a whole file in one frame.
-const MAX_MESSAGE_BYTES: usize = 32 << 20;
-/// The limit for unsent data. Without it, pongs would pile up for a client that sends pings but never reads.
-const MAX_UNSENT_BYTES: usize = 1 << 20;
 /// The number of messages that are buffered for a slow client.
 const BACKLOG: usize = 16;
 
-/// An accepted WebSocket.
-pub struct WebSocket(WebSocketStream<BoxedIo>);
+/// The memory for large messages that all WebSockets of the process share: 128 MiB.
+static BUDGET: Semaphore = Semaphore::const_new((128 << 20) / reader::BLOCK);
 
-/// The client's messages. They end when the client closes the socket or disconnects.
+/// An accepted WebSocket.
+pub struct WebSocket {
+    source: ReadHalf<BoxedIo>,
+    /// Only writes. Its reading would hold whole messages, whatever memory is left.
+    sink: WebSocketStream<Join<Empty, WriteHalf<BoxedIo>>>,
+}
+
+/// The client's messages, all as binary ones. A large one may arrive as several. They end when the client closes
+/// the socket or disconnects.
 pub(crate) type Incoming = mpsc::Receiver<Message>;
 
 /// The queue of messages for the client.
@@ -41,37 +48,54 @@ impl Outgoing {
 impl WebSocket {
     /// Takes over a connection on which the handshake is complete.
     pub(crate) async fn new(io: BoxedIo) -> Self {
-        let config = WebSocketConfig::default()
-            .max_message_size(Some(MAX_MESSAGE_BYTES))
-            .max_frame_size(Some(MAX_MESSAGE_BYTES))
-            .max_write_buffer_size(MAX_UNSENT_BYTES);
-        Self(WebSocketStream::from_raw_socket(io, Role::Server, Some(config)).await)
+        let (source, sink) = tokio::io::split(io);
+        let sink = tokio::io::join(tokio::io::empty(), sink);
+        let config = WebSocketConfig::default().read_buffer_size(0);
+        let sink = WebSocketStream::from_raw_socket(sink, Role::Server, Some(config)).await;
+        Self { source, sink }
     }
 
-    /// Runs `work`, and then closes the socket. If the client leaves first, `work` goes on for a limited time.
+    /// Runs `work` on messages that start with a channel, and then closes the socket. If the client leaves first,
+    /// `work` goes on for a limited time.
     pub(crate) async fn serve<F: Future<Output = ()>>(self, work: impl FnOnce(Incoming, Outgoing) -> F) {
-        let (mut sink, mut source) = self.0.split();
+        self.serve_as(Payload::Channel, work).await;
+    }
+
+    async fn serve_as<F: Future<Output = ()>>(
+        self,
+        payload: Payload,
+        work: impl FnOnce(Incoming, Outgoing) -> F,
+    ) {
+        let Self { source, mut sink } = self;
+        let mut reader = Reader::new(source, payload, &BUDGET);
         let (received, incoming) = mpsc::channel(1);
         let (outgoing, mut queued) = mpsc::channel(BACKLOG);
+        // Replies overtake the queue, so that a client gets its pongs during a long download.
+        let (reply, mut replies) = mpsc::channel(1);
         let ending = CancellationToken::new();
         let read = async {
             // Reading goes on after `work` has ended. Closing a socket with unread bytes would reset the connection,
             // and the client would lose the end of its output.
-            while let Some(Ok(message)) = source.next().await
-                && !message.is_close()
-            {
-                let _ = received.send(message).await;
-            }
-            drop(received);
+            let last = loop {
+                match reader.next().await {
+                    Ok(Received::Data(data)) => drop(received.send(Message::Binary(data)).await),
+                    // Pongs must not pile up for a client that sends pings but never reads.
+                    Ok(Received::Ping(data)) => drop(reply.try_send(Message::Pong(data))),
+                    last => break last,
+                }
+            };
+            drop((reader, received));
             ending.cancel();
-            // A further read sends the response to the client's close message.
-            source.next().await;
+            if matches!(last, Ok(Received::Close)) {
+                let _ = reply.send(Message::Close(None)).await;
+            }
         };
         let write = async {
-            while let Some(message) = queued.recv().await
+            while let Some(message) = next_to_send(&mut replies, &mut queued).await
+                && !message.is_close()
                 && sink.send(message).await.is_ok()
             {}
-            drop(queued);
+            drop((replies, queued));
             // Without the code for success, kubectl reports an error. Sending only fails if the client is gone.
             let (code, reason) = (CloseCode::Normal, "".into());
             let _ = sink.send(Message::Close(Some(CloseFrame { code, reason }))).await;
@@ -81,17 +105,27 @@ impl WebSocket {
     }
 }
 
-/// Exposes the payload of a WebSocket's binary messages as a byte stream.
+/// Returns a reply if there is one, and otherwise the next of the queue. Returns `None` once the queue has ended.
+async fn next_to_send(
+    replies: &mut mpsc::Receiver<Message>,
+    queued: &mut mpsc::Receiver<Message>,
+) -> Option<Message> {
+    tokio::select! {
+        biased;
+        Some(reply) = replies.recv() => Some(reply),
+        message = queued.recv() => message,
+    }
+}
+
+/// Exposes the payload of a WebSocket's messages as a byte stream.
 pub fn tunnel(socket: WebSocket) -> BoxedIo {
     let (near, far) = tokio::io::duplex(TUNNEL_BUFFER);
     let (mut read, mut write) = tokio::io::split(far);
     let pump = |mut incoming: Incoming, outgoing: Outgoing| async move {
         let inbound = async {
             while let Some(message) = incoming.recv().await {
-                if let Message::Binary(data) = message {
-                    // This only fails if the byte stream is dropped, which also ends the other direction.
-                    let _ = write.write_all(&data).await;
-                }
+                // This only fails if the byte stream is dropped, which also ends the other direction.
+                let _ = write.write_all(&message.into_data()).await;
             }
             let _ = write.shutdown().await;
             std::future::pending().await
@@ -108,7 +142,7 @@ pub fn tunnel(socket: WebSocket) -> BoxedIo {
             () = inbound => {}
         }
     };
-    panics::spawn("stream", socket.serve(pump));
+    panics::spawn("stream", socket.serve_as(Payload::Bytes, pump));
     Box::new(near)
 }
 
@@ -116,7 +150,7 @@ pub fn tunnel(socket: WebSocket) -> BoxedIo {
 mod tests {
     use super::tunnel;
     use crate::testing::{received, sockets};
-    use futures::SinkExt as _;
+    use futures::{SinkExt as _, StreamExt as _};
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
     use tokio_tungstenite::tungstenite::Message;
 
@@ -135,6 +169,17 @@ mod tests {
         let mut input = Vec::new();
         io.read_to_end(&mut input).await.expect("the input");
         assert_eq!(input.len(), 300_000);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn pings_and_the_close_message_are_answered() {
+        let (mut client, server) = sockets().await;
+        let _io = tunnel(server);
+        client.send(Message::Ping("hi".into())).await.expect("sent");
+        let pong = client.next().await.expect("a message").expect("read");
+        assert_eq!(pong, Message::Pong("hi".into()));
+        client.send(Message::Close(None)).await.expect("sent");
+        assert!(received(&mut client).await.is_empty());
     }
 
     #[tokio::test(start_paused = true)]
