@@ -90,6 +90,11 @@ impl Steps {
     /// The limit for one object or expression, which is reached after a few seconds.
     pub const FULL: Self = Self(500_000_000);
 
+    /// Returns how many steps have been taken from [`Steps::FULL`].
+    pub(crate) fn taken(self) -> u64 {
+        (Self::FULL.0 - self.0) as u64
+    }
+
     pub(crate) fn take(&mut self, steps: usize) -> Result<(), OutOfSteps> {
         self.0 = self.0.saturating_sub(steps);
         if self.0 == 0 { Err(OutOfSteps) } else { Ok(()) }

@@ -114,6 +114,12 @@ impl<'a> Run<'a> {
         self.spent
     }
 
+    /// Returns the steps that regular expressions took in the latest evaluation. The cost doesn't reflect them, because
+    /// it depends on the length of a pattern and not on what its repetitions expand to.
+    pub fn regex_steps(&self) -> u64 {
+        self.allowance.steps.taken()
+    }
+
     /// Evaluates a program and returns its value.
     ///
     /// # Errors

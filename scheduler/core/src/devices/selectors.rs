@@ -17,6 +17,9 @@ const MAX_EXPRESSIONS: usize = 500;
 const ATTEMPT_BUDGET: u64 = 10 * SELECTOR_BUDGET;
 /// The fixed cost that is charged for each evaluation on a device.
 const DEVICE_COST: u64 = 20;
+/// The steps of regular expressions that count as a cost of 1. An evaluation that reaches its own limit on steps then
+/// uses up the attempt's budget.
+const REGEX_STEPS_PER_COST: u64 = 50;
 
 /// The reason why a selector has no result for a device. The text appears in the pod's events.
 #[derive(Debug, thiserror::Error)]
@@ -151,7 +154,7 @@ fn verdict(program: &Program, driver: &str, device: &Published, spent: &mut u64)
         .map_err(|error| SelectorError::InvalidDevice(error.into()))?;
     run.set("device", value);
     let verdict = run.test(program).map_err(SelectorError::Evaluate);
-    *spent += run.spent().min(SELECTOR_BUDGET);
+    *spent += run.spent().min(SELECTOR_BUDGET) + run.regex_steps() / REGEX_STEPS_PER_COST;
     verdict
 }
 
@@ -162,4 +165,22 @@ fn attribute(value: &DeviceAttribute) -> Option<Attribute<'_>> {
     int.or(value.bool.map(Attribute::Bool))
         .or_else(text)
         .or_else(version)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Published, device_env, verdict};
+
+    #[test]
+    fn the_steps_of_regular_expressions_are_charged_to_the_attempt() {
+        let cost = |pattern: &str| {
+            let program = device_env().compile(&format!("device.driver.matches('{pattern}')"));
+            let (program, mut spent) = (program.expect("compiled"), 0);
+            let selected = verdict(&program, &"a".repeat(63), &Published::default(), &mut spent);
+            assert!(!selected.expect("evaluated"));
+            spent
+        };
+        // Upstream's cost is the same for patterns of the same length.
+        assert!(cost("(?:a?){900}b") > 10 * cost("(?:bbbbbbb)b"));
+    }
 }
