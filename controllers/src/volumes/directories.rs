@@ -18,14 +18,13 @@ use k8s_openapi::api::core::v1::{
 };
 use k8s_openapi::api::storage::v1::StorageClass;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use kuberules::folder_volumes::VOLUMES_DIRECTORY;
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The provisioner's name in StorageClasses.
-pub const PROVISIONER: &str = "trireme.io/folder";
-/// The node annotation that names the parent directory of the node's volumes.
-const VOLUMES_DIRECTORY: &str = "trireme.io/volumes-folder";
+pub use kuberules::folder_volumes::PROVISIONER;
+
 /// The PV annotation that names the node with the volume's directory.
 const NODE: &str = "trireme.io/node";
 /// The finalizer that keeps a PV until its directory is deleted.

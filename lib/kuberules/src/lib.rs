@@ -7,6 +7,7 @@
 //! [`resources::PodResources`] and builds a [`selector::Selector`] directly on the JSON. It decodes objects into those
 //! types only for quotas.
 
+pub mod folder_volumes;
 pub mod names;
 pub mod node_affinity;
 pub mod qos;

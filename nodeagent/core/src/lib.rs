@@ -76,6 +76,7 @@ pub use image_access::{CredentialId, ImageAccess, NamedImage, PullId};
 pub use image_cleanup::{DiskUse, ImageHistory, StoredImage};
 pub use kernel_events::{Watched, changed_tables, may_affect_routes, table_request};
 pub use keyring::{CredentialsError, DockerFormat, Keyring, RegistryAuth, registry_of};
+pub use kuberules::folder_volumes;
 pub use lifecycle::{Action, Plan, StopCause, plan};
 pub use limits::{Budget, MAX_GRACE_SECONDS, TooLarge};
 pub use name_resolution::{DnsSettings, ResolvConf, hostname, hosts_file, resolv_conf};

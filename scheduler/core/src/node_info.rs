@@ -2,11 +2,9 @@
 
 use crate::resources::{Amounts, Resources, Scalars};
 use k8s_openapi::api::core::v1::{Node, Taint};
+use kuberules::folder_volumes::VOLUMES_DIRECTORY;
 use kuberules::selector::Labels;
 use std::collections::BTreeMap;
-
-/// The annotation with which our agent names the directory of its volumes. A kubelet's node has none.
-const VOLUMES_FOLDER: &str = "trireme.io/volumes-folder";
 
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct NodeInfo {
@@ -44,7 +42,7 @@ impl NodeInfo {
                 .metadata
                 .annotations
                 .as_ref()
-                .is_some_and(|all| all.contains_key(VOLUMES_FOLDER)),
+                .is_some_and(|all| all.contains_key(VOLUMES_DIRECTORY)),
             allocatable: resources.amounts,
             scalars: resources.scalars,
             images,

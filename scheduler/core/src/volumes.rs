@@ -14,6 +14,7 @@ use crate::pod_info::PodInfo;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use k8s_openapi::api::storage::v1::StorageClass;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use kuberules::folder_volumes;
 use kuberules::node_affinity::NodeTerms;
 use kuberules::selector::{Labels, Selector};
 use std::collections::{BTreeMap, BTreeSet};
@@ -247,9 +248,6 @@ impl Volume {
     }
 }
 
-/// The built-in provisioner, which creates directories on nodes.
-const FOLDER_PROVISIONER: &str = "trireme.io/folder";
-
 impl Class {
     pub fn new(class: &StorageClass) -> Self {
         Self {
@@ -273,7 +271,7 @@ impl Class {
     /// Whether the class can provision a volume that this node can use.
     fn provisions_for(&self, node: &NodeInfo) -> bool {
         self.provisions
-            && (node.has_volumes_folder || self.provisioner != FOLDER_PROVISIONER)
+            && (node.has_volumes_folder || self.provisioner != folder_volumes::PROVISIONER)
             && (self.topologies.is_empty()
                 || self.topologies.iter().any(|wanted| has_all(&node.labels, wanted)))
     }

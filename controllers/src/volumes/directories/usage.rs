@@ -7,11 +7,9 @@ use crate::object::MetaView;
 use crate::pod_state;
 use crate::volumes::claims_of;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
+use kuberules::folder_volumes::USED;
 use serde_json::json;
 use std::sync::Arc;
-
-/// The PV annotation that records that a pod has used the volume's directory.
-const USED: &str = "trireme.io/folder-used";
 
 /// Whether this is a directory volume that isn't marked as used yet.
 pub fn is_unused(volume: &PersistentVolume) -> bool {

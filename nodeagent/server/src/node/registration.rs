@@ -6,6 +6,7 @@ use crate::context::Context;
 use k8s_openapi::api::core::v1::{Node, NodeSpec, Taint};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::api::{Api, Patch, PatchParams, PostParams};
+use nodeagent_core::folder_volumes::VOLUMES_DIRECTORY;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -16,8 +17,6 @@ use tokio::time::sleep;
 const RETRY_INITIAL: Duration = Duration::from_millis(100);
 const RETRY_MAX: Duration = Duration::from_secs(7);
 
-/// The annotation that tells the local volume provisioner where to create volumes; see `pod/volumes/provisioned.rs`.
-const VOLUMES_DIR_ANNOTATION: &str = "trireme.io/volumes-folder";
 /// The annotation that tells a cloud controller manager which of the machine's addresses the node uses.
 const PROVIDED_ADDRESS: &str = "alpha.kubernetes.io/provided-node-ip";
 /// The taint that keeps pods off the node until the cloud controller manager has initialised the node.
@@ -95,7 +94,7 @@ async fn annotations(context: &Context) -> BTreeMap<String, String> {
             "true".to_owned(),
         ),
         (
-            VOLUMES_DIR_ANNOTATION.to_owned(),
+            VOLUMES_DIRECTORY.to_owned(),
             context.config.volumes_dir().to_string_lossy().into_owned(),
         ),
         (HOST_PORTS.to_owned(), used_ports(context).await),

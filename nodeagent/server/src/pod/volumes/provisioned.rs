@@ -7,11 +7,9 @@
 use super::recorded;
 use crate::context::Context;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use nodeagent_core::folder_volumes::USED;
 use std::io;
 use std::path::Path;
-
-/// The provisioner sets this annotation on a volume once a pod has run with it.
-const USED: &str = "trireme.io/folder-used";
 
 /// Why a volume's directory couldn't be removed.
 #[derive(Debug, thiserror::Error)]

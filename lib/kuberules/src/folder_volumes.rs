@@ -1,0 +1,9 @@
+//! The names by which the built-in provisioner, the scheduler and node agents agree on volumes that are directories on
+//! a node. They are Trireme's own.
+
+/// The provisioner's name in StorageClasses.
+pub const PROVISIONER: &str = "trireme.io/folder";
+/// The node annotation that names the parent directory of the node's volumes. A kubelet's node has none.
+pub const VOLUMES_DIRECTORY: &str = "trireme.io/volumes-folder";
+/// The PV annotation that records that a pod has run with the volume's directory.
+pub const USED: &str = "trireme.io/folder-used";
