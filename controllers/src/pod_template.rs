@@ -3,6 +3,7 @@
 use crate::object::MetaView;
 use k8s_openapi::api::core::v1::{Pod, PodTemplateSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
+use kuberules::hash::fnv1a;
 use kuberules::template::hash_input;
 
 /// Builds a pod from `template` in the owner's namespace, with `<owner>-` as its `generateName`.
@@ -47,13 +48,6 @@ pub fn template_hash(template: &PodTemplateSpec, collisions: Option<i32>) -> Str
         bytes.extend(count.to_le_bytes());
     }
     safe_encode(&fnv1a(&bytes).to_string())
-}
-
-/// 32-bit FNV-1a.
-pub fn fnv1a(bytes: &[u8]) -> u32 {
-    bytes.iter().fold(0x811c_9dc5, |hash: u32, byte| {
-        (hash ^ u32::from(*byte)).wrapping_mul(0x0100_0193)
-    })
 }
 
 /// Encodes text in an alphabet without vowels, so that it can't spell words (upstream's `rand.SafeEncodeString`).

@@ -33,7 +33,6 @@ pub(crate) use worker::Runner;
 use crate::action::Plan;
 use crate::object::Key;
 use crate::path_segment::InvalidName;
-use crate::pod_template::fnv1a;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use jiff::Timestamp;
@@ -53,7 +52,8 @@ impl Context {
     /// every plan and starve the other objects.
     pub fn rotated_after_failure<T>(&self, mut objects: Vec<T>) -> Vec<T> {
         if self.failure.is_some() && !objects.is_empty() {
-            let first = fnv1a(&self.now.as_nanosecond().to_le_bytes()) as usize % objects.len();
+            let first =
+                kuberules::hash::fnv1a(&self.now.as_nanosecond().to_le_bytes()) as usize % objects.len();
             objects.rotate_left(first);
         }
         objects

@@ -8,6 +8,7 @@
 //! types only for quotas.
 
 pub mod folder_volumes;
+pub mod hash;
 pub mod names;
 pub mod node_affinity;
 pub mod qos;

@@ -220,10 +220,7 @@ fn mark(backend: Backend, attempt: u32) -> u32 {
         IpAddr::V6(address) => address.octets().to_vec(),
     };
     bytes.extend(backend.port.to_be_bytes());
-    let mut hash: u32 = 0x811c_9dc5;
-    for byte in bytes {
-        hash = (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193);
-    }
+    let hash = kuberules::hash::fnv1a(&bytes);
     ((hash ^ (hash >> 14)) % MARKS + attempt) % MARKS + 1
 }
 
