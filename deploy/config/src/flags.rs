@@ -569,3 +569,8 @@ pub struct VirtualIp {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub virtual_ip: Option<Ipv4Addr>,
 }
+
+/// Whether a flag's value is the path of a file.
+pub fn names_file(flag: &clap::Arg) -> bool {
+    flag.get_value_names().is_some_and(|names| names == ["FILE"])
+}

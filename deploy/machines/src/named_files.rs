@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
-use trireme_config::flags::{Cli, ExternalStore, Server};
+use trireme_config::flags::{Cli, ExternalStore, Server, names_file};
 use trireme_host::files;
 
 /// Settings that name an output file of the server.
@@ -140,7 +140,7 @@ fn settings(server: &Server) -> anyhow::Result<Vec<(String, PathBuf)>> {
         .find_subcommand("server")
         .context("internal error: no subcommand has the name of this role")?;
     let flags = command.get_arguments();
-    let flags = flags.filter(|flag| flag.get_value_names().is_some_and(|names| names == ["FILE"]));
+    let flags = flags.filter(|flag| names_file(flag));
     let mut settings = Vec::new();
     for name in flags.filter_map(|flag| flag.get_long()) {
         let paths = match &values[name] {

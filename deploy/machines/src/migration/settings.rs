@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::Path;
 use trireme_config::configuration::API_PORT;
-use trireme_config::flags::Cli;
+use trireme_config::flags::{Cli, names_file};
 use trireme_config::kube_apiserver::catalogue::{self, Support};
 use trireme_config::pki;
 
@@ -188,14 +188,15 @@ impl Sorted {
                     sorted.leave_out(component, name, value);
                     continue;
                 };
-                let is_file = flag.get_value_names().is_some_and(|names| names == ["FILE"]);
                 let words = carried.entry(ours).or_default();
                 if !matches!(flag.get_action(), ArgAction::Append) {
                     words.clear();
                 }
                 match flag.get_action() {
                     ArgAction::SetTrue => words.extend((value == "true").then(|| format!("--{ours}"))),
-                    _ if is_file => words.push(format!("--{ours}={}", component.host_path(value).display())),
+                    _ if names_file(flag) => {
+                        words.push(format!("--{ours}={}", component.host_path(value).display()))
+                    }
                     _ => words.push(format!("--{ours}={value}")),
                 }
             }
