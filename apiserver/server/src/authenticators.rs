@@ -11,6 +11,7 @@ pub use configuration::Anonymous;
 pub(crate) use configuration::Authenticators;
 pub(crate) use oidc::Oidc;
 pub use oidc::OidcConfig;
+pub use token_keys::is_verified_by;
 pub(crate) use token_keys::{Claims, ObjectRef, PrivateClaims, SecretClaims, TokenKeys};
 pub(crate) use token_webhook::TokenWebhook;
 pub use token_webhook::TokenWebhookConfig;

@@ -68,6 +68,7 @@ pub mod store_health;
 pub use aggregation::FrontProxyCa;
 pub use apiserver_core::admission::{DefaultTolerations, Plugin, Plugins};
 pub use audit::AuditLog;
+pub use authenticators::is_verified_by;
 pub use authenticators::{Anonymous, OidcConfig, TokenWebhookConfig};
 pub use authz::{AuthorizationWebhookConfig, AuthorizerConfig};
 pub use config::{

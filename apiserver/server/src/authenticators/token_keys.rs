@@ -231,5 +231,16 @@ impl TokenKeys {
     }
 }
 
+/// Whether one of the keys in `public_pem` verifies the service account tokens that `signing_pem` signs.
+///
+/// # Errors
+/// Fails if a key is malformed or of an unsupported type.
+pub fn is_verified_by(signing_pem: &str, public_pem: &str) -> Result<bool, KeyError> {
+    let own = PublicKey::from_der(&private_key(signing_pem)?.subject_public_key_info())?;
+    Ok(PublicKey::read_all(public_pem)?
+        .iter()
+        .any(|key| key.id == own.id))
+}
+
 #[cfg(test)]
 mod tests;

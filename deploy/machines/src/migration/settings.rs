@@ -150,10 +150,16 @@ fn keys(api: &Component, controllers: &Component) -> anyhow::Result<BTreeMap<Str
         public += trireme_host::files::read(&api.host_path(path))?.trim_end();
         public.push('\n');
     }
+    let signing = api.file("service-account-signing-key-file")?;
+    let is_pair = apiserver_server::is_verified_by(&signing, &public);
+    ensure!(
+        is_pair.context("failed to read the service account keys")?,
+        "--service-account-signing-key-file of kube-apiserver matches no key in --service-account-key-file"
+    );
     let keys = [
         ("ca.crt", ca),
         ("ca.key", ca_key),
-        ("sa.key", api.file("service-account-signing-key-file")?),
+        ("sa.key", signing),
         ("sa.pub", public),
     ];
     Ok(keys

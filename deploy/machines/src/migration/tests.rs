@@ -156,7 +156,7 @@ async fn what_would_keep_the_server_from_working_is_found_beforehand() {
     };
     assert!(with_damaged("db").contains("not a bbolt database"));
     assert!(with_damaged("kubernetes/pki/ca.key").contains("failed to read the CA and its key"));
-    assert!(with_damaged("kubernetes/pki/sa.key").contains("can't run with the cluster's keys"));
+    assert!(with_damaged("kubernetes/pki/sa.key").contains("failed to read the service account keys"));
     assert!(refusal(&with_flags(&["--etcd-prefix=/other"])).contains("no readable namespaces below /other"));
     assert!(refusal(&with_flags(&["--enable-admission-plugins=Nonsense"])).contains("Nonsense"));
 
@@ -174,4 +174,16 @@ async fn what_would_keep_the_server_from_working_is_found_beforehand() {
         .expect("copied");
         assert!(refusal(&sample).contains(expected), "{expected}");
     }
+}
+
+#[tokio::test]
+async fn a_signing_key_that_no_public_key_matches_is_refused() {
+    let sample = sample();
+    let pki = sample.path().join("kubernetes/pki");
+    std::fs::copy(pki.join("front-proxy-ca.key"), pki.join("sa.key")).expect("copied");
+    let refusal = import(&sample).err().expect("refused");
+    assert!(
+        refusal.contains("matches no key in --service-account-key-file"),
+        "{refusal}"
+    );
 }
