@@ -102,7 +102,9 @@ pub fn rotate(options: &Rotate) -> anyhow::Result<()> {
 }
 
 async fn begin(env: &Env, board: &Board, pki: &std::path::Path) -> anyhow::Result<Record> {
-    refuse_kubelets(pki).await?;
+    let nodes: Api<Node> = Api::all(access(pki)?.client);
+    let nodes = patiently(|| async { nodes.list(&ListParams::default()).await }).await?;
+    refuse_kubelets(&nodes.items)?;
     let front_proxy = front_proxy::read(env, board.store(), pki).await?;
     let id = env.random.characters(b"abcdefghijklmnopqrstuvwxyz0123456789", 12);
     let keys = Keys::make(pki, front_proxy, &env.random, env.clock.now())?;
@@ -115,15 +117,13 @@ async fn begin(env: &Env, board: &Board, pki: &std::path::Path) -> anyhow::Resul
 }
 
 /// Fails if a node has no agent of ours. A kubelet doesn't follow a change of the CA, so the rotation would never finish.
-async fn refuse_kubelets(pki: &std::path::Path) -> anyhow::Result<()> {
-    let nodes: Api<Node> = Api::all(access(pki)?.client);
-    let nodes = patiently(|| async { nodes.list(&ListParams::default()).await }).await?;
+fn refuse_kubelets(nodes: &[Node]) -> anyhow::Result<()> {
     let has_agent = |node: &&Node| {
         node.annotations()
             .keys()
             .any(|key| key.starts_with("trireme.io/"))
     };
-    match nodes.items.iter().find(|node| !has_agent(node)) {
+    match nodes.iter().find(|node| !has_agent(node)) {
         Some(node) => anyhow::bail!(
             "node {} has no Trireme agent, so it can't follow a change of the CA",
             node.name_any()
@@ -369,4 +369,25 @@ fn signer_of(token: &[u8]) -> Option<String> {
     let header = token.split(|byte| *byte == b'.').next()?;
     let header: Value = serde_json::from_slice(&URL_SAFE_NO_PAD.decode(header).ok()?).ok()?;
     header["kid"].as_str().map(str::to_owned)
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_rotation_is_refused_while_a_kubelet_is_a_member() {
+        let node = |name: &str, annotation: &str| -> super::Node {
+            let node = serde_json::json!({"metadata": {"name": name, "annotations": {annotation: "x"}}});
+            serde_json::from_value(node).expect("a node")
+        };
+        let nodes = [
+            node("ours", "trireme.io/volumes-folder"),
+            node("stock", "volumes.kubernetes.io/controller-managed-attach-detach"),
+        ];
+        super::refuse_kubelets(&nodes[..1]).expect("only agents");
+        let refusal = super::refuse_kubelets(&nodes).expect_err("a kubelet").to_string();
+        assert!(
+            refusal.starts_with("node stock has no Trireme agent"),
+            "{refusal}"
+        );
+    }
 }
