@@ -8,6 +8,7 @@ mod slices;
 #[cfg(test)]
 mod tests;
 mod topology;
+mod trigger_time;
 
 pub use legacy::EndpointsController;
 pub use mirror::EndpointSliceMirroringController;

@@ -5,6 +5,7 @@ use super::pods::{
     MAX_LISTED_PORTS, Port, addresses, has_selector, hostname, inherited_labels, is_ipv6, is_offered, ports,
     reference, selects,
 };
+use super::trigger_time::{self, Listed};
 use super::watch_pods;
 use crate::action::{Action, Plan};
 use crate::object::{Key, MetaView};
@@ -76,12 +77,26 @@ pub fn plan(observed: &Observed) -> Plan {
             subset.not_ready.push(address);
         }
     }
-    let wanted = assemble(service, subsets, over, current);
+    let mut wanted = assemble(service, subsets, over, current);
+    if current.is_some_and(|current| is_same(current, &wanted)) {
+        return Plan::nothing();
+    }
+    let time = trigger_time::of(service, &observed.pods, current.map(listed), listed(&wanted));
+    trigger_time::annotate(&mut wanted.metadata, time);
     match current {
         None => vec![Action::create(&wanted)].into(),
-        Some(current) if is_same(current, &wanted) => Plan::nothing(),
         Some(_) => vec![Action::update(&wanted)].into(),
     }
+}
+
+fn listed(endpoints: &Endpoints) -> impl Iterator<Item = Listed<'_>> {
+    let subsets = endpoints.subsets.iter().flatten();
+    let lists = subsets.flat_map(|subset| [(&subset.addresses, true), (&subset.not_ready_addresses, false)]);
+    lists.flat_map(|(list, is_ready)| {
+        list.iter()
+            .flatten()
+            .map(move |address| (address.target_ref.as_ref(), is_ready))
+    })
 }
 
 #[derive(Default)]

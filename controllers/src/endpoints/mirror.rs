@@ -4,6 +4,7 @@
 use super::pods::{Port, canonical, is_ipv6};
 use super::service_slices::{MANAGED_BY, SERVICE_NAME, service_of};
 use super::slices::{Group, SliceTemplate, reconcile};
+use super::trigger_time;
 use crate::action::{Action, Plan};
 use crate::object::{Key, MetaView, controller_reference};
 use crate::runner::{Cache, Context, Controller, Informers, Watches};
@@ -115,12 +116,13 @@ fn slice_template(endpoints: &Endpoints) -> SliceTemplate {
     labels.insert(MANAGED_BY.into(), MANAGER.into());
     let mut annotations = endpoints.metadata.annotations.clone().unwrap_or_default();
     annotations.remove("kubectl.kubernetes.io/last-applied-configuration");
-    annotations.remove("endpoints.kubernetes.io/last-change-trigger-time");
+    annotations.remove(trigger_time::ANNOTATION);
     SliceTemplate {
         namespace: endpoints.metadata.namespace().to_owned(),
         prefix: format!("{}-", endpoints.metadata.name()),
         labels,
         annotations: Some(annotations),
+        trigger_time: None,
         reference: controller_reference::<Endpoints>(&endpoints.metadata),
     }
 }

@@ -6,11 +6,13 @@ use super::pods::{
     ports, reference, selects,
 };
 use super::slices::{Group, SliceTemplate, reconcile};
+use super::trigger_time::{self, Listed};
 use super::{topology, watch_pods};
 use crate::action::{Action, Plan};
 use crate::object::{Key, MetaView, controller_reference};
 use crate::pod_state;
 use crate::runner::{Cache, Context, Controller, Informers, Watches};
+use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, Pod, Service};
 use k8s_openapi::api::discovery::v1::{
     Endpoint, EndpointConditions, EndpointHints, EndpointSlice, ForNode, ForZone,
@@ -94,7 +96,15 @@ pub fn plan(observed: &Observed) -> Plan {
         })
         .cloned()
         .collect();
-    let mut actions = reconcile(&slice_template(service), groups, &mine);
+    let stored = mine.iter().flat_map(|slice| slice.endpoints.iter().flatten());
+    let stored = (!mine.is_empty()).then_some(stored.map(listed));
+    let time = trigger_time::of(
+        service,
+        &observed.pods,
+        stored,
+        groups.values().flatten().map(listed),
+    );
+    let mut actions = reconcile(&slice_template(service, time), groups, &mine);
     if !actions.is_empty() {
         let event = |(address_type, outcome)| topology_event(service, &mine, address_type, outcome);
         actions.extend(assigned.into_iter().filter_map(event));
@@ -105,6 +115,14 @@ pub fn plan(observed: &Observed) -> Plan {
         actions.prepend([Action::record(service, true, "TooManyPorts", message)]);
     }
     actions.into()
+}
+
+fn listed(endpoint: &Endpoint) -> Listed<'_> {
+    let serving = endpoint
+        .conditions
+        .as_ref()
+        .and_then(|conditions| conditions.serving);
+    (endpoint.target_ref.as_ref(), serving == Some(true))
 }
 
 /// Tells why the endpoints of an address type get no hints, or that they get them for the first time.
@@ -136,7 +154,7 @@ pub fn service_of(slice: &EndpointSlice) -> Option<Key> {
     Some(Key::new(slice.metadata.namespace(), name))
 }
 
-fn slice_template(service: &Service) -> SliceTemplate {
+fn slice_template(service: &Service, trigger_time: Option<Timestamp>) -> SliceTemplate {
     let mut labels = inherited_labels(service);
     labels.insert(SERVICE_NAME.into(), service.metadata.name().into());
     labels.insert(MANAGED_BY.into(), MANAGER.into());
@@ -145,6 +163,7 @@ fn slice_template(service: &Service) -> SliceTemplate {
         prefix: format!("{}-", service.metadata.name()),
         labels,
         annotations: None,
+        trigger_time,
         reference: controller_reference::<Service>(&service.metadata),
     }
 }

@@ -8,8 +8,10 @@
 //!   has no ports, next to a slice that has ports.
 
 use super::pods::Port;
+use super::trigger_time;
 use crate::action::{Action, Actions};
 use crate::object::MetaView;
+use jiff::Timestamp;
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointPort, EndpointSlice};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 use std::collections::BTreeMap;
@@ -32,6 +34,8 @@ pub struct SliceTemplate {
     pub labels: BTreeMap<String, String>,
     /// `None` leaves the annotations of existing slices as they are.
     pub annotations: Option<BTreeMap<String, String>>,
+    /// The time for [`trigger_time::ANNOTATION`]. It is no reason to write a slice.
+    pub trigger_time: Option<Timestamp>,
     pub reference: OwnerReference,
 }
 
@@ -122,7 +126,7 @@ fn one_group(
 
 /// Creates a slice, or reuses an empty one that would otherwise be deleted. Non-empty slices aren't reused,
 /// so that their endpoints stay until the new slices exist.
-fn put(slice_template: &SliceTemplate, new: EndpointSlice, gone: &mut Vec<Arc<EndpointSlice>>) -> Action {
+fn put(slice_template: &SliceTemplate, mut new: EndpointSlice, gone: &mut Vec<Arc<EndpointSlice>>) -> Action {
     let fits = |old: &Arc<EndpointSlice>| {
         let mut owners = old.metadata.owner_references.iter().flatten();
         let is_empty = old.endpoints.iter().flatten().next().is_none();
@@ -131,6 +135,7 @@ fn put(slice_template: &SliceTemplate, new: EndpointSlice, gone: &mut Vec<Arc<En
             && owners.any(|owner| owner.uid == slice_template.reference.uid)
     };
     let Some(at) = gone.iter().position(fits) else {
+        trigger_time::annotate(&mut new.metadata, slice_template.trigger_time);
         return Action::create(&new);
     };
     let mut updated = EndpointSlice::clone(&gone.remove(at));
@@ -144,6 +149,7 @@ fn put(slice_template: &SliceTemplate, new: EndpointSlice, gone: &mut Vec<Arc<En
     }
     updated.endpoints = new.endpoints;
     updated.ports = new.ports;
+    trigger_time::annotate(&mut updated.metadata, slice_template.trigger_time);
     Action::update(&updated)
 }
 
@@ -160,6 +166,7 @@ fn update(slice_template: &SliceTemplate, slice: &EndpointSlice, endpoints: Vec<
         && updated.metadata.annotations == slice.metadata.annotations;
     // The `endpoints` field is required, even if it is empty.
     updated.endpoints.get_or_insert_default();
+    trigger_time::annotate(&mut updated.metadata, slice_template.trigger_time);
     (!same).then(|| Action::update(&updated))
 }
 

@@ -277,3 +277,58 @@ fn a_slice_has_canonical_addresses() {
     let actions = slices_of(&six, &[offering("a", "FD00:0::1", json!({}))], &[]);
     assert_eq!(ips(&made(&actions[0], "s")), ["fd00::1"]);
 }
+
+/// Changes pods step by step, and checks the trigger time of each write that `plan` makes for the stored object.
+fn check_trigger_times(plan: impl Fn(&Arc<Service>, &[Arc<Pod>], Option<Value>) -> Vec<Action>) {
+    let service = service(json!({"metadata": {"creationTimestamp": ago(500)}}));
+    let since = |name: &str, ip: &str, status: &str, seconds: i64| {
+        let ready = json!({"type": "Ready", "status": status, "lastTransitionTime": ago(seconds)});
+        offering(name, ip, json!({"status": {"conditions": [ready]}}))
+    };
+    let (a, b) = (
+        since("a", "10.0.0.1", "True", 90),
+        since("b", "10.0.0.2", "True", 30),
+    );
+    let (c, failing) = (
+        since("c", "10.0.0.3", "True", 20),
+        since("a", "10.0.0.1", "False", 10),
+    );
+    let mut stored = None;
+    for (pods, seconds) in [
+        (vec![a.clone()], Some(500)),
+        (vec![a, b.clone(), c.clone()], Some(30)),
+        (vec![failing, b.clone(), c], Some(10)),
+        (vec![b], None),
+    ] {
+        let actions = plan(&service, &pods, stored);
+        let [Action::Create(body) | Action::Update(body)] = &actions[..] else {
+            panic!("one write: {actions:?}")
+        };
+        let time = &body.value["metadata"]["annotations"]["endpoints.kubernetes.io/last-change-trigger-time"];
+        assert_eq!(*time, json!(seconds.map(ago)));
+        stored = Some(merged(
+            body.value.clone(),
+            json!({"metadata": {"name": "shop", "uid": "u", "resourceVersion": "1"}}),
+        ));
+        assert!(plan(&service, &pods, stored.clone()).is_empty());
+    }
+}
+
+#[test]
+fn slices_tell_the_time_of_the_change_that_caused_their_write() {
+    check_trigger_times(|service, pods, stored| {
+        slices_of(service, pods, &Vec::from_iter(stored.map(object)))
+    });
+}
+
+#[test]
+fn endpoints_tell_the_time_of_the_change_that_caused_their_write() {
+    check_trigger_times(|service, pods, stored| {
+        let observed = legacy::Observed {
+            service: Some(Arc::clone(service)),
+            pods: pods.to_vec(),
+            endpoints: stored.map(object),
+        };
+        legacy::plan(&observed).actions.to_vec()
+    });
+}
