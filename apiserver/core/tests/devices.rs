@@ -117,6 +117,35 @@ fn claims_are_checked_before_a_pod_waits_for_them() {
 }
 
 #[test]
+fn only_stored_selectors_may_have_what_upstream_rejects() {
+    let selectors = select("device.driver.matches('(?x)a')");
+    let mut claim = exactly(selectors.clone());
+    for (plural, spec) in [
+        ("deviceclasses", selectors),
+        ("resourceclaims", claim["spec"].clone()),
+        ("resourceclaimtemplates", json!({"spec": claim["spec"]})),
+    ] {
+        let mut object = json!({"metadata": {"name": "a"}, "spec": spec});
+        let found = errors(plural, object.clone());
+        assert!(
+            found.len() == 1 && found[0].contains("invalid matches argument"),
+            "{found:?}"
+        );
+        with(plural, |resource| {
+            resource.strategy.default(&mut object);
+            let mut labelled = object.clone();
+            labelled["metadata"]["labels"] = json!({"a": "b"});
+            assert_eq!(
+                texts(&resource.strategy.validate_update(&labelled, &object)),
+                [""; 0]
+            );
+        });
+    }
+    claim["metadata"]["annotations"] = json!({"resource.kubernetes.io/pod-claim-name": "gpu"});
+    assert_eq!(errors("resourceclaims", claim), [""; 0]);
+}
+
+#[test]
 fn drivers_publish_devices_that_can_be_understood() {
     let slice = |spec: Value| {
         let pool = json!({"name": "n1", "generation": 0, "resourceSliceCount": 1});

@@ -7,7 +7,7 @@ mod status;
 
 use std::collections::BTreeSet;
 
-use apiserver_cel::{SELECTOR_BUDGET, Type, device_env};
+use apiserver_cel::{CompileError, Env, Program, SELECTOR_BUDGET, Type, device_env};
 use kubeview::resource_v1::{
     DeviceClaim, DeviceClass, DeviceConstraint, DeviceRequest, DeviceSelector, DeviceToleration,
     ExactDeviceRequest, OpaqueDeviceConfiguration, ResourceClaim, ResourceClaimSpec, ResourceClaimTemplate,
@@ -37,13 +37,19 @@ const NOT_A_REQUEST: &str =
     "must be the name of a request in the claim or the name of a request and a subrequest separated by '/'";
 const EFFECTS: [&str; 3] = ["NoExecute", "NoSchedule", "None"];
 
+/// The annotation of a claim that was generated from a template.
+const POD_CLAIM_NAME: &str = "resource.kubernetes.io/pod-claim-name";
+
+/// Compiles a selector, as a new expression or as a stored one.
+type Compile = fn(&Env, &str) -> Result<Program, CompileError>;
+
 pub(super) fn class(object: &Value) -> ErrorList {
     let (spec, path) = (DeviceClass::new(object).spec(), FieldPath::new("spec"));
     let mut errors = bounded(
         spec.selectors(),
         MAX_SELECTORS,
         &path.child("selectors"),
-        selector,
+        |item, path| selector(item, path, Env::compile_new),
     );
     let path = path.child("config");
     errors.extend(bounded(
@@ -75,13 +81,25 @@ fn is_extended_resource(name: &str) -> bool {
 }
 
 pub(super) fn claim(object: &Value) -> ErrorList {
-    claim_spec(ResourceClaim::new(object).spec(), &FieldPath::new("spec"))
+    let claim = ResourceClaim::new(object);
+    // A generated claim has the selectors of a stored template, which an earlier release may have accepted.
+    let is_generated = claim.metadata().annotations().get(POD_CLAIM_NAME).is_some();
+    let compile: Compile = if is_generated {
+        Env::compile
+    } else {
+        Env::compile_new
+    };
+    claim_spec(claim.spec(), &FieldPath::new("spec"), compile)
 }
 
 pub(super) fn template(object: &Value) -> ErrorList {
     let template = ResourceClaimTemplate::new(object).spec();
     let mut errors = check::template_metadata(template.metadata(), &FieldPath::new("spec.metadata"));
-    errors.extend(claim_spec(template.spec(), &FieldPath::new("spec.spec")));
+    errors.extend(claim_spec(
+        template.spec(),
+        &FieldPath::new("spec.spec"),
+        Env::compile_new,
+    ));
     errors
 }
 
@@ -113,7 +131,7 @@ fn bounded_set<'a, T: Read<'a>, E: IntoIterator<Item = FieldError>>(
     errors
 }
 
-fn claim_spec(spec: ResourceClaimSpec<'_>, path: &FieldPath) -> ErrorList {
+fn claim_spec(spec: ResourceClaimSpec<'_>, path: &FieldPath, compile: Compile) -> ErrorList {
     let (devices, path) = (spec.devices(), path.child("devices"));
     let names = request_names(devices);
     let at = path.child("requests");
@@ -122,7 +140,7 @@ fn claim_spec(spec: ResourceClaimSpec<'_>, path: &FieldPath) -> ErrorList {
         MAX_REQUESTS,
         &at,
         DeviceRequest::name,
-        request,
+        |item, path| request(item, path, compile),
     );
     let validate = |item, path: &FieldPath| constraint(item, path, &names);
     errors.extend(bounded(
@@ -175,7 +193,7 @@ fn reference(request: &str, path: &FieldPath, names: &BTreeSet<String>) -> Optio
     (!names.contains(request)).then(|| FieldError::invalid(path, request, NOT_A_REQUEST))
 }
 
-fn request(request: DeviceRequest<'_>, path: &FieldPath) -> ErrorList {
+fn request(request: DeviceRequest<'_>, path: &FieldPath, compile: Compile) -> ErrorList {
     let mut errors = check::label(request.name(), &path.child("name"));
     let alternatives = request.first_available();
     match (request.exactly().present(), alternatives.is_empty()) {
@@ -187,7 +205,7 @@ fn request(request: DeviceRequest<'_>, path: &FieldPath) -> ErrorList {
             let why = "exactly one of `exactly` or `firstAvailable` is required, but multiple fields are set";
             errors.push(FieldError::invalid(path, Value::Null, why));
         }
-        (Some(exactly), true) => errors.extend(device_request(exactly, &path.child("exactly"))),
+        (Some(exactly), true) => errors.extend(device_request(exactly, &path.child("exactly"), compile)),
         (None, false) => {
             let path = path.child("firstAvailable");
             errors.extend(bounded_set(
@@ -197,7 +215,7 @@ fn request(request: DeviceRequest<'_>, path: &FieldPath) -> ErrorList {
                 |one| one.name(),
                 |one, path| {
                     let mut errors = check::label(one.name(), &path.child("name"));
-                    errors.extend(device_request(one.cast(), path));
+                    errors.extend(device_request(one.cast(), path, compile));
                     errors
                 },
             ));
@@ -206,14 +224,14 @@ fn request(request: DeviceRequest<'_>, path: &FieldPath) -> ErrorList {
     errors
 }
 
-fn device_request(request: ExactDeviceRequest<'_>, path: &FieldPath) -> ErrorList {
+fn device_request(request: ExactDeviceRequest<'_>, path: &FieldPath, compile: Compile) -> ErrorList {
     let class = request.device_class_name();
     let mut errors = check::non_empty(class, &path.child("deviceClassName"), check::subdomain);
     errors.extend(bounded(
         request.selectors(),
         MAX_SELECTORS,
         &path.child("selectors"),
-        selector,
+        |item, path| selector(item, path, compile),
     ));
     let count = request.count();
     match request.allocation_mode() {
@@ -295,19 +313,19 @@ fn binding_conditions(ready: List<'_, &str>, failed: List<'_, &str>, path: &Fiel
     errors
 }
 
-fn selector(selector: DeviceSelector<'_>, path: &FieldPath) -> Option<FieldError> {
+fn selector(selector: DeviceSelector<'_>, path: &FieldPath, compile: Compile) -> Option<FieldError> {
     match selector.cel().present() {
-        Some(cel) => expression_error(cel.expression(), &path.child("cel.expression")),
+        Some(cel) => expression_error(cel.expression(), &path.child("cel.expression"), compile),
         None => Some(FieldError::required(&path.child("cel"), "")),
     }
 }
 
-fn expression_error(expression: &str, path: &FieldPath) -> Option<FieldError> {
+fn expression_error(expression: &str, path: &FieldPath, compile: Compile) -> Option<FieldError> {
     if expression.len() > MAX_EXPRESSION {
         return Some(FieldError::too_long(path, MAX_EXPRESSION));
     }
     let env = device_env();
-    let program = match env.compile(expression) {
+    let program = match compile(&env, expression) {
         Ok(program) => program,
         Err(error) => {
             return Some(FieldError::invalid(
