@@ -14,6 +14,8 @@ use super::{check, storage};
 use crate::field_error::{ErrorList, FieldError, FieldPath};
 
 const MAX_NODE_ID: usize = 256;
+/// The field manager of our node agent.
+const AGENT: &str = "trireme-agent";
 
 pub(super) fn driver(object: &Value) -> ErrorList {
     let (spec, path) = (CSIDriver::new(object).spec(), FieldPath::new("spec"));
@@ -122,7 +124,13 @@ pub(super) fn node(object: &Value) -> ErrorList {
 }
 
 /// A node's driver can only change its `allocatable`. It is removed and added again for other changes.
+///
+/// A CSINode that our agent has written is exempt, because agents of earlier releases change a driver in place.
 pub(super) fn node_update(new: &Value, old: &Value) -> ErrorList {
+    let writers = CSINode::new(old).metadata().managed_fields();
+    if writers.iter().any(|entry| entry.manager() == AGENT) {
+        return ErrorList::new();
+    }
     let [new, old] = [new, old].map(|node| CSINode::new(node).spec().drivers());
     let known: BTreeMap<_, _> = old.iter().map(|driver| (driver.name(), driver)).collect();
     let is_changed = |driver: &CSINodeDriver<'_>| {

@@ -11,7 +11,7 @@ use kubeview::{Edit, Items, List, Map, View};
 use serde_json::{Value, json};
 
 use super::super::hooks::{keep_all_but_status, reset};
-use crate::pod::{app_armor, qos_class};
+use crate::pod::{MIRROR, app_armor, qos_class};
 
 /// Sets a new pod's phase, QoS class and scheduling gate condition, and applies `matchLabelKeys` and AppArmor
 /// annotations.
@@ -114,7 +114,14 @@ pub(super) fn update_subresource(subresource: &str, new: &mut Value, old: &Value
         "binding" => drop(Pod::edit(new).status().remove(PodStatus::NOMINATED_NODE_NAME)),
         "status" => {
             keep_all_but_status(new, old);
-            keep_omitted(Pod::edit(new).status(), Pod::new(old).status());
+            let old = Pod::new(old);
+            keep_omitted(Pod::edit(new).status(), old.status());
+            // Agents of earlier releases report the static pod's class, and admission can give its mirror another one.
+            if old.metadata().annotations().get(MIRROR).is_some() {
+                Pod::edit(new)
+                    .status()
+                    .copy_from(old.status(), PodStatus::QOS_CLASS);
+            }
         }
         _ => {}
     }
