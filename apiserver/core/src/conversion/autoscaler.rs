@@ -27,37 +27,61 @@ const TARGET_CPU: Field<v1::HorizontalPodAutoscalerSpec> =
 const CURRENT_CPU: Field<v1::HorizontalPodAutoscalerStatus> =
     v1::HorizontalPodAutoscalerStatus::CURRENT_CPU_UTILIZATION_PERCENTAGE;
 
-/// The fields of each source of a metric, in upstream's order: the name in v1, and the path in v2. A `!` marks a
-/// quantity that v1 always writes, as zero if v2 lacks it.
-type Sources = [(&'static str, &'static [(&'static str, &'static [&'static str])]); 5];
+/// The fields of each source of a metric, in upstream's order.
+type Sources = [(&'static str, &'static [SourceField]); 5];
 
-const METRIC_NAME: (&str, &[&str]) = ("metricName", &["metric", "name"]);
+struct SourceField {
+    /// The name in v1.
+    name: &'static str,
+    /// The path in v2.
+    path: &'static [&'static str],
+    /// Whether it is a quantity that v1 always writes, as zero if v2 lacks it.
+    is_zeroed: bool,
+}
+
+const fn optional(name: &'static str, path: &'static [&'static str]) -> SourceField {
+    SourceField {
+        name,
+        path,
+        is_zeroed: false,
+    }
+}
+
+const fn zeroed(name: &'static str, path: &'static [&'static str]) -> SourceField {
+    SourceField {
+        name,
+        path,
+        is_zeroed: true,
+    }
+}
+
+const METRIC_NAME: SourceField = optional("metricName", &["metric", "name"]);
 const SELECTOR: &[&str] = &["metric", "selector"];
 
 const SPEC_SOURCES: Sources = {
-    const RESOURCE: &[(&str, &[&str])] = &[
-        ("name", &["name"]),
-        ("targetAverageUtilization", &["target", "averageUtilization"]),
-        ("targetAverageValue", &["target", "averageValue"]),
-        ("container", &["container"]),
+    const RESOURCE: &[SourceField] = &[
+        optional("name", &["name"]),
+        optional("targetAverageUtilization", &["target", "averageUtilization"]),
+        optional("targetAverageValue", &["target", "averageValue"]),
+        optional("container", &["container"]),
     ];
     [
         (
             "object",
             &[
-                ("target", &["describedObject"]),
+                optional("target", &["describedObject"]),
                 METRIC_NAME,
-                ("targetValue!", &["target", "value"]),
-                ("selector", SELECTOR),
-                ("averageValue", &["target", "averageValue"]),
+                zeroed("targetValue", &["target", "value"]),
+                optional("selector", SELECTOR),
+                optional("averageValue", &["target", "averageValue"]),
             ],
         ),
         (
             "pods",
             &[
                 METRIC_NAME,
-                ("targetAverageValue!", &["target", "averageValue"]),
-                ("selector", SELECTOR),
+                zeroed("targetAverageValue", &["target", "averageValue"]),
+                optional("selector", SELECTOR),
             ],
         ),
         ("resource", RESOURCE),
@@ -66,38 +90,38 @@ const SPEC_SOURCES: Sources = {
             "external",
             &[
                 METRIC_NAME,
-                ("metricSelector", SELECTOR),
-                ("targetValue", &["target", "value"]),
-                ("targetAverageValue", &["target", "averageValue"]),
+                optional("metricSelector", SELECTOR),
+                optional("targetValue", &["target", "value"]),
+                optional("targetAverageValue", &["target", "averageValue"]),
             ],
         ),
     ]
 };
 
 const STATUS_SOURCES: Sources = {
-    const RESOURCE: &[(&str, &[&str])] = &[
-        ("name", &["name"]),
-        ("currentAverageUtilization", &["current", "averageUtilization"]),
-        ("currentAverageValue!", &["current", "averageValue"]),
-        ("container", &["container"]),
+    const RESOURCE: &[SourceField] = &[
+        optional("name", &["name"]),
+        optional("currentAverageUtilization", &["current", "averageUtilization"]),
+        zeroed("currentAverageValue", &["current", "averageValue"]),
+        optional("container", &["container"]),
     ];
     [
         (
             "object",
             &[
-                ("target", &["describedObject"]),
+                optional("target", &["describedObject"]),
                 METRIC_NAME,
-                ("currentValue!", &["current", "value"]),
-                ("selector", SELECTOR),
-                ("averageValue", &["current", "averageValue"]),
+                zeroed("currentValue", &["current", "value"]),
+                optional("selector", SELECTOR),
+                optional("averageValue", &["current", "averageValue"]),
             ],
         ),
         (
             "pods",
             &[
                 METRIC_NAME,
-                ("currentAverageValue!", &["current", "averageValue"]),
-                ("selector", SELECTOR),
+                zeroed("currentAverageValue", &["current", "averageValue"]),
+                optional("selector", SELECTOR),
             ],
         ),
         ("resource", RESOURCE),
@@ -106,9 +130,9 @@ const STATUS_SOURCES: Sources = {
             "external",
             &[
                 METRIC_NAME,
-                ("metricSelector", SELECTOR),
-                ("currentValue!", &["current", "value"]),
-                ("currentAverageValue", &["current", "averageValue"]),
+                optional("metricSelector", SELECTOR),
+                zeroed("currentValue", &["current", "value"]),
+                optional("currentAverageValue", &["current", "averageValue"]),
             ],
         ),
     ]
@@ -145,14 +169,14 @@ fn ordered_text(object: &Value, names: &[&str]) -> String {
 fn metric_text(metric: &Value, sources: &Sources) -> String {
     let sources = sources.iter().filter_map(|(kind, fields)| {
         let source = metric.get(kind)?;
-        let fields = fields.iter().filter_map(|(name, path)| {
-            let text = match (*name, tree::at(source, path)) {
+        let fields = fields.iter().filter_map(|field| {
+            let text = match (field.name, tree::at(source, field.path)) {
                 ("target", Some(reference)) => ordered_text(reference, &["kind", "name", "apiVersion"]),
                 (_, Some(value)) => value.to_string(),
-                (_, None) if name.ends_with('!') => "\"0\"".to_owned(),
+                (_, None) if field.is_zeroed => "\"0\"".to_owned(),
                 (_, None) => return None,
             };
-            Some((name.trim_end_matches('!'), text))
+            Some((field.name, text))
         });
         Some((*kind, object_text(fields)))
     });
@@ -261,9 +285,9 @@ fn metrics_to_v2(metrics: &mut Value, sources: &Sources) {
                 continue;
             }
             let given = std::mem::replace(source, json!({}));
-            for (name, path) in *fields {
-                if let Some(value) = tree::at(&given, &[name.trim_end_matches('!')]) {
-                    tree::set(source, path, value.clone());
+            for field in *fields {
+                if let Some(value) = tree::at(&given, &[field.name]) {
+                    tree::set(source, field.path, value.clone());
                 }
             }
         }
