@@ -7,6 +7,7 @@ use crate::object::MetaView;
 use crate::pod_state;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Pod;
+use kuberules::resources::{self, Options, PodResources as _, Side};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -272,6 +273,9 @@ struct Groups {
 
 /// Each pod's request for `resource`, in milli-units.
 ///
+/// A pod with pod-level requests counts as it does for the scheduler. The sum for other pods differs from that, as in
+/// upstream: it leaves out the overhead and the init containers that aren't sidecars.
+///
 /// # Errors
 /// Fails if a pod or the named container has no such request, because utilization is then undefined.
 pub fn requests(
@@ -283,16 +287,14 @@ pub fn requests(
     for pod in pods {
         let name = pod.metadata.name();
         let Some(spec) = &pod.spec else { continue };
-        let whole = spec
-            .resources
-            .as_ref()
-            .and_then(|resources| resources.requests.as_ref());
-        if let Some(whole) = whole.filter(|_| container.is_none()) {
+        let pod_level = pod.pod_level(Side::Requests);
+        if container.is_none() && pod_level.keys().any(|name| resources::is_pod_level(name)) {
+            let whole = resources::requests(pod.as_ref(), Options::default());
             let amount = whole.get(resource).ok_or_else(|| ReplicaError::NoPodRequest {
                 resource: resource.to_owned(),
                 pod: name.to_owned(),
             })?;
-            all.insert(name.to_owned(), quantity::milli(&amount.0));
+            all.insert(name.to_owned(), amount.milli_value());
             continue;
         }
         let sidecars = spec

@@ -295,3 +295,16 @@ fn a_metric_with_an_invalid_selector_is_not_read() {
     };
     assert!(check("Exists").is_ok() && check("Near").is_err());
 }
+
+#[test]
+fn overhead_counts_only_for_pods_with_pod_level_requests() {
+    let cpu = |pod_level: serde_json::Value| {
+        let spec = json!({"overhead": {"cpu": "10m"}, "resources": {"requests": pod_level},
+            "containers": [{"name": "c", "resources": {"requests": {"cpu": "100m"}}}]});
+        let pods = [crate::testing::pod("a", None, json!({"spec": spec}))];
+        super::replicas::requests(&pods, None, "cpu").expect("requests")["a"]
+    };
+    assert_eq!(cpu(json!({"cpu": "200m"})), 210);
+    assert_eq!(cpu(json!({"memory": "1Gi"})), 110);
+    assert_eq!(cpu(json!({})), 100);
+}
