@@ -64,6 +64,12 @@ fn claims_are_checked_before_a_pod_waits_for_them() {
     for (object, wanted) in [
         (exactly(json!({})), None),
         (
+            exactly(select(
+                "cel.bind(gpu, device.attributes['gpu.example.com'], gpu.healthy)",
+            )),
+            None,
+        ),
+        (
             exactly(select("device.attributes['gpu.example.com'].healthy")),
             None,
         ),

@@ -71,7 +71,9 @@ pub fn device_env() -> Env {
         ("capacity", by_domain(Decl::simple(Type::QUANTITY))),
     ];
     let fields = fields.map(|(name, decl)| (name.to_owned(), decl));
-    Env::new().variable("device", Decl::object("kubernetes.DRADevice", fields))
+    Env::new()
+        .bindings()
+        .variable("device", Decl::object("kubernetes.DRADevice", fields))
 }
 
 impl<'a> Device<'a> {

@@ -12,6 +12,7 @@ pub struct Env {
     objects: BTreeMap<Arc<str>, Arc<Decl>>,
     pub(crate) computed: Vec<(String, Type)>,
     pub(crate) mutations: bool,
+    pub(crate) bindings: bool,
 }
 
 impl Env {
@@ -45,6 +46,13 @@ impl Env {
     #[must_use]
     pub fn mutations(mut self) -> Self {
         self.mutations = true;
+        self
+    }
+
+    /// Allows new expressions to use `cel.bind`.
+    #[must_use]
+    pub(crate) fn bindings(mut self) -> Self {
+        self.bindings = true;
         self
     }
 
