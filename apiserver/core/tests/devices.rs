@@ -64,6 +64,12 @@ fn claims_are_checked_before_a_pod_waits_for_them() {
     for (object, wanted) in [
         (exactly(json!({})), None),
         (
+            exactly(select(
+                "cel.bind(gpu, device.attributes['gpu.example.com'], gpu.healthy)",
+            )),
+            None,
+        ),
+        (
             exactly(select("device.attributes['gpu.example.com'].healthy")),
             None,
         ),
@@ -114,6 +120,35 @@ fn claims_are_checked_before_a_pod_waits_for_them() {
         json!([{"requests": ["other"], "matchAttribute": "root"}]);
     let found = errors("resourceclaims", constrained);
     assert_eq!(found.len(), 2, "an unknown request, and no domain: {found:?}");
+}
+
+#[test]
+fn only_stored_selectors_may_have_what_upstream_rejects() {
+    let selectors = select("device.driver.matches('(?x)a')");
+    let mut claim = exactly(selectors.clone());
+    for (plural, spec) in [
+        ("deviceclasses", selectors),
+        ("resourceclaims", claim["spec"].clone()),
+        ("resourceclaimtemplates", json!({"spec": claim["spec"]})),
+    ] {
+        let mut object = json!({"metadata": {"name": "a"}, "spec": spec});
+        let found = errors(plural, object.clone());
+        assert!(
+            found.len() == 1 && found[0].contains("invalid matches argument"),
+            "{found:?}"
+        );
+        with(plural, |resource| {
+            resource.strategy.default(&mut object);
+            let mut labelled = object.clone();
+            labelled["metadata"]["labels"] = json!({"a": "b"});
+            assert_eq!(
+                texts(&resource.strategy.validate_update(&labelled, &object)),
+                [""; 0]
+            );
+        });
+    }
+    claim["metadata"]["annotations"] = json!({"resource.kubernetes.io/pod-claim-name": "gpu"});
+    assert_eq!(errors("resourceclaims", claim), [""; 0]);
 }
 
 #[test]
