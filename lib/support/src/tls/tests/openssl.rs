@@ -195,7 +195,7 @@ fn an_identity_has_the_user_id_and_the_fingerprint_of_its_certificate() {
     let directory = TempDir::new("fingerprint");
     let config =
         "oid_section=oids\n[oids]\nuser=1.3.6.1.4.1.57683.2\n[req]\ndistinguished_name=name\n[name]\n";
-    directory.write("config", config.to_owned());
+    directory.write("config", config);
     let made = directory.ca("ann", "/CN=ann/user=7", "-config config");
     let identity = peer_identity(&der(&made)).expect("an identity");
     assert_eq!(identity.uids, ["7"]);
