@@ -20,7 +20,7 @@ pub(super) fn check(env: &Env, source: &str, root: &Node) -> Vec<Issue> {
 /// `in_format` is true inside a call of `format`, whose list may mix types.
 fn visit(env: &Env, node: &Node, mut in_format: bool, issues: &mut Vec<Issue>) {
     match &node.kind {
-        Kind::Bind(bind) if bind.is_written => issues.push(undeclared(node, "cel")),
+        Kind::Bind(bind) if bind.is_written && !env.bindings => issues.push(undeclared(node, "cel")),
         Kind::Call(call) => {
             in_format |= call.function == "format";
             issues.extend(of_call(env, node, call));
