@@ -156,7 +156,7 @@ impl FieldRule {
             ("", "nodes") => &["spec.unschedulable"],
             ("", "secrets") => &["type"],
             ("", "services") => &["spec.clusterIP", "spec.type"],
-            ("", "replicationcontrollers") => &["status.replicas"],
+            ("", "replicationcontrollers") | ("apps", "replicasets") => &["status.replicas"],
             ("batch", "jobs") => &["status.successful"],
             ("certificates.k8s.io", "certificatesigningrequests") => &["spec.signerName"],
             ("resource.k8s.io", "resourceslices") => &["spec.nodeName", "spec.driver"],
@@ -191,7 +191,7 @@ impl FieldRule {
             namespaced,
             fields.iter().map(|field| (*field).to_owned()).collect(),
         );
-        rule.has_label_conversion = !fields.is_empty();
+        rule.has_label_conversion = !fields.is_empty() && (group, plural) != ("apps", "replicasets");
         rule
     }
 
