@@ -18,6 +18,8 @@ use std::sync::Arc;
 
 const MARKS: u32 = 0x3fff;
 const OTHER_PROXY: &str = "service.kubernetes.io/service-proxy-name";
+pub(super) const SERVICE_NAME: &str = "kubernetes.io/service-name";
+const HEADLESS: &str = "service.kubernetes.io/headless";
 const DEFAULT_AFFINITY_SECONDS: i32 = 10_800;
 const MAX_AFFINITY_SECONDS: i32 = 86_400;
 
@@ -55,6 +57,15 @@ fn protocol(port: &ServicePort) -> &'static str {
 pub(super) fn is_proxied(service: &Service) -> bool {
     let labels = service.metadata.labels.as_ref();
     labels.is_none_or(|labels| !labels.contains_key(OTHER_PROXY))
+}
+
+/// Returns the name of the Service whose traffic may go to this slice. As in kube-proxy, a slice that is labelled as
+/// headless gets none.
+pub(super) fn proxied_service(slice: &EndpointSlice) -> Option<&String> {
+    let labels = slice.metadata.labels.as_ref()?;
+    labels
+        .get(SERVICE_NAME)
+        .filter(|_| !labels.contains_key(HEADLESS))
 }
 
 fn add_port(

@@ -1,8 +1,7 @@
 //! Health checks for external load balancers: how many endpoints of a Service are on this node. Source:
 //! `pkg/proxy/healthcheck/service_health.go` (1.36).
 
-use super::frontends::is_proxied;
-use super::ruleset::SERVICE_NAME;
+use super::frontends::{is_proxied, proxied_service};
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use std::collections::{BTreeMap, BTreeSet};
@@ -35,10 +34,9 @@ pub fn health_checks(
             let families = service.spec.iter().flat_map(|s| s.ip_families.iter().flatten());
             let family = families.map(String::as_str).next().unwrap_or("IPv4");
             let own = slices.iter().filter(|slice| {
-                let labels = slice.metadata.labels.as_ref();
                 slice.metadata.namespace == meta.namespace
                     && slice.address_type == family
-                    && labels.and_then(|labels| labels.get(SERVICE_NAME)) == meta.name.as_ref()
+                    && proxied_service(slice) == meta.name.as_ref()
             });
             let endpoints = own.flat_map(|slice| slice.endpoints.iter().flatten());
             let here = endpoints.filter(|endpoint| {

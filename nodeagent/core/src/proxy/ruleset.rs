@@ -6,7 +6,7 @@
 
 use super::flows::UdpEndpoints;
 use super::frame::{TABLE, frame};
-use super::frontends::{part, udp_endpoints};
+use super::frontends::{part, proxied_service, udp_endpoints};
 use super::limits::{ServiceLimitError, ServiceSizes};
 use super::messages::Messages;
 use super::part::{Part, kernel_elements};
@@ -18,7 +18,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::sync::Arc;
 
-pub(super) const SERVICE_NAME: &str = "kubernetes.io/service-name";
 /// The maximum number of elements in one statement. It keeps lines and nft's parser stack short.
 const BATCH: usize = 200;
 /// The maximum number of unused chains that are kept for reuse. If there are more, all unused chains are removed.
@@ -212,7 +211,7 @@ impl Ruleset {
 
     /// Returns the key of the slice's Service. `None` if it has no Service or belongs to the other address family.
     fn service_of(&self, slice: &EndpointSlice) -> Option<String> {
-        let name = slice.metadata.labels.as_ref()?.get(SERVICE_NAME)?;
+        let name = proxied_service(slice)?;
         let namespace = slice.metadata.namespace.as_deref().unwrap_or_default();
         (slice.address_type == self.settings.family.name()).then(|| format!("{namespace}/{name}"))
     }

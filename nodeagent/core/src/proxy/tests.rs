@@ -1,7 +1,8 @@
 //! The rules of whole Services, and how they follow changes.
 
 use super::ServiceLimitError;
-use super::ruleset::{Ruleset, SERVICE_NAME};
+use super::frontends::SERVICE_NAME;
+use super::ruleset::Ruleset;
 use super::settings::ProxySettings;
 use crate::family::Family;
 use k8s_openapi::api::core::v1::Service;
@@ -59,6 +60,20 @@ fn element<'a>(ruleset: &'a Ruleset, map: &str, key: &str) -> Option<&'a str> {
 
 fn plain() -> Value {
     json!({"type": "NodePort", "clusterIP": "10.96.0.5", "ports": [{"port": 80, "nodePort": 30080}]})
+}
+
+#[test]
+fn a_slice_that_is_labelled_as_headless_gets_no_traffic() {
+    let old = slice(&[("10.244.1.2", "n1", true)]);
+    let mut rules = ruleset(&service(plain()), &old);
+    let endpoints = |rules: &Ruleset| rules.elements_of("tcp_ep1").count();
+    assert_eq!(endpoints(&rules), 1);
+    let mut new = EndpointSlice::clone(&old);
+    let labels = new.metadata.labels.get_or_insert_default();
+    labels.insert("service.kubernetes.io/headless".to_owned(), String::new());
+    rules.set_slice("ns/web-0", Some(&old), Some(Arc::new(new)));
+    rules.full();
+    assert_eq!(endpoints(&rules), 0);
 }
 
 #[test]
