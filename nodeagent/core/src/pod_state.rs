@@ -253,8 +253,13 @@ impl PodState {
 
     /// Whether all regular containers have exited and won't restart, or an init container has failed permanently.
     fn is_complete(&self, model: &PodModel, observed: &PodObservation) -> bool {
+        // A container that ended after the trigger of a restart of the whole pod was stopped for that restart.
+        let is_restarted = |ended: &ObservedContainer| {
+            restart_all_triggers(model, observed).any(|trigger| trigger.finished_at <= ended.finished_at)
+        };
         let final_exit_code = |container: &PodContainer| {
             let code = match observed.latest(container.name()) {
+                Some(latest) if is_restarted(latest) => None,
                 Some(latest) => (latest.state == ContainerState::Exited).then_some(latest.exit_code),
                 None => is_lost(model, container).then_some(KILLED),
             };

@@ -674,6 +674,43 @@ fn restarts_all(name: &str) -> Value {
         {"action": "RestartAllContainers", "exitCodes": {"operator": "In", "values": [42]}}]})
 }
 
+fn pod_whose_sidecar_restarts_all() -> Story {
+    let mut sidecar = restarts_all("side");
+    sidecar["restartPolicy"] = json!("Always");
+    let mut story = Story::new(json!({"restartPolicy": "Never", "initContainers": [sidecar],
+        "containers": [{"name": "main", "image": "b"}]}));
+    assert_eq!(story.settle(), ["start side 0", "start main 0"]);
+    story
+}
+
+#[test]
+fn containers_that_a_sidecar_restarts_dont_fail_the_pod() {
+    let mut story = pod_whose_sidecar_restarts_all();
+    story.exit("side-0", 42);
+    assert_eq!(
+        story.settle(),
+        [
+            "stop main-0 0",
+            "remove main-0",
+            "remove side-0",
+            "start side 1",
+            "start main 1"
+        ]
+    );
+    assert_eq!(story.phase(), "Running");
+}
+
+#[test]
+fn a_sidecar_that_ends_after_the_work_is_done_restarts_nothing() {
+    let mut story = pod_whose_sidecar_restarts_all();
+    story.exit("main-0", 0);
+    story.pass(1);
+    story.exit("side-0", 42);
+    let said = story.settle();
+    assert!(!said.iter().any(|action| action.starts_with("start")), "{said:?}");
+    assert_eq!(story.phase(), "Succeeded");
+}
+
 #[test]
 fn a_container_can_make_the_whole_pod_start_over() {
     let mut story = Story::new(
