@@ -96,6 +96,12 @@ async fn repair(
     is_thorough: bool,
 ) -> io::Result<Vec<&'static str>> {
     let mut repaired = sysctls::enable_forwarding(&context.config.families())?;
+    // Only the thorough check logs a failure, which would otherwise be logged every second.
+    if let Err(error) = sysctls::track_half_closed_connections()
+        && is_thorough
+    {
+        tracing::warn!(%error, "failed to extend the tracking of half-closed connections");
+    }
     let is_lost = allowed_traffic.dns.iter().copied().any(addresses::is_lost);
     if (is_thorough || is_lost) && addresses::claim(&allowed_traffic.dns).await? {
         repaired.push("the address of cluster DNS");

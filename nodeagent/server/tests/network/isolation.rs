@@ -96,6 +96,13 @@ async fn the_first_command_of_a_pod_is_isolated_also_after_a_restart_of_the_agen
     )
     .await;
     comes_back("sysctl -w net.ipv4.ip_forward=0", "sysctl net.ipv4.ip_forward").await;
+    let close_wait = "net.netfilter.nf_conntrack_tcp_timeout_close_wait";
+    assert_eq!(shell(&format!("sysctl -n {close_wait}")).trim(), "3600");
+    comes_back(
+        &format!("sysctl -w {close_wait}=60"),
+        &format!("sysctl {close_wait}"),
+    )
+    .await;
     comes_back("ip address del 10.96.0.10/32 dev lo", "ip -4 address show lo").await;
     comes_back(
         "ip link del cni0",

@@ -7,6 +7,9 @@ use std::path::Path;
 
 const FORWARDING: &str = "/proc/sys/net/ipv4/ip_forward";
 const FORWARDING_V6: &str = "/proc/sys/net/ipv6/conf/all/forwarding";
+const CLOSE_WAIT: &str = "/proc/sys/net/netfilter/nf_conntrack_tcp_timeout_close_wait";
+/// kube-proxy's default for `--conntrack-tcp-timeout-close-wait`.
+const CLOSE_WAIT_SECONDS: u32 = 3600;
 
 /// Enables IP forwarding, and passes bridged packets through netfilter. Without the latter, a Service's reply between
 /// two pods on one bridge would skip the reverse NAT. Returns the settings that had to be changed.
@@ -31,6 +34,16 @@ pub(crate) fn enable_forwarding(families: &[Family]) -> io::Result<Vec<&'static 
         }
     }
     Ok(changed)
+}
+
+/// Keeps the NAT entry of a half-closed connection for at least an hour. With the kernel's 60 s, a client that has closed
+/// its side would lose a slow response from a Service. Does nothing until the module `nf_conntrack` is loaded.
+pub(crate) fn track_half_closed_connections() -> io::Result<()> {
+    let seconds = fs::read_to_string(CLOSE_WAIT).ok();
+    match seconds.and_then(|seconds| seconds.trim().parse::<u32>().ok()) {
+        Some(seconds) if seconds < CLOSE_WAIT_SECONDS => set(CLOSE_WAIT, &CLOSE_WAIT_SECONDS.to_string()),
+        _ => Ok(()),
+    }
 }
 
 /// Makes bridged packets pass through netfilter. Fails without the kernel module `br_netfilter`.
@@ -90,6 +103,10 @@ fn is_on(file: &str) -> bool {
 }
 
 fn turn_on(file: &str) -> io::Result<()> {
-    fs::write(file, "1")
+    set(file, "1")
+}
+
+fn set(file: &str, value: &str) -> io::Result<()> {
+    fs::write(file, value)
         .map_err(|error| io::Error::new(error.kind(), format!("failed to set {file}: {error}")))
 }
