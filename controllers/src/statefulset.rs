@@ -59,13 +59,20 @@ impl Controller for StatefulSetController {
             });
             Vec::from_iter(key.filter(|key| sets.get(key).is_some()))
         });
-        // Requeue the set when one of its PVCs is deleted: a pod may be waiting for that, or the PVC must be recreated.
+        // Requeue the set when one of its PVCs appears, is deleted or gets other owners. With `OrderedReady`, the next
+        // ordinal waits for each of these.
         let sets = self.sets.clone();
         watches.on(&self.claims, move |change| {
-            let Some(claim) = change.old.as_ref().filter(|_| change.new.is_none()) else {
-                return Vec::new();
+            let meta = match (&change.old, &change.new) {
+                (Some(old), Some(new))
+                    if old.metadata.uid == new.metadata.uid
+                        && old.metadata.owners() == new.metadata.owners() =>
+                {
+                    return Vec::new();
+                }
+                (_, Some(claim)) | (Some(claim), _) => &claim.metadata,
+                (None, None) => return Vec::new(),
             };
-            let meta = &claim.metadata;
             sets.keys_in(meta.namespace(), |set| identity::has_claim(set, meta.name()))
         });
     }

@@ -5,9 +5,11 @@
 mod cluster;
 
 use cluster::{Cluster, wait};
-use k8s_openapi::api::apps::v1::{Deployment, ReplicaSet};
+use k8s_openapi::api::apps::v1::{Deployment, ReplicaSet, StatefulSet};
 use k8s_openapi::api::batch::v1::Job;
-use k8s_openapi::api::core::v1::{ConfigMap, Namespace, Pod, ResourceQuota, Service, ServiceAccount};
+use k8s_openapi::api::core::v1::{
+    ConfigMap, Namespace, PersistentVolumeClaim, Pod, ResourceQuota, Service, ServiceAccount,
+};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kube::api::{DeleteParams, ListParams, Patch, PatchParams, PostParams};
 use kube::{Api, Client};
@@ -186,6 +188,45 @@ async fn huge_workloads_stop_at_their_quota_and_others_roll_out() {
         .await;
     }
     rolled_out(client, 10, "1").await;
+}
+
+/// With `OrderedReady`, one plan writes only the claims of one ordinal.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_new_retention_policy_reaches_the_claims_of_all_ordinals() {
+    let cluster = Cluster::start().await;
+    let sets: Api<StatefulSet> = Api::namespaced(cluster.client.clone(), "default");
+    let pods: Api<Pod> = Api::namespaced(cluster.client.clone(), "default");
+    let claims: Api<PersistentVolumeClaim> = Api::namespaced(cluster.client.clone(), "default");
+    let set = serde_json::from_value(json!({"metadata": {"name": "db"}, "spec": {
+        "replicas": 6, "selector": {"matchLabels": {"app": "db"}},
+        "template": {"metadata": {"labels": {"app": "db"}}, "spec": {"containers": [{"name": "c", "image": "v1"}]}},
+        "volumeClaimTemplates": [{"metadata": {"name": "data"},
+            "spec": {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Mi"}}}}]}}))
+    .unwrap();
+    wait("the API server", || async {
+        sets.create(&PostParams::default(), &set).await.ok()
+    })
+    .await;
+    wait("six available pods", || async {
+        run(&pods).await;
+        (sets.get("db").await.ok()?.status?.available_replicas == Some(6)).then_some(())
+    })
+    .await;
+
+    for (policy, expected) in [("Delete", 6), ("Retain", 0)] {
+        let patch = json!({"spec": {"persistentVolumeClaimRetentionPolicy": {"whenDeleted": policy}}});
+        sets.patch("db", &PatchParams::default(), &Patch::Merge(patch))
+            .await
+            .unwrap();
+        wait(&format!("the owners for {policy}"), || async {
+            let all = claims.list(&ListParams::default()).await.ok()?.items;
+            let owners = all
+                .iter()
+                .flat_map(|claim| claim.metadata.owner_references.iter().flatten());
+            (owners.count() == expected).then_some(())
+        })
+        .await;
+    }
 }
 
 async fn merge(deployments: &Api<Deployment>, patch: serde_json::Value) {
