@@ -185,7 +185,8 @@ impl PodState {
                 let name = container.name().to_owned();
                 let state = self.containers.entry(name).or_default();
                 state.crash.note(latest);
-                state.last_attempt = Some(latest.attempt);
+                // The attempts of a container are removed in any order, so the latest one may go first.
+                state.last_attempt = state.last_attempt.max(Some(latest.attempt));
                 if latest.is_running() {
                     state.waiting = None;
                 }

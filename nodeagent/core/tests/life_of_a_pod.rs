@@ -701,6 +701,21 @@ fn containers_that_a_sidecar_restarts_dont_fail_the_pod() {
 }
 
 #[test]
+fn a_start_that_fails_after_a_restart_of_all_containers_shows_its_reason() {
+    let mut story = pod_whose_sidecar_restarts_all();
+    story.exit("side-0", 42);
+    let actions = story.step().actions;
+    actions.into_iter().for_each(|action| drop(story.perform(action)));
+    story.state.container("main").waiting = Some(Waiting {
+        reason: "ErrImagePull".to_owned(),
+        message: String::new(),
+        retry_at: story.now + SignedDuration::from_secs(10),
+    });
+    assert_eq!(story.settle(), ["remove main-0", "remove side-0", "start side 1"]);
+    assert_eq!(story.waiting_reason(0).as_deref(), Some("ErrImagePull"));
+}
+
+#[test]
 fn a_sidecar_that_ends_after_the_work_is_done_restarts_nothing() {
     let mut story = pod_whose_sidecar_restarts_all();
     story.exit("main-0", 0);

@@ -207,12 +207,17 @@ impl Builder<'_> {
             return None;
         }
         let last = self.state.last_attempt(self.model, container.name())?;
+        let tracked = self.state.containers.get(container.name());
+        let state = match tracked.and_then(|tracked| tracked.waiting.as_ref()) {
+            Some(failure) => waiting(&failure.reason, Some(failure.message.clone())),
+            None => waiting(RESTARTING_ALL, Some(REMOVED_FOR_RESTART.to_owned())),
+        };
         Some(ContainerStatus {
             name: container.name().to_owned(),
             image: container.spec.image.clone().unwrap_or_default(),
             started: Some(false),
             restart_count: to_i32(last + 1),
-            state: Some(waiting(RESTARTING_ALL, Some(REMOVED_FOR_RESTART.to_owned()))),
+            state: Some(state),
             last_state: Some(terminated_state(Some(killed(
                 RESTARTING_ALL,
                 REMOVED_FOR_RESTART,
