@@ -8,9 +8,10 @@ use cluster::{Cluster, wait};
 use k8s_openapi::api::apps::v1::{Deployment, ReplicaSet, StatefulSet};
 use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::{
-    ConfigMap, Namespace, PersistentVolumeClaim, Pod, ResourceQuota, Service, ServiceAccount,
+    ConfigMap, Namespace, Node, PersistentVolumeClaim, Pod, ResourceQuota, Service, ServiceAccount,
 };
 use k8s_openapi::api::discovery::v1::EndpointSlice;
+use k8s_openapi::api::storage::v1::VolumeAttachment;
 use kube::api::{DeleteParams, ListParams, Patch, PatchParams, PostParams};
 use kube::{Api, Client};
 use serde_json::json;
@@ -227,6 +228,89 @@ async fn a_new_retention_policy_reaches_the_claims_of_all_ordinals() {
         })
         .await;
     }
+}
+
+/// Creates the node `n1` without labels.
+async fn register_node(cluster: &Cluster) -> Api<Node> {
+    let nodes: Api<Node> = Api::all(cluster.client.clone());
+    let node = serde_json::from_value(json!({"metadata": {"name": "n1"}})).unwrap();
+    wait("the node", || async {
+        nodes.create(&PostParams::default(), &node).await.ok()
+    })
+    .await;
+    nodes
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn endpoints_follow_the_zone_of_their_node() {
+    let cluster = Cluster::start().await;
+    let nodes = register_node(&cluster).await;
+    let pods: Api<Pod> = Api::namespaced(cluster.client.clone(), "default");
+    let pod = json!({"metadata": {"name": "web", "labels": {"app": "web"}},
+        "spec": {"nodeName": "n1", "containers": [{"name": "c", "image": "v1"}]}});
+    let pod = serde_json::from_value(pod).unwrap();
+    wait("the pod", || async {
+        pods.create(&PostParams::default(), &pod).await.ok()
+    })
+    .await;
+    run(&pods).await;
+    let service = json!({"apiVersion": "v1", "kind": "Service", "metadata": {"name": "web"},
+        "spec": {"selector": {"app": "web"}, "ports": [{"port": 80}]}});
+    cluster
+        .create("/api/v1/namespaces/default/services".to_owned(), service)
+        .await
+        .unwrap();
+    let slices: Api<EndpointSlice> = Api::namespaced(cluster.client.clone(), "default");
+    let of_web = ListParams::default().labels("kubernetes.io/service-name=web");
+    for zone in ["a", "b"] {
+        let patch = json!({"metadata": {"labels": {"topology.kubernetes.io/zone": zone}}});
+        nodes
+            .patch("n1", &PatchParams::default(), &Patch::Merge(patch))
+            .await
+            .unwrap();
+        wait(&format!("an endpoint in zone {zone}"), || async {
+            let slice = slices.list(&of_web).await.ok()?.items.pop()?;
+            slice.endpoints?.pop()?.zone.filter(|found| found == zone)
+        })
+        .await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_that_registers_again_lists_its_attached_volumes() {
+    let cluster = Cluster::start().await;
+    let nodes = register_node(&cluster).await;
+    let volume = json!({"apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": "disk"},
+        "spec": {"capacity": {"storage": "1Gi"}, "accessModes": ["ReadWriteOnce"],
+            "csi": {"driver": "example.com", "volumeHandle": "7"}}});
+    cluster
+        .create("/api/v1/persistentvolumes".to_owned(), volume)
+        .await
+        .unwrap();
+    let attachments: Api<VolumeAttachment> = Api::all(cluster.client.clone());
+    let attachment = json!({"metadata": {"name": "by-hand"},
+        "spec": {"attacher": "example.com", "nodeName": "n1", "source": {"persistentVolumeName": "disk"}}});
+    attachments
+        .create(
+            &PostParams::default(),
+            &serde_json::from_value(attachment).unwrap(),
+        )
+        .await
+        .unwrap();
+    let attached = Patch::Merge(json!({"status": {"attached": true}}));
+    attachments
+        .patch_status("by-hand", &PatchParams::default(), &attached)
+        .await
+        .unwrap();
+    let listed = || async { nodes.get("n1").await.ok()?.status?.volumes_attached?.pop() };
+    assert_eq!(
+        wait("the volume", listed).await.name,
+        "kubernetes.io/csi/example.com^7"
+    );
+
+    nodes.delete("n1", &DeleteParams::default()).await.unwrap();
+    register_node(&cluster).await;
+    wait("the volume on the new node", listed).await;
 }
 
 async fn merge(deployments: &Api<Deployment>, patch: serde_json::Value) {

@@ -265,6 +265,12 @@ impl Controller for EndpointSliceController {
         watch_pods(watches, &self.pods, &self.services);
         let services = self.services.clone();
         watches.on(&self.nodes, move |change| {
+            if let (Some(old), Some(new)) = (&change.old, &change.new)
+                && old.metadata.label(ZONE) != new.metadata.label(ZONE)
+            {
+                // Every endpoint names the zone of its node.
+                return services.keys_where(|_| true);
+            }
             let [old, new] =
                 [&change.old, &change.new].map(|node| node.as_deref().and_then(topology::capacity));
             if old == new {

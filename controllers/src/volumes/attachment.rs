@@ -53,6 +53,14 @@ impl Controller for AttachmentController {
             let volume = named_volume(claim);
             (!volume.is_empty()).then(|| Key::cluster(volume))
         });
+        watches.objects(&self.volumes);
+        let volumes = self.volumes.clone();
+        watches.related(&self.drivers, move |driver| {
+            volumes.keys_where(|volume| {
+                let source = volume.spec.as_ref().and_then(|spec| spec.csi.as_ref());
+                source.is_some_and(|source| source.driver == driver.metadata.name())
+            })
+        });
         let claims = self.claims.clone();
         watches.on(&self.pods, move |change| {
             let uses = |pod: &Pod| {
@@ -138,6 +146,29 @@ impl Controller for AttachedVolumes {
         watches.related(&self.attachments, |attachment| {
             [Key::cluster(&attachment.spec.node_name)]
         });
+        // An attachment may have been seen before its volume.
+        let attachments = self.attachments.clone();
+        watches.on(&self.volumes, move |change| {
+            let Some(volume) = change.new.as_ref().filter(|_| change.old.is_none()) else {
+                return Vec::new();
+            };
+            let attachments = attachments.list();
+            let own = attachments
+                .iter()
+                .filter(|a| volume_of(a) == Some(volume.metadata.name()));
+            own.map(|attachment| Key::cluster(&attachment.spec.node_name))
+                .collect()
+        });
+        // A node that registers again has an empty list, although its attachments have stayed.
+        watches.on(&self.nodes, |change| {
+            let old_uid = change.old.as_ref().map(|node| node.metadata.uid());
+            let added = change
+                .new
+                .iter()
+                .filter(|node| Some(node.metadata.uid()) != old_uid);
+            let empty = added.filter(|node| attached_volumes(node).is_empty());
+            empty.map(|node| Key::of(&node.metadata)).collect()
+        });
     }
 
     fn plan(&self, key: &Key, _context: &Context) -> Plan {
@@ -159,14 +190,17 @@ impl Controller for AttachedVolumes {
                 device_path: String::new(),
             })
             .collect();
-        let said = node
-            .status
-            .as_ref()
-            .and_then(|status| status.volumes_attached.as_ref());
-        if said.map_or(&[][..], Vec::as_slice) == wanted {
+        if attached_volumes(&node) == wanted {
             return Plan::nothing();
         }
         let patch = json!({"status": {"volumesAttached": wanted}});
         vec![Action::patch_status_after(node.as_ref(), patch)].into()
     }
+}
+
+fn attached_volumes(node: &Node) -> &[AttachedVolume] {
+    let status = node.status.as_ref();
+    status
+        .and_then(|status| status.volumes_attached.as_deref())
+        .unwrap_or_default()
 }

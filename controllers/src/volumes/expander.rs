@@ -61,6 +61,14 @@ impl Controller for VolumeExpander {
             let claim = change.new.as_ref().filter(|_| !same);
             claim.map(|claim| Key::of(&claim.metadata)).into_iter().collect()
         });
+        // A claim may have been planned before its volume was in the cache.
+        watches.on(&self.volumes, |change| {
+            let added = change.new.iter().filter(|_| change.old.is_none());
+            let claims = added.filter_map(|volume| volume.spec.as_ref()?.claim_ref.as_ref());
+            claims
+                .filter_map(|claim| Some(Key::new(claim.namespace.as_deref()?, claim.name.as_deref()?)))
+                .collect()
+        });
     }
 
     fn plan(&self, key: &Key, _context: &Context) -> Plan {
