@@ -1,50 +1,38 @@
 //! Removes the paths of a set from an object.
 //!
-//! A list or map that becomes empty is removed too. Follows `structured-merge-diff/v6/typed/remove.go`.
+//! A list or map that becomes empty stays, unless its own path is in the set. Follows
+//! `structured-merge-diff/v6/typed/remove.go`.
 
-use serde_json::Value;
+use serde_json::{Map, Value};
 
 use super::field_set::{FieldSet, PathElement};
 use super::typed::{Atom, Node};
 
-/// Returns `value` without the paths in `to_remove`, or `None` if nothing is left.
-pub(super) fn remove(value: &Value, to_remove: &FieldSet, node: Node<'_>) -> Option<Value> {
+/// Returns `value` without the paths in `to_remove`.
+pub(super) fn remove(value: &Value, to_remove: &FieldSet, node: Node<'_>) -> Value {
+    let left_of = |child: &Value, element: &PathElement, node: Node<'_>| {
+        (!to_remove.has_member(element)).then(|| match to_remove.below(element) {
+            Some(set) => remove(child, set, node),
+            None => child.clone(),
+        })
+    };
     match (node.atom(value), value) {
         (Atom::Map(node), Value::Object(map)) => {
-            let mut left = serde_json::Map::new();
-            for (key, below) in map {
-                let element = PathElement::Field(key.clone());
-                if to_remove.has_member(&element) {
-                    continue;
-                }
-                let kept = match to_remove.below(&element) {
-                    Some(set) => remove(below, set, node.field(key)),
-                    None => Some(below.clone()),
-                };
-                if let Some(kept) = kept {
-                    left.insert(key.clone(), kept);
-                }
-            }
-            (!left.is_empty()).then_some(Value::Object(left))
+            let left = map.iter().filter_map(|(key, child)| {
+                let left = left_of(child, &PathElement::Field(key.clone()), node.field(key))?;
+                Some((key.clone(), left))
+            });
+            Value::Object(left.collect())
         }
         (Atom::List(rule), Value::Array(list)) => {
-            let mut left = Vec::new();
-            for item in list {
-                let Ok(element) = rule.element(item) else {
-                    left.push(item.clone());
-                    continue;
-                };
-                if to_remove.has_member(&element) {
-                    continue;
-                }
-                match to_remove.below(&element) {
-                    Some(set) => left.extend(remove(item, set, rule.item)),
-                    None => left.push(item.clone()),
-                }
-            }
-            (!left.is_empty()).then_some(Value::Array(left))
+            let left = list.iter().filter_map(|item| match rule.element(item) {
+                Ok(element) => left_of(item, &element, rule.item),
+                Err(_) => Some(item.clone()),
+            });
+            Value::Array(left.collect())
         }
-        (Atom::Leaf, Value::Object(_) | Value::Array(_)) => None,
-        (_, value) => Some(value.clone()),
+        (Atom::Leaf, Value::Object(_)) => Value::Object(Map::new()),
+        (Atom::Leaf, Value::Array(_)) => Value::Array(Vec::new()),
+        (_, value) => value.clone(),
     }
 }

@@ -156,3 +156,20 @@ fn an_apply_ignores_a_malformed_time_in_the_metadata_of_a_custom_resource() {
     let out = apply(schema, None, &toy, &writer("a", "example.com/v1"), false).unwrap();
     assert_eq!(out["metadata"].get("deletionTimestamp"), None);
 }
+
+#[test]
+fn a_struct_that_is_applied_as_empty_loses_its_fields_but_stays() {
+    let level = |response: Value| {
+        json!({"apiVersion": "flowcontrol.apiserver.k8s.io/v1", "kind": "PriorityLevelConfiguration",
+            "metadata": {"name": "l"}, "spec": {"type": "Limited", "limited": {"limitResponse": response}}})
+    };
+    let live = applied(
+        "a",
+        None,
+        &level(json!({"type": "Queue", "queuing": {"queues": 16}})),
+    );
+    for response in [json!({"type": "Queue", "queuing": {}}), json!({"type": "Reject"})] {
+        let object = applied("a", Some(&live), &level(response.clone()));
+        assert_eq!(object["spec"]["limited"]["limitResponse"], response);
+    }
+}

@@ -136,8 +136,7 @@ pub(super) fn apply(
 /// Removes fields that the manager applied last time but not now, and that no other manager owns.
 fn prune(node: Node<'_>, merged: Value, managed: &ManagedFields, last: &FieldSet) -> Value {
     let last = last.with_named_fields(node);
-    let empty = || Value::Object(serde_json::Map::new());
-    let pruned = remove(&merged, &last, node).unwrap_or_else(empty);
+    let pruned = remove(&merged, &last, node);
     // Add back the fields that any manager owns, including the manager that is applying.
     let all = managed
         .entries
@@ -146,11 +145,11 @@ fn prune(node: Node<'_>, merged: Value, managed: &ManagedFields, last: &FieldSet
     let merged_set = to_field_set(&merged, node).with_named_fields(node);
     let pruned_set = to_field_set(&pruned, node).with_named_fields(node);
     let kept = pruned_set.union(&all.with_named_fields(node));
-    let pruned = remove(&merged, &merged_set.difference(&kept), node).unwrap_or_else(empty);
+    let pruned = remove(&merged, &merged_set.difference(&kept), node);
     // Add back fields that this manager never applied and that were removed only along with their parent.
     let pruned_set = to_field_set(&pruned, node).with_named_fields(node);
     let to_remove = merged_set.difference(&pruned_set).intersection(&last);
-    remove(&merged, &to_remove, node).unwrap_or_else(empty)
+    remove(&merged, &to_remove, node)
 }
 
 impl Conflicting {
