@@ -679,7 +679,7 @@ fn pod_whose_sidecar_restarts_all() -> Story {
     sidecar["restartPolicy"] = json!("Always");
     let mut story = Story::new(json!({"restartPolicy": "Never", "initContainers": [sidecar],
         "containers": [{"name": "main", "image": "b"}]}));
-    assert_eq!(story.settle(), ["start side 0", "start main 0"]);
+    assert_eq!(story.settle(), ["sandbox 0", "start side 0", "start main 0"]);
     story
 }
 
