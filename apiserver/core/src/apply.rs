@@ -10,7 +10,6 @@
 //! Follows `apimachinery/pkg/util/managedfields/internal` and `sigs.k8s.io/structured-merge-diff/v6` (1.36).
 
 mod atomic;
-mod blanks;
 mod compare;
 mod decoded;
 mod field_set;
@@ -29,12 +28,12 @@ use quantity::Quantity;
 use serde_json::{Map, Value, json};
 
 use crate::field_error::quote;
-use crate::field_validation::{Decoded, Target, normalize, parse_yaml, report_problems};
+use crate::field_validation::{Decoded, Target, is_built_in, normalize, parse_yaml, report_problems};
 use crate::options::FieldValidation;
 use crate::status::ApiError;
 use crate::{tree, zero_values};
 
-pub use blanks::Blanks;
+pub use crate::field_validation::Blanks;
 pub use field_set::{FieldSet, PathElement};
 use managed_fields::{ManagedFields, ManagerKey};
 pub use reset::reset_fields;
@@ -149,10 +148,6 @@ fn decode_live_or_new(live: Option<&Value>, new: &Value, writer: &Writer<'_>) ->
         Ok(managed) if !managed.is_empty() => managed,
         _ => of_live(),
     }
-}
-
-fn is_built_in(schema: Schema<'_>) -> bool {
-    std::ptr::eq(schema.table(), kubeschema::builtin())
 }
 
 /// Removes the malformed times from the metadata of an applied custom resource. Upstream reads them as absent

@@ -22,6 +22,7 @@ mod rules;
 mod scale;
 mod schema;
 mod strategy;
+mod subschemas;
 #[cfg(test)]
 mod tests;
 mod validation;
@@ -31,5 +32,6 @@ pub(crate) use format::is_known as is_known_format;
 pub(crate) use rules::environment as rule_environment;
 pub use scale::ScalePaths;
 pub(crate) use schema::{normal_schema, subschema};
+pub(crate) use subschemas::check_subschemas;
 #[cfg(test)]
 pub(crate) use tests::toys_with;

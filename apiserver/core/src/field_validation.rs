@@ -10,9 +10,9 @@
 //!
 //! Follows `apiserver/pkg/endpoints/handlers/{create,update,rest}.go` and `sigs.k8s.io/json` (1.36).
 
+mod blanks;
 mod check;
 mod parse;
-mod subschemas;
 
 use kubeschema::Schema;
 use kubeschema::protobuf::{self, ProtobufError};
@@ -20,16 +20,16 @@ use serde_json::Value;
 
 use self::parse::YAML_ERRORS;
 use crate::GroupVersionKind;
-use crate::apply::Blanks;
 use crate::field_error::{FieldError, FieldPath, quote};
 use crate::options::FieldValidation;
 use crate::status::ApiError;
 use crate::tree;
 
+pub use blanks::Blanks;
+pub(crate) use blanks::{is_built_in, is_declared_atomic};
 pub use check::{TypeError, normalize};
 pub(crate) use parse::with_valid_unicode;
 pub use parse::{Parsed, SyntaxError, parse_json, parse_yaml};
-pub(crate) use subschemas::check_subschemas;
 
 /// The encoding of a request body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

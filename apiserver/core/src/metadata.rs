@@ -9,8 +9,9 @@ use kubeview::meta_v1::{ManagedFieldsEntry, ObjectMeta};
 use kubeview::{Object, View};
 use serde_json::Value;
 
+use crate::custom::check_subschemas;
 use crate::field_error::ErrorList;
-use crate::field_validation::{cannot_be_handled, check_subschemas};
+use crate::field_validation::cannot_be_handled;
 use crate::resource::Resource;
 use crate::status::ApiError;
 use crate::{FieldError, FieldPath, names, tree};

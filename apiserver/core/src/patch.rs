@@ -13,9 +13,9 @@ mod strategic_order;
 use kubeschema::{Schema, Shape};
 use serde_json::{Map, Value};
 
-use crate::apply::Blanks;
+use crate::custom::check_subschemas;
 use crate::field_error::{FieldError, FieldPath};
-use crate::field_validation::{Decoded, Target, check_subschemas, normalize, parse_json, report_problems};
+use crate::field_validation::{Blanks, Decoded, Target, normalize, parse_json, report_problems};
 use crate::resource::Resource;
 use crate::status::{ApiError, Reason};
 use crate::tree;

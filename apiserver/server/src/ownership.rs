@@ -6,6 +6,22 @@ use apiserver_core::field_validation::Target;
 use apiserver_core::{ApiError, GroupVersionKind, Resource};
 use serde_json::Value;
 
+/// The desired state of an object, and how to update its `managedFields`.
+pub(crate) struct Next {
+    pub object: Value,
+    pub ownership: Ownership,
+}
+
+#[derive(Debug, Clone)]
+pub(crate) enum Ownership {
+    /// The writer becomes the owner of the changed fields.
+    Update,
+    /// Like `Update`, for a client's request, whose blanks count as changes too.
+    Request(Blanks),
+    /// `managedFields` are left as they are, for example because server-side apply has computed them.
+    Done,
+}
+
 /// Records the writer's field manager as the owner of the fields that it changed.
 pub(crate) fn update(new: &mut Value, old: Option<&Value>, resource: &Resource, writer: &Writer) {
     request(new, old, &Blanks::default(), resource, writer);

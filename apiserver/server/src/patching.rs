@@ -1,6 +1,6 @@
 //! Applies JSON, merge, strategic merge and apply patches.
 
-use crate::verbs::{Next, Ownership};
+use crate::ownership::{Next, Ownership};
 use crate::writer::Writer;
 use apiserver_core::field_validation::Target;
 use apiserver_core::options::WriteOptions;

@@ -16,6 +16,7 @@ mod update;
 mod watch;
 mod write;
 
+pub(crate) use crate::ownership::{Next, Ownership};
 pub(crate) use create::{create, create_object};
 pub(crate) use delete::{delete, delete_object};
 pub(crate) use delete_collection::delete_collection;
@@ -26,4 +27,4 @@ pub(crate) use selection::filter;
 pub(crate) use unreadable::check_admission_rules;
 pub(crate) use update::update;
 pub(crate) use watch::watch;
-pub(crate) use write::{Next, Ownership, change_existing, change_existing_as, change_object};
+pub(crate) use write::{change_existing, change_existing_as, change_object};

@@ -8,6 +8,7 @@ use kubeschema::{ListKind, Name, Scalar, Schema, Shape};
 use serde_json::Value;
 
 use super::field_set::{FieldSet, PathElement};
+use crate::field_validation::is_declared_atomic;
 use crate::zero_values;
 
 /// The type of a value for server-side apply.
@@ -85,11 +86,8 @@ impl<'s> Node<'s> {
             return matches!(self, Node::Atomic);
         };
         match schema.shape() {
-            Shape::Object(object) => object.atomic,
-            Shape::Map { atomic, .. } => atomic,
-            Shape::List { kind, .. } => kind == ListKind::Atomic,
             Shape::Any(_) => any(schema).is_atomic(),
-            Shape::Scalar(_) => false,
+            _ => is_declared_atomic(schema),
         }
     }
 

@@ -14,7 +14,7 @@ const ZERO_TIME: i64 = -62_135_596_800;
 /// A value has the wrong type for its field. The message matches that of upstream's JSON decoder.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
-pub struct TypeError(pub(super) String);
+pub struct TypeError(pub(crate) String);
 
 /// Converts an object to the normal form that [`crate::field_validation`] describes.
 ///

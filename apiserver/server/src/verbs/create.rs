@@ -1,6 +1,7 @@
 //! Creates an object (POST).
 
-use super::write::{Ownership, mutate};
+use super::Ownership;
+use super::write::mutate;
 use crate::admission::{self, Operation};
 use crate::call::{Call, object_response};
 use crate::http::Response;

@@ -1,6 +1,7 @@
 //! Replaces an object or one of its subresources (PUT).
 
-use super::write::{Changed, Next, Ownership, change_object};
+use super::write::{Changed, change_object};
+use super::{Next, Ownership};
 use crate::call::{Call, object_response};
 use crate::http::Response;
 use crate::state::State;

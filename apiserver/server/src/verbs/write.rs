@@ -7,11 +7,11 @@ use super::existing::{Attempt, Attempts, Existing, Step};
 use crate::access::check_permission;
 use crate::admission::{self, Operation};
 use crate::objects::{set_resource_version, to_storage};
+use crate::ownership::{Next, Ownership};
 use crate::services::{self, Reserved};
 use crate::state::State;
 use crate::store::Put;
 use crate::writer::Writer;
-use apiserver_core::apply::Blanks;
 use apiserver_core::{ApiError, Resource, deletion, limits, metadata, owner_references, resource_lists};
 use serde_json::Value;
 use std::time::Duration;
@@ -22,22 +22,6 @@ const LONGEST_PAUSE_MS: u64 = 100;
 
 /// Computes an object's next state from its current one, which is `None` if the object doesn't exist.
 type Change<'a> = dyn FnMut(Option<&Value>) -> Result<Next, ApiError> + Send + 'a;
-
-/// The desired state of an object, and how to update its `managedFields`.
-pub(crate) struct Next {
-    pub object: Value,
-    pub ownership: Ownership,
-}
-
-#[derive(Debug, Clone)]
-pub(crate) enum Ownership {
-    /// The writer becomes the owner of the changed fields.
-    Update,
-    /// Like `Update`, for a client's request, whose blanks count as changes too.
-    Request(Blanks),
-    /// `managedFields` are left as they are, for example because server-side apply has computed them.
-    Done,
-}
 
 #[derive(Debug)]
 pub(crate) enum Changed {

@@ -8,8 +8,8 @@ use kubeview::View;
 use kubeview::apiextensions_v1::CustomResourceDefinition as Crd;
 use serde_json::Value;
 
-use super::TypeError;
-use crate::custom::normal_schema;
+use super::normal_schema;
+use crate::field_validation::TypeError;
 use crate::tree;
 
 /// Checks `new` if it is a CRD. If `old` is flawed too, validation decides which errors may stay.

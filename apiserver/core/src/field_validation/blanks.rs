@@ -6,10 +6,8 @@
 
 use std::collections::BTreeMap;
 
-use kubeschema::{Field, Presence, Scalar, Schema, Shape};
+use kubeschema::{Field, ListKind, Presence, Scalar, Schema, Shape};
 use serde_json::{Map, Value};
-
-use super::typed::Node;
 
 const ZERO_TIME: &str = "0001-01-01T00:00:00";
 
@@ -26,7 +24,7 @@ pub struct Blanks {
 impl Blanks {
     /// Finds the blanks of an object that hasn't been normalized.
     pub fn of(object: &Value, schema: Option<Schema<'_>>) -> Self {
-        let Some(schema) = schema.filter(|schema| super::is_built_in(*schema)) else {
+        let Some(schema) = schema.filter(|schema| is_built_in(*schema)) else {
             return Self::default();
         };
         let owners = object["metadata"]["managedFields"].as_array();
@@ -37,12 +35,12 @@ impl Blanks {
     }
 
     /// Whether the request has `managedFields: []`, which clears them.
-    pub(super) fn clears_owners(&self) -> bool {
+    pub(crate) fn clears_owners(&self) -> bool {
         self.clears_owners
     }
 
     /// Puts the blanks back, unless a default has taken their place.
-    pub(super) fn restore(&self, value: &mut Value) {
+    pub(crate) fn restore(&self, value: &mut Value) {
         if let Value::Object(map) = value {
             for (name, blank) in &self.fields {
                 if map.get(name).is_none_or(Value::is_null) {
@@ -62,7 +60,7 @@ impl Blanks {
     }
 
     fn find(value: &Value, schema: Schema<'_>, in_atomic: bool) -> Self {
-        let in_atomic = in_atomic || Node::Typed(schema).is_atomic();
+        let in_atomic = in_atomic || is_declared_atomic(schema);
         let mut found = Self::default();
         match (schema.shape(), value) {
             (Shape::Object(object), Value::Object(map)) => {
@@ -95,6 +93,20 @@ impl Blanks {
         if !below.fields.is_empty() || !below.below.is_empty() {
             self.below.insert(key.to_string(), below);
         }
+    }
+}
+
+pub(crate) fn is_built_in(schema: Schema<'_>) -> bool {
+    std::ptr::eq(schema.table(), kubeschema::builtin())
+}
+
+/// Whether the schema declares a struct, map or list that is owned as a whole.
+pub(crate) fn is_declared_atomic(schema: Schema<'_>) -> bool {
+    match schema.shape() {
+        Shape::Object(object) => object.atomic,
+        Shape::Map { atomic, .. } => atomic,
+        Shape::List { kind, .. } => kind == ListKind::Atomic,
+        Shape::Any(_) | Shape::Scalar(_) => false,
     }
 }
 
