@@ -2,7 +2,7 @@
 
 use crate::object::{Key, MetaView, Object};
 use futures::future::BoxFuture;
-use kubeclient::{Change, Degraded, Informer, Store};
+use kubeclient::{Change, Degraded, Index, Informer, Store};
 use parking_lot::Mutex;
 use std::sync::Arc;
 use tokio::sync::watch;
@@ -47,6 +47,15 @@ impl<K: Object> Cache<K> {
 
     pub fn list_namespace(&self, namespace: &str) -> Vec<Arc<K>> {
         self.0.store.list_namespace(namespace)
+    }
+
+    /// See [`Store::index`].
+    pub fn index(
+        &self,
+        name: &'static str,
+        values: impl Fn(&K) -> Vec<String> + Send + Sync + 'static,
+    ) -> Index<K> {
+        self.0.store.index(name, values)
     }
 
     /// The keys of the objects for which `wanted` is true.

@@ -1,10 +1,12 @@
 //! Informers: local caches of a resource, kept up to date by list and watch.
 
 mod changes;
+mod index;
 mod progress;
 mod store;
 
 pub use changes::{Change, Changes};
+pub use index::Index;
 pub use store::{ObjectKey, Store, Writer, object_key};
 
 use crate::degraded::Degraded;

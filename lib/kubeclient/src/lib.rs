@@ -32,7 +32,7 @@ pub use credentials::{ClientError, ClientHandle, Credentials};
 pub use degraded::Degraded;
 pub use election::{LeaderElection, LeaderElectionConfig, Leadership, LeadershipLost, LeaseRecord};
 pub use events::{EventKind, EventRecorder};
-pub use informer::{Change, Changes, Informer, ObjectKey, Store, Writer, object_key};
+pub use informer::{Change, Changes, Index, Informer, ObjectKey, Store, Writer, object_key};
 pub use queue::{Measured, Processing, Queue, QueueMeters};
 pub use request_error::RequestError;
 pub use servers::Servers;

@@ -1,6 +1,7 @@
 //! The informer's cache, sorted by key. It has one writer and any number of readers.
 
 use super::changes::{Changes, Pending};
+use super::index::{Entries, Index};
 use crate::adapter::is_unreadable;
 use parking_lot::{Mutex, RwLock};
 use std::collections::BTreeMap;
@@ -30,6 +31,7 @@ pub struct Writer<K> {
 
 struct Shared<K> {
     objects: RwLock<BTreeMap<ObjectKey, Arc<K>>>,
+    indexes: Mutex<BTreeMap<&'static str, Arc<Entries<K>>>>,
     subscribers: Mutex<Vec<Weak<Pending<K>>>>,
     synced: watch::Sender<bool>,
 }
@@ -59,6 +61,24 @@ impl<K> Store<K> {
                 .map(|(_, object)| Arc::clone(object))
                 .collect()
         })
+    }
+
+    /// The index with this name. The first call for a name creates it, and later calls ignore `values`.
+    pub fn index(
+        &self,
+        name: &'static str,
+        values: impl Fn(&K) -> Vec<String> + Send + Sync + 'static,
+    ) -> Index<K> {
+        let objects = self.0.objects.read();
+        let mut indexes = self.0.indexes.lock();
+        let entries = indexes.entry(name).or_insert_with(|| {
+            let entries = Entries::new(Box::new(values));
+            for (key, object) in objects.iter() {
+                entries.update(key, None, Some(&**object));
+            }
+            Arc::new(entries)
+        });
+        Index::new(self.clone(), Arc::clone(entries))
     }
 
     pub fn len(&self) -> usize {
@@ -95,7 +115,11 @@ impl<K> Store<K> {
         look(&self.0.objects.read())
     }
 
-    fn notify(&self, key: &str, old: Option<&Arc<K>>) {
+    /// Passes a change to the indexes and the subscribers. The caller holds the write lock.
+    fn notify(&self, key: &str, old: Option<&Arc<K>>, new: Option<&K>) {
+        for index in self.0.indexes.lock().values() {
+            index.update(key, old.map(Arc::as_ref), new);
+        }
         let subscribers = self.0.subscribers.lock();
         for subscriber in subscribers.iter().filter_map(Weak::upgrade) {
             subscriber.changed(key, old);
@@ -108,6 +132,7 @@ impl<K> Default for Writer<K> {
     fn default() -> Self {
         let store = Store(Arc::new(Shared {
             objects: RwLock::new(BTreeMap::new()),
+            indexes: Mutex::default(),
             subscribers: Mutex::new(Vec::new()),
             synced: watch::Sender::new(false),
         }));
@@ -132,8 +157,9 @@ impl<K: kube::Resource> Writer<K> {
         {
             return;
         }
-        let old = objects.insert(key.clone(), Arc::new(object));
-        self.store.notify(&key, old.as_ref());
+        let new = Arc::new(object);
+        let old = objects.insert(key.clone(), Arc::clone(&new));
+        self.store.notify(&key, old.as_ref(), Some(&new));
     }
 
     /// Removes one object.
@@ -141,7 +167,7 @@ impl<K: kube::Resource> Writer<K> {
         let key = object_key(object);
         let mut objects = self.store.0.objects.write();
         if let Some(old) = objects.remove(&key) {
-            self.store.notify(&key, Some(&old));
+            self.store.notify(&key, Some(&old), None);
         }
     }
 
@@ -158,13 +184,13 @@ impl<K: kube::Resource> Writer<K> {
                 }
                 old => {
                     object.meta_mut().managed_fields = None;
-                    objects.insert(key.clone(), Arc::new(object));
-                    self.store.notify(&key, old.as_ref());
+                    self.store.notify(&key, old.as_ref(), Some(&object));
+                    objects.insert(key, Arc::new(object));
                 }
             }
         }
         for (key, old) in before {
-            self.store.notify(&key, Some(&old));
+            self.store.notify(&key, Some(&old), None);
         }
         drop(objects);
         self.store.0.synced.send_replace(true);

@@ -1,0 +1,115 @@
+//! Secondary indexes of a [`Store`], so that a lookup costs as much as its result.
+
+use super::store::{ObjectKey, Store};
+use parking_lot::RwLock;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// Finds the objects of a [`Store`] by a value that is derived from each, such as its owner or its node. It changes
+/// together with the store. Cheap to clone; see [`Store::index`].
+pub struct Index<K> {
+    store: Store<K>,
+    entries: Arc<Entries<K>>,
+}
+
+impl<K> Clone for Index<K> {
+    fn clone(&self) -> Self {
+        Self::new(self.store.clone(), Arc::clone(&self.entries))
+    }
+}
+
+impl<K> Index<K> {
+    pub(super) fn new(store: Store<K>, entries: Arc<Entries<K>>) -> Self {
+        Self { store, entries }
+    }
+
+    /// The objects that have this value, in the order of their keys.
+    pub fn get(&self, value: &str) -> Vec<Arc<K>> {
+        self.store.read(|objects| {
+            let keys = self.entries.keys.read();
+            let keys = keys.get(value).into_iter().flatten();
+            keys.filter_map(|key| objects.get(key).cloned()).collect()
+        })
+    }
+
+    /// How many objects have this value.
+    pub fn count(&self, value: &str) -> usize {
+        self.entries.keys.read().get(value).map_or(0, BTreeSet::len)
+    }
+
+    /// All values that some object has, in order.
+    pub fn values(&self) -> Vec<String> {
+        self.entries.keys.read().keys().cloned().collect()
+    }
+}
+
+type Values<K> = Box<dyn Fn(&K) -> Vec<String> + Send + Sync>;
+
+/// The contents of an index. They are only changed under the store's write lock.
+pub(super) struct Entries<K> {
+    values: Values<K>,
+    keys: RwLock<BTreeMap<String, BTreeSet<ObjectKey>>>,
+}
+
+impl<K> Entries<K> {
+    pub(super) fn new(values: Values<K>) -> Self {
+        Self {
+            values,
+            keys: RwLock::default(),
+        }
+    }
+
+    pub(super) fn update(&self, key: &str, old: Option<&K>, new: Option<&K>) {
+        let [before, after] = [old, new].map(|object| object.map(&self.values).unwrap_or_default());
+        if before == after {
+            return;
+        }
+        let mut keys = self.keys.write();
+        for value in before {
+            if let Some(with_value) = keys.get_mut(&value) {
+                with_value.remove(key);
+                if with_value.is_empty() {
+                    keys.remove(&value);
+                }
+            }
+        }
+        for value in after {
+            keys.entry(value).or_default().insert(key.to_owned());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::Writer;
+    use k8s_openapi::api::core::v1::ConfigMap;
+
+    fn map(name: &str, finalizers: &[&str]) -> ConfigMap {
+        let mut map = ConfigMap::default();
+        map.metadata.name = Some(name.to_owned());
+        map.metadata.finalizers = Some(finalizers.iter().map(|&text| text.to_owned()).collect());
+        map
+    }
+
+    #[test]
+    fn an_index_follows_every_kind_of_change() {
+        let writer = Writer::default();
+        writer.apply(map("early", &["x"]));
+        let finalizers = |map: &ConfigMap| map.metadata.finalizers.clone().unwrap_or_default();
+        let index = writer.store().index("finalizer", finalizers);
+        let names = |value| -> Vec<String> {
+            let found = index.get(value).into_iter();
+            found.filter_map(|map| map.metadata.name.clone()).collect()
+        };
+        writer.apply(map("both", &["x", "y"]));
+        assert_eq!(names("x"), ["both", "early"]);
+
+        writer.apply(map("both", &["y", "z"]));
+        writer.delete(&map("early", &[]));
+        assert_eq!(index.values(), ["y", "z"]);
+
+        writer.replace(vec![map("listed", &["y"])]);
+        assert_eq!(names("y"), ["listed"]);
+        assert_eq!(index.count("z"), 0);
+    }
+}
