@@ -3,10 +3,15 @@
 use super::public_key::PublicKey;
 use crate::config::{ServiceAccountConfig, TokenSettings};
 use crate::private_key::{KeyError, private_key};
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use jsonwebtoken::{Algorithm, EncodingKey, Header};
+use parking_lot::Mutex;
 use rcgen::PublicKeyData as _;
+use serde::de::{DeserializeOwned, IgnoredAny};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+use sha2::{Digest as _, Sha256};
 use std::collections::BTreeSet;
 
 /// The claims of a bound token (upstream: pkg/serviceaccount/claims.go).
@@ -48,6 +53,9 @@ pub(crate) struct ObjectRef {
     pub uid: String,
 }
 
+/// How many verified tokens are remembered. That takes about 10 MiB at most.
+const REMEMBERED_TOKENS: usize = 200_000;
+
 const SECRET_ISSUER: &str = "kubernetes/serviceaccount";
 
 /// The claims of a legacy token in a Secret, which has no expiry and no audience (upstream:
@@ -86,6 +94,9 @@ pub(crate) struct TokenKeys {
     issuers: Vec<String>,
     audiences: Vec<String>,
     jwks_uri: Option<String>,
+    /// The digests of tokens with a valid signature. Keys are never removed, so that result can't change. The lifetime
+    /// and the bound objects are checked for every request.
+    verified: Mutex<BTreeSet<[u8; 32]>>,
 }
 
 impl TokenKeys {
@@ -107,6 +118,7 @@ impl TokenKeys {
             issuers: vec![config.issuer.clone()],
             audiences: vec![config.issuer.clone()],
             jwks_uri: None,
+            verified: Mutex::default(),
         })
     }
 
@@ -203,9 +215,24 @@ impl TokenKeys {
     }
 
     /// Decodes a token and verifies only its signature. All keys are tried, because earlier releases wrote other key ids.
-    pub(crate) fn decode<T: serde::de::DeserializeOwned>(&self, token: &str) -> Result<T, TokenError> {
-        let decoded = self.keys.iter().find_map(|key| key.decode(token));
-        decoded.ok_or(TokenError::Foreign)
+    pub(crate) fn decode<T: DeserializeOwned>(&self, token: &str) -> Result<T, TokenError> {
+        let digest = Sha256::digest(token).into();
+        if self.verified.lock().contains(&digest) {
+            return payload(token).ok_or(TokenError::Foreign);
+        }
+        if !self
+            .keys
+            .iter()
+            .any(|key| key.decode::<IgnoredAny>(token).is_some())
+        {
+            return Err(TokenError::Foreign);
+        }
+        let mut verified = self.verified.lock();
+        if verified.len() >= REMEMBERED_TOKENS {
+            verified.pop_first();
+        }
+        verified.insert(digest);
+        payload(token).ok_or(TokenError::Foreign)
     }
 
     /// Returns the document for `/openid/v1/jwks`.
@@ -229,6 +256,12 @@ impl TokenKeys {
             "id_token_signing_alg_values_supported": algorithms,
         })
     }
+}
+
+/// Reads a token's claims without checking its signature.
+fn payload<T: DeserializeOwned>(token: &str) -> Option<T> {
+    let json = URL_SAFE_NO_PAD.decode(token.split('.').nth(1)?).ok()?;
+    serde_json::from_slice(&json).ok()
 }
 
 /// Whether one of the keys in `public_pem` verifies the service account tokens that `signing_pem` signs.

@@ -116,3 +116,26 @@ fn all_issuers_are_accepted_and_are_the_default_audiences() {
     ours.verify(&token(&keys(P256, "old")), 1500).expect("valid");
     assert!(ours.verify(&token(&keys(P256, "other")), 1500).is_err());
 }
+
+#[test]
+fn a_verified_token_vouches_for_no_other() {
+    let ours = keys(P256, "a");
+    let good = token(&ours);
+    assert!(ours.verify(&good, 1500).is_ok());
+    let foreign = token(&keys(P384, "a"));
+    let ((signed, signature), (_, foreign_signature)) = (
+        good.rsplit_once('.').expect("three parts"),
+        foreign.rsplit_once('.').expect("three parts"),
+    );
+    let other_claims = token(&keys(P256, "b"));
+    let (other_claims, _) = other_claims.rsplit_once('.').expect("three parts");
+    for forged in [
+        format!("{signed}."),
+        format!("{signed}.{foreign_signature}"),
+        format!("{other_claims}.{signature}"),
+    ] {
+        for _ in 0..2 {
+            assert!(ours.decode::<Claims>(&forged).is_err(), "{forged}");
+        }
+    }
+}
