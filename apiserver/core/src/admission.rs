@@ -45,6 +45,7 @@ use crate::registry::Registry;
 use crate::resource::Resource;
 use crate::status::ApiError;
 use serde_json::Value;
+use std::borrow::Cow;
 use std::sync::Arc;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -104,7 +105,8 @@ pub struct Context<'a> {
     pub warnings: Vec<String>,
 }
 
-type Mutation = fn(&Request<'_>, &mut Value, &mut Context<'_>) -> Result<(), ApiError>;
+/// A plugin that doesn't apply leaves the object borrowed, so that it isn't copied.
+type Mutation = fn(&Request<'_>, &mut Cow<'_, Value>, &mut Context<'_>) -> Result<(), ApiError>;
 type Validation = fn(&Request<'_>, Option<&Value>, &mut Context<'_>) -> Result<(), ApiError>;
 
 const MUTATIONS: &[(Plugin, Mutation)] = &[
@@ -159,7 +161,11 @@ const VALIDATIONS: &[(Plugin, Validation)] = &[
 ///
 /// # Errors
 /// Returns the error of the first plugin that rejects the request.
-pub fn mutate(request: &Request<'_>, object: &mut Value, context: &mut Context<'_>) -> Result<(), ApiError> {
+pub fn mutate(
+    request: &Request<'_>,
+    object: &mut Cow<'_, Value>,
+    context: &mut Context<'_>,
+) -> Result<(), ApiError> {
     let plugins = context.plugins;
     if plugins.has(Plugin::NamespaceLifecycle) {
         namespace_lifecycle::check(request, context.objects)?;

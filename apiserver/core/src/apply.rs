@@ -18,6 +18,7 @@ mod managed_fields;
 mod merge;
 mod remove;
 mod reset;
+mod tracking;
 mod typed;
 mod updater;
 
@@ -25,7 +26,7 @@ use kubeschema::{Scalar, Schema, Shape};
 use kubeview::meta_v1::ObjectMeta;
 use kubeview::{Object, View};
 use quantity::Quantity;
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
 use crate::field_error::quote;
 use crate::field_validation::{Decoded, Target, is_built_in, normalize, parse_yaml, report_problems};
@@ -37,6 +38,7 @@ pub use crate::field_validation::Blanks;
 pub use field_set::{FieldSet, PathElement};
 use managed_fields::{ManagedFields, ManagerKey};
 pub use reset::reset_fields;
+pub use tracking::{track_request, track_update};
 pub use typed::SchemaMismatch;
 use updater::{Conflicting, Outcome};
 
@@ -53,50 +55,6 @@ pub struct Writer<'a> {
     pub now: &'a str,
     /// The fields that this endpoint never changes, and so never owns; see [`reset_fields`].
     pub reset: &'a [&'a [&'a str]],
-}
-
-/// Updates `managedFields` in `new` after a create (`live` is `None`), update or patch. Both objects must be defaulted
-/// and in normal form, and `new` must not have passed admission or the strategy, whose changes nobody owns. Existing
-/// managed fields that can't be parsed are dropped.
-pub fn track_update(schema: Option<Schema<'_>>, live: Option<&Value>, new: &mut Value, writer: &Writer<'_>) {
-    track_request(schema, live, new, &Blanks::default(), writer);
-}
-
-/// Like [`track_update`], for an object from whose request normalization has dropped `blanks`.
-pub fn track_request(
-    schema: Option<Schema<'_>>,
-    live: Option<&Value>,
-    new: &mut Value,
-    blanks: &Blanks,
-    writer: &Writer<'_>,
-) {
-    let mut managed = if blanks.clears_owners() && writer.subresource.is_empty() {
-        ManagedFields::default()
-    } else {
-        decode_live_or_new(live, new, writer)
-    };
-    take_managed_fields(new);
-    // If an existing object has no managed fields, or a client cleared them, tracking starts with the next apply.
-    if managed.is_empty() && live.is_some_and(|live| !tree::uid(live).is_empty()) {
-        return;
-    }
-    managed.reconcile(typed::Node::new(schema));
-    let mut old = live.cloned().unwrap_or_else(|| empty_object(new));
-    take_managed_fields(&mut old);
-    let mut written = filled(new, schema);
-    blanks.restore(&mut written);
-    let has_go_type = schema.is_some_and(is_built_in);
-    if has_go_type {
-        decoded::adjust(&mut written, live.is_none());
-    }
-    let changes = compare::compare(&filled(&old, schema), &written, typed::Node::new(schema));
-    // Upstream can't compare a list item that lacks its key, and then drops the managed fields (`UpdateNoErrors`).
-    if has_go_type && changes.has_item_without_key {
-        return;
-    }
-    updater::update(changes, &mut managed, writer);
-    managed.cap_update_managers();
-    managed.write(new);
 }
 
 /// The reason why [`merged`] rejects a configuration. The messages are upstream's.
@@ -127,27 +85,6 @@ pub fn merged(
     }
     let merged = merge::merge(Some(object), Some(configuration), typed::Node::new(schema));
     Ok(merged.unwrap_or_else(|| object.clone()))
-}
-
-/// Returns the managed fields to start from: those sent in a write to the main resource, or else the live object's.
-fn decode_live_or_new(live: Option<&Value>, new: &Value, writer: &Writer<'_>) -> ManagedFields {
-    let of_live = || {
-        live.and_then(|live| ManagedFields::read(live).ok())
-            .unwrap_or_default()
-    };
-    if !writer.subresource.is_empty() {
-        return of_live();
-    }
-    let given = Object::new(new).metadata().managed_fields().as_slice();
-    if let [only] = given
-        && only.as_object().is_some_and(Map::is_empty)
-    {
-        return ManagedFields::default();
-    }
-    match ManagedFields::read(new) {
-        Ok(managed) if !managed.is_empty() => managed,
-        _ => of_live(),
-    }
 }
 
 /// Removes the malformed times from the metadata of an applied custom resource. Upstream reads them as absent

@@ -200,16 +200,19 @@ pub fn validate_change(
 
 /// Whether a write is a no-op: the objects differ at most in resource version and `managedFields` timestamps.
 pub fn is_same(new: &Value, old: &Value) -> bool {
-    let strip = |object: &Value| {
-        let mut object = object.clone();
-        let mut edit = Object::edit(&mut object);
-        edit.metadata().remove(ObjectMeta::RESOURCE_VERSION);
-        for mut entry in edit.metadata().managed_fields() {
-            entry.remove(ManagedFieldsEntry::TIME);
-        }
-        object
-    };
-    strip(new) == strip(old)
+    let (new_metadata, old_metadata) = (Object::new(new).metadata(), Object::new(old).metadata());
+    let [new_entries, old_entries] =
+        [new_metadata, old_metadata].map(|metadata| metadata.managed_fields().as_slice());
+    let same_entry =
+        |(new, old)| tree::equal_except(Some(new), Some(old), &[ManagedFieldsEntry::TIME.name()]);
+    let volatile = [
+        ObjectMeta::RESOURCE_VERSION.name(),
+        ObjectMeta::MANAGED_FIELDS.name(),
+    ];
+    tree::equal_except(Some(new), Some(old), &[Object::METADATA.name()])
+        && tree::equal_except(new_metadata.raw(), old_metadata.raw(), &volatile)
+        && new_entries.len() == old_entries.len()
+        && new_entries.iter().zip(old_entries).all(same_entry)
 }
 
 #[cfg(test)]

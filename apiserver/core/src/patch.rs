@@ -10,6 +10,8 @@ pub(crate) mod merge_patch;
 mod strategic;
 mod strategic_order;
 
+use std::fmt::{Display, Write as _};
+
 use kubeschema::{Schema, Shape};
 use serde_json::{Map, Value};
 
@@ -75,6 +77,35 @@ pub fn patch(
     current: &Value,
     target: Target<'_>,
 ) -> Result<Decoded, ApiError> {
+    let (mut patched, mut problems) = merged(kind, patch, current, target)?;
+    if let Some(schema) = target.schema {
+        unknown_fields(&patched, schema, &mut String::new(), &mut problems);
+    }
+    let blanks = Blanks::of(&patched, target.schema);
+    // The error shows the object before it was normalized. Patching again costs less than a copy for every request.
+    let invalid = |why: &dyn Display| match merged(kind, patch, current, target) {
+        Ok((shown, _)) => not_valid(&shown, &why.to_string()),
+        Err(error) => error,
+    };
+    if let Some(schema) = target.schema {
+        normalize(&mut patched, schema).map_err(|e| invalid(&e))?;
+    }
+    check_subschemas(&patched, Some(current)).map_err(|e| invalid(&e))?;
+    let warnings = report_problems(&problems, target.validation).map_err(|e| invalid(&e))?;
+    Ok(Decoded {
+        value: patched,
+        warnings,
+        blanks,
+    })
+}
+
+/// Returns the patched object, and the duplicate fields of the patch.
+fn merged(
+    kind: PatchType,
+    patch: &[u8],
+    current: &Value,
+    target: Target<'_>,
+) -> Result<(Value, Vec<String>), ApiError> {
     let mut problems = Vec::new();
     let mut patched = match kind {
         PatchType::Json => json_patch_typed(patch, current, target.schema)?,
@@ -114,22 +145,7 @@ pub fn patch(
         }
         tree::restore(&mut patched, current, &[field]);
     }
-    if let Some(schema) = target.schema {
-        unknown_fields(&patched, schema, &mut String::new(), &mut problems);
-    }
-    let blanks = Blanks::of(&patched, target.schema);
-    let shown = patched.clone();
-    if let Some(schema) = target.schema {
-        normalize(&mut patched, schema).map_err(|e| not_valid(&shown, &e.to_string()))?;
-    }
-    check_subschemas(&patched, Some(current)).map_err(|e| not_valid(&shown, &e.to_string()))?;
-    let warnings =
-        report_problems(&problems, target.validation).map_err(|why| not_valid(&shown, &why.to_string()))?;
-    Ok(Decoded {
-        value: patched,
-        warnings,
-        blanks,
-    })
+    Ok((patched, problems))
 }
 
 /// Rewrites numbers such as `2.0` as integers, which upstream accepts for integer fields in a strategic patch.
@@ -223,7 +239,7 @@ fn unknown_fields(value: &Value, schema: Schema<'_>, path: &mut String, problems
         }
         (Shape::List { item, .. }, Value::Array(list)) => {
             for (i, value) in list.iter().enumerate() {
-                path.push_str(&format!("[{i}]"));
+                let _ = write!(path, "[{i}]");
                 unknown_fields(value, item, path, problems);
                 path.truncate(length);
             }

@@ -63,9 +63,19 @@ pub fn remove(value: &mut Value, path: &[&str]) -> Option<Value> {
 /// Copies the field at `path` from `old` to `new`, or removes it from `new` if `old` lacks it.
 pub fn restore(new: &mut Value, old: &Value, path: &[&str]) {
     match at(old, path) {
+        Some(value) if at(new, path) == Some(value) => {}
         Some(value) => set(new, path, value.clone()),
         None => drop(remove(new, path)),
     }
+}
+
+/// Whether two maps are equal, apart from the fields `ignored`.
+pub fn equal_except(a: Option<&Value>, b: Option<&Value>, ignored: &[&str]) -> bool {
+    let (Some(Value::Object(a)), Some(Value::Object(b))) = (a, b) else {
+        return a == b;
+    };
+    let counts = |(name, _): &(&String, &Value)| !ignored.contains(&name.as_str());
+    a.iter().filter(counts).eq(b.iter().filter(counts))
 }
 
 /// Compares two values, treating absent, null and empty as equal (upstream's "semantic equality").

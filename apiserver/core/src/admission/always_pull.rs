@@ -7,6 +7,7 @@ use crate::status::ApiError;
 use kubeview::core_v1::{Container, EphemeralContainer, ImageVolumeSource, Pod, PodSpec};
 use kubeview::{List, View};
 use serde_json::Value;
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 const ALWAYS: &str = "Always";
@@ -22,11 +23,15 @@ fn applies(request: &Request<'_>, pod: &Value) -> bool {
     containers.any(|container| !known.contains(container.image()))
 }
 
-pub(super) fn mutate(request: &Request<'_>, pod: &mut Value, _: &mut Context<'_>) -> Result<(), ApiError> {
+pub(super) fn mutate(
+    request: &Request<'_>,
+    pod: &mut Cow<'_, Value>,
+    _: &mut Context<'_>,
+) -> Result<(), ApiError> {
     if !applies(request, pod) {
         return Ok(());
     }
-    let mut pod = Pod::edit(pod);
+    let mut pod = Pod::edit(pod.to_mut());
     let mut spec = pod.spec();
     for mut container in spec.init_containers() {
         container.set(Container::IMAGE_PULL_POLICY, ALWAYS);

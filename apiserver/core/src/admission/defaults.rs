@@ -5,12 +5,13 @@ use crate::status::ApiError;
 use kubeview::View;
 use kubeview::networking_v1::{Ingress, IngressClass, IngressSpec};
 use serde_json::Value;
+use std::borrow::Cow;
 
 const DEFAULT_CLASS: &str = "ingressclass.kubernetes.io/is-default-class";
 
 pub(super) fn ingress_class(
     request: &Request<'_>,
-    ingress: &mut Value,
+    ingress: &mut Cow<'_, Value>,
     context: &mut Context<'_>,
 ) -> Result<(), ApiError> {
     let given = Ingress::new(ingress);
@@ -30,7 +31,7 @@ pub(super) fn ingress_class(
         .filter(|class| class.annotations().get(DEFAULT_CLASS) == Some("true"))
         .max_by_key(|class| class.creation_timestamp());
     if let Some(class) = newest {
-        Ingress::edit(ingress)
+        Ingress::edit(ingress.to_mut())
             .spec()
             .set(IngressSpec::INGRESS_CLASS_NAME, class.name());
     }

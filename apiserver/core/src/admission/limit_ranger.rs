@@ -11,6 +11,7 @@ use kubeview::core_v1::{
 use kubeview::meta_v1::ObjectMeta;
 use kubeview::{Edit, Field, Object, View};
 use serde_json::Value;
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 /// The pod annotation that records which defaults were applied.
@@ -18,13 +19,13 @@ const ANNOTATION: &str = "kubernetes.io/limit-ranger";
 
 pub(super) fn mutate(
     request: &Request<'_>,
-    pod: &mut Value,
+    pod: &mut Cow<'_, Value>,
     context: &mut Context<'_>,
 ) -> Result<(), ApiError> {
     if !request.creates("", "pods") {
         return Ok(());
     }
-    let mut pod = Pod::edit(pod);
+    let mut pod = Pod::edit(pod.to_mut());
     for range in context.objects.list("", "limitranges", request.namespace) {
         let (requests, limits) = container_defaults(&range);
         let mut filled = Vec::new();

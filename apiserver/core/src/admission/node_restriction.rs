@@ -16,6 +16,7 @@ use kubeview::core_v1::{PersistentVolumeClaim as Claim, PersistentVolumeClaimSta
 use kubeview::meta_v1::ObjectMeta;
 use kubeview::resource_v1::ResourceSlice;
 use serde_json::Value;
+use std::borrow::Cow;
 use std::fmt::Display;
 use std::sync::Arc;
 
@@ -48,10 +49,10 @@ struct Write<'a> {
 /// Runs [`validate`] among the mutating plugins, so that a request is denied before webhooks and validation see it.
 pub(super) fn validate_early(
     request: &Request<'_>,
-    object: &mut Value,
+    object: &mut Cow<'_, Value>,
     context: &mut Context<'_>,
 ) -> Result<(), ApiError> {
-    validate(request, Some(object), context)
+    validate(request, Some(&**object), context)
 }
 
 pub(super) fn validate(

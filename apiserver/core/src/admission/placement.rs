@@ -7,6 +7,7 @@ use crate::{names, tree};
 use kubeview::View;
 use kubeview::core_v1::{Pod, PodSpec};
 use serde_json::{Value, json};
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
 const NODE_SELECTOR: &str = "scheduler.alpha.kubernetes.io/node-selector";
@@ -15,11 +16,11 @@ const HOSTNAME: &str = "kubernetes.io/hostname";
 /// Adds the node selector of a new pod's namespace to the pod.
 pub(super) fn select_nodes(
     request: &Request<'_>,
-    pod: &mut Value,
+    pod: &mut Cow<'_, Value>,
     context: &mut Context<'_>,
 ) -> Result<(), ApiError> {
     for (key, value) in namespace_selector(request, pod, context)? {
-        Pod::edit(pod)
+        Pod::edit(pod.to_mut())
             .spec()
             .map_mut(PodSpec::NODE_SELECTOR)
             .insert(key, value.into());
@@ -75,7 +76,7 @@ fn labels(text: &str) -> Result<BTreeMap<String, String>, ApiError> {
 /// Lets a pod that requests an extended resource, such as a GPU, tolerate the taint with that resource's name.
 pub(super) fn tolerate_extended_resources(
     request: &Request<'_>,
-    pod: &mut Value,
+    pod: &mut Cow<'_, Value>,
     _: &mut Context<'_>,
 ) -> Result<(), ApiError> {
     if !request.is("", "pods") {
@@ -98,7 +99,7 @@ pub(super) fn tolerate_extended_resources(
         .collect();
     for name in extended.difference(&tolerated) {
         let toleration = json!({"key": name, "operator": "Exists", "effect": "NoSchedule"});
-        Pod::edit(pod)
+        Pod::edit(pod.to_mut())
             .spec()
             .list_mut(PodSpec::TOLERATIONS)
             .push(toleration);

@@ -6,19 +6,20 @@ use kubeview::core_v1::{Pod, PodSpec};
 use kubeview::scheduling_v1::PriorityClass;
 use kubeview::{Edit, View};
 use serde_json::Value;
+use std::borrow::Cow;
 
 const GROUP: &str = "scheduling.k8s.io";
 const CLASSES: &str = "priorityclasses";
 
 pub(super) fn mutate(
     request: &Request<'_>,
-    pod: &mut Value,
+    pod: &mut Cow<'_, Value>,
     context: &mut Context<'_>,
 ) -> Result<(), ApiError> {
     if !request.is("", "pods") {
         return Ok(());
     }
-    let mut pod = Pod::edit(pod);
+    let mut pod = Pod::edit(pod.to_mut());
     let mut spec = pod.spec();
     if let Some(old) = request.old {
         keep_omitted(spec, Pod::new(old).spec());

@@ -8,17 +8,18 @@ use kubeview::View;
 use kubeview::core_v1::{Pod, PodSpec};
 use kubeview::node_v1::RuntimeClass;
 use serde_json::Value;
+use std::borrow::Cow;
 use std::sync::Arc;
 
 pub(super) fn mutate(
     request: &Request<'_>,
-    pod: &mut Value,
+    pod: &mut Cow<'_, Value>,
     context: &mut Context<'_>,
 ) -> Result<(), ApiError> {
     if !request.creates("", "pods") {
         return Ok(());
     }
-    let mut pod = Pod::edit(pod);
+    let mut pod = Pod::edit(pod.to_mut());
     let mut spec = pod.spec();
     let Some(class) = class_of(request, spec.view(), context)? else {
         return Ok(());

@@ -7,6 +7,7 @@ use crate::status::ApiError;
 use kubeview::core_v1::{Container, Pod, PodSpec, ServiceAccount};
 use kubeview::{Edit, View};
 use serde_json::{Value, json};
+use std::borrow::Cow;
 use std::sync::Arc;
 
 const MOUNT_PATH: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
@@ -16,7 +17,7 @@ const TOKEN_SECONDS: i64 = 3607;
 
 pub(super) fn mutate(
     request: &Request<'_>,
-    pod: &mut Value,
+    pod: &mut Cow<'_, Value>,
     context: &mut Context<'_>,
 ) -> Result<(), ApiError> {
     if !request.creates("", "pods") {
@@ -25,7 +26,7 @@ pub(super) fn mutate(
     if pod::is_mirror(pod) {
         return mirror(request, pod);
     }
-    let mut pod = Pod::edit(pod);
+    let mut pod = Pod::edit(pod.to_mut());
     let mut spec = pod.spec();
     spec.set_if_zero(PodSpec::SERVICE_ACCOUNT_NAME, "default");
     let name = spec.view().service_account_name().to_owned();

@@ -9,6 +9,7 @@ use kubeview::storage_v1::StorageClass;
 use kubeview::{Object, View};
 use quantity::Quantity;
 use serde_json::Value;
+use std::borrow::Cow;
 use std::cmp::Reverse;
 
 const GROUP: &str = "storage.k8s.io";
@@ -18,7 +19,7 @@ const CLASS_ANNOTATION: &str = "volume.beta.kubernetes.io/storage-class";
 
 pub(super) fn default_class(
     request: &Request<'_>,
-    claim: &mut Value,
+    claim: &mut Cow<'_, Value>,
     context: &mut Context<'_>,
 ) -> Result<(), ApiError> {
     let given = PersistentVolumeClaim::new(claim);
@@ -36,7 +37,7 @@ pub(super) fn default_class(
         .filter(|class| class.annotations().get(DEFAULT_CLASS) == Some("true"))
         .min_by_key(|class| (Reverse(class.creation_timestamp()), class.name()));
     if let Some(class) = newest {
-        PersistentVolumeClaim::edit(claim)
+        PersistentVolumeClaim::edit(claim.to_mut())
             .spec()
             .set(PersistentVolumeClaimSpec::STORAGE_CLASS_NAME, class.name());
     }
@@ -45,7 +46,7 @@ pub(super) fn default_class(
 
 pub(super) fn protect_in_use(
     request: &Request<'_>,
-    object: &mut Value,
+    object: &mut Cow<'_, Value>,
     _: &mut Context<'_>,
 ) -> Result<(), ApiError> {
     let finalizer = if request.creates("", "persistentvolumeclaims") {
@@ -58,7 +59,7 @@ pub(super) fn protect_in_use(
         return Ok(());
     };
     if !Object::new(object).metadata().finalizers().contains(finalizer) {
-        Object::edit(object)
+        Object::edit(object.to_mut())
             .metadata()
             .list_mut(ObjectMeta::FINALIZERS)
             .push(finalizer.into());

@@ -111,7 +111,9 @@ fn run_with(
         },
         warnings: Vec::new(),
     };
-    mutate(&request, object, &mut context)?;
+    let mut candidate = std::borrow::Cow::Owned(object.clone());
+    mutate(&request, &mut candidate, &mut context)?;
+    *object = candidate.into_owned();
     validate(&request, Some(object), &mut context)?;
     Ok(context.warnings)
 }

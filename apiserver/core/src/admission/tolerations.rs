@@ -6,6 +6,7 @@ use crate::status::ApiError;
 use kubeview::View;
 use kubeview::core_v1::{Node, NodeSpec, Pod, PodSpec};
 use serde_json::{Value, json};
+use std::borrow::Cow;
 
 const NOT_READY: &str = "node.kubernetes.io/not-ready";
 const UNREACHABLE: &str = "node.kubernetes.io/unreachable";
@@ -38,13 +39,13 @@ impl Default for DefaultTolerations {
 
 pub(super) fn mutate(
     request: &Request<'_>,
-    pod: &mut Value,
+    pod: &mut Cow<'_, Value>,
     context: &mut Context<'_>,
 ) -> Result<(), ApiError> {
     if !request.is("", "pods") || !matches!(request.operation, Operation::Create | Operation::Update) {
         return Ok(());
     }
-    let mut pod = Pod::edit(pod);
+    let mut pod = Pod::edit(pod.to_mut());
     let is_replica = pod.view().metadata().owner_references().iter().any(|owner| {
         owner.controller() == Some(true) && owner.kind() == "ReplicaSet" && owner.api_version() == "apps/v1"
     });
@@ -75,7 +76,7 @@ pub(super) fn mutate(
 
 pub(super) fn taint_new_node(
     request: &Request<'_>,
-    node: &mut Value,
+    node: &mut Cow<'_, Value>,
     _: &mut Context<'_>,
 ) -> Result<(), ApiError> {
     if !request.creates("", "nodes") {
@@ -84,7 +85,10 @@ pub(super) fn taint_new_node(
     let mut taints = Node::new(node).spec().taints().iter();
     if !taints.any(|taint| taint.key() == NOT_READY && taint.effect() == "NoSchedule") {
         let taint = json!({"key": NOT_READY, "effect": "NoSchedule"});
-        Node::edit(node).spec().list_mut(NodeSpec::TAINTS).push(taint);
+        Node::edit(node.to_mut())
+            .spec()
+            .list_mut(NodeSpec::TAINTS)
+            .push(taint);
     }
     Ok(())
 }

@@ -15,7 +15,7 @@ pub(super) struct Comparison {
     pub removed: FieldSet,
     pub modified: FieldSet,
     pub added: FieldSet,
-    /// Whether either object has a list item that can't be identified. Such items aren't compared.
+    /// Whether a changed list has an item that can't be identified. Such items aren't compared.
     pub has_item_without_key: bool,
 }
 
@@ -32,107 +32,108 @@ impl Comparison {
 }
 
 pub(super) fn compare(old: &Value, new: &Value, node: Node<'_>) -> Comparison {
-    let mut out = Comparison::default();
-    visit(Some(old), Some(new), node, &mut Vec::new(), &mut out);
-    out
+    visit(Some(old), Some(new), node).below
 }
 
-fn visit(
-    old: Option<&Value>,
-    new: Option<&Value>,
-    node: Node<'_>,
-    path: &mut Vec<PathElement>,
-    out: &mut Comparison,
-) {
+/// What has happened to one path.
+#[derive(Clone, Copy, Default, PartialEq)]
+enum Change {
+    #[default]
+    None,
+    Added,
+    Modified,
+    Removed,
+}
+
+/// The changes at one path and below it.
+#[derive(Default)]
+struct Visited {
+    change: Change,
+    below: Comparison,
+}
+
+impl Comparison {
+    fn attach(&mut self, element: impl Fn() -> PathElement, Visited { change, below }: Visited) {
+        self.has_item_without_key |= below.has_item_without_key;
+        self.added.attach(&element, change == Change::Added, below.added);
+        self.modified
+            .attach(&element, change == Change::Modified, below.modified);
+        self.removed
+            .attach(&element, change == Change::Removed, below.removed);
+    }
+}
+
+fn visit(old: Option<&Value>, new: Option<&Value>, node: Node<'_>) -> Visited {
+    let mut below = Comparison::default();
     let whole = match (old, new) {
-        (None, None) => return,
+        (None, None) => return Visited::default(),
+        (Some(old), Some(new)) if old == new => return Visited::default(),
         (Some(one), None) | (None, Some(one)) => node.atom(one),
         (Some(old), Some(new)) => match (node.atom(old), node.atom(new)) {
             // A `null` takes the form of the other value.
             (atom, Atom::Leaf) if new.is_null() => atom,
             (Atom::Map(node), Atom::Leaf) => {
-                visit_map(Some(old), None, node, path, out);
+                visit_map(Some(old), None, node, &mut below);
                 Atom::Leaf
             }
             (_, atom) => atom,
         },
     };
     let has_content = !old.into_iter().chain(new).all(crate::tree::is_empty);
+    let mut change = Change::None;
     match whole {
-        Atom::Map(node) if has_content => visit_map(old, new, node, path, out),
-        Atom::List(rule) if has_content => visit_list(old, new, rule, path, out),
-        _ => {
-            match (old, new) {
-                (None, _) => out.added.insert(path),
-                (_, None) => out.removed.insert(path),
-                (Some(old), Some(new)) if old != new => out.modified.insert(path),
-                _ => {}
-            }
-            return;
-        }
+        Atom::Map(node) if has_content => visit_map(old, new, node, &mut below),
+        Atom::List(rule) if has_content => visit_list(old, new, rule, &mut below),
+        _ => change = Change::Modified,
     }
     if old.is_none() {
-        out.added.insert(path);
+        change = Change::Added;
     } else if new.is_none() {
-        out.removed.insert(path);
+        change = Change::Removed;
     }
+    Visited { change, below }
 }
 
-fn visit_map(
-    old: Option<&Value>,
-    new: Option<&Value>,
-    node: Node<'_>,
-    path: &mut Vec<PathElement>,
-    out: &mut Comparison,
-) {
+fn visit_map(old: Option<&Value>, new: Option<&Value>, node: Node<'_>, out: &mut Comparison) {
     let old = old.and_then(Value::as_object);
     let new = new.and_then(Value::as_object);
-    let keys: BTreeSet<&String> = old.into_iter().chain(new).flat_map(|map| map.keys()).collect();
-    for key in keys {
-        path.push(PathElement::Field(key.clone()));
-        let (old, new) = (old.and_then(|m| m.get(key)), new.and_then(|m| m.get(key)));
-        visit(old, new, node.field(key), path, out);
-        path.pop();
+    let kept_or_removed = old.into_iter().flatten();
+    let kept_or_removed =
+        kept_or_removed.map(|(key, old)| (key, Some(old), new.and_then(|new| new.get(key))));
+    let added = new.into_iter().flatten();
+    let added = added.filter(|(key, _)| old.is_none_or(|old| !old.contains_key(*key)));
+    for (key, old, new) in kept_or_removed.chain(added.map(|(key, new)| (key, None, Some(new)))) {
+        out.attach(
+            || PathElement::Field(key.clone()),
+            visit(old, new, node.field(key)),
+        );
     }
 }
 
-fn visit_list(
-    old: Option<&Value>,
-    new: Option<&Value>,
-    rule: ListRule<'_>,
-    path: &mut Vec<PathElement>,
-    out: &mut Comparison,
-) {
+fn visit_list(old: Option<&Value>, new: Option<&Value>, rule: ListRule<'_>, out: &mut Comparison) {
     let (old, new) = (by_element(old, rule, out), by_element(new, rule, out));
     let elements: BTreeSet<&PathElement> = old.keys().chain(new.keys()).collect();
     for element in elements {
-        let none = Vec::new();
-        let (left, right) = (
-            old.get(element).unwrap_or(&none),
-            new.get(element).unwrap_or(&none),
-        );
-        path.push(element.clone());
-        match (left.as_slice(), right.as_slice()) {
-            ([], [new]) => visit(None, Some(new), rule.item, path, out),
-            ([old], []) => visit(Some(old), None, rule.item, path, out),
-            ([old], [new]) => visit(Some(old), Some(new), rule.item, path, out),
+        let [left, right] = [&old, &new].map(|items| items.get(element).map_or(&[][..], Vec::as_slice));
+        let mut note = |visited| out.attach(|| element.clone(), visited);
+        let whole = |change| Visited {
+            change,
+            below: Comparison::default(),
+        };
+        match (left, right) {
+            ([] | [_], [] | [_]) => note(visit(left.first().copied(), right.first().copied(), rule.item)),
             // List items with the same key are compared as a group, because they can't be distinguished.
-            ([_, _, ..], [_, _, ..]) if left != right => out.modified.insert(path),
+            ([_, _, ..], [_, _, ..]) if left != right => note(whole(Change::Modified)),
             ([_, _, ..], [_, _, ..]) => {}
             ([_, _, ..], rest) => {
-                if let Some(new) = rest.first() {
-                    visit(None, Some(new), rule.item, path, out);
-                }
-                out.removed.insert(path);
+                note(visit(None, rest.first().copied(), rule.item));
+                note(whole(Change::Removed));
             }
             (rest, _) => {
-                if let Some(old) = rest.first() {
-                    visit(Some(old), None, rule.item, path, out);
-                }
-                out.added.insert(path);
+                note(visit(rest.first().copied(), None, rule.item));
+                note(whole(Change::Added));
             }
         }
-        path.pop();
     }
 }
 

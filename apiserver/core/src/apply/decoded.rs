@@ -9,9 +9,9 @@ use serde_json::Value;
 /// The length of the random part of a generated name.
 const GENERATED: usize = 5;
 
-/// Adjusts a copy of a built-in object, which is only used to find the changed fields.
-pub(super) fn adjust(object: &mut Value, is_new: bool) {
-    let given = Object::new(object);
+/// Adjusts `object`, a partial copy of the built-in object `whole` that is only used to find the changed fields.
+pub(super) fn adjust(object: &mut Value, whole: &Value, is_new: bool) {
+    let given = Object::new(whole);
     match given.kind() {
         // The conversion always writes this annotation (`pkg/apis/apps/v1/conversion.go`).
         "DaemonSet" => {
@@ -23,7 +23,7 @@ pub(super) fn adjust(object: &mut Value, is_new: bool) {
         }
         // The labels are a default (`pkg/apis/batch/v1/defaults.go`).
         "Job" if given.metadata().labels().is_empty() => {
-            let labels = Job::new(object).spec().template().metadata().labels().raw();
+            let labels = Job::new(whole).spec().template().metadata().labels().raw();
             if let Some(labels) = labels.cloned() {
                 Object::edit(object).metadata().set(ObjectMeta::LABELS, labels);
             }

@@ -44,9 +44,9 @@ impl PathElement {
 
     fn to_text(&self) -> String {
         match self {
-            Self::Field(name) => format!("f:{name}"),
-            Self::Key(json) => format!("k:{json}"),
-            Self::Value(json) => format!("v:{json}"),
+            Self::Field(name) => ["f:", name].concat(),
+            Self::Key(json) => ["k:", json].concat(),
+            Self::Value(json) => ["v:", json].concat(),
             Self::Index(i) => format!("i:{i}"),
         }
     }
@@ -161,57 +161,93 @@ impl FieldSet {
         self.children.get(element).filter(|set| !set.is_empty())
     }
 
-    pub fn union(&self, other: &Self) -> Self {
-        let mut out = self.clone();
-        out.members.extend(other.members.iter().cloned());
-        for (element, set) in &other.children {
-            let slot = out.children.entry(element.clone()).or_default();
-            *slot = slot.union(set);
+    /// Adds all paths of `other`.
+    pub fn extend(&mut self, other: Self) {
+        if self.members.is_empty() && self.children.is_empty() {
+            *self = other;
+            return;
         }
-        out
+        self.members.extend(other.members);
+        for (element, set) in other.children {
+            self.children.entry(element).or_default().extend(set);
+        }
+    }
+
+    pub fn union(mut self, other: Self) -> Self {
+        self.extend(other);
+        self
+    }
+
+    /// Adds the paths of `below` under `element`, and with `is_member` the element itself.
+    pub(super) fn attach(&mut self, element: impl Fn() -> PathElement, is_member: bool, below: Self) {
+        if is_member {
+            self.members.insert(element());
+        }
+        if !below.is_empty() {
+            self.children.entry(element()).or_default().extend(below);
+        }
+    }
+
+    /// Whether the `FieldsV1` tree certainly has none of this set's paths. Keys of list items aren't compared, because
+    /// their text isn't canonical.
+    pub(super) fn is_apart_from(&self, fields: &Value) -> bool {
+        let Some(fields) = fields.as_object() else {
+            return false;
+        };
+        fields.iter().filter(|(key, _)| *key != ".").all(|(key, below)| {
+            let Some(name) = key.strip_prefix("f:") else {
+                return self.is_empty();
+            };
+            let element = PathElement::Field(name.to_owned());
+            let is_member = below
+                .as_object()
+                .is_none_or(|map| map.is_empty() || map.contains_key("."));
+            !(is_member && self.members.contains(&element))
+                && self
+                    .children
+                    .get(&element)
+                    .is_none_or(|set| set.is_apart_from(below))
+        })
     }
 
     pub fn intersection(&self, other: &Self) -> Self {
-        let members = self.members.intersection(&other.members);
-        self.narrowed(members, |element, set| {
-            Some(set.intersection(other.children.get(element)?))
-        })
+        let children = self.children.iter().filter_map(|(element, set)| {
+            let common = set.intersection(other.children.get(element)?);
+            (!common.is_empty()).then(|| (element.clone(), common))
+        });
+        Self {
+            members: self.members.intersection(&other.members).cloned().collect(),
+            children: children.collect(),
+        }
+    }
+
+    /// Removes the paths in `other`. Their descendants are kept.
+    pub fn subtract(&mut self, other: &Self) {
+        self.members.retain(|element| !other.members.contains(element));
+        self.children.retain(|element, set| {
+            if let Some(taken) = other.children.get(element) {
+                set.subtract(taken);
+            }
+            !set.is_empty()
+        });
     }
 
     /// Returns the set without the paths in `other`. Their descendants are kept.
-    pub fn difference(&self, other: &Self) -> Self {
-        let members = self.members.difference(&other.members);
-        self.narrowed(members, |element, set| match other.children.get(element) {
-            Some(taken) => Some(set.difference(taken)),
-            None => Some(set.clone()),
-        })
+    pub fn difference(mut self, other: &Self) -> Self {
+        self.subtract(other);
+        self
     }
 
     /// Returns the set without the paths in `other` and without their descendants.
-    pub fn recursive_difference(&self, other: &Self) -> Self {
-        let members = self.members.difference(&other.members);
-        self.narrowed(members, |element, set| match other.children.get(element) {
-            _ if other.members.contains(element) => None,
-            Some(taken) => Some(set.recursive_difference(taken)),
-            None => Some(set.clone()),
-        })
-    }
-
-    /// Returns a set with `members`, in which each child set is replaced by the result of `keep`. Empty child sets are
-    /// dropped.
-    fn narrowed<'a>(
-        &self,
-        members: impl Iterator<Item = &'a PathElement>,
-        keep: impl Fn(&PathElement, &Self) -> Option<Self>,
-    ) -> Self {
-        let children = self.children.iter().filter_map(|(element, set)| {
-            let rest = keep(element, set).filter(|rest| !rest.is_empty())?;
-            Some((element.clone(), rest))
+    pub fn recursive_difference(mut self, other: &Self) -> Self {
+        self.members.retain(|element| !other.members.contains(element));
+        self.children.retain(|element, set| {
+            if let Some(taken) = other.children.get(element) {
+                *set = std::mem::take(set).recursive_difference(taken);
+            }
+            !other.members.contains(element) && !set.is_empty()
         });
-        Self {
-            members: members.cloned().collect(),
-            children: children.collect(),
-        }
+        self
     }
 
     /// Returns a copy in which every struct field on the path to a member is also a member.

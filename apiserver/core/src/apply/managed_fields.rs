@@ -4,12 +4,13 @@
 
 use std::collections::BTreeMap;
 
-use kubeview::meta_v1::ObjectMeta;
+use kubeview::meta_v1::{ManagedFieldsEntry, ObjectMeta};
 use kubeview::{Object, View};
 use serde_json::{Map, Value};
 
 use super::Writer;
 use super::field_set::FieldSet;
+use crate::tree;
 
 /// Update managers beyond this number are merged into one entry (`DefaultMaxUpdateManagers`).
 const MAX_UPDATE_MANAGERS: usize = 10;
@@ -66,6 +67,8 @@ pub(super) struct ManagerEntry {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct ManagedFields {
     pub entries: BTreeMap<ManagerKey, ManagerEntry>,
+    /// Stored entries that the write can't change. They are written back as they are.
+    unparsed: Vec<Value>,
 }
 
 /// The reason why an entry of `managedFields` can't be parsed. The messages are upstream's.
@@ -85,13 +88,40 @@ pub(super) enum InvalidEntry {
 
 impl ManagedFields {
     pub(super) fn is_empty(&self) -> bool {
-        self.entries.is_empty()
+        self.entries.is_empty() && self.unparsed.is_empty()
     }
 
     /// Parses the object's `metadata.managedFields`.
     pub(super) fn read(object: &Value) -> Result<Self, InvalidEntry> {
+        Self::from_entries(Object::new(object).metadata().managed_fields().as_slice())
+    }
+
+    /// Parses the stored entries that belong to `writer`, or that may own one of the `changed` paths.
+    pub(super) fn from_concerned(
+        entries: Vec<Value>,
+        writer: &ManagerKey,
+        changed: &[&FieldSet],
+    ) -> Result<Self, InvalidEntry> {
+        // One more entry would make the oldest ones merge.
+        if entries.len() >= MAX_UPDATE_MANAGERS {
+            return Self::from_entries(&entries);
+        }
+        let (unparsed, concerned): (Vec<Value>, Vec<Value>) = entries.into_iter().partition(|entry| {
+            let entry = ManagedFieldsEntry::new(entry);
+            let is_own = entry.manager() == writer.manager && entry.subresource() == writer.subresource;
+            let is_apart =
+                |fields| !tree::is_empty(fields) && changed.iter().all(|set| set.is_apart_from(fields));
+            !is_own && entry.fields_v1().is_some_and(is_apart)
+        });
+        Ok(Self {
+            unparsed,
+            ..Self::from_entries(&concerned)?
+        })
+    }
+
+    pub(super) fn from_entries(entries: &[Value]) -> Result<Self, InvalidEntry> {
         let mut managed = Self::default();
-        for (i, entry) in Object::new(object).metadata().managed_fields().iter().enumerate() {
+        for (i, entry) in entries.iter().map(ManagedFieldsEntry::new).enumerate() {
             let version_in_key = match entry.operation() {
                 "Apply" => "",
                 "Update" => entry.api_version(),
@@ -129,24 +159,14 @@ impl ManagedFields {
     }
 
     /// Writes the entries to `metadata.managedFields`: `Apply` entries first, then sorted by time and name.
-    pub(super) fn write(&self, object: &mut Value) {
-        if self.entries.is_empty() {
+    pub(super) fn write(self, object: &mut Value) {
+        if self.is_empty() {
             super::take_managed_fields(object);
             return;
         }
-        let mut entries: Vec<(&ManagerKey, &ManagerEntry)> = self.entries.iter().collect();
-        entries.sort_by(|(a, x), (b, y)| {
-            let order =
-                |k: &ManagerKey, o: &ManagerEntry| (k.operation.clone(), o.time.clone(), k.manager.clone());
-            order(a, x)
-                .cmp(&order(b, y))
-                .then_with(|| x.api_version.cmp(&y.api_version))
-                .then_with(|| a.subresource.cmp(&b.subresource))
-        });
-        let list: Vec<Value> = entries
-            .into_iter()
-            .map(|(key, owned)| entry(key, owned))
-            .collect();
+        let mut list = self.unparsed;
+        list.extend(self.entries.iter().map(|(key, owned)| entry(key, owned)));
+        list.sort_by(|a, b| order(a).cmp(&order(b)));
         Object::edit(object)
             .metadata()
             .set(ObjectMeta::MANAGED_FIELDS, list);
@@ -203,12 +223,23 @@ impl ManagedFields {
                 self.entries.insert(bucket.clone(), owned);
             }
             if let (Some(folded), Some(into)) = (self.entries.remove(&key), self.entries.get_mut(&bucket)) {
-                into.set = into.set.union(&folded.set);
+                into.set.extend(folded.set);
                 into.time = time;
                 count -= 1;
             }
         }
     }
+}
+
+fn order(entry: &Value) -> impl Ord {
+    let entry = ManagedFieldsEntry::new(entry);
+    (
+        entry.operation(),
+        entry.time(),
+        entry.manager(),
+        entry.api_version(),
+        entry.subresource(),
+    )
 }
 
 fn entry(key: &ManagerKey, owned: &ManagerEntry) -> Value {

@@ -4,6 +4,7 @@
 //! conflict}.go`.
 
 use std::collections::BTreeMap;
+use std::sync::LazyLock;
 
 use kubeschema::Schema;
 use serde_json::Value;
@@ -33,6 +34,8 @@ const STRIPPED: [&[&str]; 12] = [
     &["metadata", "resourceVersion"],
 ];
 
+static STRIPPED_SET: LazyLock<FieldSet> = LazyLock::new(|| FieldSet::from_fields(&STRIPPED));
+
 /// The conflicting fields of each manager.
 pub(super) type Conflicts = BTreeMap<ManagerKey, FieldSet>;
 
@@ -45,14 +48,10 @@ pub(super) struct Outcome {
 }
 
 /// Records an update: the writer becomes the owner of the fields that it changed, and other managers lose them.
+/// `changes` must not include the writer's reset fields.
 pub(super) fn update(changes: Comparison, managed: &mut ManagedFields, writer: &Writer<'_>) {
-    let reset = FieldSet::from_fields(writer.reset);
-    let changes = changes.without(&reset);
     take_over(managed, &changes, None);
-    let taken = changes
-        .modified
-        .union(&changes.added)
-        .difference(&FieldSet::from_fields(&STRIPPED));
+    let taken = changes.modified.union(changes.added).difference(&STRIPPED_SET);
     if taken.is_empty() {
         return;
     }
@@ -65,7 +64,7 @@ pub(super) fn update(changes: Comparison, managed: &mut ManagedFields, writer: &
     managed.entries.insert(
         key,
         ManagerEntry {
-            set: taken.union(&before),
+            set: before.union(taken),
             api_version: writer.api_version.to_owned(),
             time: Some(writer.now.to_owned()),
         },
@@ -74,10 +73,11 @@ pub(super) fn update(changes: Comparison, managed: &mut ManagedFields, writer: &
 
 /// Removes the added, modified and removed fields from the field set of every manager other than `except`.
 fn take_over(managed: &mut ManagedFields, changes: &Comparison, except: Option<&ManagerKey>) {
-    let lost = changes.modified.union(&changes.added).union(&changes.removed);
     managed.entries.retain(|key, owned| {
         if Some(key) != except {
-            owned.set = owned.set.difference(&lost);
+            for lost in [&changes.modified, &changes.added, &changes.removed] {
+                owned.set.subtract(lost);
+            }
         }
         !owned.set.is_empty()
     });
@@ -112,7 +112,7 @@ pub(super) fn apply(
         _ => merged,
     };
     let changes = compare(&filled(live, schema), &filled(&object, schema), node).without(&reset);
-    let touched = changes.modified.union(&changes.added);
+    let touched = changes.modified.clone().union(changes.added.clone());
     let conflicts: Conflicts = managed
         .entries
         .iter()
@@ -125,7 +125,7 @@ pub(super) fn apply(
     }
     take_over(&mut managed, &changes, Some(&key));
     if let Some(owned) = managed.entries.get_mut(&key) {
-        owned.set = owned.set.difference(&FieldSet::from_fields(&STRIPPED));
+        owned.set.subtract(&STRIPPED_SET);
         if owned.set.is_empty() {
             managed.entries.remove(&key);
         }
@@ -141,11 +141,11 @@ fn prune(node: Node<'_>, merged: Value, managed: &ManagedFields, last: &FieldSet
     let all = managed
         .entries
         .values()
-        .fold(FieldSet::default(), |all, owned| all.union(&owned.set));
+        .fold(FieldSet::default(), |all, owned| all.union(owned.set.clone()));
     let merged_set = to_field_set(&merged, node).with_named_fields(node);
     let pruned_set = to_field_set(&pruned, node).with_named_fields(node);
-    let kept = pruned_set.union(&all.with_named_fields(node));
-    let pruned = remove(&merged, &merged_set.difference(&kept), node);
+    let kept = pruned_set.union(all.with_named_fields(node));
+    let pruned = remove(&merged, &merged_set.clone().difference(&kept), node);
     // Add back fields that this manager never applied and that were removed only along with their parent.
     let pruned_set = to_field_set(&pruned, node).with_named_fields(node);
     let to_remove = merged_set.difference(&pruned_set).intersection(&last);

@@ -50,8 +50,14 @@ pub(super) trait Hooks: Sync {
 
 /// Resets everything in `new` except the metadata and the status to the values in `old`.
 pub(super) fn keep_all_but_status(new: &mut Value, old: &Value) {
-    let wanted = reset(new, old);
-    tree::restore(new, &wanted, &["status"]);
+    let (Value::Object(fields), Value::Object(stored)) = (&mut *new, old) else {
+        return;
+    };
+    let is_kept = |name: &str| matches!(name, "metadata" | "status");
+    fields.retain(|name, _| is_kept(name) || stored.contains_key(name));
+    for name in stored.keys().filter(|name| !is_kept(name)) {
+        tree::restore(new, old, &[name]);
+    }
 }
 
 /// Resets everything in `new` except the metadata to the values in `old`. Returns the previous contents of `new`.

@@ -39,6 +39,11 @@ impl Blanks {
         self.clears_owners
     }
 
+    /// Whether the field is blank, or has a blank below it.
+    pub(crate) fn concern(&self, field: &str) -> bool {
+        self.fields.contains_key(field) || self.below.contains_key(field)
+    }
+
     /// Puts the blanks back, unless a default has taken their place.
     pub(crate) fn restore(&self, value: &mut Value) {
         if let Value::Object(map) = value {

@@ -26,13 +26,13 @@ pub fn normalize(value: &mut Value, schema: Schema<'_>) -> Result<(), TypeError>
 
 /// Normalizes an object, and tracks the current field for error messages.
 #[derive(Default)]
-struct Normalizer {
-    /// The Go name of the innermost struct.
-    owner: String,
-    path: Vec<String>,
+struct Normalizer<'s> {
+    /// The full name of the innermost struct.
+    owner: &'s str,
+    path: Vec<&'s str>,
 }
 
-impl Normalizer {
+impl<'s> Normalizer<'s> {
     fn wrong(&self, found: &Value, expected: &str) -> TypeError {
         if self.path.is_empty() {
             return wrong_value(found, expected);
@@ -40,11 +40,11 @@ impl Normalizer {
         let (found, path) = (describe(found, expected), self.path.join("."));
         TypeError(format!(
             "json: cannot unmarshal {found} into Go struct field {}.{path} of type {expected}",
-            self.owner
+            self.owner.rsplit('.').next().unwrap_or_default()
         ))
     }
 
-    fn value(&mut self, value: &mut Value, schema: Schema<'_>) -> Result<(), TypeError> {
+    fn value(&mut self, value: &mut Value, schema: Schema<'s>) -> Result<(), TypeError> {
         let custom = is_custom(schema);
         match (schema.shape(), value) {
             (Shape::Any(_), _) => Ok(()),
@@ -63,7 +63,7 @@ impl Normalizer {
     }
 
     /// Normalizes a list item or map value. In a built-in type, `null` becomes the zero value, as in Go.
-    fn item(&mut self, value: &mut Value, schema: Schema<'_>, custom: bool) -> Result<(), TypeError> {
+    fn item(&mut self, value: &mut Value, schema: Schema<'s>, custom: bool) -> Result<(), TypeError> {
         if value.is_null() && !custom {
             *value = zero_of(schema);
             return Ok(());
@@ -75,11 +75,10 @@ impl Normalizer {
     fn object(
         &mut self,
         map: &mut Map<String, Value>,
-        object: ObjectRef<'_>,
+        object: ObjectRef<'s>,
         custom: bool,
     ) -> Result<(), TypeError> {
-        let name = object.def.name.rsplit('.').next().unwrap_or_default().to_owned();
-        let outer = std::mem::replace(&mut self.owner, name);
+        let outer = std::mem::replace(&mut self.owner, &object.def.name);
         let mut failed = None;
         map.retain(|key, value| {
             let Some((field, schema)) = object.field(key) else {
@@ -94,7 +93,7 @@ impl Normalizer {
             if value.is_null() || failed.is_some() {
                 return custom;
             }
-            self.path.push(key.clone());
+            self.path.push(&field.json);
             failed = self.value(value, schema).err();
             self.path.pop();
             custom || !is_zero(value, schema, field.presence) || is_invalid_if_empty(object, key)

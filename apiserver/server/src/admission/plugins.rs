@@ -7,6 +7,7 @@ use crate::writer::Writer;
 use apiserver_core::admission::{Context, Request};
 use apiserver_core::{ApiError, Resource, names, tree};
 use serde_json::Value;
+use std::borrow::Cow;
 
 /// Runs the mutating plugins.
 pub(super) async fn mutate(
@@ -17,13 +18,19 @@ pub(super) async fn mutate(
     new: &mut Value,
     old: Option<&Value>,
 ) -> Result<(), ApiError> {
-    *new = run(state, writer, |writer, context| {
-        let mut candidate = new.clone();
+    let changed = run(state, writer, |writer, context| {
+        let mut candidate = Cow::Borrowed(&*new);
         let request = request(resource, writer, operation, new, old);
         apiserver_core::admission::mutate(&request, &mut candidate, context)?;
-        Ok(candidate)
+        Ok(match candidate {
+            Cow::Owned(changed) => Some(changed),
+            Cow::Borrowed(_) => None,
+        })
     })
     .await?;
+    if let Some(changed) = changed {
+        *new = changed;
+    }
     Ok(())
 }
 

@@ -47,7 +47,7 @@ pub(crate) async fn create_object(
     resource: &Resource,
     writer: &mut Writer,
     namespace: &str,
-    object: Value,
+    mut object: Value,
     ownership: Ownership,
 ) -> Result<Value, ApiError> {
     let generated = tree::name(&object).is_empty();
@@ -62,7 +62,8 @@ pub(crate) async fn create_object(
             random,
             namespace,
         };
-        let mut new = object.clone();
+        // Only a generated name is tried again.
+        let mut new = if generated { object.clone() } else { object.take() };
         metadata::begin_create(&mut new, resource, &creation)?;
         mutate(state, resource, writer, &mut new, None, &ownership).await?;
         resource.strategy.prepare_for_create(&mut new);
@@ -89,7 +90,7 @@ pub(crate) async fn create_object(
             "events" if !resource.custom => state.event_leases.lease(&state.store).await?,
             _ => 0,
         };
-        let bytes = to_storage(state, &new, resource).await?;
+        let bytes = to_storage(state, &mut new, resource).await?;
         let written = state.store.put(&key, &bytes, writer.guard(0), lease).await;
         match written {
             Ok(Put::Done { revision }) => {

@@ -170,7 +170,7 @@ async fn change_from(
     if writer.dry_run {
         return Ok(Attempt::Nothing(Ok(Changed::Updated(new))));
     }
-    let bytes = to_storage(state, &new, resource).await?;
+    let bytes = to_storage(state, &mut new, resource).await?;
     // An updated Event gets a new lease, so its TTL starts again.
     let lease = if existing.lease == 0 {
         0

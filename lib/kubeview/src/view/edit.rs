@@ -80,6 +80,7 @@ impl<'a, V: View<'static>> Edit<'a, V> {
     /// Gives a field the value that it has in `source`, or removes it if it is absent there.
     pub fn copy_from(&mut self, source: V::With<'_>, field: Field<V>) {
         match child(source.raw(), field.name()) {
+            Some(value) if self.raw_mut(field).is_some_and(|own| own == value) => {}
             Some(value) => self.set(field, value.clone()),
             None => drop(self.remove(field)),
         }
