@@ -22,7 +22,7 @@ use trireme_host::runtime;
 use trireme_roles::components;
 use trireme_roles::member::{self, REMOVED};
 use trireme_roles::supervisor::Supervisor;
-use trireme_roles::{balancer, server_label, traces};
+use trireme_roles::{balancer, server_label, threads, traces};
 
 const AFTER_REMOVAL: &str = "It was removed, or the cluster was recovered without it. To join again, first run \
                              `trireme leave --force --keep-volumes`";
@@ -125,7 +125,9 @@ pub async fn server(options: Server, cancel: CancellationToken) -> anyhow::Resul
             return member.map(drop).context("store");
         }
         let server = options.clone();
-        supervisor.start("store", |stop| own_member(server, member, stop));
+        supervisor.start("store", |stop| {
+            threads::apart(kvstore_server::runtime, own_member(server, member, stop))
+        });
     }
     if !options.store_only {
         let (scheduler, controllers) = (options.scheduler(), options.controllers());
@@ -146,14 +148,20 @@ pub async fn server(options: Server, cancel: CancellationToken) -> anyhow::Resul
             once(
                 ready.clone(),
                 stop.clone(),
-                components::scheduler(scheduler, metrics.clone(), stop),
+                threads::apart(
+                    || threads::runtime("scheduler"),
+                    components::scheduler(scheduler, metrics.clone(), stop),
+                ),
             )
         });
         supervisor.start("controllers", |stop| {
             once(
                 ready.clone(),
                 stop.clone(),
-                components::controllers(controllers, metrics, stop),
+                threads::apart(
+                    || threads::runtime("controllers"),
+                    components::controllers(controllers, metrics, stop),
+                ),
             )
         });
         if options.virtual_ip.virtual_ip.is_some() {

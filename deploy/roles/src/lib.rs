@@ -9,5 +9,6 @@ pub mod components;
 pub mod member;
 pub mod server_label;
 pub mod supervisor;
+pub mod threads;
 pub mod traces;
 pub mod virtual_ip;

@@ -67,7 +67,7 @@ const DRAIN: Duration = Duration::from_secs(2);
 /// The interval of pings on idle connections between members.
 const PEER_KEEPALIVE: Duration = Duration::from_secs(2);
 
-/// Builds the tokio runtime for a member that runs in its own process.
+/// Builds the tokio runtime for a member.
 ///
 /// The runtime has half as many workers as there are CPUs. Log syncs and RocksDB use their own threads, and an extra
 /// worker that only hands tasks over costs more than it gains.
@@ -83,6 +83,7 @@ pub fn runtime() -> std::io::Result<Runtime> {
     runtime.disable_lifo_slot();
     runtime
         .worker_threads((processors / 2).max(1))
+        .thread_name("store")
         .enable_all()
         .build()
 }

@@ -1,0 +1,105 @@
+//! Runs a component on threads of its own.
+//!
+//! A tokio runtime can't interrupt a task, but the kernel can interrupt a thread. So a long plan or a large list in one
+//! component never delays Raft, leases or health checks in another.
+
+use anyhow::Context as _;
+use std::num::NonZero;
+use tokio::runtime::{Builder, Runtime};
+use tokio::sync::oneshot;
+use tokio_util::sync::CancellationToken;
+
+/// Builds a runtime for the scheduler or the controllers. It has at least two threads, so that one long task can't
+/// delay the renewal of the leader's Lease.
+///
+/// # Errors
+/// When the threads can't be started.
+pub fn runtime(name: &str) -> std::io::Result<Runtime> {
+    let processors = std::thread::available_parallelism().map_or(1, NonZero::get);
+    Builder::new_multi_thread()
+        .worker_threads((processors / 2).max(2))
+        .thread_name(name)
+        .enable_all()
+        .build()
+}
+
+/// Runs `role` in the runtime that `build` returns. When the role ends or the future is dropped, all tasks of that
+/// runtime are dropped first.
+///
+/// # Errors
+/// Returns the role's error. Also fails if the threads can't be started.
+pub async fn apart(
+    build: impl FnOnce() -> std::io::Result<Runtime> + Send + 'static,
+    role: impl Future<Output = anyhow::Result<()>> + Send + 'static,
+) -> anyhow::Result<()> {
+    let (report, result) = oneshot::channel();
+    let abort = CancellationToken::new();
+    let aborted = abort.clone();
+    let run = move || {
+        let runtime = build().context("failed to start the async runtime")?;
+        let ended = runtime.block_on(aborted.run_until_cancelled(runtime.spawn(role)));
+        ended.context("the component was aborted")??
+    };
+    let thread = std::thread::Builder::new().spawn(move || drop(report.send(run())));
+    let _running = Running {
+        abort,
+        thread: Some(thread.context("failed to start a thread")?),
+    };
+    result.await.context("the component's thread panicked")?
+}
+
+/// Ends the thread when dropped, so that a store is closed before the process exits.
+struct Running {
+    abort: CancellationToken,
+    thread: Option<std::thread::JoinHandle<()>>,
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        self.abort.cancel();
+        if let Some(thread) = self.thread.take() {
+            // A panic has been reported through the closed channel.
+            let _ = thread.join();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{apart, runtime};
+    use std::sync::mpsc;
+    use tokio::sync::oneshot;
+
+    /// The test's runtime has one thread. If the role blocked it, nothing would send the message.
+    #[tokio::test]
+    async fn a_role_that_blocks_its_thread_delays_no_other() {
+        let (started, has_started) = oneshot::channel();
+        let (release, released) = mpsc::channel();
+        let blocking = apart(|| runtime("test"), async move {
+            let _ = started.send(());
+            released.recv()?;
+            anyhow::bail!("done")
+        });
+        let other = async {
+            has_started.await.expect("the role starts");
+            release.send(()).expect("the role waits");
+        };
+        let (ended, ()) = tokio::join!(blocking, other);
+        assert_eq!(ended.expect_err("the role's error").to_string(), "done");
+    }
+
+    #[tokio::test]
+    async fn dropping_the_future_drops_the_role() {
+        let (started, has_started) = oneshot::channel();
+        let (held, mut dropped) = oneshot::channel::<()>();
+        let endless = apart(|| runtime("test"), async move {
+            let (_held, _) = (held, started.send(()));
+            std::future::pending().await
+        });
+        tokio::select! {
+            ended = endless => panic!("ended with {ended:?}"),
+            _ = has_started => {}
+        }
+        assert_eq!(dropped.try_recv(), Err(oneshot::error::TryRecvError::Closed));
+    }
+}
