@@ -2,12 +2,16 @@
 //! component.
 //!
 //! Identical events are counted in one object instead of being written again, as in client-go's `tools/record`.
+//! The normal events about one object are limited in rate. Unlike in client-go, warnings aren't.
+
+mod limit;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Event, EventSource, ObjectReference};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
 use kube::api::{Patch, PatchParams, PostParams};
 use kube::{Api, Client};
+use limit::Limit;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -122,7 +126,10 @@ struct Writer {
 impl Writer {
     async fn run(mut self, mut receiver: mpsc::Receiver<Occurrence>) {
         let permits = Arc::new(Semaphore::new(IN_FLIGHT));
+        let mut limit = Limit::default();
         while let Some(occurrence) = receiver.recv().await {
+            let is_written =
+                occurrence.kind == EventKind::Warning || limit.allows(&occurrence.object, Instant::now());
             let Ok(permit) = Arc::clone(&permits).acquire_owned().await else {
                 return;
             };
@@ -131,6 +138,9 @@ impl Writer {
                 self.oldest.clear();
                 continue;
             };
+            if !is_written {
+                continue;
+            }
             let client = self.client.clone();
             panics::spawn("event", async move {
                 if let Err(error) = write(client, event, count).await {
