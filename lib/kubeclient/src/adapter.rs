@@ -13,12 +13,15 @@
 //! - Errors and log messages name the object and the field, never a value.
 
 mod check;
+mod decoder;
 mod inbound;
 mod outbound;
 mod route;
 mod slot;
 mod stand_ins;
 mod tree;
+
+pub(crate) use decoder::Decoder;
 
 use crate::transport::{ResponseBody, Transport};
 use bytes::{Bytes, BytesMut};
@@ -41,6 +44,10 @@ pub fn is_unreadable(metadata: &ObjectMeta) -> bool {
     annotations.is_some_and(|annotations| annotations.contains_key(UNREADABLE))
 }
 
+/// An `http` request extension. The response is passed on as it arrives, and the caller reads it with a [`Decoder`].
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Unadapted;
+
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the field {field} of {object} doesn't fit its schema")]
 struct Unreadable {
@@ -56,7 +63,7 @@ pub(crate) async fn send(
     let (parts, body) = request.into_parts();
     // The body is buffered, because a retry needs it again. kube's request bodies are in memory anyway.
     let mut body = body.collect().await?.to_bytes();
-    let route = Route::from_request(&parts);
+    let route = Route::from_request(&parts).filter(|_| parts.extensions.get::<Unadapted>().is_none());
     if let (Some(route), Ok(text)) = (&route, str::from_utf8(&body))
         && let Some(restored) = outbound::restore(text, route.request)?
     {

@@ -63,6 +63,14 @@ impl LeaderElectionConfig {
     }
 }
 
+/// A client and a runtime that only elections use, so that renewals never wait behind a component's work. The client
+/// must have been created inside that runtime.
+#[derive(Clone)]
+pub struct LeaseLane {
+    pub client: kube::Client,
+    pub runtime: tokio::runtime::Handle,
+}
+
 /// The error that is returned when the leader has lost its lease, or may have lost it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("leadership lost")]
@@ -137,6 +145,17 @@ impl LeaderElection {
         }
     }
 
+    /// Makes all requests for the lease, and runs the renewals, in `lane` if there is one.
+    #[must_use]
+    pub fn with_lane(mut self, lane: Option<LeaseLane>) -> Self {
+        if let Some(LeaseLane { client, runtime }) = lane {
+            let mut requests = LeaseRequests::new(client, &self.config.namespace, &self.config.name);
+            requests.runtime = Some(runtime);
+            self.requests = Arc::new(requests);
+        }
+        self
+    }
+
     /// This candidate's name in the lease.
     pub fn identity(&self) -> &str {
         &self.identity
@@ -159,24 +178,31 @@ impl LeaderElection {
         F: Future<Output = ()>,
     {
         while let Some(leadership) = self.acquire(cancel).await {
-            tracing::info!(
-                lease = self.config.name,
-                identity = self.identity,
-                "acquired the lease and became the leader"
-            );
-            tokio::select! {
-                biased;
-                () = leadership.lost() => {
-                    tracing::warn!(lease = self.config.name, identity = self.identity, "leadership lost");
-                }
-                () = work(leadership.clone()) => {}
-                () = cancel.cancelled() => {}
-            }
-            leadership.release().await;
-            if cancel.is_cancelled() {
-                return;
-            }
+            self.hold(&leadership, cancel, work(leadership.clone())).await;
         }
+    }
+
+    /// Runs `work` until it ends, the lease is lost or `cancel` is cancelled. Then releases the lease.
+    pub async fn hold(
+        &self,
+        leadership: &Leadership,
+        cancel: &CancellationToken,
+        work: impl Future<Output = ()>,
+    ) {
+        tracing::info!(
+            lease = self.config.name,
+            identity = self.identity,
+            "acquired the lease and became the leader"
+        );
+        tokio::select! {
+            biased;
+            () = leadership.lost() => {
+                tracing::warn!(lease = self.config.name, identity = self.identity, "leadership lost");
+            }
+            () = work => {}
+            () = cancel.cancelled() => {}
+        }
+        leadership.clone().release().await;
     }
 
     async fn campaign(&self) -> Leadership {
@@ -286,6 +312,7 @@ impl LeaderElection {
             check: Arc::clone(&self.check),
             elected_at,
         };
+        let _lane = self.requests.runtime.as_ref().map(tokio::runtime::Handle::enter);
         let task = AbortOnDropHandle::new(panics::spawn("lease renewal", renewal.run()));
         Ok(Leadership {
             term,

@@ -30,7 +30,9 @@ pub use client::{client, replaceable_client};
 pub use config::ClientConfig;
 pub use credentials::{ClientError, ClientHandle, Credentials};
 pub use degraded::Degraded;
-pub use election::{LeaderElection, LeaderElectionConfig, Leadership, LeadershipLost, LeaseRecord};
+pub use election::{
+    LeaderElection, LeaderElectionConfig, Leadership, LeadershipLost, LeaseLane, LeaseRecord,
+};
 pub use events::{EventKind, EventRecorder};
 pub use informer::{Change, Changes, Index, Informer, ObjectKey, Store, Writer, object_key};
 pub use queue::{Measured, Processing, Queue, QueueMeters};

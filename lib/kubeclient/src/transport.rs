@@ -66,6 +66,11 @@ pub(crate) type ResponseBody = UnsyncBoxBody<Bytes, hyper::Error>;
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct LateAfter(pub Duration);
 
+/// An `http` request extension for a watch that its caller waits for and then ends. It uses the connection for calls,
+/// which leaves a dead server sooner.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct ShortWatch;
+
 /// An error of the connection, before any HTTP response.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum TransportError {
@@ -165,7 +170,7 @@ impl Transport {
     }
 
     async fn call(&self, parts: Parts, body: Bytes) -> Result<Response<ResponseBody>, BoxError> {
-        let channel = if is_stream(&parts.uri) {
+        let channel = if is_stream(&parts.uri) && parts.extensions.get::<ShortWatch>().is_none() {
             &self.0.watches
         } else {
             &self.0.calls

@@ -5,8 +5,8 @@ use k8s_openapi::api::core::v1::Secret;
 use kube::Api;
 use kube::api::PostParams;
 use kubeclient::{
-    ClientConfig, Credentials, Degraded, Informer, LeaderElection, LeaderElectionConfig, Leadership, client,
-    is_unreadable,
+    ClientConfig, Credentials, Degraded, Informer, LeaderElection, LeaderElectionConfig, Leadership,
+    LeaseLane, client, is_unreadable,
 };
 use serde_json::{Value, json};
 use std::sync::Arc;
@@ -164,6 +164,30 @@ async fn a_leader_that_reaches_no_server_gives_up_and_is_replaced() {
     within("the takeover", standby).await.expect("no panic");
 }
 
+#[test]
+fn renewals_in_a_lane_continue_while_the_leaders_runtime_stands_still() {
+    let (env, lane) = (env(), tokio::runtime::Runtime::new().unwrap());
+    let own = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .unwrap();
+    let (server, client) = lane.block_on(async {
+        let server = serve(&Objects::with_events(&env), &env).await;
+        let client = connect(&env, &[&server.address]);
+        (server, client)
+    });
+    let runtime = lane.handle().clone();
+    let _leadership = own.block_on(async {
+        wins(&candidate(&env, &server.address, "a").with_lane(Some(LeaseLane { client, runtime }))).await
+    });
+    lane.block_on(async {
+        let informer = Informer::<Lease>::all(Api::all(connect(&env, &[&server.address])), &env);
+        let mut changes = informer.subscribe();
+        within("the lease", changes.recv()).await;
+        within("a renewal", changes.recv()).await;
+    });
+}
+
 #[tokio::test]
 async fn a_lease_taken_by_force_is_lost_at_once() {
     let env = env();
@@ -229,7 +253,7 @@ async fn an_unreadable_object_is_never_absent_and_is_logged_only_by_name() {
 
     let readable = informer.store().get("a/good").unwrap();
     objects.change("secrets", "a", "good", json!({"data": {"key": "hush!"}}));
-    within("another list", informer.refreshed()).await;
+    within("a refresh", informer.refreshed()).await;
     assert_eq!(informer.store().get("a/good"), Some(readable));
 
     // The client library logs a response that it fails to decode.

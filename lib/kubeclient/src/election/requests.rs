@@ -17,6 +17,8 @@ use kube::core::Request;
 use kube::{Client, Resource as _};
 use parking_lot::{Mutex, MutexGuard};
 use std::time::Duration;
+use tokio::runtime::Handle;
+use tokio_util::task::AbortOnDropHandle;
 
 /// The maximum number of copies of a hedged request, including the first.
 const COPIES: u32 = 3;
@@ -25,6 +27,8 @@ pub(super) struct LeaseRequests {
     client: Client,
     urls: Request,
     pub(super) name: String,
+    /// The runtime that sends the requests, and so drives their connections. `None` means the caller's.
+    pub(super) runtime: Option<Handle>,
     times: Mutex<WriteTimes>,
 }
 
@@ -65,6 +69,7 @@ impl LeaseRequests {
             client,
             urls: Request::new(Lease::url_path(&(), Some(namespace))),
             name: name.to_owned(),
+            runtime: None,
             times: Mutex::default(),
         }
     }
@@ -121,11 +126,15 @@ impl LeaseRequests {
         late_after: Duration,
     ) -> Result<Reply, LeaseError> {
         request.extensions_mut().insert(LateAfter(late_after));
-        let response = self
-            .client
-            .send(request.map(Into::into))
-            .await
-            .map_err(RequestError)?;
+        let client = self.client.clone();
+        let send = async move { client.send(request.map(Into::into)).await };
+        let response = match &self.runtime {
+            Some(runtime) => AbortOnDropHandle::new(runtime.spawn(send))
+                .await
+                .unwrap_or_else(|error| Err(kube::Error::Service(error.into()))),
+            None => send.await,
+        };
+        let response = response.map_err(RequestError)?;
         let (head, body) = response.into_parts();
         let body = body.collect_bytes().await.map_err(RequestError)?;
         match head.status {

@@ -1,7 +1,7 @@
 //! Tracks whether an informer keeps up with the API server.
 
+use super::error::Error;
 use crate::degraded::Degraded;
-use kube::runtime::watcher::Error;
 use parking_lot::Mutex;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -65,7 +65,7 @@ impl Progress {
         let first = before.map_or(last, |outage| outage.first);
         let outage = Outage { first, last };
         *self.outage.lock() = Some(outage);
-        let (resource, error) = (&self.resource, without_values(error));
+        let (resource, error) = (&self.resource, error.to_string());
         if outage.is_persistent() && !before.is_some_and(Outage::is_persistent) {
             tracing::warn!(
                 resource,
@@ -80,21 +80,5 @@ impl Progress {
     fn outage(&self) -> Option<Outage> {
         let outage = *self.outage.lock();
         outage.filter(|outage| outage.last.elapsed() < RECOVERED)
-    }
-}
-
-/// Describes an error for the log. Messages from decoders and servers are omitted, because they may quote object data.
-fn without_values(error: &Error) -> String {
-    let rejection = |status: &kube::core::Status| format!("{} {}", status.code, status.reason);
-    match error {
-        Error::InitialListFailed(cause) | Error::WatchStartFailed(cause) | Error::WatchFailed(cause) => {
-            match cause {
-                kube::Error::SerdeError(_) => "failed to deserialize the response".to_owned(),
-                kube::Error::Api(status) => rejection(status),
-                other => other.to_string(),
-            }
-        }
-        Error::WatchError(status) => rejection(status),
-        Error::NoResourceVersion => error.to_string(),
     }
 }

@@ -12,6 +12,9 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Weak};
 use tokio::sync::watch;
 
+/// How many objects of the first list are stored in one step.
+const BATCH: usize = 1024;
+
 /// `namespace/name`, or `name` alone for a resource without namespaces.
 pub type ObjectKey = String;
 
@@ -50,6 +53,17 @@ pub(super) struct Entry<K> {
 }
 
 impl<K> Entry<K> {
+    fn new<R: kube::Resource>(
+        mut received: R,
+        convert: impl FnOnce(R) -> K,
+        stamp: Stamp,
+        list: u32,
+    ) -> Self {
+        received.meta_mut().managed_fields = None;
+        let object = Arc::new(convert(received));
+        Self { object, stamp, list }
+    }
+
     pub(super) fn object(&self) -> Arc<K> {
         Arc::clone(&self.object)
     }
@@ -161,6 +175,21 @@ impl<K> Store<K> {
         look(&self.0.objects.read())
     }
 
+    /// Stores entries, and removes the keys that have none, in one step.
+    fn change(&self, changes: impl IntoIterator<Item = (ObjectKey, Option<Entry<K>>)>) {
+        let mut objects = self.0.objects.write();
+        for (key, entry) in changes {
+            let new = entry.as_ref().map(Entry::object);
+            let old = match entry {
+                Some(entry) => objects.insert(key.clone(), entry),
+                None => objects.remove(&key),
+            };
+            if old.is_some() || new.is_some() {
+                self.notify(&key, old.as_ref().map(|old| &old.object), new.as_deref());
+            }
+        }
+    }
+
     /// Passes a change to the indexes and the subscribers. The caller holds the write lock.
     fn notify(&self, key: &str, old: Option<&Arc<K>>, new: Option<&K>) {
         for index in self.0.indexes.lock().values() {
@@ -190,7 +219,7 @@ impl<K> Default for Writer<K> {
 impl<K: kube::Resource> Writer<K> {
     /// Adds or replaces one object.
     pub fn apply(&self, object: K) {
-        self.put(object, Origin::Watch, &|object| object);
+        self.put(object, |object| object);
     }
 
     /// Removes one object.
@@ -200,19 +229,12 @@ impl<K: kube::Resource> Writer<K> {
 
     /// Replaces the contents with `listed` and marks the store as synced.
     pub fn replace(&self, listed: Vec<K>) {
-        self.begin_list();
+        let mut listing = self.begin_list();
         for object in listed {
-            self.put(object, Origin::List, &|object| object);
+            listing.add(object, |object| object);
         }
-        self.end_list();
+        listing.finish();
     }
-}
-
-/// Where an object came from. A list repeats objects that haven't changed.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Origin {
-    List,
-    Watch,
 }
 
 impl<K> Writer<K> {
@@ -221,49 +243,65 @@ impl<K> Writer<K> {
         &self.store
     }
 
-    /// Converts and stores one object, unless the stored version is to be kept. No lock is held during the conversion.
-    pub(super) fn put<R: kube::Resource>(&self, mut received: R, origin: Origin, convert: &impl Fn(R) -> K) {
+    /// Converts and stores one object. No lock is held during the conversion.
+    pub(super) fn put<R: kube::Resource>(&self, received: R, convert: impl FnOnce(R) -> K) {
         let (key, stamp) = (object_key(&received), Stamp::new(received.meta()));
-        let list = self.store.0.lists.load(Ordering::Relaxed);
-        if let Some(old) = self.store.0.objects.write().get_mut(&key)
-            && (old.stamp.is_last_readable(stamp)
-                || (origin == Origin::List && old.stamp.is_same_version(stamp)))
-        {
-            old.list = list;
-            return;
+        let old = self.store.read(|objects| objects.get(&key).map(|old| old.stamp));
+        if !old.is_some_and(|old| old.is_last_readable(stamp)) {
+            let entry = Entry::new(
+                received,
+                convert,
+                stamp,
+                self.store.0.lists.load(Ordering::Relaxed),
+            );
+            self.store.change([(key, Some(entry))]);
         }
-        received.meta_mut().managed_fields = None;
-        let new = Arc::new(convert(received));
-        let object = Arc::clone(&new);
-        let mut objects = self.store.0.objects.write();
-        let old = objects.insert(key.clone(), Entry { object, stamp, list });
-        self.store
-            .notify(&key, old.as_ref().map(|old| &old.object), Some(&new));
-        drop(objects);
     }
 
     pub(super) fn remove(&self, key: &str) {
-        let mut objects = self.store.0.objects.write();
-        if let Some(old) = objects.remove(key) {
-            self.store.notify(key, Some(&old.object), None);
-        }
+        self.store.change([(key.to_owned(), None)]);
     }
 
-    /// Begins a list. Its objects are stored as they arrive.
-    pub(super) fn begin_list(&self) {
-        self.store.0.lists.fetch_add(1, Ordering::Relaxed);
+    pub(super) fn begin_list(&self) -> Listing<'_, K> {
+        Listing {
+            store: &self.store,
+            number: self.store.0.lists.fetch_add(1, Ordering::Relaxed).wrapping_add(1),
+            changes: Vec::new(),
+        }
+    }
+}
+
+/// A list that is arriving. The first list is stored in batches. A later list collects only the objects that have
+/// changed, and stores them together, so that readers of a synced store never see a mixture of two revisions.
+pub(super) struct Listing<'a, K> {
+    store: &'a Store<K>,
+    number: u32,
+    changes: Vec<(ObjectKey, Option<Entry<K>>)>,
+}
+
+impl<K> Listing<'_, K> {
+    pub(super) fn add<R: kube::Resource>(&mut self, received: R, convert: impl FnOnce(R) -> K) {
+        let (key, stamp) = (object_key(&received), Stamp::new(received.meta()));
+        if let Some(old) = self.store.0.objects.write().get_mut(&key) {
+            old.list = self.number;
+            if old.stamp.is_same_version(stamp) || old.stamp.is_last_readable(stamp) {
+                return;
+            }
+        }
+        self.changes
+            .push((key, Some(Entry::new(received, convert, stamp, self.number))));
+        if self.changes.len() >= BATCH && !self.store.is_synced() {
+            self.store.change(self.changes.drain(..));
+        }
     }
 
     /// Removes the objects that the list didn't contain, and marks the store as synced.
-    pub(super) fn end_list(&self) {
-        let list = self.store.0.lists.load(Ordering::Relaxed);
-        let gone: Vec<ObjectKey> = self.store.read(|objects| {
-            let gone = objects.iter().filter(|(_, entry)| entry.list != list);
-            gone.map(|(key, _)| key.clone()).collect()
+    pub(super) fn finish(mut self) {
+        self.store.read(|objects| {
+            let gone = objects.iter().filter(|(_, entry)| entry.list != self.number);
+            self.changes.extend(gone.map(|(key, _)| (key.clone(), None)));
         });
-        for key in gone {
-            self.remove(&key);
-        }
+        self.store.change(self.changes);
         self.store.0.synced.send_replace(true);
     }
 }

@@ -22,8 +22,9 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(3);
 /// The HTTP/2 flow control windows. They are large, so that lists of several megabytes don't wait for round trips.
+/// Informers read lists only as fast as they decode them, so the connection's window has room for many full streams.
 const STREAM_WINDOW: u32 = 4 << 20;
-const CONNECTION_WINDOW: u32 = 16 << 20;
+const CONNECTION_WINDOW: u32 = 256 << 20;
 
 /// The name of the connection tasks in panic reports. A panic closes the connection, and the next request opens
 /// another.

@@ -1,0 +1,120 @@
+//! The requests of an informer. They are the same for every type of object.
+
+use super::error::Error;
+use super::reader::Reader;
+use crate::adapter::{Decoder, Unadapted};
+use crate::transport::ShortWatch;
+use futures::StreamExt as _;
+use http::{HeaderMap, HeaderValue, Request};
+use http_body_util::BodyExt as _;
+use kube::api::{ListParams, WatchParams};
+use kube::core::Status;
+use kube::runtime::watcher;
+use std::time::Duration;
+
+/// Asks for objects without a field of their metadata. Other servers than ours ignore it.
+const OMIT: &str = "trireme-omit";
+/// Asks for a bookmark as soon as the watch has caught up. A server that will send one repeats the header.
+const BOOKMARK: &str = "trireme-bookmark";
+/// The server ends a watch after this many seconds.
+const WATCH_SECONDS: u32 = 290;
+/// A watch that is silent for longer than it should last is started again.
+pub(super) const SILENCE: Duration = Duration::from_secs(WATCH_SECONDS as u64 + 5);
+
+pub(super) struct Source {
+    client: kube::Client,
+    urls: kube::core::Request,
+    selection: watcher::Config,
+    is_metadata: bool,
+}
+
+impl Source {
+    pub(super) fn new<R: kube::Resource>(api: kube::Api<R>, selection: watcher::Config) -> Self {
+        Self {
+            urls: kube::core::Request::new(api.resource_url()),
+            client: api.into_client(),
+            selection,
+            is_metadata: R::metadata_api(),
+        }
+    }
+
+    /// The plural name of the resource.
+    pub(super) fn resource(&self) -> &str {
+        self.urls.url_path.rsplit('/').next().unwrap_or_default()
+    }
+
+    /// Starts a consistent list of all selected objects.
+    pub(super) async fn list(&self) -> Result<Reader, Error> {
+        Ok(self.send(self.list_request(None)?).await?.1)
+    }
+
+    pub(super) fn decoder(&self) -> Decoder {
+        // A request that can't be built fails every list, so its decoder is never used.
+        let request = self.list_request(None).unwrap_or_default();
+        Decoder::new(&request.into_parts().0, self.is_metadata)
+    }
+
+    /// Returns a revision that includes every write made before this call.
+    pub(super) async fn current_revision(&self) -> Result<String, Error> {
+        let (_, reader) = self.send(self.list_request(Some(1))?).await?;
+        reader.list(|_| Ok(())).await
+    }
+
+    pub(super) async fn watch(&self, after: &str) -> Result<Reader, Error> {
+        Ok(self.send(self.watch_request(after)?).await?.1)
+    }
+
+    /// Starts a watch that sends a bookmark as soon as it has caught up. Returns `None` if the server can't do that.
+    pub(super) async fn watch_with_bookmark(&self, after: &str) -> Result<Option<Reader>, Error> {
+        let mut request = self.watch_request(after)?;
+        request
+            .headers_mut()
+            .insert(BOOKMARK, HeaderValue::from_static("now"));
+        request.extensions_mut().insert(ShortWatch);
+        let (headers, reader) = self.send(request).await?;
+        Ok(headers.contains_key(BOOKMARK).then_some(reader))
+    }
+
+    fn list_request(&self, limit: Option<u32>) -> Result<Request<Vec<u8>>, Error> {
+        let params = ListParams {
+            label_selector: self.selection.label_selector.clone(),
+            field_selector: self.selection.field_selector.clone(),
+            limit,
+            ..ListParams::default()
+        };
+        Ok(match self.is_metadata {
+            true => self.urls.list_metadata(&params)?,
+            false => self.urls.list(&params)?,
+        })
+    }
+
+    fn watch_request(&self, after: &str) -> Result<Request<Vec<u8>>, Error> {
+        let params = WatchParams {
+            label_selector: self.selection.label_selector.clone(),
+            field_selector: self.selection.field_selector.clone(),
+            timeout: Some(WATCH_SECONDS),
+            bookmarks: true,
+            send_initial_events: false,
+        };
+        Ok(match self.is_metadata {
+            true => self.urls.watch_metadata(&params, after)?,
+            false => self.urls.watch(&params, after)?,
+        })
+    }
+
+    async fn send(&self, mut request: Request<Vec<u8>>) -> Result<(HeaderMap, Reader), Error> {
+        request
+            .headers_mut()
+            .insert(OMIT, HeaderValue::from_static("managedFields"));
+        request.extensions_mut().insert(Unadapted);
+        let (head, body) = self.client.send(request.map(Into::into)).await?.into_parts();
+        if !head.status.is_success() {
+            let status = serde_json::from_slice::<Status>(&body.collect_bytes().await?);
+            return Err(Error::Rejected {
+                code: head.status.as_u16(),
+                reason: status.map(|status| status.reason).unwrap_or_default(),
+            });
+        }
+        Ok((head.headers, Reader::new(body.into_data_stream().boxed())))
+    }
+}

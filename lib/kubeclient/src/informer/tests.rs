@@ -1,0 +1,155 @@
+use super::{Degraded, Informer};
+use bytes::Bytes;
+use futures::stream::{self, StreamExt as _};
+use http::{Request, Response};
+use http_body_util::{BodyExt as _, StreamBody};
+use hyper::body::Frame;
+use k8s_openapi::api::core::v1::ConfigMap;
+use kube::client::Body;
+use parking_lot::Mutex;
+use serde_json::{Value, json};
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+use support::{Env, Random};
+use tokio::time::sleep;
+
+/// A server whose ordinary watches show nothing.
+#[derive(Default)]
+struct Script {
+    revision: u64,
+    items: Vec<Value>,
+    /// What a watch that asks for a bookmark gets. `None` for a server that doesn't know the header.
+    catch_up: Option<Vec<Value>>,
+    rejects_lists: bool,
+    rejects_watches: bool,
+    /// The number of lists without a limit.
+    lists: usize,
+}
+
+impl Script {
+    fn respond(&mut self, request: &Request<Body>) -> (http::response::Builder, Vec<Value>, bool) {
+        assert_eq!(request.headers()["trireme-omit"], "managedFields");
+        let (query, response) = (request.uri().query().unwrap_or_default(), Response::builder());
+        let is_watch = query.contains("watch=true");
+        self.lists += usize::from(!is_watch && !query.contains("limit=1"));
+        if (is_watch && self.rejects_watches) || (!is_watch && self.rejects_lists) {
+            return (response.status(403), Vec::new(), false);
+        }
+        if !is_watch {
+            let list =
+                json!({"metadata": {"resourceVersion": self.revision.to_string()}, "items": self.items});
+            return (response, vec![list], false);
+        }
+        match (request.headers().get("trireme-bookmark"), &self.catch_up) {
+            (Some(value), Some(events)) => (response.header("trireme-bookmark", value), events.clone(), true),
+            _ => (response, Vec::new(), true),
+        }
+    }
+}
+
+fn map(name: &str, revision: u64) -> Value {
+    json!({"metadata": {"name": name, "resourceVersion": revision.to_string()}})
+}
+
+fn event(kind: &str, name: &str, revision: u64) -> Value {
+    json!({"type": kind, "object": map(name, revision)})
+}
+
+/// Starts an informer on a server that has the objects `a` and `b` at revision 2.
+fn start(trim: impl Fn(&mut ConfigMap) + Send + Sync + 'static) -> (Informer<ConfigMap>, Arc<Mutex<Script>>) {
+    let script = Arc::new(Mutex::new(Script {
+        revision: 2,
+        items: vec![map("a", 1), map("b", 2)],
+        ..Script::default()
+    }));
+    let served = Arc::clone(&script);
+    let service = tower::service_fn(move |request: Request<Body>| {
+        let (response, lines, stays_open) = served.lock().respond(&request);
+        let frames = stream::iter(lines)
+            .map(|line| Ok::<_, Infallible>(Frame::data(Bytes::from(format!("{line}\n")))));
+        let frames = frames.chain(stream::pending().take(usize::from(stays_open)));
+        std::future::ready(response.body(StreamBody::new(frames).boxed_unsync()))
+    });
+    let env = Env {
+        random: Random::seeded(1),
+        ..Env::production()
+    };
+    let api = kube::Api::all(kube::Client::new(service, "default"));
+    (Informer::all_with(api, &env, trim), script)
+}
+
+fn names(informer: &Informer<ConfigMap>) -> Vec<String> {
+    let maps = informer.store().list().into_iter();
+    maps.filter_map(|map| map.metadata.name.clone()).collect()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_refresh_lists_only_if_no_watch_reaches_the_current_revision() {
+    let changes = [event("ADDED", "c", 3), event("DELETED", "a", 4)];
+    let early_bookmark = event("BOOKMARK", "", 2);
+    let complete = [
+        &[early_bookmark.clone()][..],
+        &changes,
+        &[event("BOOKMARK", "", 9)],
+    ]
+    .concat();
+    let expired = json!({"type": "ERROR", "object": {"code": 410}});
+    for (catch_up, lists) in [
+        (Some(complete), 1),
+        (Some(vec![early_bookmark]), 2),
+        (Some(vec![expired]), 2),
+        (None, 2),
+    ] {
+        let (informer, script) = start(|_| {});
+        informer.synced().await;
+        let unchanged = informer.store().get("b").unwrap();
+        informer.refreshed().await;
+        assert_eq!(script.lock().lists, 1, "nothing has changed");
+        {
+            let mut script = script.lock();
+            (script.revision, script.catch_up) = (9, catch_up);
+            script.items = vec![map("b", 2), map("c", 3)];
+        }
+        informer.refreshed().await;
+        assert_eq!(names(&informer), ["b", "c"]);
+        assert_eq!(script.lock().lists, lists);
+        assert!(Arc::ptr_eq(&unchanged, &informer.store().get("b").unwrap()));
+    }
+}
+
+/// Without a backoff, informers that lack permissions would flood the server with rejected lists.
+#[tokio::test(start_paused = true)]
+async fn lists_that_are_rejected_are_asked_for_less_and_less_often() {
+    let (_informer, script) = start(|_| {});
+    script.lock().rejects_lists = true;
+    sleep(Duration::from_secs(60)).await;
+    let lists = script.lock().lists;
+    assert!((20..70).contains(&lists), "{lists} lists in a minute");
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_informer_lists_again_after_a_panic() {
+    let has_panicked = Mutex::new(false);
+    let (informer, _script) = start(move |_| {
+        let has_panicked = std::mem::replace(&mut *has_panicked.lock(), true);
+        assert!(has_panicked, "the first list panics");
+    });
+    assert_eq!(
+        informer.degraded(),
+        Some(Degraded::NotListed("configmaps".to_owned()))
+    );
+    sleep(Duration::from_secs(5)).await;
+    assert_eq!((informer.degraded(), informer.store().len()), (None, 2));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_watch_is_degraded_only_while_it_keeps_failing() {
+    let (informer, script) = start(|_| {});
+    let failing = Degraded::NotWatching("configmaps".to_owned());
+    for (rejects, seconds, expected) in [(true, 5, None), (true, 20, Some(failing)), (false, 20, None)] {
+        script.lock().rejects_watches = rejects;
+        sleep(Duration::from_secs(seconds)).await;
+        assert_eq!(informer.degraded(), expected);
+    }
+}
