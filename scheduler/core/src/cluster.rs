@@ -56,8 +56,8 @@ pub struct Cluster {
     topologies: BTreeMap<String, Topology>,
     /// How many nodes have each label.
     label_nodes: BTreeMap<String, usize>,
-    /// How many nodes have each image.
-    image_nodes: BTreeMap<String, usize>,
+    /// For each image, the nodes that have it and its size there, sorted by node.
+    image_nodes: BTreeMap<String, Vec<(NodeSlot, i64)>>,
     /// How many pods use each claim, by `namespace/name`.
     claim_users: BTreeMap<String, usize>,
     pub namespaces: BTreeMap<String, Labels>,
@@ -136,8 +136,9 @@ impl Cluster {
     pub fn set_node(&mut self, name: &str, info: NodeInfo) {
         let slot = self.slot_of(name);
         self.forget_images(slot);
-        for image in info.images.keys() {
-            *self.image_nodes.entry(image.clone()).or_insert(0) += 1;
+        for (image, &size) in info.images.iter() {
+            let nodes = self.image_nodes.entry(image.clone()).or_default();
+            nodes.insert(nodes.partition_point(|(other, _)| *other < slot), (slot, size));
         }
         self.allocatable[slot] = info.allocatable;
         self.balances[slot] = accounting::evenness(&info.allocatable, &self.requested[slot]);
@@ -276,8 +277,8 @@ impl Cluster {
         self.claim_users.contains_key(key)
     }
 
-    pub(crate) fn image_spread(&self, image: &str) -> usize {
-        self.image_nodes.get(image).copied().unwrap_or(0)
+    pub(crate) fn nodes_with_image(&self, image: &str) -> &[(NodeSlot, i64)] {
+        self.image_nodes.get(image).map_or(&[], Vec::as_slice)
     }
 
     fn place(&mut self, info: Arc<PodInfo>, node: &str, assumed: bool) {
@@ -330,7 +331,14 @@ impl Cluster {
             return;
         };
         for image in info.images.keys() {
-            count_down(&mut self.image_nodes, image);
+            if let Some(nodes) = self.image_nodes.get_mut(image)
+                && let Ok(index) = nodes.binary_search_by_key(&slot, |(other, _)| *other)
+            {
+                nodes.remove(index);
+                if nodes.is_empty() {
+                    self.image_nodes.remove(image);
+                }
+            }
         }
     }
 }

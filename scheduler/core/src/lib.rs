@@ -27,7 +27,7 @@ pub use devices::{ClaimAction, ClaimConflict, ClaimWrite, Devices};
 pub use diagnosis::{Diagnosis, Plugins, Reason};
 pub use kuberules::selector::{Labels, Selector};
 pub use node_info::NodeInfo;
-pub use pod_info::{DeviceClaim, PodInfo};
+pub use pod_info::{DeviceClaim, PodInfo, PodTemplate, PodTemplates};
 pub use preemption::{Budget, Preemption, preempt, waits_for_victims};
 pub use profile::{Configuration, ConfigurationError, Profiles};
 pub use queue::{Attempt, SchedulingQueue};

@@ -5,6 +5,7 @@ use k8s_openapi::api::core::v1::{Node, Taint};
 use kuberules::folder_volumes::VOLUMES_DIRECTORY;
 use kuberules::selector::Labels;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct NodeInfo {
@@ -15,8 +16,8 @@ pub struct NodeInfo {
     pub has_volumes_folder: bool,
     pub allocatable: Amounts,
     pub scalars: Scalars,
-    /// The sizes of the node's images in bytes, by image name.
-    pub images: BTreeMap<String, i64>,
+    /// The sizes of the node's images in bytes, by image name. Clones share them.
+    pub images: Arc<BTreeMap<String, i64>>,
 }
 
 impl NodeInfo {
@@ -45,7 +46,7 @@ impl NodeInfo {
                 .is_some_and(|all| all.contains_key(VOLUMES_DIRECTORY)),
             allocatable: resources.amounts,
             scalars: resources.scalars,
-            images,
+            images: Arc::new(images),
         }
     }
 }

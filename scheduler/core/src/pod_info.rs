@@ -2,20 +2,23 @@
 
 mod affinity;
 mod spread;
+mod template;
 
 pub use affinity::{AffinityTerm, PodAffinity};
 pub use spread::{NodePolicy, SpreadConstraint};
+pub use template::{PodTemplate, PodTemplates};
 
 use crate::profile::DEFAULT_SCHEDULER;
-use crate::resources::{Amounts, Scalars, pod_requests};
+use crate::resources::pod_requests;
 use crate::taints::Tolerations;
-use k8s_openapi::api::core::v1::{Pod, PodSpec, PodStatus};
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
+use k8s_openapi::api::core::v1::{Pod, PodCondition, PodSpec, PodStatus};
 use kuberules::node_affinity::{NodeTerm, NodeTerms};
 use kuberules::selector::{Labels, Selector};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
-/// The scheduling data of a pod. It is immutable, and shared by the queue and the cluster cache.
+/// The scheduling data of a pod. It is immutable, and shared by the informer, the queue and the cluster cache.
+/// The fields of its template can be read as if they were its own.
 #[derive(Debug, Clone, Default)]
 pub struct PodInfo {
     /// The pod's `namespace/name`.
@@ -26,11 +29,7 @@ pub struct PodInfo {
     /// The resourceVersion, or 0 if it isn't a number.
     pub resource_version: u64,
     pub generation: i64,
-    pub labels: Labels,
     pub priority: i32,
-    /// Whether the pod has `preemptionPolicy: Never`.
-    pub never_preempts: bool,
-    pub scheduler_name: String,
     /// The node that the pod is bound to; empty if it isn't bound.
     pub node_name: String,
     /// `status.nominatedNodeName`; empty if the pod isn't nominated.
@@ -41,29 +40,27 @@ pub struct PodInfo {
     /// The names of the pod's scheduling gates.
     pub gates: Vec<String>,
     pub created_second: i64,
-    pub requests: Amounts,
-    pub scalars: Scalars,
-    /// The requests used for scoring, with defaults for containers that have none.
-    pub score_requests: Amounts,
-    /// The pod's host ports, sorted.
-    pub host_ports: Vec<HostPort>,
-    pub tolerations: Tolerations,
-    pub node_selector: Selector,
+    /// The `PodScheduled` condition, if it is false.
+    pub unscheduled: Option<Box<PodCondition>>,
+    /// Whether parts of the pod are missing because they couldn't be read. Such a pod isn't scheduled.
+    pub is_partial: bool,
+    /// The required node affinity. It isn't in the template, because each pod of a DaemonSet has its own.
     pub required_nodes: Option<NodeTerms>,
-    pub preferred_nodes: Vec<(i32, NodeTerm)>,
-    pub affinity: PodAffinity,
-    pub spread: Vec<SpreadConstraint>,
-    /// The images of the pod's containers, init containers and image volumes.
-    pub images: Vec<String>,
-    /// The number of containers, including init containers.
-    pub containers: i64,
     /// The names of the pod's PVCs, in the order of its volumes.
     pub claims: Vec<String>,
     /// The PVCs in `claims` that belong to generic ephemeral volumes.
     pub ephemeral_claims: Vec<String>,
     /// The pod's ResourceClaims in order. Entries that need no claim according to the pod's status are omitted.
     pub device_claims: Vec<DeviceClaim>,
-    pub controller: Option<OwnerReference>,
+    pub template: Arc<PodTemplate>,
+}
+
+impl std::ops::Deref for PodInfo {
+    type Target = PodTemplate;
+
+    fn deref(&self) -> &PodTemplate {
+        &self.template
+    }
 }
 
 /// A pod's reference to a ResourceClaim.
@@ -113,7 +110,12 @@ impl PodInfo {
         let meta = &pod.metadata;
         let namespace = meta.namespace.clone().unwrap_or_default();
         let name = meta.name.clone().unwrap_or_default();
-        let labels = meta.labels.clone().unwrap_or_default();
+        let mut owners = meta.owner_references.iter().flatten();
+        let mut template = PodTemplate {
+            labels: meta.labels.clone().unwrap_or_default(),
+            controller: owners.find(|owner| owner.controller == Some(true)).cloned(),
+            ..PodTemplate::default()
+        };
         let status = pod.status.as_ref();
         let phase = status
             .and_then(|status| status.phase.as_deref())
@@ -136,32 +138,32 @@ impl PodInfo {
             nominated_node: status
                 .and_then(|status| status.nominated_node_name.clone())
                 .unwrap_or_default(),
-            controller: meta
-                .owner_references
-                .iter()
+            unscheduled: status
+                .and_then(|status| status.conditions.as_ref())
+                .into_iter()
                 .flatten()
-                .find(|owner| owner.controller == Some(true))
-                .cloned(),
+                .find(|condition| condition.type_ == "PodScheduled" && condition.status == "False")
+                .map(|condition| Box::new(condition.clone())),
             namespace,
             name,
-            labels,
             ..Self::default()
         };
         if let Some(spec) = &pod.spec {
-            info.read_spec(pod, spec);
+            info.read_spec(&mut template, pod, spec);
         }
+        info.template = Arc::new(template);
         info
     }
 
-    fn read_spec(&mut self, pod: &Pod, spec: &PodSpec) {
+    fn read_spec(&mut self, template: &mut PodTemplate, pod: &Pod, spec: &PodSpec) {
         let (requests, score_requests) = pod_requests(pod);
-        self.requests = requests.amounts;
-        self.scalars = requests.scalars;
-        self.scalars.retain(|_, amount| *amount > 0);
-        self.score_requests = score_requests;
+        template.requests = requests.amounts;
+        template.scalars = requests.scalars;
+        template.scalars.retain(|_, amount| *amount > 0);
+        template.score_requests = score_requests;
         self.priority = spec.priority.unwrap_or(0);
-        self.never_preempts = spec.preemption_policy.as_deref() == Some("Never");
-        self.scheduler_name = spec
+        template.never_preempts = spec.preemption_policy.as_deref() == Some("Never");
+        template.scheduler_name = spec
             .scheduler_name
             .clone()
             .unwrap_or_else(|| DEFAULT_SCHEDULER.to_owned());
@@ -172,16 +174,16 @@ impl PodInfo {
             .flatten()
             .map(|gate| gate.name.clone())
             .collect();
-        self.host_ports = host_ports(spec);
-        self.tolerations = Tolerations::compile(spec.tolerations.as_deref().unwrap_or_default());
-        self.node_selector = Selector::from_labels(spec.node_selector.iter().flatten());
+        template.host_ports = host_ports(spec);
+        template.tolerations = Tolerations::compile(spec.tolerations.as_deref().unwrap_or_default());
+        template.node_selector = Selector::from_labels(spec.node_selector.iter().flatten());
         let affinity = spec.affinity.as_ref();
         if let Some(node) = affinity.and_then(|affinity| affinity.node_affinity.as_ref()) {
             self.required_nodes = node
                 .required_during_scheduling_ignored_during_execution
                 .as_ref()
                 .map(|required| NodeTerms::compile(&required.node_selector_terms));
-            self.preferred_nodes = node
+            template.preferred_nodes = node
                 .preferred_during_scheduling_ignored_during_execution
                 .iter()
                 .flatten()
@@ -189,23 +191,23 @@ impl PodInfo {
                 .collect();
         }
         if let Some(affinity) = affinity {
-            self.affinity = PodAffinity::compile(affinity, &self.namespace, &self.labels);
+            template.affinity = PodAffinity::compile(affinity, &self.namespace, &template.labels);
         }
-        self.spread = spec
+        template.spread = spec
             .topology_spread_constraints
             .iter()
             .flatten()
-            .map(|constraint| SpreadConstraint::compile(constraint, &self.labels))
+            .map(|constraint| SpreadConstraint::compile(constraint, &template.labels))
             .collect();
         let containers = || spec.init_containers.iter().flatten().chain(&spec.containers);
         let volumes = spec.volumes.iter().flatten();
         let mounted = volumes.filter_map(|volume| volume.image.as_ref()?.reference.as_deref());
-        self.images = containers()
+        template.images = containers()
             .filter_map(|container| container.image.as_deref())
             .chain(mounted)
             .map(normalized_image)
             .collect();
-        self.containers = i64::try_from(containers().count()).unwrap_or(i64::MAX);
+        template.containers = i64::try_from(containers().count()).unwrap_or(i64::MAX);
         self.read_claims(spec);
         self.device_claims = device_claims(spec, pod.status.as_ref());
     }

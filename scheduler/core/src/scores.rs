@@ -23,18 +23,13 @@ pub(crate) fn score(
     nodes: &[NodeSlot],
 ) -> Vec<i64> {
     let profile = cluster.profiles().named(&pod.scheduler_name);
-    let [fit, balanced, locality] = [
-        Score::NodeResourcesFit,
-        Score::BalancedAllocation,
-        Score::ImageLocality,
-    ]
-    .map(|score| profile.weight(score));
+    let [fit, balanced] =
+        [Score::NodeResourcesFit, Score::BalancedAllocation].map(|score| profile.weight(score));
     let mut totals: Vec<i64> = nodes
         .iter()
         .map(|&slot| {
             fit * resources::fit(cluster, slot, pod, profile)
                 + balanced * resources::balanced(cluster, slot, pod)
-                + locality * images::locality(cluster, slot, pod)
         })
         .collect();
     let mut add = |plugin: Score, scores: &dyn Fn() -> Option<Vec<i64>>| {
@@ -47,6 +42,7 @@ pub(crate) fn score(
             }
         }
     };
+    add(Score::ImageLocality, &|| images::locality(cluster, pod, nodes));
     add(Score::TaintToleration, &|| Some(taints(cluster, pod, nodes)));
     add(Score::NodeAffinity, &|| {
         (!pod.preferred_nodes.is_empty()).then(|| preferred_nodes(cluster, pod, nodes))

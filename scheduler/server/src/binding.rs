@@ -52,7 +52,7 @@ pub(crate) enum Outcome {
 pub(crate) struct Binder {
     pub(crate) client: Client,
     pub(crate) leadership: Leadership,
-    pub(crate) pods: Store<Pod>,
+    pub(crate) pods: Store<PodInfo>,
     pub(crate) claims: Store<PersistentVolumeClaim>,
     pub(crate) device_claims: Store<ResourceClaim>,
     /// Limits concurrent bindings. A binding releases its permit while it waits for volumes.
@@ -199,9 +199,10 @@ impl Binder {
         requested: &BTreeMap<&str, u64>,
     ) -> Result<bool, BindError> {
         let pod = &binding.pod;
-        let is_live = self.pods.get(&pod.key).is_some_and(|current| {
-            current.metadata.uid.as_deref() == Some(&pod.uid) && current.metadata.deletion_timestamp.is_none()
-        });
+        let is_live = self
+            .pods
+            .get(&pod.key)
+            .is_some_and(|current| current.uid == pod.uid && !current.terminating);
         if !is_live {
             return Err(BindError::PodTerminating);
         }

@@ -1,5 +1,6 @@
 //! The scheduler's configuration.
 
+use kubeclient::LeaseLane;
 use scheduler_core::{Configuration, Profiles};
 
 /// The configuration of a scheduler.
@@ -12,6 +13,8 @@ pub struct SchedulerConfig {
     pub profiles: Profiles,
     /// The name of the Lease for the leader election.
     pub lease: String,
+    /// Where the Lease is renewed. Without a lane, renewals share the scheduler's client and runtime.
+    pub lease_lane: Option<LeaseLane>,
 }
 
 impl SchedulerConfig {
@@ -23,6 +26,7 @@ impl SchedulerConfig {
             identity: identity.to_owned(),
             profiles,
             lease,
+            lease_lane: None,
         }
     }
 }

@@ -1,8 +1,6 @@
-//! The scheduling loop, which runs for one term of leadership and owns the cluster cache.
+//! The scheduling loop, which runs for one term of leadership and owns the view of the cluster.
 
-mod changes;
 mod recovery;
-mod suspects;
 
 pub(crate) use recovery::lead;
 
@@ -11,14 +9,13 @@ use crate::config::SchedulerConfig;
 use crate::metrics::{AttemptResult, Metrics, Timing};
 use crate::pod_status::{self, StatusChange};
 use crate::progress::Progress;
+use crate::view::{Subject, View, freed_by_pod};
 use crate::watches::Watches;
 use crate::{groups, preempting};
-use changes::Subscriptions;
 use k8s_openapi::api::core::v1::ObjectReference;
 use kubeclient::{EventKind, EventRecorder, Leadership};
 use scheduler_core::{
-    Attempt, Budget, Cluster, NoFit, Plugins, PodInfo, SchedulingQueue, Selector, Volumes, preempt, schedule,
-    waits_for_victims,
+    Attempt, Budget, NoFit, Plugins, PodInfo, Selector, preempt, schedule, waits_for_victims,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -26,7 +23,6 @@ use std::sync::Arc;
 use std::time::Duration;
 use support::Env;
 use support::panics::{self, Panicked};
-use suspects::{Subject, Suspects};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::Instant;
@@ -50,15 +46,8 @@ pub(crate) struct Leading {
     watches: Watches,
     events: EventRecorder,
     leadership: Leadership,
-    started: Instant,
 
-    cluster: Cluster,
-    volumes: Volumes,
-    queue: SchedulingQueue,
-    /// The nominated pods and their nodes, by pod key.
-    nominated: BTreeMap<String, (Arc<PodInfo>, String)>,
-    /// The compiled PodDisruptionBudgets. The cache is cleared when one of them changes.
-    budgets: Option<Vec<Budget>>,
+    view: View,
     bindings: JoinSet<Bound>,
     permits: Arc<Semaphore>,
     reports: JoinSet<Result<(), Panicked>>,
@@ -71,7 +60,6 @@ pub(crate) struct Leading {
     /// Limits concurrent eviction requests.
     eviction_permits: Arc<Semaphore>,
     metrics: Option<Metrics>,
-    suspects: Suspects,
 }
 
 impl Leading {
@@ -81,6 +69,7 @@ impl Leading {
         watches: &Watches,
         events: EventRecorder,
         leadership: Leadership,
+        view: View,
     ) -> Self {
         Self {
             client: config.client.clone(),
@@ -88,12 +77,7 @@ impl Leading {
             watches: watches.clone(),
             events,
             leadership,
-            started: Instant::now(),
-            cluster: Cluster::with_profiles(config.profiles.clone()),
-            volumes: Volumes::default(),
-            queue: SchedulingQueue::default(),
-            nominated: BTreeMap::new(),
-            budgets: None,
+            view,
             bindings: JoinSet::new(),
             permits: Arc::new(Semaphore::new(MAX_BINDINGS)),
             reports: JoinSet::new(),
@@ -102,12 +86,16 @@ impl Leading {
             evicting: BTreeSet::new(),
             eviction_permits: Arc::new(Semaphore::new(MAX_REPORTS)),
             metrics: None,
-            suspects: Suspects::default(),
         }
     }
 
     pub(crate) fn with_metrics(self, metrics: Option<Metrics>) -> Self {
         Self { metrics, ..self }
+    }
+
+    /// Ends all writes that are still running.
+    fn into_view(self) -> View {
+        self.view
     }
 
     /// Runs until dropped, or until a binding panics, which leaves its outcome unknown.
@@ -118,7 +106,8 @@ impl Leading {
             // The caches may lack the last bindings of the previous leader.
             self.watches.refreshed().await;
         }
-        let mut changes = Subscriptions::new(&self.watches);
+        self.view.catch_up().await;
+        self.view.reload_nominations();
         loop {
             progress.has_work();
             while let Some(done) = self.bindings.try_join_next() {
@@ -129,24 +118,24 @@ impl Leading {
             }
             // Apply watch events after collecting finished bindings and evictions, so that the next decision
             // sees their writes.
-            self.apply_changes(&mut changes);
+            self.view.catch_up().await;
             while self.reports.try_join_next().is_some() {}
             self.flush_statuses();
             for _ in 0..DECISIONS_PER_TURN {
                 let Ok(permit) = Arc::clone(&self.permits).try_acquire_owned() else {
                     break;
                 };
-                let now = self.now();
-                let Some(attempt) = self.queue.pop(now) else {
+                let now = self.view.now();
+                let Some(attempt) = self.view.queue.pop(now) else {
                     break;
                 };
-                self.suspects.current = Some(Subject::pod(&attempt.pod));
+                self.view.suspects.current = Some(Subject::pod(&attempt.pod));
                 self.attempt(attempt, permit);
-                self.suspects.current = None;
+                self.view.suspects.current = None;
                 progress.made_progress();
             }
             if let Some(metrics) = &self.metrics {
-                metrics.set_pending(self.queue.len());
+                metrics.set_pending(self.view.queue.len());
             }
             let full = self.permits.available_permits() == 0;
             if full {
@@ -154,13 +143,13 @@ impl Leading {
             } else {
                 progress.made_progress();
             }
-            if self.queue.has_ready() && !full {
+            if self.view.queue.has_ready() && !full {
                 // Yield, so that bindings and informers can run.
                 tokio::task::yield_now().await;
                 continue;
             }
-            let wake_at = match self.queue.next_at() {
-                Some(at) => self.started + at,
+            let wake_at = match self.view.queue.next_at() {
+                Some(at) => self.view.started + at,
                 None => Instant::now() + Duration::from_secs(3600),
             };
             tokio::select! {
@@ -168,24 +157,23 @@ impl Leading {
                 Some(done) = self.bindings.join_next(), if !self.bindings.is_empty() => self.finish(done)?,
                 Some(_) = self.reports.join_next(), if !self.pending_statuses.is_empty() => {}
                 Some(done) = self.evictions.join_next(), if !self.evictions.is_empty() => self.evicted(done),
-                () = changes.ready() => {}
+                () = self.view.changed() => {}
                 () = wait_for_permit(&self.permits), if full => {}
                 () = tokio::time::sleep_until(wake_at), if !full => {}
             }
         }
     }
 
-    fn now(&self) -> Duration {
-        self.started.elapsed()
-    }
-
     fn attempt(&mut self, attempt: Attempt, permit: OwnedSemaphorePermit) {
         let pod = attempt.pod;
-        if self.suspects.has_pod(&pod.uid) {
-            let (message, now) = ("internal error: the scheduler panicked on this pod", self.now());
+        if self.view.suspects.has_pod(&pod.uid) {
+            let (message, now) = (
+                "internal error: the scheduler panicked on this pod",
+                self.view.now(),
+            );
             self.events
                 .event(reference(&pod), EventKind::Warning, "FailedScheduling", message);
-            return self.queue.failed(&pod.key, now);
+            return self.view.queue.failed(&pod.key, now);
         }
         tracing::trace!(pod = pod.key, "scheduling a pod");
         let group = if pod.spread.is_empty() {
@@ -194,15 +182,21 @@ impl Leading {
             None
         };
         let (random, began) = (self.env.random.clone(), Instant::now());
-        let decision = schedule(&mut self.cluster, &self.volumes, &pod, group.as_ref(), |count| {
-            if count > 1 { random.below(0..count) } else { 0 }
-        });
+        let decision = schedule(
+            &mut self.view.cluster,
+            &self.view.volumes,
+            &pod,
+            group.as_ref(),
+            |count| {
+                if count > 1 { random.below(0..count) } else { 0 }
+            },
+        );
         if let Some(metrics) = &self.metrics {
             metrics.decided(began.elapsed());
         }
         let timing = Timing {
             began,
-            first_began: self.started + attempt.first_at,
+            first_began: self.view.started + attempt.first_at,
             number: attempt.number,
         };
         match decision {
@@ -227,16 +221,16 @@ impl Leading {
         permit: OwnedSemaphorePermit,
         timing: Timing,
     ) {
-        let info = self.cluster.node(&node);
-        let volumes = info.map(|info| self.volumes.actions(&pod, &node, info));
-        let devices = info.map(|info| self.cluster.devices.actions(&pod, &node, info));
+        let info = self.view.cluster.node(&node);
+        let volumes = info.map(|info| self.view.volumes.actions(&pod, &node, info));
+        let devices = info.map(|info| self.view.cluster.devices.actions(&pod, &node, info));
         let (volumes, devices) = (volumes.unwrap_or_default(), devices.unwrap_or_default());
         if !self.env.injected_bug.is(support::Bug::AssumptionForgotten) {
-            self.cluster.assume(&pod, &node);
+            self.view.cluster.assume(&pod, &node);
         }
-        self.volumes.assume(&volumes, &node);
+        self.view.volumes.assume(&volumes, &node);
         if !self.env.injected_bug.is(support::Bug::DevicesForgotten) {
-            self.cluster.devices.assume(&devices);
+            self.view.cluster.devices.assume(&devices);
         }
         let binding = Arc::new(Binding {
             pod,
@@ -263,7 +257,7 @@ impl Leading {
 
     fn finish(&mut self, done: Result<Bound, JoinError>) -> Result<(), Panicked> {
         if let Ok((binding, timing, result)) = done {
-            self.suspects.current = Some(Subject::pod(&binding.pod));
+            self.view.suspects.current = Some(Subject::pod(&binding.pod));
             let (outcome, claims) = result?;
             let result = match outcome {
                 Outcome::Bound => AttemptResult::Scheduled,
@@ -271,7 +265,7 @@ impl Leading {
             };
             self.count(&binding.pod, result, timing);
             self.record(&binding, outcome, &claims);
-            self.suspects.current = None;
+            self.view.suspects.current = None;
         }
         Ok(())
     }
@@ -285,22 +279,22 @@ impl Leading {
                 .get(key)
                 .is_some_and(|known| known.metadata.uid == claim.metadata.uid)
             {
-                self.cluster.devices.observe_claim(key, claim);
+                self.view.cluster.devices.observe_claim(key, claim);
             }
         }
         if !binding.devices.is_empty() && !matches!(outcome, Outcome::Unknown) {
-            self.cluster.devices.forget(&binding.devices);
-            self.wake(Plugins::DYNAMIC_RESOURCES);
+            self.view.cluster.devices.forget(&binding.devices);
+            self.view.wake(Plugins::DYNAMIC_RESOURCES);
         }
-        let (pod, now) = (&binding.pod, self.now());
-        self.volumes.forget(&binding.volumes);
+        let (pod, now) = (&binding.pod, self.view.now());
+        self.view.volumes.forget(&binding.volumes);
         // Check the UID, because another pod with the same name may be in the queue by now.
-        let waits = self.queue.holds(pod);
+        let waits = self.view.queue.holds(pod);
         match outcome {
             Outcome::Bound => {
                 if waits {
-                    self.queue.remove(&pod.key);
-                    self.withdraw(&pod.key);
+                    self.view.queue.remove(&pod.key);
+                    self.view.withdraw(&pod.key);
                 }
                 let message = format!("Successfully assigned {} to {}", pod.key, binding.node);
                 self.events
@@ -322,12 +316,12 @@ impl Leading {
                     error = message,
                     "failed to bind a pod; it will be scheduled again"
                 );
-                self.cluster.forget(&pod.key);
-                if let Some((pod, node)) = self.nominated.get(&pod.key) {
-                    self.cluster.nominate(pod, node);
+                self.view.cluster.forget(&pod.key);
+                if let Some((pod, node)) = self.view.nominated.get(&pod.key) {
+                    self.view.cluster.nominate(pod, node);
                 }
-                self.queue.failed(&pod.key, now);
-                self.queue.wake(freed_by_pod(), now);
+                self.view.queue.failed(&pod.key, now);
+                self.view.queue.wake(freed_by_pod(), now);
                 self.events
                     .event(reference(pod), EventKind::Warning, "FailedScheduling", message);
             }
@@ -338,8 +332,8 @@ impl Leading {
     fn handle_no_fit(&mut self, pod: &Arc<PodInfo>, no_fit: &NoFit) {
         let mut plugins = no_fit.diagnosis.plugins();
         if no_fit.diagnosis.is_transient {
-            let now = self.now();
-            return self.queue.mark_unschedulable(&pod.key, plugins, now);
+            let now = self.view.now();
+            return self.view.queue.mark_unschedulable(&pod.key, plugins, now);
         }
         let mut message = no_fit.diagnosis.message();
         let mut change = StatusChange::default();
@@ -347,9 +341,9 @@ impl Leading {
         let found = if evicts {
             None
         } else {
-            let budgets = self.budgets.get_or_insert_with(|| budgets(&self.watches));
-            let (cluster, candidates) = (&mut self.cluster, &no_fit.candidates);
-            preempt(cluster, &self.volumes, pod, budgets, candidates)
+            let budgets = self.view.budgets.get_or_insert_with(|| budgets(&self.watches));
+            let (cluster, candidates) = (&mut self.view.cluster, &no_fit.candidates);
+            preempt(cluster, &self.view.volumes, pod, budgets, candidates)
         };
         match found {
             Some(preemption) => {
@@ -365,6 +359,7 @@ impl Leading {
                         .event(reference(victim), EventKind::Normal, "Preempted", message);
                 }
                 let outranked: Vec<Arc<PodInfo>> = self
+                    .view
                     .nominated
                     .values()
                     .filter(|(other, node)| *node == preemption.node && other.priority < pod.priority)
@@ -372,14 +367,14 @@ impl Leading {
                     .collect();
                 for outranked in &outranked {
                     // Lower-priority pods lose their nomination for this node.
-                    self.withdraw(&outranked.key);
+                    self.view.withdraw(&outranked.key);
                     let nowhere = StatusChange {
                         nominated_node: Some(String::new()),
                         ..StatusChange::default()
                     };
                     self.report(outranked, nowhere);
                 }
-                self.nominate(pod, &preemption.node);
+                self.view.nominate(pod, &preemption.node);
                 change.nominated_node = Some(preemption.node);
                 // Retry the preemptor whenever any pod leaves a node, because that pod may be one of the victims.
                 plugins = plugins.with(freed_by_pod());
@@ -398,11 +393,11 @@ impl Leading {
                 self.evictions
                     .spawn(async move { (key, eviction.await.unwrap_or(false)) });
             }
-            None if evicts || waits_for_victims(&self.cluster, pod) => {}
+            None if evicts || waits_for_victims(&self.view.cluster, pod) => {}
             None => {
                 self.free_misplaced_devices(pod, no_fit);
                 message.push_str(&no_fit.diagnosis.preemption_message(no_fit.candidates.len()));
-                if self.withdraw(&pod.key) || !pod.nominated_node.is_empty() {
+                if self.view.withdraw(&pod.key) || !pod.nominated_node.is_empty() {
                     change.nominated_node = Some(String::new());
                 }
             }
@@ -415,8 +410,8 @@ impl Leading {
         );
         change.message = Some(message);
         self.report(pod, change);
-        let now = self.now();
-        self.queue.mark_unschedulable(&pod.key, plugins, now);
+        let now = self.view.now();
+        self.view.queue.mark_unschedulable(&pod.key, plugins, now);
     }
 
     /// Deallocates an otherwise unused claim that keeps the pod off some nodes, so that it can get devices there.
@@ -424,7 +419,7 @@ impl Leading {
         if !no_fit.diagnosis.names_misplaced_claims() {
             return;
         }
-        if let Some(claim) = self.cluster.devices.misplaced(pod) {
+        if let Some(claim) = self.view.cluster.devices.misplaced(pod) {
             let deallocation = deallocate(self.client.clone(), Arc::clone(claim), Arc::clone(pod));
             let leadership = self.leadership.clone();
             self.reports.spawn(panics::contained("status write", async move {
@@ -441,22 +436,9 @@ impl Leading {
         self.evicting.remove(&key);
         if !all_leave {
             // Some victims remain, so retry the pod. The next attempt may choose other victims.
-            let now = self.now();
-            self.queue.wake(freed_by_pod(), now);
+            let now = self.view.now();
+            self.view.queue.wake(freed_by_pod(), now);
         }
-    }
-
-    /// Reserves resources on `node` for a pod that waits for its victims to terminate.
-    fn nominate(&mut self, pod: &Arc<PodInfo>, node: &str) {
-        self.cluster.nominate(pod, node);
-        self.nominated
-            .insert(pod.key.clone(), (Arc::clone(pod), node.to_owned()));
-    }
-
-    /// Clears the pod's nomination. Returns whether it had one.
-    fn withdraw(&mut self, key: &str) -> bool {
-        self.cluster.clear_nomination(key);
-        self.nominated.remove(key).is_some()
     }
 
     /// Queues `change` for the pod's status. It is written as soon as the concurrency limit allows.
@@ -477,23 +459,13 @@ impl Leading {
 
     fn write_status(&mut self, pod: Arc<PodInfo>, change: StatusChange) {
         let current = self.watches.pods.store().get(&pod.key);
-        let Some(current) = current.filter(|current| current.metadata.uid.as_deref() == Some(&pod.uid))
-        else {
+        let Some(current) = current.filter(|current| current.uid == pod.uid) else {
             return;
         };
-        let bound = current.spec.as_ref().is_some_and(|spec| spec.node_name.is_some());
-        if bound || change.is_in(&current) {
+        if !current.node_name.is_empty() || change.is_in(&current) {
             return;
         }
-        let was_false = current
-            .status
-            .as_ref()
-            .and_then(|status| status.conditions.as_ref())
-            .is_some_and(|conditions| {
-                conditions
-                    .iter()
-                    .any(|condition| condition.type_ == "PodScheduled" && condition.status == "False")
-            });
+        let was_false = current.unscheduled.is_some();
         let (client, env, leadership) = (self.client.clone(), self.env.clone(), self.leadership.clone());
         self.reports.spawn(panics::contained("status write", async move {
             let write = pod_status::write(client, env, &pod, &change, was_false);
@@ -528,16 +500,6 @@ fn budgets(watches: &Watches) -> Vec<Budget> {
 async fn wait_for_permit(permits: &Semaphore) {
     // The semaphore is never closed.
     let _ = permits.acquire().await;
-}
-
-/// The plugins whose result may change when a pod leaves its node.
-const fn freed_by_pod() -> Plugins {
-    Plugins::NODE_RESOURCES_FIT
-        .with(Plugins::VOLUME_RESTRICTIONS)
-        .with(Plugins::NODE_VOLUME_LIMITS)
-        .with(Plugins::NODE_PORTS)
-        .with(Plugins::POD_TOPOLOGY_SPREAD)
-        .with(Plugins::INTER_POD_AFFINITY)
 }
 
 fn reference(pod: &PodInfo) -> ObjectReference {

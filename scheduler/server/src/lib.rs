@@ -3,9 +3,9 @@
 //! Invariants:
 //! - One task owns the cluster cache and makes all decisions. Writes run in other tasks and report back to it.
 //! - Every write is fenced by the lease: a scheduler that has lost it writes nothing more.
-//! - A new leader lists everything again before its first decision, so that it knows every binding of the
+//! - A new leader refreshes its caches before its first decision, so that it knows every binding of the
 //!   previous leader, and which pods have ended.
-//! - After a panic, the object that caused it is skipped, and the cache is rebuilt as for a new leader.
+//! - After a panic, the object that caused it is skipped, and the view of the cluster is built again.
 
 mod binding;
 mod config;
@@ -16,6 +16,7 @@ mod pod_status;
 mod preempting;
 mod progress;
 mod scheduler;
+mod view;
 mod watches;
 
 pub use config::SchedulerConfig;

@@ -23,26 +23,18 @@ impl StatusChange {
     }
 
     /// Whether the status of `pod` already contains the change.
-    pub(crate) fn is_in(&self, pod: &Pod) -> bool {
-        let status = pod.status.as_ref();
-        let condition = status
-            .and_then(|status| status.conditions.as_ref())
-            .into_iter()
-            .flatten()
-            .find(|condition| condition.type_ == "PodScheduled");
+    pub(crate) fn is_in(&self, pod: &PodInfo) -> bool {
         let said = self.message.as_ref().is_none_or(|message| {
-            condition.is_some_and(|condition| {
-                condition.status == "False"
-                    && condition.reason.as_deref() == Some("Unschedulable")
+            pod.unscheduled.as_ref().is_some_and(|condition| {
+                condition.reason.as_deref() == Some("Unschedulable")
                     && condition.message.as_ref() == Some(message)
-                    && condition.observed_generation.unwrap_or(0) == pod.metadata.generation.unwrap_or(0)
+                    && condition.observed_generation.unwrap_or(0) == pod.generation
             })
         });
-        let nominated = status.and_then(|status| status.nominated_node_name.as_deref());
         said && self
             .nominated_node
             .as_ref()
-            .is_none_or(|node| nominated.unwrap_or_default() == node)
+            .is_none_or(|node| pod.nominated_node == *node)
     }
 }
 

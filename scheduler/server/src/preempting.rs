@@ -21,7 +21,7 @@ pub(crate) async fn evict(
     client: Client,
     env: Env,
     leadership: Leadership,
-    pods: Store<Pod>,
+    pods: Store<PodInfo>,
     permits: Arc<Semaphore>,
     pod: Arc<PodInfo>,
     victims: Vec<Arc<PodInfo>>,
@@ -45,10 +45,8 @@ pub(crate) async fn evict(
         }
     }
     let stays = |victim: &Arc<PodInfo>| {
-        pods.get(&victim.key).is_some_and(|current| {
-            current.metadata.uid.as_deref() == Some(&victim.uid)
-                && current.metadata.deletion_timestamp.is_none()
-        })
+        pods.get(&victim.key)
+            .is_some_and(|current| current.uid == victim.uid && !current.terminating)
     };
     let seen = async {
         while victims.iter().any(stays) {

@@ -4,6 +4,7 @@ use crate::config::SchedulerConfig;
 use crate::leading::{Leading, lead};
 use crate::metrics::Metrics;
 use crate::progress::Progress;
+use crate::view::View;
 use crate::watches::Watches;
 use futures::future::BoxFuture;
 use kubeclient::{Degraded, EventRecorder, LeaderElection, LeaderElectionConfig};
@@ -46,12 +47,15 @@ impl Scheduler {
     async fn run_until_cancelled(self, cancel: CancellationToken) {
         let Self { config, env, metrics } = self;
         let watches = Watches::start(&config.client, &env);
+        // The index is built as Services arrive, so that the first decision doesn't wait for it.
+        watches.services_by_selector();
         let events = EventRecorder::new(config.client.clone(), &env, config.profiles.first_name(), None);
         let election = LeaderElection::new(
             config.client.clone(),
             LeaderElectionConfig::new(&config.lease, &config.identity),
             &env,
-        );
+        )
+        .with_lane(config.lease_lane.clone());
         let progress = Progress::default();
         let election = election.with_check({
             let (watches, progress) = (watches.clone(), progress.clone());
@@ -61,13 +65,23 @@ impl Scheduler {
                     .or_else(|| Degraded::for_stalled_loop("scheduling", progress.stalled_for().min(led_for)))
             }
         });
-        let start = &|leadership| {
-            Leading::new(&config, &env, &watches, events.clone(), leadership).with_metrics(metrics.clone())
-        };
-        election
-            .run(&cancel, |leadership| {
-                lead(move || start(leadership.clone()), &progress)
-            })
-            .await;
+        while !cancel.is_cancelled() {
+            let mut view = View::new(&watches, config.profiles.clone());
+            let acquired = tokio::select! {
+                biased;
+                acquired = election.acquire(&cancel) => acquired,
+                never = view.follow() => match never {},
+            };
+            let Some(leadership) = acquired else {
+                return;
+            };
+            let start = |view| {
+                Leading::new(&config, &env, &watches, events.clone(), leadership.clone(), view)
+                    .with_metrics(metrics.clone())
+            };
+            election
+                .hold(&leadership, &cancel, lead(view, start, &progress))
+                .await;
+        }
     }
 }

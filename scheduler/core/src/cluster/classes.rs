@@ -4,12 +4,15 @@
 //! only adds up the matching classes' pod counts for each node.
 
 use super::NodeSlot;
-use crate::pod_info::{PodAffinity, PodInfo};
-use kuberules::selector::Labels;
+use crate::pod_info::{AffinityTerm, PodAffinity, PodInfo};
+use kuberules::selector::{Labels, Operator, Selector};
 use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
 
 pub(crate) type ClassId = usize;
+
+static NO_CLASSES: BTreeSet<ClassId> = BTreeSet::new();
 
 #[derive(Debug, Default)]
 pub(crate) struct PodClasses {
@@ -17,6 +20,8 @@ pub(crate) struct PodClasses {
     ids: BTreeMap<Arc<ClassKey>, ClassId>,
     free: Vec<ClassId>,
     by_namespace: BTreeMap<String, BTreeSet<ClassId>>,
+    /// The classes by a hash of each of their labels. A collision only adds candidates.
+    by_label: BTreeMap<u64, BTreeSet<ClassId>>,
     /// The classes that have inter-pod affinity terms. Only these affect a new pod without terms of its own.
     with_affinity: BTreeSet<ClassId>,
 }
@@ -116,18 +121,55 @@ impl PodClasses {
                     self.by_namespace.remove(&class.key.namespace);
                 }
             }
+            for (key, value) in &class.key.labels {
+                let label = label_hash(key, value);
+                if let Some(ids) = self.by_label.get_mut(&label) {
+                    ids.remove(&id);
+                    if ids.is_empty() {
+                        self.by_label.remove(&label);
+                    }
+                }
+            }
             self.with_affinity.remove(&id);
             self.free.push(id);
         }
     }
 
-    pub(crate) fn in_namespace(&self, namespace: &str) -> impl Iterator<Item = &PodClass> {
-        let ids = self.by_namespace.get(namespace);
-        ids.into_iter().flatten().map(|&id| &self.classes[id])
+    /// The classes of a namespace that `selector` may match. The caller matches them.
+    pub(crate) fn candidates(&self, namespace: &str, selector: &Selector) -> impl Iterator<Item = &PodClass> {
+        let in_namespace = self.by_namespace.get(namespace).unwrap_or(&NO_CLASSES);
+        let ids = self
+            .with_rarest_label(selector)
+            .filter(|ids| ids.len() < in_namespace.len());
+        let classes = ids.unwrap_or(in_namespace).iter().map(|&id| &self.classes[id]);
+        classes.filter(move |class| class.key.namespace == namespace)
     }
 
-    pub(crate) fn all(&self) -> impl Iterator<Item = &PodClass> {
-        self.ids.values().map(|&id| &self.classes[id])
+    /// The classes that `term` may match. The caller matches them.
+    pub(crate) fn candidates_for(&self, term: &AffinityTerm) -> impl Iterator<Item = &PodClass> {
+        let some = term
+            .selector()
+            .map_or(Some(&NO_CLASSES), |selector| self.with_rarest_label(selector));
+        let all = some.is_none().then(|| self.ids.values());
+        let ids = some.into_iter().flatten().chain(all.into_iter().flatten());
+        ids.map(|&id| &self.classes[id])
+    }
+
+    /// The classes that have the rarest of the labels that `selector` requires. `None` if it requires no single value.
+    fn with_rarest_label(&self, selector: &Selector) -> Option<&BTreeSet<ClassId>> {
+        let sets = selector.requirements.iter().filter_map(|required| {
+            let (Operator::Equals | Operator::DoubleEquals | Operator::In, [value]) =
+                (required.operator, required.values.as_slice())
+            else {
+                return None;
+            };
+            Some(
+                self.by_label
+                    .get(&label_hash(&required.key, value))
+                    .unwrap_or(&NO_CLASSES),
+            )
+        });
+        sets.min_by_key(|ids| ids.len())
     }
 
     pub(crate) fn with_affinity(&self) -> impl Iterator<Item = &PodClass> {
@@ -143,6 +185,12 @@ impl PodClasses {
             .entry(key.namespace.clone())
             .or_default()
             .insert(id);
+        for (key, value) in &key.labels {
+            self.by_label
+                .entry(label_hash(key, value))
+                .or_default()
+                .insert(id);
+        }
         if !key.affinity.is_empty() {
             self.with_affinity.insert(id);
         }
@@ -150,5 +198,40 @@ impl PodClasses {
         self.classes[id].key = Arc::clone(&key);
         self.ids.insert(key, id);
         id
+    }
+}
+
+fn label_hash(key: &str, value: &str) -> u64 {
+    BuildHasherDefault::<DefaultHasher>::default().hash_one((key, value))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{PodClasses, PodInfo, Selector};
+    use serde_json::json;
+
+    #[test]
+    fn a_selector_visits_only_the_classes_with_its_rarest_label() {
+        let mut classes = PodClasses::default();
+        let mut ids = Vec::new();
+        for number in 0..100 {
+            for namespace in ["a", "b"] {
+                let labels = json!({"tier": "web", "app": number.to_string()});
+                let pod = json!({"metadata": {"namespace": namespace, "labels": labels}});
+                ids.push(classes.of(&PodInfo::new(&serde_json::from_value(pod).unwrap())));
+            }
+        }
+        let visited = |labels: &[(&str, &str)]| {
+            let selector = Selector::from_labels(labels.iter().copied());
+            classes.candidates("a", &selector).count()
+        };
+        assert_eq!(visited(&[("tier", "web"), ("app", "7")]), 1);
+        assert_eq!(visited(&[("tier", "web")]), 100);
+        assert_eq!(visited(&[("tier", "db")]), 0);
+        assert_eq!(visited(&[]), 100);
+        for id in ids {
+            classes.clean_up(id, 0);
+        }
+        assert!(classes.by_label.is_empty());
     }
 }

@@ -90,10 +90,10 @@ fn required(cluster: &Cluster, pod: &PodInfo) -> Vec<(String, Vec<i64>)> {
             (term.topology_key.clone(), vec![0; length])
         })
         .collect();
-    if terms.is_empty() {
+    let Some(first) = terms.first() else {
         return counts;
-    }
-    for class in cluster.classes().all() {
+    };
+    for class in cluster.classes().candidates_for(first) {
         // An existing pod is counted only if it matches all terms. It is then counted in each term's topology.
         let shared = &class.key;
         if !matches_all(cluster, terms, &shared.namespace, &shared.labels) {
@@ -120,7 +120,7 @@ fn anti(cluster: &Cluster, pod: &PodInfo) -> Vec<(String, Vec<bool>)> {
         .map(|term| {
             let topology = cluster.topology(&term.topology_key);
             let mut taken = vec![false; topology.map_or(0, |t| t.len())];
-            for class in cluster.classes().all() {
+            for class in cluster.classes().candidates_for(term) {
                 let shared = &class.key;
                 if !term.matches(&shared.namespace, &shared.labels, &cluster.namespaces) {
                     continue;

@@ -45,7 +45,7 @@ impl SpreadState {
                         counts[value as usize].get_or_insert(0);
                     }
                 }
-                for class in cluster.classes().in_namespace(&pod.namespace) {
+                for class in cluster.classes().candidates(&pod.namespace, &constraint.selector) {
                     if !constraint.selects(&class.key.labels) {
                         continue;
                     }

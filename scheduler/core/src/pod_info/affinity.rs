@@ -108,6 +108,11 @@ impl AffinityTerm {
         1 + selectors.map(Selector::size).sum::<usize>()
     }
 
+    /// The selector for the labels of pods. `None` selects no pod.
+    pub(crate) fn selector(&self) -> Option<&Selector> {
+        self.selector.as_ref()
+    }
+
     pub fn matches(&self, namespace: &str, labels: &Labels, namespaces: &BTreeMap<String, Labels>) -> bool {
         self.selects_namespace(namespace, namespaces)
             && self

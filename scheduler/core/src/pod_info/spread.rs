@@ -10,7 +10,7 @@ pub enum NodePolicy {
     Ignore,
 }
 
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SpreadConstraint {
     pub max_skew: i64,
     pub topology_key: String,

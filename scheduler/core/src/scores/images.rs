@@ -9,25 +9,25 @@ use crate::pod_info::PodInfo;
 const LEAST: i64 = 23 << 20;
 const MOST_PER_CONTAINER: i64 = 1000 << 20;
 
-pub(super) fn locality(cluster: &Cluster, slot: NodeSlot, pod: &PodInfo) -> i64 {
-    let Some(info) = &cluster.nodes[slot].info else {
-        return 0;
-    };
-    if info.images.is_empty() || pod.images.is_empty() {
-        return 0;
+/// Scores `nodes`, or returns `None` if no node has an image of the pod.
+pub(super) fn locality(cluster: &Cluster, pod: &PodInfo, nodes: &[NodeSlot]) -> Option<Vec<i64>> {
+    let all = cluster.node_count().max(1) as i128;
+    let mut present: Vec<i64> = Vec::new();
+    for image in &pod.images {
+        let holders = cluster.nodes_with_image(image);
+        // Scale the size by the fraction of nodes that have the image. Otherwise, all pods would go to the few nodes
+        // that have a rare image. Nodes mostly agree on the size, so it is scaled only when it differs.
+        let (mut size, mut scaled) = (0, 0);
+        for &(slot, size_here) in holders {
+            if size_here != size {
+                size = size_here;
+                scaled = i64::try_from(i128::from(size) * holders.len() as i128 / all).unwrap_or(0);
+            }
+            present.resize(cluster.nodes.len(), 0);
+            present[slot] = present[slot].saturating_add(scaled);
+        }
     }
-    let nodes = i64::try_from(cluster.node_count()).unwrap_or(i64::MAX).max(1);
-    let present: i64 = pod
-        .images
-        .iter()
-        .filter_map(|image| {
-            let size = info.images.get(image)?;
-            // Scale the score by the fraction of nodes that have the image. Otherwise, all pods would go to the few
-            // nodes that have a rare image.
-            let spread = i64::try_from(cluster.image_spread(image)).unwrap_or(0);
-            Some(i64::try_from(i128::from(*size) * i128::from(spread) / i128::from(nodes)).unwrap_or(0))
-        })
-        .fold(0, i64::saturating_add);
     let most = MOST_PER_CONTAINER.saturating_mul(pod.containers.max(1));
-    MAX_SCORE * (present.clamp(LEAST, most) - LEAST) / (most - LEAST)
+    let score = |&slot: &NodeSlot| MAX_SCORE * (present[slot].clamp(LEAST, most) - LEAST) / (most - LEAST);
+    (!present.is_empty()).then(|| nodes.iter().map(score).collect())
 }

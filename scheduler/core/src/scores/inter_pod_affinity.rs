@@ -14,7 +14,7 @@ const HARD_AFFINITY_WEIGHT: i64 = 1;
 pub(super) fn score(cluster: &Cluster, pod: &PodInfo, nodes: &[NodeSlot]) -> Option<Vec<i64>> {
     let mut values: BTreeMap<&str, Vec<i64>> = BTreeMap::new();
     for (weight, term) in &pod.affinity.preferred {
-        for class in cluster.classes().all() {
+        for class in cluster.classes().candidates_for(term) {
             let shared = &class.key;
             if term.matches(&shared.namespace, &shared.labels, &cluster.namespaces) {
                 count(cluster, &mut values, term, class, *weight);

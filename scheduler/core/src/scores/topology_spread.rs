@@ -77,7 +77,7 @@ fn counts(cluster: &Cluster, constraint: &SpreadConstraint, pod: &PodInfo) -> Ve
         return Vec::new();
     };
     let mut counts = vec![0_i64; topology.len()];
-    for class in cluster.classes().in_namespace(&pod.namespace) {
+    for class in cluster.classes().candidates(&pod.namespace, &constraint.selector) {
         if !constraint.selects(&class.key.labels) {
             continue;
         }

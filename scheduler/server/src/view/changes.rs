@@ -1,19 +1,22 @@
 //! Applies the changes that the watches reported.
 
-use super::{Leading, freed_by_pod};
+use super::{View, freed_by_pod};
 use crate::watches::Watches;
-use k8s_openapi::api::core::v1::{Namespace, Node, PersistentVolume, PersistentVolumeClaim, Pod};
+use k8s_openapi::api::core::v1::{Namespace, PersistentVolume, PersistentVolumeClaim};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::api::resource::v1::{DeviceClass, ResourceClaim, ResourceSlice};
 use k8s_openapi::api::storage::v1::{CSINode, StorageClass};
-use kubeclient::{Change, Changes, is_unreadable};
+use kubeclient::{Change, Changes};
 use scheduler_core::{Claim, Class, Limits, NodeInfo, Plugins, PodInfo, Volume};
 use std::sync::Arc;
 
+/// How many changes of pods are applied before other tasks may run.
+const PODS_PER_TURN: usize = 512;
+
 /// The watches whose events the loop handles. The other informers are only used as caches.
 pub(super) struct Subscriptions {
-    pods: Changes<Pod>,
-    nodes: Changes<Node>,
+    pods: Changes<PodInfo>,
+    nodes: Changes<Option<NodeInfo>>,
     namespaces: Changes<Namespace>,
     claims: Changes<PersistentVolumeClaim>,
     volumes: Changes<PersistentVolume>,
@@ -61,60 +64,66 @@ impl Subscriptions {
     }
 }
 
-impl Leading {
-    /// Applies all pending watch events. Nodes and volumes come before the pods that may need them.
-    pub(super) fn apply_changes(&mut self, changes: &mut Subscriptions) {
-        while let Some(change) = self.suspects.next(&mut changes.namespaces) {
+impl View {
+    /// Applies pending watch events, and returns whether none is left. Nodes and volumes come before the pods that may
+    /// need them.
+    pub(super) fn apply_changes(&mut self) -> bool {
+        while let Some(change) = self.suspects.next(&mut self.changes.namespaces) {
             let labels = change
                 .new
                 .map(|namespace| namespace.metadata.labels.clone().unwrap_or_default());
             keep(&mut self.cluster.namespaces, change.key, labels);
             self.wake(Plugins::INTER_POD_AFFINITY);
         }
-        while let Some(change) = self.suspects.next(&mut changes.nodes) {
+        while let Some(change) = self.suspects.next(&mut self.changes.nodes) {
             self.node_changed(&change);
         }
-        while let Some(change) = self.suspects.next(&mut changes.classes) {
+        while let Some(change) = self.suspects.next(&mut self.changes.classes) {
             let class = change.new.map(|class| Class::new(&class));
             keep(&mut self.volumes.classes, change.key, class);
             self.wake(Plugins::VOLUME_BINDING);
         }
-        while let Some(change) = self.suspects.next(&mut changes.storage_nodes) {
+        while let Some(change) = self.suspects.next(&mut self.changes.storage_nodes) {
             let limits = change.new.map(|node| Limits::new(&node));
             keep(&mut self.volumes.limits, change.key, limits);
             self.wake(Plugins::NODE_VOLUME_LIMITS);
         }
-        while let Some(change) = self.suspects.next(&mut changes.volumes) {
+        while let Some(change) = self.suspects.next(&mut self.changes.volumes) {
             let volume = change.new.map(|volume| Volume::new(&volume));
             keep(&mut self.volumes.volumes, change.key, volume);
             self.wake(Plugins::VOLUME_BINDING);
         }
-        while let Some(change) = self.suspects.next(&mut changes.claims) {
+        while let Some(change) = self.suspects.next(&mut self.changes.claims) {
             let claim = change.new.map(|claim| Claim::new(&claim));
             keep(&mut self.volumes.claims, change.key, claim);
             self.wake(Plugins::VOLUME_BINDING);
         }
-        self.apply_device_changes(changes);
-        while changes.budgets.try_recv().is_some() {
+        self.apply_device_changes();
+        while self.changes.budgets.try_recv().is_some() {
             self.budgets = None;
         }
-        while let Some(change) = self.suspects.next(&mut changes.pods) {
+        for _ in 0..PODS_PER_TURN {
+            let Some(change) = self.suspects.next(&mut self.changes.pods) else {
+                return true;
+            };
             self.pod_changed(&change);
         }
+        self.suspects.current = None;
+        false
     }
 
-    fn apply_device_changes(&mut self, changes: &mut Subscriptions) {
+    fn apply_device_changes(&mut self) {
         let devices = &mut self.cluster.devices;
         let mut changed = false;
-        while let Some(change) = self.suspects.next(&mut changes.device_classes) {
+        while let Some(change) = self.suspects.next(&mut self.changes.device_classes) {
             devices.set_class(&change.key, change.new);
             changed = true;
         }
-        while let Some(change) = self.suspects.next(&mut changes.device_slices) {
+        while let Some(change) = self.suspects.next(&mut self.changes.device_slices) {
             devices.set_slice(&change.key, change.new);
             changed = true;
         }
-        while let Some(change) = self.suspects.next(&mut changes.device_claims) {
+        while let Some(change) = self.suspects.next(&mut self.changes.device_claims) {
             changed |= match &change.new {
                 Some(claim) => devices.observe_claim(&change.key, claim),
                 None => {
@@ -129,37 +138,31 @@ impl Leading {
         }
     }
 
-    pub(super) fn wake(&mut self, plugins: Plugins) {
-        let now = self.now();
-        self.queue.wake(plugins, now);
-    }
-
-    fn node_changed(&mut self, change: &Change<Node>) {
-        let Some(node) = change.new.as_ref().filter(|node| !is_unreadable(&node.metadata)) else {
+    fn node_changed(&mut self, change: &Change<Option<NodeInfo>>) {
+        let Some(Some(info)) = change.new.as_deref() else {
             self.cluster.remove_node(&change.key);
             // Removing a node may remove a topology domain, or pods that blocked others by anti-affinity.
             self.wake(Plugins::POD_TOPOLOGY_SPREAD.with(Plugins::INTER_POD_AFFINITY));
             return;
         };
-        let info = NodeInfo::new(node);
-        let mut images_apart = info.clone();
         let helps = match self.cluster.node(&change.key) {
             None => true,
-            Some(old) if *old == info => return,
+            Some(old) if old == info => return,
             Some(old) => {
+                let mut images_apart = info.clone();
                 images_apart.images.clone_from(&old.images);
                 *old != images_apart
             }
         };
-        self.cluster.set_node(&change.key, info);
+        self.cluster.set_node(&change.key, info.clone());
         if helps {
             self.wake(Plugins::ALL);
         }
     }
 
-    fn pod_changed(&mut self, change: &Change<Pod>) {
+    fn pod_changed(&mut self, change: &Change<PodInfo>) {
         if let Some(pod) = &change.new {
-            self.observe_pod(pod);
+            self.observe_pod(Arc::clone(pod));
             return;
         }
         self.queue.remove(&change.key);
@@ -169,8 +172,7 @@ impl Leading {
         }
     }
 
-    pub(super) fn observe_pod(&mut self, pod: &Pod) {
-        let info = Arc::new(PodInfo::new(pod));
+    fn observe_pod(&mut self, info: Arc<PodInfo>) {
         tracing::trace!(pod = info.key, "observed a change of a pod");
         let waits = info.node_name.is_empty() && !info.finished;
         if waits {
@@ -184,10 +186,7 @@ impl Leading {
             if self.cluster.remove_pod(&info.key).is_some() {
                 self.wake(freed_by_pod());
             }
-            if info.terminating
-                || !self.cluster.profiles().serves(&info.scheduler_name)
-                || is_unreadable(&pod.metadata)
-            {
+            if info.terminating || !self.cluster.profiles().serves(&info.scheduler_name) || info.is_partial {
                 self.queue.remove(&info.key);
                 self.withdraw(&info.key);
                 return;

@@ -2,27 +2,27 @@
 
 use kubeclient::{Change, Changes};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
 /// A pod that caused a panic is retried after this time, because another object may have been at fault. The
-/// delay is long because each panic forces a relist of all objects.
+/// delay is long because each panic makes the scheduler build its view again.
 const SKIP_DURATION: Duration = Duration::from_secs(300);
 
+/// A version of an object. An informer keeps one allocation for as long as the object is unchanged.
+type Version = Arc<dyn Send + Sync>;
+
 /// The object that the scheduler is processing, which is blamed if the scheduler panics.
-pub(super) enum Subject {
+pub(crate) enum Subject {
     /// The scheduler is adding this version of an object to its cache.
-    Change {
-        key: String,
-        uid: Option<String>,
-        version: Option<String>,
-    },
+    Change { key: String, version: Version },
     /// The scheduler is scheduling or binding this pod.
     Pod { key: String, uid: String },
 }
 
 impl Subject {
-    pub(super) fn pod(pod: &scheduler_core::PodInfo) -> Self {
+    pub(crate) fn pod(pod: &scheduler_core::PodInfo) -> Self {
         Self::Pod {
             key: pod.key.clone(),
             uid: pod.uid.clone(),
@@ -31,45 +31,43 @@ impl Subject {
 }
 
 #[derive(Default)]
-pub(super) struct Suspects {
-    pub(super) current: Option<Subject>,
-    /// The resourceVersion to skip for each object, by uid.
-    versions: BTreeMap<Option<String>, Option<String>>,
+pub(crate) struct Suspects {
+    pub(crate) current: Option<Subject>,
+    /// The versions to skip, by address.
+    versions: BTreeMap<usize, Version>,
     /// When each pod caused a panic, by uid.
     pods: BTreeMap<String, Instant>,
 }
 
 impl Suspects {
     /// Returns the next change that isn't known to cause a panic, and records its object as the one being processed.
-    pub(super) fn next<K: kube::Resource>(&mut self, changes: &mut Changes<K>) -> Option<Change<K>> {
+    pub(crate) fn next<K: Send + Sync + 'static>(&mut self, changes: &mut Changes<K>) -> Option<Change<K>> {
         self.current = None;
         loop {
             let change = changes.try_recv()?;
-            if let Some(metadata) = change.new.as_deref().map(K::meta) {
-                if self.versions.get(&metadata.uid) == Some(&metadata.resource_version) {
+            if let Some(new) = &change.new {
+                let version: Version = new.clone();
+                if self.versions.contains_key(&address(&version)) {
                     continue;
                 }
-                self.current = Some(Subject::Change {
-                    key: change.key.clone(),
-                    uid: metadata.uid.clone(),
-                    version: metadata.resource_version.clone(),
-                });
+                let key = change.key.clone();
+                self.current = Some(Subject::Change { key, version });
             }
             return Some(change);
         }
     }
 
     /// Records that the object being processed caused a panic, so that it is skipped.
-    pub(super) fn blame(&mut self) {
+    pub(crate) fn blame(&mut self) {
         self.pods.retain(|_, since| since.elapsed() < SKIP_DURATION);
+        self.versions.retain(|_, version| Arc::strong_count(version) > 1);
         match self.current.take() {
-            Some(Subject::Change { key, uid, version }) => {
+            Some(Subject::Change { key, version }) => {
                 tracing::error!(
                     object = key,
-                    uid,
                     "failed to process an object; skipping it until it changes"
                 );
-                self.versions.insert(uid, version);
+                self.versions.insert(address(&version), version);
             }
             Some(Subject::Pod { key, uid }) => {
                 tracing::error!(
@@ -82,9 +80,13 @@ impl Suspects {
         }
     }
 
-    pub(super) fn has_pod(&self, uid: &str) -> bool {
+    pub(crate) fn has_pod(&self, uid: &str) -> bool {
         self.pods
             .get(uid)
             .is_some_and(|since| since.elapsed() < SKIP_DURATION)
     }
+}
+
+fn address(version: &Version) -> usize {
+    Arc::as_ptr(version).addr()
 }
