@@ -59,6 +59,7 @@ mod taint_eviction;
 #[cfg(test)]
 mod testing;
 mod token_cleaner;
+mod trimming;
 mod volumes;
 
 pub use action::{Action, Actions, Plan};
