@@ -12,6 +12,7 @@ mod bounded;
 pub use bounded::Actions;
 
 use crate::object::{Key, MetaView, Object, ResourceType};
+use crate::trimming::Whole;
 use k8s_openapi::api::core::v1::ObjectReference;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 use kube::ResourceExt as _;
@@ -105,7 +106,12 @@ pub struct Body {
 }
 
 impl Body {
-    pub fn of<K: Object>(object: &K) -> Self {
+    /// The body that replaces a stored object.
+    pub fn of<K: Whole>(object: &K) -> Self {
+        Self::of_new(object)
+    }
+
+    fn of_new<K: Object>(object: &K) -> Self {
         let mut value = serde_json::to_value(object).expect("API types have string keys only");
         let resource = ResourceType::of::<K>();
         value["apiVersion"] = Value::String(resource.api_version());
@@ -219,14 +225,14 @@ fn with_version<K: Object>(object: &K, mut patch: Value) -> Value {
 
 impl Action {
     pub fn create<K: Object>(object: &K) -> Self {
-        Self::Create(Body::of(object))
+        Self::Create(Body::of_new(object))
     }
 
-    pub fn update<K: Object>(object: &K) -> Self {
+    pub fn update<K: Whole>(object: &K) -> Self {
         Self::Update(Body::of(object))
     }
 
-    pub fn update_status<K: Object>(object: &K) -> Self {
+    pub fn update_status<K: Whole>(object: &K) -> Self {
         Self::UpdateStatus(Body::of(object))
     }
 

@@ -16,7 +16,7 @@ use crate::action::Plan;
 use crate::garbage_collector::Monitor;
 use crate::object::{Key, MetaView, ResourceType};
 use crate::path_segment::path_segment;
-use crate::runner::{Cache, Context, Controller, Informers, SyncError, Watches};
+use crate::runner::{Cache, Context, Controller, Informers, Labeled, SyncError, Watches};
 use anyhow::{Context as _, anyhow};
 use futures::future::BoxFuture;
 use history::History;
@@ -39,7 +39,7 @@ const MAX_METRICS: usize = 100;
 
 pub struct AutoscalingController {
     autoscalers: Cache<HorizontalPodAutoscaler>,
-    pods: Cache<Pod>,
+    pods: Labeled<Pod>,
     /// Provides discovery data, to map the target's kind to its resource.
     monitor: Arc<Monitor>,
     metrics: Metrics,
@@ -57,7 +57,7 @@ impl AutoscalingController {
     pub fn new(informers: &Informers, monitor: &Arc<Monitor>) -> Self {
         Self {
             autoscalers: informers.of(),
-            pods: informers.of(),
+            pods: Labeled::new(&informers.of()),
             monitor: Arc::clone(monitor),
             metrics: Metrics::default(),
             states: Mutex::default(),
@@ -93,15 +93,22 @@ impl AutoscalingController {
             return Err(SelectorError::Missing);
         }
         let wanted = selector::parse(text).map_err(SelectorError::Invalid)?;
-        let mut pods = self.pods.list_namespace(&key.namespace);
-        let selects = |selector: &Selector, pod: &Pod| selector.matches_labels(|key| pod.metadata.label(key));
-        pods.retain(|pod| selects(&wanted, pod));
+        let pods = self.pods.matching(&key.namespace, &wanted);
+        // The pods of one revision have the same labels, so one of them stands for all.
+        let mut samples: Vec<_> = pods.iter().map(|pod| &pod.metadata).collect();
+        samples.dedup_by(|a, b| a.labels == b.labels);
         let mut states = self.states.lock();
         states.entry(key.clone()).or_default().selector = Some(wanted);
-        let others = states.iter().filter(|(other, state)| {
+        let neighbors = states
+            .range(Key::new(&key.namespace, "")..)
+            .take_while(|(other, _)| other.namespace == key.namespace);
+        let others = neighbors.filter(|(_, state)| {
             let selector = state.selector.as_ref();
-            other.namespace == key.namespace
-                && selector.is_some_and(|selector| pods.iter().any(|pod| selects(selector, pod)))
+            selector.is_some_and(|selector| {
+                samples
+                    .iter()
+                    .any(|meta| selector.matches_labels(|key| meta.label(key)))
+            })
         });
         let all: Vec<String> = others.map(|(other, _)| other.to_string()).collect();
         if all.len() > 1 {

@@ -6,8 +6,8 @@ mod schedule;
 mod tests;
 
 use crate::action::Plan;
-use crate::object::Key;
-use crate::runner::{Cache, Context, Controller, Informers, SyncError, Watches};
+use crate::object::{Key, MetaView};
+use crate::runner::{Cache, Children, Context, Controller, Informers, Stems, SyncError, Watches, distinct};
 use futures::future::BoxFuture;
 use k8s_openapi::api::batch::v1::{CronJob, Job};
 use kube::Api;
@@ -16,6 +16,8 @@ use plan::{Observed, plan};
 pub struct CronJobController {
     crons: Cache<CronJob>,
     jobs: Cache<Job>,
+    owned_jobs: Children<Job>,
+    named_jobs: Stems<Job>,
 }
 
 impl CronJobController {
@@ -23,6 +25,8 @@ impl CronJobController {
         Self {
             crons: informers.of(),
             jobs: informers.of(),
+            owned_jobs: Children::new(&informers.of()),
+            named_jobs: Stems::numbered(&informers.of()),
         }
     }
 }
@@ -42,7 +46,12 @@ impl Controller for CronJobController {
             let Some(cron) = self.crons.get(key) else {
                 return Ok(Plan::nothing());
             };
-            let mut jobs = self.jobs.list_namespace(&key.namespace);
+            let owned = self.owned_jobs.of(&key.namespace, cron.metadata.uid());
+            let mut jobs = distinct(
+                owned
+                    .into_iter()
+                    .chain(self.named_jobs.get(&key.namespace, &key.name)),
+            );
             let active = cron
                 .status
                 .iter()

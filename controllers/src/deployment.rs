@@ -17,7 +17,7 @@ pub use plan::plan;
 use crate::action::Plan;
 use crate::adoption;
 use crate::object::{Key, MetaView};
-use crate::runner::{Cache, Context, Controller, Informers, Watches};
+use crate::runner::{Cache, Children, Context, Controller, Informers, Urgency, Watches, distinct};
 use k8s_openapi::api::apps::v1::{Deployment, ReplicaSet};
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
@@ -28,6 +28,8 @@ pub struct DeploymentController {
     deployments: Cache<Deployment>,
     sets: Cache<ReplicaSet>,
     pods: Cache<Pod>,
+    owned_sets: Children<ReplicaSet>,
+    owned_pods: Children<Pod>,
     injected_bug: InjectedBug,
 }
 
@@ -38,6 +40,8 @@ impl DeploymentController {
             deployments: informers.of(),
             sets: informers.of(),
             pods: informers.of(),
+            owned_sets: Children::new(&informers.of()),
+            owned_pods: Children::new(&informers.of()),
         }
     }
 }
@@ -48,13 +52,18 @@ impl Controller for DeploymentController {
     }
 
     fn watch(&self, watches: &mut Watches<'_>) {
-        watches.objects(&self.deployments);
-        watches.children(&self.sets, &self.deployments, |deployment, set| {
-            let spec = deployment.spec.as_ref();
-            spec.is_some_and(|spec| adoption::selects(&spec.selector, &set.metadata))
-        });
+        watches.objects_paced(&self.deployments, Urgency::of_object);
+        watches.children_paced(
+            &self.sets,
+            &self.deployments,
+            Urgency::of_object,
+            |deployment, set| {
+                let spec = deployment.spec.as_ref();
+                spec.is_some_and(|spec| adoption::selects(&spec.selector, &set.metadata))
+            },
+        );
         // The Recreate strategy waits for the last old pod to go, so a pod's deletion requeues its Deployment.
-        let sets = self.sets.clone();
+        let (sets, deployments) = (self.sets.clone(), self.deployments.clone());
         watches.on(&self.pods, move |change| {
             let Some(pod) = change.old.as_ref().filter(|_| change.new.is_none()) else {
                 return Vec::new();
@@ -63,7 +72,12 @@ impl Controller for DeploymentController {
                 .metadata
                 .controller_key("ReplicaSet")
                 .and_then(|key| sets.get(&key));
-            Vec::from_iter(set.and_then(|set| set.metadata.controller_key("Deployment")))
+            let key = set.and_then(|set| set.metadata.controller_key("Deployment"));
+            Vec::from_iter(key.filter(|key| {
+                deployments
+                    .get(key)
+                    .is_some_and(|deployment| recreates(&deployment))
+            }))
         });
     }
 
@@ -74,14 +88,34 @@ impl Controller for DeploymentController {
         if self.injected_bug.is(support::Bug::RolloutTakesAll) {
             take_all(Arc::make_mut(&mut deployment));
         }
+        let next_name = deployment
+            .spec
+            .as_ref()
+            .map(|spec| revision::name(&deployment, spec));
+        let namesake = next_name.and_then(|name| self.sets.get(&Key::new(&key.namespace, &name)));
+        let sets = distinct(
+            self.owned_sets
+                .claimable(deployment.as_ref())
+                .into_iter()
+                .chain(namesake),
+        );
+        let awaited = sets.iter().filter(|_| recreates(&deployment));
+        let pods = awaited
+            .flat_map(|set| self.owned_pods.of(&key.namespace, set.metadata.uid()))
+            .collect();
         plan(&Observed {
             deployment,
-            sets: self.sets.list_namespace(&key.namespace),
-            pods: self.pods.list_namespace(&key.namespace),
+            sets,
+            pods,
             failed: context.failure.clone(),
             now: context.now,
         })
     }
+}
+
+fn recreates(deployment: &Deployment) -> bool {
+    let spec = deployment.spec.as_ref();
+    spec.is_some_and(|spec| !observed::Desired::from_spec(spec).rolling)
 }
 
 /// A deliberate bug that tests can enable: it makes the rollout ignore `maxUnavailable`.

@@ -15,12 +15,15 @@ pub use stale_condition::StaleConditionController;
 use crate::action::Plan;
 use crate::garbage_collector::Monitor;
 use crate::object::{Key, MetaView, Object};
-use crate::runner::{Cache, Context, Controller, Informers, SyncError, Watches};
+use crate::runner::{
+    Cache, Children, Context, Controller, Informers, Labeled, Selectors, SyncError, Urgency, Watches,
+};
 use futures::future::BoxFuture;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
-use kuberules::selector::selects;
+use kubeclient::Change;
 use scale::Workloads;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -32,6 +35,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 pub struct DisruptionController {
     budgets: Cache<PodDisruptionBudget>,
     pods: Cache<Pod>,
+    labeled_pods: Labeled<Pod>,
     workloads: Workloads,
 }
 
@@ -40,17 +44,45 @@ impl DisruptionController {
         Self {
             budgets: informers.of(),
             pods: informers.of(),
+            labeled_pods: Labeled::new(&informers.of()),
             workloads: Workloads::new(informers, monitor),
         }
     }
 
-    /// Requeues all budgets in the namespace of a changed object.
-    fn watch_namespace<K: Object>(&self, watches: &mut Watches<'_>, cache: &Cache<K>) {
-        let budgets = self.budgets.clone();
-        watches.related(cache, move |object| {
-            budgets.keys_in(object.meta().namespace(), |_| true)
+    /// Requeues the budgets of a workload's pods, unless only the workload's status has changed.
+    fn watch_workloads<K: Object>(&self, watches: &mut Watches<'_>, cache: &Cache<K>) {
+        let budgets = Selectors::new(&self.budgets);
+        let (sets, pods) = (
+            Children::new(&self.workloads.replica_sets),
+            Children::new(&self.pods),
+        );
+        let urgency = |change: &Change<K>| match Urgency::of_object(change) {
+            Urgency::Now => Urgency::Now,
+            _ => Urgency::Never,
+        };
+        watches.paced(cache, urgency, move |change| {
+            let states = [&change.old, &change.new].into_iter().flatten();
+            let mut keys = BTreeSet::new();
+            for meta in states
+                .map(|state| state.meta())
+                .filter(|meta| budgets.exist_in(meta.namespace()))
+            {
+                let sets = sets.of(meta.namespace(), meta.uid());
+                let owners = sets.iter().map(|set| set.metadata.uid()).chain([meta.uid()]);
+                let pods = owners.flat_map(|uid| pods.of(meta.namespace(), uid));
+                keys.extend(pods.flat_map(|pod| budgets_of(&budgets, &pod)));
+            }
+            Vec::from_iter(keys)
         });
     }
+}
+
+fn budgets_of(budgets: &Selectors<PodDisruptionBudget>, pod: &Pod) -> Vec<Key> {
+    let candidates = budgets.candidates(&pod.metadata);
+    candidates
+        .iter()
+        .map(|budget| Key::of(&budget.metadata))
+        .collect()
 }
 
 impl Controller for DisruptionController {
@@ -60,11 +92,15 @@ impl Controller for DisruptionController {
 
     fn watch(&self, watches: &mut Watches<'_>) {
         watches.objects(&self.budgets);
-        self.watch_namespace(watches, &self.pods);
-        self.watch_namespace(watches, &self.workloads.replica_sets);
-        self.watch_namespace(watches, &self.workloads.deployments);
-        self.watch_namespace(watches, &self.workloads.stateful_sets);
-        self.watch_namespace(watches, &self.workloads.replication_controllers);
+        let budgets = Selectors::new(&self.budgets);
+        watches.paced(&self.pods, Urgency::of_pod, move |change| {
+            let states = [&change.old, &change.new].into_iter().flatten();
+            states.flat_map(|pod| budgets_of(&budgets, pod)).collect()
+        });
+        self.watch_workloads(watches, &self.workloads.replica_sets);
+        self.watch_workloads(watches, &self.workloads.deployments);
+        self.watch_workloads(watches, &self.workloads.stateful_sets);
+        self.watch_workloads(watches, &self.workloads.replication_controllers);
     }
 
     fn sync<'a>(&'a self, key: &'a Key, context: &'a Context) -> BoxFuture<'a, Result<Plan, SyncError>> {
@@ -72,11 +108,7 @@ impl Controller for DisruptionController {
             let Some(budget) = self.budgets.get(key) else {
                 return Ok(Plan::nothing());
             };
-            let selector = budget.spec.as_ref().and_then(|spec| spec.selector.as_ref());
-            let mut pods = self.pods.list_namespace(&key.namespace);
-            pods.retain(|pod| {
-                selector.is_some_and(|selector| selects(selector, pod.metadata.labels.as_ref()))
-            });
+            let pods = self.labeled_pods.selected_by(budget.as_ref());
             let (scales, again) = if budget.spec.as_ref().is_some_and(plan::needs_scales) {
                 let scales = self.workloads.scales(&pods, &context.client).await;
                 let again = if scales.is_ok() {

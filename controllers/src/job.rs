@@ -18,9 +18,10 @@ pub use ttl::TtlAfterFinishedController;
 use crate::action::Plan;
 use crate::adoption;
 use crate::object::{Key, MetaView};
-use crate::runner::{Cache, Context, Controller, Informers, Watches};
+use crate::runner::{Cache, Children, Context, Controller, Informers, Urgency, Watches};
 use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::Pod;
+use kubeclient::Index;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 
@@ -30,6 +31,9 @@ pub const TRACKING: &str = "batch.kubernetes.io/job-tracking";
 pub struct JobController {
     jobs: Cache<Job>,
     pods: Cache<Pod>,
+    owned_pods: Children<Pod>,
+    /// The pods with the tracking finalizer, by [`tracker`].
+    tracked_pods: Index<Pod>,
     backoffs: Mutex<BTreeMap<Key, Backoff>>,
 }
 
@@ -38,9 +42,22 @@ impl JobController {
         Self {
             jobs: informers.of(),
             pods: informers.of(),
+            owned_pods: Children::new(&informers.of()),
+            tracked_pods: informers.of::<Pod>().index("tracker", |pod| {
+                Vec::from_iter(tracker(pod).map(|key| key.to_string()))
+            }),
             backoffs: Mutex::default(),
         }
     }
+}
+
+/// The key whose plan removes the pod's tracking finalizer. No Job has an empty name, so that stands for the pods of the
+/// namespace that have no owner.
+fn tracker(pod: &Pod) -> Option<Key> {
+    let meta = &pod.metadata;
+    let owner = meta.controller().map_or("", |owner| &owner.name);
+    meta.has_finalizer(TRACKING)
+        .then(|| Key::new(meta.namespace(), owner))
 }
 
 impl Controller for JobController {
@@ -50,25 +67,28 @@ impl Controller for JobController {
 
     fn watch(&self, watches: &mut Watches<'_>) {
         watches.objects(&self.jobs);
-        watches.children(&self.pods, &self.jobs, |job, pod| {
+        watches.children_paced(&self.pods, &self.jobs, Urgency::of_pod, |job, pod| {
             let wanted = job.spec.as_ref().and_then(|spec| spec.selector.as_ref());
             wanted.is_some_and(|wanted| adoption::selects(wanted, &pod.metadata))
         });
-        // No Job has an empty name, so this key stands for the pods of the namespace that have no owner.
         watches.on(&self.pods, |change| {
-            let metadata = change.new.iter().map(|pod| &pod.metadata);
-            let lost = metadata.filter(|meta| meta.has_finalizer(TRACKING) && meta.controller().is_none());
-            lost.map(|meta| Key::new(meta.namespace(), "")).collect()
+            Vec::from_iter(
+                change
+                    .new
+                    .as_deref()
+                    .and_then(tracker)
+                    .filter(|key| key.name.is_empty()),
+            )
         });
     }
 
     fn plan(&self, key: &Key, context: &Context) -> Plan {
-        let pods = self.pods.list_namespace(&key.namespace);
         let job = self.jobs.get(key);
         let uid = job.as_ref().map(|job| job.metadata.uid());
-        let released = plan::release_abandoned(&key.name, uid, &pods);
+        let released = plan::release_abandoned(&key.name, uid, &self.tracked_pods.get(&key.to_string()));
         let mut backoff = self.backoffs.lock().remove(key).unwrap_or_default();
         let Some(job) = job else { return released };
+        let pods = self.owned_pods.claimable(job.as_ref());
         backoff.observe(&job, &pods);
         if backoff.has_failures() {
             self.backoffs.lock().insert(key.clone(), backoff.clone());

@@ -50,6 +50,7 @@ mod replicaset;
 mod resource_claim;
 mod root_ca;
 mod runner;
+mod selecting;
 mod service_cidr;
 mod serviceaccount;
 #[cfg(test)]

@@ -4,10 +4,11 @@ use crate::config::Config;
 use crate::invalid_writes::InvalidWrites;
 use crate::runner::{Controller, Executor, Fence, Informers, QueueMetrics, Runner};
 use futures::future::BoxFuture;
-use futures::future::join_all;
+use futures::future::{join, join_all};
 use kubeclient::{ClientError, EventRecorder, LeaderElection};
 use prometheus::Registry;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use support::Env;
 use support::panics::supervise;
 use tokio_util::sync::CancellationToken;
@@ -100,10 +101,12 @@ impl ControllerManager {
                     .or_else(|| runners.iter().find_map(|runner| runner.degraded(led_for)))
             }
         });
+        let has_led = AtomicBool::new(false);
         election
             .run(&cancel, |leadership| {
                 let (informers, runners) = (Arc::clone(&informers), runners.clone());
                 let skips_refresh = self.env.injected_bug.is(support::Bug::TrustsWarmCaches);
+                let has_led = has_led.swap(true, Ordering::Relaxed);
                 async move {
                     informers.synced().await;
                     if !skips_refresh {
@@ -111,8 +114,13 @@ impl ControllerManager {
                         // Without a refresh, a plan could combine a current owner with outdated pods.
                         informers.refreshed().await;
                     }
-                    supervise("controller", || async { informers.replay() }).await;
-                    work(&runners, Fence::Leader(leadership)).await;
+                    // Before the first term, no key was processed. So all keys since the first list are still waiting.
+                    let replay = async {
+                        if has_led {
+                            supervise("controller", || informers.replay()).await;
+                        }
+                    };
+                    join(work(&runners, Fence::Leader(leadership)), replay).await;
                 }
             })
             .await;

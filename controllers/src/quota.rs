@@ -11,12 +11,14 @@ mod tests;
 use crate::action::Plan;
 use crate::garbage_collector::Monitor;
 use crate::object::{Key, MetaView, Object};
-use crate::runner::{Cache, Context, Controller, Informers, Watches};
+use crate::runner::{Cache, Context, Controller, Informers, SyncError, Urgency, Watches};
+use crate::trimming::with_containers;
+use futures::future::BoxFuture;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, ResourceQuota, Service};
 use k8s_openapi::api::resource::v1::ResourceClaim;
 use kuberules::quota::{Usage, expiry};
 use parking_lot::Mutex;
-use plan::{Observed, plan};
+use plan::{Observed, PodUsage, plan};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,6 +28,10 @@ use tokio::time::Instant;
 const QUIET_PERIOD: Duration = Duration::from_millis(300);
 /// A quota that keeps changing is recounted this often anyway. Upstream recounts every 5 minutes.
 const MAX_RECOUNT_DELAY: Duration = Duration::from_secs(5);
+/// How many pods are counted before other tasks get the thread.
+const PODS_PER_TURN: usize = 100;
+/// The pause after a recount, for each full turn. It limits the share of a core that a very large namespace takes.
+const PAUSE_PER_TURN: Duration = Duration::from_millis(10);
 
 pub struct QuotaController {
     quotas: Cache<ResourceQuota>,
@@ -35,6 +41,8 @@ pub struct QuotaController {
     device_claims: Cache<ResourceClaim>,
     monitor: Arc<Monitor>,
     recounts: Arc<Mutex<BTreeMap<Key, PendingRecount>>>,
+    /// The earliest time of each quota's next recount.
+    paused_until: Mutex<BTreeMap<Key, Instant>>,
 }
 
 /// The times of the first and the latest change to a quota since its usage was last recounted.
@@ -53,6 +61,7 @@ impl QuotaController {
             device_claims: informers.of(),
             monitor: Arc::clone(monitor),
             recounts: Arc::default(),
+            paused_until: Mutex::default(),
         }
     }
 
@@ -65,18 +74,27 @@ impl QuotaController {
         usage: fn(&K) -> U,
     ) {
         let quotas = self.quotas.clone();
-        watches.on(cache, move |change| {
-            let Some(old) = &change.old else { return Vec::new() };
-            let keys = quotas.keys_in(old.meta().namespace(), |_| true);
-            if keys.is_empty() || change.new.as_ref().is_some_and(|new| usage(new) == usage(old)) {
-                return Vec::new();
-            }
-            keys
-        });
+        watches.paced(
+            cache,
+            |_| Urgency::Soon,
+            move |change| {
+                let Some(old) = &change.old else { return Vec::new() };
+                let keys = quotas.keys_in(old.meta().namespace(), |_| true);
+                if keys.is_empty() || change.new.as_ref().is_some_and(|new| usage(new) == usage(old)) {
+                    return Vec::new();
+                }
+                keys
+            },
+        );
     }
 
     /// How long to wait before recounting the quota, or `None` if it can be recounted now.
     fn recount_delay(&self, key: &Key) -> Option<Duration> {
+        let until = self.paused_until.lock().get(key).copied();
+        let pause = until.map(|until| until.saturating_duration_since(Instant::now()));
+        if pause.is_some_and(|pause| !pause.is_zero()) {
+            return pause;
+        }
         let mut recounts = self.recounts.lock();
         let pending = recounts.get(key)?;
         let wait = QUIET_PERIOD.saturating_sub(pending.changed.elapsed());
@@ -118,7 +136,9 @@ impl Controller for QuotaController {
             }
             vec![key]
         });
-        self.watch_usage(watches, &self.pods, |pod| (Usage::of_pod(pod, None), expiry(pod)));
+        self.watch_usage(watches, &self.pods, |pod| {
+            (Usage::of_pod(&with_containers(pod), None), expiry(pod))
+        });
         self.watch_usage(watches, &self.services, Usage::of_service);
         self.watch_usage(watches, &self.claims, Usage::of_claim);
         self.watch_usage(watches, &self.device_claims, Usage::of_device_claim);
@@ -135,25 +155,38 @@ impl Controller for QuotaController {
         }));
     }
 
-    fn plan(&self, key: &Key, context: &Context) -> Plan {
-        let Some(quota) = self.quotas.get(key) else {
-            self.recounts.lock().remove(key);
-            return Plan::nothing();
-        };
-        if !is_new(&quota)
-            && let Some(wait) = self.recount_delay(key)
-        {
-            return Plan::wait(wait);
-        }
-        let complete = self.monitor.is_complete();
-        plan(&Observed {
-            pods: self.pods.list_namespace(&key.namespace),
-            services: self.services.list_namespace(&key.namespace),
-            claims: self.claims.list_namespace(&key.namespace),
-            device_claims: self.device_claims.list_namespace(&key.namespace),
-            count: &|resource| complete.then(|| self.monitor.counts().get(&key.namespace, resource)),
-            quota,
-            now: context.now,
+    fn sync<'a>(&'a self, key: &'a Key, context: &'a Context) -> BoxFuture<'a, Result<Plan, SyncError>> {
+        Box::pin(async move {
+            let Some(quota) = self.quotas.get(key) else {
+                self.recounts.lock().remove(key);
+                self.paused_until.lock().remove(key);
+                return Ok(Plan::nothing());
+            };
+            if !is_new(&quota)
+                && let Some(wait) = self.recount_delay(key)
+            {
+                return Ok(Plan::wait(wait));
+            }
+            let (mut pods, mut pause) = (PodUsage::default(), Duration::ZERO);
+            for some in self.pods.list_namespace(&key.namespace).chunks(PODS_PER_TURN) {
+                pods.add(&quota, some, context.now);
+                if some.len() == PODS_PER_TURN {
+                    pause += PAUSE_PER_TURN;
+                    tokio::task::yield_now().await;
+                }
+            }
+            self.paused_until
+                .lock()
+                .insert(key.clone(), Instant::now() + pause);
+            let complete = self.monitor.is_complete();
+            Ok(plan(&Observed {
+                pods,
+                services: self.services.list_namespace(&key.namespace),
+                claims: self.claims.list_namespace(&key.namespace),
+                device_claims: self.device_claims.list_namespace(&key.namespace),
+                count: &|resource| complete.then(|| self.monitor.counts().get(&key.namespace, resource)),
+                quota,
+            }))
         })
     }
 }

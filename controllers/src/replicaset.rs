@@ -12,7 +12,7 @@ pub use replication_controller::ReplicationControllerController;
 use crate::action::{Action, Plan};
 use crate::adoption;
 use crate::object::{Key, MetaView, controller_reference};
-use crate::runner::{Cache, Context, Controller, Informers, Watches};
+use crate::runner::{Cache, Children, Context, Controller, Informers, Urgency, Watches, distinct};
 use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::ReplicaSet;
 use k8s_openapi::api::core::v1::{Pod, PodTemplateSpec};
@@ -23,9 +23,9 @@ use std::sync::Arc;
 /// The cached objects that are needed to reconcile one ReplicaSet.
 pub struct Observed {
     pub set: Arc<ReplicaSet>,
-    /// All pods of the namespace.
+    /// The pods that the set may claim, and those of `sets`.
     pub pods: Vec<Arc<Pod>>,
-    /// The other ReplicaSets of the namespace.
+    /// The ReplicaSets with the same controller.
     pub sets: Vec<Arc<ReplicaSet>>,
     pub failed: Option<String>,
     pub now: Timestamp,
@@ -111,6 +111,8 @@ fn status_update(set: &ReplicaSet, observed: &Status, now: Timestamp) -> Option<
 pub struct ReplicaSetController {
     sets: Cache<ReplicaSet>,
     pods: Cache<Pod>,
+    owned_sets: Children<ReplicaSet>,
+    owned_pods: Children<Pod>,
 }
 
 impl ReplicaSetController {
@@ -118,6 +120,8 @@ impl ReplicaSetController {
         Self {
             sets: informers.of(),
             pods: informers.of(),
+            owned_sets: Children::new(&informers.of()),
+            owned_pods: Children::new(&informers.of()),
         }
     }
 }
@@ -128,8 +132,8 @@ impl Controller for ReplicaSetController {
     }
 
     fn watch(&self, watches: &mut Watches<'_>) {
-        watches.objects(&self.sets);
-        watches.children(&self.pods, &self.sets, |set, pod| {
+        watches.objects_paced(&self.sets, Urgency::of_object);
+        watches.children_paced(&self.pods, &self.sets, Urgency::of_pod, |set, pod| {
             let spec = set.spec.as_ref();
             spec.is_some_and(|spec| adoption::selects(&spec.selector, &pod.metadata))
         });
@@ -139,9 +143,14 @@ impl Controller for ReplicaSetController {
         let Some(set) = self.sets.get(key) else {
             return Plan::nothing();
         };
+        let owner = set.metadata.controller();
+        let sets = owner.map_or_else(Vec::new, |owner| self.owned_sets.of(&key.namespace, &owner.uid));
+        let others = sets.iter().filter(|other| other.metadata.uid != set.metadata.uid);
+        let related = others.flat_map(|other| self.owned_pods.of(&key.namespace, other.metadata.uid()));
+        let pods = distinct(self.owned_pods.claimable(set.as_ref()).into_iter().chain(related));
         plan(&Observed {
-            pods: self.pods.list_namespace(&key.namespace),
-            sets: self.sets.list_namespace(&key.namespace),
+            pods,
+            sets,
             set,
             failed: context.failure.clone(),
             now: context.now,

@@ -11,7 +11,7 @@ pub(crate) use plan::{claim_names, users};
 use crate::action::Plan;
 use crate::object::{Key, MetaView};
 use crate::pod_state;
-use crate::runner::{Cache, Context, Controller, Informers, SyncError, Watches};
+use crate::runner::{Cache, Children, Context, Controller, Informers, SyncError, Watches, distinct};
 use futures::future::BoxFuture;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::resource::v1::{ResourceClaim, ResourceClaimConsumerReference, ResourceClaimTemplate};
@@ -31,6 +31,7 @@ const SETTLED: Duration = Duration::from_secs(2);
 pub struct ResourceClaimController {
     pods: Cache<Pod>,
     claims: Cache<ResourceClaim>,
+    owned_claims: Children<ResourceClaim>,
     templates: Cache<ResourceClaimTemplate>,
     /// The last seen resourceVersion of each claim that has the finalizer but no allocation.
     marked: Mutex<BTreeMap<Key, String>>,
@@ -41,6 +42,7 @@ impl ResourceClaimController {
         Self {
             pods: informers.of(),
             claims: informers.of(),
+            owned_claims: Children::new(&informers.of()),
             templates: informers.of(),
             marked: Mutex::default(),
         }
@@ -50,7 +52,9 @@ impl ResourceClaimController {
         let Some(pod) = self.pods.get(key) else {
             return Plan::nothing();
         };
-        let claims = self.claims.list_namespace(&key.namespace);
+        let used =
+            plan::claim_names(&pod).filter_map(|name| self.claims.get(&Key::new(&key.namespace, name)));
+        let claims = distinct(used.chain(self.owned_claims.of(&key.namespace, pod.metadata.uid())));
         plan::for_pod(&pod, &claims, |template| {
             self.templates.get(&Key::new(&key.namespace, template))
         })
@@ -118,6 +122,13 @@ fn pod_key(pod: &Pod) -> Key {
     key(OF_POD, pod.metadata.namespace(), pod.metadata.name())
 }
 
+/// The cache keys of the objects with these names in the pod's namespace.
+fn in_namespace<'a>(pod: &Pod, names: impl Iterator<Item = &'a str>) -> Vec<String> {
+    names
+        .map(|name| format!("{}/{name}", pod.metadata.namespace()))
+        .collect()
+}
+
 impl Controller for ResourceClaimController {
     fn name(&self) -> &'static str {
         "resourceclaim-controller"
@@ -144,7 +155,9 @@ impl Controller for ResourceClaimController {
             }
             keys
         });
-        let pods = self.pods.clone();
+        let pods = self
+            .pods
+            .index("resource-claim", |pod| in_namespace(pod, plan::claim_names(pod)));
         watches.on(&self.claims, move |change| {
             let Some(claim) = change.new.as_ref().or(change.old.as_ref()) else {
                 return Vec::new();
@@ -156,23 +169,18 @@ impl Controller for ResourceClaimController {
             keys.push(key(OF_CLAIM, namespace, name));
             if plan::has_free_devices(claim) {
                 // Pods that were bound without the scheduler need this controller to reserve the claim for them.
-                let pods = pods.list_namespace(namespace);
-                let users = pods.iter().filter(|pod| {
-                    !pod_state::node(pod).is_empty() && plan::claim_names(pod).any(|claim| claim == name)
-                });
+                let pods = pods.get(&change.key);
+                let users = pods.iter().filter(|pod| !pod_state::node(pod).is_empty());
                 keys.extend(users.map(|pod| pod_key(pod)));
             }
             keys
         });
-        let pods = self.pods.clone();
+        let pods = self.pods.index("resource-claim-template", |pod| {
+            in_namespace(pod, plan::template_names(pod))
+        });
         watches.on(&self.templates, move |change| {
-            let Some(template) = &change.new else {
-                return Vec::new();
-            };
-            let name = template.metadata.name();
-            let pods = pods.list_namespace(template.metadata.namespace());
-            let waiting = pods.iter().filter(|pod| plan::uses_template(pod, name));
-            waiting.map(|pod| pod_key(pod)).collect()
+            let waiting = change.new.iter().flat_map(|_| pods.get(&change.key));
+            waiting.map(|pod| pod_key(&pod)).collect()
         });
     }
 
@@ -187,5 +195,5 @@ impl Controller for ResourceClaimController {
     }
 }
 
-/// The ResourceClaims of a namespace.
+/// The ResourceClaims that a pod owns or uses.
 type Claims = [Arc<ResourceClaim>];

@@ -5,8 +5,7 @@
 //!   its last plan wrote. So a plan never repeats a creation because a cache was stale.
 //! - Caches and queues also run in processes that aren't the leader. Plans are made and executed only by the leader,
 //!   and every write is fenced.
-//! - A new leader makes its first plan from caches that show everything that previous leaders wrote: each
-//!   kind is listed again after the lease was acquired.
+//! - A new leader makes its first plan from caches that show everything that previous leaders wrote.
 //! - A conflict means that the plan was outdated, and the key is requeued. It is only a warning if it lasts.
 //! - Everything that is logged while a key is processed has the span `sync`, with the controller and the key.
 //! - A panic aborts only one plan, or the mapping of one change to keys. The plan is retried with backoff.
@@ -15,18 +14,24 @@ mod cache;
 mod executor;
 mod fence;
 mod informers;
+mod intake;
+mod lookup;
 mod metrics;
 mod outcomes;
 #[cfg(test)]
 mod tests;
+mod urgency;
 mod watches;
 mod worker;
+mod write_rate;
 
 pub use cache::Cache;
 pub use executor::Executor;
 pub use fence::Fence;
 pub use informers::Informers;
+pub use lookup::{Children, Labeled, Selectors, Stems, distinct};
 pub(crate) use metrics::QueueMetrics;
+pub use urgency::Urgency;
 pub use watches::Watches;
 pub(crate) use worker::Runner;
 

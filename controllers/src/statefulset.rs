@@ -11,9 +11,10 @@ pub use plan::{Observed, plan};
 
 use crate::action::Plan;
 use crate::object::{Key, MetaView};
-use crate::runner::{Cache, Context, Controller, Informers, Watches};
+use crate::runner::{Cache, Children, Context, Controller, Informers, Stems, Urgency, Watches, distinct};
 use k8s_openapi::api::apps::v1::{ControllerRevision, StatefulSet};
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
+use kubeclient::Change;
 use kuberules::selector;
 
 pub struct StatefulSetController {
@@ -21,6 +22,10 @@ pub struct StatefulSetController {
     pods: Cache<Pod>,
     claims: Cache<PersistentVolumeClaim>,
     revisions: Cache<ControllerRevision>,
+    named_pods: Stems<Pod>,
+    named_claims: Stems<PersistentVolumeClaim>,
+    named_revisions: Stems<ControllerRevision>,
+    owned_revisions: Children<ControllerRevision>,
 }
 
 impl StatefulSetController {
@@ -30,6 +35,10 @@ impl StatefulSetController {
             pods: informers.of(),
             claims: informers.of(),
             revisions: informers.of(),
+            named_pods: Stems::numbered(&informers.of()),
+            named_claims: Stems::numbered(&informers.of()),
+            named_revisions: Stems::new(&informers.of()),
+            owned_revisions: Children::new(&informers.of()),
         }
     }
 }
@@ -41,7 +50,8 @@ impl Controller for StatefulSetController {
 
     fn watch(&self, watches: &mut Watches<'_>) {
         watches.objects(&self.sets);
-        watches.children(&self.pods, &self.sets, |set, pod| {
+        let urgency = |change: &Change<Pod>| Urgency::of_pod(change).undelayed();
+        watches.children_paced(&self.pods, &self.sets, urgency, |set, pod| {
             let spec = set.spec.as_ref();
             spec.is_some_and(|spec| selector::selects(&spec.selector, pod.metadata.labels.as_ref()))
         });
@@ -61,7 +71,12 @@ impl Controller for StatefulSetController {
         });
         // Requeue the set when one of its PVCs appears, is deleted or gets other owners. With `OrderedReady`, the next
         // ordinal waits for each of these.
-        let sets = self.sets.clone();
+        let sets = self.sets.index("claim-stem", |set| {
+            let stems = identity::claim_stems(set);
+            stems
+                .map(|stem| format!("{}/{stem}", set.metadata.namespace()))
+                .collect()
+        });
         watches.on(&self.claims, move |change| {
             let meta = match (&change.old, &change.new) {
                 (Some(old), Some(new))
@@ -73,7 +88,9 @@ impl Controller for StatefulSetController {
                 (_, Some(claim)) | (Some(claim), _) => &claim.metadata,
                 (None, None) => return Vec::new(),
             };
-            sets.keys_in(meta.namespace(), |set| identity::has_claim(set, meta.name()))
+            let stem = meta.name().rsplit_once('-').map_or("", |(stem, _)| stem);
+            let sets = sets.get(&format!("{}/{stem}", meta.namespace()));
+            sets.iter().map(|set| Key::of(&set.metadata)).collect()
         });
     }
 
@@ -81,11 +98,15 @@ impl Controller for StatefulSetController {
         let Some(set) = self.sets.get(key) else {
             return Plan::nothing();
         };
+        let claims =
+            identity::claim_stems(&set).flat_map(|stem| self.named_claims.get(&key.namespace, &stem));
+        let claims = distinct(claims);
+        let revisions = self.owned_revisions.claimable(set.as_ref()).into_iter();
         plan(&Observed {
             set,
-            pods: self.pods.list_namespace(&key.namespace),
-            claims: self.claims.list_namespace(&key.namespace),
-            revisions: self.revisions.list_namespace(&key.namespace),
+            pods: self.named_pods.get(&key.namespace, &key.name),
+            claims,
+            revisions: distinct(revisions.chain(self.named_revisions.get(&key.namespace, &key.name))),
             now: context.now,
         })
     }

@@ -15,6 +15,7 @@ use k8s_openapi::api::{apps, autoscaling, batch, certificates, coordination, dis
 use k8s_openapi::api::{networking, policy, rbac, resource, storage};
 use std::any::Any;
 use std::borrow::Cow;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The annotation that holds a cached pod's containers as JSON, because a `Container` takes 2 kB even when it is empty.
 /// It isn't a valid annotation key, so no user can set it.
@@ -47,17 +48,17 @@ impl Whole for rbac::v1::ClusterRole {}
 impl Whole for resource::v1::ResourceClaim {}
 impl Whole for storage::v1::VolumeAttachment {}
 
-/// Trims a pod or a node. Objects of other kinds stay as they are.
+/// Trims a pod or a node. Objects of other kinds only lose the spare capacity of their lists, which a clone doesn't have.
 pub fn trim<K: Object>(object: &mut K) {
-    let object: &mut dyn Any = object;
-    if let Some(pod) = object.downcast_mut::<Pod>() {
-        trim_pod(pod);
-    } else if let Some(Node {
-        status: Some(status), ..
-    }) = object.downcast_mut::<Node>()
-    {
-        status.images = None;
+    let any: &mut dyn Any = object;
+    if let Some(pod) = any.downcast_mut::<Pod>() {
+        return trim_pod(pod);
     }
+    if let Some(status) = any.downcast_mut::<Node>().and_then(|node| node.status.as_mut()) {
+        status.images = None;
+        status.runtime_handlers = None;
+    }
+    *object = K::clone(object);
 }
 
 /// The pod with the names, resources, restart policies and named ports of its containers.
@@ -87,10 +88,9 @@ fn trim_pod(pod: &mut Pod) {
     trim_spec(spec);
     if spec.volumes.is_none() && !uses_host_ports(spec) {
         let containers = (std::mem::take(&mut spec.containers), spec.init_containers.take());
-        let mut packed = serde_json::to_string(&containers).expect("API types have string keys only");
-        packed.shrink_to_fit();
+        let packed = serde_json::to_string(&containers).expect("API types have string keys only");
         let annotations = meta.annotations.get_or_insert_default();
-        annotations.insert(CONTAINERS.to_owned(), packed);
+        annotations.insert(CONTAINERS.to_owned(), packed.as_str().to_owned());
     }
 }
 
@@ -110,6 +110,7 @@ fn trim_spec(spec: &mut PodSpec) {
     retain(&mut spec.volumes, |volume| {
         volume.persistent_volume_claim.is_some() || volume.ephemeral.is_some() || volume.host_path.is_some()
     });
+    let volumes: BTreeSet<_> = spec.volumes.iter().flatten().map(|volume| &volume.name).collect();
     let shares_network = spec.host_network == Some(true);
     let init = spec.init_containers.iter_mut().flatten();
     for container in spec.containers.iter_mut().chain(init) {
@@ -125,13 +126,10 @@ fn trim_spec(spec: &mut PodSpec) {
             shares_network || port.name.is_some() || port.host_port.is_some()
         });
         retain(&mut container.volume_mounts, |mount| {
-            spec.volumes
-                .iter()
-                .flatten()
-                .any(|volume| volume.name == mount.name)
+            volumes.contains(&mount.name)
         });
     }
-    spec.containers.shrink_to_fit();
+    reallocate(&mut spec.containers);
     shrink(&mut spec.init_containers);
 }
 
@@ -151,8 +149,11 @@ fn trim_status(status: &mut PodStatus, spec: &PodSpec) {
     status.host_ips = None;
     shrink(&mut status.conditions);
     shrink(&mut status.pod_ips);
+    let by_name: BTreeMap<_, _> = containers(spec)
+        .map(|container| (&container.name, container))
+        .collect();
     let is_notable = |status: &ContainerStatus, is_init: bool| {
-        let container = containers(spec).find(|container| container.name == status.name);
+        let container = by_name.get(&status.name).copied();
         let runs_once = is_init && container.is_some_and(|container| container.restart_policy.is_none());
         let ended = status.state.as_ref().and_then(|state| state.terminated.as_ref());
         status.restart_count > 0
@@ -168,7 +169,7 @@ fn trim_status(status: &mut PodStatus, spec: &PodSpec) {
     ] {
         retain(list, |_| keeps);
         for status in list.iter_mut().flatten() {
-            let container = containers(spec).find(|container| container.name == status.name);
+            let container = by_name.get(&status.name).copied();
             let is_resized = is_resized(status, container);
             *status = ContainerStatus {
                 name: std::mem::take(&mut status.name),
@@ -202,9 +203,15 @@ fn retain<T>(list: &mut Option<Vec<T>>, is_kept: impl FnMut(&T) -> bool) {
     shrink(list);
 }
 
-/// Frees the spare capacity that deserialization leaves.
 fn shrink<T>(list: &mut Option<Vec<T>>) {
-    if let Some(items) = list {
-        items.shrink_to_fit();
+    list.iter_mut().for_each(reallocate);
+}
+
+/// Frees the spare capacity that deserialization leaves. After `shrink_to_fit`, the allocator may keep up to half of it.
+fn reallocate<T>(items: &mut Vec<T>) {
+    if items.capacity() > items.len() {
+        let mut exact = Vec::with_capacity(items.len());
+        exact.append(items);
+        *items = exact;
     }
 }

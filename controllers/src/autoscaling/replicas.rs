@@ -5,6 +5,7 @@ use super::metrics::Samples;
 use crate::count::saturated;
 use crate::object::MetaView;
 use crate::pod_state;
+use crate::trimming::with_containers;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Pod;
 use kuberules::resources::{self, Options, PodResources as _, Side};
@@ -285,6 +286,7 @@ pub fn requests(
 ) -> Result<BTreeMap<String, i64>, ReplicaError> {
     let mut all = BTreeMap::new();
     for pod in pods {
+        let pod = with_containers(pod);
         let name = pod.metadata.name();
         let Some(spec) = &pod.spec else { continue };
         let pod_level = pod.pod_level(Side::Requests);

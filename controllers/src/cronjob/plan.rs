@@ -22,7 +22,7 @@ const SCHEDULED: &str = "batch.kubernetes.io/cronjob-scheduled-timestamp";
 
 pub struct Observed {
     pub cron: Arc<CronJob>,
-    /// All cached Jobs of the namespace, plus those in `status.active` that only a live read found.
+    /// The Jobs that the CronJob controls or whose names it may need, plus those in `status.active` that only a live read found.
     pub jobs: Vec<Arc<Job>>,
     pub now: Timestamp,
 }

@@ -11,9 +11,9 @@ use std::sync::Arc;
 
 pub struct Observed {
     pub deployment: Arc<Deployment>,
-    /// All ReplicaSets of the namespace.
+    /// The ReplicaSets that the Deployment may claim, and the one that has the name of its next.
     pub sets: Vec<Arc<ReplicaSet>>,
-    /// All pods of the namespace.
+    /// The pods of `sets`. Only the strategy Recreate needs them.
     pub pods: Vec<Arc<Pod>>,
     /// The error from executing the previous plan for this object, if that failed.
     pub failed: Option<String>,

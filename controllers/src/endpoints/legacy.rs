@@ -10,7 +10,7 @@ use super::watch_pods;
 use crate::action::{Action, Plan};
 use crate::object::{Key, MetaView};
 use crate::pod_state;
-use crate::runner::{Cache, Context, Controller, Informers, Watches};
+use crate::runner::{Cache, Context, Controller, Informers, Labeled, Urgency, Watches};
 use k8s_openapi::api::core::v1::{EndpointAddress, EndpointPort, EndpointSubset, Endpoints, Pod, Service};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use std::collections::BTreeMap;
@@ -24,7 +24,7 @@ const CAPACITY: usize = 1000;
 
 pub struct Observed {
     pub service: Option<Arc<Service>>,
-    /// All pods of the namespace.
+    /// The pods that the Service may select.
     pub pods: Vec<Arc<Pod>>,
     pub endpoints: Option<Arc<Endpoints>>,
 }
@@ -182,6 +182,7 @@ fn is_same(current: &Endpoints, wanted: &Endpoints) -> bool {
 pub struct EndpointsController {
     services: Cache<Service>,
     pods: Cache<Pod>,
+    labeled_pods: Labeled<Pod>,
     endpoints: Cache<Endpoints>,
 }
 
@@ -190,6 +191,7 @@ impl EndpointsController {
         Self {
             services: informers.of(),
             pods: informers.of(),
+            labeled_pods: Labeled::new(&informers.of()),
             endpoints: informers.of(),
         }
     }
@@ -202,14 +204,18 @@ impl Controller for EndpointsController {
 
     fn watch(&self, watches: &mut Watches<'_>) {
         watches.objects(&self.services);
-        watches.objects(&self.endpoints);
+        watches.objects_paced(&self.endpoints, Urgency::of_output);
         watch_pods(watches, &self.pods, &self.services);
     }
 
     fn plan(&self, key: &Key, _context: &Context) -> Plan {
+        let service = self.services.get(key);
+        let pods = service
+            .as_deref()
+            .map(|service| self.labeled_pods.selected_by(service));
         plan(&Observed {
-            service: self.services.get(key),
-            pods: self.pods.list_namespace(&key.namespace),
+            service,
+            pods: pods.unwrap_or_default(),
             endpoints: self.endpoints.get(key),
         })
     }

@@ -7,7 +7,7 @@ use super::slices::{Group, SliceTemplate, reconcile};
 use super::trigger_time;
 use crate::action::{Action, Plan};
 use crate::object::{Key, MetaView, controller_reference};
-use crate::runner::{Cache, Context, Controller, Informers, Watches};
+use crate::runner::{Cache, Context, Controller, Informers, Labeled, Watches};
 use k8s_openapi::api::core::v1::{EndpointAddress, EndpointSubset, Endpoints, Service};
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointConditions, EndpointSlice};
 use std::collections::BTreeMap;
@@ -23,7 +23,7 @@ pub struct Observed {
     pub key: Key,
     pub service: Option<Arc<Service>>,
     pub endpoints: Option<Arc<Endpoints>>,
-    /// All slices of the namespace.
+    /// The slices that are labelled with the Service's name.
     pub slices: Vec<Arc<EndpointSlice>>,
 }
 
@@ -48,11 +48,14 @@ pub fn plan(observed: &Observed) -> Plan {
     reconcile(&slice_template(endpoints), groups, &mine).into()
 }
 
+/// Whether users maintain the Service's Endpoints.
+fn is_manual(service: &Service) -> bool {
+    let selector = service.spec.as_ref().and_then(|spec| spec.selector.as_ref());
+    selector.is_none_or(BTreeMap::is_empty)
+}
+
 fn is_mirrored(observed: &Observed) -> bool {
-    let manual = observed.service.as_ref().is_some_and(|service| {
-        let selector = service.spec.as_ref().and_then(|spec| spec.selector.as_ref());
-        selector.is_none_or(BTreeMap::is_empty)
-    });
+    let manual = observed.service.as_deref().is_some_and(is_manual);
     let wanted = observed.endpoints.as_ref().is_some_and(|endpoints| {
         let meta = &endpoints.metadata;
         meta.label(SKIP) != Some("true") && meta.annotation(LEADER).is_none() && !meta.is_terminating()
@@ -131,6 +134,7 @@ pub struct EndpointSliceMirroringController {
     services: Cache<Service>,
     endpoints: Cache<Endpoints>,
     slices: Cache<EndpointSlice>,
+    labeled_slices: Labeled<EndpointSlice>,
 }
 
 impl EndpointSliceMirroringController {
@@ -139,6 +143,7 @@ impl EndpointSliceMirroringController {
             services: informers.of(),
             endpoints: informers.of(),
             slices: informers.of(),
+            labeled_slices: Labeled::new(&informers.of()),
         }
     }
 }
@@ -150,7 +155,14 @@ impl Controller for EndpointSliceMirroringController {
 
     fn watch(&self, watches: &mut Watches<'_>) {
         watches.objects(&self.services);
-        watches.objects(&self.endpoints);
+        let services = self.services.clone();
+        watches.related(&self.endpoints, move |endpoints| {
+            let key = Key::of(&endpoints.metadata);
+            services
+                .get(&key)
+                .is_none_or(|service| is_manual(&service))
+                .then_some(key)
+        });
         watches.related(&self.slices, |slice| {
             service_of(slice).filter(|_| slice.metadata.label(MANAGED_BY) == Some(MANAGER))
         });
@@ -161,7 +173,9 @@ impl Controller for EndpointSliceMirroringController {
             key: key.clone(),
             service: self.services.get(key),
             endpoints: self.endpoints.get(key),
-            slices: self.slices.list_namespace(&key.namespace),
+            slices: self
+                .labeled_slices
+                .with_label(&key.namespace, SERVICE_NAME, &key.name),
         })
     }
 }

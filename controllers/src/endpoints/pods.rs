@@ -3,6 +3,7 @@
 
 use crate::object::MetaView;
 use crate::pod_state;
+use crate::trimming::with_containers;
 use k8s_openapi::api::core::v1::{ObjectReference, Pod, Service, ServicePort, ServiceSpec};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use kuberules::selector;
@@ -68,7 +69,8 @@ pub fn is_ipv6(address: &str) -> bool {
 /// The Service's ports on this pod; a named target port that the pod doesn't have is left out.
 pub fn ports(service: &Service, pod: &Pod) -> Vec<Port> {
     let wanted = service.spec.as_ref().and_then(|spec| spec.ports.as_ref());
-    let named = LazyCell::new(|| named_ports(pod));
+    let pod = LazyCell::new(|| with_containers(pod));
+    let named = LazyCell::new(|| named_ports(&pod));
     let target = |wanted: &ServicePort| match &wanted.target_port {
         Some(IntOrString::Int(0)) | None => Some(wanted.port),
         Some(IntOrString::Int(port)) => Some(*port),

@@ -7,16 +7,17 @@ use super::pods::{
 };
 use super::slices::{Group, SliceTemplate, reconcile};
 use super::trigger_time::{self, Listed};
-use super::{topology, watch_pods};
+use super::{services_of, topology, watch_pods};
 use crate::action::{Action, Plan};
 use crate::object::{Key, MetaView, controller_reference};
 use crate::pod_state;
-use crate::runner::{Cache, Context, Controller, Informers, Watches};
+use crate::runner::{Cache, Context, Controller, Informers, Labeled, Selectors, Urgency, Watches};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, Pod, Service};
 use k8s_openapi::api::discovery::v1::{
     Endpoint, EndpointConditions, EndpointHints, EndpointSlice, ForNode, ForZone,
 };
+use kubeclient::Change;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -27,11 +28,11 @@ pub const ZONE: &str = "topology.kubernetes.io/zone";
 
 pub struct Observed {
     pub service: Arc<Service>,
-    /// All pods of the namespace.
+    /// The pods that the Service may select.
     pub pods: Vec<Arc<Pod>>,
-    /// All slices of the namespace.
+    /// The slices that are labelled with the Service's name.
     pub slices: Vec<Arc<EndpointSlice>>,
-    /// The zone of each node that has one, by node name.
+    /// The zone of each of the pods' nodes that has one, by node name.
     pub zones: BTreeMap<String, String>,
     /// Each zone's fraction of all CPUs, if the Service asks for topology aware routing.
     pub shares: Option<BTreeMap<String, f64>>,
@@ -237,11 +238,18 @@ fn hints(service: &Service, node: Option<&str>, zone: Option<&String>) -> Option
     (for_nodes.is_some() || for_zones.is_some()).then_some(EndpointHints { for_nodes, for_zones })
 }
 
+fn capacity_urgency(change: &Change<Node>) -> Urgency {
+    let [old, new] = [&change.old, &change.new].map(|node| node.as_deref().and_then(topology::capacity));
+    if old == new { Urgency::Never } else { Urgency::Soon }
+}
+
 pub struct EndpointSliceController {
     services: Cache<Service>,
     pods: Cache<Pod>,
     slices: Cache<EndpointSlice>,
     nodes: Cache<Node>,
+    labeled_pods: Labeled<Pod>,
+    labeled_slices: Labeled<EndpointSlice>,
 }
 
 impl EndpointSliceController {
@@ -251,6 +259,8 @@ impl EndpointSliceController {
             pods: informers.of(),
             slices: informers.of(),
             nodes: informers.of(),
+            labeled_pods: Labeled::new(&informers.of()),
+            labeled_slices: Labeled::new(&informers.of()),
         }
     }
 }
@@ -263,23 +273,36 @@ impl Controller for EndpointSliceController {
     fn watch(&self, watches: &mut Watches<'_>) {
         watches.objects(&self.services);
         watch_pods(watches, &self.pods, &self.services);
-        let services = self.services.clone();
-        watches.on(&self.nodes, move |change| {
-            if let (Some(old), Some(new)) = (&change.old, &change.new)
-                && old.metadata.label(ZONE) != new.metadata.label(ZONE)
-            {
-                // Every endpoint names the zone of its node.
-                return services.keys_where(|_| true);
-            }
-            let [old, new] =
-                [&change.old, &change.new].map(|node| node.as_deref().and_then(topology::capacity));
-            if old == new {
-                return Vec::new();
-            }
-            services.keys_where(topology::is_wanted)
+        // Every endpoint names the zone of its node.
+        let services = Selectors::new(&self.services);
+        let pods = self.pods.index("node", |pod| {
+            Vec::from_iter(
+                Some(pod_state::node(pod))
+                    .filter(|node| !node.is_empty())
+                    .map(str::to_owned),
+            )
         });
-        watches.related(&self.slices, |slice| {
-            service_of(slice).filter(|_| slice.metadata.label(MANAGED_BY) == Some(MANAGER))
+        watches.on(&self.nodes, move |change| match (&change.old, &change.new) {
+            (Some(old), Some(new)) if old.metadata.label(ZONE) != new.metadata.label(ZONE) => {
+                let pods = pods.get(new.metadata.name());
+                pods.iter().flat_map(|pod| services_of(&services, pod)).collect()
+            }
+            _ => Vec::new(),
+        });
+        let with_topology = self.services.index("topology", |service| {
+            Vec::from_iter(topology::is_wanted(service).then(String::new))
+        });
+        watches.paced(&self.nodes, capacity_urgency, move |_| {
+            let services = with_topology.get("");
+            services
+                .iter()
+                .map(|service| Key::of(&service.metadata))
+                .collect()
+        });
+        watches.paced(&self.slices, Urgency::of_output, |change| {
+            let slice = change.new.as_deref().or(change.old.as_deref());
+            let ours = slice.filter(|slice| slice.metadata.label(MANAGED_BY) == Some(MANAGER));
+            Vec::from_iter(ours.and_then(service_of))
         });
     }
 
@@ -287,16 +310,20 @@ impl Controller for EndpointSliceController {
         let Some(service) = self.services.get(key) else {
             return Plan::nothing();
         };
-        let zones = self.nodes.list().into_iter().filter_map(|node| {
+        let pods = self.labeled_pods.selected_by(service.as_ref());
+        let zones = pods.iter().filter_map(|pod| {
+            let node = self.nodes.get(&Key::cluster(pod_state::node(pod)))?;
             let zone = node.metadata.label(ZONE)?.to_owned();
             Some((node.metadata.name().to_owned(), zone))
         });
         plan(&Observed {
             shares: topology::is_wanted(&service).then(|| topology::shares(&self.nodes.list())),
             service,
-            pods: self.pods.list_namespace(&key.namespace),
-            slices: self.slices.list_namespace(&key.namespace),
             zones: zones.collect(),
+            pods,
+            slices: self
+                .labeled_slices
+                .with_label(&key.namespace, SERVICE_NAME, &key.name),
         })
     }
 }

@@ -5,9 +5,11 @@ use super::tally::is_failed;
 use crate::action::time_left;
 use crate::object::MetaView;
 use crate::pod_state;
+use crate::trimming::with_containers;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::{ContainerStatus, Pod};
+use std::cell::LazyCell;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -97,6 +99,7 @@ pub fn ended_at(pod: &Pod) -> Timestamp {
 /// When the last container or sidecar ended, or `None` if one hasn't.
 fn containers_ended_at(pod: &Pod) -> Option<Timestamp> {
     let status = pod.status.as_ref()?;
+    let pod = LazyCell::new(|| with_containers(pod));
     let is_sidecar = |status: &&ContainerStatus| {
         let mut all = pod
             .spec

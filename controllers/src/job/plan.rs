@@ -24,7 +24,7 @@ use std::sync::Arc;
 
 pub struct Observed {
     pub job: Arc<Job>,
-    /// All pods of the namespace.
+    /// The pods that the Job may claim.
     pub pods: Vec<Arc<Pod>>,
     pub backoff: Backoff,
     pub now: Timestamp,

@@ -2,6 +2,7 @@
 //! Source: `pkg/controller/resourcequota/resource_quota_controller.go` `syncResourceQuota` (1.36).
 
 use crate::action::{Action, Plan};
+use crate::trimming::with_containers;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, ResourceQuota, ResourceQuotaStatus, Service};
 use k8s_openapi::api::resource::v1::ResourceClaim;
@@ -15,13 +16,34 @@ use std::time::Duration;
 
 pub struct Observed<'a> {
     pub quota: Arc<ResourceQuota>,
-    pub pods: Vec<Arc<Pod>>,
+    pub pods: PodUsage,
     pub services: Vec<Arc<Service>>,
     pub claims: Vec<Arc<PersistentVolumeClaim>>,
     pub device_claims: Vec<Arc<ResourceClaim>>,
     /// The number of objects of a resource (`secrets`, `deployments.apps`); `None` while it is unknown.
     pub count: &'a dyn Fn(&str) -> Option<i64>,
-    pub now: Timestamp,
+}
+
+/// What the pods in a quota's scope use.
+#[derive(Default)]
+pub struct PodUsage {
+    amounts: Amounts,
+    /// The time until the next terminating pod stops counting.
+    next_expiry: Option<Duration>,
+}
+
+impl PodUsage {
+    pub fn add(&mut self, quota: &ResourceQuota, pods: &[Arc<Pod>], now: Timestamp) {
+        let spec = quota.spec.clone().unwrap_or_default();
+        for pod in pods {
+            let usage = Usage::of_pod(&with_containers(pod), Some(now));
+            if usage.is_in_scope(&spec) {
+                add(&mut self.amounts, usage.amounts);
+                let wait = expiry(pod).and_then(|expiry| Duration::try_from(expiry.duration_since(now)).ok());
+                self.next_expiry = self.next_expiry.into_iter().chain(wait).min();
+            }
+        }
+    }
 }
 
 pub fn plan(observed: &Observed<'_>) -> Plan {
@@ -30,22 +52,15 @@ pub fn plan(observed: &Observed<'_>) -> Plan {
     let hard = spec.hard.clone().unwrap_or_default();
     let before = quota.status.clone().unwrap_or_default();
     let mut plan = Plan::nothing();
-    let mut total = Amounts::new();
+    if let Some(wait) = observed.pods.next_expiry {
+        plan.schedule_requeue(wait + Duration::from_secs(1));
+    }
+    let mut total = observed.pods.amounts.clone();
     let mut count = |usage: Usage| {
-        let is_in_scope = usage.is_in_scope(&spec);
-        if is_in_scope {
+        if usage.is_in_scope(&spec) {
             add(&mut total, usage.amounts);
         }
-        is_in_scope
     };
-    for pod in &observed.pods {
-        if count(Usage::of_pod(pod, Some(observed.now)))
-            && let Some(expiry) = expiry(pod)
-            && let Ok(wait) = Duration::try_from(expiry.duration_since(observed.now))
-        {
-            plan.schedule_requeue(wait + Duration::from_secs(1));
-        }
-    }
     for service in &observed.services {
         count(Usage::of_service(service));
     }

@@ -1,4 +1,4 @@
-use super::plan::{Observed, plan};
+use super::plan::{Observed, PodUsage, plan};
 use crate::action::Action;
 use crate::testing::{ago, now, object, pod};
 use k8s_openapi::api::core::v1::{Pod, ResourceQuota};
@@ -10,16 +10,25 @@ fn quota(spec: Value, status: Value) -> Arc<ResourceQuota> {
     object(json!({"metadata": {"name": "q", "namespace": "default"}, "spec": spec, "status": status}))
 }
 
+fn usage(quota: &ResourceQuota, pods: &[Arc<Pod>]) -> PodUsage {
+    let mut usage = PodUsage::default();
+    for pod in pods {
+        let mut cached = Pod::clone(pod);
+        crate::trimming::trim(&mut cached);
+        usage.add(quota, &[Arc::new(cached)], now());
+    }
+    usage
+}
+
 /// What the status says is used, if it's written.
 fn used(quota: Arc<ResourceQuota>, pods: Vec<Arc<Pod>>) -> Option<Value> {
     let plan = plan(&Observed {
+        pods: usage(&quota, &pods),
         quota,
-        pods,
         services: Vec::new(),
         claims: Vec::new(),
         device_claims: Vec::new(),
         count: &|resource| (resource != "unknown.example.com").then_some(7),
-        now: now(),
     });
     plan.actions.first().map(|action| match action {
         Action::UpdateStatus(body) => body.value["status"]["used"].clone(),
@@ -69,12 +78,11 @@ fn only_pods_in_scope_count_and_none_that_is_stuck_for_ever() {
     assert_eq!(used(all(), leaving(10)), Some(json!({"pods": "1"})));
     let soon = plan(&Observed {
         quota: all(),
-        pods: leaving(10),
+        pods: usage(&all(), &leaving(10)),
         services: Vec::new(),
         claims: Vec::new(),
         device_claims: Vec::new(),
         count: &|_| None,
-        now: now(),
     });
     assert_eq!(soon.requeue_after, Some(Duration::from_secs(21)));
 }
@@ -96,12 +104,11 @@ fn claims_count_in_the_scope_of_their_attributes_class() {
     };
     let plan = plan(&Observed {
         quota: quota(spec, json!({})),
-        pods: Vec::new(),
+        pods: PodUsage::default(),
         services: Vec::new(),
         claims: vec![claim("gold"), claim("silver"), claim("gold")],
         device_claims: Vec::new(),
         count: &|_| None,
-        now: now(),
     });
     let [Action::UpdateStatus(body)] = &plan.actions[..] else {
         panic!("the status is written")

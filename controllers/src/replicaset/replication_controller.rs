@@ -5,7 +5,7 @@ use super::status;
 use crate::action::{Action, Plan};
 use crate::adoption;
 use crate::object::{Key, controller_reference};
-use crate::runner::{Cache, Context, Controller, Informers, Watches};
+use crate::runner::{Cache, Children, Context, Controller, Informers, Urgency, Watches};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Pod, PodTemplateSpec, ReplicationController};
 use kuberules::selector::includes;
@@ -16,7 +16,7 @@ use std::sync::Arc;
 /// The cached objects that are needed to reconcile one ReplicationController.
 pub struct Observed {
     pub controller: Arc<ReplicationController>,
-    /// All pods of the namespace.
+    /// The pods that the controller may claim.
     pub pods: Vec<Arc<Pod>>,
     pub failed: Option<String>,
     pub now: Timestamp,
@@ -78,6 +78,7 @@ fn converted<T: DeserializeOwned>(status: &impl Serialize) -> T {
 pub struct ReplicationControllerController {
     controllers: Cache<ReplicationController>,
     pods: Cache<Pod>,
+    owned_pods: Children<Pod>,
 }
 
 impl ReplicationControllerController {
@@ -85,6 +86,7 @@ impl ReplicationControllerController {
         Self {
             controllers: informers.of(),
             pods: informers.of(),
+            owned_pods: Children::new(&informers.of()),
         }
     }
 }
@@ -95,11 +97,18 @@ impl Controller for ReplicationControllerController {
     }
 
     fn watch(&self, watches: &mut Watches<'_>) {
-        watches.objects(&self.controllers);
-        watches.children(&self.pods, &self.controllers, |controller, pod| {
-            let wanted = controller.spec.as_ref().and_then(|spec| spec.selector.as_ref());
-            wanted.is_some_and(|wanted| !wanted.is_empty() && includes(pod.metadata.labels.as_ref(), wanted))
-        });
+        watches.objects_paced(&self.controllers, Urgency::of_object);
+        watches.children_paced(
+            &self.pods,
+            &self.controllers,
+            Urgency::of_pod,
+            |controller, pod| {
+                let wanted = controller.spec.as_ref().and_then(|spec| spec.selector.as_ref());
+                wanted.is_some_and(|wanted| {
+                    !wanted.is_empty() && includes(pod.metadata.labels.as_ref(), wanted)
+                })
+            },
+        );
     }
 
     fn plan(&self, key: &Key, context: &Context) -> Plan {
@@ -107,8 +116,8 @@ impl Controller for ReplicationControllerController {
             return Plan::nothing();
         };
         plan(&Observed {
+            pods: self.owned_pods.claimable(controller.as_ref()),
             controller,
-            pods: self.pods.list_namespace(&key.namespace),
             failed: context.failure.clone(),
             now: context.now,
         })

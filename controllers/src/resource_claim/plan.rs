@@ -250,8 +250,9 @@ pub(super) fn has_claims(pod: &Pod) -> bool {
     pod_claims(pod).next().is_some()
 }
 
-pub(super) fn uses_template(pod: &Pod, template: &str) -> bool {
-    pod_claims(pod).any(|claim| claim.resource_claim_template_name.as_deref() == Some(template))
+/// The names of the templates from which a pod's claims are generated.
+pub(super) fn template_names(pod: &Pod) -> impl Iterator<Item = &str> {
+    pod_claims(pod).filter_map(|claim| claim.resource_claim_template_name.as_deref())
 }
 
 /// The names of the ResourceClaims that a pod uses, from its spec or, for generated claims, its status.

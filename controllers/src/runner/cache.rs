@@ -1,5 +1,6 @@
 //! The informer cache of one kind. Callers can wait until the cache reflects a write.
 
+use super::intake::Origin;
 use crate::object::{Key, MetaView, Object};
 use futures::future::BoxFuture;
 use kubeclient::{Change, Degraded, Index, Informer, Store};
@@ -7,7 +8,10 @@ use parking_lot::Mutex;
 use std::sync::Arc;
 use tokio::sync::watch;
 
-type Handler<K> = Box<dyn Fn(&Change<K>) + Send + Sync>;
+type Handler<K> = Box<dyn Fn(&Change<K>, Origin) + Send + Sync>;
+
+/// How many changes are passed to the handlers before other tasks get the thread.
+const CHANGES_PER_TURN: usize = 64;
 
 /// A typed, read-only view of an informer. Cheap to clone.
 pub struct Cache<K>(Arc<Shared<K>>);
@@ -68,14 +72,22 @@ impl<K: Object> Cache<K> {
         keys(&self.list_namespace(namespace), wanted)
     }
 
-    pub(super) fn handle(&self, handler: impl Fn(&Change<K>) + Send + Sync + 'static) {
+    pub(super) fn handle(&self, handler: impl Fn(&Change<K>, Origin) + Send + Sync + 'static) {
         self.0.handlers.lock().push(Box::new(handler));
     }
 
-    fn dispatch(&self, change: &Change<K>) {
+    fn call_handlers(&self, change: &Change<K>, is_listed: bool) {
+        let origin = match &change.new {
+            Some(object) if is_listed => Origin::List(version(object.meta().resource_version()).unwrap_or(0)),
+            _ => Origin::Watch,
+        };
         for handler in self.0.handlers.lock().iter() {
-            handler(change);
+            handler(change, origin);
         }
+    }
+
+    fn dispatch(&self, change: &Change<K>, is_listed: bool) {
+        self.call_handlers(change, is_listed);
         let version = |object: &Option<Arc<K>>| {
             object
                 .as_ref()
@@ -88,6 +100,12 @@ impl<K: Object> Cache<K> {
             // Also wake the waiting tasks when an object is deleted, because that change has no newer resourceVersion.
             grew || change.new.is_none()
         });
+    }
+}
+
+async fn take_turns(handled: usize) {
+    if (handled + 1).is_multiple_of(CHANGES_PER_TURN) {
+        tokio::task::yield_now().await;
     }
 }
 
@@ -123,7 +141,7 @@ pub(super) trait AnyCache: Send + Sync {
     /// Waits until the cache meets the expectation.
     fn wait_for(&self, key: Key, expectation: Expectation) -> BoxFuture<'static, ()>;
     /// Passes every object to the handlers again.
-    fn replay(&self);
+    fn replay(&self) -> BoxFuture<'static, ()>;
     fn degraded(&self) -> Option<Degraded>;
     fn is_unreadable(&self, key: &str) -> bool;
 }
@@ -132,10 +150,12 @@ impl<K: Object> AnyCache for Cache<K> {
     fn run(&self) -> BoxFuture<'static, ()> {
         let cache = self.clone();
         Box::pin(async move {
+            cache.synced().await;
+            let listed = cache.0.store.len();
             let mut changes = cache.0.store.subscribe();
-            loop {
-                let change = changes.recv().await;
-                cache.dispatch(&change);
+            for handled in 0..usize::MAX {
+                cache.dispatch(&changes.recv().await, handled < listed);
+                take_turns(handled).await;
             }
         })
     }
@@ -196,17 +216,18 @@ impl<K: Object> AnyCache for Cache<K> {
             .is_some_and(|object| kubeclient::is_unreadable(object.meta()))
     }
 
-    fn replay(&self) {
-        for object in self.list() {
-            let change = Change {
-                key: Key::of(object.meta()).to_string(),
-                old: None,
-                new: Some(object),
-            };
-            for handler in self.0.handlers.lock().iter() {
-                handler(&change);
+    fn replay(&self) -> BoxFuture<'static, ()> {
+        let cache = self.clone();
+        Box::pin(async move {
+            for (handled, object) in cache.list().into_iter().enumerate() {
+                // The object may have changed while other tasks had the thread.
+                let key = Key::of(object.meta()).to_string();
+                if let new @ Some(_) = cache.0.store.get(&key) {
+                    cache.call_handlers(&Change { key, old: None, new }, true);
+                }
+                take_turns(handled).await;
             }
-        }
+        })
     }
 }
 

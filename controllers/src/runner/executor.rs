@@ -3,9 +3,10 @@
 use super::cache::{Expectation, version};
 use super::fence::Fence;
 use super::outcomes;
+use super::write_rate::WriteRate;
 use crate::action::{Action, Deletion, Event, Propagation, Target};
 use crate::invalid_writes::InvalidWrites;
-use crate::object::{Key, MetaView, ResourceType};
+use crate::object::{Key, ResourceType};
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, join_all};
 use k8s_openapi::api::core::v1::ObjectReference;
@@ -13,10 +14,12 @@ use kube::Client;
 use kube::api::{
     DeleteParams, GetParams, ListParams, Patch, PatchParams, PostParams, Preconditions, PropagationPolicy,
 };
-use kube::core::{ObjectMeta, Status};
+use kube::core::Status;
 use kubeclient::{EventKind, EventRecorder, LeadershipLost, RequestError};
 use serde::Deserialize;
+use serde::de::IgnoredAny;
 use serde_json::Value;
+use std::sync::Arc;
 use std::time::Duration;
 use support::InjectedBug;
 use tokio::time::Instant;
@@ -72,7 +75,16 @@ pub(super) struct WriteContext<'a> {
 #[derive(Deserialize)]
 struct ObjectResponse {
     #[serde(default)]
-    metadata: ObjectMeta,
+    metadata: ResponseMetadata,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct ResponseMetadata {
+    name: String,
+    uid: String,
+    resource_version: String,
+    deletion_timestamp: Option<IgnoredAny>,
 }
 
 pub struct Executor {
@@ -80,6 +92,7 @@ pub struct Executor {
     events: EventRecorder,
     injected_bug: InjectedBug,
     invalid_writes: InvalidWrites,
+    pub(super) writes: Arc<WriteRate>,
 }
 
 impl Executor {
@@ -89,6 +102,7 @@ impl Executor {
             events,
             injected_bug,
             invalid_writes: InvalidWrites::default(),
+            writes: Arc::new(WriteRate::new()),
         }
     }
 
@@ -123,6 +137,7 @@ impl Executor {
                 }
                 Action::Verify(target) => self.verify(target).await?,
                 Action::Delete(deletion) => {
+                    self.writes.count();
                     let done = self.delete(deletion, write_context).await;
                     self.record_outcome(write_context.owner, action, &done);
                     written.extend(done?);
@@ -154,6 +169,7 @@ impl Executor {
                 | Action::UpdateStatus(_)
                 | Action::UpdateSubresource(..)
                 | Action::Patch { .. } => {
+                    self.writes.count();
                     let done = self.write(action, fence).await;
                     if let Err(ExecuteError::Rejected(status)) = &done
                         && status.code == 422
@@ -268,13 +284,13 @@ impl Executor {
             .write(self.client.request(request))
             .await?
             .map_err(classify_error)?;
-        let key = Key::new(namespace, response.metadata.name());
-        let expectation = if response.metadata.is_terminating() {
+        let key = Key::new(namespace, &response.metadata.name);
+        let expectation = if response.metadata.deletion_timestamp.is_some() {
             Expectation::VersionOrGone
         } else {
             Expectation::Version
         };
-        Ok(version(response.metadata.resource_version())
+        Ok(version(&response.metadata.resource_version)
             .map(|at| (resource.clone(), key, expectation(at)))
             .into_iter()
             .collect())
@@ -330,7 +346,7 @@ impl Executor {
             .requests(&target.key.namespace)
             .get(&target.key.name, &GetParams::default())?;
         let response: ObjectResponse = self.client.request(request).await.map_err(classify_error)?;
-        if response.metadata.uid() == target.uid && !response.metadata.is_terminating() {
+        if response.metadata.uid == target.uid && response.metadata.deletion_timestamp.is_none() {
             return Ok(());
         }
         let (kind, key) = (&target.resource.kind, &target.key);

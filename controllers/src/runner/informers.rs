@@ -2,6 +2,7 @@
 
 use super::cache::{AnyCache, Cache, Expectation};
 use crate::object::{Key, Object, ResourceType};
+use crate::trimming::trim;
 use futures::future::join_all;
 use kube::Api;
 use kube::runtime::watcher;
@@ -41,7 +42,8 @@ impl Informers {
         }
     }
 
-    /// The cache of a kind. The first call for a kind starts its informer; must be called inside a runtime.
+    /// The cache of a kind. Pods and nodes are [trimmed](crate::trimming).
+    /// The first call for a kind starts its informer; must be called inside a runtime.
     pub fn of<K: Object>(&self) -> Cache<K> {
         self.selected("")
     }
@@ -54,7 +56,7 @@ impl Informers {
             .or_insert_with(|| {
                 let api = Api::<K>::all(self.client.clone());
                 let informer = if fields.is_empty() {
-                    Informer::all(api, &self.env)
+                    Informer::all_with(api, &self.env, trim::<K>)
                 } else {
                     Informer::new(api, watcher::Config::default().fields(fields), &self.env)
                 };
@@ -109,9 +111,9 @@ impl Informers {
     }
 
     /// Passes every object to its handlers again, because another leader may have changed things in the meantime.
-    pub(crate) fn replay(&self) {
+    pub(crate) async fn replay(&self) {
         for entry in self.entries() {
-            entry.any.replay();
+            entry.any.replay().await;
         }
     }
 
@@ -124,10 +126,13 @@ impl Informers {
                 waits.push(entry.any.wait_for(key, expectation));
             }
         }
-        if tokio::time::timeout(CATCH_UP_TIMEOUT, join_all(waits))
-            .await
-            .is_err()
-        {
+        // Wait for one write at a time, because every change of a kind wakes all that wait for it.
+        let all = async {
+            for wait in waits {
+                wait.await;
+            }
+        };
+        if tokio::time::timeout(CATCH_UP_TIMEOUT, all).await.is_err() {
             tracing::warn!(
                 "timed out waiting for the informer caches to show a controller's write; continuing anyway"
             );

@@ -1,23 +1,35 @@
 //! Maps changes of objects to keys that must be processed.
 
 use super::cache::Cache;
+use super::intake::Intake;
+use super::{Selectors, Urgency};
 use crate::object::{Key, MetaView, Object};
+use crate::selecting::Selecting;
 use kubeclient::{Change, Queue};
+use std::sync::Arc;
 use support::panics;
 
 /// Collects the watches of a controller.
 pub struct Watches<'a> {
-    queue: &'a Queue<Key>,
+    intake: &'a Arc<Intake>,
 }
 
 impl<'a> Watches<'a> {
-    pub(crate) fn new(queue: &'a Queue<Key>) -> Self {
-        Self { queue }
+    pub(super) fn new(intake: &'a Arc<Intake>) -> Self {
+        Self { intake }
     }
 
     /// Enqueues an object's key whenever the object changes.
     pub fn objects<K: Object>(&mut self, cache: &Cache<K>) {
-        self.related(cache, |object| Some(Key::of(object.meta())));
+        self.objects_paced(cache, |_| Urgency::Now);
+    }
+
+    /// Like [`Watches::objects`], as urgently as `urgency` says.
+    pub fn objects_paced<K: Object>(&mut self, cache: &Cache<K>, urgency: fn(&Change<K>) -> Urgency) {
+        self.paced(cache, urgency, |change| {
+            let object = change.new.as_deref().or(change.old.as_deref());
+            Vec::from_iter(object.map(|object| Key::of(object.meta())))
+        });
     }
 
     /// Enqueues the key of an object that was added or updated, if `wanted` is true for its new state.
@@ -41,15 +53,26 @@ impl<'a> Watches<'a> {
     }
 
     /// When a child object changes, enqueues its previous and its current owner. If the child has no owner, enqueues
-    /// those `owners` in its namespace for which `adopts` is true.
-    pub fn children<C: Object, O: Object>(
+    /// those `owners` that select it and for which `adopts` is true.
+    pub fn children<C: Object, O: Selecting>(
         &mut self,
         cache: &Cache<C>,
         owners: &Cache<O>,
         adopts: fn(&O, &C) -> bool,
     ) {
-        let owners = owners.clone();
-        self.on(cache, move |change| {
+        self.children_paced(cache, owners, |_| Urgency::Now, adopts);
+    }
+
+    /// Like [`Watches::children`], as urgently as `urgency` says.
+    pub fn children_paced<C: Object, O: Selecting>(
+        &mut self,
+        cache: &Cache<C>,
+        owners: &Cache<O>,
+        urgency: fn(&Change<C>) -> Urgency,
+        adopts: fn(&O, &C) -> bool,
+    ) {
+        let owners = Selectors::new(owners);
+        self.paced(cache, urgency, move |change| {
             let mut keys = Vec::new();
             for child in [&change.old, &change.new].into_iter().flatten() {
                 let meta = child.meta();
@@ -58,7 +81,11 @@ impl<'a> Watches<'a> {
                         keys.push(Key::new(meta.namespace(), &owner.name));
                     }
                     Some(_) => {}
-                    None => keys.extend(owners.keys_in(meta.namespace(), |owner| adopts(owner, child))),
+                    None => {
+                        let candidates = owners.candidates(meta);
+                        let adopters = candidates.iter().filter(|owner| adopts(owner, child));
+                        keys.extend(adopters.map(|owner| Key::of(owner.meta())));
+                    }
                 }
             }
             keys.dedup();
@@ -72,25 +99,40 @@ impl<'a> Watches<'a> {
         cache: &Cache<K>,
         map: impl Fn(&Change<K>) -> Vec<Key> + Send + Sync + 'static,
     ) {
-        let queue = self.queue.clone();
-        cache.handle(
-            move |change| match panics::contain("event handler", || map(change)) {
-                Ok(keys) => keys.into_iter().for_each(|key| queue.add(key)),
-                Err(error) => {
-                    let (kind, key) = (K::kind(&()), &change.key);
-                    tracing::error!(%kind, key, %error, "failed to handle a watch event");
+        self.paced(cache, |_| Urgency::Now, map);
+    }
+
+    /// Like [`Watches::on`], as urgently as `urgency` says.
+    pub fn paced<K: Object>(
+        &mut self,
+        cache: &Cache<K>,
+        urgency: fn(&Change<K>) -> Urgency,
+        map: impl Fn(&Change<K>) -> Vec<Key> + Send + Sync + 'static,
+    ) {
+        let intake = Arc::clone(self.intake);
+        cache.handle(move |change, origin| {
+            let handled = panics::contain("event handler", || {
+                let urgency = urgency(change);
+                if urgency != Urgency::Never {
+                    for key in map(change) {
+                        intake.add(key, urgency, origin);
+                    }
                 }
-            },
-        );
+            });
+            if let Err(error) = handled {
+                let (kind, key) = (K::kind(&()), &change.key);
+                tracing::error!(%kind, key, %error, "failed to handle a watch event");
+            }
+        });
     }
 
     /// The queue itself, for controllers with their own watches.
     pub fn queue(&self) -> Queue<Key> {
-        self.queue.clone()
+        self.intake.queue.clone()
     }
 
     /// Enqueues a key once at startup, for example for a periodic plan that then requeues itself.
     pub fn once(&mut self, key: Key) {
-        self.queue.add(key);
+        self.intake.queue.add(key);
     }
 }

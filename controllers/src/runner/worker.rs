@@ -3,6 +3,7 @@
 use super::executor::{ExecuteError, Executor, WriteContext, Written};
 use super::fence::Fence;
 use super::informers::Informers;
+use super::intake::Intake;
 use super::metrics::QueueMetrics;
 use super::watches::Watches;
 use super::{Context, Controller, SyncError};
@@ -46,7 +47,7 @@ struct Failures {
 
 pub(crate) struct Runner {
     controller: Arc<dyn Controller>,
-    queue: Queue<Key>,
+    intake: Arc<Intake>,
     executor: Arc<Executor>,
     informers: Arc<Informers>,
     env: Env,
@@ -63,10 +64,11 @@ impl Runner {
         metrics: Option<QueueMetrics>,
     ) -> Self {
         let queue = Queue::new(RETRY_INITIAL, RETRY_MAX, env.random.fork());
-        controller.watch(&mut Watches::new(&queue));
+        let intake = Arc::new(Intake::new(queue, Arc::clone(&executor.writes)));
+        controller.watch(&mut Watches::new(&intake));
         Self {
             controller,
-            queue,
+            intake,
             executor,
             informers,
             env: env.clone(),
@@ -77,7 +79,10 @@ impl Runner {
 
     /// Reports a stalled work queue. Only the time spent as leader counts, because only the leader processes keys.
     pub(crate) fn degraded(&self, led_for: Duration) -> Option<Degraded> {
-        Degraded::for_stalled_loop(self.controller.name(), self.queue.stalled_for().min(led_for))
+        Degraded::for_stalled_loop(
+            self.controller.name(),
+            self.intake.queue.stalled_for().min(led_for),
+        )
     }
 
     /// Processes keys until the future is dropped.
@@ -86,9 +91,10 @@ impl Runner {
             .metrics
             .as_ref()
             .map(|all| all.of_queue(self.controller.name()));
-        let _measured = meters.map(|meters| self.queue.measure(meters));
+        let _measured = meters.map(|meters| self.intake.queue.measure(meters));
+        let _leading = self.intake.lead();
         let workers = (0..self.controller.workers()).map(|_| async {
-            while let Some(work) = self.queue.next().await {
+            while let Some(work) = self.intake.next().await {
                 // Skip an object that was only partly deserialized: a plan would treat the missing fields as unset.
                 if self.informers.is_unreadable(work.key()) {
                     self.retry(work);
@@ -185,7 +191,7 @@ impl Runner {
                     if let (Action::Sweep(_), Some(period)) = (action, requeue_after) {
                         // Also requeue at the usual interval, so that the retry backoff for one failing object doesn't
                         // delay the other objects.
-                        self.queue.add_after(key.clone(), period);
+                        self.intake.queue.add_after(key.clone(), period);
                     }
                     return Err(error.into());
                 }

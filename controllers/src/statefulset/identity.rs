@@ -95,14 +95,10 @@ fn claim_name(set: &StatefulSet, template: &PersistentVolumeClaim, ordinal: i32)
     format!("{}-{}-{ordinal}", template.metadata.name(), set.metadata.name())
 }
 
-/// Whether `name` is the name of one of this set's PVCs.
-pub fn has_claim(set: &StatefulSet, name: &str) -> bool {
-    let templates = set.spec.iter().flat_map(|spec| &spec.volume_claim_templates);
-    templates.flatten().any(|template| {
-        let prefix = format!("{}-{}-", template.metadata.name(), set.metadata.name());
-        name.strip_prefix(&prefix)
-            .is_some_and(|ordinal| ordinal.parse::<u32>().is_ok())
-    })
+/// The names of this set's PVCs, without their ordinals.
+pub fn claim_stems(set: &StatefulSet) -> impl Iterator<Item = String> {
+    let templates = set.spec.iter().flat_map(template_names);
+    templates.map(|template| format!("{template}-{}", set.metadata.name()))
 }
 
 fn template_names(spec: &StatefulSetSpec) -> BTreeSet<&str> {

@@ -22,11 +22,11 @@ use std::sync::Arc;
 
 pub struct Observed {
     pub set: Arc<StatefulSet>,
-    /// All pods of the namespace.
+    /// The pods that have one of the set's names.
     pub pods: Vec<Arc<Pod>>,
-    /// All claims of the namespace.
+    /// The claims that have one of the set's names.
     pub claims: Vec<Arc<PersistentVolumeClaim>>,
-    /// All revisions of the namespace.
+    /// The revisions that the set may claim, or whose names it may need.
     pub revisions: Vec<Arc<ControllerRevision>>,
     pub now: Timestamp,
 }

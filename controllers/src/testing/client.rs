@@ -30,15 +30,24 @@ impl TestClient {
 
     /// All current objects of a kind.
     pub fn list<K: Object>(&self) -> Vec<Arc<K>> {
-        self.list_at(self.api.revision())
+        self.decode(self.api.revision())
+            .into_iter()
+            .map(Arc::new)
+            .collect()
     }
 
-    /// All objects of a kind as they were at a revision.
+    /// All objects of a kind as a cache showed them at a revision.
     pub fn list_at<K: Object>(&self, revision: u64) -> Vec<Arc<K>> {
+        let mut objects = self.decode(revision);
+        objects.iter_mut().for_each(crate::trimming::trim::<K>);
+        objects.into_iter().map(Arc::new).collect()
+    }
+
+    fn decode<K: Object>(&self, revision: u64) -> Vec<K> {
         let objects = self.api.list_at(&K::plural(&()), revision);
-        let typed = objects
+        objects
             .iter()
-            .map(|object| K::deserialize(object.as_ref()).unwrap());
-        typed.map(Arc::new).collect()
+            .map(|object| K::deserialize(object.as_ref()).unwrap())
+            .collect()
     }
 }

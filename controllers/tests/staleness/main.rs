@@ -8,6 +8,7 @@ mod disruption;
 mod endpoints;
 mod expiry;
 mod garbage;
+mod load;
 mod namespaces;
 mod nodes;
 mod scene;

@@ -1,0 +1,132 @@
+//! How soon a change must lead to a plan.
+
+use crate::object::{MetaView, Object};
+use crate::pod_state;
+use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use kubeclient::Change;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Urgency {
+    /// The controller doesn't read what has changed.
+    Never,
+    /// The change only reports progress. Under load, its plan may wait for further changes.
+    Soon,
+    Now,
+}
+
+impl Urgency {
+    /// For an object with a `generation`: a change of only its status is progress.
+    pub fn of_object<K: Object>(change: &Change<K>) -> Self {
+        match (
+            change.old.as_deref().map(K::meta),
+            change.new.as_deref().map(K::meta),
+        ) {
+            (Some(old), Some(new)) if old.generation == new.generation && has_same_metadata(old, new) => {
+                Self::Soon
+            }
+            _ => Self::Now,
+        }
+    }
+
+    /// For an object that the controller writes itself: only its deletion is urgent.
+    pub fn of_output<K>(change: &Change<K>) -> Self {
+        if change.new.is_some() {
+            Self::Soon
+        } else {
+            Self::Now
+        }
+    }
+
+    /// For controllers that count pods: the steps of a pod's start are progress, and any loss is urgent.
+    pub fn of_pod(change: &Change<Pod>) -> Self {
+        let Some(new) = change.new.as_deref().filter(|new| pod_state::is_active(new)) else {
+            return Self::Now;
+        };
+        let Some(old) = change.old.as_deref() else {
+            return if new.metadata.controller().is_some() {
+                Self::Soon
+            } else {
+                Self::Now
+            };
+        };
+        let ready_since = (pod_state::ready_since(old), pod_state::ready_since(new));
+        if !has_same_metadata(&old.metadata, &new.metadata)
+            || matches!(ready_since, (Some(_), None))
+            || pod_state::all_restarts(old) != pod_state::all_restarts(new)
+        {
+            Self::Now
+        } else if ready_since.0 != ready_since.1
+            || pod_state::phase(old) != pod_state::phase(new)
+            // A plan may have seen a ready pod between two unready states.
+            || (pod_state::phase(new) == "Running" && ready_changed_at(old) != ready_changed_at(new))
+        {
+            Self::Soon
+        } else {
+            Self::Never
+        }
+    }
+
+    /// For a controller whose next step waits for this progress.
+    pub fn undelayed(self) -> Self {
+        if self == Self::Soon { Self::Now } else { self }
+    }
+}
+
+fn ready_changed_at(pod: &Pod) -> Option<jiff::Timestamp> {
+    Some(
+        pod_state::condition(pod, "Ready")?
+            .last_transition_time
+            .as_ref()?
+            .0,
+    )
+}
+
+fn has_same_metadata(old: &ObjectMeta, new: &ObjectMeta) -> bool {
+    old.uid == new.uid
+        && old.deletion_timestamp == new.deletion_timestamp
+        && old.labels == new.labels
+        && old.annotations == new.annotations
+        && old.owner_references == new.owner_references
+        && old.finalizers == new.finalizers
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Urgency::{self, Never, Now, Soon};
+    use crate::testing::{owned_by, pod};
+    use kubeclient::Change;
+    use serde_json::{Value, json};
+
+    #[test]
+    fn the_start_of_a_pod_may_wait_but_its_loss_may_not() {
+        let state = |over: Option<Value>| {
+            over.map(|over| pod("p", Some(owned_by("apps/v1", "ReplicaSet", "web")), over))
+        };
+        let ready = || Some(json!({}));
+        let status = |status: Value| Some(json!({"status": status}));
+        let pending = || status(json!({"phase": "Pending", "conditions": []}));
+        let unbound =
+            Some(json!({"spec": {"nodeName": null}, "status": {"phase": "Pending", "conditions": []}}));
+        for (at, (old, new, expected)) in [
+            (None, pending(), Soon),
+            (unbound, pending(), Never),
+            (pending(), ready(), Soon),
+            (ready(), status(json!({"message": "unrelated"})), Never),
+            (ready(), status(json!({"conditions": []})), Now),
+            (ready(), status(json!({"phase": "Failed"})), Now),
+            (ready(), Some(json!({"metadata": {"labels": {"app": "db"}}})), Now),
+            (ready(), None, Now),
+        ]
+        .into_iter()
+        .enumerate()
+        {
+            let change = Change {
+                key: String::new(),
+                old: state(old),
+                new: state(new),
+            };
+            assert_eq!(Urgency::of_pod(&change), expected, "case {at}");
+        }
+    }
+}
