@@ -50,6 +50,7 @@ mod replicaset;
 mod resource_claim;
 mod root_ca;
 mod runner;
+mod selecting;
 mod service_cidr;
 mod serviceaccount;
 #[cfg(test)]
@@ -59,6 +60,7 @@ mod taint_eviction;
 #[cfg(test)]
 mod testing;
 mod token_cleaner;
+mod trimming;
 mod volumes;
 
 pub use action::{Action, Actions, Plan};
