@@ -1,7 +1,11 @@
 //! Node lifecycle: detects nodes that have stopped reporting, and sets their conditions and taints.
+//!
+//! All nodes share one key, because zones and eviction rates tie them together. But a plan reads only the nodes that
+//! are late or unsettled. Indexes count the others.
 
 mod heartbeats;
 mod plan;
+mod registrations;
 mod taints;
 #[cfg(test)]
 mod tests;
@@ -10,25 +14,37 @@ mod zones;
 pub use plan::{Eviction, Observed, RESTORED, is_ready, plan};
 pub use zones::takes_pods;
 
-use crate::action::{Action, Event, Plan, reference};
+use crate::action::Plan;
 use crate::config::NodeConfig;
 use crate::object::{Key, MetaView};
 use crate::runner::{Cache, Context, Controller, Informers, Watches};
+use crate::{node_state, pod_state};
 use heartbeats::{Heartbeat, Heartbeats};
 use k8s_openapi::api::coordination::v1::Lease;
-use k8s_openapi::api::core::v1::{Node, ObjectReference, Pod};
+use k8s_openapi::api::core::v1::{Node, Pod};
+use kubeclient::Index;
 use parking_lot::Mutex;
-use std::collections::BTreeMap;
+use plan::{is_settled, is_unreachable};
+use registrations::Registrations;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
 const LEASE_NAMESPACE: &str = "kube-node-lease";
+/// The name and the only value of the index of the nodes that aren't [settled](is_settled).
+const UNSETTLED: &str = "unsettled";
+/// How many pods, and how many added or removed nodes, one plan takes on.
+const BATCH: usize = 500;
 
 pub struct NodeLifecycleController {
     nodes: Cache<Node>,
     leases: Cache<Lease>,
     pods: Cache<Pod>,
+    pods_by_node: Index<Pod>,
+    unsettled: Index<Node>,
+    groups: Index<Node>,
+    backlog: Arc<Mutex<Backlog>>,
     config: NodeConfig,
     started: Instant,
     /// Each node's last heartbeat. Non-leaders track this too, so a new leader knows how long a node has been silent.
@@ -42,42 +58,15 @@ struct State {
     /// For each zone, the node that was last tainted for eviction, and when.
     evicted: BTreeMap<String, Eviction>,
     was_fully_disrupted: bool,
-    /// The nodes for which a `RegisteredNode` event has been recorded.
-    known: BTreeMap<String, ObjectReference>,
+    registrations: Registrations,
 }
 
-impl State {
-    /// Events for nodes that were added or removed. Source: `monitorNodeHealth` (1.36).
-    fn registration_events(&mut self, nodes: &[Arc<Node>]) -> Vec<Action> {
-        let mut events = Vec::new();
-        let mut record_event = |node: &ObjectReference, reason: &'static str, event: &str| {
-            let name = node.name.clone().unwrap_or_default();
-            events.push(Action::Record(Event {
-                regarding: node.clone(),
-                warning: false,
-                reason: reason.into(),
-                message: format!("Node {name} event: {event}"),
-            }));
-        };
-        let there: BTreeMap<String, ObjectReference> = nodes
-            .iter()
-            .map(|node| (node.metadata.name().to_owned(), reference(node.as_ref())))
-            .collect();
-        for (name, node) in &there {
-            if !self.known.contains_key(name) {
-                let event = format!("Registered Node {name} in Controller");
-                record_event(node, "RegisteredNode", &event);
-            }
-        }
-        for (name, node) in &self.known {
-            if !there.contains_key(name) {
-                let event = format!("Removing Node {name} from Controller");
-                record_event(node, "RemovingNode", &event);
-            }
-        }
-        self.known = there;
-        events
-    }
+/// The names of the nodes that the watches have left for the next plans.
+#[derive(Default)]
+struct Backlog {
+    added_or_removed: BTreeSet<String>,
+    /// Unreachable nodes that may have ready pods.
+    with_ready_pods: BTreeSet<String>,
 }
 
 impl NodeLifecycleController {
@@ -85,14 +74,80 @@ impl NodeLifecycleController {
         let grace = Duration::try_from(config.monitor_grace_period).unwrap_or_default();
         // The longest normal pause between heartbeats. With the default settings, it spans two lease renewals.
         let gap = grace / 2;
+        let (nodes, pods) = (informers.of::<Node>(), informers.of());
         Self {
-            nodes: informers.of(),
+            pods_by_node: node_state::pods_by_node(&pods),
+            unsettled: nodes.index(UNSETTLED, |node| {
+                Vec::from_iter((!is_settled(node)).then(|| UNSETTLED.to_owned()))
+            }),
+            groups: nodes.index("disruption-group", |node| Vec::from_iter(zones::group(node))),
+            backlog: Arc::default(),
+            nodes,
             leases: informers.of(),
-            pods: informers.of(),
+            pods,
             config,
             started: Instant::now(),
             heartbeats: Arc::new(Mutex::new(Heartbeats::new(gap))),
             state: Mutex::default(),
+        }
+    }
+
+    /// The nodes that are unsettled or may be overdue, by name.
+    fn nodes_to_check(&self, at: Duration) -> BTreeMap<String, Arc<Node>> {
+        let late = self.heartbeats.lock().check(at);
+        let late = late.iter().filter_map(|name| self.nodes.get(&Key::cluster(name)));
+        let nodes = late.chain(self.unsettled.get(UNSETTLED));
+        nodes
+            .map(|node| (node.metadata.name().to_owned(), node))
+            .collect()
+    }
+
+    /// A batch of the ready pods on unreachable nodes. A node stays in the backlog until it has none.
+    fn ready_pods_of_unreachable_nodes(&self, context: &Context) -> Vec<Arc<Pod>> {
+        let mut backlog = self.backlog.lock();
+        let mut pods = Vec::new();
+        for name in context.rotated_after_failure(backlog.with_ready_pods.iter().cloned().collect()) {
+            let node = self.nodes.get(&Key::cluster(&name));
+            let before = pods.len();
+            if node.is_some_and(|node| is_unreachable(&node)) {
+                let here = self.pods_by_node.get(&name).into_iter();
+                pods.extend(here.filter(|pod| pod_state::is_ready(pod)));
+            }
+            if pods.len() == before {
+                backlog.with_ready_pods.remove(&name);
+            } else if pods.len() > BATCH {
+                break;
+            }
+        }
+        context.rotated_after_failure(pods)
+    }
+
+    fn observe(&self, state: &State, context: &Context, at: Duration) -> Observed {
+        let nodes = self.nodes_to_check(at);
+        let (mut last_seen, mut leased) = (BTreeMap::new(), BTreeMap::new());
+        for name in nodes.keys() {
+            let cached = self.leases.get(&Key::new(LEASE_NAMESPACE, name));
+            let cached = cached.map_or(Duration::ZERO, |lease| duration(&lease));
+            let heartbeats = self.heartbeats.lock();
+            last_seen.extend(heartbeats.last_seen(name).map(|seen| (name.clone(), seen)));
+            // The cache may be ahead of the heartbeats. A shorter duration applies only from the renewal that set it.
+            leased.insert(name.clone(), cached.max(heartbeats.lease_duration(name)));
+        }
+        let counted = |group: String| {
+            let count = self.groups.count(&group);
+            (count > 0).then_some((group, count))
+        };
+        Observed {
+            nodes: nodes.into_values().collect(),
+            census: self.groups.values().into_iter().filter_map(counted).collect(),
+            pods: self.ready_pods_of_unreachable_nodes(context),
+            last_seen,
+            leased,
+            evicted: state.evicted.clone(),
+            was_fully_disrupted: state.was_fully_disrupted,
+            config: self.config,
+            at,
+            now: context.now,
         }
     }
 }
@@ -105,8 +160,15 @@ impl Controller for NodeLifecycleController {
     fn watch(&self, watches: &mut Watches<'_>) {
         watches.once(Key::cluster("all"));
         let (heartbeats, started) = (Arc::clone(&self.heartbeats), self.started);
+        let nodes = self.nodes.clone();
         watches.on(&self.leases, move |change| {
             let Some(lease) = &change.new else {
+                // An agent may have renewed its lease after its node was deleted.
+                if let Some((LEASE_NAMESPACE, name)) = change.key.split_once('/')
+                    && nodes.get(&Key::cluster(name)).is_none()
+                {
+                    heartbeats.lock().forget(name);
+                }
                 return Vec::new();
             };
             let spec = lease.spec.as_ref();
@@ -120,7 +182,19 @@ impl Controller for NodeLifecycleController {
             }
             Vec::new()
         });
-        let heartbeats = Arc::clone(&self.heartbeats);
+        let (nodes, backlog) = (self.nodes.clone(), Arc::clone(&self.backlog));
+        watches.on(&self.pods, move |change| {
+            let pod = change.new.as_deref().filter(|pod| pod_state::is_ready(pod));
+            let node = pod.and_then(|pod| nodes.get(&Key::cluster(pod_state::node(pod))));
+            if let Some(node) = node.filter(|node| is_unreachable(node)) {
+                backlog
+                    .lock()
+                    .with_ready_pods
+                    .insert(node.metadata.name().to_owned());
+            }
+            Vec::new()
+        });
+        let (heartbeats, backlog) = (Arc::clone(&self.heartbeats), Arc::clone(&self.backlog));
         watches.on(&self.nodes, move |change| {
             match (&change.old, &change.new) {
                 (Some(old), None) => heartbeats.lock().forget(old.metadata.name()),
@@ -134,6 +208,16 @@ impl Controller for NodeLifecycleController {
                 }
                 (None, None) => {}
             }
+            if change.new.as_deref().is_some_and(is_unreachable) {
+                backlog.lock().with_ready_pods.insert(change.key.clone());
+            }
+            match (&change.old, &change.new) {
+                (Some(old), Some(new)) if is_settled(old) && is_settled(new) => return Vec::new(),
+                (Some(_), Some(_)) => {}
+                _ => {
+                    backlog.lock().added_or_removed.insert(change.key.clone());
+                }
+            }
             vec![Key::cluster("all")]
         });
     }
@@ -141,20 +225,7 @@ impl Controller for NodeLifecycleController {
     fn plan(&self, _key: &Key, context: &Context) -> Plan {
         let mut state = self.state.lock();
         let at = self.started.elapsed();
-        let nodes = self.nodes.list();
-        let decision = plan(&Observed {
-            nodes: nodes.clone(),
-            pods: context.rotated_after_failure(self.pods.list()),
-            last_seen: self.heartbeats.lock().check(at),
-            leased: (self.leases.list_namespace(LEASE_NAMESPACE).iter())
-                .map(|lease| (lease.metadata.name().to_owned(), duration(lease)))
-                .collect(),
-            evicted: state.evicted.clone(),
-            was_fully_disrupted: state.was_fully_disrupted,
-            config: self.config,
-            at,
-            now: context.now,
-        });
+        let decision = plan(&self.observe(&state, context, at));
         if state.was_fully_disrupted && !decision.is_fully_disrupted {
             self.heartbeats.lock().reset_grace_periods(at);
         }
@@ -168,7 +239,11 @@ impl Controller for NodeLifecycleController {
         state.evicted.extend(decision.evicting);
         let mut plan = decision.plan;
         // Put the node registration events first. They are generated only once, and a failed action ends the plan.
-        let registration_events = state.registration_events(&nodes);
+        let names = std::iter::from_fn(|| self.backlog.lock().added_or_removed.pop_first());
+        let registration_events = names.take(BATCH).filter_map(|name| {
+            let node = self.nodes.get(&Key::cluster(&name));
+            state.registrations.observe(&name, node.as_deref(), context.now)
+        });
         plan.actions.prepend(registration_events);
         plan
     }

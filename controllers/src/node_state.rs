@@ -1,6 +1,17 @@
-//! Reads the conditions and taints of nodes.
+//! Reads the conditions and taints of nodes, and finds their pods.
 
-use k8s_openapi::api::core::v1::{Node, NodeCondition, Taint};
+use crate::pod_state;
+use crate::runner::Cache;
+use k8s_openapi::api::core::v1::{Node, NodeCondition, Pod, Taint};
+use kubeclient::Index;
+
+/// The pods that are bound to a node, by the node's name.
+pub fn pods_by_node(pods: &Cache<Pod>) -> Index<Pod> {
+    pods.index("node", |pod| match pod_state::node(pod) {
+        "" => Vec::new(),
+        node => vec![node.to_owned()],
+    })
+}
 
 pub fn conditions(node: &Node) -> &[NodeCondition] {
     let conditions = node

@@ -12,7 +12,8 @@
 //!   and no node is considered unreachable.
 
 use jiff::Timestamp;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// If no lease changes for this long, the store is assumed to be stalled. Leader election leases are renewed at least
@@ -28,7 +29,10 @@ pub enum Heartbeat {
 
 #[derive(Default)]
 struct NodeRecord {
+    name: Arc<str>,
     at: Duration,
+    /// The node's place in [`Heartbeats::deadlines`].
+    deadline: Duration,
     /// The duration of the node's lease.
     lease_duration: Duration,
     lease: Option<Heartbeat>,
@@ -37,7 +41,11 @@ struct NodeRecord {
 
 #[derive(Default)]
 pub struct Heartbeats {
-    nodes: BTreeMap<String, NodeRecord>,
+    nodes: BTreeMap<Arc<str>, NodeRecord>,
+    /// The nodes, ordered by the earliest time at which they can be overdue. A check reads only the first entries.
+    deadlines: BTreeSet<(Duration, Arc<str>)>,
+    /// When all nodes last got a new grace period.
+    reset: Duration,
     /// When the last heartbeat from any node arrived.
     last: Duration,
     /// The time of the most recent lease renewal by any node. `status` is the same for node status updates.
@@ -52,7 +60,7 @@ pub struct Heartbeats {
 }
 
 impl Heartbeats {
-    /// `gap` should be several renewal intervals, and shorter than the grace period.
+    /// `gap` should be several renewal intervals, and at most half of the grace period.
     pub fn new(gap: Duration) -> Self {
         Self {
             gap,
@@ -63,7 +71,7 @@ impl Heartbeats {
     /// Records a heartbeat. A duplicate of the node's last heartbeat is ignored. `at` is the time since the process
     /// started.
     pub fn observe(&mut self, node: &str, heartbeat: Heartbeat, at: Duration) {
-        let record = self.nodes.entry(node.to_owned()).or_default();
+        let record = self.record(node);
         let slot = match heartbeat {
             Heartbeat::Lease(_) => &mut record.lease,
             Heartbeat::Status(_) => &mut record.status,
@@ -72,13 +80,15 @@ impl Heartbeats {
             return;
         }
         record.at = at;
+        let lease_duration = record.lease_duration;
+        self.reschedule(node);
         match heartbeat {
             Heartbeat::Lease(_) => self.lease = Some(at),
             Heartbeat::Status(_) => self.status = at,
         }
         // After a long pause in all heartbeats, this process may have missed some, so restart all grace periods. A node
         // with a long lease renews it rarely, so allow a pause of half its lease duration.
-        if at.saturating_sub(self.last) > self.gap.max(record.lease_duration / 2) {
+        if at.saturating_sub(self.last) > self.gap.max(lease_duration / 2) {
             self.reset_grace_periods(at);
         }
         self.last = at;
@@ -86,7 +96,40 @@ impl Heartbeats {
 
     /// Records the duration of a node's lease.
     pub fn set_lease_duration(&mut self, node: &str, duration: Duration) {
-        self.nodes.entry(node.to_owned()).or_default().lease_duration = duration;
+        if std::mem::replace(&mut self.record(node).lease_duration, duration) != duration {
+            self.reschedule(node);
+        }
+    }
+
+    fn record(&mut self, node: &str) -> &mut NodeRecord {
+        let known = self.nodes.get_key_value(node);
+        let name = known.map_or_else(|| Arc::from(node), |(name, _)| Arc::clone(name));
+        self.nodes.entry(name).or_insert_with_key(|name| NodeRecord {
+            name: Arc::clone(name),
+            ..NodeRecord::default()
+        })
+    }
+
+    fn reschedule(&mut self, node: &str) {
+        let Some(record) = self.nodes.get_mut(node) else {
+            return;
+        };
+        self.deadlines
+            .remove(&(record.deadline, Arc::clone(&record.name)));
+        record.deadline = record.at + self.gap.max(record.lease_duration / 2);
+        self.deadlines.insert((record.deadline, Arc::clone(&record.name)));
+    }
+
+    /// When the node last sent a heartbeat or got a new grace period.
+    pub fn last_seen(&self, node: &str) -> Option<Duration> {
+        self.nodes.get(node).map(|record| record.at.max(self.reset))
+    }
+
+    /// The duration that came with the node's last lease renewal.
+    pub fn lease_duration(&self, node: &str) -> Duration {
+        self.nodes
+            .get(node)
+            .map_or(Duration::ZERO, |record| record.lease_duration)
     }
 
     /// Records the renewal of a lease other than a node's, which proves that the store accepts writes.
@@ -104,18 +147,18 @@ impl Heartbeats {
 
     /// Gives every known node a new grace period.
     pub fn reset_grace_periods(&mut self, at: Duration) {
-        for record in self.nodes.values_mut() {
-            record.at = at;
-        }
+        self.reset = self.reset.max(at);
     }
 
     pub fn forget(&mut self, node: &str) {
-        self.nodes.remove(node);
+        if let Some(record) = self.nodes.remove(node) {
+            self.deadlines.remove(&(record.deadline, record.name));
+        }
     }
 
-    /// Returns the time of each node's last heartbeat. All nodes get a new grace period if no heartbeats have arrived
+    /// Returns the nodes that may be overdue; no other node is. All nodes get a new grace period if no heartbeats have arrived
     /// recently and the checks were interrupted, as when this process wasn't the leader or the API server was down.
-    pub fn check(&mut self, at: Duration) -> BTreeMap<String, Duration> {
+    pub fn check(&mut self, at: Duration) -> Vec<Arc<str>> {
         let away = self
             .checked
             .is_none_or(|checked| at.saturating_sub(checked) > self.gap / 2);
@@ -128,12 +171,10 @@ impl Heartbeats {
             .lease
             .is_some_and(|lease| at.saturating_sub(lease) > self.gap)
         {
-            for record in self.nodes.values_mut() {
-                record.at = record.at.max(self.status);
-            }
+            self.reset_grace_periods(self.status);
         }
-        let nodes = self.nodes.iter();
-        nodes.map(|(node, record)| (node.clone(), record.at)).collect()
+        let passed = self.deadlines.iter().take_while(|(deadline, _)| *deadline <= at);
+        passed.map(|(_, node)| Arc::clone(node)).collect()
     }
 }
 
@@ -141,6 +182,7 @@ impl Heartbeats {
 mod tests {
     use super::{Heartbeat, Heartbeats};
     use jiff::Timestamp;
+    use std::collections::BTreeMap;
     use std::time::Duration;
 
     const GAP: Duration = Duration::from_secs(6);
@@ -153,6 +195,31 @@ mod tests {
         Heartbeat::Lease(Timestamp::from_second(seconds).ok())
     }
 
+    impl Heartbeats {
+        fn seen_at(&mut self, at: Duration) -> BTreeMap<String, Duration> {
+            self.check(at);
+            let seen = |node: &str| (node.to_owned(), self.last_seen(node).unwrap());
+            self.nodes.keys().map(|node| seen(node)).collect()
+        }
+    }
+
+    #[test]
+    fn a_check_visits_only_the_nodes_that_are_late() {
+        let mut heartbeats = Heartbeats::new(GAP);
+        heartbeats.observe("lost", renewed(0), at(0));
+        for second in [0, 12, 24] {
+            for number in 0..5000 {
+                let node = format!("n{number}");
+                heartbeats.set_lease_duration(&node, at(48));
+                heartbeats.observe(&node, renewed(second.try_into().unwrap()), at(second));
+            }
+        }
+        assert_eq!(heartbeats.check(at(35)), ["lost".into()]);
+        heartbeats.forget("lost");
+        assert!(heartbeats.check(at(36)).is_empty());
+        assert_eq!(heartbeats.check(at(49)).len(), 5000);
+    }
+
     #[test]
     fn a_node_is_silent_while_others_are_heard() {
         let mut heartbeats = Heartbeats::new(GAP);
@@ -162,7 +229,7 @@ mod tests {
         }
         // A new leader receives everything again.
         heartbeats.observe("lost", renewed(0), at(28));
-        let last_seen = heartbeats.check(at(28));
+        let last_seen = heartbeats.seen_at(at(28));
         assert_eq!((last_seen["lost"], last_seen["well"]), (at(0), at(27)));
     }
 
@@ -171,9 +238,9 @@ mod tests {
         let mut heartbeats = Heartbeats::new(GAP);
         heartbeats.observe("a", renewed(1), at(1));
         heartbeats.observe("a", Heartbeat::Status(None), at(2));
-        assert_eq!(heartbeats.check(at(2))["a"], at(2));
+        assert_eq!(heartbeats.seen_at(at(2))["a"], at(2));
         heartbeats.observe("a", Heartbeat::Status(None), at(3));
-        assert_eq!(heartbeats.check(at(3))["a"], at(2));
+        assert_eq!(heartbeats.seen_at(at(3))["a"], at(2));
     }
 
     #[test]
@@ -181,9 +248,9 @@ mod tests {
         let mut heartbeats = Heartbeats::new(GAP);
         heartbeats.observe("a", renewed(0), at(0));
         heartbeats.observe("b", Heartbeat::Status(None), at(5));
-        assert_eq!(heartbeats.check(at(6))["a"], at(0));
+        assert_eq!(heartbeats.seen_at(at(6))["a"], at(0));
         heartbeats.observe("b", Heartbeat::Status(Timestamp::from_second(9).ok()), at(9));
-        assert_eq!(heartbeats.check(at(10))["a"], at(9));
+        assert_eq!(heartbeats.seen_at(at(10))["a"], at(9));
     }
 
     #[test]
@@ -196,13 +263,13 @@ mod tests {
         heartbeats.observe("a", renewed(40), at(40));
         assert!(
             heartbeats
-                .check(at(40))
+                .seen_at(at(40))
                 .values()
                 .all(|last_seen| *last_seen == at(40))
         );
         // From here on, silence counts again.
         heartbeats.observe("a", renewed(43), at(43));
-        assert_eq!(heartbeats.check(at(43))["b"], at(40));
+        assert_eq!(heartbeats.seen_at(at(43))["b"], at(40));
     }
 
     #[test]
@@ -214,7 +281,7 @@ mod tests {
                 if second % 3 == 0 && (store_works || second <= 3) {
                     heartbeats.observe_other_lease(at(second));
                 }
-                at(second) - heartbeats.check(at(second))["a"]
+                at(second) - heartbeats.seen_at(at(second))["a"]
             });
             silences.max()
         };
@@ -229,18 +296,18 @@ mod tests {
         for second in [10, 20, 30] {
             heartbeats.observe("kubelet", renewed(second.try_into().unwrap()), at(second));
         }
-        assert_eq!(heartbeats.check(at(30))["lost"], at(0));
+        assert_eq!(heartbeats.seen_at(at(30))["lost"], at(0));
     }
 
     #[test]
     fn a_leader_that_was_away_and_heard_nothing_grants_fresh_grace_before_the_first_sign() {
         let mut heartbeats = Heartbeats::new(GAP);
         heartbeats.observe("a", renewed(1), at(1));
-        assert_eq!(heartbeats.check(at(2))["a"], at(1));
-        assert_eq!(heartbeats.check(at(30))["a"], at(30));
+        assert_eq!(heartbeats.seen_at(at(2))["a"], at(1));
+        assert_eq!(heartbeats.seen_at(at(30))["a"], at(30));
         // A process that has checked continuously knows that the nodes are silent.
         for second in 31..60 {
-            assert_eq!(heartbeats.check(at(second))["a"], at(30));
+            assert_eq!(heartbeats.seen_at(at(second))["a"], at(30));
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The plan for all nodes.
+//! The plan for the nodes that need attention.
 //! Source: `pkg/controller/nodelifecycle/node_lifecycle_controller.go` (1.36).
 //!
 //! Invariants:
@@ -10,7 +10,7 @@
 //! - Nodes in a zone are tainted no faster than its eviction rate. The first one is tainted at once.
 
 use super::taints;
-use super::zones::{ZoneState, zone_of, zones};
+use super::zones::{Census, ZoneState, zone_of, zones};
 use crate::action::{Action, Plan};
 use crate::config::NodeConfig;
 use crate::node_state::{self, ready};
@@ -34,8 +34,13 @@ pub const RESTORED: &str = "ClusterRestored";
 /// The condition reason for a node whose agent has never reported its status.
 const NEVER_UPDATED: &str = "NodeStatusNeverUpdated";
 
+#[derive(Clone)]
 pub struct Observed {
+    /// At least the nodes that are overdue or aren't [settled](is_settled), in the order of their names.
     pub nodes: Vec<Arc<Node>>,
+    /// The numbers of all nodes.
+    pub census: Census,
+    /// Pods that may have to be marked as not ready.
     pub pods: Vec<Arc<Pod>>,
     /// The time of each node's last heartbeat, measured from the start of the process.
     pub last_seen: BTreeMap<String, Duration>,
@@ -68,7 +73,7 @@ pub struct Decision {
 pub fn plan(observed: &Observed) -> Decision {
     let mut actions = Vec::new();
     let mut evicting = BTreeMap::new();
-    let zones = zones(&observed.nodes, &observed.config, |node| {
+    let zones = zones(&observed.census, &observed.nodes, &observed.config, |node| {
         is_overdue(observed, node)
     });
     let fully_disrupted =
@@ -133,6 +138,16 @@ pub fn heartbeat(node: &Node) -> Option<Timestamp> {
 
 pub fn is_ready(node: &Node) -> bool {
     ready(node).is_some_and(|ready| ready.status == "True")
+}
+
+/// Whether the node is ready and has the right taints. It then needs no plan for as long as it sends heartbeats.
+pub fn is_settled(node: &Node) -> bool {
+    is_ready(node) && taints::wanted(node, false, false, Timestamp::UNIX_EPOCH) == node_state::taints(node)
+}
+
+/// Whether the node was marked as silent, so that its pods must not count as ready.
+pub fn is_unreachable(node: &Node) -> bool {
+    ready(node).is_some_and(|ready| ready.status == "Unknown" && !is_restored(ready))
 }
 
 fn is_restored(condition: &NodeCondition) -> bool {
@@ -221,7 +236,7 @@ fn unready_pods(observed: &Observed) -> impl Iterator<Item = Action> {
     let silent: BTreeSet<&str> = observed
         .nodes
         .iter()
-        .filter(|node| ready(node).is_some_and(|ready| ready.status == "Unknown" && !is_restored(ready)))
+        .filter(|node| is_unreachable(node))
         .map(|node| node.metadata.name())
         .collect();
     let pods = if silent.is_empty() {

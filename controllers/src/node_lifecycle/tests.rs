@@ -1,6 +1,9 @@
-use super::{Eviction, Observed, RESTORED, plan};
+use super::plan::{Decision, is_settled};
+use super::zones::{Census, group};
+use super::{Eviction, Observed, RESTORED};
 use crate::action::Action;
 use crate::config::NodeConfig;
+use crate::object::MetaView as _;
 use crate::testing::{ago, merged, now, object, pod, story};
 use k8s_openapi::api::core::v1::Node;
 use serde_json::{Value, json};
@@ -34,7 +37,12 @@ fn tainted(name: &str, ready: &str, keys: &[(&str, &str)]) -> Arc<Node> {
 
 fn observed(nodes: Vec<Arc<Node>>, silence: &[(&str, u64)]) -> Observed {
     let at = Duration::from_secs(1000);
+    let mut census = Census::new();
+    for group in nodes.iter().filter_map(|node| group(node)) {
+        *census.entry(group).or_default() += 1;
+    }
     Observed {
+        census,
         last_seen: silence
             .iter()
             .map(|(name, s)| ((*name).to_owned(), at - Duration::from_secs(*s)))
@@ -48,6 +56,37 @@ fn observed(nodes: Vec<Arc<Node>>, silence: &[(&str, u64)]) -> Observed {
         at,
         now: now(),
     }
+}
+
+/// Plans as the controller does, without the nodes that are settled and were heard of in the last 6 s.
+fn plan(observed: &Observed) -> Decision {
+    let is_late = |node: &Node| {
+        let seen = observed.last_seen.get(node.metadata.name());
+        seen.is_some_and(|seen| observed.at - *seen >= Duration::from_secs(6))
+    };
+    let mut observed = observed.clone();
+    observed.nodes.retain(|node| !is_settled(node) || is_late(node));
+    super::plan(&observed)
+}
+
+#[test]
+fn only_a_ready_node_with_the_right_taints_is_settled() {
+    assert!(is_settled(&tainted("a", "True", &[("mine", "NoExecute")])));
+    assert!(!is_settled(&tainted(
+        "a",
+        "True",
+        &[("unreachable", "NoExecute")]
+    )));
+    assert!(!is_settled(&node(
+        "a",
+        "True",
+        json!({"spec": {"unschedulable": true}})
+    )));
+    assert!(!is_settled(&tainted(
+        "a",
+        "False",
+        &[("not-ready", "NoSchedule")]
+    )));
 }
 
 /// `node: key effect, ...` for every taint write.

@@ -31,31 +31,43 @@ pub fn zone_of(node: &Node) -> String {
     format!("{}:{}", label(REGION), label(ZONE))
 }
 
-/// Computes the state of each zone. A node counts as lost if it isn't ready or is `overdue`.
+/// The number of nodes in each [`group`].
+pub type Census = BTreeMap<String, usize>;
+
+/// The prefixes of the groups of nodes that accept ordinary pods, and of those that don't.
+const WORKERS: &str = "workers/";
+const OTHERS: &str = "others/";
+
+/// The group in which a node is counted: whether it accepts ordinary pods, and its zone. An excluded node has none.
+pub fn group(node: &Node) -> Option<String> {
+    let prefix = if takes_pods(node) { WORKERS } else { OTHERS };
+    let is_counted = node.metadata.label(EXCLUDED).is_none();
+    is_counted.then(|| format!("{prefix}{}", zone_of(node)))
+}
+
+/// Computes the state of each zone. A node counts as lost if it isn't ready or is `overdue`. `nodes` must include
+/// all such nodes.
 ///
 /// Unlike upstream, only nodes that accept ordinary pods are counted, if there are any. Control plane nodes stay ready
 /// when all workers are partitioned from them, which would otherwise hide a full disruption.
 pub fn zones(
+    census: &Census,
     nodes: &[Arc<Node>],
     config: &NodeConfig,
     overdue: impl Fn(&Node) -> bool,
 ) -> BTreeMap<String, ZoneState> {
-    let mut counts: BTreeMap<String, (usize, usize)> = BTreeMap::new();
-    let included = || {
-        nodes
-            .iter()
-            .filter(|node| node.metadata.label(EXCLUDED).is_none())
-    };
-    let has_workers = included().any(|node| takes_pods(node));
-    for node in included().filter(|node| !has_workers || takes_pods(node)) {
-        let (all, lost) = counts.entry(zone_of(node)).or_default();
-        *all += 1;
-        *lost += usize::from(!is_ready(node) || overdue(node));
+    let mut lost = Census::new();
+    let lost_nodes = nodes.iter().filter(|node| !is_ready(node) || overdue(node));
+    for group in lost_nodes.filter_map(|node| group(node)) {
+        *lost.entry(group).or_default() += 1;
     }
-    counts
-        .into_iter()
-        .map(|(zone, (all, lost))| (zone, state(all, lost, config)))
-        .collect()
+    let has_workers = census.keys().any(|group| group.starts_with(WORKERS));
+    let counted = if has_workers { WORKERS } else { OTHERS };
+    let states = census.iter().filter_map(|(group, all)| {
+        let lost = lost.get(group).copied().unwrap_or(0);
+        Some((group.strip_prefix(counted)?.to_owned(), state(*all, lost, config)))
+    });
+    states.collect()
 }
 
 /// Whether the node accepts ordinary pods: it is neither cordoned nor has the control plane taint.
@@ -73,7 +85,7 @@ fn state(all: usize, lost: usize, config: &NodeConfig) -> ZoneState {
         reason = "a share of node counts needs no exactness"
     )]
     let share = lost as f64 / all.max(1) as f64;
-    if lost > 0 && lost == all {
+    if lost > 0 && lost >= all {
         ZoneState::FullDisruption
     } else if lost > 2 && share >= config.unhealthy_zone_threshold {
         let large = all > config.large_cluster_size_threshold;
