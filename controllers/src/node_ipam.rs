@@ -5,6 +5,7 @@ use crate::action::{Action, Plan};
 use crate::object::{Key, MetaView};
 use crate::runner::{Cache, Context, Controller, Informers, Watches};
 use k8s_openapi::api::core::v1::Node;
+use kubeclient::Index;
 use parking_lot::Mutex;
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
@@ -120,46 +121,65 @@ fn parse_v6(text: &str) -> Option<(u128, u8)> {
     Some((u128::from(address) & mask, prefix))
 }
 
-/// Pod CIDRs that were assigned but aren't visible in the cache yet, by node uid. They stay reserved because
-/// a write may have succeeded although its response was lost.
-pub type PendingCidrs = BTreeMap<String, String>;
+/// What the controller remembers from one plan to the next.
+#[derive(Default)]
+pub struct Allocator {
+    /// Pod CIDRs that were assigned but aren't visible in the cache yet, by node uid. They stay reserved because
+    /// a write may have succeeded although its response was lost.
+    pending: BTreeMap<String, String>,
+    /// The subnet at which the search for a free one continues, as upstream's `nextCandidate`.
+    next: u32,
+}
 
-/// Assigns a pod CIDR to every node that has none, in name order. A node that has an entry in `pending` gets that CIDR
-/// again. Other nodes get the lowest free subnet. Upstream's `cidrset` also remembers its assignments
-/// (`range_allocator.go`, 1.36).
-pub fn plan(nodes: &[Arc<Node>], range: ClusterRange, pending: &mut PendingCidrs) -> Plan {
-    let mut used = BTreeSet::new();
-    let has_range = |node: &Node| {
-        node.spec
-            .as_ref()
-            .and_then(|spec| spec.pod_cidr.clone())
-            .filter(|cidr| !cidr.is_empty())
-    };
-    for node in nodes {
-        let listed = node
-            .spec
-            .as_ref()
-            .and_then(|spec| spec.pod_cidrs.clone())
-            .unwrap_or_default();
-        for cidr in listed.into_iter().chain(has_range(node)) {
-            used.extend(range.indices(&cidr));
-        }
+impl Allocator {
+    /// Offers a deleted node's subnet next. So a node that registers again usually keeps the addresses of its pods.
+    fn release(&mut self, cidr: &str, range: ClusterRange) {
+        self.next = self.next.min(range.indices(cidr).next().unwrap_or(u32::MAX));
     }
-    let bare: BTreeSet<&str> = nodes
-        .iter()
-        .filter(|node| has_range(node).is_none())
-        .map(|node| node.metadata.uid())
-        .collect();
-    pending.retain(|uid, _| bare.contains(uid.as_str()));
-    for cidr in pending.values() {
-        used.extend(range.indices(cidr));
-    }
-    let mut free = (0..range.parts()).filter(|index| !used.contains(index));
+}
+
+fn pod_cidr(node: &Node) -> Option<&str> {
+    node.spec
+        .as_ref()?
+        .pod_cidr
+        .as_deref()
+        .filter(|cidr| !cidr.is_empty())
+}
+
+/// The name of the index of nodes by the numbers of their subnets, and its value for a node without a pod CIDR.
+const SUBNETS: &str = "pod-subnet";
+const BARE: &str = "none";
+
+fn subnets(node: &Node, range: ClusterRange) -> Vec<String> {
+    let listed = node.spec.iter().flat_map(|spec| spec.pod_cidrs.iter().flatten());
+    let cidrs = listed.map(String::as_str).chain(pod_cidr(node));
+    let numbers = cidrs
+        .flat_map(|cidr| range.indices(cidr))
+        .map(|index| index.to_string());
+    numbers
+        .chain(pod_cidr(node).is_none().then(|| BARE.to_owned()))
+        .collect()
+}
+
+/// Assigns a pod CIDR to each of the `bare` nodes, which have none. A node with a pending CIDR gets that CIDR again.
+/// Other nodes get the next subnet for which `is_used` is false.
+pub fn plan(
+    bare: &[Arc<Node>],
+    is_used: impl Fn(u32) -> bool,
+    range: ClusterRange,
+    allocator: &mut Allocator,
+) -> Plan {
+    let Allocator { pending, next } = allocator;
+    let uids: BTreeSet<&str> = bare.iter().map(|node| node.metadata.uid()).collect();
+    // Another leader may have given a pending CIDR to another node.
+    pending.retain(|uid, cidr| uids.contains(uid.as_str()) && !range.indices(cidr).any(&is_used));
+    let reserved: BTreeSet<u32> = pending.values().flat_map(|cidr| range.indices(cidr)).collect();
+    let mut free = (*next..range.parts())
+        .chain(0..*next)
+        .filter(|index| !reserved.contains(index) && !is_used(*index))
+        .inspect(|index| *next = index + 1);
     let mut actions = Vec::new();
-    for node in nodes {
-        if has_range(node).is_some() || node.metadata.is_terminating() {
-            continue;
-        }
+    for node in bare.iter().filter(|node| !node.metadata.is_terminating()) {
         let uid = node.metadata.uid();
         let before = pending.get(uid).cloned();
         match before.or_else(|| free.next().map(|index| range.part(index))) {
@@ -176,7 +196,14 @@ pub fn plan(nodes: &[Arc<Node>], range: ClusterRange, pending: &mut PendingCidrs
                 node.as_ref(),
                 true,
                 "CIDRNotAvailable",
-                format!("Node {} status is now: CIDRNotAvailable", node.metadata.name()),
+                format!(
+                    "Node {} status is now: CIDRNotAvailable: every /{} of the pod range {}/{} is in use; delete a Node \
+                     that is gone for good, or create a cluster with a larger --pod-cidr",
+                    node.metadata.name(),
+                    range.node_prefix,
+                    Ipv4Addr::from(range.base),
+                    range.prefix
+                ),
             )),
         }
     }
@@ -186,15 +213,18 @@ pub fn plan(nodes: &[Arc<Node>], range: ClusterRange, pending: &mut PendingCidrs
 pub struct NodeIpamController {
     nodes: Cache<Node>,
     range: ClusterRange,
-    pending: Mutex<PendingCidrs>,
+    by_subnet: Index<Node>,
+    allocator: Arc<Mutex<Allocator>>,
 }
 
 impl NodeIpamController {
     pub fn new(informers: &Informers, range: ClusterRange) -> Self {
+        let nodes = informers.of::<Node>();
         Self {
-            nodes: informers.of(),
+            by_subnet: nodes.index(SUBNETS, move |node| subnets(node, range)),
+            nodes,
             range,
-            pending: Mutex::default(),
+            allocator: Arc::default(),
         }
     }
 }
@@ -206,9 +236,13 @@ impl Controller for NodeIpamController {
 
     fn watch(&self, watches: &mut Watches<'_>) {
         // All nodes share one work queue key. So there is only one plan at a time, and no two nodes get the same range.
-        watches.on(&self.nodes, |change| {
-            let cidr = |node: &Arc<Node>| node.spec.as_ref().and_then(|spec| spec.pod_cidr.clone());
+        let (allocator, range) = (Arc::clone(&self.allocator), self.range);
+        watches.on(&self.nodes, move |change| {
+            let cidr = |node: &Arc<Node>| pod_cidr(node).map(str::to_owned);
             let changed = change.old.as_ref().map(cidr) != change.new.as_ref().map(cidr);
+            if let Some(freed) = change.old.as_deref().and_then(pod_cidr).filter(|_| changed) {
+                allocator.lock().release(freed, range);
+            }
             let bare = change.new.as_ref().is_some_and(|node| cidr(node).is_none());
             (changed || bare)
                 .then(|| Key::cluster("all"))
@@ -218,15 +252,20 @@ impl Controller for NodeIpamController {
     }
 
     fn plan(&self, _key: &Key, _context: &Context) -> Plan {
-        let mut pending = self.pending.lock();
-        plan(&self.nodes.list(), self.range, &mut pending)
+        let is_used = |index: u32| self.by_subnet.count(&index.to_string()) > 0;
+        plan(
+            &self.by_subnet.get(BARE),
+            is_used,
+            self.range,
+            &mut self.allocator.lock(),
+        )
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{ClusterRange, PendingCidrs, plan};
-    use crate::action::Action;
+    use super::{Allocator, ClusterRange, pod_cidr, subnets};
+    use crate::action::{Action, Plan};
     use crate::testing::{flat, object};
     use k8s_openapi::api::core::v1::Node;
     use serde_json::json;
@@ -236,7 +275,56 @@ mod tests {
         object(json!({"metadata": {"name": name, "uid": name}, "spec": {"podCIDR": cidr}}))
     }
 
-    fn pending(nodes: &[Arc<Node>], range: ClusterRange, remembered: &mut PendingCidrs) -> Vec<String> {
+    fn plan(nodes: &[Arc<Node>], range: ClusterRange, allocator: &mut Allocator) -> Plan {
+        let used: Vec<String> = nodes.iter().flat_map(|node| subnets(node, range)).collect();
+        let mut bare = nodes.to_vec();
+        bare.retain(|node| pod_cidr(node).is_none());
+        super::plan(&bare, |index| used.contains(&index.to_string()), range, allocator)
+    }
+
+    #[test]
+    fn each_of_5000_registrations_looks_at_one_subnet() {
+        let range = ClusterRange::parse("10.160.0.0/11", 24).unwrap();
+        let (mut allocator, visits) = (Allocator::default(), std::cell::Cell::new(0));
+        for number in 0..5000 {
+            let is_used = |index| {
+                visits.set(visits.get() + 1);
+                index < number
+            };
+            super::plan(
+                &[node(&format!("n{number}"), None)],
+                is_used,
+                range,
+                &mut allocator,
+            );
+        }
+        assert_eq!(visits.get(), 5000);
+        assert_eq!(allocator.pending["n4999"], "10.179.135.0/24");
+    }
+
+    #[test]
+    fn the_range_of_a_deleted_node_is_used_next() {
+        let range = ClusterRange::parse("10.0.0.0/16", 24).unwrap();
+        let mut allocator = Allocator::default();
+        pending(&[node("a", None), node("b", None)], range, &mut allocator);
+        allocator.release("10.0.0.0/24", range);
+        let nodes = [node("b", Some("10.0.1.0/24")), node("c", None), node("d", None)];
+        assert_eq!(
+            pending(&nodes, range, &mut allocator),
+            ["c 10.0.0.0/24", "d 10.0.2.0/24"]
+        );
+    }
+
+    #[test]
+    fn a_pending_range_that_another_leader_has_assigned_is_given_up() {
+        let range = ClusterRange::parse("10.0.0.0/16", 24).unwrap();
+        let mut allocator = Allocator::default();
+        pending(&[node("a", None)], range, &mut allocator);
+        let nodes = [node("a", None), node("b", Some("10.0.0.0/24"))];
+        assert_eq!(pending(&nodes, range, &mut allocator), ["a 10.0.1.0/24"]);
+    }
+
+    fn pending(nodes: &[Arc<Node>], range: ClusterRange, remembered: &mut Allocator) -> Vec<String> {
         let cidr = |action: &Action| match action {
             Action::Patch { target, patch, .. } => {
                 format!("{} {}", target.key, patch["spec"]["podCIDR"].as_str().unwrap())
@@ -250,7 +338,7 @@ mod tests {
     #[test]
     fn a_range_with_an_unconfirmed_assignment_is_not_assigned_again() {
         let range = ClusterRange::parse("10.244.0.0/16", 24).unwrap();
-        let mut remembered = PendingCidrs::new();
+        let mut remembered = Allocator::default();
         assert_eq!(
             pending(&[node("b", None)], range, &mut remembered),
             ["b 10.244.0.0/24"]
@@ -262,7 +350,7 @@ mod tests {
             ["a 10.244.1.0/24", "b 10.244.0.0/24"]
         );
         let seen = [node("a", Some("10.244.1.0/24")), node("b", Some("10.244.0.0/24"))];
-        assert!(pending(&seen, range, &mut remembered).is_empty() && remembered.is_empty());
+        assert!(pending(&seen, range, &mut remembered).is_empty() && remembered.pending.is_empty());
     }
 
     #[test]
@@ -276,7 +364,7 @@ mod tests {
             node("e", None),
         ];
         assert_eq!(
-            pending(&nodes, range, &mut PendingCidrs::new()),
+            pending(&nodes, range, &mut Allocator::default()),
             ["a 10.244.1.0/24", "d 10.244.4.0/24", "e 10.244.5.0/24"]
         );
     }
@@ -287,7 +375,7 @@ mod tests {
         let plan = plan(
             &[node("a", Some("10.244.0.0/24")), node("b", None)],
             range,
-            &mut PendingCidrs::new(),
+            &mut Allocator::default(),
         );
         let Action::Patch { patch, .. } = flat(&plan.actions)[0] else {
             panic!("{plan:?}");
@@ -308,13 +396,14 @@ mod tests {
         let told = pending(
             &[node("a", None), node("b", None)],
             range,
-            &mut PendingCidrs::new(),
+            &mut Allocator::default(),
         );
         assert_eq!(
             told,
             [
                 "a 10.0.0.0/24",
-                "event CIDRNotAvailable: Node b status is now: CIDRNotAvailable"
+                "event CIDRNotAvailable: Node b status is now: CIDRNotAvailable: every /24 of the pod range 10.0.0.0/24 \
+                 is in use; delete a Node that is gone for good, or create a cluster with a larger --pod-cidr"
             ]
         );
         assert!(ClusterRange::parse("10.0.0.0/25", 24).is_err());
