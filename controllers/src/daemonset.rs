@@ -1,4 +1,7 @@
 //! DaemonSet: runs one pod on every suitable node.
+//!
+//! A plan visits all nodes and the set's own pods. So under load, one plan covers all nodes that have joined and all pods
+//! that have started since the previous one.
 
 mod backoff;
 mod placement;
@@ -15,17 +18,19 @@ pub use plan::{Observed, plan};
 
 use crate::action::Plan;
 use crate::adoption;
+use crate::node_state;
 use crate::object::Key;
-use crate::runner::{Cache, Context, Controller, Informers, Watches};
+use crate::runner::{Cache, Children, Context, Controller, Informers, Urgency, Watches};
 use k8s_openapi::api::apps::v1::{ControllerRevision, DaemonSet};
 use k8s_openapi::api::core::v1::{Node, Pod};
+use kubeclient::Change;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 pub struct DaemonSetController {
     sets: Cache<DaemonSet>,
     pods: Cache<Pod>,
+    children: Children<Pod>,
     nodes: Cache<Node>,
     revisions: Cache<ControllerRevision>,
     backoffs: Mutex<BTreeMap<Key, Backoff>>,
@@ -36,10 +41,25 @@ impl DaemonSetController {
         Self {
             sets: informers.of(),
             pods: informers.of(),
+            children: Children::new(&informers.of()),
             nodes: informers.of(),
             revisions: informers.of(),
             backoffs: Mutex::default(),
         }
+    }
+}
+
+/// Only a node's existence, labels and taints affect where pods belong.
+fn urgency_of_node(change: &Change<Node>) -> Urgency {
+    match (&change.old, &change.new) {
+        (Some(old), Some(new))
+            if old.metadata.uid == new.metadata.uid
+                && old.metadata.labels == new.metadata.labels
+                && node_state::taints(old) == node_state::taints(new) =>
+        {
+            Urgency::Never
+        }
+        _ => Urgency::Soon,
     }
 }
 
@@ -49,8 +69,8 @@ impl Controller for DaemonSetController {
     }
 
     fn watch(&self, watches: &mut Watches<'_>) {
-        watches.objects(&self.sets);
-        watches.children(&self.pods, &self.sets, |set, pod| {
+        watches.objects_paced(&self.sets, Urgency::of_object);
+        watches.children_paced(&self.pods, &self.sets, Urgency::of_pod, |set, pod| {
             let spec = set.spec.as_ref();
             spec.is_some_and(|spec| adoption::selects(&spec.selector, &pod.metadata))
         });
@@ -59,17 +79,7 @@ impl Controller for DaemonSetController {
             spec.is_some_and(|spec| adoption::selects(&spec.selector, &revision.metadata))
         });
         let sets = self.sets.clone();
-        watches.on(&self.nodes, move |change| {
-            // Compare only the node fields that affect pod placement, so that heartbeats cause no reconciliation.
-            let shape = |node: &Option<Arc<Node>>| {
-                let node = node.as_ref()?;
-                Some((node.metadata.labels.clone(), node.spec.clone()))
-            };
-            if shape(&change.old) == shape(&change.new) {
-                return Vec::new();
-            }
-            sets.keys_where(|_| true)
-        });
+        watches.paced(&self.nodes, urgency_of_node, move |_| sets.keys_where(|_| true));
     }
 
     fn plan(&self, key: &Key, context: &Context) -> Plan {
@@ -77,7 +87,7 @@ impl Controller for DaemonSetController {
         let Some(set) = self.sets.get(key) else {
             return Plan::nothing();
         };
-        let pods = self.pods.list_namespace(&key.namespace);
+        let pods = self.children.claimable(set.as_ref());
         backoff.observe(&set, &pods, context.now);
         self.backoffs.lock().insert(key.clone(), backoff.clone());
         plan(&Observed {

@@ -12,6 +12,7 @@ use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::resource::v1::{
     DeviceRequestAllocationResult, DeviceTaint, ResourceClaim, ResourceSlice,
 };
+use kubeclient::Index;
 use kuberules::toleration::tolerates_device;
 use std::sync::Arc;
 
@@ -24,6 +25,7 @@ const EVICTS: &str = "NoExecute";
 
 pub struct Observed {
     pub claim: Arc<ResourceClaim>,
+    /// The slices of the pools from which the claim has devices.
     pub slices: Vec<Arc<ResourceSlice>>,
     /// The pods in the claim's `reservedFor`.
     pub pods: Vec<Arc<Pod>>,
@@ -95,7 +97,9 @@ fn deadline(allocated: &DeviceRequestAllocationResult, observed: &Observed) -> O
 
 pub struct DeviceTaintEvictionController {
     claims: Cache<ResourceClaim>,
+    claims_by_pool: Index<ResourceClaim>,
     slices: Cache<ResourceSlice>,
+    slices_by_pool: Index<ResourceSlice>,
     pods: Cache<Pod>,
 }
 
@@ -103,10 +107,28 @@ impl DeviceTaintEvictionController {
     pub fn new(informers: &Informers) -> Self {
         Self {
             claims: informers.of(),
+            claims_by_pool: informers.of::<ResourceClaim>().index("pool", pools_of_claim),
             slices: informers.of(),
+            slices_by_pool: informers
+                .of::<ResourceSlice>()
+                .index("pool", |slice| vec![pool_of_slice(slice)]),
             pods: informers.of(),
         }
     }
+}
+
+fn pool_of_slice(slice: &ResourceSlice) -> String {
+    format!("{}/{}", slice.spec.driver, slice.spec.pool.name)
+}
+
+fn pools_of_claim(claim: &ResourceClaim) -> Vec<String> {
+    let devices = results(claim).iter();
+    let mut pools: Vec<_> = devices
+        .map(|device| format!("{}/{}", device.driver, device.pool))
+        .collect();
+    pools.sort();
+    pools.dedup();
+    pools
 }
 
 /// The `NoExecute` taints in a slice, with the names of their devices.
@@ -145,7 +167,7 @@ impl Controller for DeviceTaintEvictionController {
                 .map(|name| Key::new(pod.metadata.namespace(), name))
                 .collect()
         });
-        let claims = self.claims.clone();
+        let claims = self.claims_by_pool.clone();
         watches.on(&self.slices, move |change| {
             let taints = |slice: &Option<Arc<ResourceSlice>>| {
                 let slice = slice.as_deref();
@@ -160,11 +182,8 @@ impl Controller for DeviceTaintEvictionController {
             else {
                 return Vec::new();
             };
-            claims.keys_where(|claim| {
-                let mut devices = results(claim).iter();
-                devices
-                    .any(|device| device.driver == slice.spec.driver && device.pool == slice.spec.pool.name)
-            })
+            let claims = claims.get(&pool_of_slice(slice));
+            claims.iter().map(|claim| Key::of(&claim.metadata)).collect()
         });
     }
 
@@ -177,9 +196,13 @@ impl Controller for DeviceTaintEvictionController {
             let pod = self.pods.get(&Key::new(&key.namespace, &user.name))?;
             (pod.metadata.uid() == user.uid).then_some(pod)
         });
+        let pools = pools_of_claim(&claim);
         plan(&Observed {
             pods: pods.collect(),
-            slices: self.slices.list(),
+            slices: pools
+                .iter()
+                .flat_map(|pool| self.slices_by_pool.get(pool))
+                .collect(),
             claim,
             now: context.now,
         })

@@ -16,29 +16,64 @@ mod tests;
 
 use crate::action::Plan;
 use crate::endpoints::service_of;
-use crate::object::Key;
+use crate::object::{Key, MetaView, Object};
+use crate::pod_state;
 use crate::runner::{Cache, Context, Controller, Informers, Watches};
 use k8s_openapi::api::core::v1::{Node, Pod, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
-use plan::{Observed, is_balanced, node_matters, plan};
-use ports::host_ports;
+use kubeclient::Index;
+use plan::{Observed, claimed_ports, depends_on, is_balanced, node_matters, plan};
+use ports::{Port, host_ports, service_ports};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// The name and the only value of the index of balanced Services.
+const BALANCED: &str = "balanced";
 
 pub struct LoadBalancerController {
     services: Cache<Service>,
     nodes: Cache<Node>,
     slices: Cache<EndpointSlice>,
     pods: Cache<Pod>,
+    balanced: Index<Service>,
+    services_by_port: Index<Service>,
+    slices_by_service: Index<EndpointSlice>,
+    pods_by_port: Index<Pod>,
 }
 
 impl LoadBalancerController {
     pub fn new(informers: &Informers) -> Self {
+        let (services, pods) = (informers.of::<Service>(), informers.of::<Pod>());
+        let slices = informers.of::<EndpointSlice>();
         Self {
-            services: informers.of(),
+            balanced: services.index(BALANCED, |service| {
+                Vec::from_iter(is_balanced(service).then(|| BALANCED.to_owned()))
+            }),
+            services_by_port: services.index("port-on-nodes", |service| values(claimed_ports(service))),
+            slices_by_service: slices.index("service-key", |slice| {
+                Vec::from_iter(service_of(slice).map(|key| key.to_string()))
+            }),
+            pods_by_port: pods.index("host-port", |pod| values(host_ports(pod))),
+            services,
             nodes: informers.of(),
-            slices: informers.of(),
-            pods: informers.of(),
+            slices,
+            pods,
         }
     }
+}
+
+/// The values under which ports are indexed.
+fn values(ports: impl IntoIterator<Item = Port>) -> Vec<String> {
+    let ports = ports.into_iter();
+    ports
+        .map(|(protocol, number)| format!("{protocol}/{number}"))
+        .collect()
+}
+
+/// The objects that have any of the ports, by their keys.
+fn with_ports<K: Object>(index: &Index<K>, ports: impl IntoIterator<Item = Port>) -> BTreeMap<Key, Arc<K>> {
+    let objects = values(ports).into_iter().flat_map(|port| index.get(&port));
+    objects.map(|object| (Key::of(object.meta()), object)).collect()
 }
 
 impl Controller for LoadBalancerController {
@@ -47,37 +82,57 @@ impl Controller for LoadBalancerController {
     }
 
     fn watch(&self, watches: &mut Watches<'_>) {
-        let services = self.services.clone();
-        let balanced = move || services.keys_where(is_balanced);
-        // A change to one Service may free ports that others are waiting for, so all are requeued.
-        let all = balanced.clone();
+        // A change to a Service or a pod may take or free ports that other Services want.
+        let by_port = self.services_by_port.clone();
         watches.on(&self.services, move |change| {
-            let concerns = |service: &Service| is_balanced(service) || plan::is_marked(service);
-            let mut keys = Vec::new();
-            if [&change.old, &change.new]
-                .into_iter()
-                .flatten()
-                .any(|s| concerns(s))
+            let ports = change
+                .old
+                .iter()
+                .chain(&change.new)
+                .flat_map(|service| claimed_ports(service));
+            let own = change
+                .new
+                .iter()
+                .filter(|service| is_balanced(service) || plan::is_marked(service));
+            let own = own.map(|service| Key::of(&service.metadata));
+            own.chain(with_ports(&by_port, ports).into_keys()).collect()
+        });
+        let balanced = self.balanced.clone();
+        watches.on(&self.nodes, move |change| {
+            if let (Some(old), Some(new)) = (&change.old, &change.new)
+                && !node_matters(old, new)
             {
-                keys = all();
+                return Vec::new();
             }
-            keys.extend(change.new.iter().map(|service| Key::of(&service.metadata)));
-            keys.dedup();
-            keys
+            let mut services = balanced.get(BALANCED);
+            services.retain(|service| {
+                change
+                    .old
+                    .iter()
+                    .chain(&change.new)
+                    .any(|node| depends_on(service, node))
+            });
+            services
+                .iter()
+                .map(|service| Key::of(&service.metadata))
+                .collect()
         });
-        let all = balanced.clone();
-        watches.on(&self.nodes, move |change| match (&change.old, &change.new) {
-            (Some(old), Some(new)) if !node_matters(old, new) => Vec::new(),
-            _ => all(),
-        });
+        let by_port = self.services_by_port.clone();
         watches.on(&self.pods, move |change| {
-            let has_ports = |pod: &Pod| !host_ports(pod).is_empty();
-            let pods = [&change.old, &change.new];
-            if pods.into_iter().flatten().any(|pod| has_ports(pod)) {
-                balanced()
-            } else {
-                Vec::new()
+            if let (Some(old), Some(new)) = (&change.old, &change.new)
+                && old.metadata.uid() == new.metadata.uid()
+                && old.metadata.labels == new.metadata.labels
+                && pod_state::node(old) == pod_state::node(new)
+                && pod_state::is_finished(old) == pod_state::is_finished(new)
+            {
+                return Vec::new();
             }
+            let ports = change
+                .old
+                .iter()
+                .chain(&change.new)
+                .flat_map(|pod| host_ports(pod));
+            with_ports(&by_port, ports).into_keys().collect()
         });
         let services = self.services.clone();
         watches.related(&self.slices, move |slice| {
@@ -93,10 +148,14 @@ impl Controller for LoadBalancerController {
             return plan::withdraw(&service);
         }
         plan(&Observed {
-            services: self.services.list(),
+            services: with_ports(&self.services_by_port, service_ports(&service))
+                .into_values()
+                .collect(),
             nodes: self.nodes.list(),
-            slices: self.slices.list_namespace(&key.namespace),
-            pods: self.pods.list(),
+            slices: self.slices_by_service.get(&key.to_string()),
+            pods: with_ports(&self.pods_by_port, service_ports(&service))
+                .into_values()
+                .collect(),
             now: context.now,
             service,
         })

@@ -9,6 +9,7 @@ use futures::future::BoxFuture;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Node, Pod};
 use kube::{Api, ResourceExt as _};
+use kubeclient::Index;
 use parking_lot::Mutex;
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,8 +20,16 @@ const PERIOD: Duration = Duration::from_secs(20);
 /// How long a node must be missing before its pods are deleted. The delay gives a new node time to register.
 const QUARANTINE: SignedDuration = SignedDuration::from_secs(40);
 
+/// Values of the index of collectable pods. The first one is also the key of its plan.
+const UNASSIGNED: &str = "unassigned";
+const FINISHED: &str = "finished";
+/// The name and the only value of the index of the nodes that are out of service.
+const OUT_OF_SERVICE: &str = "out-of-service";
+
 pub struct Observed {
+    /// The pods that may be garbage. These include all finished pods if there are too many.
     pub pods: Vec<Arc<Pod>>,
+    /// The nodes that are out of service, and those that exist although they are missing from the cache.
     pub nodes: Vec<Arc<Node>>,
     /// For each node that has pods but no Node object, when it was first found missing.
     pub missing_since: BTreeMap<String, Timestamp>,
@@ -105,7 +114,18 @@ fn is_out_of_service(node: &Node) -> bool {
     !node_state::has_condition(node, "Ready", "True") && node_state::is_out_of_service(node)
 }
 
+fn collectable(pod: &Pod) -> Option<&'static str> {
+    if pod.metadata.is_terminating() {
+        pod_state::node(pod).is_empty().then_some(UNASSIGNED)
+    } else {
+        pod_state::is_finished(pod).then_some(FINISHED)
+    }
+}
+
 pub struct PodGcController {
+    by_node: Index<Pod>,
+    collectable: Index<Pod>,
+    out_of_service: Index<Node>,
     pods: Cache<Pod>,
     nodes: Cache<Node>,
     threshold: usize,
@@ -114,24 +134,42 @@ pub struct PodGcController {
 
 impl PodGcController {
     pub fn new(informers: &Informers, threshold: usize) -> Self {
+        let (pods, nodes) = (informers.of::<Pod>(), informers.of::<Node>());
         Self {
-            pods: informers.of(),
-            nodes: informers.of(),
+            by_node: node_state::pods_by_node(&pods),
+            collectable: pods.index("collectable", |pod| {
+                Vec::from_iter(collectable(pod).map(str::to_owned))
+            }),
+            out_of_service: nodes.index(OUT_OF_SERVICE, |node| {
+                Vec::from_iter(is_out_of_service(node).then(|| OUT_OF_SERVICE.to_owned()))
+            }),
+            pods,
+            nodes,
             threshold,
             missing_since: Mutex::new(BTreeMap::new()),
         }
     }
 
-    fn missing(&self, pods: &[Arc<Pod>], nodes: &[Arc<Node>], now: Timestamp) -> BTreeMap<String, Timestamp> {
-        let known: BTreeSet<&str> = nodes.iter().map(|node| node.metadata.name()).collect();
-        let used = pods.iter().map(|pod| pod_state::node(pod));
-        let missing: BTreeSet<&str> = used
-            .filter(|node| !node.is_empty() && !known.contains(node))
+    /// The pods on these nodes, and the finished pods if there are too many.
+    fn candidates<'a>(&self, nodes: impl Iterator<Item = &'a str>) -> Vec<Arc<Pod>> {
+        let mut pods: Vec<_> = nodes.flat_map(|node| self.by_node.get(node)).collect();
+        if self.threshold > 0 && self.collectable.count(FINISHED) > self.threshold {
+            pods.extend(self.collectable.get(FINISHED));
+        }
+        pods.sort_by_cached_key(|pod| Key::of(&pod.metadata));
+        pods.dedup_by_key(|pod| Key::of(&pod.metadata));
+        pods
+    }
+
+    fn missing(&self, now: Timestamp) -> BTreeMap<String, Timestamp> {
+        let used = self.by_node.values().into_iter();
+        let missing: BTreeSet<String> = used
+            .filter(|node| !node.is_empty() && self.nodes.get(&Key::cluster(node)).is_none())
             .collect();
         let mut since = self.missing_since.lock();
-        since.retain(|node, _| missing.contains(node.as_str()));
+        since.retain(|node, _| missing.contains(node));
         for node in missing {
-            since.entry(node.to_owned()).or_insert(now);
+            since.entry(node).or_insert(now);
         }
         since.clone()
     }
@@ -150,18 +188,27 @@ impl Controller for PodGcController {
         watches.once(Key::cluster("all"));
         // Trigger a plan at once for a terminating pod that was never scheduled.
         watches.on(&self.pods, |change| {
-            let unassigned = change
-                .new
-                .as_ref()
-                .is_some_and(|pod| pod.metadata.is_terminating() && pod_state::node(pod).is_empty());
-            unassigned.then(|| Key::cluster("all")).into_iter().collect()
+            let is_unassigned = change.new.as_deref().and_then(collectable) == Some(UNASSIGNED);
+            Vec::from_iter(is_unassigned.then(|| Key::cluster(UNASSIGNED)))
         });
     }
 
-    fn sync<'a>(&'a self, _key: &'a Key, context: &'a Context) -> BoxFuture<'a, Result<Plan, SyncError>> {
+    fn sync<'a>(&'a self, key: &'a Key, context: &'a Context) -> BoxFuture<'a, Result<Plan, SyncError>> {
         Box::pin(async move {
-            let (pods, mut nodes) = (context.rotated_after_failure(self.pods.list()), self.nodes.list());
-            let missing_since = self.missing(&pods, &nodes, context.now);
+            if key.name == UNASSIGNED {
+                return Ok(plan(&Observed {
+                    pods: context.rotated_after_failure(self.collectable.get(UNASSIGNED)),
+                    nodes: Vec::new(),
+                    missing_since: BTreeMap::new(),
+                    threshold: 0,
+                    now: context.now,
+                }));
+            }
+            let mut nodes = self.out_of_service.get(OUT_OF_SERVICE);
+            let missing_since = self.missing(context.now);
+            let names = nodes.iter().map(|node| node.metadata.name());
+            let pods = self.candidates(names.chain(missing_since.keys().map(String::as_str)));
+            let pods = context.rotated_after_failure(pods);
             for (name, _) in missing_since
                 .iter()
                 .filter(|(_, since)| is_lost(**since, context.now))

@@ -16,6 +16,7 @@ use crate::{node_state, pod_state};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::apps::v1::ReplicaSet;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod, Taint, Toleration};
+use kubeclient::Index;
 use kuberules::toleration::tolerates;
 use parking_lot::Mutex;
 use replacement::{Loads, ReplacementContext};
@@ -136,26 +137,28 @@ pub(crate) fn evict(pod: &Pod, now: Timestamp, eviction: &Eviction) -> Vec<Actio
 
 pub struct TaintEvictionController {
     pods: Cache<Pod>,
+    pods_by_node: Index<Pod>,
     nodes: Cache<Node>,
     replica_sets: Cache<ReplicaSet>,
     claims: Cache<PersistentVolumeClaim>,
     volumes: Cache<PersistentVolume>,
-    /// The cached resource usage of all nodes. Computing it is expensive, so it is reused for all pods of a lost node.
+    /// The cached resource usage of nodes. Computing it is expensive, so it is reused for all pods of a lost node.
     loads: Mutex<Option<(Instant, Arc<Loads>)>>,
     /// When each pod was first seen on a tainted node, by pod uid.
-    tainted_since: Mutex<BTreeMap<String, Timestamp>>,
+    tainted_since: Arc<Mutex<BTreeMap<String, Timestamp>>>,
 }
 
 impl TaintEvictionController {
     pub fn new(informers: &Informers) -> Self {
         Self {
             pods: informers.of(),
+            pods_by_node: node_state::pods_by_node(&informers.of()),
             nodes: informers.of(),
             replica_sets: informers.of(),
             claims: informers.of(),
             volumes: informers.of(),
             loads: Mutex::default(),
-            tainted_since: Mutex::default(),
+            tainted_since: Arc::default(),
         }
     }
 
@@ -177,6 +180,7 @@ impl TaintEvictionController {
                 self.volumes
                     .get(&Key::cluster(claim.spec.as_ref()?.volume_name.as_ref()?))
             },
+            pods_on: &|node| self.pods_by_node.get(node),
             pods_in: &|namespace| self.pods.list_namespace(namespace),
         };
         if replacement::is_possible(pod, &owner, &cluster) {
@@ -188,8 +192,7 @@ impl TaintEvictionController {
     fn loads(&self) -> Arc<Loads> {
         let mut kept = self.loads.lock();
         kept.take_if(|(since, _)| since.elapsed() >= RECHECK);
-        let (_, loads) =
-            kept.get_or_insert_with(|| (Instant::now(), Arc::new(Loads::from_pods(&self.pods.list()))));
+        let (_, loads) = kept.get_or_insert_with(|| (Instant::now(), Arc::default()));
         Arc::clone(loads)
     }
 }
@@ -197,6 +200,12 @@ impl TaintEvictionController {
 fn no_execute_taints(node: &Node) -> Vec<Taint> {
     let taints = node_state::taints(node).iter().cloned();
     taints.filter(|taint| taint.effect == "NoExecute").collect()
+}
+
+/// The fields of a pod that decide whether and when it is evicted.
+fn exposure(pod: &Pod) -> (&str, &str, Option<&Vec<Toleration>>) {
+    let tolerations = pod.spec.as_ref().and_then(|spec| spec.tolerations.as_ref());
+    (pod.metadata.uid(), pod_state::node(pod), tolerations)
 }
 
 impl Controller for TaintEvictionController {
@@ -209,23 +218,35 @@ impl Controller for TaintEvictionController {
     }
 
     fn watch(&self, watches: &mut Watches<'_>) {
-        watches.on(&self.pods, |change| {
-            let spec = |pod: &Arc<Pod>| {
-                let spec = pod.spec.clone().unwrap_or_default();
-                (spec.node_name, spec.tolerations)
+        let (nodes, tainted_since) = (self.nodes.clone(), Arc::clone(&self.tainted_since));
+        watches.on(&self.pods, move |change| {
+            let (old, new) = (change.old.as_deref(), change.new.as_deref());
+            if old.map(exposure) == new.map(exposure) {
+                return Vec::new();
+            }
+            if let Some(old) = old
+                && new.is_none_or(|new| new.metadata.uid() != old.metadata.uid())
+            {
+                tainted_since.lock().remove(old.metadata.uid());
+            }
+            // If the node's taint reaches the cache later, the watch of nodes finds the pod.
+            let is_exposed = |pod: &&Pod| {
+                let node = nodes.get(&Key::cluster(pod_state::node(pod)));
+                node.is_some_and(|node| !no_execute_taints(&node).is_empty())
             };
-            let unchanged = change.old.as_ref().map(spec) == change.new.as_ref().map(spec);
-            let pod = change.new.as_ref().or(change.old.as_ref()).filter(|_| !unchanged);
-            pod.map(|pod| Key::of(&pod.metadata)).into_iter().collect()
+            Vec::from_iter(new.filter(is_exposed).map(|pod| Key::of(&pod.metadata)))
         });
-        let pods = self.pods.clone();
+        let pods = self.pods_by_node.clone();
         watches.on(&self.nodes, move |change| {
             let taints =
                 |node: &Option<Arc<Node>>| node.as_deref().map(no_execute_taints).unwrap_or_default();
             if taints(&change.old) == taints(&change.new) {
                 return Vec::new();
             }
-            pods.keys_where(|pod| pod_state::node(pod) == change.key)
+            pods.get(&change.key)
+                .iter()
+                .map(|pod| Key::of(&pod.metadata))
+                .collect()
         });
     }
 

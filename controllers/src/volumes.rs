@@ -22,11 +22,12 @@ pub use ephemeral::EphemeralVolumeController;
 pub use expander::VolumeExpander;
 pub use protection::{AttributesClassProtection, ClaimProtection, VolumeProtection};
 
-use crate::object::{MetaView, Object};
+use crate::object::{Key, MetaView, Object};
+use crate::runner::Informers;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use kubeclient::Change;
+use kubeclient::{Change, Index};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -55,8 +56,36 @@ fn deleted_object<K: Object>(change: &Change<K>) -> Option<&Arc<K>> {
 }
 
 fn is_other<K: Object>(change: &Change<K>) -> bool {
-    let uid = |object: &Option<Arc<K>>| object.as_ref().map(|object| object.meta().uid().to_owned());
-    uid(&change.old) != uid(&change.new)
+    let [old, new] =
+        [&change.old, &change.new].map(|object| object.as_ref().map(|object| object.meta().uid()));
+    old != new
+}
+
+fn keys_of<K: Object>(objects: &[Arc<K>]) -> Vec<Key> {
+    objects.iter().map(|object| Key::of(object.meta())).collect()
+}
+
+/// The key of the PVC in the PV's `claimRef`.
+fn claim_key(volume: &PersistentVolume) -> Option<Key> {
+    let claim = volume.spec.as_ref()?.claim_ref.as_ref()?;
+    Some(Key::new(claim.namespace.as_deref()?, claim.name.as_deref()?))
+}
+
+/// The pods that use a PVC, by the PVC's key.
+fn pods_by_claim(informers: &Informers) -> Index<Pod> {
+    informers.of::<Pod>().index("volume-claim", |pod| {
+        let key = |(name, _): (String, bool)| Key::new(pod.metadata.namespace(), &name).to_string();
+        claims_of(pod).map(key).collect()
+    })
+}
+
+/// The value of [`claims_by_volume`] for the PVCs that name no PV.
+const WITHOUT_VOLUME: &str = "";
+
+/// The PVCs by their `spec.volumeName`.
+fn claims_by_volume(informers: &Informers) -> Index<PersistentVolumeClaim> {
+    let claims = informers.of::<PersistentVolumeClaim>();
+    claims.index("volume", |claim| vec![named_volume(claim).to_owned()])
 }
 
 /// The storage class of a PV or PVC. The beta annotation takes precedence over the field.

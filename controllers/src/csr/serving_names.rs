@@ -19,7 +19,8 @@ const CONTROL_PLANE_LABEL: &str = "node-role.kubernetes.io/control-plane";
 /// The names and addresses that are in every API server's certificate.
 const OF_API_SERVERS: [&str; 4] = ["kubernetes", "localhost", "127.0.0.1", "::1"];
 
-/// The objects that own names or addresses in the cluster. Requested names are checked against them.
+/// The objects that own names or addresses in the cluster. Requested names are checked against them, so they
+/// must include all that share a [normalized] host with the requesting node.
 #[derive(Default)]
 pub struct Owners {
     pub nodes: Vec<Arc<Node>>,
@@ -154,6 +155,32 @@ pub fn addresses(node: &Node) -> impl Iterator<Item = &str> {
         .iter()
         .flat_map(|status| status.addresses.iter().flatten());
     addresses.map(|address| address.address.as_str())
+}
+
+/// A name or address in a form in which those that a TLS client can't tell apart are equal.
+pub fn normalized(host: &str) -> String {
+    let host = host.trim_end_matches('.');
+    match host.parse::<IpAddr>() {
+        Ok(address) => address.to_canonical().to_string(),
+        Err(_) => host.to_ascii_lowercase(),
+    }
+}
+
+/// The node's name and addresses, [normalized].
+pub fn hosts_of_node(node: &Node) -> Vec<String> {
+    addresses(node)
+        .chain([node.metadata.name()])
+        .map(normalized)
+        .collect()
+}
+
+/// The Service's cluster IPs, [normalized].
+pub fn hosts_of_service(service: &Service) -> Vec<String> {
+    let addresses = service
+        .spec
+        .iter()
+        .flat_map(|spec| spec.cluster_ips.iter().flatten());
+    addresses.map(|address| normalized(address)).collect()
 }
 
 /// Whether `other` was unreachable before `node` was created. A new machine often reuses the IP address of a failed

@@ -19,7 +19,7 @@ use std::sync::Arc;
 
 pub struct Observed {
     pub set: Arc<DaemonSet>,
-    /// All pods of the namespace.
+    /// The set's pods, and the orphans that it may adopt.
     pub pods: Vec<Arc<Pod>>,
     pub nodes: Vec<Arc<Node>>,
     /// All revisions of the namespace.

@@ -1,6 +1,6 @@
 //! Chooses the addresses of a Service and writes its status.
 
-use super::ports::{HOST_PORTS, Port, Taken, service_ports};
+use super::ports::{HOST_PORTS, Port, Taken, node_ports, service_ports};
 use crate::action::{Action, Plan};
 use crate::endpoints::SERVICE_NAME;
 use crate::node_state;
@@ -24,10 +24,12 @@ const MAX_ADDRESSES: usize = 16;
 
 pub struct Observed {
     pub service: Arc<Service>,
+    /// The Services that use one of its ports.
     pub services: Vec<Arc<Service>>,
     pub nodes: Vec<Arc<Node>>,
-    /// All slices of the Service's namespace.
+    /// The Service's slices.
     pub slices: Vec<Arc<EndpointSlice>>,
+    /// The pods that use one of its ports on their node.
     pub pods: Vec<Arc<Pod>>,
     pub now: Timestamp,
 }
@@ -64,6 +66,18 @@ pub fn node_matters(old: &Node, new: &Node) -> bool {
         (address(node), ports, is_eligible(node))
     };
     seen(old) != seen(new)
+}
+
+/// Whether a change of this node can affect the Service. One that has all its addresses depends only on their nodes.
+pub fn depends_on(service: &Service, node: &Node) -> bool {
+    let current = addresses(service);
+    current.len() < MAX_ADDRESSES || address(node).is_some_and(|address| current.contains(&address))
+}
+
+/// The ports that a Service takes or wants on the nodes: its node ports, and its own ports if it is balanced.
+pub fn claimed_ports(service: &Service) -> BTreeSet<Port> {
+    let served = is_balanced(service).then(|| service_ports(service));
+    node_ports(service).chain(served.into_iter().flatten()).collect()
 }
 
 pub fn plan(observed: &Observed) -> Plan {
@@ -197,22 +211,14 @@ fn holder<'a>(observed: &'a Observed, ports: &BTreeSet<Port>) -> Option<(Port, &
     let mut others = others.filter(|other: &&Service| other.metadata.uid() != own.uid());
     let own_rank = rank(&observed.service);
     others.find_map(|other| {
-        // The node ports of an ExternalName Service are neither allocated nor served.
-        let spec = other
-            .spec
-            .iter()
-            .filter(|spec| spec.type_.as_deref() != Some("ExternalName"));
-        let theirs = spec.flat_map(|spec| spec.ports.iter().flatten());
-        let node_ports = theirs.filter_map(|theirs| {
-            let number = theirs.node_port?;
-            Some((
-                theirs.protocol.as_deref().unwrap_or("TCP").to_ascii_lowercase(),
-                number,
-            ))
-        });
         let was_first = is_balanced(other) && !has_other_balancer(other) && rank(other) < own_rank;
         let served = was_first.then(|| service_ports(other)).into_iter().flatten();
-        Some((node_ports.chain(served).find(|port| ports.contains(port))?, other))
+        Some((
+            node_ports(other)
+                .chain(served)
+                .find(|port| ports.contains(port))?,
+            other,
+        ))
     })
 }
 

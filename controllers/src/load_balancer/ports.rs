@@ -20,6 +20,16 @@ pub fn service_ports(service: &Service) -> BTreeSet<Port> {
         .collect()
 }
 
+/// The node ports of a Service. Those of an ExternalName Service are neither allocated nor served.
+pub fn node_ports(service: &Service) -> impl Iterator<Item = Port> {
+    let spec = service
+        .spec
+        .iter()
+        .filter(|spec| spec.type_.as_deref() != Some("ExternalName"));
+    let ports = spec.flat_map(|spec| spec.ports.iter().flatten());
+    ports.filter_map(|port| Some((protocol(port.protocol.as_ref()), port.node_port?)))
+}
+
 /// The ports of the node that a pod uses: through the host network or as `hostPort`.
 pub fn host_ports(pod: &Pod) -> Vec<Port> {
     let Some(spec) = &pod.spec else {

@@ -5,11 +5,12 @@
 //! and ResourceClaims. In case of doubt the answer is no, which only delays the eviction to upstream's 300 s.
 
 use crate::object::MetaView;
-use crate::{daemonset, node_lifecycle, pod_state};
+use crate::{daemonset, node_lifecycle, pod_state, trimming};
 use k8s_openapi::api::apps::v1::ReplicaSet;
 use k8s_openapi::api::core::v1::{Container, Node, PersistentVolume, Pod, PodAffinityTerm, PodSpec};
 use kuberules::resources::{self, Amounts, Options};
 use kuberules::{node_affinity, selector};
+use parking_lot::Mutex;
 use quantity::Quantity;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -20,13 +21,15 @@ pub struct ReplacementContext<'a> {
     pub loads: &'a Loads,
     /// Looks up the PV that is bound to a PVC in the pod's namespace.
     pub volume_of: &'a dyn Fn(&str) -> Option<Arc<PersistentVolume>>,
+    /// Lists the pods of a node.
+    pub pods_on: &'a dyn Fn(&str) -> Vec<Arc<Pod>>,
     /// Lists the pods of a namespace.
     pub pods_in: &'a dyn Fn(&str) -> Vec<Arc<Pod>>,
 }
 
-/// The requests and host ports in use, by node name and pod priority.
+/// The requests and host ports in use, by node name and pod priority. A node is added when it is first examined.
 #[derive(Default)]
-pub struct Loads(BTreeMap<String, BTreeMap<i32, Load>>);
+pub struct Loads(Mutex<BTreeMap<String, BTreeMap<i32, Load>>>);
 
 #[derive(Default)]
 struct Load {
@@ -55,7 +58,7 @@ pub fn is_possible(pod: &Pod, owner: &ReplicaSet, cluster: &ReplacementContext<'
             && daemonset::place(&unbound, node).starts
             && volumes.iter().all(|volume| reaches(node, volume))
             && !taken.iter().any(is_taken)
-            && cluster.loads.has_room(node, spec, &load)
+            && cluster.loads.has_room(node, spec, &load, cluster)
     })
 }
 
@@ -139,12 +142,11 @@ fn containers(spec: &PodSpec) -> impl Iterator<Item = &Container> {
 }
 
 impl Loads {
-    pub fn from_pods(pods: &[Arc<Pod>]) -> Self {
-        let mut loads = Self::default();
+    fn by_priority(pods: &[Arc<Pod>]) -> BTreeMap<i32, Load> {
+        let mut loads = BTreeMap::<i32, Load>::new();
         for pod in pods.iter().filter(|pod| !pod_state::is_finished(pod)) {
             if let Some(spec) = &pod.spec {
-                let of_node = loads.0.entry(pod_state::node(pod).to_owned()).or_default();
-                let sum = of_node.entry(spec.priority.unwrap_or(0)).or_default();
+                let sum = loads.entry(spec.priority.unwrap_or(0)).or_default();
                 sum.add(&Load::from_pod(pod, spec));
             }
         }
@@ -152,14 +154,17 @@ impl Loads {
     }
 
     /// Whether the node has the resources and host ports for `wanted`, ignoring pods that could be preempted.
-    fn has_room(&self, node: &Node, spec: &PodSpec, wanted: &Load) -> bool {
+    fn has_room(&self, node: &Node, spec: &PodSpec, wanted: &Load, cluster: &ReplacementContext<'_>) -> bool {
         let lowest = match spec.preemption_policy.as_deref() {
             Some("Never") => i32::MIN,
             _ => spec.priority.unwrap_or(0),
         };
         let mut load = Load::default();
-        let present = self.0.get(node.metadata.name()).into_iter();
-        for (_, of_priority) in present.flat_map(|by_priority| by_priority.range(lowest..)) {
+        let (mut loads, name) = (self.0.lock(), node.metadata.name());
+        let present = loads
+            .entry(name.to_owned())
+            .or_insert_with(|| Self::by_priority(&(cluster.pods_on)(name)));
+        for (_, of_priority) in present.range(lowest..) {
             load.add(of_priority);
         }
         let has_ports = load.host_ports.is_disjoint(&wanted.host_ports);
@@ -187,7 +192,7 @@ impl Load {
             use_pod_level_status: true,
             ..Options::default()
         };
-        let mut requests = resources::requests(pod, options);
+        let mut requests = resources::requests(trimming::with_containers(pod).as_ref(), options);
         requests.insert("pods".to_owned(), Quantity::from_int(1));
         let ports = containers(spec).flat_map(|container| container.ports.iter().flatten());
         let host_ports = ports.filter_map(|port| {

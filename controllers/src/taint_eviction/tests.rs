@@ -139,7 +139,11 @@ fn is_replaced(case: Case) -> bool {
         .map(|spec| object::<PersistentVolume>(json!({"metadata": {}, "spec": spec})));
     let cluster = ReplacementContext {
         nodes: &nodes,
-        loads: &Loads::from_pods(&pods),
+        loads: &Loads::default(),
+        pods_on: &|node| {
+            let here = pods.iter().filter(|pod| crate::pod_state::node(pod) == node);
+            here.cloned().collect()
+        },
         volume_of: &|_| volume.clone(),
         pods_in: &|_| pods.clone(),
     };

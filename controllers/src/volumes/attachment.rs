@@ -7,20 +7,42 @@ mod plan;
 #[cfg(test)]
 mod tests;
 
-use super::{claims_of, named_volume};
+use super::{claim_key, claims_of, created_object, named_volume, pods_by_claim};
 use crate::action::{Action, Plan};
 use crate::object::{Key, MetaView};
 use crate::pod_state;
 use crate::runner::{Cache, Context, Controller, Informers, Watches};
 use k8s_openapi::api::core::v1::{AttachedVolume, Node, PersistentVolume, PersistentVolumeClaim, Pod};
 use k8s_openapi::api::storage::v1::{CSIDriver, VolumeAttachment};
+use kubeclient::Index;
 use plan::{Observed, node_matters, plan, unique_name, volume_of};
 use serde_json::json;
 
+/// The VolumeAttachments by the names of their nodes, and of their PVs.
+#[derive(Clone)]
+struct AttachmentIndexes {
+    by_node: Index<VolumeAttachment>,
+    by_volume: Index<VolumeAttachment>,
+}
+
+impl AttachmentIndexes {
+    fn new(informers: &Informers) -> Self {
+        let all = informers.of::<VolumeAttachment>();
+        Self {
+            by_node: all.index("node", |attachment| vec![attachment.spec.node_name.clone()]),
+            by_volume: all.index("volume", |attachment| {
+                Vec::from_iter(volume_of(attachment).map(str::to_owned))
+            }),
+        }
+    }
+}
+
 pub struct AttachmentController {
+    pods_by_claim: Index<Pod>,
     volumes: Cache<PersistentVolume>,
     claims: Cache<PersistentVolumeClaim>,
     attachments: Cache<VolumeAttachment>,
+    indexes: AttachmentIndexes,
     pods: Cache<Pod>,
     nodes: Cache<Node>,
     drivers: Cache<CSIDriver>,
@@ -32,7 +54,9 @@ impl AttachmentController {
             volumes: informers.of(),
             claims: informers.of(),
             attachments: informers.of(),
+            indexes: AttachmentIndexes::new(informers),
             pods: informers.of(),
+            pods_by_claim: pods_by_claim(informers),
             nodes: informers.of(),
             drivers: informers.of(),
         }
@@ -76,27 +100,24 @@ impl Controller for AttachmentController {
             let claims = names.filter_map(|name| claims.get(&name));
             claims.map(|claim| Key::cluster(named_volume(&claim))).collect()
         });
-        let attachments = self.attachments.clone();
+        let indexes = self.indexes.clone();
         watches.on(&self.nodes, move |change| {
             if let (Some(old), Some(new)) = (&change.old, &change.new)
                 && !node_matters(old, new)
             {
                 return Vec::new();
             }
-            let node = change.new.as_ref().or(change.old.as_ref());
-            let name = node.map(|node| node.metadata.name()).unwrap_or_default();
-            let attachments = attachments.list();
-            let here = attachments.iter().filter(|a| a.spec.node_name == name);
-            here.filter_map(|a| volume_of(a)).map(Key::cluster).collect()
+            let here = indexes.by_node.get(&change.key);
+            here.iter()
+                .filter_map(|a| volume_of(a))
+                .map(Key::cluster)
+                .collect()
         });
     }
 
     fn plan(&self, key: &Key, context: &Context) -> Plan {
         let volume = self.volumes.get(key);
-        let attachments = self.attachments.list().into_iter();
-        let attachments: Vec<_> = attachments
-            .filter(|attachment| volume_of(attachment) == Some(&key.name))
-            .collect();
+        let attachments = self.indexes.by_volume.get(&key.name);
         let source = volume
             .as_ref()
             .and_then(|volume| volume.spec.as_ref()?.csi.as_ref());
@@ -104,13 +125,10 @@ impl Controller for AttachmentController {
             return Plan::nothing();
         }
         let driver = source.and_then(|source| self.drivers.get(&Key::cluster(&source.driver)));
-        let claim = volume
-            .as_ref()
-            .and_then(|volume| volume.spec.as_ref()?.claim_ref.as_ref());
-        let namespace = claim.and_then(|claim| claim.namespace.as_deref());
+        let claim = volume.as_deref().and_then(claim_key);
         plan(&Observed {
             is_attached: driver.is_none_or(|driver| driver.spec.attach_required != Some(false)),
-            pods: namespace.map_or_else(Vec::new, |namespace| self.pods.list_namespace(namespace)),
+            pods: claim.map_or_else(Vec::new, |claim| self.pods_by_claim.get(&claim.to_string())),
             nodes: &|name| self.nodes.get(&Key::cluster(name)),
             now: context.now,
             attachments,
@@ -123,6 +141,7 @@ impl Controller for AttachmentController {
 pub struct AttachedVolumes {
     nodes: Cache<Node>,
     attachments: Cache<VolumeAttachment>,
+    indexes: AttachmentIndexes,
     volumes: Cache<PersistentVolume>,
 }
 
@@ -131,6 +150,7 @@ impl AttachedVolumes {
         Self {
             nodes: informers.of(),
             attachments: informers.of(),
+            indexes: AttachmentIndexes::new(informers),
             volumes: informers.of(),
         }
     }
@@ -147,27 +167,20 @@ impl Controller for AttachedVolumes {
             [Key::cluster(&attachment.spec.node_name)]
         });
         // An attachment may have been seen before its volume.
-        let attachments = self.attachments.clone();
+        let indexes = self.indexes.clone();
         watches.on(&self.volumes, move |change| {
-            let Some(volume) = change.new.as_ref().filter(|_| change.old.is_none()) else {
+            let Some(volume) = created_object(change) else {
                 return Vec::new();
             };
-            let attachments = attachments.list();
-            let own = attachments
-                .iter()
-                .filter(|a| volume_of(a) == Some(volume.metadata.name()));
-            own.map(|attachment| Key::cluster(&attachment.spec.node_name))
+            let own = indexes.by_volume.get(volume.metadata.name());
+            own.iter()
+                .map(|attachment| Key::cluster(&attachment.spec.node_name))
                 .collect()
         });
         // A node that registers again has an empty list, although its attachments have stayed.
         watches.on(&self.nodes, |change| {
-            let old_uid = change.old.as_ref().map(|node| node.metadata.uid());
-            let added = change
-                .new
-                .iter()
-                .filter(|node| Some(node.metadata.uid()) != old_uid);
-            let empty = added.filter(|node| attached_volumes(node).is_empty());
-            empty.map(|node| Key::of(&node.metadata)).collect()
+            let empty = created_object(change).filter(|node| attached_volumes(node).is_empty());
+            Vec::from_iter(empty.map(|node| Key::of(&node.metadata)))
         });
     }
 
@@ -175,10 +188,10 @@ impl Controller for AttachedVolumes {
         let Some(node) = self.nodes.get(key) else {
             return Plan::nothing();
         };
-        let attachments = self.attachments.list();
+        let attachments = self.indexes.by_node.get(&key.name);
         let here = attachments.iter().filter(|attachment| {
             let is_attached = attachment.status.as_ref().is_some_and(|status| status.attached);
-            attachment.spec.node_name == key.name && is_attached && !attachment.metadata.is_terminating()
+            is_attached && !attachment.metadata.is_terminating()
         });
         let volumes = here.filter_map(|attachment| self.volumes.get(&Key::cluster(volume_of(attachment)?)));
         let mut names: Vec<String> = volumes.filter_map(|volume| unique_name(&volume)).collect();

@@ -1,7 +1,7 @@
 //! The controller that binds PVCs to PVs and releases them. In its queue, PVC keys have a namespace and PV keys don't.
 
 use super::{BIND_COMPLETED, claims_of, created_object, deleted_object, directories, matching, named_volume};
-use super::{claim, release};
+use super::{WITHOUT_VOLUME, claim, claim_key, claims_by_volume, keys_of, pods_by_claim, release};
 use crate::action::Plan;
 use crate::object::{Key, MetaView};
 use crate::pod_state;
@@ -10,9 +10,16 @@ use futures::future::BoxFuture;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod};
 use k8s_openapi::api::storage::v1::StorageClass;
 use kube::Api;
+use kubeclient::Index;
 use std::sync::Arc;
 
+/// The value under which PVs without a `claimRef` are indexed. No PVC has this key.
+const UNCLAIMED: &str = "";
+
 pub struct VolumeBinder {
+    pods_by_claim: Index<Pod>,
+    claims_by_volume: Index<PersistentVolumeClaim>,
+    volumes_by_claim: Index<PersistentVolume>,
     claims: Cache<PersistentVolumeClaim>,
     volumes: Cache<PersistentVolume>,
     classes: Cache<StorageClass>,
@@ -23,6 +30,11 @@ pub struct VolumeBinder {
 impl VolumeBinder {
     pub fn new(informers: &Informers) -> Self {
         Self {
+            pods_by_claim: pods_by_claim(informers),
+            claims_by_volume: claims_by_volume(informers),
+            volumes_by_claim: informers.of::<PersistentVolume>().index("claim", |volume| {
+                vec![claim_key(volume).map_or_else(|| UNCLAIMED.to_owned(), |claim| claim.to_string())]
+            }),
             claims: informers.of(),
             volumes: informers.of(),
             classes: informers.of(),
@@ -37,7 +49,10 @@ impl VolumeBinder {
         };
         let name = named_volume(&claim);
         let volumes = if name.is_empty() {
-            self.volumes.list()
+            // Read the PVC's own PVs last. A PV that is reserved for it between the two reads is then seen.
+            let mut volumes = self.volumes_by_claim.get(UNCLAIMED);
+            volumes.extend(self.volumes_by_claim.get(&key.to_string()));
+            volumes
         } else {
             let known = self.volumes.get(&Key::cluster(name));
             let finished = claim.metadata.annotation(BIND_COMPLETED).is_some();
@@ -64,12 +79,10 @@ impl VolumeBinder {
         if !named_volume(claim).is_empty() {
             return Vec::new();
         }
-        let pods = self.pods.list_namespace(claim.metadata.namespace());
-        let waiting = pods.iter().filter(|pod| {
-            pod_state::node(pod).is_empty()
-                && !pod_state::is_finished(pod)
-                && claims_of(pod).any(|(name, _)| name == claim.metadata.name())
-        });
+        let pods = self.pods_by_claim.get(&Key::of(&claim.metadata).to_string());
+        let waiting = pods
+            .iter()
+            .filter(|pod| pod_state::node(pod).is_empty() && !pod_state::is_finished(pod));
         waiting.map(|pod| pod.metadata.name().to_owned()).collect()
     }
 
@@ -131,13 +144,15 @@ impl Controller for VolumeBinder {
             keys.dedup();
             keys
         });
-        let (claims, volumes) = (self.claims.clone(), self.volumes.clone());
+        let (claims, volumes) = (self.claims_by_volume.clone(), self.volumes_by_claim.clone());
         watches.on(&self.claims, move |change| {
             // When a PVC is deleted, requeue all PVs whose `claimRef` points to it, even if it has no `volumeName`.
             let Some(claim) = deleted_object(change) else {
                 return Vec::new();
             };
-            volumes.keys_where(|volume| matching::is_for(volume, claim))
+            let mut volumes = volumes.get(&change.key);
+            volumes.retain(|volume| matching::is_for(volume, claim));
+            keys_of(&volumes)
         });
         watches.on(&self.volumes, move |change| {
             let mut keys = vec![Key::cluster(&change.key)];
@@ -156,20 +171,17 @@ impl Controller for VolumeBinder {
                 .filter(|volume| !matching::is_claimed(volume) && super::volume_phase(volume) == "Available");
             if let Some(volume) = free {
                 let class = super::volume_class(volume);
-                keys.extend(claims.keys_where(|claim| {
-                    let wanted = named_volume(claim);
-                    wanted == volume.metadata.name()
-                        || (wanted.is_empty() && super::claim_class(claim) == class)
-                }));
+                let mut waiting = claims.get(WITHOUT_VOLUME);
+                waiting.retain(|claim| super::claim_class(claim) == class);
+                waiting.extend(claims.get(volume.metadata.name()));
+                keys.extend(keys_of(&waiting));
             }
             keys.sort();
             keys.dedup();
             keys
         });
-        let claims = self.claims.clone();
-        watches.on(&self.classes, move |_| {
-            claims.keys_where(|claim| named_volume(claim).is_empty())
-        });
+        let claims = self.claims_by_volume.clone();
+        watches.on(&self.classes, move |_| keys_of(&claims.get(WITHOUT_VOLUME)));
         watches.on(&self.pods, |change| {
             // A new pod may be the first consumer that a `WaitForFirstConsumer` PVC waits for.
             let Some(pod) = created_object(change) else {

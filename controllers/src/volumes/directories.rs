@@ -8,6 +8,7 @@ mod unsupported;
 mod usage;
 
 use super::{BIND_COMPLETED, PROVISIONED_BY, SELECTED_NODE, claim_class, named_volume, requested};
+use super::{WITHOUT_VOLUME, claim_key, claims_by_volume, keys_of, pods_by_claim};
 use crate::action::{Action, Plan, reference};
 use crate::node_state;
 use crate::object::{Key, MetaView, labels};
@@ -18,6 +19,7 @@ use k8s_openapi::api::core::v1::{
 };
 use k8s_openapi::api::storage::v1::StorageClass;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use kubeclient::Index;
 use kuberules::folder_volumes::VOLUMES_DIRECTORY;
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -231,6 +233,8 @@ pub struct DirectoryProvisioner {
     classes: Cache<StorageClass>,
     nodes: Cache<Node>,
     pods: Cache<Pod>,
+    pods_by_claim: Index<Pod>,
+    claims_by_volume: Index<PersistentVolumeClaim>,
 }
 
 impl DirectoryProvisioner {
@@ -241,6 +245,8 @@ impl DirectoryProvisioner {
             classes: informers.of(),
             nodes: informers.of(),
             pods: informers.of(),
+            pods_by_claim: pods_by_claim(informers),
+            claims_by_volume: claims_by_volume(informers),
         }
     }
 }
@@ -263,12 +269,9 @@ impl Controller for DirectoryProvisioner {
         });
         watches.on(&self.volumes, |change| {
             let volume = change.new.as_ref().filter(|volume| usage::is_unused(volume));
-            let claim = volume.and_then(|volume| volume.spec.as_ref()?.claim_ref.as_ref());
-            let key =
-                claim.and_then(|claim| Some(Key::new(claim.namespace.as_deref()?, claim.name.as_deref()?)));
-            key.into_iter().collect()
+            Vec::from_iter(volume.and_then(|volume| claim_key(volume)))
         });
-        let claims = self.claims.clone();
+        let claims = self.claims_by_volume.clone();
         watches.on(&self.nodes, move |change| {
             let directory = |node: &Option<Arc<Node>>| {
                 let node = node.as_ref()?;
@@ -277,7 +280,9 @@ impl Controller for DirectoryProvisioner {
             if directory(&change.old) == directory(&change.new) {
                 return Vec::new();
             }
-            claims.keys_where(wants_directory)
+            let mut waiting = claims.get(WITHOUT_VOLUME);
+            waiting.retain(|claim| wants_directory(claim));
+            keys_of(&waiting)
         });
     }
 
@@ -288,15 +293,19 @@ impl Controller for DirectoryProvisioner {
         if !named_volume(&claim).is_empty() {
             let volume = self.volumes.get(&Key::cluster(named_volume(&claim)));
             return match volume.filter(|volume| usage::is_unused(volume)) {
-                Some(volume) => usage::plan(&claim, &volume, &self.pods.list_namespace(&key.namespace)),
+                Some(volume) => usage::plan(&claim, &volume, &self.pods_by_claim.get(&key.to_string())),
                 None => Plan::nothing(),
             };
         }
         let immediate = claim.metadata.annotation(SELECTED_NODE).is_none();
         let made = Key::cluster(&format!("pvc-{}", claim.metadata.uid()));
+        let selected = claim.metadata.annotation(SELECTED_NODE);
+        let selected = selected.and_then(|name| self.nodes.get(&Key::cluster(name)));
+        // The other nodes matter only if there is no selected node with a directory for volumes.
+        let selected = selected.filter(|node| node.metadata.annotation(VOLUMES_DIRECTORY).is_some());
         plan(&Observed {
             class: self.classes.get(&Key::cluster(claim_class(&claim))),
-            nodes: self.nodes.list(),
+            nodes: selected.map_or_else(|| self.nodes.list(), |node| vec![node]),
             volumes: if immediate {
                 self.volumes.list()
             } else {

@@ -102,8 +102,11 @@ impl Controller for EphemeralVolumeController {
     }
 
     fn plan(&self, key: &Key, _context: &Context) -> Plan {
-        let pod = self.pods.get(key);
-        pod.map(|pod| plan(&pod, &self.claims.list_namespace(&key.namespace)))
-            .unwrap_or_default()
+        let Some(pod) = self.pods.get(key) else {
+            return Plan::nothing();
+        };
+        let claims =
+            claims_of(&pod).filter_map(|(name, _)| self.claims.get(&Key::new(&key.namespace, &name)));
+        plan(&pod, &claims.collect::<Vec<_>>())
     }
 }

@@ -1,7 +1,9 @@
 //! Volume expansion: handles PVCs that request more storage than their volume has. Source:
 //! `pkg/controller/volume/expand/expand_controller.go` (1.36). CSI drivers have their own resizers.
 
-use super::{bytes, capacity, claim_phase, directories, named_volume, requested, storage};
+use super::{
+    bytes, capacity, claim_key, claim_phase, created_object, directories, named_volume, requested, storage,
+};
 use crate::action::{Action, Plan};
 use crate::object::Key;
 use crate::runner::{Cache, Context, Controller, Informers, Watches};
@@ -57,17 +59,14 @@ impl Controller for VolumeExpander {
         watches.on(&self.claims, |change| {
             let ask =
                 |claim: &PersistentVolumeClaim| (bytes(requested(claim)), claim_phase(claim).to_owned());
-            let same = change.old.as_deref().map(ask) == change.new.as_deref().map(ask);
+            let same = created_object(change).is_none()
+                && change.old.as_deref().map(ask) == change.new.as_deref().map(ask);
             let claim = change.new.as_ref().filter(|_| !same);
             claim.map(|claim| Key::of(&claim.metadata)).into_iter().collect()
         });
         // A claim may have been planned before its volume was in the cache.
         watches.on(&self.volumes, |change| {
-            let added = change.new.iter().filter(|_| change.old.is_none());
-            let claims = added.filter_map(|volume| volume.spec.as_ref()?.claim_ref.as_ref());
-            claims
-                .filter_map(|claim| Some(Key::new(claim.namespace.as_deref()?, claim.name.as_deref()?)))
-                .collect()
+            Vec::from_iter(created_object(change).and_then(|volume| claim_key(volume)))
         });
     }
 

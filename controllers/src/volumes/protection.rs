@@ -3,7 +3,7 @@
 
 mod live_pods;
 
-use super::{claims_of, volume_phase};
+use super::{claims_of, deleted_object, pods_by_claim, volume_phase};
 use crate::action::{Action, Plan};
 use crate::object::{Key, MetaView, Object};
 use crate::pod_state;
@@ -12,6 +12,7 @@ use futures::future::BoxFuture;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
 use k8s_openapi::api::storage::v1::VolumeAttributesClass;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use kubeclient::Index;
 use live_pods::LivePods;
 use std::sync::Arc;
 
@@ -51,6 +52,7 @@ pub fn uses(pod: &Pod, claim: &PersistentVolumeClaim) -> bool {
 pub struct ClaimProtection {
     claims: Cache<PersistentVolumeClaim>,
     pods: Cache<Pod>,
+    pods_by_claim: Index<Pod>,
     live: LivePods,
 }
 
@@ -59,6 +61,7 @@ impl ClaimProtection {
         Self {
             claims: informers.of(),
             pods: informers.of(),
+            pods_by_claim: pods_by_claim(informers),
             live: LivePods::default(),
         }
     }
@@ -73,13 +76,11 @@ impl Controller for ClaimProtection {
         watches.objects_where(&self.claims, |claim| needs_sync(claim, OF_CLAIMS));
         watches.on(&self.pods, |change| {
             // A pod that ended or was deleted may have been the last one that used its PVCs.
-            let replaced = change.old.as_ref().map(|pod| pod.metadata.uid())
-                != change.new.as_ref().map(|pod| pod.metadata.uid());
             let ended = change
                 .new
                 .as_ref()
                 .filter(|pod| pod_state::is_finished(pod) || pod.metadata.is_terminating());
-            let pod = change.old.as_ref().filter(|_| replaced).or(ended);
+            let pod = deleted_object(change).or(ended);
             pod.into_iter()
                 .flat_map(|pod| {
                     let namespace = pod.metadata.namespace();
@@ -95,7 +96,7 @@ impl Controller for ClaimProtection {
                 return Ok(Plan::nothing());
             };
             let used = |pods: &[Arc<Pod>]| pods.iter().any(|pod| uses(pod, &claim));
-            let mut in_use = used(&self.pods.list_namespace(&key.namespace));
+            let mut in_use = used(&self.pods_by_claim.get(&key.to_string()));
             if !in_use && claim.metadata.is_terminating() && claim.metadata.has_finalizer(OF_CLAIMS) {
                 // The cache may be stale, so list the pods from the API server before removing the finalizer.
                 in_use = used(&self.live.list(&context.client, &key.namespace).await?);

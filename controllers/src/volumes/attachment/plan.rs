@@ -27,7 +27,7 @@ pub struct Observed<'a> {
     pub volume: Option<Arc<PersistentVolume>>,
     /// The VolumeAttachments of this volume.
     pub attachments: Vec<Arc<VolumeAttachment>>,
-    /// The pods in the namespace of the volume's PVC.
+    /// The pods that use the volume's PVC.
     pub pods: Vec<Arc<Pod>>,
     pub nodes: &'a dyn Fn(&str) -> Option<Arc<Node>>,
     /// Whether the driver requires volumes to be attached.

@@ -39,7 +39,7 @@ pub fn mounted_claims(pod: &Pod) -> Vec<String> {
         .collect()
 }
 
-/// Marks the volume as used if any of `pods` has mounted it. `pods` are the pods of the claim's namespace.
+/// Marks the volume as used if any of `pods` has mounted it. `pods` are in the claim's namespace.
 pub fn plan(claim: &PersistentVolumeClaim, volume: &PersistentVolume, pods: &[Arc<Pod>]) -> Plan {
     // A finished pod that is older than the claim used an earlier claim with the same name.
     let uses = |pod: &Arc<Pod>| {
