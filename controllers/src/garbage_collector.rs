@@ -1,7 +1,7 @@
 //! Garbage collector: deletes objects whose owners no longer exist.
 //!
-//! Watches the metadata of every deletable resource, keeps the graph of owner references, and plans for one
-//! object at a time. Keys are uids.
+//! Follows every deletable resource, keeps the graph of owner references, and plans for one object at a
+//! time. Keys are uids.
 
 mod counts;
 mod graph;
@@ -14,9 +14,14 @@ use crate::action::Plan;
 use crate::discovery::list_metadata;
 use crate::object::{Key, MetaView};
 use crate::path_segment::path_segment;
-use crate::runner::{Context, Controller, SyncError, Watches};
+use crate::runner::{Context, Controller, Informers, SyncError, Watches};
 use futures::future::BoxFuture;
 use futures::stream::{self, StreamExt as _, TryStreamExt as _};
+use k8s_openapi::api::apps::v1::{ControllerRevision, DaemonSet, Deployment, ReplicaSet, StatefulSet};
+use k8s_openapi::api::batch::v1::Job;
+use k8s_openapi::api::coordination::v1::Lease;
+use k8s_openapi::api::core::v1::{Endpoints, Node, PersistentVolume, PersistentVolumeClaim, Pod, Service};
+use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use kube::api::GetParams;
 use kube::core::PartialObjectMeta;
@@ -39,7 +44,22 @@ pub struct GarbageCollector {
 }
 
 impl GarbageCollector {
-    pub fn new(monitor: &Arc<Monitor>, env: &Env) -> Self {
+    pub fn new(informers: &Informers, monitor: &Arc<Monitor>, env: &Env) -> Self {
+        // Other controllers cache these kinds, which have many objects or change often.
+        monitor.share(informers.of::<Pod>().store());
+        monitor.share(informers.of::<Node>().store());
+        monitor.share(informers.of::<Lease>().store());
+        monitor.share(informers.of::<ReplicaSet>().store());
+        monitor.share(informers.of::<Deployment>().store());
+        monitor.share(informers.of::<StatefulSet>().store());
+        monitor.share(informers.of::<DaemonSet>().store());
+        monitor.share(informers.of::<ControllerRevision>().store());
+        monitor.share(informers.of::<Job>().store());
+        monitor.share(informers.of::<Service>().store());
+        monitor.share(informers.of::<Endpoints>().store());
+        monitor.share(informers.of::<EndpointSlice>().store());
+        monitor.share(informers.of::<PersistentVolume>().store());
+        monitor.share(informers.of::<PersistentVolumeClaim>().store());
         Self {
             monitor: Arc::clone(monitor),
             injected_bug: env.injected_bug,
@@ -111,9 +131,10 @@ impl GarbageCollector {
                     .await?
                     .into_iter();
                 let mine = all.filter(|object| object.metadata.owners().iter().any(|owner| owner.uid == uid));
+                let resource = Arc::new(found.resource.clone());
                 let items = mine.map(|object| Item {
-                    resource: found.resource.clone(),
-                    meta: Arc::new(monitor::relevant(&object.metadata)),
+                    resource: Arc::clone(&resource),
+                    meta: Arc::new(object).into(),
                 });
                 Ok::<_, SyncError>(items.collect())
             })

@@ -63,8 +63,8 @@ pub(crate) fn controllers(
         });
     }
     let monitor = Arc::new(Monitor::new(client.clone(), env.clone()));
-    enabled.add("garbage-collector-controller", |_| {
-        GarbageCollector::new(&monitor, env)
+    enabled.add("garbage-collector-controller", |informers| {
+        GarbageCollector::new(informers, &monitor, env)
     });
     enabled.add("resourcequota-controller", |informers| {
         QuotaController::new(informers, &monitor)

@@ -1,6 +1,8 @@
 //! The graph of owners and dependents, by uid.
+//!
+//! For each object, it holds the uid once, and pointers to the resource and to the cached object.
 
-use super::plan::{Item, OwnerState};
+use super::plan::{Item, OwnerState, SharedMeta};
 use crate::object::{MetaView, ResourceType};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,9 +13,9 @@ pub const ORPHAN: &str = "orphan";
 
 #[derive(Default)]
 pub struct Graph {
-    items: BTreeMap<String, Item>,
+    items: BTreeMap<Arc<str>, Item>,
     /// The uids of each owner's dependents, by the owner's uid. The owner itself need not be in the graph.
-    dependents: BTreeMap<String, BTreeSet<String>>,
+    dependents: BTreeMap<String, BTreeSet<Arc<str>>>,
 }
 
 pub fn state_of(owner: &ObjectMeta) -> OwnerState {
@@ -39,16 +41,15 @@ impl Graph {
 
     /// Adds or updates an object. Returns the uids of the objects that the collector must recheck. Source:
     /// `graph_builder.go` `processGraphChanges` (1.36).
-    pub fn apply(&mut self, resource: &ResourceType, meta: Arc<ObjectMeta>) -> Vec<String> {
-        let uid = meta.uid().to_owned();
-        let before = self.items.get(&uid).map(|item| Arc::clone(&item.meta));
-        let old_owners = before
-            .as_ref()
-            .map(|meta| meta.owners().to_vec())
-            .unwrap_or_default();
+    pub fn apply(&mut self, resource: &Arc<ResourceType>, meta: SharedMeta) -> Vec<String> {
+        let (uid, before) = match self.items.get_key_value(meta.uid()) {
+            Some((uid, item)) => (Arc::clone(uid), Some(item.meta.clone())),
+            None => (Arc::from(meta.uid()), None),
+        };
+        let old_owners = before.as_ref().map(|meta| meta.owners()).unwrap_or_default();
         let mut affected = Vec::new();
         if old_owners != meta.owners() {
-            for owner in &old_owners {
+            for owner in old_owners {
                 self.unlink(&owner.uid, &uid);
                 // An owner in foreground deletion may have been waiting for the removal of this reference.
                 affected.extend(self.waiting(owner));
@@ -57,25 +58,25 @@ impl Graph {
                 self.dependents
                     .entry(owner.uid.clone())
                     .or_default()
-                    .insert(uid.clone());
+                    .insert(Arc::clone(&uid));
                 affected.extend(self.waiting(owner));
             }
             // If an owner is unknown or being deleted, this object may have to be deleted.
             let doubtful = |owner: &OwnerReference| self.state(&owner.uid) != Some(OwnerState::Present);
             if meta.owners().iter().any(doubtful) {
-                affected.push(uid.clone());
+                affected.push(uid.to_string());
             }
         }
         let was_leaving = before.as_ref().is_some_and(|meta| meta.is_terminating());
         let has_hold = meta.has_finalizer(FOREGROUND) || meta.has_finalizer(ORPHAN);
         if meta.is_terminating() && has_hold {
-            affected.push(uid.clone());
+            affected.push(uid.to_string());
             if !was_leaving && meta.has_finalizer(FOREGROUND) {
-                affected.extend(self.dependents.get(&uid).into_iter().flatten().cloned());
+                affected.extend(self.dependents_of(&uid));
             }
         }
         let item = Item {
-            resource: resource.clone(),
+            resource: Arc::clone(resource),
             meta,
         };
         self.items.insert(uid, item);
@@ -87,12 +88,23 @@ impl Graph {
         let Some(item) = self.items.remove(uid) else {
             return Vec::new();
         };
-        let mut affected: Vec<String> = self.dependents.get(uid).into_iter().flatten().cloned().collect();
+        let mut affected = self.dependents_of(uid);
         for owner in item.meta.owners() {
             self.unlink(&owner.uid, uid);
             affected.extend(self.waiting(owner));
         }
         affected
+    }
+
+    /// The objects of one resource. This visits all objects.
+    pub fn of_resource(&self, resource: &ResourceType) -> Vec<SharedMeta> {
+        let items = self.items.values().filter(|item| *item.resource == *resource);
+        items.map(|item| item.meta.clone()).collect()
+    }
+
+    fn dependents_of(&self, uid: &str) -> Vec<String> {
+        let uids = self.dependents.get(uid).into_iter().flatten();
+        uids.map(ToString::to_string).collect()
     }
 
     fn waiting(&self, owner: &OwnerReference) -> Option<String> {

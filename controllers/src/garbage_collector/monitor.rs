@@ -1,16 +1,20 @@
-//! Keeps the graph current: one metadata informer for every deletable resource the server has.
+//! Keeps the graph current: follows every deletable resource that the server has.
+//!
+//! Kinds that the controllers cache anyway are read from those caches. Each other resource gets a metadata informer.
 
 use super::counts::{Counts, name_of};
 use super::graph::Graph;
 use crate::discovery::{Discovered, Resources, discover};
-use crate::object::{Key, MetaView, ResourceType};
+use crate::object::{Key, MetaView, Object, ResourceType};
+use futures::future::BoxFuture;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::core::{ApiResource, DynamicObject, PartialObjectMeta};
 use kube::{Api, Client};
-use kubeclient::{Informer, Queue};
+use kubeclient::{Change, Informer, Queue, Store};
 use parking_lot::Mutex;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use support::{Env, panics};
 use tokio_util::task::AbortOnDropHandle;
@@ -31,14 +35,91 @@ pub struct Monitor {
 #[derive(Default)]
 struct State {
     resources: Resources,
+    shared: BTreeMap<ResourceType, SharedCache>,
     watched: BTreeMap<ResourceType, ResourceWatch>,
     discovered: bool,
     refresher: Option<AbortOnDropHandle<()>>,
 }
 
+/// Passes the changes of a cache of the controllers to a feed.
+type SharedCache = Box<dyn Fn(Arc<Feed>) -> BoxFuture<'static, ()> + Send>;
+
 struct ResourceWatch {
-    informer: Informer<PartialObjectMeta<DynamicObject>>,
+    feed: Arc<Feed>,
     _task: AbortOnDropHandle<()>,
+}
+
+/// Enters the objects of one resource into the graph and the counts.
+struct Feed {
+    resource: Arc<ResourceType>,
+    counted_as: String,
+    graph: Arc<Mutex<Graph>>,
+    counts: Arc<Counts>,
+    queue: Queue<Key>,
+    /// Whether the graph has all objects of the first list.
+    is_complete: AtomicBool,
+}
+
+impl Feed {
+    async fn follow<K: kube::Resource + Send + Sync + 'static>(self: Arc<Self>, store: Store<K>) {
+        store.synced().await;
+        let mut changes = store.subscribe();
+        let mut namespaces = BTreeSet::new();
+        while let Some(change) = changes.try_recv() {
+            namespaces.extend(self.handle(&change).map(str::to_owned));
+            tokio::task::coop::consume_budget().await;
+        }
+        self.is_complete.store(true, Ordering::Release);
+        // Quotas ignore the counts while they are incomplete, so announce them again.
+        for namespace in namespaces {
+            self.counts.add(&namespace, &self.counted_as, 0);
+        }
+        loop {
+            self.handle(&changes.recv().await);
+            tokio::task::coop::consume_budget().await;
+        }
+    }
+
+    /// Returns the object's namespace if the count in it has changed.
+    fn handle<'a, K: kube::Resource + Send + Sync + 'static>(
+        &self,
+        change: &'a Change<K>,
+    ) -> Option<&'a str> {
+        let namespace = change.key.split_once('/').map_or("", |(namespace, _)| namespace);
+        let added = i64::from(change.new.is_some()) - i64::from(change.old.is_some());
+        let handled = panics::contain("event handler", || {
+            let mut graph = self.graph.lock();
+            let mut affected = Vec::new();
+            let [old, new] =
+                [&change.old, &change.new].map(|object| object.as_deref().map(|object| object.meta().uid()));
+            if let Some(old) = old.filter(|_| old != new) {
+                affected.extend(graph.remove(old));
+            }
+            if let Some(new) = &change.new {
+                affected.extend(graph.apply(&self.resource, Arc::clone(new).into()));
+            }
+            drop(graph);
+            if added != 0 {
+                self.counts.add(namespace, &self.counted_as, added);
+            }
+            affected.iter().for_each(|uid| self.queue.add(Key::cluster(uid)));
+        });
+        if let Err(error) = handled {
+            let (kind, key) = (&self.resource.kind, &change.key);
+            tracing::error!(kind, key, %error, "failed to handle a watch event");
+        }
+        (added != 0).then_some(namespace)
+    }
+
+    fn forget(&self) {
+        let mut graph = self.graph.lock();
+        for meta in graph.of_resource(&self.resource) {
+            self.counts.add(meta.namespace(), &self.counted_as, -1);
+            for uid in graph.remove(meta.uid()) {
+                self.queue.add(Key::cluster(&uid));
+            }
+        }
+    }
 }
 
 impl Monitor {
@@ -52,6 +133,13 @@ impl Monitor {
         }
     }
 
+    /// Reads this kind from `store` instead of watching it. Must be called before [`Monitor::start`].
+    pub fn share<K: Object>(&self, store: &Store<K>) {
+        let store = store.clone();
+        let follow: SharedCache = Box::new(move |feed| Box::pin(feed.follow(store.clone())));
+        self.state.lock().shared.insert(ResourceType::of::<K>(), follow);
+    }
+
     pub fn read<T>(&self, look: impl FnOnce(&Graph) -> T) -> T {
         look(&self.graph.lock())
     }
@@ -60,14 +148,14 @@ impl Monitor {
         &self.counts
     }
 
-    /// Whether discovery has succeeded and the informers of all resources have synced.
+    /// Whether discovery has succeeded and the graph has the first list of every resource.
     pub fn is_complete(&self) -> bool {
         let state = self.state.lock();
         state.discovered
             && state
                 .watched
                 .values()
-                .all(|watched| watched.informer.store().is_synced())
+                .all(|watched| watched.feed.is_complete.load(Ordering::Acquire))
     }
 
     pub fn resource_of(&self, group: &str, kind: &str) -> Option<Discovered> {
@@ -124,12 +212,14 @@ impl Monitor {
             .collect();
         for resource in gone {
             if let Some(watched) = state.watched.remove(&resource) {
-                self.forget(&resource, &watched, queue);
+                let feed = Arc::clone(&watched.feed);
+                drop(watched);
+                feed.forget();
             }
         }
         for found in wanted {
             if !state.watched.contains_key(&found.resource) {
-                let watched = self.watch(&found.resource, queue.clone());
+                let watched = self.watch(&found.resource, state.shared.get(&found.resource), queue.clone());
                 state.watched.insert(found.resource.clone(), watched);
             }
         }
@@ -137,7 +227,34 @@ impl Monitor {
         state.discovered = true;
     }
 
-    fn watch(&self, resource: &ResourceType, queue: Queue<Key>) -> ResourceWatch {
+    fn watch(
+        &self,
+        resource: &ResourceType,
+        shared: Option<&SharedCache>,
+        queue: Queue<Key>,
+    ) -> ResourceWatch {
+        let feed = Arc::new(Feed {
+            resource: Arc::new(resource.clone()),
+            counted_as: name_of(resource),
+            graph: Arc::clone(&self.graph),
+            counts: Arc::clone(&self.counts),
+            queue,
+            is_complete: AtomicBool::new(false),
+        });
+        let task = match shared {
+            Some(follow) => tokio::spawn(follow(Arc::clone(&feed))),
+            None => {
+                let (informer, feed) = (self.metadata_informer(resource), Arc::clone(&feed));
+                tokio::spawn(async move { feed.follow(informer.store().clone()).await })
+            }
+        };
+        ResourceWatch {
+            feed,
+            _task: AbortOnDropHandle::new(task),
+        }
+    }
+
+    fn metadata_informer(&self, resource: &ResourceType) -> Informer<PartialObjectMeta<DynamicObject>> {
         let api_resource = ApiResource {
             group: resource.group.clone(),
             version: resource.version.clone(),
@@ -146,57 +263,10 @@ impl Monitor {
             plural: resource.plural.clone(),
         };
         let api = Api::<PartialObjectMeta<DynamicObject>>::all_with(self.client.clone(), &api_resource);
-        let informer = Informer::all(api, &self.env);
-        let mut changes = informer.subscribe();
-        let (graph, resource) = (Arc::clone(&self.graph), resource.clone());
-        let (counts, counted_as) = (Arc::clone(&self.counts), name_of(&resource));
-        let task = tokio::spawn(async move {
-            loop {
-                let change = changes.recv().await;
-                let handled = panics::contain("event handler", || {
-                    let mut graph = graph.lock();
-                    let mut affected = Vec::new();
-                    let uid = |object: &PartialObjectMeta<DynamicObject>| object.metadata.uid().to_owned();
-                    let new_uid = change.new.as_deref().map(uid);
-                    let is_there = new_uid.is_some();
-                    if let Some(old) = change.old.as_deref()
-                        && new_uid.as_deref() != Some(old.metadata.uid())
-                    {
-                        affected.extend(graph.remove(old.metadata.uid()));
-                    }
-                    if let Some(new) = &change.new {
-                        affected.extend(graph.apply(&resource, Arc::new(relevant(&new.metadata))));
-                    }
-                    drop(graph);
-                    let namespace = change.key.split_once('/').map_or("", |(namespace, _)| namespace);
-                    match (change.old.is_some(), is_there) {
-                        (false, true) => counts.add(namespace, &counted_as, 1),
-                        (true, false) => counts.add(namespace, &counted_as, -1),
-                        _ => {}
-                    }
-                    affected.into_iter().for_each(|uid| queue.add(Key::cluster(&uid)));
-                });
-                if let Err(error) = handled {
-                    let (kind, key) = (&resource.kind, &change.key);
-                    tracing::error!(kind, key, %error, "failed to handle a watch event");
-                }
-            }
-        });
-        ResourceWatch {
-            informer,
-            _task: AbortOnDropHandle::new(task),
-        }
-    }
-
-    fn forget(&self, resource: &ResourceType, watched: &ResourceWatch, queue: &Queue<Key>) {
-        let mut graph = self.graph.lock();
-        let counted_as = name_of(resource);
-        for object in watched.informer.store().list() {
-            self.counts.add(object.metadata.namespace(), &counted_as, -1);
-            for uid in graph.remove(object.metadata.uid()) {
-                queue.add(Key::cluster(&uid));
-            }
-        }
+        Informer::all_with(api, &self.env, |object: &mut PartialObjectMeta<DynamicObject>| {
+            object.types = None;
+            object.metadata = relevant(std::mem::take(&mut object.metadata));
+        })
     }
 }
 
@@ -204,19 +274,21 @@ impl Monitor {
 /// Source: `garbagecollector.DefaultIgnoredResources` (1.36).
 fn is_collected(found: &Discovered) -> bool {
     let deletable = ["delete", "list", "watch"].iter().all(|verb| found.can(verb));
-    deletable && found.resource.plural != "events"
+    let ResourceType { group, plural, .. } = &found.resource;
+    let is_event = plural == "events" && matches!(group.as_str(), "" | "events.k8s.io");
+    deletable && !is_event
 }
 
-/// Copies only the metadata that the graph needs, to avoid storing every label and annotation in the cluster.
-pub fn relevant(meta: &ObjectMeta) -> ObjectMeta {
+/// Keeps only the metadata that the graph needs, to avoid storing every label and annotation in the cluster.
+fn relevant(meta: ObjectMeta) -> ObjectMeta {
     ObjectMeta {
-        name: meta.name.clone(),
-        namespace: meta.namespace.clone(),
-        uid: meta.uid.clone(),
-        resource_version: meta.resource_version.clone(),
-        deletion_timestamp: meta.deletion_timestamp.clone(),
-        finalizers: meta.finalizers.clone(),
-        owner_references: meta.owner_references.clone(),
+        name: meta.name,
+        namespace: meta.namespace,
+        uid: meta.uid,
+        resource_version: meta.resource_version,
+        deletion_timestamp: meta.deletion_timestamp,
+        finalizers: meta.finalizers,
+        owner_references: meta.owner_references,
         ..ObjectMeta::default()
     }
 }

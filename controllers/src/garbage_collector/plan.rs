@@ -12,12 +12,41 @@ use crate::object::{Key, MetaView, ResourceType};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
+use std::ops::Deref;
 use std::sync::Arc;
 
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct Item {
-    pub resource: ResourceType,
-    pub meta: Arc<ObjectMeta>,
+    pub resource: Arc<ResourceType>,
+    pub meta: SharedMeta,
+}
+
+/// The metadata of an object of any kind. It points to the object in its informer's cache, so it copies nothing.
+#[derive(Clone)]
+pub struct SharedMeta(Arc<dyn HasMeta>);
+
+trait HasMeta: Send + Sync {
+    fn object_meta(&self) -> &ObjectMeta;
+}
+
+impl<K: kube::Resource + Send + Sync> HasMeta for K {
+    fn object_meta(&self) -> &ObjectMeta {
+        self.meta()
+    }
+}
+
+impl<K: kube::Resource + Send + Sync + 'static> From<Arc<K>> for SharedMeta {
+    fn from(object: Arc<K>) -> Self {
+        Self(object)
+    }
+}
+
+impl Deref for SharedMeta {
+    type Target = ObjectMeta;
+
+    fn deref(&self) -> &ObjectMeta {
+        self.0.as_ref().object_meta()
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -170,7 +199,7 @@ fn patch(item: &Item, mut metadata: Value) -> Action {
 
 fn target(item: &Item) -> Target {
     Target {
-        resource: item.resource.clone(),
+        resource: ResourceType::clone(&item.resource),
         key: Key::of(&item.meta),
         uid: item.meta.uid().to_owned(),
     }

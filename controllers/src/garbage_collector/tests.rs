@@ -1,20 +1,19 @@
 use super::graph::Graph;
-use super::plan::{Observed, OwnerState, plan};
+use super::plan::{Observed, OwnerState, SharedMeta, plan};
 use crate::object::{MetaView, ResourceType};
-use crate::testing::{ago, story};
+use crate::testing::{ago, merged, object, story};
 use k8s_openapi::api::apps::v1::ReplicaSet;
 use k8s_openapi::api::core::v1::Pod;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::{Value, json};
 use std::sync::Arc;
 
-fn meta(uid: &str, owners: &[&str], over: Value) -> Arc<ObjectMeta> {
+fn meta(uid: &str, owners: &[&str], over: Value) -> SharedMeta {
     let owners: Vec<Value> = owners
         .iter()
         .map(|owner| json!({"apiVersion": "apps/v1", "kind": "ReplicaSet", "name": owner, "uid": owner, "blockOwnerDeletion": true}))
         .collect();
     let base = json!({"name": uid, "namespace": "default", "uid": uid, "resourceVersion": "1", "ownerReferences": owners});
-    Arc::new(serde_json::from_value(crate::testing::merged(base, over)).unwrap())
+    object::<Pod>(json!({"metadata": merged(base, over)})).into()
 }
 
 fn leaving(finalizer: &str) -> Value {
@@ -42,12 +41,12 @@ fn fate(graph: &Graph, uid: &str) -> Vec<String> {
     }))
 }
 
-fn sets() -> ResourceType {
-    ResourceType::of::<ReplicaSet>()
+fn sets() -> Arc<ResourceType> {
+    Arc::new(ResourceType::of::<ReplicaSet>())
 }
 
-fn pods() -> ResourceType {
-    ResourceType::of::<Pod>()
+fn pods() -> Arc<ResourceType> {
+    Arc::new(ResourceType::of::<Pod>())
 }
 
 #[test]
@@ -102,4 +101,15 @@ fn orphaning_frees_the_dependents_before_the_owner() {
         fate(&graph, "rs"),
         ["patch Pod default/pod", "patch ReplicaSet default/rs"]
     );
+}
+
+#[test]
+fn the_graph_shares_the_cached_object_and_lets_go_of_its_earlier_versions() {
+    let version = |number: &str| object::<Pod>(json!({"metadata": {"uid": "p", "resourceVersion": number}}));
+    let (mut graph, first, second) = (Graph::default(), version("1"), version("2"));
+    graph.apply(&pods(), Arc::clone(&first).into());
+    graph.apply(&pods(), Arc::clone(&second).into());
+    assert_eq!([&first, &second].map(Arc::strong_count), [1, 2]);
+    graph.remove("p");
+    assert_eq!(Arc::strong_count(&second), 1);
 }

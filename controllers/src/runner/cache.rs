@@ -41,6 +41,11 @@ impl<K: Object> Cache<K> {
         }))
     }
 
+    /// The informer's store, for a reader that subscribes to it and so sees no replays.
+    pub fn store(&self) -> &Store<K> {
+        &self.0.store
+    }
+
     pub fn get(&self, key: &Key) -> Option<Arc<K>> {
         self.0.store.get(&key.to_string())
     }
