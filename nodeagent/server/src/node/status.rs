@@ -55,11 +55,15 @@ pub(crate) async fn report_status(context: Arc<Context>, nodes: Store<Node>) {
         }
         // Check often until the node is ready, so that pods can be scheduled as early as possible.
         wait = context.config.status_interval.min(NOT_READY_INTERVAL);
-        let due = last
-            .as_ref()
-            .is_none_or(|(_, at)| at.elapsed() >= REPORT_AT_LEAST);
-        let status = compute(&context, last.as_ref().map(|(s, _)| s)).await;
+        let due = last.as_ref().is_none_or(|(_, due)| Instant::now() >= *due);
+        let mut status = compute(&context, last.as_ref().map(|(s, _)| s)).await;
         let stored = nodes.get(&context.config.node_name);
+        if let Some(node) = stored
+            .as_deref()
+            .filter(|_| context.config.network_plugin.is_none())
+        {
+            explain_missing_range(&mut status, node, &context.config.cluster_cidr);
+        }
         note_zone(&context, stored.as_deref());
         let changed = last.as_ref().is_none_or(|(old, _)| differs(old, &status))
             || stored
@@ -75,7 +79,9 @@ pub(crate) async fn report_status(context: Arc<Context>, nodes: Store<Node>) {
             Ok(()) => {
                 let volumes = status.volumes_in_use.clone();
                 context.volumes_reported.send_replace(volumes.unwrap_or_default());
-                last = Some((status, Instant::now()));
+                // Spread the reports of nodes that have started together.
+                let early = context.env.random.jitter(REPORT_AT_LEAST / 100, 19.0);
+                last = Some((status, Instant::now() + REPORT_AT_LEAST.saturating_sub(early)));
             }
             Err(error) => {
                 tracing::warn!(error = &error as &dyn Error, "failed to update the node's status");
@@ -88,6 +94,20 @@ pub(crate) async fn report_status(context: Arc<Context>, nodes: Store<Node>) {
             context.node_event(EventKind::Normal, reason, text);
             ready = Some(now_ready);
         }
+    }
+}
+
+/// Tells why a node without a pod CIDR isn't ready. The runtime only knows that its network isn't configured.
+fn explain_missing_range(status: &mut NodeStatus, node: &Node, cluster_cidr: &str) {
+    if node.spec.as_ref().is_some_and(|spec| spec.pod_cidr.is_some()) {
+        return;
+    }
+    let conditions = status.conditions.iter_mut().flatten();
+    for condition in conditions.filter(|c| c.type_ == "Ready" && c.status == "False") {
+        condition.message.get_or_insert_default().push_str(&format!(
+            "; the node has no pod CIDR yet: if all of {cluster_cidr} is assigned, delete a Node that is gone for \
+             good, or create a cluster with a larger --pod-cidr"
+        ));
     }
 }
 
@@ -362,12 +382,27 @@ async fn images(context: &Context) -> Vec<ContainerImage> {
 
 #[cfg(test)]
 mod tests {
-    use super::{has_new_resources, merged};
+    use super::{explain_missing_range, has_new_resources, merged};
     use k8s_openapi::api::core::v1::{Node, NodeStatus};
     use serde_json::json;
 
     fn status(value: serde_json::Value) -> NodeStatus {
         serde_json::from_value(value).expect("a status")
+    }
+
+    #[test]
+    fn a_node_that_waits_for_a_pod_range_says_so() {
+        let is_told = |ready: &str, spec: serde_json::Value| {
+            let mut status = status(json!({"conditions": [{"type": "Ready", "status": ready}]}));
+            let node = serde_json::from_value(json!({"spec": spec})).expect("a node");
+            explain_missing_range(&mut status, &node, "10.244.0.0/16");
+            json!(status)
+                .to_string()
+                .contains("no pod CIDR yet: if all of 10.244.0.0/16")
+        };
+        assert!(is_told("False", json!({})));
+        assert!(!is_told("True", json!({})));
+        assert!(!is_told("False", json!({"podCIDR": "10.244.1.0/24"})));
     }
 
     #[test]
