@@ -476,7 +476,10 @@ pub fn agent(options: &Agent) -> anyhow::Result<NodeAgentConfig> {
         // Listen on all addresses, because the cloud provider may report a NAT address for this machine.
         config.listen = format!("0.0.0.0:{AGENT_PORT}");
     }
-    config.lease_renewal = Duration::from_secs(options.node_lease_duration_seconds.into()) / LEASE_RENEWALS;
+    if let Some(seconds) = options.node_lease_duration_seconds {
+        config.lease_renewal = Duration::from_secs(seconds.into()) / LEASE_RENEWALS;
+        config.lease_renewal_adapts = false;
+    }
     config.status_interval = options.node_status_update_frequency;
     config.cluster_domain.clone_from(&options.network.cluster_domain);
     config.own_dns = vec![options.network.dns()?.to_string()];
@@ -589,6 +592,7 @@ mod tests {
         let defaults =
             NodeAgentConfig::new("n", agent.address, agent.directories.data, agent.directories.run);
         assert_eq!(config.lease_renewal, defaults.lease_renewal);
+        assert!(config.lease_renewal_adapts);
         assert_eq!(config.status_interval, defaults.status_interval);
     }
 

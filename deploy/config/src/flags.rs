@@ -13,7 +13,7 @@ pub use api::ApiSettings;
 pub use location::Location;
 pub use protection::Protection;
 pub(crate) use protection::encryption_providers;
-pub use ranges::Ranges;
+pub use ranges::{LARGE_POD_CIDR, Ranges};
 pub use runtime::AgentRuntime;
 pub use timers::StoreTimers;
 
@@ -218,7 +218,8 @@ pub struct ClusterNetwork {
     #[arg(long, value_name = "RANGE[,RANGE]", default_value = "10.96.0.0/16")]
     #[serde(serialize_with = "text")]
     pub service_cidr: Ranges,
-    /// Address range of pods; each node gets a /24 of it, and a /64 of an IPv6 range after a comma
+    /// Address range of pods; each node gets a /24 of it, and a /64 of an IPv6 range after a comma. Without this
+    /// flag, `trireme init` prefers 10.160.0.0/11, which has room for 8,192 nodes
     #[arg(long, value_name = "RANGE[,RANGE]", default_value = "10.244.0.0/16")]
     #[serde(serialize_with = "text")]
     pub pod_cidr: Ranges,
@@ -463,9 +464,11 @@ pub struct Agent {
     #[command(flatten)]
     #[serde(flatten)]
     pub runtime: AgentRuntime,
-    /// Duration of the node's lease in seconds; it is renewed four times in that time [upstream: 40]
-    #[arg(long, value_name = "SECONDS", default_value_t = 12, value_parser = clap::value_parser!(u32).range(1..=3600))]
-    pub node_lease_duration_seconds: u32,
+    /// Duration of the node's lease in seconds; it is renewed four times in that time [default: 12, and up to 40 in
+    /// a cluster of more than 1,200 nodes; upstream: 40]
+    #[arg(long, value_name = "SECONDS", value_parser = clap::value_parser!(u32).range(1..=3600))]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub node_lease_duration_seconds: Option<u32>,
     /// How often the node's status is computed; it is written after a change and every 5 minutes [upstream: 10s]
     #[arg(long, value_name = "DURATION", default_value = "5s", value_parser = duration)]
     #[serde(serialize_with = "milliseconds")]

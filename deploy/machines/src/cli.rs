@@ -115,7 +115,7 @@ impl Machine {
             directories: self.directories.agent(),
             runtime: self.runtime.clone(),
             pods: AgentPods::default(),
-            node_lease_duration_seconds: 12,
+            node_lease_duration_seconds: None,
             node_status_update_frequency: Duration::from_secs(5),
             network: network.clone(),
         }

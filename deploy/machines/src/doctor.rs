@@ -15,6 +15,7 @@ mod servers;
 mod subject;
 mod system;
 
+pub use network::has_room_for_many_nodes;
 pub use subject::{Node, Subject};
 
 use crate::cli::Output;

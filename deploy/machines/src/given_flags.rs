@@ -86,6 +86,10 @@ impl GivenFlags {
         Self(given)
     }
 
+    pub fn contains(&self, flag: &str) -> bool {
+        self.0.contains_key(flag)
+    }
+
     /// Adds a setting that isn't a flag of the command.
     pub fn insert(&mut self, key: &str, value: Value) {
         self.0.insert(key.to_owned(), value);

@@ -109,7 +109,7 @@ fn traces(machine: &Machine) -> String {
     let script = "find /etc/trireme /var/lib/trireme-agent /run/trireme-agent /var/lib/kubelet /var/log -mindepth 1; \
                   findmnt -rno TARGET | grep -E '^/(var/lib/(kubelet|trireme-agent)|run/trireme-agent)'; \
                   find /sys/fs/cgroup -maxdepth 2 -name \"trireme-$(hostname)\"; \
-                  ip -brief link | cut -d' ' -f1; ip -4 route | grep -v eth0; ip -4 route | grep 10.244; \
+                  ip -brief link | cut -d' ' -f1; ip -4 route | grep -v eth0; ip -4 route | grep -e 10.160 -e 10.244; \
                   ip -4 address | grep 10.96; nft list tables | grep trireme; iptables-save | grep -i 'trireme\\|cni'; true";
     machine.run("sh", &["-c", script])
 }

@@ -78,9 +78,10 @@ pub struct NodeAgentConfig {
     /// How often the eviction thresholds are checked.
     pub eviction_interval: Duration,
     /// How often the node's Lease is renewed. The Lease lasts four times as long (upstream's `nodeLeaseDurationSeconds`
-    /// is 40 s), so a lost node is detected after about four intervals. With 5,000 nodes, an interval of 3 s causes
-    /// 1,667 small writes a second, and upstream's 10 s causes 500.
+    /// is 40 s), so a lost node is detected after about four intervals.
     pub lease_renewal: Duration,
+    /// Whether the node renews its Lease less often in a large cluster, down to upstream's 10 s.
+    pub lease_renewal_adapts: bool,
     /// How often the node's status is computed (`nodeStatusUpdateFrequency`). The status is written when it has
     /// changed, and at least every 5 minutes.
     pub status_interval: Duration,
@@ -183,6 +184,7 @@ impl NodeAgentConfig {
             eviction: Thresholds::default(),
             eviction_interval: Duration::from_secs(10),
             lease_renewal: Duration::from_secs(3),
+            lease_renewal_adapts: true,
             status_interval: Duration::from_secs(5),
             observe_interval: Duration::from_secs(1),
             volume_refresh: Duration::from_secs(20),

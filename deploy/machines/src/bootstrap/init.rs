@@ -22,7 +22,7 @@ use support::Env;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use trireme_config::configuration::{check_agent, store_tls};
-use trireme_config::flags::{Agent, ConfigFile, ExternalStore, Keys, Server, StoreState};
+use trireme_config::flags::{Agent, ConfigFile, ExternalStore, Keys, LARGE_POD_CIDR, Server, StoreState};
 use trireme_config::machine::Part;
 use trireme_config::pki::Pki;
 use trireme_config::saved;
@@ -72,7 +72,19 @@ pub async fn init(options: &Init, cancel: CancellationToken) -> anyhow::Result<(
             !directories.config(Part::Agent).exists() || directories.node()?.token_file.is_none(),
             "this machine is a node of a cluster; run `trireme leave` first"
         );
-        let server = plan(options)?;
+        let mut server = plan(options)?;
+        // The manifests of network plugins, such as Flannel's, expect the flag's default.
+        if !machine.given.contains("pod-cidr") && server.network.cni.is_built_in() {
+            if doctor::has_room_for_many_nodes(server.address, &server.network) {
+                server.network.pod_cidr.v4 = LARGE_POD_CIDR;
+            } else {
+                println!(
+                    "note: {LARGE_POD_CIDR} is in use here, so pods get {}, which has room for 256 nodes; --pod-cidr \
+                     chooses another range",
+                    server.network.pod_cidr
+                );
+            }
+        }
         let agent = agent(machine, &server);
         server.timers.check()?;
         virtual_ip::check(server.virtual_ip)?;

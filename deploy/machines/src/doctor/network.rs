@@ -5,7 +5,7 @@ use super::{Subject, programs};
 use ipnet::IpNet;
 use serde::Deserialize;
 use std::net::IpAddr;
-use trireme_config::flags::ClusterNetwork;
+use trireme_config::flags::{ClusterNetwork, LARGE_POD_CIDR};
 use trireme_host::ip::is_local;
 
 const ADDRESS: Check = Check("address");
@@ -38,15 +38,54 @@ struct Route {
     dev: String,
 }
 
+impl Route {
+    /// The destination, unless this is a default route or a VPN's catch-all route, which acts like one.
+    fn destination(&self) -> Option<IpNet> {
+        let host = || self.dst.parse::<IpAddr>().ok().map(IpNet::from);
+        self.dst
+            .parse()
+            .ok()
+            .or_else(host)
+            .filter(|to| to.prefix_len() >= 8)
+    }
+}
+
+fn routes() -> Option<Vec<Route>> {
+    serde_json::from_str(&programs::output("ip", &["-json", "route"])?).ok()
+}
+
+fn overlap(a: &IpNet, b: &IpNet) -> bool {
+    a.contains(b) || b.contains(a)
+}
+
+/// Whether [`LARGE_POD_CIDR`] is clear of this machine's address, routes and name servers, and of the Service range.
+pub fn has_room_for_many_nodes(address: IpAddr, network: &ClusterNetwork) -> bool {
+    let resolver = ["/etc/resolv.conf", "/run/systemd/resolve/resolv.conf"];
+    let resolver = resolver.map(|path| std::fs::read_to_string(path).unwrap_or_default());
+    let name_servers = resolver.iter().flat_map(|text| text.split_whitespace());
+    let hosts = name_servers.filter_map(|word| word.parse().ok()).chain([address]);
+    is_large_range_free(hosts, network, &routes().unwrap_or_default())
+}
+
+fn is_large_range_free(
+    hosts: impl IntoIterator<Item = IpAddr>,
+    network: &ClusterNetwork,
+    routes: &[Route],
+) -> bool {
+    let routed = routes.iter().filter_map(Route::destination);
+    let mut used = routed
+        .chain(hosts.into_iter().map(IpNet::from))
+        .chain([network.service_cidr.v4.into()]);
+    !used.any(|range| overlap(&range, &LARGE_POD_CIDR.into()))
+}
+
 pub fn examine(subject: &Subject) -> Vec<Finding> {
     let mut findings = vec![address(subject)];
     if subject.node.is_none() && subject.listen.is_empty() {
         return findings;
     }
     if let Some(network) = &subject.network {
-        let routes = programs::output("ip", &["-json", "route"]);
-        let routes: Option<Vec<Route>> = routes.and_then(|text| serde_json::from_str(&text).ok());
-        findings.push(ranges(subject, network, routes.as_deref()));
+        findings.push(ranges(subject, network, routes().as_deref()));
     }
     if subject.node.is_some() {
         findings.push(name_servers(
@@ -100,7 +139,6 @@ fn of_address(subject: &Subject, address: IpAddr, expires: Option<bool>) -> Find
 
 fn ranges(subject: &Subject, network: &ClusterNetwork, routes: Option<&[Route]>) -> Finding {
     let (pods, services) = (IpNet::V4(network.pod_cidr.v4), IpNet::V4(network.service_cidr.v4));
-    let overlap = |a: &IpNet, b: &IpNet| a.contains(b) || b.contains(a);
     if overlap(&pods, &services) {
         return RANGES.error(
             format!("those of pods ({pods}) and Services ({services}) overlap"),
@@ -120,14 +158,12 @@ fn ranges(subject: &Subject, network: &ClusterNetwork, routes: Option<&[Route]>)
         return RANGES.unknown("`ip route` doesn't list the routes");
     };
     for route in routes {
-        let host = || route.dst.parse::<IpAddr>().ok().map(IpNet::from);
-        let Some(to) = route.dst.parse().ok().or_else(host) else {
+        let Some(to) = route.destination() else {
             continue;
         };
-        // Two kinds of overlapping routes are harmless: the cluster's own routes on a machine that is already set up or
-        // runs a network plugin, and a VPN's catch-all routes, which act like a default route.
+        // The cluster's own routes are harmless on a machine that is already set up or runs a network plugin.
         let has_own_routes = subject.pki.is_some() || !network.cni.is_built_in();
-        let is_harmless = |range: &IpNet| has_own_routes && range.contains(&to) || to.prefix_len() < 8;
+        let is_harmless = |range: &IpNet| has_own_routes && range.contains(&to);
         if let Some((what, range)) = named
             .iter()
             .find(|(_, range)| overlap(range, &to) && !is_harmless(range))
@@ -171,6 +207,26 @@ mod tests {
             address: address.parse().ok(),
             ..Subject::default()
         }
+    }
+
+    #[test]
+    fn the_large_pod_range_is_chosen_only_where_nothing_uses_it() {
+        let is_free = |address: &str, dst: &str, services: &str| {
+            let network = ClusterNetwork {
+                service_cidr: services.parse().expect("a range"),
+                ..ClusterNetwork::default()
+            };
+            let route = Route {
+                dst: dst.to_owned(),
+                dev: "eth0".to_owned(),
+            };
+            super::is_large_range_free([address.parse().expect("an address")], &network, &[route])
+        };
+        assert!(is_free("10.77.0.11", "10.200.0.0/24", "10.96.0.0/12"));
+        assert!(is_free("192.168.1.2", "0.0.0.0/1", "10.96.0.0/16"));
+        assert!(!is_free("10.162.0.2", "default", "10.96.0.0/16"));
+        assert!(!is_free("10.0.0.2", "10.0.0.0/8", "10.96.0.0/16"));
+        assert!(!is_free("192.168.1.2", "default", "10.191.0.0/16"));
     }
 
     #[test]
